@@ -39,14 +39,14 @@ const clusters = ['packages/download/test/images/large.test.ts', 'packages/storm
  */
 const slow = [
   'packages/{scenario,simulator,storm}/test/**/*.test.ts',
-  'packages/seeder/test/{signing/false-offers,signing/sign-image,raw-images/fair-raw-images,raw-images/hostile-qemu-img}.test.ts',
-  'packages/seeder/test/raw-images/raw-image-maker.test.ts',
+  'packages/seeder/test/{signing/forged-offers,signing/sign-image,raw-images/fair-raw-images,raw-images/hostile-qemu-img}.test.ts',
+  'packages/seeder/test/raw-images/raw-image-builder.test.ts',
   'packages/tracker/test/{priorities/urgent-reads,scheduler/storms,settings/settings}.test.ts',
   'packages/cache/test/{agreement,crash,damage,disk-full,optional-pack-cache,cache-directory}.test.ts',
   'packages/network/test/{buffer-limits,join-exchange,stop-node,streams}.test.ts',
   'packages/nova/test/{base-writer,killed-writer,place-disk,writer}.test.ts',
   'packages/gateway/test/{framing,upload/upload-permits}.test.ts',
-  'packages/origin/test/{glance-list,origin-laws}.test.ts',
+  'packages/origin/test/{glance-list,origin-conformance}.test.ts',
   'packages/image/test/{image-hasher,sparse-source}.test.ts',
   'packages/content/test/manifest-builder.test.ts',
   'packages/download/test/images/storms.test.ts',

@@ -71,24 +71,24 @@ export interface Measurements {
   readonly facts?: Readonly<Record<string, number>> | undefined;
 }
 
-export interface Contestant {
+export interface Candidate {
   readonly name: string;
   run(): Promise<Sample>;
 }
 
 /** Runs each tool under test once per round, rotating their order. Returns the samples by tool name. */
 export async function interleaved(
-  contestants: readonly Contestant[],
+  candidates: readonly Candidate[],
   options: BenchOptions,
 ): Promise<ReadonlyMap<string, readonly Sample[]>> {
-  const samples = new Map<string, Sample[]>(contestants.map(({ name }) => [name, []]));
+  const samples = new Map<string, Sample[]>(candidates.map(({ name }) => [name, []]));
   for (let round = 0; round < options.runs; round += 1) {
-    for (let turn = 0; turn < contestants.length; turn += 1) {
+    for (let turn = 0; turn < candidates.length; turn += 1) {
       options.signal.throwIfAborted();
-      const contestant = contestants[(round + turn) % contestants.length] as Contestant;
-      const sample = await contestant.run();
-      samples.get(contestant.name)?.push(sample);
-      options.notify(`round ${round + 1} of ${options.runs}: ${contestant.name} took ${sample.seconds.toFixed(2)} s`);
+      const candidate = candidates[(round + turn) % candidates.length] as Candidate;
+      const sample = await candidate.run();
+      samples.get(candidate.name)?.push(sample);
+      options.notify(`round ${round + 1} of ${options.runs}: ${candidate.name} took ${sample.seconds.toFixed(2)} s`);
     }
   }
   return samples;

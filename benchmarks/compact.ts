@@ -7,7 +7,7 @@ import { BLOCK_BYTES } from '../packages/dedup/src/compact/block-files.ts';
 import { compactFiles } from '../packages/dedup/src/compact/compact-files.ts';
 import { loadState, saveState } from '../packages/dedup/src/compact/compact-state.ts';
 import { keepHeapSmall } from '../packages/dedup/src/compact/keep-heap-small.ts';
-import { inventStore } from '../packages/dedup/test/compact/invented-store.ts';
+import { createSyntheticStore } from '../packages/dedup/test/compact/synthetic-store.ts';
 import { alignColumns, type Bench } from './bench.ts';
 
 const BASES = 20;
@@ -20,7 +20,7 @@ export const compact: Bench = {
   sizeBytes: 20 * 2 ** 30,
   async run({ directory, sizeBytes, count = 300, signal, notify }) {
     keepHeapSmall();
-    const store = inventStore({ blocksPerFile: Math.floor(sizeBytes / BLOCK_BYTES), bases: BASES });
+    const store = createSyntheticStore({ blocksPerFile: Math.floor(sizeBytes / BLOCK_BYTES), bases: BASES });
     const files = store.list(count);
     const path = join(directory, 'index');
     const state = await loadState(path, files);

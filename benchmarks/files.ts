@@ -36,7 +36,7 @@ async function writeDisk(
 /** @throws Error describing the first difference, if the files are not identical */
 export async function checkSame(expected: string, received: string, signal: AbortSignal): Promise<void> {
   // If one file is shorter, cmp reports that on standard error instead of standard output.
-  const { stdout, stderr } = await runToEnd(['cmp', '--', expected, received], { signal, fine: [0, 1] });
+  const { stdout, stderr } = await runToEnd(['cmp', '--', expected, received], { signal, okExitCodes: [0, 1] });
   const difference = (stdout + stderr).trim();
   if (difference !== '') throw new Error(`the received file differs from the original: ${difference}`);
 }

@@ -10,7 +10,7 @@ import { findFreePort } from '../packages/storm/src/toolkit/free-port.ts';
 import { isGlanceInstalled, startGlance } from '../test/glance/start-glance.ts';
 import type { Glance } from '../test/glance/start-glance.ts';
 import { interleaved, median, ratiosOf, reportOf, resultsOf } from './bench.ts';
-import type { Bench, BenchOptions, Contestant, NotRun, Result, Sample } from './bench.ts';
+import type { Bench, BenchOptions, Candidate, NotRun, Result, Sample } from './bench.ts';
 import { checkSame, warmPages, writeRandomDisk } from './files.ts';
 import { prepareQuarry, runTimed, startNginx } from './processes.ts';
 
@@ -92,8 +92,8 @@ async function prepare(options: BenchOptions, root: string, lifecycle: Lifecycle
   const quarry = await prepareQuarry(root, signal);
   const startNode = async (name: string, ...joining: string[]) => {
     const listen = `127.0.0.1:${await findFreePort()}`;
-    const words = [`--data=${join(root, name)}`, `--gateway=${listen}`, `--glance=${glance.url}`];
-    return { ...(await quarry.start(['node', ...words, ...joining])), url: `http://${listen}` };
+    const argv = [`--data=${join(root, name)}`, `--gateway=${listen}`, `--glance=${glance.url}`];
+    return { ...(await quarry.start(['node', ...argv, ...joining])), url: `http://${listen}` };
   };
   const origin = ['--origin=glance', `--origin-url=${glance.url}`];
   const seeder = await quarry.start(['seed', `--data=${join(root, 'seeder')}`, '--drain=0s', ...origin]);
@@ -121,13 +121,13 @@ async function measure(setup: Setup): ReturnType<Bench['run']> {
   const { only, sizeBytes } = setup.options;
   const isChosen = (part: (typeof partNames)[number]): boolean => only.length === 0 || only.includes(part);
   const isDownload = isChosen('download') || isChosen('first-download');
-  const contestants = [
+  const candidates = [
     ...(isChosen('first-download') ? [firstDownload(setup)] : []),
     ...(isDownload ? [glanceDownload(setup)] : []),
     ...(isChosen('download') ? warmDownloads(setup) : []),
     ...(isChosen('upload') ? await uploads(setup) : []),
   ];
-  const results = resultsOf(await interleaved(contestants, setup.options), sizeBytes);
+  const results = resultsOf(await interleaved(candidates, setup.options), sizeBytes);
   const find = (name: string): Result | undefined => results.find((result) => result.name === name);
   const ratios = ratiosOf([
     ['download without a seeder vs. Glance', find(names.first), find(names.glance)],
@@ -170,7 +170,7 @@ async function download(
 }
 
 /** Each run starts a fresh node that has no seeder, so the node reads from Glance. */
-function firstDownload(setup: Setup): Contestant {
+function firstDownload(setup: Setup): Candidate {
   const { root, image, imageId, startNode, glance, options } = setup;
   return {
     name: names.first,
@@ -187,7 +187,7 @@ function firstDownload(setup: Setup): Contestant {
   };
 }
 
-function glanceDownload(setup: Setup): Contestant {
+function glanceDownload(setup: Setup): Candidate {
   const { image, imageId, glance, options } = setup;
   return {
     name: names.glance,
@@ -198,7 +198,7 @@ function glanceDownload(setup: Setup): Contestant {
   };
 }
 
-function warmDownloads(setup: Setup): readonly Contestant[] {
+function warmDownloads(setup: Setup): readonly Candidate[] {
   const { root, image, imageId, node, nginx, options } = setup;
   return [
     {
@@ -222,11 +222,11 @@ function warmDownloads(setup: Setup): readonly Contestant[] {
  * Each uploaded image is deleted afterward, outside the timed section, so that the next upload is new to both the node
  * and Glance.
  */
-async function uploads({ root, node, glance, options }: Setup): Promise<readonly Contestant[]> {
+async function uploads({ root, node, glance, options }: Setup): Promise<readonly Candidate[]> {
   const { directory, sizeBytes, signal } = options;
   const image = join(root, 'uploaded.raw');
   await writeRandomDisk(image, sizeBytes, signal);
-  const to = (name: string, url: string, server: RunningProcess | undefined): Contestant => ({
+  const to = (name: string, url: string, server: RunningProcess | undefined): Candidate => ({
     name,
     async run() {
       await warmPages(image, directory, signal);
@@ -292,8 +292,8 @@ async function call(
 /** Creates an image in the `queued` state, ready for `PUT .../file`, and returns its ID. */
 async function created(url: string, signal: AbortSignal): Promise<string> {
   const record = JSON.stringify({ name: 'bench', disk_format: 'raw', container_format: 'bare' });
-  const answer = await call(url, 'POST', '', ['-H', 'Content-Type: application/json', '-d', record], signal);
-  return (JSON.parse(answer) as { readonly id: string }).id;
+  const response = await call(url, 'POST', '', ['-H', 'Content-Type: application/json', '-d', record], signal);
+  return (JSON.parse(response) as { readonly id: string }).id;
 }
 
 async function upload(url: string, image: string, signal: AbortSignal): Promise<string> {

@@ -10,8 +10,8 @@ import { createDiskCache } from '@quarry/cache';
 import type { DiskCache } from '@quarry/cache';
 import { warm, warmAll } from './files.ts';
 
-export interface ImageOrder {
-  readonly doing: 'ingest' | 'rebuild';
+export interface ImageJob {
+  readonly operation: 'ingest' | 'rebuild';
   /** The cache directory. */
   readonly cache: string;
   /** The image file to ingest, or the output path for a rebuild. */
@@ -19,7 +19,7 @@ export interface ImageOrder {
 }
 
 const { signal } = new AbortController();
-const order = JSON.parse(process.argv[2] ?? '') as ImageOrder;
+const job = JSON.parse(process.argv[2] ?? '') as ImageJob;
 
 function createSigner(): Signer {
   const { publicKey, privateKey } = generateKeyPairSync('ed25519');
@@ -50,11 +50,11 @@ async function rebuild({ packs: cache, images: catalog }: DiskCache, path: strin
   throw new Error('cannot rebuild an image: nothing was ingested into this cache');
 }
 
-const cache = await createDiskCache({ clock: systemClock, logger: silentLogger }, { directory: order.cache });
-await (order.doing === 'ingest' ? warm(order.path, signal) : warmAll(join(order.cache, 'packs'), signal));
+const cache = await createDiskCache({ clock: systemClock, logger: silentLogger }, { directory: job.cache });
+await (job.operation === 'ingest' ? warm(job.path, signal) : warmAll(join(job.cache, 'packs'), signal));
 const cpuBefore = process.cpuUsage();
 const startMs = systemClock.now();
-await (order.doing === 'ingest' ? ingest(cache, order.path) : rebuild(cache, order.path));
+await (job.operation === 'ingest' ? ingest(cache, job.path) : rebuild(cache, job.path));
 const seconds = (systemClock.now() - startMs) / 1000;
 const { user, system } = process.cpuUsage(cpuBefore);
 const peakRssMiB = process.resourceUsage().maxRSS / 1024;

@@ -6,7 +6,7 @@ import { nodeCommand, runToEnd } from '@quarry/storm';
 import { interleaved, merged, ratio, reportOf, resultsOf } from './bench.ts';
 import type { Bench, BenchOptions, Measurements, Sample } from './bench.ts';
 import { warm, writeRandomDisk, writeZeroHeavyDisk } from './files.ts';
-import type { ImageOrder } from './image-process.ts';
+import type { ImageJob } from './image-process.ts';
 import { runTimed } from './processes.ts';
 
 const contents = { 'random-disk': writeRandomDisk, 'zero-heavy-disk': writeZeroHeavyDisk } as const;
@@ -17,7 +17,7 @@ export const ingest: Bench = {
   about: 'chunking a file into an empty cache, compared with cp',
   parts,
   run: (options) =>
-    againstCp('ingest', options, async (path) => (cache) => runOurs({ doing: 'ingest', cache, path }, options)),
+    againstCp('ingest', options, async (path) => (cache) => runOurs({ operation: 'ingest', cache, path }, options)),
 };
 
 /** Rebuilds an image from a cache whose packs are in the page cache. */
@@ -27,8 +27,8 @@ export const rebuild: Bench = {
   run: (options) =>
     againstCp('rebuild', options, async (path) => {
       const cache = `${path}-cache`;
-      await runOurs({ doing: 'ingest', cache, path }, options);
-      return (target) => runOurs({ doing: 'rebuild', cache, path: target }, options);
+      await runOurs({ operation: 'ingest', cache, path }, options);
+      return (target) => runOurs({ operation: 'rebuild', cache, path: target }, options);
     }),
 };
 
@@ -39,7 +39,7 @@ type Run = (target: string) => Promise<Sample>;
  * Times Quarry and `cp` on each kind of disk content, including the sync to disk. `prepare` is called once per kind.
  */
 async function againstCp(
-  doing: ImageOrder['doing'],
+  operation: ImageJob['operation'],
   options: BenchOptions,
   prepare: (image: string) => Promise<Run>,
 ): ReturnType<Bench['run']> {
@@ -54,7 +54,7 @@ async function againstCp(
     const ours = await prepare(image);
     const cp: Run = (to) => runTimed('cp -- "$1" "$2" && sync -- "$2"', [image, to], { signal });
     const content = part.replaceAll('-', ' ');
-    const contestants = Object.entries({ [doing]: ours, cp }).map(([name, run]) => ({
+    const candidates = Object.entries({ [operation]: ours, cp }).map(([name, run]) => ({
       name: `${name} ${content}`,
       async run() {
         const sample = await run(target);
@@ -62,14 +62,14 @@ async function againstCp(
         return sample;
       },
     }));
-    const results = resultsOf(await interleaved(contestants, options), sizeBytes);
+    const results = resultsOf(await interleaved(candidates, options), sizeBytes);
     measured.push({ results, ratios: { [content]: ratio(results[0], results[1]) }, notRun: [] });
   }
   return reportOf(merged(measured));
 }
 
 /** Runs the job in a separate process, so that its peak memory can be measured in isolation. */
-async function runOurs(order: ImageOrder, { signal }: BenchOptions): Promise<Sample> {
-  const command = nodeCommand(join(import.meta.dirname, 'image-process.ts'), JSON.stringify(order));
+async function runOurs(job: ImageJob, { signal }: BenchOptions): Promise<Sample> {
+  const command = nodeCommand(join(import.meta.dirname, 'image-process.ts'), JSON.stringify(job));
   return JSON.parse((await runToEnd(command, { signal })).stdout) as Sample;
 }

@@ -12,7 +12,7 @@ import { startScriptedHost } from './tracker/scripted-host.ts';
 
 const HOSTS = 1000;
 /** All simulated hosts share one thread, so more concurrent joins would make them time out. */
-const JOINS_AT_ONCE = 50;
+const MAX_CONCURRENT_JOINS = 50;
 const POLL = { everyMs: 250, limitMs: 60_000 };
 
 export const joins: Bench = {
@@ -38,10 +38,10 @@ export const joins: Bench = {
         const host = await startScriptedHost({ credentials, address: seeder.address, counts });
         lifecycle.onClose(name, () => host.close());
       };
-      notify(`joining ${HOSTS} hosts, ${JOINS_AT_ONCE} at a time`);
+      notify(`joining ${HOSTS} hosts, ${MAX_CONCURRENT_JOINS} at a time`);
       const before = await seeder.usage();
       const beganMs = clock.now();
-      const slots = createSemaphore(JOINS_AT_ONCE);
+      const slots = createSemaphore(MAX_CONCURRENT_JOINS);
       const names = Array.from({ length: HOSTS }, (_, number) => `host-${number}`);
       const outcomes = await Promise.allSettled(names.map((name) => slots.run(() => joinHost(name), { signal })));
       for (const outcome of outcomes) if (outcome.status === 'rejected') throw outcome.reason;

@@ -7,7 +7,7 @@ import type { Bench } from './bench.ts';
 import { bundled } from './processes.ts';
 
 const NODES = 20;
-const STARTS_AT_ONCE = 4;
+const MAX_CONCURRENT_STARTS = 4;
 /** Longer than the timeout after which idle connections are closed. */
 const IDLE_MS = 75_000;
 const COUNTED_MS = 60_000;
@@ -20,7 +20,7 @@ export const memory: Bench = {
     try {
       notify(`starting ${NODES} nodes`);
       const first = await cluster.startNode('node-1');
-      const slots = createSemaphore(STARTS_AT_ONCE);
+      const slots = createSemaphore(MAX_CONCURRENT_STARTS);
       const others = Array.from({ length: NODES - 1 }, (_, i) =>
         slots.run(() => cluster.startNode(`node-${i + 2}`, ['--bootstrap', first.address]), { signal }),
       );

@@ -68,7 +68,7 @@ async function shelve(
   { sizeBytes, signal }: BenchOptions,
 ): Promise<void> {
   const file = `${host.directory}.raw`;
-  const curl = async (words: readonly string[]) => (await runToEnd(['curl', ...words], { signal })).stdout;
+  const curl = async (argv: readonly string[]) => (await runToEnd(['curl', ...argv], { signal })).stdout;
   const ids: string[] = [];
   while (ids.length < count) {
     await writeRandomDisk(file, sizeBytes, signal);

@@ -22,7 +22,7 @@ export interface Quarry {
    * Starts `quarry node` or `quarry seed`. For a seeder, waits until it has read its images. The caller must stop the
    * daemon.
    */
-  readonly start: (words: readonly string[]) => Promise<RunningDaemon>;
+  readonly start: (argv: readonly string[]) => Promise<RunningDaemon>;
 }
 
 /** Builds the daemon bundle and generates a cluster key in `directory`. */
@@ -34,9 +34,9 @@ export async function prepareQuarry(directory: string, signal: AbortSignal): Pro
   const common = [`--cluster-key-file=${keyFile}`, '--listen=/ip4/127.0.0.1/tcp/0', '--log-level=warn', '--json'];
   return {
     command,
-    async start([role = 'node', ...words]) {
+    async start([role = 'node', ...argv]) {
       // Disable raw images, because a background conversion would skew the measurements.
-      const all = [...common, '--raw-images=false', ...words];
+      const all = [...common, '--raw-images=false', ...argv];
       const daemonCommand = [process.execPath, ...daemonFlags, script, role, ...all];
       const daemon = await startDaemon(`quarry ${role}`, daemonCommand, { signal, env: daemonEnvironment });
       if (role === 'seed') await daemon.report('images');
@@ -83,7 +83,7 @@ export interface NginxOptions {
   readonly signal: AbortSignal;
 }
 
-const ANSWERS_WITHIN_MS = 10_000;
+const STARTUP_TIMEOUT_MS = 10_000;
 
 /**
  * Starts nginx with one worker, as a baseline file server. Resolves once it responds to requests. The caller must stop
@@ -122,7 +122,7 @@ http {
   try {
     // Any HTTP response shows that nginx is up.
     const request = ['curl', '--silent', '--insecure', `${tls.length > 0 ? 'https' : 'http'}://${host}:${port}/`];
-    await pollUntilSolved({ clock: systemClock, signal }, { everyMs: 50, limitMs: ANSWERS_WITHIN_MS }, () =>
+    await pollUntilSolved({ clock: systemClock, signal }, { everyMs: 50, limitMs: STARTUP_TIMEOUT_MS }, () =>
       Promise.race([server.fails, runToEnd(request, { signal }).then(() => undefined, String)]),
     );
   } catch (error) {

@@ -28,7 +28,7 @@ const rows = [
     row(scenario, ...fast),
   ]),
   ...['warm-base', 'shelved-dead-hosts', 'staggered', 'mixed-speed', 'rack-aware'].map((scenario) => row(scenario)),
-  ...['small-image', 'origin-down', 'liars', 'morning'].map((scenario) => row(scenario)),
+  ...['small-image', 'origin-down', 'malicious-peers', 'mass-unshelve'].map((scenario) => row(scenario)),
   // The same parameters that `npm run storm` uses with real daemons.
   row('same-image', '--nodes', '20', '--link', '20Mbit/s', '--scale', '1/32'),
 ];
@@ -63,6 +63,6 @@ export const storms: Bench = {
 
 async function simulate(args: readonly string[], { signal }: BenchOptions): Promise<Simulated> {
   const main = fileURLToPath(new URL('../packages/simulator/src/main.ts', import.meta.url));
-  const { stdout } = await runToEnd(nodeCommand(main, ...args, '--json'), { signal, fine: [0, 1] });
+  const { stdout } = await runToEnd(nodeCommand(main, ...args, '--json'), { signal, okExitCodes: [0, 1] });
   return JSON.parse(stdout) as Simulated;
 }

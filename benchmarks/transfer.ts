@@ -9,7 +9,7 @@ import { findCommand, runToEnd } from '@quarry/storm';
 import type { RunningProcess } from '@quarry/storm';
 import { findFreePort } from '../packages/storm/src/toolkit/free-port.ts';
 import { interleaved, ratio, reportOf, resultsOf, rounded } from './bench.ts';
-import type { Bench, BenchOptions, Contestant, Result, Sample } from './bench.ts';
+import type { Bench, BenchOptions, Candidate, Result, Sample } from './bench.ts';
 import { checkSame, warm, writeRandomDisk } from './files.ts';
 import { prepareQuarry, runTimed, startNginx } from './processes.ts';
 
@@ -29,11 +29,11 @@ export const transfer: Bench = {
       await writeRandomDisk(image, options.sizeBytes, options.signal);
       const missing = ['nginx', 'curl', 'openssl'].filter((name) => findCommand(name) === undefined);
       const why = `not installed: ${missing.join(' and ')}; run benchmarks/install-peers.sh`;
-      const contestants = [
+      const candidates = [
         await quarry({ ...options, root, image }),
         ...(missing.length === 0 ? [await curl({ ...options, root, image }, lifecycle)] : []),
       ];
-      const results = resultsOf(await interleaved(contestants, options), options.sizeBytes);
+      const results = resultsOf(await interleaved(candidates, options), options.sizeBytes);
       return reportOf({
         results,
         ratios: comparedWithCurl(results),
@@ -65,7 +65,7 @@ function comparedWithCurl([quarry, curl]: readonly Result[]): Record<string, num
 /**
  * Starts both daemons afresh for each run. The seeder keeps its data directory, so it has already ingested the image.
  */
-async function quarry({ root, image, signal }: Setup): Promise<Contestant> {
+async function quarry({ root, image, signal }: Setup): Promise<Candidate> {
   const { command, start } = await prepareQuarry(root, signal);
   const startSeeder = (): ReturnType<typeof start> => {
     const origin = ['--origin=directory', `--origin-path=${dirname(image)}`];
@@ -95,7 +95,7 @@ async function quarry({ root, image, signal }: Setup): Promise<Contestant> {
   };
 }
 
-async function curl({ root, image, signal }: Setup, lifecycle: Lifecycle): Promise<Contestant> {
+async function curl({ root, image, signal }: Setup, lifecycle: Lifecycle): Promise<Candidate> {
   const [certificate, key] = [join(root, 'certificate.pem'), join(root, 'key.pem')];
   const makeKey = ['-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:P-256', '-nodes', '-keyout', key];
   const names = ['-subj', '/CN=localhost', '-addext', 'subjectAltName=IP:127.0.0.1', '-days', '2'];

@@ -26,8 +26,8 @@ try {
 }
 
 rmSync('dist', { recursive: true, force: true });
-const { pages, pictures } = sitePages(repository);
-for (const picture of pictures) cpSync(join('..', picture), join('dist/pages/public', picture));
+const { pages, images } = sitePages(repository);
+for (const image of images) cpSync(join('..', image), join('dist/pages/public', image));
 for (const [name, text] of pages) {
   const file = join('dist/pages', name);
   mkdirSync(dirname(file), { recursive: true });

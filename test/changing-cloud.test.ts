@@ -16,7 +16,7 @@ import { systemClock as clock } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, onTestFinished, test, vi } from 'vitest';
 import { glanceId, glanceMetadata } from '../packages/origin/test/support/glance-like.ts';
 import { describeWith } from './setup/describe-with.ts';
-import { API_NAME, createCa, startTlsFront, type Authority } from './setup/tls-front.ts';
+import { API_NAME, createCa, startTlsFront, type TestCa } from './setup/tls-front.ts';
 
 const ID = glanceId(1);
 /** Large enough for a connection of its own. */
@@ -62,8 +62,8 @@ async function findWorking(clients: ReturnType<typeof openClients>): Promise<str
 }
 
 describeWith(['openssl'], 'the clients of OpenStack', () => {
-  let old: Authority;
-  let next: Authority;
+  let old: TestCa;
+  let next: TestCa;
   let root: string;
   let plainUrl: string;
   beforeAll(async () => {

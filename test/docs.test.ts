@@ -28,7 +28,7 @@ type Command = ReturnType<typeof createProgram>;
 const program = createProgram({
   clock: createVirtualClock(),
   signal: new AbortController().signal,
-  stopLater: () => {},
+  extendShutdownTimeout: () => {},
   terminal() {
     throw new TypeError('No command runs here.');
   },

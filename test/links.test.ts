@@ -32,11 +32,11 @@ test('anchors are those of GitHub', () => {
 
 test('the site has a page for each directory and source file that a link reaches', () => {
   const repository = repositoryOf({ [START_PAGE]: '[a](../.ci) ![b](b.svg)', '.ci/run': 'list[0](x)', other: '' });
-  const { pages, pictures } = sitePages(repository);
+  const { pages, images } = sitePages(repository);
   expect(Object.fromEntries(pages)).toEqual({
     'index.md': '[a](/_ci.md) ![b](/docs/b.svg)',
     '_ci.md': expect.stringContaining('(/_ci/run.md)'),
     '_ci/run.md': expect.stringContaining('list[0](x)'),
   });
-  expect([...pictures]).toEqual(['docs/b.svg']);
+  expect([...images]).toEqual(['docs/b.svg']);
 });

@@ -40,7 +40,7 @@ async function openCountingCache() {
   const temporary = await temporaryCache();
   await temporary.cache.close();
   const settings = cacheSettings({ directory: temporary.directory, keepsDescriptors: true });
-  const directory = await openCacheDirectory(settings.directory, settings.spareIndex);
+  const directory = await openCacheDirectory(settings.directory, settings.fallbackIndex);
   const counts = { indexBytes: 0, packVisits: 0 };
   const sizes = { cacheBytes: 2 ** 20, writeBufferBytes: 2 ** 20 };
   const database = countingReads(await openDatabase(directory.index, { ...sizes, logger }), counts);

@@ -35,7 +35,7 @@ function commandsPage(): string {
   const program = createProgram({
     clock: createVirtualClock(),
     signal: new AbortController().signal,
-    stopLater: () => {},
+    extendShutdownTimeout: () => {},
     terminal() {
       throw new TypeError('No command runs here.');
     },

@@ -32,7 +32,7 @@ test.for([
   onTestFinished(() => rm(directory, { recursive: true }));
   const disk = await createDiskCache(
     { clock: systemClock, logger: silentLogger },
-    { directory, reserveBytes: 0, reservePart: 0 },
+    { directory, reserveBytes: 0, reserveFraction: 0 },
   );
   onTestFinished(() => disk.close());
   const compute = await startThreads(threads);

@@ -62,7 +62,7 @@ const lazyHttp: Plugin = {
 /** A module substitution. Both paths are relative to the repository root. */
 export interface Replacement {
   readonly module: string;
-  readonly instead: string;
+  readonly substitute: string;
 }
 
 /**
@@ -72,7 +72,7 @@ export interface Replacement {
  */
 export async function makeBundle(
   directory: string,
-  further: Readonly<Record<string, string>> = {},
+  extraEntries: Readonly<Record<string, string>> = {},
   replacements: readonly Replacement[] = [],
 ): Promise<readonly string[]> {
   const used = new Set<string>();
@@ -80,7 +80,7 @@ export async function makeBundle(
   mkdirSync(directory, { recursive: true });
   const { metafile } = await build({
     absWorkingDir: root,
-    entryPoints: Object.entries({ ...ENTRIES, ...further }).map(([out, path]) => ({ in: path, out })),
+    entryPoints: Object.entries({ ...ENTRIES, ...extraEntries }).map(([out, path]) => ({ in: path, out })),
     outdir: join(directory, 'lib'),
     bundle: true,
     metafile: true,
@@ -121,8 +121,8 @@ export async function makeBundle(
   ];
 }
 
-function replacing({ module, instead }: Replacement, used: Set<string>): Plugin {
-  const [path, insteadPath] = [join(root, module), join(root, instead)];
+function replacing({ module, substitute }: Replacement, used: Set<string>): Plugin {
+  const [path, substitutePath] = [join(root, module), join(root, substitute)];
   return {
     name: `replace ${module}`,
     setup(bundling) {
@@ -132,20 +132,21 @@ function replacing({ module, instead }: Replacement, used: Set<string>): Plugin 
       bundling.onResolve({ filter: /\.ts$/ }, ({ path: wanted, importer, kind }) => {
         if (kind === 'entry-point' || resolve(dirname(importer), wanted) !== path) return undefined;
         used.add(module);
-        return { path: insteadPath };
+        return { path: substitutePath };
       });
     },
   };
 }
 
-function parseReplacement(word: string): Replacement {
-  const [module, instead] = word.split('=');
-  if (!module || !instead) throw new TypeError(`invalid argument ${JSON.stringify(word)}: expected MODULE=REPLACEMENT`);
-  return { module, instead };
+function parseReplacement(arg: string): Replacement {
+  const [module, substitute] = arg.split('=');
+  if (!module || !substitute)
+    throw new TypeError(`invalid argument ${JSON.stringify(arg)}: expected MODULE=REPLACEMENT`);
+  return { module, substitute };
 }
 
 if (import.meta.main) {
-  const [directory = join(root, 'dist'), ...words] = process.argv.slice(2);
-  await makeBundle(resolve(directory), {}, words.map(parseReplacement));
+  const [directory = join(root, 'dist'), ...args] = process.argv.slice(2);
+  await makeBundle(resolve(directory), {}, args.map(parseReplacement));
   console.log(directory === join(root, 'dist') ? 'dist/quarry.mjs' : join(directory, 'quarry.mjs'));
 }

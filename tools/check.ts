@@ -28,7 +28,7 @@ const steps: Readonly<Record<string, Step>> = {
 };
 
 /** Runs a step and captures its output, which is printed only if the step fails. */
-function run({ script, args }: Step): Promise<{ isGood: boolean; output: string }> {
+function run({ script, args }: Step): Promise<{ passed: boolean; output: string }> {
   return new Promise((resolve, reject) => {
     const child = spawn(process.execPath, ['--conditions=source', script, ...args], {
       stdio: ['ignore', 'pipe', 'pipe'],
@@ -37,7 +37,7 @@ function run({ script, args }: Step): Promise<{ isGood: boolean; output: string 
     child.stdout.on('data', (data: Buffer) => output.push(data));
     child.stderr.on('data', (data: Buffer) => output.push(data));
     child.on('error', reject);
-    child.on('close', (code) => resolve({ isGood: code === 0, output: Buffer.concat(output).toString() }));
+    child.on('close', (code) => resolve({ passed: code === 0, output: Buffer.concat(output).toString() }));
   });
 }
 
@@ -53,11 +53,11 @@ let done = 0;
 for (const [name, step] of Object.entries(steps)) {
   if (requested.length > 0 && !requested.includes(name)) continue;
   const startedAtMs = performance.now();
-  const { isGood, output } = await run(step);
+  const { passed, output } = await run(step);
   const seconds = ((performance.now() - startedAtMs) / 1_000).toFixed(1);
-  console.log(`${isGood ? 'ok    ' : 'FAILED'}  ${name.padEnd(8)} ${seconds.padStart(5)} s`);
+  console.log(`${passed ? 'ok    ' : 'FAILED'}  ${name.padEnd(8)} ${seconds.padStart(5)} s`);
   done += 1;
-  if (isGood) continue;
+  if (passed) continue;
   failed.push(`${name} (${step.onFailure})`);
   console.log(output.trimEnd().replaceAll(/^/gm, '        '));
 }

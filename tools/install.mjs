@@ -11,7 +11,7 @@ const LOCK_DIRECTORY = '.install.lock';
 const WAIT_FOR_OTHER_MS = 15 * 60_000;
 const POLL_MS = 200;
 // The lock holder writes its PID immediately, so a lock that still has no PID after this long is considered abandoned.
-const NAMELESS_LOCK_MS = 10_000;
+const OWNERLESS_LOCK_MS = 10_000;
 
 const NPM_CI = [
   'ci',
@@ -70,8 +70,8 @@ function isAbandoned(lock) {
   } catch {
     // The PID has not been written yet, so fall back to the lock's age.
   }
-  const made = statSync(lock, { throwIfNoEntry: false });
-  return made !== undefined && Date.now() - made.mtimeMs > NAMELESS_LOCK_MS;
+  const stats = statSync(lock, { throwIfNoEntry: false });
+  return stats !== undefined && Date.now() - stats.mtimeMs > OWNERLESS_LOCK_MS;
 }
 
 /** Acquires the installation lock, waiting while another process holds it. Returns a function that releases it. */
@@ -88,13 +88,13 @@ async function lockInstallation(root) {
     }
     if (isAbandoned(lock)) {
       // Rename before deleting: if two processes find the same stale lock, only one rename succeeds.
-      const dead = `${lock}.${process.pid}`;
+      const stale = `${lock}.${process.pid}`;
       try {
-        renameSync(lock, dead);
+        renameSync(lock, stale);
       } catch (error) {
         if (error.code !== 'ENOENT') throw error;
       }
-      rmSync(dead, { recursive: true, force: true });
+      rmSync(stale, { recursive: true, force: true });
       continue;
     }
     if (Date.now() > giveUpAtMs) {

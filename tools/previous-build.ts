@@ -85,8 +85,8 @@ async function addLibraries(source: string): Promise<void> {
   for (const name of workspaces) await symlink(join(source, 'packages', name), join(to, '@quarry', name));
 }
 
-async function git(...words: readonly string[]): Promise<string> {
-  return (await run('git', ['-c', 'safe.directory=*', ...words], { cwd: root })).stdout.trim();
+async function git(...args: readonly string[]): Promise<string> {
+  return (await run('git', ['-c', 'safe.directory=*', ...args], { cwd: root })).stdout.trim();
 }
 
 if (import.meta.main) {

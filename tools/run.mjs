@@ -80,7 +80,7 @@ const TASKS = {
 const MINIMUM_NODE_MAJOR = 24;
 // Ctrl-C arrives twice, once from the terminal and once forwarded by npm. Repeats within this window are ignored.
 const SAME_SIGNAL_MS = 1_000;
-const LOOK_FOR_PARENT_MS = 500;
+const PARENT_POLL_MS = 500;
 
 function findNode() {
   const pinned = join(root, 'node_modules', `node-${process.platform}-${process.arch}`, 'bin', 'node');
@@ -98,7 +98,7 @@ function findNode() {
 /**
  * Terminates any processes left in a task's process group. Ctrl-C is forwarded only to the task, not to its children.
  */
-function endGroup(leader) {
+function terminateGroup(leader) {
   try {
     process.kill(-leader, 'SIGTERM');
   } catch {
@@ -111,7 +111,7 @@ function endGroup(leader) {
  * reaches only this process, which forwards each signal exactly once. This process always waits for the child, so that
  * the shell prompt returns only after the task has finished.
  */
-function handOver(command, args, options) {
+function runTask(command, args, options) {
   return new Promise((resolve, reject) => {
     const child = spawn(command, args, { ...options, stdio: 'inherit', detached: process.platform !== 'win32' });
     const lastSentMs = new Map();
@@ -125,15 +125,15 @@ function handOver(command, args, options) {
     // npm does not forward SIGTERM, so detect that npm has exited by polling for a change of parent PID.
     const parent = process.ppid;
     const isUnderNpm = process.env.npm_lifecycle_event !== undefined;
-    const look = setInterval(() => {
+    const parentPoll = setInterval(() => {
       if (!isUnderNpm || process.ppid === parent) return;
-      clearInterval(look); // a second signal would force an immediate exit
+      clearInterval(parentPoll); // a second signal would force an immediate exit
       forward('SIGTERM');
-    }, LOOK_FOR_PARENT_MS);
+    }, PARENT_POLL_MS);
     child.on('error', reject);
     child.on('exit', (code, signal) => {
-      clearInterval(look);
-      endGroup(child.pid);
+      clearInterval(parentPoll);
+      terminateGroup(child.pid);
       resolve(code ?? 128 + (constants.signals[signal] ?? 0));
     });
   });
@@ -153,7 +153,7 @@ async function main([name, ...args]) {
   const typedIn = process.env.npm_lifecycle_event === name ? process.env.INIT_CWD : undefined;
   const [script, ...leading] = task.command;
   const [interpreter, ...flags] = script.endsWith('.sh') ? ['bash'] : [node, '--conditions=source'];
-  return await handOver(interpreter, [...flags, join(root, script), ...leading, ...args], {
+  return await runTask(interpreter, [...flags, join(root, script), ...leading, ...args], {
     cwd: task.here ? (typedIn ?? process.cwd()) : root,
     // Put the pinned Node first in PATH, so that it is also used when the task spawns `node`.
     env: {

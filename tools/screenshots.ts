@@ -22,7 +22,7 @@ const report = join(root, 'load-test-report.html');
 const TIMEOUT_MS = 90_000;
 const NOTICE_MS = 30_000;
 
-async function takePicture(url: string, name: string): Promise<boolean> {
+async function takeScreenshot(url: string, name: string): Promise<boolean> {
   try {
     const args = [...CHROMIUM_LAUNCH.args, '--disable-lcd-text']; // grayscale antialiasing yields smaller files
     await using browser = await chromium.launch({ ...CHROMIUM_LAUNCH, args, timeout: TIMEOUT_MS });
@@ -49,8 +49,8 @@ async function takePicture(url: string, name: string): Promise<boolean> {
 
 await rm(report, { force: true });
 const rush = ['--scenario', join(root, 'benchmarks/results/rush.toml'), '--until', 'disk', '--against', 'direct'];
-const words = [join(root, 'packages/storm/src/main.ts'), ...rush, ...process.argv.slice(2), '--report', report];
-const storm = spawn(process.execPath, [...process.execArgv, ...words], { stdio: ['ignore', 'inherit', 'pipe'] });
+const stormArgs = [join(root, 'packages/storm/src/main.ts'), ...rush, ...process.argv.slice(2), '--report', report];
+const storm = spawn(process.execPath, [...process.execArgv, ...stormArgs], { stdio: ['ignore', 'inherit', 'pipe'] });
 for (const signal of ['SIGINT', 'SIGTERM'] as const) process.on(signal, () => storm.kill(signal));
 try {
   setPriority(-10); // Inherited by the browser, which 100 busy daemons would otherwise starve until the test is over.
@@ -63,11 +63,11 @@ createInterface(storm.stderr).on('line', (line) => {
   console.error(line);
   url ??= /watch the storm at (\S+)/.exec(line)?.[1];
   const [, done, all] = /quarry: (\d+) of (\d+) unshelves are done/.exec(line) ?? [];
-  if (url !== undefined && Number(done) >= Number(all) / 2) watching ??= takePicture(url, 'console.png');
+  if (url !== undefined && Number(done) >= Number(all) / 2) watching ??= takeScreenshot(url, 'console.png');
 });
 const [code] = (await once(storm, 'close')) as [number | null];
 const hasConsole = (await watching) === true;
 if (!hasConsole)
   console.error('docs/console.png was not updated: the load test must include a seeder and run for at least a minute.');
-const hasReport = existsSync(report) && (await takePicture(pathToFileURL(report).href, 'load-test.png'));
+const hasReport = existsSync(report) && (await takeScreenshot(pathToFileURL(report).href, 'load-test.png'));
 process.exitCode = code === 0 ? Number(!hasConsole || !hasReport) : (code ?? 1);

@@ -64,9 +64,9 @@ function createProgress(): Reporter {
   };
 }
 
-const words = process.argv.slice(2);
-const isAll = words.includes('--all');
-const { filter, options } = parseCLI(['vitest', 'run', ...words.filter((word) => word !== '--all')]);
+const args = process.argv.slice(2);
+const isAll = args.includes('--all');
+const { filter, options } = parseCLI(['vitest', 'run', ...args.filter((arg) => arg !== '--all')]);
 const isChosen = filter.length > 0 || options.project !== undefined || options.testNamePattern !== undefined;
 // In a fast run, expensive property tests use fewer cases. See test/setup/property-runs.ts.
 if (!isAll && !isChosen) process.env.QUARRY_QUICK_TESTS = '1';

@@ -31,7 +31,7 @@ const RUNS = [
   { part: 0.05, least: 33, most: 256 },
 ] as const;
 /** The fraction of the changed blocks that overwrite data from the base image. */
-const OVERWRITING_PART = 0.05;
+const OVERWRITE_FRACTION = 0.05;
 /** The ratio of a disk's virtual size to the amount of data on it. */
 const SPARSENESS = 16;
 
@@ -58,14 +58,14 @@ export function changedDisk(base: Disk, bytes: number): Disk {
   const random = createSeededRandom(1);
   const scatter = (wanted: number, from: number, to: number): void => {
     for (let left = wanted; left > 0; ) {
-      let lot = random.next();
-      const { least, most } = RUNS.find(({ part }) => (lot -= part) < 0) ?? RUNS[0];
+      let draw = random.next();
+      const { least, most } = RUNS.find(({ part }) => (draw -= part) < 0) ?? RUNS[0];
       const first = from + Math.floor(random.next() * (to - from));
       const end = Math.min(to, first + least + Math.floor(random.next() * (most - least + 1)));
       for (let i = first; i < end && left > 0; i += 1) if (disk[i] !== CHANGED) [disk[i], left] = [CHANGED, left - 1];
     }
   };
-  const inBase = Math.floor(Math.min(OVERWRITING_PART * count, base.length / 5));
+  const inBase = Math.floor(Math.min(OVERWRITE_FRACTION * count, base.length / 5));
   scatter(inBase, 0, base.length);
   scatter(count - inBase, base.length, disk.length);
   return disk;

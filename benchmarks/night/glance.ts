@@ -10,7 +10,7 @@ import type { Content } from './disks.ts';
 export const TOKEN = 'token-of-the-night';
 
 type Fields = Record<string, unknown>;
-type Answer = readonly [status: number, body?: object];
+type Reply = readonly [status: number, body?: object];
 
 export interface Image {
   readonly id: string;
@@ -57,7 +57,7 @@ export async function startGlance(lifecycle: Lifecycle): Promise<Glance> {
     }, response);
     return undefined;
   };
-  const answer = async (request: IncomingMessage, response: ServerResponse): Promise<Answer | undefined> => {
+  const handle = async (request: IncomingMessage, response: ServerResponse): Promise<Reply | undefined> => {
     const { pathname: path, searchParams } = new URL(request.url ?? '', 'http://glance');
     if (request.headers['x-auth-token'] !== TOKEN) {
       response.setHeader('www-authenticate', `Keystone uri="http://${request.headers.host}"`);
@@ -80,9 +80,9 @@ export async function startGlance(lifecycle: Lifecycle): Promise<Glance> {
     return [204];
   };
   const server = createServer({ keepAliveTimeout: 0, requestTimeout: 0 }, (request, response) => {
-    const finish = ([status, body]: Answer): void =>
+    const finish = ([status, body]: Reply): void =>
       void response.writeHead(status, { 'content-type': 'application/json' }).end(body && JSON.stringify(body));
-    answer(request, response).then(
+    handle(request, response).then(
       (result) => result && finish(result),
       () => response.destroy(), // the client has disconnected
     );

@@ -9,12 +9,12 @@ import { showMetrics } from '../../packages/daemon/src/control/control-api.ts';
 import type { Bench, BenchOptions } from '../bench.ts';
 import { bundled } from '../processes.ts';
 import { baseDisk, changedDisk, checkDisk, countRuns, type Disk } from './disks.ts';
-import { beginStep, tableOf, type Step } from './ledger.ts';
+import { beginStep, tableOf, type Step } from './resource-usage.ts';
 import { destroy, diskPathOf, shelve, unshelve } from './nova.ts';
 import { MKFS, startSite, waitFor, type Host, type Site } from './site.ts';
 
 /** The size of the base image, as a fraction of the size of the changed blocks. */
-const BASE_PART = 0.2;
+const BASE_FRACTION = 0.2;
 const fileSystems = Object.keys(MKFS) as readonly (keyof typeof MKFS)[];
 
 export const night: Bench = {
@@ -27,14 +27,14 @@ export const night: Bench = {
     const why = whyNot();
     if (why !== undefined) return { text: `not run: ${why}`, stats: { notRun: [{ name: 'night', why }] } };
     const command = await bundled(directory, signal);
-    const base = baseDisk(BASE_PART * sizeBytes);
+    const base = baseDisk(BASE_FRACTION * sizeBytes);
     const disk = changedDisk(base, sizeBytes);
     const nights: Record<string, readonly Step[]> = {};
     for (const fileSystem of fileSystems.filter((name) => only.length === 0 || only.includes(name))) {
       const lifecycle = createLifecycle();
       try {
         const site = await startSite(base, { command, directory, fileSystem, lifecycle, signal });
-        nights[fileSystem] = await play(site, disk, options);
+        nights[fileSystem] = await runCycle(site, disk, options);
       } finally {
         await lifecycle.close();
       }
@@ -53,7 +53,7 @@ function whyNot(): string | undefined {
   return undefined;
 }
 
-async function play(site: Site, disk: Disk, { signal, notify }: BenchOptions): Promise<readonly Step[]> {
+async function runCycle(site: Site, disk: Disk, { signal, notify }: BenchOptions): Promise<readonly Step[]> {
   const { glance, seeder } = site;
   const steps: Step[] = [];
   const begin = async (title: string, pids: readonly number[]) => {
@@ -62,16 +62,16 @@ async function play(site: Site, disk: Disk, { signal, notify }: BenchOptions): P
   };
   const a = await site.startHost('a', { hasBaseFile: true });
   const b = await site.startHost('b', { hasBaseFile: false });
-  const evening = [
+  const shelveSteps = [
     await begin('A shelves, and sends the data to the seeder and B', a.pids()),
     await begin('the seeder signs the snapshot', [seeder.member().process.pid]),
     await begin('B fetches its replica and the base image', b.pids()),
   ];
   const image = await shelve(site, a, disk, { signal });
-  for (const host of [a, b]) await waitForCopy(host, { signal });
-  for (const end of evening) await end();
+  for (const host of [a, b]) await waitForReplica(host, { signal });
+  for (const end of shelveSteps) await end();
 
-  const morning = async (title: string, host: Host): Promise<void> => {
+  const measureUnshelve = async (title: string, host: Host): Promise<void> => {
     // Model an overnight pause: Nova's image cache manager touches the base files, and the page cache goes cold.
     if (existsSync(host.baseFile)) await utimes(host.baseFile, new Date(), new Date());
     await emptyPageCache(site.root, { signal });
@@ -81,18 +81,18 @@ async function play(site: Site, disk: Disk, { signal, notify }: BenchOptions): P
     await checkDisk([diskPathOf(host, image), host.baseFile], disk, { signal });
     await destroy(host, image, { signal });
   };
-  await morning('unshelve on A, after its base file was touched', a);
-  await morning('unshelve on B, without a base file', b);
+  await measureUnshelve('unshelve on A, after its base file was touched', a);
+  await measureUnshelve('unshelve on B, without a base file', b);
   await a.restart();
-  await waitForCopy(a, { signal });
-  await morning('unshelve on A, after a node restart', a);
-  await morning('unshelve on A again', a);
+  await waitForReplica(a, { signal });
+  await measureUnshelve('unshelve on A, after a node restart', a);
+  await measureUnshelve('unshelve on A again', a);
   await a.remove(); // only to free disk space
-  await morning('unshelve on C, without a replica', await site.startHost('c', { hasBaseFile: true }));
+  await measureUnshelve('unshelve on C, without a replica', await site.startHost('c', { hasBaseFile: true }));
   return steps;
 }
 
-function waitForCopy(host: Host, { signal }: Abortable): Promise<void> {
+function waitForReplica(host: Host, { signal }: Abortable): Promise<void> {
   const findProblem = async (): Promise<string | undefined> => {
     const metrics = await host.node().client.call(showMetrics, {}, { signal });
     const lines = ['quarry_pins{owner="shelve"} 1\n', 'quarry_incomplete_pins{owner="shelve"} 0\n'];

@@ -19,10 +19,10 @@ function beginAction(host: Host, { signal }: Abortable) {
   const call = async (path: string, body?: Iterable<Uint8Array>): Promise<IncomingMessage> => {
     const ofBody = body && { method: 'PUT', headers: { ...headers, 'content-type': 'application/octet-stream' } };
     const sent = request(`${host.node().url}/v2/images/${path}`, { headers, agent, signal, ...ofBody });
-    const [[answer]] = await Promise.all([once(sent, 'response'), body ? pipeline(body, sent) : sent.end()]);
-    const { statusCode = 0 } = answer as IncomingMessage;
+    const [[response]] = await Promise.all([once(sent, 'response'), body ? pipeline(body, sent) : sent.end()]);
+    const { statusCode = 0 } = response as IncomingMessage;
     if (statusCode >= 300) throw new Error(`the gateway returned HTTP ${statusCode} for ${path}`);
-    return answer as IncomingMessage;
+    return response as IncomingMessage;
   };
   const finish = async (...args: Parameters<typeof call>): Promise<void> =>
     void (await (await call(...args)).toArray());
@@ -53,9 +53,9 @@ export async function unshelve({ prefix }: Site, host: Host, image: Image, { sig
     await using _lock = await acquireLock(snapshotFile, { clock, signal });
     using action = beginAction(host, { signal });
     await action.finish(image.id);
-    const answer = await action.call(`${image.id}/file`);
+    const response = await action.call(`${image.id}/file`);
     await writeFile(`${snapshotFile}.part`, '');
-    for await (const _ of answer) throw new Error('the gateway sent image data instead of preparing the disk');
+    for await (const _ of response) throw new Error('the gateway sent image data instead of preparing the disk');
     await action.finish(image.id);
     await acceptDownload(snapshotFile, { isQcow2: false }, { prefix, signal });
   }

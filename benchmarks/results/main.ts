@@ -50,9 +50,9 @@ async function measure(name: PartName, { signal }: { readonly signal: AbortSigna
   await using directory = await mkdtempDisposable(join(tmpdir(), 'quarry-results-'));
   const file = join(directory.path, 'result.json');
   const { script, args } = parts[name];
-  const words = [script, ...args.split(' ').filter(Boolean), '--json', file];
+  const argv = [script, ...args.split(' ').filter(Boolean), '--json', file];
   signal.throwIfAborted();
-  const child = spawn(process.execPath, ['tools/run.mjs', ...words], { stdio: 'inherit' });
+  const child = spawn(process.execPath, ['tools/run.mjs', ...argv], { stdio: 'inherit' });
   const interrupt = (): void => void child.kill('SIGINT');
   signal.addEventListener('abort', interrupt);
   await once(child, 'exit');

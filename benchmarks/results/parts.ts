@@ -12,7 +12,7 @@ const simulation = (args: string): Part => ({ script: 'simulate', args: `--scena
 
 /** The parts run in this order. */
 export const parts = {
-  mission: { script: 'screenshots', args: '' },
+  'reference-cloud': { script: 'screenshots', args: '' },
   month: { script: 'storm', args: 'month --seed 3' },
   unshelve: { script: 'test:cloud', args: '--timings' },
   clone: { script: 'test:cloud', args: '--replica-timings --volume-timings' },
@@ -31,7 +31,7 @@ export const parts = {
   'simulated-image': simulation('same-image --nodes 1000'),
   'simulated-snapshots': simulation('distinct-snapshots --nodes 300'),
   'simulated-racks': simulation('rack-aware --nodes 400'),
-  'simulated-liars': simulation('liars --nodes 100'),
+  'simulated-malicious': simulation('malicious-peers --nodes 100'),
   'simulated-seeder-dies': simulation('seeder-dies --nodes 100'),
 } as const satisfies Readonly<Record<string, Part>>;
 

@@ -44,7 +44,7 @@ const gains = tableOf(
   ],
   [
     '**Data read from the Glance store** while 25 hosts unshelve 300 snapshots of 10 MiB each',
-    'mission',
+    'reference-cloud',
     (value) => [...versus('direct', 'originBytes', formatBytes)(value), '–'],
   ],
   [
@@ -136,7 +136,7 @@ const storms = tableOf(
     'CPU seconds per GB (baseline → Quarry)',
     'Idle CPU with Quarry',
   ],
-  stormRow('300 unshelves arriving within 4 minutes (25 hosts, 20 Mbit/s links)', 'mission', 'direct'),
+  stormRow('300 unshelves arriving within 4 minutes (25 hosts, 20 Mbit/s links)', 'reference-cloud', 'direct'),
   stormRow('Uncached snapshots of one base image (4 hosts, 1 Gbit/s links)', 'distinct', 'direct'),
   stormRow('Uncached snapshots that share no data (8 hosts, 20 Mbit/s links)', 'unrelated', 'direct'),
   stormRow('Same image on all hosts, fast Glance store (4 hosts, 1 Gbit/s links)', 'fast-store', 'direct'),
@@ -156,7 +156,7 @@ const simulations = tableOf(
   ['All hosts download the same image', 'simulated-image', simulated],
   ['Each host unshelves a different snapshot', 'simulated-snapshots', simulated],
   ['Same image, in racks with oversubscribed uplinks', 'simulated-racks', simulated],
-  ['Same image, with 10% of the hosts sending corrupt data', 'simulated-liars', simulated],
+  ['Same image, with 10% of the hosts sending corrupt data', 'simulated-malicious', simulated],
   ['Same image, with the only seeder crashing mid-transfer', 'simulated-seeder-dies', simulated],
 );
 

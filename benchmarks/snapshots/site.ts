@@ -40,17 +40,17 @@ export async function startSite(
   const pathOf = (name: string): string => join(directory, name);
   const files = { key: generateClusterKey(systemRandom), token: glance.token, policy: POLICY };
   for (const [name, content] of Object.entries(files)) await writeFile(pathOf(name), content, { mode: 0o600 });
-  const start = async (name: string, words: readonly string[]): Promise<RunningDaemon> => {
+  const start = async (name: string, argv: readonly string[]): Promise<RunningDaemon> => {
     const common = ['--json', `--data=${pathOf(name)}`, `--cluster-key-file=${pathOf('key')}`];
     const options = { signal, logFile: pathOf(`${name}.log`) };
-    const daemon = await startDaemon(name, [...program, ...words, ...common], options);
+    const daemon = await startDaemon(name, [...program, ...argv, ...common], options);
     lifecycle.onClose(name, () => daemon.stop());
     return daemon;
   };
 
   const origin = ['--origin=glance', `--origin-url=${glance.url}`, `--origin-token-file=${pathOf('token')}`];
   const watch = ['--watch=1h', `--watch-policy=${pathOf('policy')}`];
-  const seederWords = [
+  const seederArgs = [
     'seed',
     ...origin,
     ...watch,
@@ -58,7 +58,7 @@ export async function startSite(
     '--shelved-replicas=1', // so that the seeder reads the snapshots into its own cache
     `--listen=/ip4/127.0.0.1/tcp/${await findFreePort()}`,
   ];
-  let seeder = await start('seeder', seederWords);
+  let seeder = await start('seeder', seederArgs);
   const gateway = `127.0.0.1:${await findFreePort()}`;
   const joining = ['--listen=/ip4/127.0.0.1/tcp/0', `--bootstrap=${seeder.address}`];
   await start('host', ['node', ...joining, `--gateway=${gateway}`, `--glance=${glance.url}`]);
@@ -67,7 +67,7 @@ export async function startSite(
     seeder: () => seeder,
     async restartSeeder() {
       await seeder.stop();
-      seeder = await start('seeder', seederWords);
+      seeder = await start('seeder', seederArgs);
     },
     logged: (daemon, message, images) =>
       pollUntilSolved({ clock: systemClock, signal }, { ...POLL, everyMs: POLL.everyMs + images.length }, async () => {

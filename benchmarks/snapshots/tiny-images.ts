@@ -55,8 +55,8 @@ export async function startTinyImages(
   const send = async (method: string, target: string, body?: string | Buffer): Promise<void> => {
     const sent = request(target, { method, headers, agent, signal }).end(body);
     const [response] = (await once(sent, 'response')) as [IncomingMessage];
-    const answer = await text(response);
-    if (Number(response.statusCode) >= 300) throw new Error(`${method} ${target} failed: ${answer}`);
+    const responseText = await text(response);
+    if (Number(response.statusCode) >= 300) throw new Error(`${method} ${target} failed: ${responseText}`);
   };
   const create = (fields: object) => send('POST', `${url}/v2/images`, JSON.stringify({ ...FIELDS, ...fields }));
   return {

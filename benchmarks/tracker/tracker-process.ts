@@ -14,8 +14,8 @@ const network = await createLibp2pNetwork(
   { listen: ['/ip4/127.0.0.1/tcp/0'] },
 );
 const self = memberOf(network.peerId, 'seeder');
-const alone = { isExpelled: () => false, expectsPeers: false, savedMembers: [], saveMembers() {} };
-const opened = openTracker({ ...base, ...alone, network, self: () => self });
+const standalone = { isExpelled: () => false, expectsPeers: false, savedMembers: [], saveMembers() {} };
+const opened = openTracker({ ...base, ...standalone, network, self: () => self });
 serveSegments(opened.tracker, { network });
 const holdings = packsOf(sizeBytes).map((pack) => ({ pack, whole: SEGMENTS, partial: [] }));
 const send = opened.client.open(segmentChannel, {

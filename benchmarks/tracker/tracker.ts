@@ -9,7 +9,7 @@ import { credentialsOf, LINK_BYTES_PER_SECOND, packsOf, SEGMENT_BYTES, startScri
 import type { Counts } from './scripted-host.ts';
 
 const HOSTS = 1000;
-const STARTS_AT_ONCE = 16;
+const MAX_CONCURRENT_STARTS = 16;
 
 export const tracker: Bench = {
   about: `a real tracker serving ${HOSTS} scripted hosts over libp2p, with the message rate of 1 Gbit/s downloads`,
@@ -18,8 +18,8 @@ export const tracker: Bench = {
   async run({ sizeBytes, notify, signal }) {
     const clusterKey = generateClusterKey(systemRandom);
     const child = fork(join(import.meta.dirname, 'tracker-process.ts'), { signal });
-    const request = async <T>(question: object): Promise<T> => {
-      child.send(question);
+    const request = async <T>(message: object): Promise<T> => {
+      child.send(message);
       return ((await once(child, 'message', { signal })) as [T])[0];
     };
     const hosts: Awaited<ReturnType<typeof startScriptedHost>>[] = [];
@@ -27,7 +27,7 @@ export const tracker: Bench = {
       const address = await request<string>({ clusterKey, sizeBytes });
       notify(`connecting ${HOSTS} hosts`);
       const counts: Counts = { messages: 0, segments: 0, lostSessions: 0 };
-      const slots = createSemaphore(STARTS_AT_ONCE);
+      const slots = createSemaphore(MAX_CONCURRENT_STARTS);
       const start = async (): Promise<void> => {
         const credentials = await credentialsOf('node', clusterKey);
         hosts.push(await startScriptedHost({ credentials, address, counts }));

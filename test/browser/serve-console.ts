@@ -1,7 +1,7 @@
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
-import { answerControl } from '../../packages/daemon/src/control/answer-control.ts';
-import { createRouteTable } from '../../packages/daemon/src/control/answer-control.ts';
+import { handleControlRequest } from '../../packages/daemon/src/control/handle-control-request.ts';
+import { createRouteTable } from '../../packages/daemon/src/control/handle-control-request.ts';
 import type { ControlRoute } from '../../packages/daemon/src/control/control-call.ts';
 import { securityHeaders } from '../../packages/daemon/src/control/loopback-console.ts';
 import { loadPage, pageRoutes } from '../../packages/daemon/src/features/console/summaries.ts';
@@ -20,7 +20,8 @@ export async function serveConsole(routes: readonly ControlRoute[], port = 0): P
     admit: () => ({ via: 'socket', ownerUid: 0, claimedUser: 'tester' }) as const,
   };
   const server = createServer(
-    (request, response) => void answerControl({ routes: table, access, closing: closing.signal }, request, response),
+    (request, response) =>
+      void handleControlRequest({ routes: table, access, closing: closing.signal }, request, response),
   );
   await new Promise<void>((resolve) => {
     server.listen(port, '127.0.0.1', resolve);

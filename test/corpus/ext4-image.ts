@@ -47,7 +47,7 @@ const features = [
 /** Creates an empty file system. `createdAt` is in seconds since the Unix epoch. */
 export async function formatExt4(
   path: string,
-  { diskBytes, uuid, bornAt }: { readonly diskBytes: number; readonly uuid: string; readonly bornAt: number },
+  { diskBytes, uuid, createdAt }: { readonly diskBytes: number; readonly uuid: string; readonly createdAt: number },
   { workDir, signal }: Ext4Options,
 ): Promise<void> {
   const config = join(workDir, 'mke2fs.conf');
@@ -60,7 +60,7 @@ export async function formatExt4(
     'mke2fs',
     ['-q', '-F', ...shape, '-U', uuid, '-L', 'root', '-O', features.join(','), '-E', extended, path],
     {
-      env: toolEnvironment({ MKE2FS_CONFIG: config, E2FSPROGS_FAKE_TIME: String(bornAt) }),
+      env: toolEnvironment({ MKE2FS_CONFIG: config, E2FSPROGS_FAKE_TIME: String(createdAt) }),
       signal,
     },
   );
@@ -75,8 +75,8 @@ export function openExt4(path: string, { workDir, signal }: Ext4Options): Ext4Im
       maxBuffer: 1 << 30,
     });
     // debugfs continues after an error and exits with 0, so treat any stderr line but the version banner as an error.
-    const complaints = stderr.split('\n').filter((line) => line !== '' && !/^debugfs \d/.test(line));
-    if (complaints.length > 0) throw new Error(`debugfs on ${path}: ${complaints.slice(0, 5).join('; ')}`);
+    const errors = stderr.split('\n').filter((line) => line !== '' && !/^debugfs \d/.test(line));
+    if (errors.length > 0) throw new Error(`debugfs on ${path}: ${errors.slice(0, 5).join('; ')}`);
     return stdout;
   };
   return {

@@ -1,4 +1,4 @@
-import type { Draws } from './draws.ts';
+import type { Prng } from './prng.ts';
 
 /** A pool of short byte strings. Repeating them makes generated data about as compressible as real data. */
 export interface Fragments {
@@ -7,11 +7,11 @@ export interface Fragments {
   copy(which: number, target: Buffer, at: number, to: number): number;
 }
 
-export function createFragments(draws: Draws, create: (draws: Draws) => number[], count: number): Fragments {
+export function createFragments(prng: Prng, create: (prng: Prng) => number[], count: number): Fragments {
   const starts = new Uint32Array(count + 1);
   const bytes: number[] = [];
   for (let i = 0; i < count; i += 1) {
-    for (const byte of create(draws)) bytes.push(byte);
+    for (const byte of create(prng)) bytes.push(byte);
     starts[i + 1] = bytes.length;
   }
   const pool = Buffer.from(bytes);

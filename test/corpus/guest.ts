@@ -2,7 +2,7 @@
 // on names, so a package has identical files on every guest.
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { createDraws, type Draws } from './draws.ts';
+import { createPrng, type Prng } from './prng.ts';
 import { type ContentKind, createImageContent, type ImageContent } from './image-content.ts';
 
 export interface Guest {
@@ -80,7 +80,7 @@ function continueGuest({ seed, stagingDir, scale }: GuestOptions, content: Image
     async write(path, kind, size) {
       guest.mkdir(path.slice(0, path.lastIndexOf('/')));
       const bytes = Buffer.alloc(Math.max(1, Math.round(size)));
-      content.fill(bytes, kind, nameNumber(path), now);
+      content.fill(bytes, kind, hashName(path), now);
       await put(path, bytes);
     },
     remove(path) {
@@ -88,17 +88,17 @@ function continueGuest({ seed, stagingDir, scale }: GuestOptions, content: Image
       commands.push(`rm ${path}`);
     },
     async install(name, bytes, version = 1) {
-      const draws = createDraws(seed, 100, nameNumber(name));
+      const prng = createPrng(seed, 100, hashName(name));
       const paths: string[] = [];
       for (let written = 0, i = 0; written < bytes; i += 1) {
-        const size = Math.min(drawFileBytes(draws), bytes - written);
-        const kind = drawKind(draws);
+        const size = Math.min(pickFileBytes(prng), bytes - written);
+        const kind = pickKind(prng);
         const path = `/usr/lib/${name}/${Math.floor(i / 50)}/${i}`;
         paths.push(path);
         written += size;
         if (version > 1 && i % 7 !== 3) continue;
         const file = Buffer.alloc(size);
-        content.fill(file, kind, nameNumber(name), version * 1_000_000 + i);
+        content.fill(file, kind, hashName(name), version * 1_000_000 + i);
         guest.mkdir(path.slice(0, path.lastIndexOf('/')));
         await put(path, file);
       }
@@ -106,12 +106,12 @@ function continueGuest({ seed, stagingDir, scale }: GuestOptions, content: Image
     },
     async createDatabase(path, pages) {
       guest.mkdir(path.slice(0, path.lastIndexOf('/')));
-      const draws = createDraws(seed, 101, nameNumber(path));
+      const prng = createPrng(seed, 101, hashName(path));
       const table = Buffer.alloc(pages * 8 * KiB);
       for (let page = 0; page < pages; page += 1) {
-        const free = 512 + draws.below(3 * KiB);
+        const free = 512 + prng.below(3 * KiB);
         const rows = table.subarray(page * 8 * KiB + free, (page + 1) * 8 * KiB);
-        content.fill(rows, 'binary', nameNumber(path), page);
+        content.fill(rows, 'binary', hashName(path), page);
         table.writeUInt32LE(page + 1, page * 8 * KiB);
       }
       await put(path, table);
@@ -143,19 +143,19 @@ function continueGuest({ seed, stagingDir, scale }: GuestOptions, content: Image
  * Picks a file size so that most files are small but most bytes are in large files: 512 bytes to 32 KiB, with one file
  * in 15 up to 2 MiB.
  */
-function drawFileBytes(draws: Draws): number {
-  const scale = draws.below(15) === 0 ? (32 * KiB) << draws.below(6) : 512 << draws.below(6);
-  return scale + draws.below(scale);
+function pickFileBytes(prng: Prng): number {
+  const scale = prng.below(15) === 0 ? (32 * KiB) << prng.below(6) : 512 << prng.below(6);
+  return scale + prng.below(scale);
 }
 
-function drawKind(draws: Draws): ContentKind {
-  const tenth = draws.below(10);
+function pickKind(prng: Prng): ContentKind {
+  const tenth = prng.below(10);
   if (tenth < 3) return 'text';
   return tenth < 9 ? 'binary' : 'packed';
 }
 
 /** Hashes a name with FNV-1a to select its content stream. */
-function nameNumber(name: string): number {
+function hashName(name: string): number {
   let hash = 0x811c9dc5;
   for (const byte of Buffer.from(name)) hash = Math.imul(hash ^ byte, 0x01000193) >>> 0;
   return hash;

@@ -14,10 +14,10 @@ import { execFile } from 'node:child_process';
 import { mkdir, mkdtemp, rename, rm, stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
-import { createDraws } from './draws.ts';
+import { createPrng } from './prng.ts';
 import { formatExt4, openExt4 } from './ext4-image.ts';
 import { createGuest, type Guest } from './guest.ts';
-import { bornAt, type Stage, stages } from './stages.ts';
+import { createdAt, type Stage, stages } from './stages.ts';
 
 export interface MakeCorpusOptions {
   /** Output directory, created if missing. Existing images with the same names are replaced. */
@@ -55,7 +55,7 @@ export async function makeCorpus(options: MakeCorpusOptions): Promise<CorpusImag
       await mkdir(stagingDir);
       const guest = guests.get(stage.from ?? '')?.fork(stagingDir) ?? createGuest({ seed, scale, stagingDir });
       guests.set(stage.name, guest);
-      await stage.live(guest, scale);
+      await stage.runWorkload(guest, scale);
       await makeDisk(stage, guest, workDir, { scale, seed, signal });
       await rm(stagingDir, { recursive: true });
       names.push(`${stage.name}.raw`, ...(await convert(stage, workDir, signal)));
@@ -90,13 +90,13 @@ async function makeDisk(
   if (stage.from === undefined) {
     const uuid = `71756172-7279-4000-8000-${seed.toString(16).padStart(12, '0')}`;
     const diskBytes = Math.round(128 * scale) * 1024 * 1024;
-    await formatExt4(path, { diskBytes, uuid, bornAt }, { workDir, signal });
+    await formatExt4(path, { diskBytes, uuid, createdAt }, { workDir, signal });
   } else {
     await run('cp', ['--sparse=always', join(workDir, `${stage.from}.raw`), path], { signal });
   }
   const disk = openExt4(path, { workDir, signal });
   await disk.edit(guest.commands());
-  await stage.changeBlocks(disk, createDraws(seed, 200, stages.indexOf(stage)), scale);
+  await stage.changeBlocks(disk, createPrng(seed, 200, stages.indexOf(stage)), scale);
   await disk.check();
 }
 

@@ -65,7 +65,7 @@ export async function startGlance(options: StartGlanceOptions): Promise<Glance> 
         args: [...UWSGI_OPTIONS, ...limits, '--http-socket', address, '--log-format', LOG_FORMAT],
         dir,
         environment: { OS_GLANCE_CONFIG_DIR: layout.configDir },
-        readyWords: `spawned uWSGI worker ${workers} `,
+        readyText: `spawned uWSGI worker ${workers} `,
         logFile,
         signal,
       });

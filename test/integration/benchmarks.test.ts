@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { checkSame } from '../../benchmarks/files.ts';
-import type { Step } from '../../benchmarks/night/ledger.ts';
+import type { Step } from '../../benchmarks/night/resource-usage.ts';
 import { describeIf, isInstalled } from '../setup/describe-with.ts';
 import { missingForFuse } from './support/fuse-host.ts';
 
@@ -30,7 +30,7 @@ describe('npm run bench', () => {
   test('refuses wrong words, and explains itself', () => {
     const { status, stdout, stderr } = bench('gateway', '--only', 'everything');
     expect({ status, stdout }).toEqual({ status: 2, stdout: '' });
-    expect(stderr).toContain('gateway has no part "everything". It has: first-download, ');
+    expect(stderr).toContain('gateway has no part "everything". Available parts: first-download, ');
     expect(stderr).toMatch(/Usage: npm run bench [^]*ingest [^]*--only [^]*rebuild /);
   });
 

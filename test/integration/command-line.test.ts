@@ -3,13 +3,13 @@ import { readFile, stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { countWrongBytes, makeImages } from '../../packages/storm/src/toolkit/images.ts';
-import type { MadeImage } from '../../packages/storm/src/toolkit/images.ts';
+import type { GeneratedImage } from '../../packages/storm/src/toolkit/images.ts';
 import { createCluster, daemonScript, runQuarry } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
 
 describe('the command line', () => {
   let cluster: Cluster;
-  let images: readonly MadeImage[];
+  let images: readonly GeneratedImage[];
   let seeder: Member;
   let node: Member;
   const at = (...path: string[]): string => join(cluster.root, ...path);

@@ -14,13 +14,13 @@ import { changeLimits, listImages, showStatus } from '../../packages/daemon/src/
 import { approveHosts, listHosts, removeHost } from '../../packages/daemon/src/features/hosts/api.ts';
 import { loadTestReport } from '../../packages/storm/src/watch/load-test-report.ts';
 import { recorded, unshelved } from '../../packages/storm/test/support/recordings.ts';
-import { made as madeResult, resultOf } from '../../packages/storm/test/support/storm-results.ts';
+import { methodResult, resultOf } from '../../packages/storm/test/support/storm-results.ts';
 import { CHROMIUM_LAUNCH } from '../browser/chromium-launch.ts';
 import { describeWithChromium } from '../browser/describe-with-chromium.ts';
-import { axeViolations, firstPaintMs, SECTIONS, showSection as show, SCREENS } from '../browser/look-at-console.ts';
-import type { Screen } from '../browser/look-at-console.ts';
-import { serveMadeConsole } from '../browser/made-console.ts';
-import type { MadeConsole } from '../browser/made-console.ts';
+import { axeViolations, firstPaintMs, SECTIONS, showSection as show, SCREENS } from '../browser/inspect-console.ts';
+import type { Screen } from '../browser/inspect-console.ts';
+import { serveSampleConsole } from '../browser/sample-console.ts';
+import type { SampleConsole } from '../browser/sample-console.ts';
 import { createCluster } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
 
@@ -279,9 +279,9 @@ describeWithChromium('the console', () => {
   });
 
   describe('of a thousand members and five thousand images', () => {
-    let made: MadeConsole;
+    let made: SampleConsole;
     beforeAll(async () => {
-      made = await serveMadeConsole({ members: 1000, images: 5000, transfers: 40, fetches: 200, mayControl: true });
+      made = await serveSampleConsole({ members: 1000, images: 5000, transfers: 40, fetches: 200, mayControl: true });
       await open({ url: made.url }, async (page) => await page.locator('.tile-value').first().waitFor());
     });
     afterAll(() => made?.close());
@@ -333,7 +333,14 @@ describeWithChromium('the console', () => {
   });
 
   test.for([1, 20, 300])('with %i hosts the first page fits the window, and has the answers', async (hosts) => {
-    const made = await serveMadeConsole({ members: 3, hosts, images: 1, transfers: 1, fetches: 1, mayControl: false });
+    const made = await serveSampleConsole({
+      members: 3,
+      hosts,
+      images: 1,
+      transfers: 1,
+      fetches: 1,
+      mayControl: false,
+    });
     onTestFinished(() => made.close());
     await open({ url: made.url }, async (page) => {
       await page.locator('summary', { hasText: '2 checks passed' }).waitFor();
@@ -348,7 +355,7 @@ describeWithChromium('the console', () => {
   test('the report of a storm is one file that replays the storm, and shows hostile text as text', async () => {
     const hostile = '</script><!--<img src=//example.org onerror=alert(1)>';
     const unshelves = unshelved(14, 10).map((each) => ({ ...each, cause: hostile }));
-    const result = resultOf(madeResult({ unshelves }), madeResult({ name: 'direct', makespanSeconds: 30.4 }));
+    const result = resultOf(methodResult({ unshelves }), methodResult({ name: 'direct', makespanSeconds: 30.4 }));
     const recordings = new Map(Object.entries({ quarry: recorded(15, 2.4e6), direct: recorded(30, 2.4e6) }));
     const directory = await mkdtemp(join(tmpdir(), 'quarry-report-'));
     onTestFinished(() => rm(directory, { recursive: true }));
@@ -368,7 +375,7 @@ describeWithChromium('the console', () => {
 
   test('a daemon that goes away leaves what it said with its time, and is found again', async () => {
     const settings = { members: 3, images: 3, transfers: 1, fetches: 2, mayControl: false };
-    const first = await serveMadeConsole(settings);
+    const first = await serveSampleConsole(settings);
     const { url } = first;
     const page = await context.newPage();
     try {
@@ -379,7 +386,7 @@ describeWithChromium('the console', () => {
       await first.close();
       await page.locator('text=No answer. Data from').waitFor();
       expect(await page.locator('.verdict').innerText()).toContain('compute-0');
-      const again = await serveMadeConsole({ ...settings, port: Number(new URL(url).port) });
+      const again = await serveSampleConsole({ ...settings, port: Number(new URL(url).port) });
       try {
         const live = page.locator('header', { hasText: 'live' });
         // The page tries by itself, too: where it was first there is no button any more.

@@ -7,7 +7,7 @@ import { fetchImage } from '../../packages/daemon/src/features/fetch/fetch-image
 import { purgeImages, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { listNow, showWatch } from '../../packages/daemon/src/features/watch/api.ts';
 import { countWrongBytes, makeImages } from '../../packages/storm/src/toolkit/images.ts';
-import type { MadeImage } from '../../packages/storm/src/toolkit/images.ts';
+import type { GeneratedImage } from '../../packages/storm/src/toolkit/images.ts';
 import { describeWithGlance } from '../glance/describe-with-glance.ts';
 import { startGlance } from '../glance/start-glance.ts';
 import type { Glance } from '../glance/start-glance.ts';
@@ -19,7 +19,7 @@ describeWithGlance('a seeder with images that share chunks', () => {
   let cluster: Cluster;
   let glance: Glance;
   let seeder: Member;
-  let images: readonly MadeImage[];
+  let images: readonly GeneratedImage[];
   const ids: string[] = [];
 
   beforeAll(async () => {

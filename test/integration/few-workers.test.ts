@@ -7,7 +7,7 @@ import { showWatch } from '../../packages/daemon/src/features/watch/api.ts';
 import { describeWithGlance } from '../glance/describe-with-glance.ts';
 import { startGlance } from '../glance/start-glance.ts';
 import { readAccessLog, readsOfImageData } from '../openstack/access-log.ts';
-import { makeBytes } from '../openstack/scenarios/made-bytes.ts';
+import { makeBytes } from '../openstack/scenarios/make-bytes.ts';
 import { createCluster } from './support/cluster.ts';
 import { startGatewayNode } from './support/gateway-node.ts';
 import { startGlanceSeeder } from './support/glance-seeder.ts';

@@ -5,7 +5,7 @@ import { afterAll, beforeAll, expect, test } from 'vitest';
 import { fetchImage, type FetchToFileReport } from '../../packages/daemon/src/features/fetch/fetch-image.ts';
 import { showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { countWrongBytes, makeImages } from '../../packages/storm/src/toolkit/images.ts';
-import type { MadeImage } from '../../packages/storm/src/toolkit/images.ts';
+import type { GeneratedImage } from '../../packages/storm/src/toolkit/images.ts';
 import { describeWithGlance } from '../glance/describe-with-glance.ts';
 import { startGlance } from '../glance/start-glance.ts';
 import type { Glance } from '../glance/start-glance.ts';
@@ -15,7 +15,7 @@ import type { Cluster, Member } from './support/cluster.ts';
 describeWithGlance('nodes before a real Glance', () => {
   let cluster: Cluster;
   let glance: Glance;
-  let images: readonly MadeImage[];
+  let images: readonly GeneratedImage[];
   let first: Member;
   const ids: string[] = [];
   const originFlags = (): string[] => ['--origin', 'glance', '--origin-url', glance.url];

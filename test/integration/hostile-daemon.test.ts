@@ -167,9 +167,9 @@ function createAttacker(seed: number, host: NovaHost, writer: DiskWriter): () =>
   const calls: readonly (() => Promise<unknown>)[] = [
     () => writer.setAside(instance(), { 'x-auth-token': pick([user.token, user.token, 'wrong']) }),
     () => writer.setAside(pick(instances), { 'x-auth-token': user.token }),
-    () => writer.lookAtDisks({ snapshot: image(), instance: instance() }),
-    () => writer.lookAtBase({ image: image(), request: 'req', instance: instance() }),
-    () => writer.lookAtBaseImage({ image: image() }),
+    () => writer.inspectDisks({ snapshot: image(), instance: instance() }),
+    () => writer.inspectBase({ image: image(), request: 'req', instance: instance() }),
+    () => writer.inspectBaseImage({ image: image() }),
     () => writer.replaceLink({ ...fileOf(name()), ...link() }),
     () => writer.checkLink({ ...link(), mayRemove: true }),
     () => writer.abandonLink({ ...link(), isReplaceable: true }),

@@ -9,20 +9,20 @@ import { createHash } from 'node:crypto';
 import { join } from 'node:path';
 import { messageOf } from '@quarry/runtime';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { createDraws } from '../corpus/draws.ts';
+import { createPrng } from '../corpus/prng.ts';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
 import { startCloud } from '../openstack/start-cloud.ts';
-import { addOutages } from '../oracle/draw-operations.ts';
-import { drawSteps } from '../oracle/draw-steps.ts';
+import { addOutages } from '../oracle/generate-operations.ts';
+import { generateSteps } from '../oracle/generate-steps.ts';
 import { itemOf, OUTAGES, type Step } from '../oracle/model.ts';
-import { playStep } from '../oracle/play-step.ts';
-import type { Tally } from '../oracle/play-step.ts';
+import { runStep } from '../oracle/run-step.ts';
+import type { Tally } from '../oracle/run-step.ts';
 import { withDeletedImage, withSnapshot } from '../oracle/repair-steps.ts';
 import { createPlainHosts, createQuarryHost, MODES } from '../oracle/start-hosts.ts';
 import type { Mode } from '../oracle/start-hosts.ts';
 import { startNovaCompute } from '../oracle/start-nova-compute.ts';
 import { startServersApi } from '../oracle/start-servers-api.ts';
-import { mountTightDisk, playOnTightDisk } from '../oracle/tight-disk.ts';
+import { mountTightDisk, runOnTightDisk } from '../oracle/tight-disk.ts';
 import { World } from '../oracle/world.ts';
 import type { Site } from '../oracle/world.ts';
 import { describeIf } from '../setup/describe-with.ts';
@@ -67,10 +67,10 @@ const REPAIRS = {
 
 /** Two actions of a sequence begin while the node is down. The usual seeds have none: one test has all outages instead. */
 function stepsOf(seed: number): readonly Step[] {
-  if (Object.values(USUAL_SEEDS).flat().includes(seed)) return drawSteps(seed);
-  const draws = createDraws(seed, 2);
+  if (Object.values(USUAL_SEEDS).flat().includes(seed)) return generateSteps(seed);
+  const draws = createPrng(seed, 2);
   const drawOutage = () => itemOf(OUTAGES, draws.below(OUTAGES.length));
-  return addOutages(drawSteps(seed), [drawOutage(), drawOutage()], draws);
+  return addOutages(generateSteps(seed), [drawOutage(), drawOutage()], draws);
 }
 
 const newTally = (): Tally => {
@@ -86,7 +86,7 @@ async function findDifference(site: Site, steps: readonly Step[], tally: Tally):
   try {
     for (const step of steps) {
       played.push(`  ${played.length + 1}. ${JSON.stringify(step).replaceAll('"', '')}`);
-      await playStep(world, step, tally);
+      await runStep(world, step, tally);
     }
     tally.links += await world.check({ isChecked: async () => false });
     return undefined;
@@ -98,7 +98,7 @@ async function findDifference(site: Site, steps: readonly Step[], tally: Tally):
 }
 
 test('a seed gives the same steps on every machine', () => {
-  const steps = JSON.stringify([1, 2, 3].map(drawSteps));
+  const steps = JSON.stringify([1, 2, 3].map(generateSteps));
   expect(createHash('sha256').update(steps).digest('hex').slice(0, 16)).toBe('da0675c49e3408ec');
 });
 
@@ -196,7 +196,7 @@ function playSequences(isOwn: (index: number) => boolean, tallies: Record<Mode, 
         const world = new World({ ...withQuarry, hosts: [tightHost, hosts[1]], snapshotPath });
         onTestFinished(() => world.clear());
         const tally = newTally();
-        await playOnTightDisk(world, disk, seed, tally);
+        await runOnTightDisk(world, disk, seed, tally);
         expect(tally.prepared).toBe(prepared);
       },
     );
@@ -204,8 +204,8 @@ function playSequences(isOwn: (index: number) => boolean, tallies: Record<Mode, 
     if (seedsOf(mode) !== USUAL_SEEDS.whole) return;
     test('an action that begins in any outage of the node ends as with Nova alone', { concurrent: false }, async () => {
       const tally = newTally();
-      const calm = drawSteps(11).map((step) => ({ ...step, fault: undefined }));
-      expect(await findDifference(withQuarry, addOutages(calm, OUTAGES, createDraws(1)), tally)).toBeUndefined();
+      const calm = generateSteps(11).map((step) => ({ ...step, fault: undefined }));
+      expect(await findDifference(withQuarry, addOutages(calm, OUTAGES, createPrng(1)), tally)).toBeUndefined();
       expect(new Set(Object.keys(tally.outages))).toEqual(new Set(OUTAGES));
     });
   };

@@ -10,7 +10,7 @@ import { describeWithGlance } from '../glance/describe-with-glance.ts';
 import { startGlance } from '../glance/start-glance.ts';
 import type { Glance } from '../glance/start-glance.ts';
 import { readAccessLog, readsOfImageData } from '../openstack/access-log.ts';
-import { makeBytes } from '../openstack/scenarios/made-bytes.ts';
+import { makeBytes } from '../openstack/scenarios/make-bytes.ts';
 import { createCluster } from './support/cluster.ts';
 import type { Cluster } from './support/cluster.ts';
 import { startGatewayNode } from './support/gateway-node.ts';

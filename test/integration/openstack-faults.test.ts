@@ -6,7 +6,7 @@ import { afterAll, beforeAll, expect, test } from 'vitest';
 import { showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
 import { createHttpCaller } from '../openstack/http-caller.ts';
-import { makeBytes } from '../openstack/scenarios/made-bytes.ts';
+import { makeBytes } from '../openstack/scenarios/make-bytes.ts';
 import { startCloud } from '../openstack/start-cloud.ts';
 import type { Cloud } from '../openstack/start-cloud.ts';
 import { createCluster } from './support/cluster.ts';

@@ -6,7 +6,7 @@ import { afterAll, beforeAll, expect, test } from 'vitest';
 import { readAccessLog, readsOfImageData } from '../openstack/access-log.ts';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
 import { startNovaClient, type NovaClient, type NovaImages } from '../openstack/nova-client.ts';
-import { makeBytes } from '../openstack/scenarios/made-bytes.ts';
+import { makeBytes } from '../openstack/scenarios/make-bytes.ts';
 import { startCloud, type Cloud } from '../openstack/start-cloud.ts';
 import { createCluster, type Cluster } from './support/cluster.ts';
 import { hasSigned, startGatewayNode, type GatewayNode } from './support/gateway-node.ts';
@@ -63,7 +63,7 @@ describeWithOpenStack('hosts with façades before a real Glance', () => {
   const sentByGlance = async (images: readonly string[], from = 0): Promise<number> => {
     const requests = (await readAccessLog(cloud.glance)).slice(from);
     const reads = images.flatMap((id) => readsOfImageData(requests, id));
-    return reads.reduce((sum, { answerBytes }) => sum + answerBytes, 0);
+    return reads.reduce((sum, { responseBytes }) => sum + responseBytes, 0);
   };
 
   beforeAll(async () => {

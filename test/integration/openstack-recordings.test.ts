@@ -3,7 +3,7 @@ import { afterAll, beforeAll, expect, test } from 'vitest';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
 import { startNovaClient, type NovaClient } from '../openstack/nova-client.ts';
 import { startRecorder, type Recorder } from '../openstack/recording/start-recorder.ts';
-import { playScenario, type Played } from '../openstack/scenarios/play-scenario.ts';
+import { runScenario, type ScenarioResult } from '../openstack/scenarios/run-scenario.ts';
 import { scenarios } from '../openstack/scenarios/scenarios.ts';
 import { startCloud, type Cloud } from '../openstack/start-cloud.ts';
 import { createCluster, type Cluster } from './support/cluster.ts';
@@ -41,8 +41,8 @@ describeWithOpenStack('Quarry is not told from Glance', () => {
 
   for (const scenario of scenarios) {
     test(scenario.title, async () => {
-      const play = (recorder: Recorder): Promise<Played> =>
-        playScenario(scenario, { cloud, nova, recorder, dir: cluster.root, imageSizeCap });
+      const play = (recorder: Recorder): Promise<ScenarioResult> =>
+        runScenario(scenario, { cloud, nova, recorder, dir: cluster.root, imageSizeCap });
       const straight = await play(toGlance);
       expect(straight.statuses).toBe(scenario.statuses);
       expect((await play(throughQuarry)).transcript).toEqual(straight.transcript);

@@ -71,7 +71,7 @@ describeWithOpenStack('quarry prefetch --popular', () => {
   };
   const storeBytes = async (name?: Name): Promise<number> => {
     const reads = readsOfImageData(await readAccessLog(cloud.glance), name && images[name].id);
-    return reads.reduce((sum, { answerBytes }) => sum + answerBytes, 0);
+    return reads.reduce((sum, { responseBytes }) => sum + responseBytes, 0);
   };
   const readMetric = async (member: Member, name: string): Promise<number> => {
     const line = (await member.client.call(showMetrics)).split('\n').find((one) => one.startsWith(`${name} `));

@@ -199,7 +199,7 @@ describeWith(['python3-nova', 'qemu-utils', 'Landlock'], 'raw images', () => {
     const owner = below(2) ? publicScope : dedupScope('project:a');
     const seeded = await withoutQemu.seed(name, file, { format: 'qcow2', dedupScope: owner });
     const before = withoutQemu.cache.usage().presentBytes;
-    await vi.waitUntil(() => !withoutQemu.maker().isMaking(imageRef(name)), { timeout: 60_000, interval: 1 });
+    await vi.waitUntil(() => !withoutQemu.builder().isBuilding(imageRef(name)), { timeout: 60_000, interval: 1 });
     vi.unstubAllEnvs();
     const rawImage = await withoutQemu.rawImageOf(name);
     if (rawImage) {

@@ -8,7 +8,7 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import type { StormEstimate } from '../../packages/dedup/src/scan/estimate-storm.ts';
 import type { ScanReport } from '../../packages/dedup/src/scan/scan-tally.ts';
 import { makeImages } from '../../packages/storm/src/toolkit/images.ts';
-import type { MadeImage } from '../../packages/storm/src/toolkit/images.ts';
+import type { GeneratedImage } from '../../packages/storm/src/toolkit/images.ts';
 import { uniqueBytes } from '../dedup/unique-chunks.ts';
 import { describeWithGlance } from '../glance/describe-with-glance.ts';
 import { startGlance } from '../glance/start-glance.ts';
@@ -16,7 +16,7 @@ import type { Glance } from '../glance/start-glance.ts';
 import { runQuarry } from './support/cluster.ts';
 
 let dir = '';
-let images: readonly MadeImage[] = [];
+let images: readonly GeneratedImage[] = [];
 beforeAll(async () => {
   dir = await mkdtemp(join(tmpdir(), 'quarry-scan-test-'));
   images = await makeImages({ dir: join(dir, 'store'), seed: 5, baseBytes: 2 ** 22, snapshots: 3 });

@@ -6,7 +6,7 @@ import { createGlanceClient } from '../glance/glance-client.ts';
 import { startGlance } from '../glance/start-glance.ts';
 import type { Glance } from '../glance/start-glance.ts';
 import { readAccessLog, readsOfImageData } from '../openstack/access-log.ts';
-import { makeBytes } from '../openstack/scenarios/made-bytes.ts';
+import { makeBytes } from '../openstack/scenarios/make-bytes.ts';
 import { createCluster, runQuarry } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
 import { startGlanceSeeder } from './support/glance-seeder.ts';
@@ -25,7 +25,7 @@ describeWithGlance('an instance that was shelved on a host that is gone', () => 
   let other: GatewayNode;
   const presentBytes = async (node: Member): Promise<number> => (await node.client.call(showStatus)).cache.presentBytes;
   const sentByGlance = async (id: string): Promise<number> =>
-    readsOfImageData(await readAccessLog(glance), id).reduce((sum, { answerBytes }) => sum + answerBytes, 0);
+    readsOfImageData(await readAccessLog(glance), id).reduce((sum, { responseBytes }) => sum + responseBytes, 0);
   const start = (name: string, ...flags: string[]): Promise<GatewayNode> =>
     startGatewayNode(cluster, name, glance.url, ['--bootstrap', seeder.address, ...flags]);
   const shelve = async (node: GatewayNode, name: string): Promise<{ readonly id: string; readonly bytes: Buffer }> => {

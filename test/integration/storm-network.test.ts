@@ -4,7 +4,7 @@ import { afterEach, expect, it } from 'vitest';
 import { createTestNetwork } from '../../packages/storm/src/network/test-network.ts';
 import type { Place, TestNetwork } from '../../packages/storm/src/network/test-network.ts';
 import { describeWithNetwork } from '../../packages/storm/test/network/describe-with-network.ts';
-import { canReach, sendWithoutEnd, transfer } from '../../packages/storm/test/network/probes.ts';
+import { canReach, sendContinuously, transfer } from '../../packages/storm/test/network/probes.ts';
 import { MBIT, stormOf } from '../../packages/storm/test/network/storm-of.ts';
 import type { SmallStorm } from '../../packages/storm/test/network/storm-of.ts';
 
@@ -24,7 +24,7 @@ describeWithNetwork('a network of namespaces', () => {
     const network = await make({ zones: [2, 1], mbit: 20, originMbit: 80, uplinkMbit: 24 });
     await network.shape({ signal });
     await network.setLinkFactor(2, 0.25, { signal });
-    const stop = await sendWithoutEnd(network.origin, network.hosts);
+    const stop = await sendContinuously(network.origin, network.hosts);
     const look = async (): Promise<Look> => {
       const fromMs = systemClock.now();
       const bytes = await Promise.all(network.hosts.map(receivedBy));

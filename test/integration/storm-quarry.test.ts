@@ -7,8 +7,8 @@ import type { Lifecycle } from '@quarry/runtime';
 import { expandScenario, scenarioFrom } from '@quarry/scenario';
 import type { Storm } from '@quarry/scenario';
 import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from 'vitest';
-import type { Attempt } from '../../packages/storm/src/contestant.ts';
-import { createQuarry } from '../../packages/storm/src/contestants/quarry.ts';
+import type { MethodRun } from '../../packages/storm/src/download-method.ts';
+import { createQuarry } from '../../packages/storm/src/methods/quarry.ts';
 import { startLoadTestGlance } from '../../packages/storm/src/glance/load-test-glance.ts';
 import { createTestNetwork } from '../../packages/storm/src/network/test-network.ts';
 import type { TestNetwork } from '../../packages/storm/src/network/test-network.ts';
@@ -39,7 +39,7 @@ ${more}`;
 };
 
 interface Played {
-  readonly attempt: Attempt;
+  readonly attempt: MethodRun;
   readonly images: SourceImages;
   readonly network: TestNetwork;
   readonly directory: string;
@@ -91,7 +91,7 @@ describeWithNetwork('Quarry in a storm', () => {
   test('the same image everywhere: every byte is right, hosts send it to each other, and a killed host comes back', async () => {
     const played = await prepare(stormOf(''));
     expect(await Promise.all([0, 1, 2, 3].map((host) => played.unshelve(host)))).toEqual([0, 0, 0, 0]);
-    const { sources, explanation, causes } = await played.attempt.account({ signal });
+    const { sources, explanation, causes } = await played.attempt.stats({ signal });
     const total = Object.values(sources ?? {}).reduce((sum, bytes) => sum + bytes, 0);
     expect(total).toBe(4 * 4 * 2 ** 20);
     expect(sources?.peer).toBeGreaterThan(0);
@@ -115,6 +115,6 @@ describeWithNetwork('Quarry in a storm', () => {
     expect(await Promise.all([0, 1].map((host) => played.unshelve(host)))).toEqual([0, 0]);
     const withCommand = played.attempt.processes().filter(({ clientRssMiB = 0 }) => clientRssMiB > 0);
     expect(withCommand.map(({ host }) => host).toSorted((a = 0, b = 0) => a - b)).toEqual([0, 1]);
-    expect((await played.attempt.account({ signal })).causes).toHaveLength(2);
+    expect((await played.attempt.stats({ signal })).causes).toHaveLength(2);
   });
 });

@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { systemClock } from '@quarry/runtime';
 import { expect, test } from 'vitest';
 import { loadTestCli } from '../../packages/storm/src/main.ts';
-import type { ContestantResult, LoadTestResult } from '../../packages/storm/src/run/load-test-result.ts';
+import type { MethodResult, LoadTestResult } from '../../packages/storm/src/run/load-test-result.ts';
 import { describeWithNetwork } from '../../packages/storm/test/network/describe-with-network.ts';
 import { isInstalled } from '../setup/describe-with.ts';
 
@@ -34,14 +34,17 @@ describeWithNetwork('the default storm, with a tenth of its instances', () => {
   const canRun = isInstalled('qemu-utils') && isInstalled('e2fsprogs');
   test.runIf(canRun)('prepares right disks from the chunks of other hosts', { timeout: 600_000 }, async () => {
     await using directory = await mkdtempDisposable(join(tmpdir(), 'quarry-disk-'));
-    const file = join(directory.path, 'mission.toml');
-    const mission = await readFile(join(import.meta.dirname, '../../packages/scenario/scenarios/mission.toml'), 'utf8');
-    await writeFile(file, mission.replaceAll('count = 100', 'count = 10'));
+    const file = join(directory.path, 'reference-cloud.toml');
+    const referenceCloud = await readFile(
+      join(import.meta.dirname, '../../packages/scenario/scenarios/reference-cloud.toml'),
+      'utf8',
+    );
+    await writeFile(file, referenceCloud.replaceAll('count = 100', 'count = 10'));
     const small = ['--hosts', '4', '--scale', '1/256', '--link', '1Gbit/s'];
     const { code, out, err } = await runStorm(['--scenario', file, ...small, '--against', 'direct', '--json']);
     expect(code, out + err).toBe(0);
     const { played, contestants } = JSON.parse(out) as LoadTestResult;
-    const [quarry, direct] = contestants as readonly ContestantResult[];
+    const [quarry, direct] = contestants as readonly MethodResult[];
     expect(played.join('\n')).toMatch(/30 different images.*30 snapshots.*ext4.*have shelved 30 snapshots/s);
     expect(err).toContain('quarry prepared 30 of 30 disks');
     for (const contestant of [quarry, direct]) {

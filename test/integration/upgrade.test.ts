@@ -19,7 +19,7 @@ import { createGlanceClient } from '../glance/glance-client.ts';
 import { startGlance } from '../glance/start-glance.ts';
 import type { Glance } from '../glance/start-glance.ts';
 import { readAccessLog, readsOfImageData } from '../openstack/access-log.ts';
-import { makeBytes } from '../openstack/scenarios/made-bytes.ts';
+import { makeBytes } from '../openstack/scenarios/make-bytes.ts';
 import { createCluster, daemonScript, flagWords, runQuarry } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
 import { knows } from './support/gateway-node.ts';

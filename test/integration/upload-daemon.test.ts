@@ -4,7 +4,7 @@ import http from 'node:http';
 import { afterEach, beforeEach, describe, expect, onTestFinished, test } from 'vitest';
 import { startUploadGlance, type UploadGlance } from '../../packages/gateway/test/upload/support/upload-glance.ts';
 import { blocks } from '../../packages/gateway/test/upload/support/upload-gateway.ts';
-import { uploadLikeNova, type RawAnswer } from '../../packages/gateway/test/upload/support/upload-like-nova.ts';
+import { uploadLikeNova, type RawResponse } from '../../packages/gateway/test/upload/support/upload-like-nova.ts';
 import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
 import { createCluster, type Cluster, type Member } from './support/cluster.ts';
 import { hasSigned, knows, startGatewayNode } from './support/gateway-node.ts';
@@ -39,7 +39,7 @@ describe('an upload through a daemon', () => {
   });
   const show = async (id: string, requestId: string): Promise<unknown> =>
     (await fetch(`http://127.0.0.1:${port}/v2/images/${id}`, { headers: nova(requestId) })).json();
-  const put = (id: string, requestId: string): Promise<RawAnswer> =>
+  const put = (id: string, requestId: string): Promise<RawResponse> =>
     uploadLikeNova({
       url: `http://127.0.0.1:${port}`,
       path: `/v2/images/${id}/file`,

@@ -11,7 +11,7 @@ import { describeWithGlance } from '../glance/describe-with-glance.ts';
 import { startGlance } from '../glance/start-glance.ts';
 import type { Glance } from '../glance/start-glance.ts';
 import { readAccessLog } from '../openstack/access-log.ts';
-import { makeBytes } from '../openstack/scenarios/made-bytes.ts';
+import { makeBytes } from '../openstack/scenarios/make-bytes.ts';
 import { createCluster } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
 

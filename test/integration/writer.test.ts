@@ -38,7 +38,7 @@ function suite(commandOf: (writer: readonly string[], socketPath: string) => rea
 
   test('places a disk, and leaves it to Nova when it stops', async () => {
     await host.spawn();
-    expect(await writer.lookAtDisks({ snapshot, instance })).toMatchObject({ isSpawning: true, suspects: [] });
+    expect(await writer.inspectDisks({ snapshot, instance })).toMatchObject({ isSpawning: true, suspects: [] });
     const raw = Buffer.alloc(2 ** 20, 'the disk');
     await host.lock(snapshot);
     await writer.place(await placementOf(host.nova, raw), { onBuilt: () => void host.download() });

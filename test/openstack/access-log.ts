@@ -14,7 +14,7 @@ export interface LoggedRequest {
   readonly path: string;
   readonly status: number;
   /** Response size including headers, so a few hundred bytes more than the body. */
-  readonly answerBytes: number;
+  readonly responseBytes: number;
 }
 
 /** A uWSGI worker logs one line in this format after each response. */
@@ -38,7 +38,7 @@ export async function readAccessLog({ url, logFile, workers }: LoggingGlance): P
     for (const [, worker, method = '', path = '', status, bytes] of (await readFile(logFile, 'utf8')).matchAll(LINE)) {
       if (path === mark) marked.add(worker);
       if (!path.startsWith(MARK_PATH))
-        requests.push({ method, path, status: Number(status), answerBytes: Number(bytes) });
+        requests.push({ method, path, status: Number(status), responseBytes: Number(bytes) });
     }
     if (marked.size === workers) return requests;
   }

@@ -3,7 +3,7 @@ import { chunksOf } from '../glance/glance-client.ts';
 
 /** A raw HTTP client that does not retry, follow redirects, decompress responses or reject error statuses. */
 export interface HttpCaller {
-  call(method: string, path: string, what?: HttpRequest): Promise<HttpAnswer>;
+  call(method: string, path: string, what?: HttpRequest): Promise<HttpResponse>;
   close(): void;
 }
 
@@ -13,7 +13,7 @@ export interface HttpRequest {
   readonly body?: string | Buffer | readonly Buffer[];
 }
 
-export interface HttpAnswer {
+export interface HttpResponse {
   readonly status: number;
   readonly headers: IncomingHttpHeaders;
   readonly body: Buffer;
@@ -30,14 +30,14 @@ export function createHttpCaller(url: string): HttpCaller {
       // Requests with a body use their own connection. Glance closes the connection if it has not read the body,
       // sometimes only after the next request has been sent.
       const own = body === undefined ? undefined : new Agent({ keepAlive: true, maxSockets: 1 });
-      const answer = await new Promise<HttpAnswer>((resolve, reject) => {
+      const response = await new Promise<HttpResponse>((resolve, reject) => {
         const { hostname, port } = new URL(url);
-        const outgoing = request({ agent: own ?? agent, hostname, port, method, path, headers }, (answer) => {
+        const outgoing = request({ agent: own ?? agent, hostname, port, method, path, headers }, (response) => {
           const parts: Buffer[] = [];
-          answer.on('data', (part: Buffer) => parts.push(part));
-          answer.on('error', reject);
-          answer.on('end', () => {
-            resolve({ status: answer.statusCode ?? 0, headers: answer.headers, body: Buffer.concat(parts) });
+          response.on('data', (part: Buffer) => parts.push(part));
+          response.on('error', reject);
+          response.on('end', () => {
+            resolve({ status: response.statusCode ?? 0, headers: response.headers, body: Buffer.concat(parts) });
           });
         });
         outgoing.on('error', reject);
@@ -53,7 +53,7 @@ export function createHttpCaller(url: string): HttpCaller {
         return outgoing.flushHeaders();
       });
       own?.destroy();
-      return answer;
+      return response;
     },
     close: () => agent.destroy(),
   };

@@ -11,8 +11,8 @@ const tests = join(import.meta.dirname, '../../deploy/nova-plugin/tests');
  * variables that make Nova load the plugin.
  */
 export async function installNovaPlugin(directory: string): Promise<Readonly<Record<string, string>>> {
-  const words = ['-m', 'pip', 'install', '--quiet', '--no-index', '--target', directory, makeWheel(directory)];
-  await promisify(execFile)('/usr/bin/python3', words);
+  const args = ['-m', 'pip', 'install', '--quiet', '--no-index', '--target', directory, makeWheel(directory)];
+  await promisify(execFile)('/usr/bin/python3', args);
   await cp(tests, join(directory, 'tests'), { recursive: true });
   return { PYTHONPATH: directory, PYTHONDONTWRITEBYTECODE: '1', QUARRY_NOVA_CONF: '/dev/null' };
 }

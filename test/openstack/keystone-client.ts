@@ -14,7 +14,7 @@ export interface KeystoneClient {
   call(identity: Identity, method: string, path: string, body?: unknown): Promise<unknown>;
 }
 
-interface TokenAnswer {
+interface TokenResponse {
   readonly token: { readonly user: { readonly id: string }; readonly project: { readonly id: string } };
 }
 
@@ -42,7 +42,7 @@ export function createKeystoneClient(url: string): KeystoneClient {
           },
         },
       );
-      const { token } = (await response.json()) as TokenAnswer;
+      const { token } = (await response.json()) as TokenResponse;
       return {
         userId: token.user.id,
         projectId: token.project.id,

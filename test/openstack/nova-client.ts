@@ -70,7 +70,7 @@ export class NovaError extends Error {
   }
 }
 
-interface Answer {
+interface Reply {
   readonly ready?: true;
   readonly id?: number;
   readonly result?: unknown;
@@ -94,33 +94,33 @@ export async function startNovaClient(
     cwd: dir,
     stdio: ['pipe', 'pipe', 'pipe'],
   });
-  const waiting = new Map<number | 'ready', { resolve(answer: Answer): void; reject(error: Error): void }>();
-  let lastWords = '';
-  child.stderr.on('data', (text: Buffer) => (lastWords = (lastWords + text.toString()).slice(-4000)));
+  const waiting = new Map<number | 'ready', { resolve(reply: Reply): void; reject(error: Error): void }>();
+  let stderrTail = '';
+  child.stderr.on('data', (text: Buffer) => (stderrTail = (stderrTail + text.toString()).slice(-4000)));
   child.stdin.on('error', () => {}); // the process has exited, which the 'close' handler reports
   const exited = new Promise<void>((resolve) => {
     child.once('close', () => {
-      for (const call of waiting.values()) call.reject(new Error(`the Nova client exited: ${lastWords}`));
+      for (const call of waiting.values()) call.reject(new Error(`the Nova client exited: ${stderrTail}`));
       resolve();
     });
   });
-  const answered = (key: number | 'ready'): Promise<Answer> =>
+  const awaitReply = (key: number | 'ready'): Promise<Reply> =>
     new Promise((resolve, reject) => waiting.set(key, { resolve, reject }));
   createInterface({ input: child.stdout }).on('line', (line) => {
-    const answer = JSON.parse(line) as Answer;
-    const key = answer.id ?? 'ready';
-    waiting.get(key)?.resolve(answer);
+    const reply = JSON.parse(line) as Reply;
+    const key = reply.id ?? 'ready';
+    waiting.get(key)?.resolve(reply);
     waiting.delete(key);
   });
-  await answered('ready');
+  await awaitReply('ready');
   let lastId = 0;
   return {
     at(endpoint, identity, config = {}) {
       const call = async (what: string, parameters: object): Promise<unknown> => {
         lastId += 1;
-        const answer = answered(lastId);
+        const reply = awaitReply(lastId);
         child.stdin.write(`${JSON.stringify({ id: lastId, do: what, endpoint, identity, config, ...parameters })}\n`);
-        const { result, error } = await answer;
+        const { result, error } = await reply;
         if (error) throw new NovaError(error.class, error.message);
         return result;
       };

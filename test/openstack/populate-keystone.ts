@@ -13,8 +13,11 @@ export async function populateKeystone(keystone: KeystoneClient): Promise<void> 
   const { roles } = (await keystone.call(admin, 'GET', '/roles')) as { roles: { id: string; name: string }[] };
   const roleIds = new Map(roles.map(({ id, name }) => [name, id]));
   const create = async (kind: string, what: Record<string, string>): Promise<string> => {
-    const made = (await keystone.call(admin, 'POST', `/${kind}s`, { [kind]: what })) as Record<string, { id: string }>;
-    return made[kind]?.id ?? '';
+    const created = (await keystone.call(admin, 'POST', `/${kind}s`, { [kind]: what })) as Record<
+      string,
+      { id: string }
+    >;
+    return created[kind]?.id ?? '';
   };
   const projectIds = new Map<string, string>();
   for (const { user, project, roles: granted } of GRANTS) {

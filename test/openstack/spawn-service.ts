@@ -20,14 +20,14 @@ export interface Service {
   readonly dir: string;
   readonly environment?: Readonly<Record<string, string>>;
   /** Text that the service logs once it is accepting connections. */
-  readonly readyWords: string;
+  readonly readyText: string;
   readonly logFile: string;
   readonly signal?: AbortSignal | undefined;
 }
 
 /** Starts a service and resolves when it is ready. */
 export async function spawnService(service: Service): Promise<ServiceProcess> {
-  const { command, args, dir, environment, readyWords, logFile, signal } = service;
+  const { command, args, dir, environment, readyText, logFile, signal } = service;
   signal?.throwIfAborted();
   // setpriv makes the kernel kill the service if this process dies.
   const child = spawn('/usr/bin/setpriv', ['--pdeathsig', 'KILL', command, ...args], {
@@ -53,12 +53,12 @@ export async function spawnService(service: Service): Promise<ServiceProcess> {
 
   const ready = new Promise<void>((resolve, reject) => {
     let tail = '';
-    const look = (text: Buffer): void => {
+    const onOutput = (text: Buffer): void => {
       tail = (tail + text.toString()).slice(-4000);
-      if (tail.includes(readyWords)) resolve();
+      if (tail.includes(readyText)) resolve();
     };
-    child.stdout.on('data', look);
-    child.stderr.on('data', look);
+    child.stdout.on('data', onOutput);
+    child.stderr.on('data', onOutput);
     child.once('error', reject);
     void exited.then(() => reject(new Error(`${command} exited before it was ready. Last log output:\n${tail}`)));
     signal?.addEventListener('abort', () => reject(signal.reason), { once: true });

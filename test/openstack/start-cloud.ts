@@ -32,9 +32,9 @@ export interface StartCloudOptions {
 }
 
 export async function startCloud({ dir, glanceConfig = '' }: StartCloudOptions): Promise<Cloud> {
-  const answer = await fetch(process.env.QUARRY_TEST_KEYSTONE ?? ''); // see test/setup/shared-keystone.ts
-  const url = await answer.text();
-  if (!answer.ok) throw new Error(`Keystone did not start: ${url}`);
+  const response = await fetch(process.env.QUARRY_TEST_KEYSTONE ?? ''); // see test/setup/shared-keystone.ts
+  const url = await response.text();
+  if (!response.ok) throw new Error(`Keystone did not start: ${url}`);
   const keystone = { url, ...createKeystoneClient(url) };
   const glanceDir = join(dir, 'glance');
   const extraConfig = withKeystone(keystone.url) + glanceConfig;

@@ -27,8 +27,8 @@ export interface Keystone extends KeystoneClient, ServiceProcess {
 /** Starts Keystone. The caller must stop it and delete `dir`. */
 export async function startKeystone(dir: string): Promise<Keystone> {
   const layout = await writeKeystoneConfig(dir, await findFreePort());
-  const manage = (...words: string[]): Promise<unknown> =>
-    run('/usr/bin/keystone-manage', [...layout.configArguments, ...words], { env: serviceEnvironment(dir) });
+  const manage = (...args: string[]): Promise<unknown> =>
+    run('/usr/bin/keystone-manage', [...layout.configArguments, ...args], { env: serviceEnvironment(dir) });
   // Keystone commits on one connection while reading on another, which SQLite supports only in WAL mode.
   const database = new DatabaseSync(layout.database);
   database.exec('PRAGMA journal_mode=WAL');
@@ -57,7 +57,7 @@ async function spawnKeystone(dir: string): Promise<Keystone> {
         args: [...server, ...close, ...application],
         dir,
         environment: { OS_KEYSTONE_CONFIG_DIR: layout.configDir },
-        readyWords: 'spawned uWSGI worker',
+        readyText: 'spawned uWSGI worker',
         logFile,
       });
       const url = `http://127.0.0.1:${port}/v3`;

@@ -27,7 +27,7 @@ export interface Mounts {
   path(inside: string): string;
 }
 
-interface Workplace {
+interface Workspace {
   readonly mounts: Mounts;
   /** Path for temporary files. */
   readonly scratch: string;
@@ -81,7 +81,7 @@ export async function encodeImage(content: Content, format: Format, scratch: str
 }
 
 /** Writes an extent to a disk the way a guest would. */
-export async function writeAsGuest(disk: string, extent: Extent, { scratch, mounts }: Workplace): Promise<void> {
+export async function writeAsGuest(disk: string, extent: Extent, { scratch, mounts }: Workspace): Promise<void> {
   await writeFile(scratch, bytesOfExtent(extent));
   const source = extent.pattern === 0 ? '-z' : `-s ${scratch}`;
   const write = `write ${source} ${extent.offset} ${extent.bytes}`;
@@ -125,7 +125,7 @@ export async function checkQcow2(
   what: string,
   path: string,
   content: Content,
-  { scratch, mounts }: Workplace,
+  { scratch, mounts }: Workspace,
 ): Promise<void> {
   await rm(scratch, { force: true }); // avoids the sync that ext4 performs when a file is truncated and rewritten
   await runToEnd([...mounts.prefix, 'qemu-img', 'convert', '-f', 'qcow2', '-O', 'raw', path, scratch]);

@@ -35,7 +35,7 @@ export interface Fault {
   /**
    * If true, Nova pauses at a `call` event until the victim has restarted. Otherwise Nova continues during the restart.
    */
-  readonly isBackAtOnce?: boolean;
+  readonly waitsForRestart?: boolean;
   readonly event: 'call' | 'file' | 'request' | 'end';
   readonly n: number;
 }

@@ -10,7 +10,7 @@ import type { Operation, StepOf } from './model.ts';
 import type { Host } from './start-hosts.ts';
 import type { World } from './world.ts';
 
-interface Scene {
+interface Context {
   readonly world: World;
   readonly host: Host;
   readonly seeder: Seeder;
@@ -45,7 +45,7 @@ export async function throttle({ site }: World): Promise<void> {
   );
 }
 
-const operations: Record<Operation, (scene: Scene) => Promise<unknown>> = {
+const operations: Record<Operation, (context: Context) => Promise<unknown>> = {
   async 'wipe-host'({ host, compare }) {
     await restartAfter(host, wipeData);
     await compare();
@@ -60,8 +60,8 @@ const operations: Record<Operation, (scene: Scene) => Promise<unknown>> = {
       }),
     );
   },
-  'wipe-seeder': (scene) => wipeSeeder(scene, []),
-  'wipe-all': (scene) => wipeSeeder(scene, scene.world.site.hosts),
+  'wipe-seeder': (context) => wipeSeeder(context, []),
+  'wipe-all': (context) => wipeSeeder(context, context.world.site.hosts),
   async chown({ host, compare }) {
     // Retry, because chown fails if Quarry renames a file while the command is running.
     const chown = (owner: string) => until(() => runToEnd(['chown', '-R', owner, host.instancesPath]).then(() => true));
@@ -98,7 +98,7 @@ const operations: Record<Operation, (scene: Scene) => Promise<unknown>> = {
  * Wipes the seeder. A lazy file's data is lost if both the seeder and Glance lose the image, in either order. So lazy
  * files of deleted images are completed before the wipe, and all others before the next step.
  */
-async function wipeSeeder({ world, seeder, compare }: Scene, wipedHosts: readonly Host[]): Promise<void> {
+async function wipeSeeder({ world, seeder, compare }: Context, wipedHosts: readonly Host[]): Promise<void> {
   const ids = world.imageIds;
   await untilComplete(
     world,
@@ -112,7 +112,7 @@ async function wipeSeeder({ world, seeder, compare }: Scene, wipedHosts: readonl
 }
 
 /** Runs `cleanUp` even if the comparison fails, because the next sequence reuses the same daemons. */
-async function withCleanUp(compare: Scene['compare'], cleanUp: () => unknown): Promise<void> {
+async function withCleanUp(compare: Context['compare'], cleanUp: () => unknown): Promise<void> {
   try {
     await compare();
   } finally {

@@ -10,7 +10,7 @@ import { runWithFault, type Attempt, type Outcome } from './run-with-fault.ts';
 import type { Host } from './start-hosts.ts';
 import type { Site } from './world.ts';
 
-interface Scene extends Abortable {
+interface Context extends Abortable {
   readonly host: Host;
   readonly seeder: Seeder;
   /** Starts the Nova call. Resolves, and aborts the signal, when the outage is allowed to end. */
@@ -48,10 +48,10 @@ export async function runInOutage(
   await host.start();
   const { error } = await outcome.promise;
   await host.settle();
-  return { error, hasWaited, isHit: error?.includes('a failed unshelve has left a disk') === true };
+  return { error, hasWaited, faultFired: error?.includes('a failed unshelve has left a disk') === true };
 }
 
-const outages: Record<Outage, (scene: Scene) => Promise<unknown>> = {
+const outages: Record<Outage, (context: Context) => Promise<unknown>> = {
   async stopped({ host, act }) {
     await host.stopDaemon();
     await act();

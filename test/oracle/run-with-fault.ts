@@ -18,7 +18,7 @@ export interface Outcome {
   /** The reason the call failed, or undefined if it succeeded. */
   readonly error: string | undefined;
   /** Whether the fault's event occurred and its victim was killed. */
-  readonly isHit: boolean;
+  readonly faultFired: boolean;
 }
 
 /**
@@ -31,16 +31,16 @@ export async function runWithFault(
   { call, host, identity, fault }: Attempt,
 ): Promise<Outcome> {
   const settings = { instancesPath: host.instancesPath, endpoint: host.endpoint(), identity };
-  if (!fault) return { error: await nova.run(call, settings), isHit: false };
+  if (!fault) return { error: await nova.run(call, settings), faultFired: false };
 
   let killed: Promise<void> | undefined;
   let restarted: Promise<unknown> | undefined;
-  const killVictim = async ({ victim, isBackAtOnce } = fault): Promise<void> => {
+  const killVictim = async ({ victim, waitsForRestart } = fault): Promise<void> => {
     if (victim === 'nova') return nova.kill();
     await (victim === 'seeder' ? seeder?.kill() : host.kill(victim));
     restarted = Promise.all([seeder?.start(), host.start()]); // Nova may block on a lazy file
     restarted.catch(() => {}); // awaited below
-    if (isBackAtOnce) await restarted;
+    if (waitsForRestart) await restarted;
   };
   const kill = (): Promise<void> => (killed ??= killVictim());
   let events = 0;
@@ -74,5 +74,5 @@ export async function runWithFault(
   }
   await killed;
   await restarted;
-  return { error, isHit: killed !== undefined };
+  return { error, faultFired: killed !== undefined };
 }

@@ -102,9 +102,9 @@ export async function createQuarryHost(cluster: Cluster, name: string, options: 
     return node;
   };
   const startWriter = async (): Promise<void> => {
-    const words = ['writer', '--listen', socket, '--nova-set', `instances_path=${instancesPath}`];
-    words.push('--unshelve-nova', novaUrl);
-    writer = startProcess('writer', [process.execPath, daemonScript, ...words], { prefix: fuse?.prefix ?? [] });
+    const args = ['writer', '--listen', socket, '--nova-set', `instances_path=${instancesPath}`];
+    args.push('--unshelve-nova', novaUrl);
+    writer = startProcess('writer', [process.execPath, daemonScript, ...args], { prefix: fuse?.prefix ?? [] });
     await Promise.race([until(() => isListening(socket)), writer.fails]);
   };
   const startDaemon = async (moreFlags: readonly string[]): Promise<void> => {

@@ -31,7 +31,7 @@ const FLAVOR_MICROVERSION = 47;
 
 export async function startServersApi(users: readonly Identity[]): Promise<ServersApi> {
   const servers = new Map<string, Server>();
-  const answer = ({ url = '', headers }: IncomingMessage): readonly [number, object] => {
+  const handle = ({ url = '', headers }: IncomingMessage): readonly [number, object] => {
     if (/^\/v2[.]1\/?$/.test(url)) return [200, { version: { id: 'v2.1', min_version: '2.1', version: '2.93' } }];
     const user = users.find(({ token }) => token === headers['x-auth-token']);
     if (!user) return [401, { error: { code: 401, title: 'Unauthorized' } }];
@@ -52,7 +52,7 @@ export async function startServersApi(users: readonly Identity[]): Promise<Serve
   };
   const listener = createServer((request, response) => {
     void Promise.resolve(api.onRequest?.()).then(() => {
-      const [status, body] = answer(request);
+      const [status, body] = handle(request);
       response.writeHead(status, { 'content-type': 'application/json' }).end(JSON.stringify(body));
     });
   });

@@ -6,10 +6,10 @@ import { join } from 'node:path';
 import { runToEnd } from '@quarry/storm';
 import { expect } from 'vitest';
 import { evictPacks, showStatus } from '../../packages/daemon/src/control/control-api.ts';
-import { createDraws } from '../corpus/draws.ts';
+import { createPrng } from '../corpus/prng.ts';
 import { createCluster, type Cluster } from '../integration/support/cluster.ts';
 import { MIB, type Step } from './model.ts';
-import { playStep, type Tally } from './play-step.ts';
+import { runStep, type Tally } from './run-step.ts';
 import type { World } from './world.ts';
 
 /** Size of the unused image that fills the cache. */
@@ -46,7 +46,7 @@ export async function mountTightDisk({ root, keyFile }: Cluster, prefix: readonl
  * Runs a boot, a shelve, an unshelve and two concurrent downloads on host 0, each with only slightly more free space
  * than stock Nova needs. The seed determines the sizes.
  */
-export async function playOnTightDisk(world: World, { cluster }: TightDisk, seed: number, tally: Tally): Promise<void> {
+export async function runOnTightDisk(world: World, { cluster }: TightDisk, seed: number, tally: Tally): Promise<void> {
   const { cloud, hosts, seeder } = world.site;
   const [host] = hosts;
   const guests = join(cluster.root, 'guests');
@@ -65,32 +65,32 @@ export async function playOnTightDisk(world: World, { cluster }: TightDisk, seed
     await action();
     await rm(guests);
   };
-  const playWithSpace = async (neededMib: number, step: Step): Promise<void> => {
+  const runWithSpace = async (neededMib: number, step: Step): Promise<void> => {
     await (await download()).arrayBuffer();
-    await withSpace(neededMib, () => playStep(world, step, tally));
+    await withSpace(neededMib, () => runStep(world, step, tally));
   };
-  const draws = createDraws(seed);
-  const imageMib = 16 + draws.below(96);
-  const changedMib = 1 + draws.below(96);
+  const prng = createPrng(seed);
+  const imageMib = 16 + prng.below(96);
+  const changedMib = 1 + prng.below(96);
   const content = { sizeMib: DISK_MIB, extents: [{ offset: MIB, bytes: imageMib * MIB, pattern: 7 }] };
   const extent = { offset: (DISK_MIB / 2) * MIB, bytes: changedMib * MIB, pattern: 8 };
   const snapshotMib = imageMib + changedMib;
 
   const claims = { name: 'large' };
-  await playStep(world, { do: 'upload', owner: 'operator', host: 1, format: 'qcow2', content, claims }, tally);
-  await playStep(world, { do: 'seed', image: 0 }, tally);
+  await runStep(world, { do: 'upload', owner: 'operator', host: 1, format: 'qcow2', content, claims }, tally);
+  await runStep(world, { do: 'seed', image: 0 }, tally);
   // Nova needs twice the image size, because it keeps the downloaded file while converting it.
-  await playWithSpace(2 * imageMib, { do: 'create', owner: 'alice', image: 0, flavorMib: DISK_MIB, host: 0 });
-  await playStep(world, { do: 'write', instance: 0, extent }, tally);
-  await playWithSpace(snapshotMib, { do: 'shelve', instance: 0 });
-  await playStep(world, { do: 'seed', image: 1 }, tally);
-  await playWithSpace(2 * snapshotMib, { do: 'unshelve', instance: 0, host: 0, retryHost: 0 });
+  await runWithSpace(2 * imageMib, { do: 'create', owner: 'alice', image: 0, flavorMib: DISK_MIB, host: 0 });
+  await runStep(world, { do: 'write', instance: 0, extent }, tally);
+  await runWithSpace(snapshotMib, { do: 'shelve', instance: 0 });
+  await runStep(world, { do: 'seed', image: 1 }, tally);
+  await runWithSpace(2 * snapshotMib, { do: 'unshelve', instance: 0, host: 0, retryHost: 0 });
 
   // There is space for the first download and its cached chunks, but the chunks must be released for the second.
   await host.daemon().client.call(evictPacks, { maxBytes: 0 });
   await withSpace(2 * UNUSED_MIB, async () => {
-    const answers = [await download(), await download()];
-    for (const [index, { body }] of [...answers.entries()].reverse()) {
+    const responses = [await download(), await download()];
+    for (const [index, { body }] of [...responses.entries()].reverse()) {
       const path = join(cluster.root, `download-${index}`);
       await writeFile(path, body ?? '');
       expect(unused.bytes.equals(await readFile(path))).toBe(true);

@@ -13,7 +13,7 @@ export default async function offerKeystone(): Promise<() => Promise<void>> {
   let directory: string | undefined;
   let starting: Promise<Keystone> | undefined;
   const server = createServer((_, response) => {
-    starting ??= mkdtemp(join(tmpdir(), 'quarry-keystone-')).then((made) => startKeystone((directory = made)));
+    starting ??= mkdtemp(join(tmpdir(), 'quarry-keystone-')).then((created) => startKeystone((directory = created)));
     starting.then(
       ({ url }) => response.end(url),
       (error: unknown) => response.writeHead(500).end(String(error)),

@@ -11,17 +11,17 @@ import { createServer } from 'node:tls';
 /** A hostname that never resolves. The server certificates are valid for this name and for 127.0.0.1. */
 export const API_NAME = 'api.invalid';
 
-export interface Authority {
+export interface TestCa {
   /** The CA certificate in PEM format. */
   readonly pem: string;
   readonly server: { readonly key: Buffer; readonly cert: Buffer };
 }
 
 /** Creates a CA and a server certificate signed by it. Requires `openssl`. */
-export function createCa(name: string): Authority {
+export function createCa(name: string): TestCa {
   const cwd = mkdtempSync(join(tmpdir(), 'quarry-authority-'));
   const newKey = 'req -x509 -days 2 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256';
-  const openssl = (words: string) => execFileSync('openssl', `${newKey} ${words}`.split(' '), { cwd, stdio: 'ignore' });
+  const openssl = (args: string) => execFileSync('openssl', `${newKey} ${args}`.split(' '), { cwd, stdio: 'ignore' });
   const read = (file: string): Buffer => readFileSync(join(cwd, file));
   try {
     openssl(`-subj /CN=${name} -keyout ca.key -out ca.crt`);
@@ -33,9 +33,9 @@ export function createCa(name: string): Authority {
   }
 }
 
-export async function startTlsFront(targetUrl: string, first: Authority) {
+export async function startTlsFront(targetUrl: string, first: TestCa) {
   const sockets = new Set<Socket>();
-  const listen = async ({ server: keys }: Authority, port: number, host: string) => {
+  const listen = async ({ server: keys }: TestCa, port: number, host: string) => {
     const started = createServer(keys, (outer) => {
       const inner = connect(Number(new URL(targetUrl).port), '127.0.0.1');
       pipeline(outer, inner, outer, () => {}); // either side may close first
@@ -55,9 +55,9 @@ export async function startTlsFront(targetUrl: string, first: Authority) {
     port,
     url: `https://127.0.0.1:${port}`,
     /** Closes all connections and listens again with the server certificate from the given CA. */
-    async restart(authority: Authority, host = '127.0.0.1'): Promise<void> {
+    async restart(ca: TestCa, host = '127.0.0.1'): Promise<void> {
       await stop();
-      server = await listen(authority, port, host);
+      server = await listen(ca, port, host);
     },
     [Symbol.asyncDispose]: stop,
   };

@@ -37,10 +37,10 @@ export async function startCeph(dir: string, lifecycle: Lifecycle): Promise<Ceph
     await promisify(execFile)(command, args, { cwd: dir, env, timeout: COMMAND_TIMEOUT_MS });
   };
   /** Starts a daemon and resolves at its first log line. The next Ceph command blocks until the daemon is ready. */
-  const start = async (command: string, ...words: string[]): Promise<void> => {
+  const start = async (command: string, ...extraArgs: string[]): Promise<void> => {
     const logFile = join(dir, `${command}.log`);
-    const args = ['-d', ...words];
-    const daemon = await spawnService({ command, args, dir, environment, logFile, readyWords: 'ceph version' });
+    const args = ['-d', ...extraArgs];
+    const daemon = await spawnService({ command, args, dir, environment, logFile, readyText: 'ceph version' });
     lifecycle.onClose(command, () => daemon.stop());
   };
 
@@ -63,8 +63,8 @@ export async function startCeph(dir: string, lifecycle: Lifecycle): Promise<Ceph
     async sentBytes() {
       const socket = connect(join(dir, 'osd.asok'));
       socket.write('{"prefix":"perf dump","logger":"osd"}\0');
-      const answer = (await buffer(socket)).subarray(LENGTH_BYTES).toString();
-      return (JSON.parse(answer) as { osd: { op_out_bytes: number } }).osd.op_out_bytes;
+      const response = (await buffer(socket)).subarray(LENGTH_BYTES).toString();
+      return (JSON.parse(response) as { osd: { op_out_bytes: number } }).osd.op_out_bytes;
     },
     async startRadosgw() {
       const user = '--uid glance --secret test';

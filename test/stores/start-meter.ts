@@ -18,12 +18,12 @@ export interface Meter {
 export async function startMeter(glanceUrl: string): Promise<Meter> {
   const server = createServer({ keepAliveTimeout: 0 }, (request, response) => {
     const { method, headers, url = '' } = request;
-    const upstream = sendRequest(glanceUrl + url, { method, headers, agent: false }, (answer) => {
-      const status = answer.statusCode ?? 502;
-      response.writeHead(status, answer.rawHeaders);
+    const upstream = sendRequest(glanceUrl + url, { method, headers, agent: false }, (upstreamResponse) => {
+      const status = upstreamResponse.statusCode ?? 502;
+      response.writeHead(status, upstreamResponse.rawHeaders);
       const isDownload = method === 'GET' && url.endsWith('/file') && status < 300;
-      if (isDownload) relay(meter, answer, response).catch(() => response.destroy());
-      else answer.pipe(response);
+      if (isDownload) relay(meter, upstreamResponse, response).catch(() => response.destroy());
+      else upstreamResponse.pipe(response);
     });
     upstream.on('error', () => response.destroy());
     response.on('close', () => upstream.destroy());
@@ -40,11 +40,11 @@ export async function startMeter(glanceUrl: string): Promise<Meter> {
   return meter;
 }
 
-async function relay(meter: Meter, answer: IncomingMessage, response: ServerResponse): Promise<void> {
+async function relay(meter: Meter, upstreamResponse: IncomingMessage, response: ServerResponse): Promise<void> {
   const startMs = clock.now();
   const maxBytes = meter.breaksAfterBytes.shift() ?? Infinity;
   let sentBytes = 0;
-  for await (const block of answer as AsyncIterable<Buffer>) {
+  for await (const block of upstreamResponse as AsyncIterable<Buffer>) {
     sentBytes += block.length;
     meter.sentBytes += block.length;
     await new Promise((resolve) => response.write(block, resolve));

@@ -94,18 +94,19 @@ export async function openStoreSite({ glance, ceph }: Store): Promise<StoreSite>
 }
 
 export async function statusOf(url: string, request: RequestInit): Promise<number> {
-  const answer = await fetch(url, request);
-  await answer.arrayBuffer();
-  return answer.status;
+  const response = await fetch(url, request);
+  await response.arrayBuffer();
+  return response.status;
 }
 
 /** Downloads the image on all hosts concurrently and asserts that each receives the correct data. */
 export async function download(hosts: readonly GatewayNode[], { id, bytes }: Image): Promise<void> {
   const downloadOn = async ({ url }: GatewayNode): Promise<void> => {
-    const answer = await fetch(`${url}/v2/images/${id}/file`);
-    expect(bytes.equals(Buffer.from(await answer.arrayBuffer())), `body of the HTTP ${answer.status} response`).toBe(
-      true,
-    );
+    const response = await fetch(`${url}/v2/images/${id}/file`);
+    expect(
+      bytes.equals(Buffer.from(await response.arrayBuffer())),
+      `body of the HTTP ${response.status} response`,
+    ).toBe(true);
   };
   await Promise.all(hosts.map(downloadOn));
 }

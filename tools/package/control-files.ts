@@ -90,7 +90,7 @@ if [ -d /run/systemd/system ]; then systemctl stop quarry.slice || true; fi
 rm -rf /run/quarry-base-files /usr/lib/quarry/lib.current /usr/lib/quarry/lib.??????`;
 
 /** Returns the contents of the .deb's control files, keyed by file name. */
-export function controlFiles({ version, architecture, installedKib }: ControlFacts): Readonly<Record<string, string>> {
+export function controlFiles({ version, architecture, installedKib }: ControlFields): Readonly<Record<string, string>> {
   return {
     control: `Package: quarry
 Version: ${version}
@@ -152,7 +152,7 @@ fi
   };
 }
 
-export interface ControlFacts {
+export interface ControlFields {
   readonly version: string;
   /** Debian architecture name: amd64 or arm64. */
   readonly architecture: string;

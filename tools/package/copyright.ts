@@ -25,9 +25,9 @@ License: Node.js
  /usr/share/doc/quarry/node.LICENSE.gz.
 `,
     ...modules.map(
-      ({ name, version, licence }) => `Files: usr/lib/quarry/lib/*
+      ({ name, version, licenseId }) => `Files: usr/lib/quarry/lib/*
 Copyright: the authors of ${name}
-License: ${licence.replaceAll(/[()]/g, '')}
+License: ${licenseId.replaceAll(/[()]/g, '')}
  ${name} ${version}: the license distributed with this module is reproduced verbatim in
  /usr/share/doc/quarry/modules.LICENSES.gz.
 `,
@@ -36,14 +36,14 @@ License: ${licence.replaceAll(/[()]/g, '')}
 }
 
 /** Concatenates the license texts distributed with the modules. */
-export function licenceTexts(modules: readonly InstalledModule[]): string {
+export function licenseTexts(modules: readonly InstalledModule[]): string {
   return modules
-    .map(({ name, version, licence, texts }) => {
+    .map(({ name, version, licenseId, texts }) => {
       const output =
         texts.length > 0
           ? texts.join('\n')
           : 'This module does not include a license file. The standard text of its license applies.\n';
-      return `==== ${name} ${version}: ${licence}\n\n${output.replaceAll('\r', '')}\n`;
+      return `==== ${name} ${version}: ${licenseId}\n\n${output.replaceAll('\r', '')}\n`;
     })
     .join('\n');
 }
@@ -51,7 +51,7 @@ export function licenceTexts(modules: readonly InstalledModule[]): string {
 export interface InstalledModule {
   readonly name: string;
   readonly version: string;
-  readonly licence: string;
+  readonly licenseId: string;
   /** Hash of the module's npm tarball, from package-lock.json: `sha512-BASE64`. */
   readonly integrity: string;
   /** Full text of each license and notice file, including those of libraries vendored in the module. */
@@ -88,5 +88,5 @@ function describe(directory: string, integrity: string): InstalledModule {
       /(^|\/)(licen[cs]e|notice|copying)[^/]*(?<![.][cm]?[jt]s|[.]map)$/i.test(file) && !file.includes('node_modules/'),
   );
   const texts = files.sort().map((file) => readFileSync(join(directory, file), 'utf8'));
-  return { name, version, licence: license, integrity, texts };
+  return { name, version, licenseId: license, integrity, texts };
 }

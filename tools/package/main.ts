@@ -73,15 +73,15 @@ export function makeRpm(directory: string, { isSmall = true } = {}): Promise<str
     try {
       // Rocky Linux uses a different directory for zsh completions.
       renameSync(join(stage, 'usr/share/zsh/vendor-completions'), join(stage, 'usr/share/zsh/site-functions'));
-      const licence = 'usr/share/licenses/quarry/LICENSE';
-      mkdirSync(join(stage, licence, '..'), { recursive: true });
-      cpSync(join(root, 'LICENSE'), join(stage, licence));
+      const licensePath = 'usr/share/licenses/quarry/LICENSE';
+      mkdirSync(join(stage, licensePath, '..'), { recursive: true });
+      cpSync(join(root, 'LICENSE'), join(stage, licensePath));
       const spec = join(work, 'quarry.spec');
       write(spec, specFile(stage, version, isSmall));
       mkdirSync(directory, { recursive: true });
       const defines = { _topdir: work, _rpmdir: directory, _rpmfilename: '%{name}-%{version}-%{release}.%{arch}.rpm' };
-      const words = Object.entries(defines).flatMap(([name, value]) => ['--define', `${name} ${value}`]);
-      execFileSync('rpmbuild', ['-bb', '--quiet', '--target', architecture, ...words, spec], {
+      const args = Object.entries(defines).flatMap(([name, value]) => ['--define', `${name} ${value}`]);
+      execFileSync('rpmbuild', ['-bb', '--quiet', '--target', architecture, ...args, spec], {
         env: environment,
         stdio: ['ignore', 'ignore', 'inherit'],
       });

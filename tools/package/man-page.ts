@@ -93,15 +93,15 @@ function option({ flags, description }: Option): string {
 }
 
 /** Escapes a paragraph for troff, making sure that no line starts with a control character. */
-function text(words: string): string {
-  return words
+function text(source: string): string {
+  return source
     .split('\n')
     .map((line) => escape(line.trim()).replace(/^(?=[.'])/, '\\&'))
     .join('\n');
 }
 
-function escape(words: string): string {
-  return words
+function escape(source: string): string {
+  return source
     .replaceAll('\\', '\\e')
     .replaceAll('-', '\\-')
     .replaceAll('’', '\\(cq')

@@ -9,7 +9,7 @@ export const SBOM_PATH = 'usr/share/doc/quarry/sbom.cdx.json';
 
 const NODE_PATH = 'usr/lib/quarry/bin/node';
 /** Keys of `process.versions` that do not refer to libraries. */
-const NO_LIBRARIES = new Set(['node', 'modules', 'napi', 'cldr', 'tz', 'unicode']);
+const NON_LIBRARY_KEYS = new Set(['node', 'modules', 'napi', 'cldr', 'tz', 'unicode']);
 
 interface Contents {
   /** Root of the package's staged file tree. */
@@ -38,13 +38,13 @@ export function sbom({ stage, version, date, modules, binaries }: Contents): str
       licenses: [{ expression: 'MIT' }],
       hashes: hashesOf(NODE_PATH),
       components: Object.entries(versions)
-        .filter(([name, number]) => !NO_LIBRARIES.has(name) && number !== '')
+        .filter(([name, number]) => !NON_LIBRARY_KEYS.has(name) && number !== '')
         .map(([name, number]) => ({ type: 'library', name, version: number })),
     },
     ...modules.map((module) => ({
       type: 'library',
       ...identify('npm', module.name, module.version),
-      licenses: [{ expression: module.licence }],
+      licenses: [{ expression: module.licenseId }],
       hashes: module.integrity.split(' ').map((hash) => {
         const [, bits, digest = ''] = /^sha(\d+)-(.+)$/.exec(hash) ?? [];
         return { alg: `SHA-${bits}`, content: Buffer.from(digest, 'base64').toString('hex') };

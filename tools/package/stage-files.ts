@@ -22,7 +22,7 @@ import { createProgram } from '../../packages/daemon/src/program/run-cli.ts';
 import { version as releaseVersion } from '../../packages/daemon/src/version.ts';
 import { daemonEnvironment } from '../../packages/storm/src/toolkit/start-daemon.ts';
 import { makeBundle } from '../bundle.ts';
-import { copyright, licenceTexts, modulesOf } from './copyright.ts';
+import { copyright, licenseTexts, modulesOf } from './copyright.ts';
 import { manPages } from './man-page.ts';
 import { sbom, SBOM_PATH } from './sbom.ts';
 
@@ -72,7 +72,7 @@ export async function withStagedFiles<T>(use: (staged: StagedFiles) => T): Promi
   const version = versionAt(date);
   const directory = mkdtempSync(join(tmpdir(), 'quarry-package-'));
   try {
-    await layOut(directory, node, date, version);
+    await stageFiles(directory, node, date, version);
     return use({ directory, version, date, environment: { ...process.env, SOURCE_DATE_EPOCH: epoch } });
   } finally {
     rmSync(directory, { recursive: true, force: true });
@@ -84,7 +84,7 @@ function versionAt(date: Date): string {
   return `${releaseVersion}+${date.toISOString().slice(0, 19).replaceAll(/\D/g, '')}`;
 }
 
-async function layOut(stage: string, node: string, date: Date, version: string): Promise<void> {
+async function stageFiles(stage: string, node: string, date: Date, version: string): Promise<void> {
   chmodSync(stage, 0o755);
   const home = join(stage, 'usr/lib/quarry');
   const sources = await makeBundle(home);
@@ -121,7 +121,7 @@ async function layOut(stage: string, node: string, date: Date, version: string):
   const program = createProgram({
     clock: systemClock,
     signal: new AbortController().signal,
-    stopLater: () => {},
+    extendShutdownTimeout: () => {},
     terminal: () => createTerminal({ out: process.stdout, err: process.stderr }, systemClock, { isJson: false }),
   });
   for (const [name, page] of manPages(program, date.toISOString().slice(0, 10)))
@@ -136,7 +136,7 @@ async function layOut(stage: string, node: string, date: Date, version: string):
   zip(join(doc, 'node.LICENSE.gz'), readText(join(node, 'LICENSE')));
   zip(
     join(doc, 'modules.LICENSES.gz'),
-    `${licenceTexts(modules)}\n==== Apache-2.0\n\n${readText(join(root, 'LICENSE'))}`,
+    `${licenseTexts(modules)}\n==== Apache-2.0\n\n${readText(join(root, 'LICENSE'))}`,
   );
   for (const page of filesBelow(join(root, 'docs')).filter((name) => name.endsWith('.md')))
     zip(join(doc, `${page}.gz`), readText(join(root, 'docs', page)));
@@ -237,6 +237,6 @@ function readJson(path: string): unknown {
   return JSON.parse(readText(path));
 }
 
-function git(...words: readonly string[]): string {
-  return execFileSync('git', ['-c', 'safe.directory=*', ...words], { cwd: root, encoding: 'utf8' }).trim();
+function git(...args: readonly string[]): string {
+  return execFileSync('git', ['-c', 'safe.directory=*', ...args], { cwd: root, encoding: 'utf8' }).trim();
 }

@@ -1,7 +1,7 @@
 import { dirname, relative } from 'node:path';
 import { replaceLinks, type Repository, resolveLink, START_PAGE } from './links.ts';
 
-const PICTURE = /[.](svg|png|jpe?g|gif|webp)$/;
+const IMAGE_FILE = /[.](svg|png|jpe?g|gif|webp)$/;
 
 function pageNameOf(path: string): string {
   if (path === START_PAGE) return 'index.md';
@@ -23,15 +23,15 @@ function markdownOf(path: string, { files, read }: Repository): string {
  * and the paths of the images. Linked source files and directories also become pages, so the site does not depend on a
  * repository URL.
  */
-export function sitePages(repository: Repository): { pages: Map<string, string>; pictures: Set<string> } {
+export function sitePages(repository: Repository): { pages: Map<string, string>; images: Set<string> } {
   const pages = new Map<string, string>();
-  const pictures = new Set<string>();
+  const images = new Set<string>();
   const reached = new Set([START_PAGE]);
   for (const source of reached) {
     const text = replaceLinks(markdownOf(source, repository), (address) => {
       const { path, anchor } = resolveLink(source, address);
-      if (PICTURE.test(path)) {
-        pictures.add(path);
+      if (IMAGE_FILE.test(path)) {
+        images.add(path);
         return `/${path}`;
       }
       reached.add(path);
@@ -39,5 +39,5 @@ export function sitePages(repository: Repository): { pages: Map<string, string>;
     });
     pages.set(pageNameOf(source), text);
   }
-  return { pages, pictures };
+  return { pages, images };
 }

@@ -39,7 +39,7 @@ export const PRIVATE_FILE = 0o600;
  * Creates the cache directory if necessary and checks its format version, without modifying other programs' files.
  * LevelDB fails on a file system that cannot sync directories, so in that case the index is placed in `fallbackIndex`.
  */
-export async function openCacheDirectory(path: string, spareIndex = ''): Promise<CacheDirectory> {
+export async function openCacheDirectory(path: string, fallbackIndex = ''): Promise<CacheDirectory> {
   const parts = {
     index: join(path, 'index'),
     packs: join(path, 'packs'),
@@ -51,8 +51,8 @@ export async function openCacheDirectory(path: string, spareIndex = ''): Promise
     await checkFormat(path);
     await chmod(path, PRIVATE_DIRECTORY);
     for (const part of Object.values(parts)) await makeDirectory(part, { mode: PRIVATE_DIRECTORY });
-    if (!(await syncDirectory(path)) && spareIndex !== '') {
-      await makeSpareIndex((parts.index = spareIndex));
+    if (!(await syncDirectory(path)) && fallbackIndex !== '') {
+      await createFallbackIndex((parts.index = fallbackIndex));
     }
   } catch (error) {
     throw directoryError(error, path);
@@ -60,7 +60,7 @@ export async function openCacheDirectory(path: string, spareIndex = ''): Promise
   return { path, ...parts };
 }
 
-async function makeSpareIndex(path: string): Promise<void> {
+async function createFallbackIndex(path: string): Promise<void> {
   try {
     await makeDirectory(dirname(path), { mode: 0o755 });
     await makeDirectory(path, { mode: PRIVATE_DIRECTORY });

@@ -3,7 +3,7 @@ export interface CacheOptions {
   /** The cache directory, which is created if missing. Only one process can use it at a time. */
   readonly directory: string;
   /** Directory for the index if the cache's file system cannot hold it. Its contents may be lost on any restart. */
-  readonly spareIndex?: string;
+  readonly fallbackIndex?: string;
   /**
    * Whether to retain a pack's descriptor when its chunks are evicted. A seeder needs this because it serves the
    * descriptors of all signed images.
@@ -34,7 +34,7 @@ export interface CacheOptions {
   /** Disk space that packs must leave free, so that the index can always be written. */
   readonly reserveBytes?: number;
   /** The free-space reserve as a fraction of the file system, 0 to 1. The larger of this and `reserveBytes` applies. */
-  readonly reservePart?: number;
+  readonly reserveFraction?: number;
   /** Size of LevelDB's write buffer. LevelDB may use twice this much memory. */
   readonly indexWriteBufferBytes?: number;
 }
@@ -42,7 +42,7 @@ export interface CacheOptions {
 export type CacheSettings = Required<CacheOptions>;
 
 export const cacheDefaults: Readonly<Omit<CacheSettings, 'directory'>> = Object.freeze({
-  spareIndex: '',
+  fallbackIndex: '',
   keepsDescriptors: false,
   syncBytes: 2 ** 30,
   syncDelayMs: 500,
@@ -53,7 +53,7 @@ export const cacheDefaults: Readonly<Omit<CacheSettings, 'directory'>> = Object.
   maxOpenFiles: 256,
   descriptorCacheBytes: 32 * 2 ** 20,
   reserveBytes: 64 * 2 ** 20,
-  reservePart: 0,
+  reserveFraction: 0,
   indexWriteBufferBytes: 8 * 2 ** 20,
 });
 
@@ -62,7 +62,7 @@ export const cacheDefaults: Readonly<Omit<CacheSettings, 'directory'>> = Object.
  * @throws TypeError for an unknown option or an invalid number
  */
 export function cacheSettings(options: CacheOptions): CacheSettings {
-  const { directory, spareIndex: _index, keepsDescriptors: _keeps, ...tuning } = options;
+  const { directory, fallbackIndex: _index, keepsDescriptors: _keeps, ...tuning } = options;
   if (typeof directory !== 'string' || directory === '') throw new TypeError('the cache directory is required');
   for (const [name, value] of Object.entries(tuning)) {
     if (!Object.hasOwn(cacheDefaults, name)) throw new TypeError(`unknown cache option ${name}`);

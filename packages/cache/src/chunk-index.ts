@@ -76,8 +76,8 @@ export function createChunkIndex(deps: ChunkIndexDeps): ChunkIndex {
         const own = isAdded ? packLocations(pack, first, digests) : undefined;
         // If this is the only pack in its dedup scope, there are no existing entries to read. Packs added later wait
         // for this update.
-        const isAlone = countIn(pack.dedupScope) === 1 && findByNumber(pack.number) === pack;
-        const entries = isAlone ? [] : await database.findMany(keys);
+        const isOnlyPack = countIn(pack.dedupScope) === 1 && findByNumber(pack.number) === pack;
+        const entries = isOnlyPack ? [] : await database.findMany(keys);
         const writes = keys.map((key, i) => ({ key, value: withOthers(entries[i], pack.number, own?.[i]) }));
         await database.write(writes, { isDurable: false });
       });

@@ -1,12 +1,12 @@
 import { fstatSync } from 'node:fs';
 import type { FileHandle } from 'node:fs/promises';
 import { addChunk, addRun, createChunkSet, intersect, type ChunkRun, type ChunkSet } from '@quarry/content';
-import { stampOf, type Comparison, type Comparisons } from '@quarry/runtime';
+import { stampOf, type Verification, type VerificationCache } from '@quarry/runtime';
 import type { KnownPack } from './known-pack.ts';
 
 /**
  * Tracks which chunks in a pack file this process has written or verified. These chunks need not be hashed again as
- * long as nothing else modifies the file (see `Comparisons`). Every `file` argument is the pack file, never an image
+ * long as nothing else modifies the file (see `VerificationCache`). Every `file` argument is the pack file, never an image
  * file.
  */
 export interface ComparedChunks {
@@ -16,12 +16,12 @@ export interface ComparedChunks {
    * Must be called before hashing chunks. Pass the chunks that matched their digests to the returned function. Never
    * rejects.
    */
-  beginPass(pack: KnownPack, file: FileHandle): Promise<(chunks: Iterable<number>) => void>;
+  beginVerification(pack: KnownPack, file: FileHandle): Promise<(chunks: Iterable<number>) => void>;
   /** Returns the chunks that currently need no verification, or undefined if there are none. */
   select(pack: KnownPack, file: FileHandle): ChunkSet | undefined;
   /** Invalidates the verification results of a pack, after corrupt chunks were found in it. */
   forget(pack: KnownPack): void;
-  readonly noteError: Comparisons['noteError'];
+  readonly noteError: VerificationCache['noteError'];
 }
 
 export interface OwnWrite extends Disposable {
@@ -32,8 +32,8 @@ export interface OwnWrite extends Disposable {
 interface Compared {
   readonly inode: bigint;
   readonly chunks: ChunkSet;
-  comparison: Comparison;
-  /** Number of writes in progress. The file stamp in `comparison` is stale while this is nonzero. */
+  verification: Verification;
+  /** Number of writes in progress. The file stamp in `verification` is stale while this is nonzero. */
   writers: number;
 }
 
@@ -43,7 +43,7 @@ interface Compared {
  */
 export const NOTHING_COMPARED: ComparedChunks = {
   beginWrite: () => ({ add() {}, [Symbol.dispose]() {} }),
-  beginPass: async () => () => {},
+  beginVerification: async () => () => {},
   select: () => undefined,
   forget() {},
   noteError() {},
@@ -56,10 +56,10 @@ export const NOTHING_COMPARED: ComparedChunks = {
 const statOf = ({ fd }: FileHandle) => fstatSync(fd, { bigint: true });
 
 /** The caller must have checked that the file system passes `hasReliableCtime`. */
-export function createComparedChunks(comparisons: Comparisons): ComparedChunks {
+export function createComparedChunks(verifications: VerificationCache): ComparedChunks {
   const packs = new WeakMap<KnownPack, Compared>();
-  const restart = (pack: KnownPack, inode: bigint, comparison: Comparison): Compared => {
-    const compared = { inode, chunks: createChunkSet(pack.chunkCount), comparison, writers: 0 };
+  const restart = (pack: KnownPack, inode: bigint, verification: Verification): Compared => {
+    const compared = { inode, chunks: createChunkSet(pack.chunkCount), verification, writers: 0 };
     packs.set(pack, compared);
     return compared;
   };
@@ -67,34 +67,35 @@ export function createComparedChunks(comparisons: Comparisons): ComparedChunks {
     beginWrite(pack, file) {
       const stats = statOf(file);
       const known = packs.get(pack);
-      const isValid = known?.inode === stats.ino && (known.writers > 0 || comparisons.holds(known.comparison, stats));
-      const compared = isValid ? known : restart(pack, stats.ino, comparisons.ofOwnFile(stats));
+      const isValid =
+        known?.inode === stats.ino && (known.writers > 0 || verifications.holds(known.verification, stats));
+      const compared = isValid ? known : restart(pack, stats.ino, verifications.ofOwnFile(stats));
       compared.writers += 1;
       return {
         add: ({ first, count }) => addRun(compared.chunks, first, count),
         [Symbol.dispose]() {
           compared.writers -= 1;
-          compared.comparison = { ...compared.comparison, stamp: stampOf(statOf(file)) };
+          compared.verification = { ...compared.verification, stamp: stampOf(statOf(file)) };
         },
       };
     },
-    async beginPass(pack, file) {
-      const comparison = await comparisons.beforePass(file);
+    async beginVerification(pack, file) {
+      const verification = await verifications.beforeScan(file);
       return (chunks) => {
         const stats = statOf(file);
         const known = packs.get(pack);
-        if (!comparison || !comparisons.holds(comparison, stats) || (known?.writers ?? 0) > 0) return;
-        const compared = known && comparisons.holds(known.comparison, stats) ? known : undefined;
-        const set = (compared ?? restart(pack, stats.ino, comparison)).chunks;
+        if (!verification || !verifications.holds(verification, stats) || (known?.writers ?? 0) > 0) return;
+        const compared = known && verifications.holds(known.verification, stats) ? known : undefined;
+        const set = (compared ?? restart(pack, stats.ino, verification)).chunks;
         for (const chunk of chunks) addChunk(set, chunk);
       };
     },
     select(pack, file) {
       const known = packs.get(pack);
-      if (known?.writers !== 0 || !comparisons.holds(known.comparison, statOf(file))) return undefined;
+      if (known?.writers !== 0 || !verifications.holds(known.verification, statOf(file))) return undefined;
       return intersect(known.chunks, pack.presence.durable);
     },
     forget: (pack) => void packs.delete(pack),
-    noteError: (error) => comparisons.noteError(error),
+    noteError: (error) => verifications.noteError(error),
   };
 }

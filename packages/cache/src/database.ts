@@ -60,7 +60,7 @@ const { repair } = Level as unknown as { readonly repair: (location: string) => 
 
 const SCAN_ENTRIES = 512;
 /** Allows one repair of the index, followed by one replacement. */
-const MAX_MENDS = 2;
+const MAX_RECOVERY_ATTEMPTS = 2;
 
 /**
  * Opens the index, or creates an empty one. A corrupt index, for example after a power failure, is repaired, or
@@ -83,12 +83,12 @@ export async function openDatabase(
     createIfMissing: !(await hasData(location)),
   });
   let damage: IndexDamage | undefined;
-  let isSick = false;
+  let needsReopen = false;
   let isDamaged = false;
   let isClosed = false;
   let active = 0;
   let onIdle: (() => void) | undefined;
-  let healing: Promise<void> | undefined;
+  let reopening: Promise<void> | undefined;
 
   const open = async (): Promise<void> => {
     if (!isDamaged) {
@@ -108,31 +108,31 @@ export async function openDatabase(
 
   // After a failed write, LevelDB's log may end in a partial record, which causes later records to be lost at the next
   // startup. After a failed sync, LevelDB rejects all writes. Reopening the database starts a new log and fixes both.
-  const heal = async (): Promise<void> => {
+  const closeAndOpen = async (): Promise<void> => {
     while (active > 0) await new Promise<void>((resolve) => (onIdle = resolve));
     try {
       await level.close();
       await open();
-      if (isSick) options.logger.info('reopened the cache index after a failure', { location });
-      isSick = false;
+      if (needsReopen) options.logger.info('reopened the cache index after a failure', { location });
+      needsReopen = false;
     } catch (error) {
-      isSick = true;
+      needsReopen = true;
       throw ioError(error, `reopening the index ${location}`, { location });
     }
   };
-  const reopen = (): Promise<void> => (healing ??= heal().finally(() => (healing = undefined)));
+  const reopen = (): Promise<void> => (reopening ??= closeAndOpen().finally(() => (reopening = undefined)));
   const use = async <T>(doing: string, work: () => Promise<T>): Promise<T> => {
     for (let attempt = 1; ; attempt += 1) {
       if (isClosed) throw closedError(location);
-      while (isSick || healing) await reopen();
+      while (needsReopen || reopening) await reopen();
       active += 1;
       try {
         return await work();
       } catch (error) {
-        if (attempt > MAX_MENDS || !openFailure(error).isDamaged)
+        if (attempt > MAX_RECOVERY_ATTEMPTS || !openFailure(error).isDamaged)
           throw ioError(error, `${doing} the index ${location}`, { location });
         isDamaged = true;
-        isSick = true; // reopening repairs it before the retry
+        needsReopen = true; // reopening repairs it before the retry
       } finally {
         active -= 1;
         if (active === 0) onIdle?.();
@@ -155,7 +155,7 @@ export async function openDatabase(
           }
           await batch.write({ sync: isDurable });
         } catch (error) {
-          isSick = true;
+          needsReopen = true;
           throw error;
         }
       });
@@ -182,7 +182,7 @@ export async function openDatabase(
     },
     async close() {
       isClosed = true;
-      await healing?.catch(() => {}); // already reported to the caller that triggered the reopen
+      await reopening?.catch(() => {}); // already reported to the caller that triggered the reopen
       await level.close();
     },
   };

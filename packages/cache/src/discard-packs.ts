@@ -29,11 +29,11 @@ export async function discardPacks(
     const pack = known.find(id);
     if (!pack) continue;
     const { presentBytes } = pack.presence;
-    const fate = await lifecycle.discard(pack);
-    if (fate === 'pinned') pinnedPacks.push(id);
-    if (fate === 'removed') removedPacks.push(id);
-    if (fate === 'referenced') referencedPacks.push(id);
-    if (fate === 'removed' || fate === 'referenced') bytes += presentBytes;
+    const outcome = await lifecycle.discard(pack);
+    if (outcome === 'pinned') pinnedPacks.push(id);
+    if (outcome === 'removed') removedPacks.push(id);
+    if (outcome === 'referenced') referencedPacks.push(id);
+    if (outcome === 'removed' || outcome === 'referenced') bytes += presentBytes;
   }
   // Deleting an image's data requires deleting its image file too. Packs in the file that are still needed are copied
   // out first, because Glance may not have their data anywhere else.

@@ -2,7 +2,7 @@ import { rm, stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { ImageCatalog, PackCache } from '@quarry/content';
 import { createLifecycle } from '@quarry/runtime';
-import type { Clock, Comparisons, FileNames, Logger } from '@quarry/runtime';
+import type { Clock, VerificationCache, FileNames, Logger } from '@quarry/runtime';
 import { openDatabase, openFailure } from './database.ts';
 import type { Database, IndexDamage } from './database.ts';
 import { createDiskImageCatalog } from './disk-image-catalog.ts';
@@ -44,7 +44,7 @@ export interface DiskCacheDeps {
   /**
    * Lets the cache remember which chunks it has verified. Without it, `OpenChunks.findDamaged` rereads them every time.
    */
-  readonly comparisons?: Comparisons | undefined;
+  readonly verifications?: VerificationCache | undefined;
   /**
    * Deletes any caller state that refers to the older-format cache being emptied. Runs while the cache lock is held,
    * and runs again if a crash interrupts the process of emptying the cache.
@@ -58,10 +58,10 @@ export interface DiskCacheDeps {
  */
 export async function createDiskCache(deps: DiskCacheDeps, options: CacheOptions): Promise<DiskCache> {
   const settings = cacheSettings(options);
-  const { clock, fileNames, comparisons } = deps;
+  const { clock, fileNames, verifications } = deps;
   const logger = deps.logger.child({ cache: settings.directory });
-  const directory = await openCacheDirectory(settings.directory, settings.spareIndex);
-  if (directory.index === settings.spareIndex) {
+  const directory = await openCacheDirectory(settings.directory, settings.fallbackIndex);
+  if (directory.index === settings.fallbackIndex) {
     const message =
       "the cache's file system cannot sync directories, so the index is stored elsewhere and pins are lost on reboot";
     logger.warn(message, { index: directory.index });
@@ -75,7 +75,7 @@ export async function createDiskCache(deps: DiskCacheDeps, options: CacheOptions
     lifecycle.onClose('the holder file', () => removeLockHolder(directory));
     await emptyOlderCache(directory, database, { logger, onEmptied: deps.onOlderCacheEmptied });
     await clearStages(directory);
-    const packs = await openDiskPackCache({ clock, logger, database, directory, fileNames, comparisons }, settings);
+    const packs = await openDiskPackCache({ clock, logger, database, directory, fileNames, verifications }, settings);
     lifecycle.onClose('the pack cache', () => packs.close());
     const images = createDiskImageCatalog({ database, logger, directory: directory.path });
     lifecycle.onClose('the image catalog', () => images.close());

@@ -15,7 +15,7 @@ import type { PackCacheParts } from './cache-parts.ts';
 import { recallHandles } from './known-pack.ts';
 import { unknownPackError } from './pack-table.ts';
 import type { KnownPack } from './known-pack.ts';
-import { startUpkeep } from './recover-packs.ts';
+import { startMaintenance } from './recover-packs.ts';
 import { bytesOfRun } from './pack-source.ts';
 import { findStrayFiles, verifyPacks } from './verify-packs.ts';
 import type { StrayFileUses } from './verify-packs.ts';
@@ -35,14 +35,14 @@ export async function openDiskPackCache(deps: PackCachePartsDeps, settings: Cach
   let closing: Promise<void> | undefined;
   const hasLostIndex = known.size === 0 && parts.unknown.length > 0;
 
-  const upkeep = startUpkeep(parts, calls, deps);
+  const maintenance = startMaintenance(parts, calls, deps);
   const uses: StrayFileUses = {
     isPack: (id) => lifecycle.isInUse(id),
     isStage: (path) => stages.hasFile(path),
     whileUnknown: (id, work) => lifecycle.whileUnknown(id, work),
   };
   const close = async (): Promise<void> => {
-    upkeep.stop();
+    maintenance.stop();
     const stopped = calls.stop();
     await recallHandles([...known.all()]);
     await stopped;
@@ -113,7 +113,7 @@ export async function openDiskPackCache(deps: PackCachePartsDeps, settings: Cach
     verify: ({ signal, onProgress } = {}) =>
       calls.run(signal, async () => {
         const check = (): void => calls.check(signal);
-        await upkeep.recovered;
+        await maintenance.recovered;
         const report = await verifyPacks(parts, [...known.all()], {
           totalBytes: known.presentBytes(),
           check,

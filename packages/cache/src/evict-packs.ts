@@ -184,7 +184,7 @@ function findVictims(parts: PlanParts, maxBytes: number, options: EvictionOption
   };
   // A raw image can end with a single-chunk pack that only the seeder stores. Evicting such a pack frees little space,
   // so it is evicted last.
-  const goesLast = ({ id, chunkCount }: KnownPack): boolean =>
+  const isEvictedLast = ({ id, chunkCount }: KnownPack): boolean =>
     protections.isWeaklyPinned(id) || (keepsDescriptors && chunkCount === 1);
   const evictable = keepsDescriptors ? known.cached() : known.all();
   const named = only && [...only].flatMap((id) => known.find(id) ?? []);
@@ -194,7 +194,7 @@ function findVictims(parts: PlanParts, maxBytes: number, options: EvictionOption
     bytes: packs.reduce((sum, pack) => sum + known.cachedBytesOf(pack), 0),
     usedAt: packs.reduce((latest, { usedAt }) => Math.max(latest, usedAt), 0),
     isProtected: packs.some(({ id, users }) => users > 0 || protections.isProtected(id) || isExcluded(id)),
-    isWeaklyPinned: packs.some(goesLast),
+    isWeaklyPinned: packs.some(isEvictedLast),
   }));
   // A limit of -1 ensures that packs listed in `only` are evicted even if they use no space.
   return planEviction(candidates, only ? -1 : maxBytes).victims.flat();

@@ -22,7 +22,7 @@ export interface FreeSpaceOptions {
   readonly directory: string;
   readonly reserveBytes: number;
   /** The reserve as a fraction of the file system, 0 to 1. The larger of this and `reserveBytes` applies. */
-  readonly reservePart: number;
+  readonly reserveFraction: number;
   /** Whether writes to this pack can ignore `reserveFraction`, and have to leave only `reserveBytes` free. */
   readonly mayUseReserve: (pack: PackId) => boolean;
   /** Evicts unused packs totaling at least `bytes`, or all unused packs if they total less. */
@@ -34,10 +34,10 @@ const RECHECK_BYTES = 16 * 2 ** 20;
  * Extra space to free on each eviction, as a fraction of the file system, so that the next writes do not trigger
  * another one.
  */
-const SLACK_PART = 0.01;
+const SLACK_FRACTION = 0.01;
 
 export function createFreeSpace(options: FreeSpaceOptions): FreeSpace {
-  const { directory, reserveBytes, reservePart, mayUseReserve, evict } = options;
+  const { directory, reserveBytes, reserveFraction, mayUseReserve, evict } = options;
   let freeBytes = 0;
   let reserved = reserveBytes;
   let slackBytes = 0;
@@ -49,8 +49,8 @@ export function createFreeSpace(options: FreeSpaceOptions): FreeSpace {
       throw ioError(error, `checking the free space in ${directory}`, { directory });
     });
     freeBytes = bavail * bsize;
-    reserved = Math.max(reserveBytes, reservePart * blocks * bsize);
-    slackBytes = SLACK_PART * blocks * bsize;
+    reserved = Math.max(reserveBytes, reserveFraction * blocks * bsize);
+    slackBytes = SLACK_FRACTION * blocks * bsize;
     trustedBytes = RECHECK_BYTES;
   };
   /** `keep` is re-evaluated after each statfs call, because the file system may have been resized. */

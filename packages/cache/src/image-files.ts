@@ -87,21 +87,21 @@ export function createImageFiles(
       run(image, signal, async (job) => {
         const found = await findFiles(parts, job);
         if (found.some(({ condition }) => condition === 'intact')) return;
-        const newcomers = () => firstPlaces(job).filter((newcomer) => absentPlaces(newcomer) !== undefined);
-        if (newcomers().next().done) return;
+        const packsToAssign = () => firstPlaces(job).filter((placedPack) => absentPlaces(placedPack) !== undefined);
+        if (packsToAssign().next().done) return;
         await withFillingFile(job, found, async (path) => {
-          for (const newcomer of newcomers()) await assignFile(newcomer, path);
+          for (const placedPack of packsToAssign()) await assignFile(placedPack, path);
         });
       }),
     linkImage: (image, { signal } = {}) =>
       run(image, signal, async (job) => {
         const found = await findFiles(parts, job);
         const finished = await findReusable(job, found);
-        if (finished !== undefined) return await giveName(parts, finished);
+        if (finished !== undefined) return await createLink(parts, finished);
         return await withFillingFile(job, found, async (path) => {
           await finishFile(parts, job, { path, ownInode: ownFiles.get(path) });
           ownFiles.delete(path);
-          return await giveName(parts, path);
+          return await createLink(parts, path);
         });
       }),
   };
@@ -160,7 +160,7 @@ async function inodeOf(file: FileHandle): Promise<string> {
  * file system.
  */
 async function checkFreeSpace(parts: PackCacheParts, { image, directory }: ImageJob, path: string): Promise<void> {
-  if (await isBesideCache(parts, path)) return;
+  if (await isOnCacheFileSystem(parts, path)) return;
   const { bavail, bsize } = await statfs(path);
   const freeBytes = bavail * bsize;
   const dataBytes = image.runs.reduce((sum, run) => sum + bytesOfRun(run.descriptor, run), 0);
@@ -170,7 +170,7 @@ async function checkFreeSpace(parts: PackCacheParts, { image, directory }: Image
   throw new CacheError('CACHE_DISK_FULL', message, { details: { directory, freeBytes }, canRetry: true });
 }
 
-async function isBesideCache({ directory }: PackCacheParts, path: string): Promise<boolean> {
+async function isOnCacheFileSystem({ directory }: PackCacheParts, path: string): Promise<boolean> {
   return (await stat(path)).dev === (await stat(directory.images)).dev;
 }
 
@@ -224,7 +224,7 @@ async function finishFile(
   const countLosses = (): number => packs.reduce((sum, { presence }) => sum + presence.lossCount, 0);
   const lossesBefore = countLosses();
   checkPresent(job);
-  if (await isBesideCache(parts, path))
+  if (await isOnCacheFileSystem(parts, path))
     await parts.freeSpace.reserve(findMissingBytes(job, path), [...job.packs.keys()]);
   // Use a separate handle, because the kernel reports a writeback error only once per handle and the next flush must
   // see the error too.
@@ -253,7 +253,7 @@ async function finishFile(
  * Creates a new hard link to a finished file and returns its path. The pack records are persisted first, so that no
  * later process treats the file as unfinished and writes to it.
  */
-async function giveName({ known, marks, batcher, fileNames }: PackCacheParts, path: string): Promise<string> {
+async function createLink({ known, marks, batcher, fileNames }: PackCacheParts, path: string): Promise<string> {
   for (const pack of known.inFile(path)) marks.noteWritten(pack);
   batcher.noteWritten(0);
   await batcher.sync();

@@ -20,7 +20,7 @@ const RESUME_WITHIN_MS = 600_000;
  * Minimum fraction of an image file that must belong to its packs, because the rest does not count toward the cache's
  * size limit.
  */
-const MIN_COUNTED_PART = 0.9;
+const MIN_COUNTED_FRACTION = 0.9;
 
 type Parts = Pick<
   PackCacheParts,
@@ -105,7 +105,7 @@ async function checkFile(parts: Parts, path: string): Promise<boolean> {
     return false;
   }
   known.linked.delete(path);
-  return await escapesBudget(parts, stats, known.inFile(path));
+  return await usesUncountedSpace(parts, stats, known.inFile(path));
 }
 
 /**
@@ -127,10 +127,14 @@ async function evictFile(parts: Parts, path: string): Promise<ReadonlySet<PackId
  * Whether an image file uses space that the size limit misses. The limit counts only pack data, and only the cache's
  * own file system is monitored.
  */
-async function escapesBudget({ directory, clock }: Parts, stats: Stats, packs: readonly KnownPack[]): Promise<boolean> {
+async function usesUncountedSpace(
+  { directory, clock }: Parts,
+  stats: Stats,
+  packs: readonly KnownPack[],
+): Promise<boolean> {
   // If the stat fails, assume the same file system so that the file is retained.
   const isElsewhere = stats.dev !== (await stat(directory.images).catch(() => stats)).dev;
   if (!isFinished(packs[0]?.presence.source)) return isElsewhere && clock.wallMs() - stats.mtimeMs > RESUME_WITHIN_MS;
   const countedBytes = packs.reduce((sum, { presence }) => sum + (presence.source?.placedBytes ?? 0), 0);
-  return isElsewhere || countedBytes < MIN_COUNTED_PART * BLOCK_BYTES * stats.blocks;
+  return isElsewhere || countedBytes < MIN_COUNTED_FRACTION * BLOCK_BYTES * stats.blocks;
 }

@@ -50,7 +50,7 @@ async function moveStaged(parts: PackCacheParts, pack: KnownPack, staged: Staged
     parts.files.markWritten(path);
     using ownWrite = parts.compared.beginWrite(pack, file.handle);
     ownWrite.add({ first: 0, count: pack.chunkCount });
-    pack.isAnchored = false; // the new directory entry must be synced
+    pack.isMetadataSynced = false; // the new directory entry must be synced
     markStaged(parts, pack, staged);
   };
   // From here on, piece writers wait until the file is in place and its chunks are marked present.

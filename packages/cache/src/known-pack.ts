@@ -25,7 +25,7 @@ export class KnownPack {
   /** While set, writers must wait for this promise before writing to the pack. */
   fileReady: Promise<void> | undefined;
   /** True once the descriptor and the pack's directory entries have been synced. */
-  isAnchored = false;
+  isMetadataSynced = false;
   /** Number of failed syncs. A write that started before the latest failure is treated as failed. */
   failures = 0;
   /** Set only while other threads hold the pack's file descriptors. */

@@ -1,6 +1,6 @@
 import type { PackId } from '@quarry/content';
 import { createFileNames, createSemaphore, hasReliableCtime } from '@quarry/runtime';
-import type { Clock, Comparisons, FileNames, Logger } from '@quarry/runtime';
+import type { Clock, VerificationCache, FileNames, Logger } from '@quarry/runtime';
 import { createChunkIndex } from './chunk-index.ts';
 import { createComparedChunks, NOTHING_COMPARED } from './compared-chunks.ts';
 import { packOfKey, unindexedPrefix } from './database-keys.ts';
@@ -33,11 +33,11 @@ export interface PackCachePartsDeps {
   readonly database: Database;
   readonly directory: CacheDirectory;
   readonly fileNames?: FileNames | undefined;
-  readonly comparisons?: Comparisons | undefined;
+  readonly verifications?: VerificationCache | undefined;
 }
 
 export async function openPackCacheParts(deps: PackCachePartsDeps, settings: CacheSettings): Promise<PackCacheParts> {
-  const { clock, logger, database, directory, comparisons, fileNames = createFileNames() } = deps;
+  const { clock, logger, database, directory, verifications, fileNames = createFileNames() } = deps;
   const { packs } = directory;
   const { keepsDescriptors } = settings;
   const onPresent = createListeners<[PackId, number, number]>();
@@ -50,15 +50,15 @@ export async function openPackCacheParts(deps: PackCachePartsDeps, settings: Cac
 
   const files = createHandlePool(settings);
   const compared =
-    comparisons && (await hasReliableCtime(packs)) ? createComparedChunks(comparisons) : NOTHING_COMPARED;
+    verifications && (await hasReliableCtime(packs)) ? createComparedChunks(verifications) : NOTHING_COMPARED;
   const sources = createSourceFiles({ clock });
   const freeSpace = createFreeSpace({
     directory: directory.path,
     reserveBytes: settings.reserveBytes,
-    reservePart: settings.reservePart,
+    reserveFraction: settings.reserveFraction,
     mayUseReserve: (id) => protections.mayUseReserve(id),
     async evict(bytes) {
-      if (settings.reservePart === 0) return;
+      if (settings.reserveFraction === 0) return;
       const report = await evictPacks(
         { ...opened, sweeper, keepsDescriptors },
         { maxBytes: Math.max(0, known.cachedBytes() - bytes) },
@@ -103,7 +103,7 @@ export async function openPackCacheParts(deps: PackCachePartsDeps, settings: Cac
   const protections = await openPinsAndReferences({
     database,
     exclusively: (work) => pinning.run(work),
-    onUnleased: emitUnused,
+    onUnreferenced: emitUnused,
   });
   const shared = { packs, database, files, descriptors, known, freeSpace, index, marks, protections, logger };
   const onAdded = (pack: PackId, piece: number, mask: number): void => onPresent.emit(pack, piece, mask);
@@ -114,18 +114,18 @@ export async function openPackCacheParts(deps: PackCachePartsDeps, settings: Cac
   const opened = { ...shared, directory, directories, fileNames, sources, lifecycle, batcher, onAbsent };
   const sweeper = createImageSweeper({ ...opened, clock });
 
-  const { cut, unknown } = await recoverPacks(opened);
+  const { truncated, unknown } = await recoverPacks(opened);
   await sweeper.sweep({ mayEvict: false }); // the daemon has not acquired its references yet
-  if (cut.length > 0) {
-    const report = await verifyPacks({ reader, marks, lifecycle }, cut, { totalBytes: 0, check: () => {} });
+  if (truncated.length > 0) {
+    const report = await verifyPacks({ reader, marks, lifecycle }, truncated, { totalBytes: 0, check: () => {} });
     logger.warn('found truncated pack files and dropped their incomplete chunks', { chunks: report.badChunks.length });
   }
-  await indexTheRest(opened, database);
+  await indexPendingPacks(opened, database);
   return { ...opened, compared, reader, writer, recency, sweeper, onPresent, onUnused, unknown, keepsDescriptors };
 }
 
 /** Indexes the chunks of packs that the previous process did not finish indexing. */
-async function indexTheRest(
+async function indexPendingPacks(
   { known, lifecycle, index }: Pick<PackCacheParts, 'known' | 'lifecycle' | 'index'>,
   database: Database,
 ): Promise<void> {

@@ -14,7 +14,7 @@ import type { PackCacheParts } from './cache-parts.ts';
 export type OpenParts = Pick<PackCacheParts, 'directory' | 'files' | 'compared' | 'sources' | 'marks'>;
 
 /** Number of chunks per hashing batch. Each batch is divided among the hashing threads. */
-const HASHED_TOGETHER = 256;
+const HASH_BATCH_CHUNKS = 256;
 
 /**
  * Implements `ChunkFiles.open`. The caller must be registered as a user of the pack. If a file is missing, its chunks
@@ -56,11 +56,11 @@ export async function openChunks(
           length: bytesOfRun(descriptor, place),
         })),
       ),
-      async findDamaged(digestRanges, isInDoubt = () => true) {
+      async findDamaged(digestRanges, needsVerification = () => true) {
         const damaged: number[] = [];
         for (const [file, inFile] of Map.groupBy(places, (place) => place.source)) {
           const part = { pack, descriptor, places: inFile, file: fileOf({ source: file }), isOwnFile: !file };
-          damaged.push(...(await findDamagedIn(parts, part, digestRanges, isInDoubt)));
+          damaged.push(...(await findDamagedIn(parts, part, digestRanges, needsVerification)));
         }
         return damaged;
       },
@@ -83,7 +83,7 @@ async function findDamagedIn(
   { compared }: OpenParts,
   { pack, descriptor, places, file, isOwnFile }: FilePart,
   digestRanges: DigestRanges,
-  isInDoubt: (chunk: number) => boolean,
+  needsVerification: (chunk: number) => boolean,
 ): Promise<readonly number[]> {
   const known = isOwnFile ? compared.select(pack, file) : undefined;
   const chunks: number[] = [];
@@ -91,19 +91,19 @@ async function findDamagedIn(
   for (const { first, count, position } of places)
     for (let chunk = first; chunk < first + count; chunk += 1) {
       if (known) chunk = endOfRun(known, chunk, first + count);
-      if (chunk === first + count || !isInDoubt(chunk)) continue;
+      if (chunk === first + count || !needsVerification(chunk)) continue;
       chunks.push(chunk);
       const length = chunkLength(descriptor, chunk);
       ranges.push({ fd: file.fd, position: position + bytesBetween(descriptor, first, chunk), length });
     }
-  const remember = isOwnFile && chunks.length > 0 ? await compared.beginPass(pack, file) : undefined;
+  const remember = isOwnFile && chunks.length > 0 ? await compared.beginVerification(pack, file) : undefined;
   const damaged: number[] = [];
-  for (let at = 0; at < chunks.length; at += HASHED_TOGETHER) {
-    const digests = await digestRanges(ranges.slice(at, at + HASHED_TOGETHER)).catch((error: unknown) => {
+  for (let at = 0; at < chunks.length; at += HASH_BATCH_CHUNKS) {
+    const digests = await digestRanges(ranges.slice(at, at + HASH_BATCH_CHUNKS)).catch((error: unknown) => {
       compared.noteError(error);
       throw error;
     });
-    damaged.push(...findDiffering(descriptor, chunks.slice(at, at + HASHED_TOGETHER), digests));
+    damaged.push(...findDiffering(descriptor, chunks.slice(at, at + HASH_BATCH_CHUNKS), digests));
   }
   if (damaged.length === 0) remember?.(chunks);
   return damaged;

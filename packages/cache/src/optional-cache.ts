@@ -75,7 +75,7 @@ export async function openOptionalCache(
   const recover = async (): Promise<void> => {
     if (!slot.cache && !isClosed) await (opening ??= open().finally(() => (opening = undefined)));
   };
-  const onFailure = (error: unknown): void => deps.comparisons?.noteError(error);
+  const onFailure = (error: unknown): void => deps.verifications?.noteError(error);
   const watch = createDiskWatch({ clock, onChange, onFailure, recover }, { directory, hangMs });
   try {
     await watch.limit(recover());

@@ -38,7 +38,7 @@ export interface PackLifecycle {
   /** Removes a pack unless it is in use or protected. Returns whether it was removed. */
   remove(pack: KnownPack): Promise<boolean>;
   /** Removes a pack unless it is pinned. A pack that is in use or referenced is hidden until it is released. */
-  discard(pack: KnownPack): Promise<DiscardFate>;
+  discard(pack: KnownPack): Promise<DiscardOutcome>;
   /** Removes a hidden pack if it is no longer in use. */
   removeHidden(id: PackId): Promise<void>;
 }
@@ -151,7 +151,7 @@ export function createPackLifecycle(deps: PackLifecycleDeps): PackLifecycle {
 }
 
 /** The result of discarding a pack. `gone` means that the pack no longer existed. */
-export type DiscardFate = 'gone' | 'pinned' | 'referenced' | 'removed';
+export type DiscardOutcome = 'gone' | 'pinned' | 'referenced' | 'removed';
 
 /** Removes packs along with their records and files. The caller must prevent concurrent changes to the pack. */
 export interface PackRemoval {
@@ -165,7 +165,7 @@ export interface PackRemoval {
   /** Removes a pack. Unless `isForced` is set, returns false and retains a pack that is in use or protected. */
   remove(pack: KnownPack, options: { readonly isForced: boolean }): Promise<boolean>;
   /** Removes a pack unless it is pinned. A pack that is in use or referenced is hidden until it is released. */
-  discard(pack: KnownPack): Promise<DiscardFate>;
+  discard(pack: KnownPack): Promise<DiscardOutcome>;
   /** Removes a pack if it is hidden and no longer in use. */
   removeHidden(pack: KnownPack): Promise<void>;
 }
@@ -239,7 +239,7 @@ export function createPackRemoval(deps: PackRemovalDeps): PackRemoval {
    * pack cannot reappear after a crash.
    */
   const discard: PackRemoval['discard'] = async (pack) => {
-    const fate = await deps.exclusively(async (): Promise<DiscardFate> => {
+    const outcome = await deps.exclusively(async (): Promise<DiscardOutcome> => {
       if (pack.isRemoved || pack.isHidden) return 'gone';
       if (protections.isPinned(pack.id)) return 'pinned';
       const isProtected = isUsed(pack);
@@ -249,8 +249,8 @@ export function createPackRemoval(deps: PackRemovalDeps): PackRemoval {
       await deleteRecord(pack.id, [{ key: discardedKey(pack.id), value: new Uint8Array(0) }]);
       return isProtected ? 'referenced' : 'removed';
     });
-    if (fate === 'removed') await removeDiscarded(pack);
-    return fate;
+    if (outcome === 'removed') await removeDiscarded(pack);
+    return outcome;
   };
   return {
     undeleted,

@@ -50,11 +50,11 @@ export interface PackMarksDeps {
 }
 
 /** libuv's thread pool has four threads, so this leaves two for reads and writes. */
-const SYNCS_AT_ONCE = 2;
+const MAX_CONCURRENT_SYNCS = 2;
 
 export function createPackMarks(deps: PackMarksDeps): PackMarks {
   const { packs, images, database, files, compared, descriptors } = deps;
-  const syncing = createSemaphore(SYNCS_AT_ONCE);
+  const syncing = createSemaphore(MAX_CONCURRENT_SYNCS);
   const unmarked = new Set<KnownPack>();
 
   /** Paths inside the cache directory are stored as relative paths, so that the directory can be moved. */
@@ -68,15 +68,15 @@ export function createPackMarks(deps: PackMarksDeps): PackMarks {
   });
   const fileOf = ({ id, presence }: KnownPack): string => presence.source?.path ?? packFile(packs, id);
   const syncFiles = async (path: string, together: readonly KnownPack[]): Promise<void> => {
-    const unanchored = together.filter((pack) => !pack.isAnchored);
-    for (const pack of unanchored) pack.isAnchored = true; // reset if its pack file is created meanwhile
+    const unsynced = together.filter((pack) => !pack.isMetadataSynced);
+    for (const pack of unsynced) pack.isMetadataSynced = true; // reset if its pack file is created meanwhile
     try {
-      for (const { id } of unanchored) await descriptors.sync(id);
+      for (const { id } of unsynced) await descriptors.sync(id);
       for (const file of new Set([path, ...together.map(({ id }) => packFile(packs, id))])) await files.sync(file);
-      for (const folder of new Set(unanchored.map(({ id }) => packDirectory(packs, id)))) await syncDirectory(folder);
-      if (unanchored.length > 0) await syncDirectory(packs);
+      for (const folder of new Set(unsynced.map(({ id }) => packDirectory(packs, id)))) await syncDirectory(folder);
+      if (unsynced.length > 0) await syncDirectory(packs);
     } catch (error) {
-      for (const pack of unanchored) pack.isAnchored = false;
+      for (const pack of unsynced) pack.isMetadataSynced = false;
       throw error;
     }
   };

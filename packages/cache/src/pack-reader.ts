@@ -42,7 +42,7 @@ export function createPackReader({ packs, files, sources, marks, logger }: PackR
     });
   };
   /** Drops the chunks beyond the end of a file that is shorter than the pack record says. */
-  const dropCut = async (pack: KnownPack, descriptor: PackDescriptor, endOfFile: number): Promise<void> => {
+  const dropTruncated = async (pack: KnownPack, descriptor: PackDescriptor, endOfFile: number): Promise<void> => {
     if (pack.isRemoved) return;
     const { source } = pack.presence;
     if (
@@ -60,7 +60,7 @@ export function createPackReader({ packs, files, sources, marks, logger }: PackR
         pack: pack.id,
         endOfFile,
       });
-    await drop(pack, descriptor, chunksBehind(pack, descriptor, endOfFile));
+    await drop(pack, descriptor, chunksBeyond(pack, descriptor, endOfFile));
   };
   /**
    * Returns undefined after a short read. The missing chunks are then dropped, unless another drop has happened since
@@ -74,7 +74,7 @@ export function createPackReader({ packs, files, sources, marks, logger }: PackR
     const bytesRead = await raw.readRaw(pack, descriptor, run, into);
     if (bytesRead === into.length) return into;
     if (pack.presence.lossCount === lossCount)
-      await dropCut(pack, descriptor, chunkOffset(descriptor, run.first) + bytesRead);
+      await dropTruncated(pack, descriptor, chunkOffset(descriptor, run.first) + bytesRead);
     return undefined;
   };
 
@@ -146,9 +146,9 @@ export function absentError(pack: PackId, chunk: number): CacheError {
 }
 
 /** Returns the present chunks that extend beyond `endOfFile`. */
-function chunksBehind({ presence }: KnownPack, descriptor: PackDescriptor, endOfFile: number): ChunkSet {
-  const cut = createChunkSet(descriptor.chunkCount);
+function chunksBeyond({ presence }: KnownPack, descriptor: PackDescriptor, endOfFile: number): ChunkSet {
+  const truncated = createChunkSet(descriptor.chunkCount);
   for (const chunk of chunksOf(presence.present))
-    if (chunkOffset(descriptor, chunk + 1) > endOfFile) addChunk(cut, chunk);
-  return cut;
+    if (chunkOffset(descriptor, chunk + 1) > endOfFile) addChunk(truncated, chunk);
+  return truncated;
 }

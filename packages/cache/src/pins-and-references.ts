@@ -36,9 +36,9 @@ export async function openPinsAndReferences(deps: {
   readonly database: Database;
   readonly exclusively: <T>(work: () => Promise<T>) => Promise<T>;
   /** Called when the last reference to a pack is released. */
-  readonly onUnleased: (id: PackId) => void;
+  readonly onUnreferenced: (id: PackId) => void;
 }): Promise<PinsAndReferences> {
-  const { database, exclusively, onUnleased } = deps;
+  const { database, exclusively, onUnreferenced } = deps;
   const references = new Map<PackId, number>();
   const descriptorReferences = new Map<PackId, number>();
   const reserveReferences = new Map<PackId, number>();
@@ -68,7 +68,7 @@ export async function openPinsAndReferences(deps: {
     mayUseReserve: (id) => reserveReferences.has(id),
     reference(ids, options) {
       const ofReserve = options?.mayUseReserve ? addReference(reserveReferences, ids) : undefined;
-      const reference = addReference(references, ids, onUnleased);
+      const reference = addReference(references, ids, onUnreferenced);
       return {
         release() {
           ofReserve?.release();

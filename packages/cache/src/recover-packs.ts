@@ -33,13 +33,13 @@ export async function recoverPacks(deps: {
   readonly database: Database;
   readonly known: PackTable;
   readonly logger: Logger;
-}): Promise<{ readonly cut: readonly KnownPack[]; readonly unknown: readonly PackId[] }> {
+}): Promise<{ readonly truncated: readonly KnownPack[]; readonly unknown: readonly PackId[] }> {
   const { directory, database, known, logger } = deps;
   const { packs } = directory;
   await removeDiscarded(packs, database, logger);
   const names = await listPackFiles(packs);
   const forgotten: DatabaseWrite[] = [];
-  const cut: KnownPack[] = [];
+  const truncated: KnownPack[] = [];
 
   const restore = (id: PackId, record: PackRecord): void => {
     // Ignore the source file of an empty pack. Its record is not rewritten when the pack is detached from an image
@@ -47,7 +47,7 @@ export async function recoverPacks(deps: {
     const recorded = record.presentBytes > 0 ? record.source : undefined;
     const source = recorded && { ...recorded, path: resolve(directory.path, recorded.path) };
     const pack = known.reserve(id, record, recordedPresentChunks({ ...record, source }));
-    pack.isAnchored = record.dataEnd > 0;
+    pack.isMetadataSynced = record.dataEnd > 0;
     pack.hasFile = names.packs.has(id);
     known.publish(pack);
   };
@@ -61,7 +61,7 @@ export async function recoverPacks(deps: {
         pack: pack.id,
       });
       loseAll(presence);
-    } else if (bytes < presence.dataEnd) cut.push(pack);
+    } else if (bytes < presence.dataEnd) truncated.push(pack);
   };
   for await (const { key, value } of database.scan(packPrefix)) {
     const id = packOfKey(key);
@@ -90,7 +90,7 @@ export async function recoverPacks(deps: {
       examples: names.others.slice(0, 10),
     });
   const unknown = [...names.packs, ...names.descriptors].filter((id) => !known.find(id));
-  return { cut, unknown: [...new Set(unknown)] };
+  return { truncated, unknown: [...new Set(unknown)] };
 }
 
 /**
@@ -126,18 +126,18 @@ function readRecord(value: Uint8Array): PackRecord | undefined {
 const SWEEP_EVERY_MS = 10_000;
 
 /** The cache's background tasks, which remove unused packs and image files and recover packs that have no record. */
-export interface Upkeep {
+export interface Maintenance {
   /** Resolves when the files of all packs without a record have been checked. */
   readonly recovered: Promise<void>;
   /** Stops scheduling new work. */
   stop(): void;
 }
 
-export function startUpkeep(
+export function startMaintenance(
   parts: PackCacheParts,
   calls: Calls,
   { clock, logger }: { readonly clock: Clock; readonly logger: Logger },
-): Upkeep {
+): Maintenance {
   // Remove a hidden pack once it is unused. If the cache is closing, the next startup removes it instead.
   parts.onUnused.add((id) => {
     if (calls.isClosing) return;

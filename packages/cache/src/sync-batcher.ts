@@ -56,7 +56,7 @@ export function createSyncBatcher(deps: SyncBatcherDeps, options: SyncBatcherOpt
   let isUnsynced = false;
   let hasPlanned = false;
   let cancelTimer: (() => void) | undefined;
-  let unheard: Error | undefined;
+  let unreportedError: Error | undefined;
   let isClosed = false;
 
   const flush = async (): Promise<void> => {
@@ -67,11 +67,11 @@ export function createSyncBatcher(deps: SyncBatcherDeps, options: SyncBatcherOpt
     const covered = unsyncedBytes;
     isUnsynced = false;
     try {
-      unheard = (await deps.flush()) ?? unheard;
-      if (unheard)
+      unreportedError = (await deps.flush()) ?? unreportedError;
+      if (unreportedError)
         deps.logger.error(
           'could not sync packs to disk, so their unsynced data is lost. Check the disk and the system log',
-          { error: unheard.message },
+          { error: unreportedError.message },
         );
     } catch (error) {
       schedule(options.syncDelayMs * RETRY_DELAYS);
@@ -129,8 +129,8 @@ export function createSyncBatcher(deps: SyncBatcherDeps, options: SyncBatcherOpt
     async sync() {
       await mutex.run(async () => {
         if (isUnsynced) await flush();
-        const error = unheard;
-        unheard = undefined;
+        const error = unreportedError;
+        unreportedError = undefined;
         if (error) throw error;
       });
     },

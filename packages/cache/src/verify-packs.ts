@@ -26,7 +26,7 @@ import { maskRuns } from './present-chunks.ts';
 import type { ChunkRun } from './pack-source.ts';
 import { descriptorFile, listPackFiles, packFile, fileBytes, namesIn } from './cache-directory.ts';
 
-const LACK_OF_RESOURCES = new Set(['EMFILE', 'ENFILE', 'ENOMEM']);
+const RESOURCE_EXHAUSTION_CODES = new Set(['EMFILE', 'ENFILE', 'ENOMEM']);
 
 export interface VerifyPacksDeps {
   readonly reader: PackReader;
@@ -136,7 +136,7 @@ export async function verifyPacks(
  * about the chunk, so those errors are rethrown.
  */
 function countAsUnread(error: unknown): number {
-  if (codesOf(error).some((code) => LACK_OF_RESOURCES.has(code))) throw error;
+  if (codesOf(error).some((code) => RESOURCE_EXHAUSTION_CODES.has(code))) throw error;
   return 0;
 }
 

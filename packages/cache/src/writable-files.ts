@@ -37,7 +37,7 @@ export async function withWritableFiles<T>(
   const withFile = (path: string, next: () => Promise<T>): Promise<T> =>
     files.use(path, { create: path === ownPath }, (handle) => {
       handles.set(path, handle);
-      if (isNew && path === ownPath) pack.isAnchored = false; // the new directory entry must be synced
+      if (isNew && path === ownPath) pack.isMetadataSynced = false; // the new directory entry must be synced
       return next();
     });
   const start = async (): Promise<T> => {

@@ -7,7 +7,7 @@ import { errorCode } from '@quarry/runtime';
 import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { propertyRuns } from '../../../test/setup/property-runs.ts';
-import { modelImages, modelPacks, playSteps } from './image-model.ts';
+import { modelImages, modelPacks, runSteps } from './image-model.ts';
 import type { Action, ModelStep } from './image-model.ts';
 import { temporaryCache } from './temporary-cache.ts';
 import type { TemporaryCache } from './temporary-cache.ts';
@@ -151,7 +151,7 @@ const crash = fc.oneof(
 
 test('present chunks and linked image files stay correct and in place across image file operations, crashes and evictions', async () => {
   const steps = fc.array<ModelStep>(fc.record({ action, crash }), { minLength: 1, maxLength: 24, size: 'max' });
-  await fc.assert(fc.asyncProperty(steps, playSteps), { numRuns: propertyRuns(60) });
+  await fc.assert(fc.asyncProperty(steps, runSteps), { numRuns: propertyRuns(60) });
 });
 
 test.each(modelImages.keys().toArray())(
@@ -159,7 +159,7 @@ test.each(modelImages.keys().toArray())(
   async (at) => {
     const download = { kind: 'download', image: at } as const;
     for (let instant = 0; instant <= 30; instant += 1) {
-      await playSteps([
+      await runSteps([
         { action: { kind: 'write', pack: 0, bits: 0b10_0001 }, crash: undefined },
         { action: download, crash: { instant, losesUnsynced: true } },
         { action: download, crash: undefined },
@@ -171,7 +171,7 @@ test.each(modelImages.keys().toArray())(
 test.each([0, 1])('survives a power failure while deleting a private image, with pack %i pinned', async (pinned) => {
   const withoutCrash = (each: Action): ModelStep => ({ action: each, crash: undefined });
   for (let instant = 0; instant <= 10; instant += 1) {
-    await playSteps([
+    await runSteps([
       withoutCrash({ kind: 'download', image: 3 }), // this image's file contains chunks of pack 0
       withoutCrash({ kind: 'pin', pack: pinned }),
       withoutCrash({ kind: 'sync' }),

@@ -39,7 +39,7 @@ async function whileClosed(work: (database: Database) => Promise<void>): Promise
 }
 
 /** Modifies a chunk's index entry, or stores it under the key of another dedup scope. */
-async function falsify(
+async function corruptEntry(
   digest: Uint8Array,
   change: (entry: Uint8Array) => Uint8Array,
   options: { readonly from: DedupScope; readonly to: DedupScope } = { from: publicScope, to: publicScope },
@@ -68,14 +68,14 @@ test.for([
 ] as const)('ignores an index entry that points to %s', async ([, change]) => {
   await addWhole(pack);
   await addWhole(samplePack({ seed: 2 }));
-  await falsify(digestsOf(pack, [0]), change);
+  await corruptEntry(digestsOf(pack, [0]), change);
   expect(await find(digestsOf(pack, [0, 1]))).toEqual([undefined, { pack: pack.descriptor.id, chunk: 1 }]);
 });
 
 test('ignores an index entry that points to a pack in another dedup scope', async () => {
   await addWhole(pack);
   const red = dedupScope('project:red');
-  await falsify(digestsOf(pack, [0]), (entry) => entry, { from: publicScope, to: red });
+  await corruptEntry(digestsOf(pack, [0]), (entry) => entry, { from: publicScope, to: red });
   expect(await find(digestsOf(pack, [0]), [red])).toEqual([undefined]);
 });
 
@@ -89,7 +89,7 @@ test('finds the valid location in an entry that lists invalid ones first', async
   await addWhole(pack);
   const wrongFirst = (entry: Uint8Array): Uint8Array =>
     Buffer.concat([withByte(3, 77)(entry), withByte(5, 3)(entry), entry]);
-  await falsify(digestsOf(pack, [0]), wrongFirst);
+  await corruptEntry(digestsOf(pack, [0]), wrongFirst);
   expect(await find(digestsOf(pack, [0]))).toEqual([{ pack: pack.descriptor.id, chunk: 0 }]);
 });
 

@@ -30,30 +30,30 @@ async function actAtRandom(cache: PackCache, below: (limit: number) => number): 
   const { id } = descriptor;
   const piece = below(descriptor.pieceCount);
   const mask = fullPieceMask(descriptor, piece) & (1 + below(15));
-  const dice = below(20);
+  const roll = below(20);
   let compared = 0;
-  if (dice < 7) {
+  if (roll < 7) {
     await cache.addPack(descriptor);
     const written = below(2) === 0 || mask === 0 ? pack.piece(piece) : pack.piece(piece, mask);
     await unlessGone(() => cache.writePiece(written));
-  } else if (dice < 14) {
+  } else if (roll < 14) {
     await unlessGone(async () => {
       const { first, count } = pieceChunks(descriptor, piece);
       const bytes = await cache.readChunks(id, first, count);
       expect(Buffer.compare(bytes, pack.run(first, count)), `piece ${piece} of ${id}`).toBe(0);
       compared += 1;
     });
-  } else if (dice < 15) {
+  } else if (roll < 15) {
     const stage = await cache.stagePack();
     await Promise.all([stage.append([pack.bytes.subarray(0, 999)]), stage.append([pack.bytes.subarray(999)])]);
     await stage.finish(descriptor);
-  } else if (dice < 16) {
+  } else if (roll < 16) {
     const chunks = createChunkSet(descriptor.chunkCount);
     addRun(chunks, below(40), 8);
     await cache.dropChunks(id, chunks);
-  } else if (dice < 17) await cache.evict(below(3) * 100_000);
-  else if (dice < 18) await cache.sync();
-  else if (dice < 19) expect(await cache.verify()).toMatchObject({ badChunks: [], strayFiles: [] });
+  } else if (roll < 17) await cache.evict(below(3) * 100_000);
+  else if (roll < 18) await cache.sync();
+  else if (roll < 19) expect(await cache.verify()).toMatchObject({ badChunks: [], strayFiles: [] });
   else {
     const reference = cache.reference([id]);
     await unlessGone(() => cache.readChunks(id, pieceChunks(descriptor, piece).first, 1));

@@ -142,10 +142,10 @@ describe('stray files', () => {
   test('verify reports stray files without deleting them', async () => {
     await writeBoth();
     const { directory } = temporary;
-    const stranger = samplePack({ seed: 3 }).descriptor.id;
+    const unknownPack = samplePack({ seed: 3 }).descriptor.id;
     const strays = [
-      packPath(directory, stranger),
-      packPath(directory, stranger).replace(/pack$/, 'descriptor'),
+      packPath(directory, unknownPack),
+      packPath(directory, unknownPack).replace(/pack$/, 'descriptor'),
       join(directory, 'packs', id.slice(0, 2), 'notes.txt'),
       join(directory, 'packs', 'core'),
       join(directory, 'stages', '99.stage'),
@@ -220,14 +220,14 @@ describe('index corruption', () => {
     ['every file is empty', 'repaired', () => truncateAll(/./, 0)],
     ['the log is empty', undefined, () => truncateAll(/log$/, 0)],
     ['the index directory is missing', 'lost', () => rm(index(), { recursive: true })],
-  ] as const)('opens the cache and recovers its chunks when %s', async ([, damage, harm]) => {
+  ] as const)('opens the cache and recovers its chunks when %s', async ([, damage, corruptIndex]) => {
     await writeBoth();
     const large = samplePack({ seed: 4, chunkBytes: () => 8192 });
     await temporary.cache.packs.addPack(large.descriptor);
     for (const piece of [0, 1, 2]) await temporary.cache.packs.writePiece(large.piece(piece));
     await temporary.reopen(); // moves the records so far into a table; later ones go to the log
     await temporary.cache.packs.pin([id], 'later');
-    const cache = await whileClosed(harm);
+    const cache = await whileClosed(corruptIndex);
     expect(temporary.cache.indexDamage).toBe(damage);
     expect((await cache.verify()).badChunks).toEqual([]);
     for (const each of [pack, other, large]) await expectWhole(cache, each);

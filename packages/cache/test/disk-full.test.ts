@@ -33,10 +33,10 @@ describeIf(canMount ? [] : ['permission to mount a small disk'], 'full disk', ()
     const mount = await mkdtemp(join(tmpdir(), 'quarry-full-'));
     try {
       const child = startChild('./fill-disk.ts', [mount], [...onSmallDisk, mount]);
-      const said: string[] = [];
-      for await (const line of child.lines) said.push(line);
+      const output: string[] = [];
+      for await (const line of child.lines) output.push(line);
       expect(await child.closed).toEqual({ code: 0, errors: '' });
-      const { withSpaceForOthers, onFullDisk, withReserve, withoutReserve } = JSON.parse(said.join('')) as Report;
+      const { withSpaceForOthers, onFullDisk, withReserve, withoutReserve } = JSON.parse(output.join('')) as Report;
       expect(withSpaceForOthers).toEqual({
         filled: { code: 'done', pieces: 192 },
         hasSpaceForOthers: true,

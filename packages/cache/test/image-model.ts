@@ -11,8 +11,8 @@ import { errorCode } from '@quarry/runtime';
 import { createDiskCache } from '@quarry/cache';
 import type { DiskCache } from '@quarry/cache';
 import { expect } from 'vitest';
-import { filesBelow, watchPower } from './power-cut.ts';
-import type { Power } from './power-cut.ts';
+import { filesBelow, watchPower } from './power-failure.ts';
+import type { Power } from './power-failure.ts';
 import { sampleImage } from './sample-image.ts';
 import type { SampleImage } from './sample-image.ts';
 import { deps, parentDirectory } from './temporary-cache.ts';
@@ -71,14 +71,14 @@ const chunksIn = (image: SampleImage): (readonly [SamplePack, number])[] =>
   );
 
 /** Runs the steps on a new cache, and checks the invariants after each step. */
-export async function playSteps(steps: readonly ModelStep[]): Promise<void> {
+export async function runSteps(steps: readonly ModelStep[]): Promise<void> {
   const parent = await mkdtemp(join(parentDirectory(), 'quarry-model-'));
   const root = join(parent, 'host');
   await mkdir(join(root, 'nova'), { recursive: true });
   using power = await watchPower(root);
   const host = new Host(root, power, await openCache(root));
   try {
-    for (const step of [...steps, { action: { kind: 'restart' }, crash: undefined } as const]) await host.play(step);
+    for (const step of [...steps, { action: { kind: 'restart' }, crash: undefined } as const]) await host.runStep(step);
   } finally {
     await host.cache.close();
     await rm(parent, { recursive: true });
@@ -108,7 +108,7 @@ class Host {
     this.cache = cache;
   }
 
-  async play({ action, crash }: ModelStep): Promise<void> {
+  async runStep({ action, crash }: ModelStep): Promise<void> {
     const before = this.#places;
     const mustStay = await this.#mustStay(action);
     if (crash) await this.#crashDuring(action, crash);
@@ -145,7 +145,7 @@ class Host {
   async #crashDuring(action: Action, { instant, losesUnsynced }: NonNullable<ModelStep['crash']>): Promise<void> {
     const earlier = [...this.#novaFiles];
     const work = (): Promise<void> => this.#perform(action);
-    await this.#power.cut(work, () => this.cache.close(), instant, losesUnsynced);
+    await this.#power.failDuring(work, () => this.cache.close(), instant, losesUnsynced);
     const remaining = new Set(filesBelow(join(this.#root, 'nova')));
     this.#novaFiles = [...new Set([...earlier, ...this.#novaFiles])].filter(({ path }) => remaining.has(path));
     await this.#open();

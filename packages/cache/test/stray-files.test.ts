@@ -30,9 +30,9 @@ test('does not report the files of a pack that is added again right after the fi
   let isKnown = false;
   const uses = {
     isPack: () => {
-      const answer = isKnown;
+      const wasKnown = isKnown;
       isKnown = true; // the pack is added right after this check
-      return answer;
+      return wasKnown;
     },
     isStage: () => false,
     whileUnknown: async (_: string, work: () => Promise<void>) => {

@@ -8,7 +8,7 @@ import { basename, join } from 'node:path';
 import { build, stop } from 'esbuild';
 import type { LoadTestReport } from './report.ts';
 
-export type { Problem, StormOutcome, LoadTestReport } from './report.ts';
+export type { Problem, LoadTestOutcome, LoadTestReport } from './report.ts';
 
 export interface PageFile {
   /** The file name, such as `index.html` or `page.js`. */

@@ -4,9 +4,9 @@ import type { HostProgress, Savings, OriginTraffic } from '@quarry/summaries';
 export interface LoadTestReport {
   readonly title: string;
   readonly about: string;
-  readonly quarry: StormOutcome;
+  readonly quarry: LoadTestOutcome;
   /** The result of the same load test without Quarry, or null if that was not run. */
-  readonly alone: (StormOutcome & { readonly sentBytes: readonly number[] }) | null;
+  readonly baseline: (LoadTestOutcome & { readonly sentBytes: readonly number[] }) | null;
   /** The first sample starts when the load test starts. The same applies to `baseline.sentBytes`. */
   readonly store: OriginTraffic;
   /** Null if the savings are unknown. */
@@ -18,7 +18,7 @@ export interface LoadTestReport {
   readonly text: string;
 }
 
-export interface StormOutcome {
+export interface LoadTestOutcome {
   readonly durationMs: number;
   /** Bytes read from the Glance store. */
   readonly storeBytes: number;

@@ -31,7 +31,7 @@ export function chunkNeeds(manifest: Manifest, descriptorOf: (pack: PackId) => P
       bytes: end - (offsets[i] ?? 0),
       isLast: end === manifest.imageBytes,
     };
-    const problem = misfit(manifest.chunker, pack, extent);
+    const problem = extentMismatch(manifest.chunker, pack, extent);
     if (problem !== undefined) {
       throw new ContentError(
         'CONTENT_MALFORMED',
@@ -64,7 +64,7 @@ interface UsedPack {
   readonly descriptor: PackDescriptor;
   readonly needed: ChunkSet;
   /** Prefix sums: entry `i` counts the chunks before chunk `i` whose length the manifest's chunker cannot produce. */
-  readonly oddBefore: Uint16Array;
+  readonly irregularBefore: Uint16Array;
 }
 
 function usePack(manifest: Manifest, pack: PackId, descriptor: PackDescriptor): UsedPack {
@@ -76,19 +76,19 @@ function usePack(manifest: Manifest, pack: PackId, descriptor: PackDescriptor): 
       details: { manifest: manifest.id, pack, dedupScope: manifest.dedupScope, packScope: descriptor.dedupScope },
     });
   }
-  const oddBefore = new Uint16Array(descriptor.chunkCount + 1);
+  const irregularBefore = new Uint16Array(descriptor.chunkCount + 1);
   for (let chunk = 0; chunk < descriptor.chunkCount; chunk += 1) {
     const length = chunkLength(descriptor, chunk);
-    const isOdd = length < manifest.chunker.minBytes || length > manifest.chunker.maxBytes;
-    oddBefore[chunk + 1] = (oddBefore[chunk] ?? 0) + Number(isOdd);
+    const isIrregular = length < manifest.chunker.minBytes || length > manifest.chunker.maxBytes;
+    irregularBefore[chunk + 1] = (irregularBefore[chunk] ?? 0) + Number(isIrregular);
   }
-  return { descriptor, needed: createChunkSet(descriptor.chunkCount), oddBefore };
+  return { descriptor, needed: createChunkSet(descriptor.chunkCount), irregularBefore };
 }
 
 /** Returns the reason why chunks [first, end) of a pack do not match an extent, or undefined if they match. */
-function misfit(
+function extentMismatch(
   chunker: ChunkerSpec,
-  { descriptor, oddBefore }: UsedPack,
+  { descriptor, irregularBefore }: UsedPack,
   extent: { readonly first: number; readonly end: number; readonly bytes: number; readonly isLast: boolean },
 ): string | undefined {
   const { first, end } = extent;
@@ -97,7 +97,7 @@ function misfit(
   // Only the last chunk of the image can be shorter than the chunker's minimum chunk size.
   const mayBeShort = extent.isLast && chunkLength(descriptor, end - 1) <= chunker.maxBytes;
   const checkedEnd = mayBeShort ? end - 1 : end;
-  if (oddBefore[checkedEnd] !== oddBefore[first])
+  if (irregularBefore[checkedEnd] !== irregularBefore[first])
     return `contains chunks with lengths that ${chunker.name} cannot produce`;
   const bytes = (descriptor.offsets[end] ?? 0) - (descriptor.offsets[first] ?? 0);
   return bytes === extent.bytes ? undefined : `is ${extent.bytes} bytes long, but its chunks add up to ${bytes}`;

@@ -105,7 +105,7 @@ export function createManifestBuilder(options: {
         const secret = knownSecrets.get(pack);
         if (secret) secrets.set(pack, secret);
       }
-      const unnamed = {
+      const withoutId = {
         imageBytes,
         dedupScope: options.dedupScope,
         chunker,
@@ -114,7 +114,7 @@ export function createManifestBuilder(options: {
         secrets,
         extents,
       };
-      return { id: manifestIdFrom(digestOf(encodeManifest(unnamed))), ...unnamed };
+      return { id: manifestIdFrom(digestOf(encodeManifest(withoutId))), ...withoutId };
     },
   };
 }

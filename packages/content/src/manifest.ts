@@ -194,8 +194,8 @@ function readExtents(
     }
     const problem = extentProblem(chunker, { firstChunk, chunkCount, length, isLast: length === left });
     if (problem !== undefined) throw reader.malformed(`is invalid: extent ${i} ${problem}`);
-    const goesOn = pack === ZEROS || firstChunk === nextChunks[pack];
-    if (i > 0 && pack === packs[i - 1] && goesOn)
+    const isContiguous = pack === ZEROS || firstChunk === nextChunks[pack];
+    if (i > 0 && pack === packs[i - 1] && isContiguous)
       throw reader.malformed(`is not canonical: extent ${i} must be merged with the previous extent`);
     offsets[i] = offset;
     packs[i] = pack;

@@ -50,11 +50,17 @@ export function createPackDescriptor(parts: {
     offsets[i + 1] = (offsets[i] ?? 0) + length;
   }
   const salt = parts.salt && new Uint8Array(parts.salt);
-  const unnamed = { dedupScope: parts.dedupScope, salt, digests: new Uint8Array(digests), offsets, ...shapeOf(count) };
+  const withoutId = {
+    dedupScope: parts.dedupScope,
+    salt,
+    digests: new Uint8Array(digests),
+    offsets,
+    ...shapeOf(count),
+  };
   if (hasRepeatedDigest(digests, count)) {
     throw new ContentError('CONTENT_MALFORMED', 'cannot create a pack that contains the same chunk digest twice');
   }
-  return { ...namesOf(encodePackDescriptor(unnamed), salt !== undefined), ...unnamed };
+  return { ...idAndSecretOf(encodePackDescriptor(withoutId), salt !== undefined), ...withoutId };
 }
 
 /**
@@ -86,7 +92,7 @@ export function decodePackDescriptor(bytes: Uint8Array, expectedId?: PackId): Pa
   checkEncodedBytes('pack descriptor', bytes, limits.maxDescriptorBytes);
   const magic = Buffer.from(bytes.subarray(0, MAGIC.length)).toString('latin1');
   const isPrivate = magic === PRIVATE_MAGIC;
-  const { id, secret } = namesOf(bytes, isPrivate);
+  const { id, secret } = idAndSecretOf(bytes, isPrivate);
   if (expectedId !== undefined && id !== expectedId) {
     throw new ContentError(
       'CONTENT_DIGEST_MISMATCH',
@@ -119,7 +125,7 @@ export function decodePackDescriptor(bytes: Uint8Array, expectedId?: PackId): Pa
   return { id, secret, dedupScope, salt, digests, offsets, ...shapeOf(count) };
 }
 
-function namesOf(encoded: Uint8Array, isPrivate: boolean): Pick<PackDescriptor, 'id' | 'secret'> {
+function idAndSecretOf(encoded: Uint8Array, isPrivate: boolean): Pick<PackDescriptor, 'id' | 'secret'> {
   const digest = new Uint8Array(digestOf(encoded));
   if (isPrivate) return { id: packLocator(digest), secret: digest };
   return { id: packIdFrom(digest), secret: undefined };

@@ -24,7 +24,7 @@ export function makePackProof(secret: Uint8Array, { requester, server }: ProofPe
   if (secret.length !== limits.digestBytes) {
     throw new TypeError(`a pack secret must be ${limits.digestBytes} bytes long, not ${secret.length}`);
   }
-  return new Uint8Array(digestOf(Buffer.concat([CONTEXT, secret, named(requester), named(server)])));
+  return new Uint8Array(digestOf(Buffer.concat([CONTEXT, secret, lengthPrefixed(requester), lengthPrefixed(server)])));
 }
 
 /** Verifies a proof created by `makePackProof`, using a constant-time comparison. */
@@ -33,7 +33,7 @@ export function checkPackProof(proof: Uint8Array | undefined, secret: Uint8Array
   return proof?.length === expected.length && timingSafeEqual(proof, expected);
 }
 
-function named(peer: string): Uint8Array {
+function lengthPrefixed(peer: string): Uint8Array {
   const bytes = Buffer.from(peer);
   if (bytes.length < 1 || bytes.length > MAX_NAME_BYTES) {
     throw new TypeError(`a peer ID must be 1 to ${MAX_NAME_BYTES} bytes long, not ${bytes.length}`);

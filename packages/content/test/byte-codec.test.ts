@@ -1,7 +1,7 @@
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { ByteReader, ByteWriter } from '../src/bytes.ts';
-import { refusal, unlessRefused } from './hostile.ts';
+import { errorCodeOf, unlessRejected } from './hostile.ts';
 
 const readVarint = (...bytes: number[]): number => new ByteReader(Uint8Array.from(bytes), 'test').varint();
 
@@ -22,7 +22,7 @@ describe('varint encoding', () => {
     fc.assert(
       fc.property(fc.uint8Array({ minLength: 1, maxLength: 10 }), (bytes) => {
         const reader = new ByteReader(bytes, 'test');
-        const value = unlessRefused(() => reader.varint());
+        const value = unlessRejected(() => reader.varint());
         if (value === undefined) return;
         const writer = new ByteWriter();
         writer.varint(value);
@@ -33,7 +33,7 @@ describe('varint encoding', () => {
 
   test('supports values up to exactly 2^53 - 1', () => {
     expect(readVarint(0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x0f)).toBe(Number.MAX_SAFE_INTEGER);
-    expect(refusal(() => readVarint(0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x10))).toBe('CONTENT_MALFORMED');
+    expect(errorCodeOf(() => readVarint(0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x10))).toBe('CONTENT_MALFORMED');
     expect(() => new ByteWriter().varint(2 ** 53)).toThrow(TypeError);
     expect(() => new ByteWriter().varint(-1)).toThrow(TypeError);
   });
@@ -44,7 +44,7 @@ describe('varint encoding', () => {
     ['unfinished', [0x80]],
     ['never terminated', Array<number>(20).fill(0x80)],
   ] as const)('rejects a varint that is %s', ([, bytes]) => {
-    expect(refusal(() => readVarint(...bytes))).toBe('CONTENT_MALFORMED');
+    expect(errorCodeOf(() => readVarint(...bytes))).toBe('CONTENT_MALFORMED');
   });
 });
 
@@ -61,7 +61,7 @@ describe('text encoding', () => {
     ['a truncated multibyte character', [1, 0xc3]],
     ['fewer bytes than its length prefix declares', [4, 0x61]],
   ] as const)('rejects text with %s', ([, bytes]) => {
-    expect(refusal(() => new ByteReader(Uint8Array.from(bytes), 'test').text())).toBe('CONTENT_MALFORMED');
+    expect(errorCodeOf(() => new ByteReader(Uint8Array.from(bytes), 'test').text())).toBe('CONTENT_MALFORMED');
   });
 
   test('refuses to write text longer than 255 bytes', () => {
@@ -72,8 +72,8 @@ describe('text encoding', () => {
 describe('ByteReader.count', () => {
   test('rejects a count above the limit as too large, and a count exceeding the remaining input as malformed', () => {
     const reader = (): ByteReader => new ByteReader(Uint8Array.from([5, 0, 0, 0]), 'test');
-    expect(refusal(() => reader().count('things', 4, 0))).toBe('CONTENT_TOO_LARGE');
-    expect(refusal(() => reader().count('things', 5, 1))).toBe('CONTENT_MALFORMED');
+    expect(errorCodeOf(() => reader().count('things', 4, 0))).toBe('CONTENT_TOO_LARGE');
+    expect(errorCodeOf(() => reader().count('things', 5, 1))).toBe('CONTENT_MALFORMED');
     expect(reader().count('things', 5, 0)).toBe(5);
   });
 });

@@ -24,7 +24,7 @@ function sampleImage(bytes: number, seed: number): Uint8Array {
   return out;
 }
 
-function cut(spec: ChunkerSpec, portions: Iterable<Uint8Array>): Uint8Array[] {
+function split(spec: ChunkerSpec, portions: Iterable<Uint8Array>): Uint8Array[] {
   const chunker = createChunker(spec);
   const chunks: Uint8Array[] = [];
   for (const portion of portions) chunks.push(...chunker.push(portion));
@@ -61,7 +61,7 @@ function referenceLengths(image: Uint8Array): number[] {
 describe.for(specs)('the $name chunker', (spec) => {
   test('produces the same chunks and loses no data, regardless of how the input is split into buffers', () => {
     const image = sampleImage(1_500_001, 3);
-    const expected = cut(spec, [image]);
+    const expected = split(spec, [image]);
     expect(Buffer.compare(Buffer.concat(expected), image)).toBe(0);
     const anySizes = fc.array(
       fc.oneof(fc.integer({ min: 1, max: 600_000 }), fc.constantFrom(65536, 65535, 1, 262144)),
@@ -74,7 +74,7 @@ describe.for(specs)('the $name chunker', (spec) => {
       fc.property(
         anySizes.filter((sizes) => sizes.some((size) => size > 1000)),
         (sizes) => {
-          const chunks = cut(spec, portions(image, sizes));
+          const chunks = split(spec, portions(image, sizes));
           expect(lengths(chunks)).toEqual(lengths(expected));
           expect(Buffer.compare(Buffer.concat(chunks), image)).toBe(0);
         },
@@ -85,7 +85,7 @@ describe.for(specs)('the $name chunker', (spec) => {
 
   test('keeps every chunk within the maximum size, and all but the last at or above the minimum', () => {
     for (const seed of [1, 2, 3]) {
-      const all = lengths(cut(spec, [sampleImage(2_000_000, seed)]));
+      const all = lengths(split(spec, [sampleImage(2_000_000, seed)]));
       for (const length of all) expect(length).toBeLessThanOrEqual(spec.maxBytes);
       for (const length of all.slice(0, -1)) expect(length).toBeGreaterThanOrEqual(spec.minBytes);
     }
@@ -95,7 +95,7 @@ describe.for(specs)('the $name chunker', (spec) => {
     'splits %i bytes of random data into nonempty chunks without losing data',
     (bytes) => {
       const image = createSeededRandom(bytes).bytes(bytes);
-      for (const chunks of [cut(spec, [image]), cut(spec, portions(image, [777]))]) {
+      for (const chunks of [split(spec, [image]), split(spec, portions(image, [777]))]) {
         expect(Buffer.concat(chunks).equals(image)).toBe(true);
         expect(chunks.every((chunk) => chunk.length > 0)).toBe(true);
       }
@@ -105,11 +105,11 @@ describe.for(specs)('the $name chunker', (spec) => {
   test('returns a view for a chunk within one buffer, and a copy for a chunk that spans buffers', () => {
     const image = sampleImage(1_000_000, 9);
     expect(
-      cut(spec, [image])
+      split(spec, [image])
         .slice(0, -1)
         .every((chunk) => chunk.buffer === image.buffer),
     ).toBe(true);
-    const chunks = cut(spec, portions(image, [10_000]));
+    const chunks = split(spec, portions(image, [10_000]));
     const expected = chunks.map((chunk) => digestHex(chunk));
     image.fill(0xff);
     expect(chunks.map((chunk) => digestHex(chunk))).toEqual(expected);
@@ -125,7 +125,7 @@ describe.for(specs)('the $name chunker', (spec) => {
       for (const chunk of chunker.push(reused.subarray(0, portion.length))) hashes.push(digestHex(chunk));
     }
     for (const chunk of chunker.end()) hashes.push(digestHex(chunk));
-    expect(hashes).toEqual(cut(spec, [image]).map((chunk) => digestHex(chunk)));
+    expect(hashes).toEqual(split(spec, [image]).map((chunk) => digestHex(chunk)));
   });
 
   test('rejects input after end() has been called', () => {
@@ -139,22 +139,22 @@ describe('content-defined chunking', () => {
   test('matches the reference algorithm in FORMAT.md', () => {
     for (const seed of [11, 12, 13]) {
       const image = sampleImage(1_200_000, seed);
-      expect(lengths(cut(cdc64k, [image]))).toEqual(referenceLengths(image));
+      expect(lengths(split(cdc64k, [image]))).toEqual(referenceLengths(image));
     }
   });
 
   test('finds the same chunks again after bytes are inserted or deleted', () => {
     const image = createSeededRandom(5).bytes(4_000_000);
-    const known = new Set(cut(cdc64k, [image]).map((chunk) => digestHex(chunk)));
+    const known = new Set(split(cdc64k, [image]).map((chunk) => digestHex(chunk)));
     const shifted = [image.subarray(0, 1_000_000), Buffer.from('some bytes more'), image.subarray(1_000_100)];
-    const chunks = cut(cdc64k, [Buffer.concat(shifted)]);
+    const chunks = split(cdc64k, [Buffer.concat(shifted)]);
     const updates = chunks.filter((chunk) => !known.has(digestHex(chunk)));
     expect(updates.length).toBeLessThanOrEqual(3);
     expect(chunks.length).toBeGreaterThan(40);
   });
 
   test('produces a mean chunk size near 72 KiB on random data', () => {
-    const chunks = cut(cdc64k, [createSeededRandom(8).bytes(16 * KiB * KiB)]);
+    const chunks = split(cdc64k, [createSeededRandom(8).bytes(16 * KiB * KiB)]);
     const mean = (16 * KiB * KiB) / chunks.length;
     expect(mean).toBeGreaterThan(68 * KiB);
     expect(mean).toBeLessThan(78 * KiB);
@@ -171,8 +171,8 @@ describe('content-defined chunking', () => {
     expect(hash).toBe(-(GEAR[0] ?? 0) | 0);
     const zeros = new Uint8Array(1_000_000);
     const expected = [262144, 262144, 262144, 213568];
-    expect(lengths(cut(cdc64k, [zeros]))).toEqual(expected);
-    expect(lengths(cut(cdc64k, portions(zeros, [50_000])))).toEqual(expected);
+    expect(lengths(split(cdc64k, [zeros]))).toEqual(expected);
+    expect(lengths(split(cdc64k, portions(zeros, [50_000])))).toEqual(expected);
   });
 
   test('uses a gear table of 256 distinct words', () => {

@@ -10,7 +10,7 @@ import { createPackDescriptor } from '../src/pack-codec.ts';
 import type { PackDescriptor } from '../src/pack-descriptor.ts';
 import { anyFitting, digests } from './arbitraries.ts';
 import { extentsOf } from './conformance/extents-of.ts';
-import { refusal } from './hostile.ts';
+import { errorCodeOf } from './hostile.ts';
 
 const one = 65536;
 const pack = (lengths: number[], owner: DedupScope = publicScope): PackDescriptor =>
@@ -69,19 +69,19 @@ describe('chunkNeeds validation', () => {
   const project = dedupScope('project:p');
 
   test('rejects a manifest that refers to a chunk beyond the end of its pack', () => {
-    expect(refusal(() => needsOf(publicScope, pack([one]), 1, one))).toBe('CONTENT_MALFORMED');
+    expect(errorCodeOf(() => needsOf(publicScope, pack([one]), 1, one))).toBe('CONTENT_MALFORMED');
   });
 
   test('rejects an extent whose length differs from the total length of its chunks', () => {
-    expect(refusal(() => needsOf(publicScope, pack([one]), 0, one - 1))).toBe('CONTENT_MALFORMED');
-    expect(refusal(() => needsOf(publicScope, pack([one - 1]), 0, one))).toBe('CONTENT_MALFORMED');
+    expect(errorCodeOf(() => needsOf(publicScope, pack([one]), 0, one - 1))).toBe('CONTENT_MALFORMED');
+    expect(errorCodeOf(() => needsOf(publicScope, pack([one - 1]), 0, one))).toBe('CONTENT_MALFORMED');
   });
 
   test('rejects chunk lengths that the chunker cannot produce, even if their total is correct', () => {
     const odd = pack([one - 1, one + 1, one]);
     const builder = createManifestBuilder({ dedupScope: publicScope, chunker: fixed64k });
     for (const chunk of [0, 1, 2]) builder.addChunk(odd.id, chunk, one);
-    expect(refusal(() => chunkNeeds(builder.build(), () => odd))).toBe('CONTENT_MALFORMED');
+    expect(errorCodeOf(() => chunkNeeds(builder.build(), () => odd))).toBe('CONTENT_MALFORMED');
   });
 
   test('rejects a short chunk that is not the last in the image', () => {
@@ -89,12 +89,12 @@ describe('chunkNeeds validation', () => {
     const builder = createManifestBuilder({ dedupScope: publicScope, chunker: cdc64k });
     builder.addChunk(short.id, 0, 16384);
     builder.addChunk(short.id, 1, 13716);
-    expect(refusal(() => chunkNeeds(builder.build(), () => short))).toBe('CONTENT_MALFORMED');
+    expect(errorCodeOf(() => chunkNeeds(builder.build(), () => short))).toBe('CONTENT_MALFORMED');
   });
 
   test("rejects a manifest that uses another project's pack, but accepts a public pack", () => {
-    expect(refusal(() => needsOf(project, pack([one], dedupScope('project:q')), 0, one))).toBe('CONTENT_MALFORMED');
-    expect(refusal(() => needsOf(publicScope, pack([one], project), 0, one))).toBe('CONTENT_MALFORMED');
+    expect(errorCodeOf(() => needsOf(project, pack([one], dedupScope('project:q')), 0, one))).toBe('CONTENT_MALFORMED');
+    expect(errorCodeOf(() => needsOf(publicScope, pack([one], project), 0, one))).toBe('CONTENT_MALFORMED');
     expect(needsOf(project, pack([one], project), 0, one)).toBeInstanceOf(Map);
     expect(needsOf(project, pack([one]), 0, one)).toBeInstanceOf(Map);
   });
@@ -103,7 +103,7 @@ describe('chunkNeeds validation', () => {
     const ours = pack([one], project);
     const builder = createManifestBuilder({ dedupScope: project, chunker: fixed64k });
     builder.addChunk(ours.id, 0, one);
-    expect(refusal(() => chunkNeeds(builder.build(), () => ours))).toBe('CONTENT_MALFORMED');
+    expect(errorCodeOf(() => chunkNeeds(builder.build(), () => ours))).toBe('CONTENT_MALFORMED');
     builder.addSecret(ours.id, ours.secret as Uint8Array);
     expect(chunkNeeds(builder.build(), () => ours)).toBeInstanceOf(Map);
   });

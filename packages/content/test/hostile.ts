@@ -2,7 +2,7 @@ import { ContentError } from '../src/limits.ts';
 import type { ContentErrorCode } from '../src/limits.ts';
 
 /** Runs a function that must throw a ContentError, and returns the error code. Other errors are rethrown. */
-export function refusal(run: () => unknown): ContentErrorCode {
+export function errorCodeOf(run: () => unknown): ContentErrorCode {
   try {
     run();
   } catch (error) {
@@ -13,7 +13,7 @@ export function refusal(run: () => unknown): ContentErrorCode {
 }
 
 /** Returns the result of `run`, or undefined if it throws a ContentError. Other errors are rethrown. */
-export function unlessRefused<T>(run: () => T): T | undefined {
+export function unlessRejected<T>(run: () => T): T | undefined {
   try {
     return run();
   } catch (error) {

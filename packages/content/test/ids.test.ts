@@ -1,7 +1,7 @@
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { dedupScope, idBytes, imageRef, manifestId, manifestIdFrom, packId, packIdFrom } from '../src/ids.ts';
-import { refusal } from './hostile.ts';
+import { errorCodeOf } from './hostile.ts';
 
 describe('pack and manifest IDs', () => {
   test('round-trips an ID between text and bytes', () => {
@@ -16,14 +16,14 @@ describe('pack and manifest IDs', () => {
   test.for(['', 'ab', 'AB'.repeat(32), 'g'.repeat(64), `${'a'.repeat(64)}\n`, 'a'.repeat(65)])(
     'rejects %j as an ID',
     (text) => {
-      expect(refusal(() => packId(text))).toBe('CONTENT_BAD_NAME');
-      expect(refusal(() => manifestId(text))).toBe('CONTENT_BAD_NAME');
+      expect(errorCodeOf(() => packId(text))).toBe('CONTENT_BAD_NAME');
+      expect(errorCodeOf(() => manifestId(text))).toBe('CONTENT_BAD_NAME');
     },
   );
 
   test('rejects a binary ID that is not 32 bytes long', () => {
-    expect(refusal(() => packIdFrom(new Uint8Array(31)))).toBe('CONTENT_BAD_NAME');
-    expect(refusal(() => manifestIdFrom(new Uint8Array(33)))).toBe('CONTENT_BAD_NAME');
+    expect(errorCodeOf(() => packIdFrom(new Uint8Array(31)))).toBe('CONTENT_BAD_NAME');
+    expect(errorCodeOf(() => manifestIdFrom(new Uint8Array(33)))).toBe('CONTENT_BAD_NAME');
   });
 });
 
@@ -45,7 +45,7 @@ describe('dedupScope', () => {
     'project:a\n',
     'other:a',
   ])('rejects %j as a dedup scope', (text) => {
-    expect(refusal(() => dedupScope(text))).toBe('CONTENT_BAD_NAME');
+    expect(errorCodeOf(() => dedupScope(text))).toBe('CONTENT_BAD_NAME');
   });
 });
 
@@ -60,7 +60,7 @@ describe('imageRef', () => {
   test.for(['', 'x'.repeat(256), 'ä'.repeat(128), 'a\0', 'a\nb', 'a\x7f', '\ud800'])(
     'rejects %j as an image reference',
     (text) => {
-      expect(refusal(() => imageRef(text))).toBe('CONTENT_BAD_NAME');
+      expect(errorCodeOf(() => imageRef(text))).toBe('CONTENT_BAD_NAME');
     },
   );
 

@@ -6,7 +6,7 @@ import type { ImageRecord } from '../src/image-record.ts';
 import type { Signer } from '../src/signature.ts';
 import { limits } from '../src/limits.ts';
 import { anyRecordFields, bitFlips, damaged, truncations } from './arbitraries.ts';
-import { refusal, unlessRefused } from './hostile.ts';
+import { errorCodeOf, unlessRejected } from './hostile.ts';
 import { propertyRuns } from '../../../test/setup/property-runs.ts';
 
 function createSigner(): Signer {
@@ -42,7 +42,7 @@ describe('image record codec', () => {
     const good = encodeImageRecord(await sample());
     fc.assert(
       fc.property(fc.oneof(damaged(fc.constant(good)), fc.uint8Array()), (bytes) => {
-        const decoded = unlessRefused(() => decodeImageRecord(bytes));
+        const decoded = unlessRejected(() => decodeImageRecord(bytes));
         if (decoded) expect(Buffer.compare(encodeImageRecord(decoded), bytes)).toBe(0);
       }),
       { numRuns: propertyRuns(500) },
@@ -51,10 +51,11 @@ describe('image record codec', () => {
 
   test('rejects every truncation and bit flip of a record, during decoding or signature verification', async () => {
     const good = encodeImageRecord(await sample());
-    for (const bytes of truncations(good)) expect(refusal(() => decodeImageRecord(bytes))).toBe('CONTENT_MALFORMED');
+    for (const bytes of truncations(good))
+      expect(errorCodeOf(() => decodeImageRecord(bytes))).toBe('CONTENT_MALFORMED');
     for (const bytes of bitFlips(good)) {
       expect(['CONTENT_MALFORMED', 'CONTENT_TOO_LARGE', 'CONTENT_BAD_SIGNATURE']).toContain(
-        refusal(() => verifyImageRecord(decodeImageRecord(bytes))),
+        errorCodeOf(() => verifyImageRecord(decodeImageRecord(bytes))),
       );
     }
     verifyImageRecord(decodeImageRecord(good));
@@ -63,23 +64,27 @@ describe('image record codec', () => {
   test('rejects a record whose publisher was replaced', async () => {
     const record = await sample();
     const other = createSigner();
-    expect(refusal(() => verifyImageRecord({ ...record, publisher: other.publicKey }))).toBe('CONTENT_BAD_SIGNATURE');
+    expect(errorCodeOf(() => verifyImageRecord({ ...record, publisher: other.publicKey }))).toBe(
+      'CONTENT_BAD_SIGNATURE',
+    );
   });
 
   test("rejects a truncated signature, and a signature made without the record's context string", async () => {
     const record = await sample();
     const statement = encodeImageRecord(record).subarray(0, -64);
-    expect(refusal(() => verifyImageRecord({ ...record, signature: record.signature.subarray(1) }))).toBe(
+    expect(errorCodeOf(() => verifyImageRecord({ ...record, signature: record.signature.subarray(1) }))).toBe(
       'CONTENT_BAD_SIGNATURE',
     );
     const signature = await signer.sign(statement);
-    expect(refusal(() => verifyImageRecord({ ...record, signature }))).toBe('CONTENT_BAD_SIGNATURE');
+    expect(errorCodeOf(() => verifyImageRecord({ ...record, signature }))).toBe('CONTENT_BAD_SIGNATURE');
   });
 
   test('rejects a record that has a trailing byte or exceeds the size limit', async () => {
     const good = encodeImageRecord(await sample());
-    expect(refusal(() => decodeImageRecord(Buffer.concat([good, Buffer.of(0)])))).toBe('CONTENT_MALFORMED');
-    expect(refusal(() => decodeImageRecord(new Uint8Array(limits.maxImageRecordBytes + 1)))).toBe('CONTENT_TOO_LARGE');
+    expect(errorCodeOf(() => decodeImageRecord(Buffer.concat([good, Buffer.of(0)])))).toBe('CONTENT_MALFORMED');
+    expect(errorCodeOf(() => decodeImageRecord(new Uint8Array(limits.maxImageRecordBytes + 1)))).toBe(
+      'CONTENT_TOO_LARGE',
+    );
   });
 
   test('throws a TypeError when signing with a signature of the wrong size or a malformed hash', async () => {

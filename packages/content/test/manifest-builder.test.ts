@@ -7,7 +7,7 @@ import { createManifestBuilder } from '../src/manifest-builder.ts';
 import type { ManifestBuilder } from '../src/manifest-builder.ts';
 import { decodeManifest, encodeManifest } from '../src/manifest.ts';
 import { extentAt, extentsOf } from './conformance/extents-of.ts';
-import { refusal } from './hostile.ts';
+import { errorCodeOf } from './hostile.ts';
 
 const [packA, packB] = ['aa'.repeat(32) as PackId, 'bb'.repeat(32) as PackId];
 const one = 65536;
@@ -90,22 +90,22 @@ describe('ManifestBuilder validation', () => {
     const builder = byContent();
     builder.addZeros(2 ** 44);
     expect(builder.build().imageBytes).toBe(2 ** 44);
-    expect(refusal(() => builder.addChunk(packA, 0, 16384))).toBe('CONTENT_TOO_LARGE');
+    expect(errorCodeOf(() => builder.addChunk(packA, 0, 16384))).toBe('CONTENT_TOO_LARGE');
   });
 
   test("rejects a pack that would exceed the manifest's pack limit", () => {
     const builder = fixed();
     for (let i = 0; i < limits.maxManifestPacks; i += 1)
       builder.addChunk(i.toString(16).padStart(64, '0') as PackId, 0, one);
-    expect(refusal(() => builder.addChunk(packA, 0, one))).toBe('CONTENT_TOO_LARGE');
+    expect(errorCodeOf(() => builder.addChunk(packA, 0, one))).toBe('CONTENT_TOO_LARGE');
     expect(builder.build().imageBytes).toBe(limits.maxManifestPacks * one);
   });
 
   test("rejects an extent that would exceed the manifest's extent limit", () => {
     const builder = fixed();
     for (let i = 0; i < limits.maxManifestExtents; i += 1) builder.addChunk(packA, (i % 2) * 9, one);
-    expect(refusal(() => builder.addChunk(packB, 100, one))).toBe('CONTENT_TOO_LARGE');
-    expect(refusal(() => builder.addZeros(one))).toBe('CONTENT_TOO_LARGE');
+    expect(errorCodeOf(() => builder.addChunk(packB, 100, one))).toBe('CONTENT_TOO_LARGE');
+    expect(errorCodeOf(() => builder.addZeros(one))).toBe('CONTENT_TOO_LARGE');
     expect(builder.build()).toMatchObject({ imageBytes: limits.maxManifestExtents * one, packs: [packA] });
   });
 });

@@ -9,7 +9,7 @@ import { createManifestBuilder } from '../src/manifest-builder.ts';
 import { decodeManifest, encodeManifest } from '../src/manifest.ts';
 import { packLocator } from '../src/pack-secret.ts';
 import { anyFitting, bitFlips, damaged, truncations } from './arbitraries.ts';
-import { allocatedBytes, refusal, unlessRefused } from './hostile.ts';
+import { allocatedBytes, errorCodeOf, unlessRejected } from './hostile.ts';
 import { propertyRuns } from '../../../test/setup/property-runs.ts';
 
 const anyManifest = anyFitting.map(({ manifest }) => manifest);
@@ -27,7 +27,7 @@ describe('manifest codec', () => {
   test('accepts only canonical encodings: corrupted input is rejected or re-encodes to the same bytes', () => {
     fc.assert(
       fc.property(fc.oneof(damaged(anyManifest.map(encodeManifest)), fc.uint8Array()), (bytes) => {
-        const decoded = unlessRefused(() => decodeManifest(bytes));
+        const decoded = unlessRejected(() => decodeManifest(bytes));
         if (decoded) expect(Buffer.compare(encodeManifest(decoded), bytes)).toBe(0);
       }),
       { numRuns: propertyRuns(500) },
@@ -47,12 +47,12 @@ describe('manifest codec', () => {
     for (const { manifest } of fc.sample(anyFitting, { numRuns: propertyRuns(8), seed: 7 })) {
       const good = encodeManifest(manifest);
       for (const bytes of truncations(good)) {
-        expect(refusal(() => decodeManifest(bytes, manifest.id))).toBe('CONTENT_DIGEST_MISMATCH');
-        expect(unlessRefused(() => decodeManifest(bytes))).toBeUndefined();
+        expect(errorCodeOf(() => decodeManifest(bytes, manifest.id))).toBe('CONTENT_DIGEST_MISMATCH');
+        expect(unlessRejected(() => decodeManifest(bytes))).toBeUndefined();
       }
       for (const bytes of bitFlips(good)) {
-        expect(refusal(() => decodeManifest(bytes, manifest.id))).toBe('CONTENT_DIGEST_MISMATCH');
-        const decoded = unlessRefused(() => decodeManifest(bytes));
+        expect(errorCodeOf(() => decodeManifest(bytes, manifest.id))).toBe('CONTENT_DIGEST_MISMATCH');
+        const decoded = unlessRejected(() => decodeManifest(bytes));
         if (decoded) expect(decoded.id).not.toBe(manifest.id);
       }
     }
@@ -152,8 +152,8 @@ describe('manifests with private packs', () => {
   test('rejects a secret that belongs to another pack or is added to a public manifest', () => {
     const wrong = createManifestBuilder({ dedupScope: red, chunker: fixed64k });
     expect(() => wrong.addSecret(packA, secret(1))).toThrow(TypeError);
-    const everybodys = createManifestBuilder({ dedupScope: publicScope, chunker: fixed64k });
-    expect(() => everybodys.addSecret(packLocator(secret(1)), secret(1))).toThrow(TypeError);
+    const publicBuilder = createManifestBuilder({ dedupScope: publicScope, chunker: fixed64k });
+    expect(() => publicBuilder.addSecret(packLocator(secret(1)), secret(1))).toThrow(TypeError);
   });
 
   test("encodes a project's manifest in the format without secrets if it contains none", () => {
@@ -317,7 +317,7 @@ describe('malformed manifests', () => {
     ],
     ['with an empty chunk', forged({ chunker: cdc64k, imageBytes: 0, packs: a, extents: [[NEXT, 0, 0, 0]] })],
   ] as const)('rejects a manifest %s', ([, bytes]) => {
-    expect(refusal(() => decodeManifest(bytes))).toBe('CONTENT_MALFORMED');
+    expect(errorCodeOf(() => decodeManifest(bytes))).toBe('CONTENT_MALFORMED');
   });
 });
 
@@ -327,11 +327,11 @@ describe('oversized manifests', () => {
     ['more packs than the limit', forged({ imageBytes: 0, packCount: limits.maxManifestPacks + 1, extents: [] })],
     ['more extents than the limit', forged({ imageBytes: 0, extents: [], extentCount: limits.maxManifestExtents + 1 })],
   ] as const)('rejects a manifest that declares %s', ([, bytes]) => {
-    expect(refusal(() => decodeManifest(bytes))).toBe('CONTENT_TOO_LARGE');
+    expect(errorCodeOf(() => decodeManifest(bytes))).toBe('CONTENT_TOO_LARGE');
   });
 
   test('rejects input above the size limit without hashing it', () => {
-    expect(refusal(() => decodeManifest(new Uint8Array(limits.maxManifestBytes + 1), undefined))).toBe(
+    expect(errorCodeOf(() => decodeManifest(new Uint8Array(limits.maxManifestBytes + 1), undefined))).toBe(
       'CONTENT_TOO_LARGE',
     );
   });
@@ -341,16 +341,16 @@ describe('oversized manifests', () => {
     ['131,072 packs', forged({ imageBytes: 2 ** 44, packCount: limits.maxManifestPacks, extents: [[0, 1]] })],
   ] as const)('rejects a 40-byte manifest that declares %s before allocating memory', ([, bytes]) => {
     expect(bytes.length).toBeLessThan(40);
-    expect(allocatedBytes(() => refusal(() => decodeManifest(bytes)))).toBe(0);
+    expect(allocatedBytes(() => errorCodeOf(() => decodeManifest(bytes)))).toBe(0);
   });
 
   test('allocates at most 10 times the input size, regardless of the declared counts', () => {
     const anyBytes = fc.oneof(anyManifest.map(encodeManifest), damaged(anyManifest.map(encodeManifest)));
     fc.assert(
       fc.property(anyBytes, fc.nat(5000), (bytes, extentCount) => {
-        const lying = forged({ imageBytes: 2 ** 40, extents: [[...bytes]], extentCount });
-        for (const given of [bytes, lying]) {
-          const allocated = allocatedBytes(() => unlessRefused(() => decodeManifest(given)));
+        const overstated = forged({ imageBytes: 2 ** 40, extents: [[...bytes]], extentCount });
+        for (const given of [bytes, overstated]) {
+          const allocated = allocatedBytes(() => unlessRejected(() => decodeManifest(given)));
           expect(allocated).toBeLessThanOrEqual(10 * given.length);
         }
       }),

@@ -10,7 +10,7 @@ import { chunkLength, packAccess, packBytes } from '../src/pack-descriptor.ts';
 import type { PackDescriptor } from '../src/pack-descriptor.ts';
 import { packLocator } from '../src/pack-secret.ts';
 import { anyDescriptor, bitFlips, damaged, digests, truncations } from './arbitraries.ts';
-import { allocatedBytes, refusal, unlessRefused } from './hostile.ts';
+import { allocatedBytes, errorCodeOf, unlessRejected } from './hostile.ts';
 
 const pack = (lengths: number[]): PackDescriptor =>
   createPackDescriptor({ dedupScope: publicScope, lengths, digests: digests(lengths.length) });
@@ -32,7 +32,7 @@ describe('pack descriptor codec', () => {
   test('accepts only canonical encodings: corrupted input is rejected or re-encodes to the same bytes', () => {
     fc.assert(
       fc.property(fc.oneof(damaged(anyDescriptor.map(encodePackDescriptor)), fc.uint8Array()), (bytes) => {
-        const decoded = unlessRefused(() => decodePackDescriptor(bytes));
+        const decoded = unlessRejected(() => decodePackDescriptor(bytes));
         if (decoded) expect(Buffer.compare(encodePackDescriptor(decoded), bytes)).toBe(0);
       }),
       { numRuns: propertyRuns(500) },
@@ -101,13 +101,15 @@ describe('private pack descriptors', () => {
 
   test('rejects a private descriptor without a salt, because only public packs are open to all nodes', () => {
     const encoded = encodePackDescriptor({ ...privatePack(), salt: undefined });
-    expect(refusal(() => decodePackDescriptor(encoded))).toBe('CONTENT_MALFORMED');
+    expect(errorCodeOf(() => decodePackDescriptor(encoded))).toBe('CONTENT_MALFORMED');
     expect(packAccess(pack([5]))).toEqual({ kind: 'open' });
   });
 
   test('rejects a private descriptor that is requested by its plain digest instead of its locator', () => {
     const encoded = encodePackDescriptor(privatePack());
-    expect(refusal(() => decodePackDescriptor(encoded, digestHex(encoded) as PackId))).toBe('CONTENT_DIGEST_MISMATCH');
+    expect(errorCodeOf(() => decodePackDescriptor(encoded, digestHex(encoded) as PackId))).toBe(
+      'CONTENT_DIGEST_MISMATCH',
+    );
   });
 
   test("copies the salt instead of retaining the caller's buffer", () => {
@@ -131,12 +133,12 @@ describe('malformed pack descriptors', () => {
 
   test('rejects every truncation and bit flip of a descriptor whose ID is known', () => {
     for (const bytes of truncations(good)) {
-      expect(refusal(() => decodePackDescriptor(bytes, id))).toBe('CONTENT_DIGEST_MISMATCH');
-      expect(refusal(() => decodePackDescriptor(bytes))).toBe('CONTENT_MALFORMED');
+      expect(errorCodeOf(() => decodePackDescriptor(bytes, id))).toBe('CONTENT_DIGEST_MISMATCH');
+      expect(errorCodeOf(() => decodePackDescriptor(bytes))).toBe('CONTENT_MALFORMED');
     }
     for (const bytes of bitFlips(good)) {
-      expect(refusal(() => decodePackDescriptor(bytes, id))).toBe('CONTENT_DIGEST_MISMATCH');
-      const decoded = unlessRefused(() => decodePackDescriptor(bytes));
+      expect(errorCodeOf(() => decodePackDescriptor(bytes, id))).toBe('CONTENT_DIGEST_MISMATCH');
+      const decoded = unlessRejected(() => decodePackDescriptor(bytes));
       if (decoded) expect(decoded.id).not.toBe(id);
     }
   });
@@ -154,24 +156,24 @@ describe('malformed pack descriptors', () => {
     ['a duplicate digest', changed(23, ...good.subarray(55, 87))],
     ['a trailing byte', Buffer.concat([good, Buffer.of(0)])],
   ] as const)('rejects a descriptor with %s', ([, bytes]) => {
-    expect(refusal(() => decodePackDescriptor(bytes))).toBe('CONTENT_MALFORMED');
+    expect(errorCodeOf(() => decodePackDescriptor(bytes))).toBe('CONTENT_MALFORMED');
   });
 
   test('rejects a uniform-length descriptor whose last chunk exceeds 64 KiB', () => {
     const short = encodePackDescriptor(pack([65536, 3]));
     short.set([1, 0, 1], 14);
-    expect(refusal(() => decodePackDescriptor(short))).toBe('CONTENT_MALFORMED');
+    expect(errorCodeOf(() => decodePackDescriptor(short))).toBe('CONTENT_MALFORMED');
   });
 
   test('rejects input above the size limit without hashing it', () => {
-    expect(refusal(() => decodePackDescriptor(new Uint8Array(limits.maxDescriptorBytes + 1), id))).toBe(
+    expect(errorCodeOf(() => decodePackDescriptor(new Uint8Array(limits.maxDescriptorBytes + 1), id))).toBe(
       'CONTENT_TOO_LARGE',
     );
   });
 
   test('allocates no memory for a chunk count that the input is too short to hold', () => {
     const tiny = Buffer.concat([good.subarray(0, 11), Buffer.of(0, 16, 1, 1, 0, 0)]); // 17 bytes, 4,096 chunks
-    expect(allocatedBytes(() => refusal(() => decodePackDescriptor(tiny)))).toBe(0);
+    expect(allocatedBytes(() => errorCodeOf(() => decodePackDescriptor(tiny)))).toBe(0);
   });
 });
 
@@ -201,7 +203,7 @@ describe('createPackDescriptor', () => {
 
   test('rejects a pack that contains the same chunk twice', () => {
     const twice = Buffer.concat([digests(1), digests(1)]);
-    expect(refusal(() => createPackDescriptor({ dedupScope: publicScope, lengths: [1, 1], digests: twice }))).toBe(
+    expect(errorCodeOf(() => createPackDescriptor({ dedupScope: publicScope, lengths: [1, 1], digests: twice }))).toBe(
       'CONTENT_MALFORMED',
     );
   });

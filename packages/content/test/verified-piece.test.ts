@@ -14,7 +14,7 @@ import {
   pieceChunks,
 } from '../src/pack-descriptor.ts';
 import { hashedPiece, verifyPiece } from '../src/verified-piece.ts';
-import { refusal } from './hostile.ts';
+import { errorCodeOf } from './hostile.ts';
 
 // A pack of 10 chunks, which form pieces of 4, 4 and 2 chunks.
 const chunks = Array.from({ length: 10 }, (_, i) => createSeededRandom(i).bytes(100 + i));
@@ -39,7 +39,7 @@ describe('piece verification', () => {
         expect(verifyPiece(descriptor, piece, mask, bytes)).toMatchObject({ piece, mask, bytes });
         const bit = flip % (bytes.length * 8);
         bytes[bit >> 3] = (bytes[bit >> 3] ?? 0) ^ (1 << (bit & 7));
-        expect(refusal(() => verifyPiece(descriptor, piece, mask, bytes))).toBe('CONTENT_DIGEST_MISMATCH');
+        expect(errorCodeOf(() => verifyPiece(descriptor, piece, mask, bytes))).toBe('CONTENT_DIGEST_MISMATCH');
       }),
     );
   });
@@ -68,14 +68,14 @@ describe('piece verification', () => {
     ['one byte too few', 0, 1, 99],
     ['one byte too many', 0, 1, 101],
   ] as const)('rejects a piece with %s', ([, piece, mask, bytes]) => {
-    expect(refusal(() => verifyPiece(descriptor, piece, mask, new Uint8Array(bytes)))).toBe('CONTENT_MALFORMED');
+    expect(errorCodeOf(() => verifyPiece(descriptor, piece, mask, new Uint8Array(bytes)))).toBe('CONTENT_MALFORMED');
   });
 
   test('hashedPiece accepts only a complete piece with a valid index', () => {
     expect(hashedPiece(descriptor, 2, bytesOf(2, 3))).toMatchObject({ piece: 2, mask: 3 });
-    expect(refusal(() => hashedPiece(descriptor, 2, bytesOf(2, 1)))).toBe('CONTENT_MALFORMED');
-    expect(refusal(() => hashedPiece(descriptor, 3, bytesOf(2, 3)))).toBe('CONTENT_MALFORMED');
-    expect(refusal(() => hashedPiece(descriptor, 0.5, bytesOf(0, 15)))).toBe('CONTENT_MALFORMED');
+    expect(errorCodeOf(() => hashedPiece(descriptor, 2, bytesOf(2, 1)))).toBe('CONTENT_MALFORMED');
+    expect(errorCodeOf(() => hashedPiece(descriptor, 3, bytesOf(2, 3)))).toBe('CONTENT_MALFORMED');
+    expect(errorCodeOf(() => hashedPiece(descriptor, 0.5, bytesOf(0, 15)))).toBe('CONTENT_MALFORMED');
   });
 
   test('computes the chunk range, mask, size and offsets of a piece from the descriptor', () => {

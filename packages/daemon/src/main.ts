@@ -12,9 +12,9 @@ import { reportError, runCli } from './program/run-cli.ts';
 const STOP_SIGNALS = ['SIGINT', 'SIGTERM'] as const;
 
 // Any user can read a process's arguments, so mask the secrets in them by overwriting the process title.
-const words = process.argv.slice(2);
-const displayed = words.map((word) => word.replace(/qjoin\d_\S+|(?<=:\/\/).*(?=@)/gs, '*'));
-if (displayed.join() !== words.join()) process.title = ['quarry', ...displayed].join(' ');
+const cliArgs = process.argv.slice(2);
+const displayed = cliArgs.map((arg) => arg.replace(/qjoin\d_\S+|(?<=:\/\/).*(?=@)/gs, '*'));
+if (displayed.join() !== cliArgs.join()) process.title = ['quarry', ...displayed].join(' ');
 
 const stop = createCleanStop(systemClock, () => {
   // `exit` blocks on hung file operations. Remove the listeners, so that another signal can still kill the process.
@@ -25,11 +25,11 @@ const stop = createCleanStop(systemClock, () => {
 for (const name of STOP_SIGNALS) process.on(name, () => stop.stop(name));
 
 prepareStandardStreams();
-process.exitCode = await runCli(words, stop.signal, (ms) => stop.allow(ms));
+process.exitCode = await runCli(cliArgs, stop.signal, (ms) => stop.allow(ms));
 try {
   await checkOutput();
 } catch (error) {
-  process.exitCode = reportError(error, { isJson: words.includes('--json') });
+  process.exitCode = reportError(error, { isJson: cliArgs.includes('--json') });
 }
 await waitForWrites(process.stderr);
 // Exit explicitly instead of waiting for open handles or the shutdown timer.

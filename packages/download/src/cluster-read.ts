@@ -50,13 +50,13 @@ export class ClusterRead implements ClusterSource {
     const { origin: reader, image, tuning } = options;
     const origin = reader && { reader, image, tuning };
     this.#file = openImageFile(deps, found, { origin, searchMs: tuning.searchMs });
-    const { manifest, originPass: pass } = this.#file;
+    const { manifest, originScan: scan } = this.#file;
     const descriptorOf = createDescriptorCache(deps, manifest);
-    this.origin = pass && {
-      pass,
+    this.origin = scan && {
+      scan,
       read: (range, reading) => {
         this.#hasReadOrigin = true;
-        return readDirectly({ cache: deps.cache, manifest, descriptorOf, pass }, range, reading);
+        return readDirectly({ cache: deps.cache, manifest, descriptorOf, scan }, range, reading);
       },
     };
     this.#deps = deps;
@@ -83,7 +83,7 @@ export class ClusterRead implements ClusterSource {
 
   async read(at: number): Promise<VerifiedStep> {
     const { range } = this.#options;
-    if (this.origin && at > range.from) this.origin.pass.deliveredTo = at;
+    if (this.origin && at > range.from) this.origin.scan.deliveredTo = at;
     const reading = this.#reading?.at === at ? this.#reading : this.#readFrom(at);
     const { value: bytes } = await reading.blocks.next();
     if (!bytes) throw new TypeError(`byte ${at} is outside the requested range`);
@@ -156,16 +156,16 @@ export class ClusterRead implements ClusterSource {
   /** Runs one fill attempt. Never rejects: any error is stored in `failure`. */
   async #fillOnce(): Promise<void> {
     const { range: whole, onCounts } = this.#options;
-    const pass = this.origin?.pass;
-    const range = { from: Math.max(whole.from, pass?.deliveredTo ?? 0), to: whole.to };
+    const scan = this.origin?.scan;
+    const range = { from: Math.max(whole.from, scan?.deliveredTo ?? 0), to: whole.to };
     this.failure = undefined;
     if (this.#file.has(range)) return;
-    const earlierBytes = this.#cachedBytes + (pass?.cachedBytes ?? 0);
+    const earlierBytes = this.#cachedBytes + (scan?.cachedBytes ?? 0);
     try {
       await this.#file.fill([range], {
         signal: this.#signal,
         onCounts: (counts) => {
-          const swarmBytes = earlierBytes + totalOf(counts.bytesBySource) - (pass?.cachedBytes ?? 0);
+          const swarmBytes = earlierBytes + totalOf(counts.bytesBySource) - (scan?.cachedBytes ?? 0);
           this.#cachedBytes = Math.max(this.#cachedBytes, swarmBytes);
           onCounts?.(counts);
         },

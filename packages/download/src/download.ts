@@ -30,7 +30,7 @@ export interface OpenOptions
   extends AbortOptions,
     Pick<SignatureWait, 'client'>,
     Pick<FetchListener, 'onCounts'>,
-    Pick<DriverDeps, 'onTrouble' | 'cacheLoss'> {
+    Pick<DriverDeps, 'onProblem' | 'cacheLoss'> {
   /**
    * The origin, accessed with the caller's permissions. The download applies the rate limit. Default: use only the
    * cluster.
@@ -73,7 +73,7 @@ export function createDownload(deps: DownloadDeps, chosen: Partial<DownloadTunin
   return {
     async open(image, wanted, options = {}) {
       const range = rangeOf(image.imageBytes, wanted);
-      const { signal, cacheLoss, onTrouble, onCounts } = options;
+      const { signal, cacheLoss, onProblem, onCounts } = options;
       if (options.origin && !reads) throw new TypeError('a download with an origin requires the origin rate limiter');
       const origin = options.origin && reads && limitedOrigin(options.origin, reads);
       const key = imageKeyOf(image);
@@ -97,7 +97,7 @@ export function createDownload(deps: DownloadDeps, chosen: Partial<DownloadTunin
         },
         awaitSignature: key && options.awaitsSeeder ? (abortOptions) => awaitSignature(key, abortOptions) : undefined,
       };
-      const parts = { cluster, origin, image, clock, tuning, signal, originLimit, cacheLoss, onTrouble };
+      const parts = { cluster, origin, image, clock, tuning, signal, originLimit, cacheLoss, onProblem };
       const driver = new Driver(parts, range);
       options.follow?.(driver);
       return await openDriver(driver);

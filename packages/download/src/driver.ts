@@ -22,7 +22,7 @@ export interface DriverDeps {
    */
   readonly cacheLoss?: (() => AbortSignal) | undefined;
   /** Called when a source fails or is abandoned. The reason is an error code or `unknown-image`. */
-  readonly onTrouble?: ((reason: string) => void) | undefined;
+  readonly onProblem?: ((reason: string) => void) | undefined;
 }
 
 const ZEROS = new Uint8Array(imageDefaults.stepBytes);
@@ -59,9 +59,9 @@ export class Driver {
       position: () => this.#at,
       onChange: this.#onChange,
       onFound: (source) => this.#adopt(source),
-      onTrouble: (error) => {
+      onProblem: (error) => {
         this.#lookupError = error;
-        deps.onTrouble?.(error === undefined ? 'unknown-image' : (errorCode(error) ?? 'unknown'));
+        deps.onProblem?.(error === undefined ? 'unknown-image' : (errorCode(error) ?? 'unknown'));
       },
     });
   }
@@ -96,7 +96,7 @@ export class Driver {
       const offer = this.#observe(waitedMs);
       const step = isEmpty ? undefined : (this.#fromCache() ?? this.#fromOrigin(offer));
       if (step) return this.#deliver(step);
-      this.#giveUpIfLost(offer);
+      this.#throwIfNoSource(offer);
       const beganMs = clock.now();
       this.#cancelTick ??= clock.after(tuning.tickMs, () => {
         this.#cancelTick = undefined;
@@ -131,15 +131,15 @@ export class Driver {
       this.#state = this.#state.name === 'direct' ? initialState : this.#state;
     }
     this.#sources.push(source);
-    source.origin?.pass.setDirect(this.#direct !== undefined);
+    source.origin?.scan.setDirect(this.#direct !== undefined);
   }
 
   #observe(waitedMs: number): Observations['source'] {
     const { clock, tuning, origin, image, originLimit } = this.#deps;
     if (this.#state.lagMs >= tuning.stallMs) this.#resolver.hasMissed = true;
     const source = this.#resolver.offer();
-    const pass = this.source?.origin?.pass;
-    const isQueued = this.#direct?.isQueued === true || pass?.cursor.isQueued === true;
+    const scan = this.source?.origin?.scan;
+    const isQueued = this.#direct?.isQueued === true || scan?.cursor.isQueued === true;
     const seen = this.#meter.observe(this.#sources, { source, waitedMs, isQueued });
     // Without an origin there is no fallback, so queuing behind this host's other downloads does not count as a stall.
     const waits = this.source?.waits ?? 0;
@@ -147,12 +147,12 @@ export class Driver {
     this.#waits = waits;
     const known = { remainingBytes: this.#range.to - this.#at, limitBytesPerSecond: originLimit?.() };
     // While the fetch itself is waiting for the origin, a direct read would be no faster.
-    const lateMs = pass?.isFilling ? 0 : waitedMs;
+    const lateMs = scan?.isFilling ? 0 : waitedMs;
     this.#state = nextState(this.#state, { ...seen, ...known, waitedMs: lateMs }, clock.wallMs(), tuning);
     // Without range support, a second request would restart from the first byte.
     const isLastRequest = this.#direct?.hasBytes === true && origin?.canRange(image) === false;
     if (this.#state.name !== 'direct' && this.#direct && !isLastRequest) this.#closeDirect();
-    pass?.setDirect(this.#direct !== undefined);
+    scan?.setDirect(this.#direct !== undefined);
     return source;
   }
 
@@ -194,12 +194,12 @@ export class Driver {
       this.#onChange();
       return;
     }
-    if (!this.#direct && this.#state.isTrial) this.#deps.onTrouble?.('IMAGE_STALLED');
+    if (!this.#direct && this.#state.isTrial) this.#deps.onProblem?.('IMAGE_STALLED');
     if (this.#originFailure && clock.now() < this.#originFailure.retryAtMs) return;
     const onBytes = (bytes: number): void => void (this.#meter.originBytes += bytes);
     const deps = { origin, image, known: source?.origin, onBytes, onChange: this.#onChange };
     this.#direct ??= new DirectRead(deps, { from: at, to: this.#range.to });
-    source?.origin?.pass.setDirect(true);
+    source?.origin?.scan.setDirect(true);
     const step = this.#direct.take(at);
     if (step) this.#originFailure = undefined;
     return step;
@@ -211,7 +211,7 @@ export class Driver {
   #isUsable(direct: DirectRead, offer: Observations['source']): boolean {
     const { origin, image, tuning } = this.#deps;
     if (direct.failure) this.#noteFailure(direct.failure.error, offer);
-    else if (direct.hasBytes && this.#meter.originMs >= tuning.originStallMs) this.#deps.onTrouble?.('IMAGE_STALLED');
+    else if (direct.hasBytes && this.#meter.originMs >= tuning.originStallMs) this.#deps.onProblem?.('IMAGE_STALLED');
     else {
       const isBehind = this.#at - direct.position > MAX_BEHIND_BYTES && origin?.canRange(image) === true;
       return !isBehind && !direct.isEnded && !direct.hasPassed(this.#at);
@@ -220,10 +220,10 @@ export class Driver {
   }
 
   #noteFailure(error: unknown, offer: Observations['source']): void {
-    const { clock, tuning, onTrouble } = this.#deps;
+    const { clock, tuning, onProblem } = this.#deps;
     // The manifest's descriptors are stored in the failed cache, but the origin can still be read without the manifest.
-    if (this.source && isOfCache(error)) return this.#drop(error);
-    onTrouble?.(errorCode(error) ?? 'unknown');
+    if (this.source && isCacheError(error)) return this.#drop(error);
+    onProblem?.(errorCode(error) ?? 'unknown');
     const sinceMs = this.#originFailure?.sinceMs ?? clock.now();
     // Do not wait if no data has been delivered yet: the caller can still report the origin's error, and its client can
     // retry.
@@ -233,7 +233,7 @@ export class Driver {
     this.#originFailure = { error, sinceMs, retryAtMs };
   }
 
-  #giveUpIfLost(offer: Observations['source']): void {
+  #throwIfNoSource(offer: Observations['source']): void {
     const { origin, tuning } = this.#deps;
     const { silentMs, queuedMs } = this.#meter;
     const hasOrigin = origin !== undefined && this.#originFailure?.retryAtMs !== Infinity;
@@ -276,10 +276,10 @@ export class Driver {
   }
 }
 
-function isOfCache(error: unknown): boolean {
+function isCacheError(error: unknown): boolean {
   const code = errorCode(error) ?? '';
-  const isOfOrigin = code === 'IMAGE_ORIGIN_MISMATCH' || code === 'IMAGE_STALLED';
-  return code.startsWith('CACHE_') || (error instanceof ImageError && !isOfOrigin);
+  const isOriginError = code === 'IMAGE_ORIGIN_MISMATCH' || code === 'IMAGE_STALLED';
+  return code.startsWith('CACHE_') || (error instanceof ImageError && !isOriginError);
 }
 
 /** Whether retrying the origin may help. It does not help with local cache errors or data mismatches. */

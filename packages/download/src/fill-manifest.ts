@@ -4,7 +4,7 @@ import type { ImageRef, Manifest, PackDescriptor, PackId, PackCache, Swarm } fro
 import { dataBytesOf, imageSteps } from '@quarry/image';
 import type { VerifiedStep } from '@quarry/image';
 import type { Abortable, Logger } from '@quarry/runtime';
-import { differs, gatheredSteps, piecesOf } from './direct/verified-steps.ts';
+import { mismatchError, gatheredSteps, piecesOf } from './direct/verified-steps.ts';
 import { copyLocal } from './file/copy-local.ts';
 import { createFileProgress } from './file/file-progress.ts';
 import { planFetch } from './file/plan-fetch.ts';
@@ -103,7 +103,7 @@ export async function fillFromBlocks(
     const pieces = parts.flatMap((part) => piecesOf(part, bytes));
     await Promise.all(pieces.map((piece) => deps.cache.writePiece(piece, { signal })));
   }
-  if (comparedBytes < range.to) throw differs({ offset: comparedBytes });
+  if (comparedBytes < range.to) throw mismatchError({ offset: comparedBytes });
 }
 
 function descriptorsOf({ descriptors }: DescribedManifest): (pack: PackId) => PackDescriptor {

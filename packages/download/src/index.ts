@@ -26,5 +26,5 @@ export { addPacks, addPublicPacks, getDescriptors, listImage } from './resolving
 export { findImage, fits, type FindImageDeps, type FoundManifest } from './resolving/find-image.ts';
 export { isTrusted, usableRecords, type Trust } from './resolving/usable-records.ts';
 export { fillFromBytes } from './file/fill-from-bytes.ts';
-export { fillFromCopy } from './file/fill-from-copy.ts';
+export { fillFromLocalFile } from './file/fill-from-local-file.ts';
 export type { GlanceTokens } from './images/sign-messages.ts';

@@ -28,9 +28,9 @@ export class Meter {
     { source, waitedMs, isQueued }: Pick<Observations, 'source' | 'waitedMs'> & { readonly isQueued: boolean },
   ): Omit<Observations, 'remainingBytes'> {
     const fetchedBytes = sources.reduce((sum, each) => sum + each.arrivedBytes(), 0);
-    const passes = sources.flatMap(({ origin }) => origin?.pass ?? []);
-    const allOriginBytes = passes.reduce((sum, pass) => sum + pass.receivedBytes, this.originBytes);
-    const cachedOriginBytes = passes.reduce((sum, pass) => sum + pass.cachedBytes, 0);
+    const scans = sources.flatMap(({ origin }) => origin?.scan ?? []);
+    const allOriginBytes = scans.reduce((sum, scan) => sum + scan.receivedBytes, this.originBytes);
+    const cachedOriginBytes = scans.reduce((sum, scan) => sum + scan.cachedBytes, 0);
     this.#localBytes = Math.max(this.#localBytes, this.cacheBytes - fetchedBytes - cachedOriginBytes);
     const before = this.#seen;
     const spreads = sources.at(-1)?.spreads ?? 0;

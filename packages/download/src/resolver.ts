@@ -3,11 +3,11 @@ import type { VerifiedStep } from '@quarry/image';
 import { unlessAborted, type Abortable, type Clock } from '@quarry/runtime';
 import type { Observations } from './states.ts';
 import type { KnownOrigin } from './direct/direct-read.ts';
-import type { OriginPass } from './file/origin-pass.ts';
+import type { OriginScan } from './file/origin-scan.ts';
 
 /** An image whose manifest is known. Its missing chunks are fetched while it is being read. */
 export interface ClusterSource extends ProgressSource {
-  readonly origin?: (KnownOrigin & { readonly pass: OriginPass }) | undefined;
+  readonly origin?: (KnownOrigin & { readonly scan: OriginScan }) | undefined;
   /**
    * Resolves to the block containing byte `at` once it has arrived. `at` must not decrease between calls. A pending
    * read can reject if a later call skips past it.
@@ -55,7 +55,7 @@ interface ResolverDeps {
   readonly position: () => number;
   readonly onFound: (source: ClusterSource) => void;
   /** Called with the error that prevents using a source, or with undefined if no host knows the image. */
-  readonly onTrouble: (error: unknown) => void;
+  readonly onProblem: (error: unknown) => void;
   readonly onChange: () => void;
 }
 
@@ -104,7 +104,7 @@ export class Resolver {
     if (this.source) this.#tasks.push(this.source.close());
     this.source = undefined;
     this.hasMissed = true;
-    this.#deps.onTrouble(error);
+    this.#deps.onProblem(error);
     this.#onDropped();
   }
 
@@ -119,20 +119,20 @@ export class Resolver {
    * Never rejects.
    */
   async #awaitSeeder(): Promise<void> {
-    const { cluster, clock, stallMs, onTrouble, onChange } = this.#deps;
+    const { cluster, clock, stallMs, onProblem, onChange } = this.#deps;
     const { signal } = this.#waiting;
     this.#hasAsked = true;
     try {
       if (await cluster.awaitSignature?.({ signal })) await clock.sleep(stallMs, { signal });
     } catch (error) {
-      if (!signal.aborted) onTrouble(error);
+      if (!signal.aborted) onProblem(error);
     }
     this.stopWaiting();
     onChange();
   }
 
   async #look(): Promise<void> {
-    const { cluster, clock, retryMs, position, onFound, onTrouble, onChange } = this.#deps;
+    const { cluster, clock, retryMs, position, onFound, onProblem, onChange } = this.#deps;
     const { signal } = this.#closing;
     const first = position();
     for (let failures = 0; ; ) {
@@ -146,10 +146,10 @@ export class Resolver {
           await unlessAborted(new Promise<void>((resolve) => (this.#onDropped = resolve)), { signal });
           failures += 1;
         } else if (source) await source.close();
-        else if (this.#waiting.signal.aborted) onTrouble(undefined);
+        else if (this.#waiting.signal.aborted) onProblem(undefined);
       } catch (error) {
         signal.throwIfAborted();
-        onTrouble(error);
+        onProblem(error);
         failures += 1;
         // This host cannot use the manifest, and waiting for a signature would not change that.
         if (failures > 1) this.stopWaiting();

@@ -1,9 +1,9 @@
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
-import { decideWait, type WaitFacts } from '../src/images/decide-wait.ts';
+import { decideWait, type WaitInputs } from '../src/images/decide-wait.ts';
 
 const GB = 1e9;
-const behindLarge: WaitFacts = {
+const behindLarge: WaitInputs = {
   imageBytes: GB,
   aheadBytes: 1000 * GB,
   seederBytesPerSecond: GB / 2,

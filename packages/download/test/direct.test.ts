@@ -12,7 +12,7 @@ import { targetOf, until } from './support/open-images.ts';
 import { createCountedReads } from './support/counted-reads.ts';
 
 /** Advances the virtual clock until `work` settles. `each` is called once per simulated second. */
-async function passthrough<T>({ clock }: TestNode, work: Promise<T>, each?: () => Promise<void>): Promise<T> {
+async function runWithClock<T>({ clock }: TestNode, work: Promise<T>, each?: () => Promise<void>): Promise<T> {
   let isOver = false;
   work.finally(() => (isOver = true)).catch(() => {});
   for (await settle(); !isOver; await settle()) await clock.advance(1000).then(each);
@@ -32,7 +32,7 @@ describe('download from a stalled or slow swarm', () => {
       const offset = Math.floor(from * bytes.length);
       const length = Math.floor(part * (bytes.length - offset));
       const options = { offset, length, origin: { ...origin, canRange: () => canRange } };
-      const got = await passthrough(node, read(node, targetOf(bytes), options));
+      const got = await runWithClock(node, read(node, targetOf(bytes), options));
       expect(got.equals(bytes.subarray(offset, offset + length))).toBe(true);
       await until(() => reads.stats.openReads === 0);
       expect(reads.stats.budgetedBytes).toBe(origin.sentBytes);
@@ -47,7 +47,7 @@ describe('download from a stalled or slow swarm', () => {
       if (next) await node.swarm.deliver(next.pack, next.piece);
     };
     const startMs = node.clock.now();
-    const got = await passthrough(node, read(node, targetOf(image), { origin: originWith(image) }), trickle);
+    const got = await runWithClock(node, read(node, targetOf(image), { origin: originWith(image) }), trickle);
     expect(got.equals(image)).toBe(true);
     expect(node.clock.now() - startMs).toBeLessThanOrEqual(STALL_MS + 2000);
   });

@@ -14,7 +14,7 @@ import { anyImage, diskImage, noise } from '../../image/test/support/any-image.t
 import { createFetchNode } from '../../image/test/support/fetch-node.ts';
 import type { FetchNode } from '../../image/test/support/fetch-node.ts';
 import { interruptible } from '../../image/test/support/interruptible.ts';
-import { plantRotten } from '../../image/test/support/rotten-pack.ts';
+import { plantCorruptPack } from '../../image/test/support/corrupt-pack.ts';
 import { createCacheBackedSwarm } from '../../image/test/support/cache-backed-swarm.ts';
 import { anyRef, createTestNode, ingestBytes } from '../../image/test/support/test-node.ts';
 import type { TestNode } from '../../image/test/support/test-node.ts';
@@ -56,12 +56,12 @@ describe('filling and writing an image', () => {
     const destination = join(directory, 'any');
     const share = fc.constantFrom(0, 0.3, 0.9, 1);
     await fc.assert(
-      fc.asyncProperty(anyImage, share, share, fc.nat(1000), async (image, localShare, liarsShare, seed) => {
+      fc.asyncProperty(anyImage, share, share, fc.nat(1000), async (image, localShare, corruptPeerShare, seed) => {
         const seeder = createTestNode();
         const { manifest, report: ingested } = await ingestBytes(seeder, image);
-        const liar = { ...createTestNode(), isLiar: true };
-        await keepSome(seeder, manifest, liar, liarsShare, seed + 1);
-        const node = createFetchNode(seeder, [liar, seeder]);
+        const corruptPeer = { ...createTestNode(), isMalicious: true };
+        await keepSome(seeder, manifest, corruptPeer, corruptPeerShare, seed + 1);
+        const node = createFetchNode(seeder, [corruptPeer, seeder]);
         const presentBytes = await keepSome(seeder, manifest, node, localShare, seed);
         const fetched = await fillImage(node, anyRef);
         expect(fetched).toMatchObject({ manifest });
@@ -96,7 +96,7 @@ describe('filling and writing an image', () => {
     const image = diskImage(24, 1);
     const { manifest } = await ingestBytes(seeder, image);
     const node = createFetchNode(seeder, [seeder]);
-    const rotten = await plantRotten(seeder, manifest, node.cache, { rottenChunk: 5, asOther: true });
+    const rotten = await plantCorruptPack(seeder, manifest, node.cache, { corruptChunk: 5, asOther: true });
     const { report } = await fillImage(node, anyRef);
     expect(report.bytesBySource).toMatchObject({ local: image.length - rotten.bytes, peer: rotten.bytes });
     const present = node.cache.present(rotten.pack);

@@ -21,7 +21,7 @@ const DIFFERS = { code: 'IMAGE_ORIGIN_MISMATCH' };
 const sparse = Buffer.concat([diskImage(2, 1), Buffer.alloc(2 * CHUNK), diskImage(1, 2), Buffer.alloc(CHUNK + 512)]);
 
 /** Ingests the data as a private image, so that each host chunks it into different packs. */
-async function cut(bytes: Uint8Array, node: TestNode = createTestNode()): Promise<DescribedManifest> {
+async function ingestPrivate(bytes: Uint8Array, node: TestNode = createTestNode()): Promise<DescribedManifest> {
   const source = { ref: anyRef, dedupScope: dedupScope('project:a'), bytes: streamOf(bytes), imageBytes: bytes.length };
   const { manifest } = await ingestImage(node, source);
   const descriptors = new Map<PackId, PackDescriptor>();
@@ -48,7 +48,7 @@ async function fill(image: DescribedManifest, blocks: AsyncIterable<VerifiedStep
 describe('fillFromBlocks', () => {
   test('reproduces any image from blocks of any size', async () => {
     const property = fc.asyncProperty(anyImage, anyBlockBytes, async (bytes, blockBytes) => {
-      const image = await cut(bytes);
+      const image = await ingestPrivate(bytes);
       const node = await fill(image, blocksOf(bytes, blockBytes));
       expect((await readImage(node, image.manifest)).equals(bytes)).toBe(true);
     });
@@ -56,14 +56,14 @@ describe('fillFromBlocks', () => {
   });
 
   test('rejects a file that has a hole where the image has data', async () => {
-    const image = await cut(sparse);
+    const image = await ingestPrivate(sparse);
     await fill(image, blocksOf(sparse, CHUNK));
     const holed = Buffer.from(sparse).fill(0, 0, CHUNK / 2);
     await expect(fill(image, blocksOf(holed, CHUNK / 2))).rejects.toMatchObject(DIFFERS);
   });
 
   test('rejects a file in which one byte differs, whether in a chunk or in a zero run', async () => {
-    const image = await cut(sparse);
+    const image = await ingestPrivate(sparse);
     const edges = Array.from({ length: 7 }, (_, chunk) => [chunk * CHUNK, (chunk + 1) * CHUNK - 1]).flat();
     const examples = edges.map((at): [number, number] => [Math.min(at, sparse.length - 1), CHUNK]);
     const anyPosition = fc.noBias(fc.nat(sparse.length - 1));
@@ -77,21 +77,23 @@ describe('fillFromBlocks', () => {
 
   test('rejects a file that has a hole in place of an entire chunk', async () => {
     const punched = Buffer.from(sparse).fill(0, CHUNK, 2 * CHUNK);
-    await expect(fill(await cut(sparse), blocksOf(punched, CHUNK))).rejects.toMatchObject(DIFFERS);
+    await expect(fill(await ingestPrivate(sparse), blocksOf(punched, CHUNK))).rejects.toMatchObject(DIFFERS);
   });
 
   test.for([0, 1, CHUNK, 3 * CHUNK, sparse.length - 1])('rejects a file that is truncated to %i bytes', async (end) => {
-    await expect(fill(await cut(sparse), blocksOf(sparse.subarray(0, end), CHUNK))).rejects.toMatchObject(DIFFERS);
+    await expect(fill(await ingestPrivate(sparse), blocksOf(sparse.subarray(0, end), CHUNK))).rejects.toMatchObject(
+      DIFFERS,
+    );
   });
 });
 
 test('fillFromManifest copies chunks from another manifest of the same image, but not from other private packs', async () => {
   const node = createTestNode();
-  const own = await cut(sparse, node);
-  const signed = await cut(sparse);
+  const own = await ingestPrivate(sparse, node);
+  const signed = await ingestPrivate(sparse);
   expect(signed.manifest.packs).not.toEqual(own.manifest.packs);
   const ownBytes = node.cache.usage().presentBytes;
-  await fillFromManifest(node, signed, (await cut(diskImage(1, 3))).manifest, { signal });
+  await fillFromManifest(node, signed, (await ingestPrivate(diskImage(1, 3))).manifest, { signal });
   expect(node.cache.usage().presentBytes).toBe(ownBytes);
   await fillFromManifest(node, signed, own.manifest, { signal });
   await node.cache.discard(own.manifest.packs);
@@ -100,13 +102,13 @@ test('fillFromManifest copies chunks from another manifest of the same image, bu
 
 test("fillFromSwarm fetches a manifest's chunks from a peer without an image record, and fails if no peer has them", async () => {
   const peer = createTestNode();
-  const image = await cut(sparse, peer);
+  const image = await ingestPrivate(sparse, peer);
   const node = createFetchNode(createTestNode(), [peer]);
   const downloads = createDownloadTable(node);
   await fillFromSwarm({ ...node, downloads }, image, { ref: anyRef, signal });
   expect((await readImage(node, image.manifest)).equals(sparse)).toBe(true);
-  const alone = createFetchNode(createTestNode(), []);
-  await expect(fillFromSwarm({ ...alone, downloads }, image, { ref: anyRef, signal })).rejects.toMatchObject({
+  const isolated = createFetchNode(createTestNode(), []);
+  await expect(fillFromSwarm({ ...isolated, downloads }, image, { ref: anyRef, signal })).rejects.toMatchObject({
     code: 'IMAGE_CHUNKS_ABSENT',
   });
   expect(downloads.records()).toMatchObject([{ via: 'seed', result: 'ok' }, { result: 'failed' }]);

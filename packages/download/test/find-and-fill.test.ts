@@ -16,7 +16,7 @@ import { findRawImageWhenSigned, type ChunkCounts } from '../src/index.ts';
 import { fillImage } from './support/fill-image.ts';
 import { readImage } from '../../image/test/support/read-image.ts';
 import { diskImage, noise } from '../../image/test/support/any-image.ts';
-import { connect, createFetchNode, createKnowingPeer } from '../../image/test/support/fetch-node.ts';
+import { connect, createFetchNode, createMetadataOnlyPeer } from '../../image/test/support/fetch-node.ts';
 import { streamOf } from '../../image/test/support/streams.ts';
 import { createBrokenOrigin, watchOrigin } from './support/watched-origin.ts';
 import type { WatchedOrigin } from './support/watched-origin.ts';
@@ -24,7 +24,7 @@ import { anyRef, createTestNode, ingestBytes } from '../../image/test/support/te
 import type { TestNode } from '../../image/test/support/test-node.ts';
 
 const image = diskImage(20, 1);
-const stranger = createTestNode();
+const untrusted = createTestNode();
 
 function sha512(bytes: Uint8Array): ImageHash {
   return { algorithm: 'sha512', value: createHash('sha512').update(bytes).digest('hex') };
@@ -51,7 +51,7 @@ describe('image record selection', () => {
 
   test('rejects a record from an untrusted publisher', async () => {
     const seeder = await seederOf(image);
-    const node = createFetchNode(stranger, [seeder]);
+    const node = createFetchNode(untrusted, [seeder]);
     await expect(fillImage(node, anyRef)).rejects.toMatchObject({
       code: 'IMAGE_UNTRUSTED',
       message: expect.stringContaining('no seeder of this cluster has signed image noble.img'),
@@ -154,7 +154,7 @@ describe('image source selection', () => {
   });
 
   test('fails without reading from the origin if no seeder has signed the image', async () => {
-    const node = { ...createFetchNode(stranger, []), origin: originWith(image) };
+    const node = { ...createFetchNode(untrusted, []), origin: originWith(image) };
     await expect(fillImage(node, anyRef)).rejects.toMatchObject({ code: 'IMAGE_NOT_FOUND' });
     expect(node.origin.sentBytes).toBe(0);
   });
@@ -163,7 +163,7 @@ describe('image source selection', () => {
     const seeder = createTestNode();
     const { manifest } = await ingestBytes(seeder, image, { hash: 'sha512' });
     const origin = originWith(image);
-    const node = { ...createFetchNode(seeder, [await createKnowingPeer(seeder, manifest)]), origin };
+    const node = { ...createFetchNode(seeder, [await createMetadataOnlyPeer(seeder, manifest)]), origin };
     const { report } = await fillImage(node, anyRef);
     expect(report).toMatchObject({
       bytesBySource: { local: 0, peer: 0, seeder: 0, origin: image.length },
@@ -175,7 +175,7 @@ describe('image source selection', () => {
   test('fails if peers have the manifest and descriptors but not all of the chunks', async () => {
     const seeder = createTestNode();
     const { manifest } = await ingestBytes(seeder, image);
-    const node = createFetchNode(seeder, [await createKnowingPeer(seeder, manifest)]);
+    const node = createFetchNode(seeder, [await createMetadataOnlyPeer(seeder, manifest)]);
     await expect(fillImage(node, anyRef)).rejects.toMatchObject({
       code: 'IMAGE_CHUNKS_ABSENT',
       canRetry: true,
@@ -191,7 +191,7 @@ describe('image source selection', () => {
     const { manifest } = await ingestBytes(seeder, image);
     const other = diskImage(20, 2);
     const origin = originWith(other, { hasHashes: false });
-    const node = { ...createFetchNode(seeder, [await createKnowingPeer(seeder, manifest)]), origin };
+    const node = { ...createFetchNode(seeder, [await createMetadataOnlyPeer(seeder, manifest)]), origin };
     await expect(fillImage(node, anyRef)).rejects.toMatchObject({ code: 'IMAGE_ORIGIN_MISMATCH' });
     expect(node.cache.usage().presentBytes).toBe(0);
   });
@@ -200,8 +200,8 @@ describe('image source selection', () => {
     const seeder = await seederOf(image);
     const node = { ...createFetchNode(seeder, [seeder]), origin: createBrokenOrigin() };
     expect((await fillImage(node, anyRef)).report.bytesBySource.peer).toBe(image.length);
-    const alone = { ...createFetchNode(seeder, []), origin: node.origin };
-    await expect(fillImage(alone, anyRef)).rejects.toMatchObject({
+    const isolated = { ...createFetchNode(seeder, []), origin: node.origin };
+    await expect(fillImage(isolated, anyRef)).rejects.toMatchObject({
       code: 'IMAGE_NOT_FOUND',
       cause: { code: 'ORIGIN_UNAVAILABLE' },
     });
@@ -229,7 +229,7 @@ describe('image source selection', () => {
   });
 
   test('stops searching for an image when the search times out or is aborted', async () => {
-    const node = createFetchNode(stranger, []);
+    const node = createFetchNode(untrusted, []);
     const fetching = expect(fillImage(node, anyRef, { searchMs: 5000 })).rejects.toMatchObject({
       code: 'IMAGE_NOT_FOUND',
     });

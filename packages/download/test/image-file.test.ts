@@ -7,8 +7,13 @@ import fc from 'fast-check';
 import { describe, expect, test, vi } from 'vitest';
 import { propertyRuns } from '../../../test/setup/property-runs.ts';
 import { anyImage, diskImage } from '../../image/test/support/any-image.ts';
-import { connect, createFetchNode, createKnowingPeer, type FetchNode } from '../../image/test/support/fetch-node.ts';
-import { plantRotten } from '../../image/test/support/rotten-pack.ts';
+import {
+  connect,
+  createFetchNode,
+  createMetadataOnlyPeer,
+  type FetchNode,
+} from '../../image/test/support/fetch-node.ts';
+import { plantCorruptPack } from '../../image/test/support/corrupt-pack.ts';
 import { collect } from '../../image/test/support/streams.ts';
 import { anyRef, createTestNode, ingestBytes } from '../../image/test/support/test-node.ts';
 import { openImageFile } from '../src/index.ts';
@@ -45,7 +50,7 @@ test('concurrent reads return correct data even if chunks are corrupted, dropped
       const published = await ingestBytes(source, image);
       const node = createFetchNode(source, [source]);
       const [first] = published.manifest.packs;
-      if (first) await plantRotten(source, published.manifest, node.cache, { rottenChunk: 0 });
+      if (first) await plantCorruptPack(source, published.manifest, node.cache, { corruptChunk: 0 });
       await using file = openImageFile(node, published);
       const check = async ({ shares, isUrgent }: (typeof rounds)[number]['reads'][number]): Promise<void> => {
         const ranges = shares.map((pair) => pair.map((part) => Math.floor(part * image.length)).sort((a, b) => a - b));
@@ -200,7 +205,7 @@ describe('urgent reads', () => {
 describe('corrupt chunk in the cache', () => {
   test('refetches only the corrupt chunk during a long read', async () => {
     const node = watched(createFetchNode(seeder, [seeder]));
-    await plantRotten(seeder, found.manifest, node.cache, { rottenChunk: 6 });
+    await plantCorruptPack(seeder, found.manifest, node.cache, { corruptChunk: 6 });
     await using file = openImageFile(node, found);
     expect((await collect(file.read(whole))).equals(disk)).toBe(true);
     expect(node.fetches.map(({ chunks }) => chunks)).toEqual([[6]]);
@@ -209,15 +214,15 @@ describe('corrupt chunk in the cache', () => {
 
   test('detects a corrupt chunk in a pack that was discarded while the file was open', async () => {
     const node = createFetchNode(seeder, [seeder]);
-    await plantRotten(seeder, found.manifest, node.cache, { rottenChunk: 3 });
+    await plantCorruptPack(seeder, found.manifest, node.cache, { corruptChunk: 3 });
     await using file = openImageFile(node, found);
     await node.cache.discard([pack]);
     expect((await collect(file.read(whole))).equals(disk)).toBe(true);
   });
 
   test('fails the read and drops the corrupt chunk if no host has an intact one', async () => {
-    const node = createFetchNode(seeder, [await createKnowingPeer(seeder, found.manifest)]);
-    await plantRotten(seeder, found.manifest, node.cache, { rottenChunk: 6 });
+    const node = createFetchNode(seeder, [await createMetadataOnlyPeer(seeder, found.manifest)]);
+    await plantCorruptPack(seeder, found.manifest, node.cache, { corruptChunk: 6 });
     await using file = openImageFile(node, found);
     await expect(collect(file.read(whole))).rejects.toMatchObject({ code: 'IMAGE_CHUNK_BAD' });
     await expect(collect(file.read(whole))).rejects.toMatchObject({ code: 'IMAGE_CHUNKS_ABSENT' });

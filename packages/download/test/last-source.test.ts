@@ -22,10 +22,10 @@ const seeder = createTestNode();
 const base = await ingestBytes(seeder, baseImage, { ref: imageRef('base') });
 const found = await ingestBytes(seeder, snapshot, { hash: 'sha512' });
 
-const FILES = { name: 'files', hasRanges: true, answerMs: 10, maxRequests: 12 };
-const RBD = { name: 'RBD', hasRanges: false, answerMs: 10, maxRequests: 1 };
+const FILES = { name: 'files', hasRanges: true, firstByteMs: 10, maxRequests: 12 };
+const RBD = { name: 'RBD', hasRanges: false, firstByteMs: 10, maxRequests: 1 };
 // Two requests are allowed, because it takes the first one to detect that the store is slow.
-const CINDER = { name: 'Cinder', hasRanges: true, answerMs: 5000, maxRequests: 2 };
+const CINDER = { name: 'Cinder', hasRanges: true, firstByteMs: 5000, maxRequests: 2 };
 
 async function startHost(model: StoreModel) {
   const { start, clock } = createFetchCluster();
@@ -51,7 +51,7 @@ async function startHost(model: StoreModel) {
 }
 
 describe.for([FILES, RBD, CINDER])('snapshot available only from Glance ($name store)', (model) => {
-  const expectOnePass = (counts: { requests: number; sentBytes: number }): void => {
+  const expectSingleRead = (counts: { requests: number; sentBytes: number }): void => {
     expect(counts.sentBytes).toBeLessThanOrEqual(snapshot.length);
     expect(counts.requests).toBeLessThanOrEqual(model.maxRequests);
   };
@@ -62,8 +62,8 @@ describe.for([FILES, RBD, CINDER])('snapshot available only from Glance ($name s
       const { node, counts, download } = await startHost({ ...model, blockMs });
       const beganMs = node.clock.now();
       await download();
-      expectOnePass(counts);
-      expect(node.clock.now() - beganMs).toBeLessThan(2 * model.answerMs + 72 * blockMs + 2000);
+      expectSingleRead(counts);
+      expect(node.clock.now() - beganMs).toBeLessThan(2 * model.firstByteMs + 72 * blockMs + 2000);
       expect(node.reads.stats).toEqual({ budgetedBytes: counts.sentBytes, openReads: 0 });
     },
   );
@@ -83,7 +83,7 @@ describe.for([FILES, RBD, CINDER])('snapshot available only from Glance ($name s
       await node.cache.writePiece(piece);
     };
     await download({ ...node, cache: { ...node.cache, writePiece } });
-    expectOnePass(counts);
+    expectSingleRead(counts);
   });
 
   test('fills successive ranges in a single scan of the origin, releasing the limiter slot between them', async () => {
@@ -94,7 +94,7 @@ describe.for([FILES, RBD, CINDER])('snapshot available only from Glance ($name s
       await node.clock.advance(60_000);
       expect(node.reads.stats.openReads).toBe(0);
     }
-    expectOnePass(counts);
+    expectSingleRead(counts);
     expect(node.cache.usage().presentBytes).toBe(changes.length * MIB);
   });
 

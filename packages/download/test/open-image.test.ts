@@ -6,7 +6,7 @@ import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import type { OpenImageOptions } from './support/open-images.ts';
 import { anyImage, diskImage } from '../../image/test/support/any-image.ts';
-import { connect, createFetchNode, createKnowingPeer } from '../../image/test/support/fetch-node.ts';
+import { connect, createFetchNode, createMetadataOnlyPeer } from '../../image/test/support/fetch-node.ts';
 import { collect } from '../../image/test/support/streams.ts';
 import { anyRef, createTestNode, ingestBytes } from '../../image/test/support/test-node.ts';
 import type { TestNode } from '../../image/test/support/test-node.ts';
@@ -278,10 +278,10 @@ describe('stalled download', () => {
       }),
     };
     const otherImage = await other.describe(anyRef);
-    const lying: Origin = { ...other, open: (_, options) => other.open(otherImage, options) };
+    const mismatching: Origin = { ...other, open: (_, options) => other.open(otherImage, options) };
     for (const [origin, code] of [
       [createBrokenOrigin(), 'ORIGIN_UNAVAILABLE'],
-      [lying, 'IMAGE_ORIGIN_MISMATCH'],
+      [mismatching, 'IMAGE_ORIGIN_MISMATCH'],
       [hanging, undefined],
     ] as const) {
       const { node, reading, error } = await begun({ origin });
@@ -391,7 +391,7 @@ test('reads a range in a later pack from the origin if no peer has it', async ()
   await ingestBytes(seeder, first, { ref: imageRef('first') });
   const { manifest } = await ingestBytes(seeder, whole, { hash: 'sha512' });
   expect(manifest.packs).toHaveLength(2);
-  const node = createFetchNode(seeder, [await createKnowingPeer(seeder, manifest)]);
+  const node = createFetchNode(seeder, [await createMetadataOnlyPeer(seeder, manifest)]);
   const origin = originWith(whole);
   const offset = first.length + MIB / 2;
   const stream = await opened(node, targetOf(whole), { offset, origin });

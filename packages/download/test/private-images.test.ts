@@ -70,9 +70,9 @@ test("a manifest's secrets grant access only to that image's chunks, regardless 
 
 test('copies chunks from a private image only for a pack whose author also has that image', async () => {
   const property = fc.asyncProperty(anyDisk, anyDisk, async (first, second) => {
-    const [victim, stranger] = [createTestNode(), createTestNode()];
+    const [victim, attacker] = [createTestNode(), createTestNode()];
     await ingest(victim, 'first', first);
-    const [guessed] = await descriptorsOf(stranger, (await ingest(stranger, 'second', second)).manifest);
+    const [guessed] = await descriptorsOf(attacker, (await ingest(attacker, 'second', second)).manifest);
     expect(await copiedBy(victim, guessed as PackDescriptor)).toBe(0);
   });
   await fc.assert(property, { numRuns: propertyRuns(10) });

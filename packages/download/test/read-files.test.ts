@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { digestRangesSync, fullChunkSet, type DigestRanges, type PackId } from '@quarry/content';
 import { createCompute, type ImageRange } from '@quarry/image';
-import { createComparisons, hasReliableCtime, systemClock } from '@quarry/runtime';
+import { createVerificationCache, hasReliableCtime, systemClock } from '@quarry/runtime';
 import { createDiskCache } from '@quarry/cache';
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
@@ -16,7 +16,7 @@ import { anyImage, noise } from '../../image/test/support/any-image.ts';
 import { connect } from '../../image/test/support/fetch-node.ts';
 import { readRanges } from '../../image/test/support/read-batches.ts';
 import { createTestNode, ingestBytes } from '../../image/test/support/test-node.ts';
-import { fillFromCopy, openImageFile, type ImageFile } from '../src/index.ts';
+import { fillFromLocalFile, openImageFile, type ImageFile } from '../src/index.ts';
 
 const CHUNK = 65_536;
 const { signal } = new AbortController();
@@ -28,8 +28,8 @@ async function start(image: Uint8Array) {
   const root = await mkdtemp(join(tmpdir(), 'quarry-read-files-'));
   const state = { nowMs: 0, hashedBytes: 0 };
   // Run the wall clock ahead so that no file is too recently modified for its verification to be remembered.
-  const comparisons = createComparisons({ now: () => state.nowMs, wallMs: () => Date.now() + 3000 });
-  const deps = { ...seeder, clock: systemClock, comparisons };
+  const verifications = createVerificationCache({ now: () => state.nowMs, wallMs: () => Date.now() + 3000 });
+  const deps = { ...seeder, clock: systemClock, verifications };
   const cache = await createDiskCache(deps, { directory: root, reserveBytes: 0 });
   const digestRanges: DigestRanges = async (ranges) => {
     for (const { length } of ranges) state.hashedBytes += length;
@@ -186,13 +186,13 @@ test('readFiles fails if the cache loses chunks while the caller is copying them
   await expect(batches.next()).rejects.toMatchObject({ code: 'IMAGE_CHUNK_BAD' });
 });
 
-test('fillFromCopy caches data from a local file only if it matches the image', async () => {
+test('fillFromLocalFile caches data from a local file only if it matches the image', async () => {
   const image = noise(40 * CHUNK + 5, 3);
   await using host = await start(image);
   const fillWith = async (bytes: Buffer, ranges: readonly ImageRange[]): Promise<void> => {
     await writeFile(join(host.root, 'copy'), bytes);
     await using copy = await open(join(host.root, 'copy'));
-    await fillFromCopy(host.node, host.file, { fd: copy.fd, ranges }, { signal });
+    await fillFromLocalFile(host.node, host.file, { fd: copy.fd, ranges }, { signal });
   };
   const ranges = [
     { from: 3 * CHUNK, to: 20 * CHUNK },

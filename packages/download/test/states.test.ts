@@ -11,7 +11,7 @@ const between = (min: number, max: number): fc.Arbitrary<number> =>
   fc.double({ min: Math.log(min), max: Math.log(max), noNaN: true }).map(Math.exp);
 const anyTime = fc.nat(10 * slotMs);
 
-interface Alone {
+interface SingleDownload {
   readonly bytes: number;
   readonly originRate: number;
   /** The peers' throughput in bytes per second. They can tell whether they are being compared with the origin. */
@@ -21,7 +21,10 @@ interface Alone {
 }
 
 /** Simulates a single host. Swarm data that arrives during a direct read is treated as wasted. */
-function downloadAlone({ bytes, originRate, peerRate, seen, wallMs = 0 }: Alone): { ms: number; originBytes: number } {
+function simulateDownload({ bytes, originRate, peerRate, seen, wallMs = 0 }: SingleDownload): {
+  ms: number;
+  originBytes: number;
+} {
   let [state, ms, doneBytes, fromOrigin] = [initialState, 0, 0, 0];
   for (; doneBytes < bytes; ms += tickMs) {
     const isDirect = state.name === 'direct';
@@ -42,7 +45,7 @@ describe('single download', () => {
 
   test("takes at most the stall timeout plus a small multiple of the origin's time, at any peer speed", () => {
     const property = fc.property(anyDownload, anyPeerRate, ({ seconds, originRate }, rate) => {
-      const { ms } = downloadAlone({ bytes: seconds * originRate, originRate, peerRate: () => rate });
+      const { ms } = simulateDownload({ bytes: seconds * originRate, originRate, peerRate: () => rate });
       expect(ms).toBeLessThanOrEqual(stallMs + trialMs + slowFactor * seconds * 1000);
     });
     fc.assert(property, runs);
@@ -51,9 +54,9 @@ describe('single download', () => {
   test('stays within its time bound even if the peers change speed or are fast only during origin trials', () => {
     const anyRates = fc.array(anyPeerRate, { minLength: 1, maxLength: 6 });
     const property = fc.property(anyDownload, anyRates, fc.boolean(), ({ seconds, originRate }, rates, isCheating) => {
-      const peerRate: Alone['peerRate'] = (nowMs, isDirect) =>
+      const peerRate: SingleDownload['peerRate'] = (nowMs, isDirect) =>
         isCheating ? Number(isDirect) * originRate : (rates[Math.floor(nowMs / 7000) % rates.length] ?? 0);
-      const { ms } = downloadAlone({ bytes: seconds * originRate, originRate, peerRate });
+      const { ms } = simulateDownload({ bytes: seconds * originRate, originRate, peerRate });
       expect(ms).toBeLessThanOrEqual(stallMs + trialMs + slowFactor * seconds * 1000);
     });
     fc.assert(property, runs);
@@ -62,7 +65,7 @@ describe('single download', () => {
   test('does not wait indefinitely on false reports that other hosts are receiving the image', () => {
     const seen = { hasSpread: true };
     const property = fc.property(anyDownload, anyTime, ({ seconds, originRate }, wallMs) => {
-      const { ms } = downloadAlone({ bytes: seconds * originRate, originRate, peerRate: () => 0, seen, wallMs });
+      const { ms } = simulateDownload({ bytes: seconds * originRate, originRate, peerRate: () => 0, seen, wallMs });
       expect(ms).toBeLessThanOrEqual(spreadMs + 3 * (slotMs + trialMs) + (slowFactor + 1.5) * seconds * 1000);
     });
     fc.assert(property, runs);
@@ -70,14 +73,14 @@ describe('single download', () => {
 
   test('does not read from the origin if the swarm matches the origin rate limit or origin reads are paused', () => {
     const slow = { bytes: 100 * MB, originRate: 100 * MB, peerRate: () => MB };
-    expect(downloadAlone(slow).originBytes).toBeGreaterThan(0);
+    expect(simulateDownload(slow).originBytes).toBeGreaterThan(0);
     for (const limitBytesPerSecond of [MB, 0])
-      expect(downloadAlone({ ...slow, seen: { limitBytesPerSecond } }).originBytes).toBe(0);
+      expect(simulateDownload({ ...slow, seen: { limitBytesPerSecond } }).originBytes).toBe(0);
   });
 
   test('returns from the origin to the swarm once the swarm has recovered', () => {
     const peerRate = (nowMs: number): number => (nowMs < 15_000 ? 0 : 10 * MB);
-    const { originBytes } = downloadAlone({ bytes: 1000 * MB, originRate: 10 * MB, peerRate });
+    const { originBytes } = simulateDownload({ bytes: 1000 * MB, originRate: 10 * MB, peerRate });
     expect(originBytes / (10 * MB)).toBeLessThan(5 + (2 * trialMs) / 1000);
   });
 });

@@ -4,7 +4,7 @@ import { describe, expect, test } from 'vitest';
 import { opened, targetOf, type OpenImageOptions } from './support/open-images.ts';
 import { anyImage, diskImage, noise } from '../../image/test/support/any-image.ts';
 import { connect, createFetchNode } from '../../image/test/support/fetch-node.ts';
-import { plantRotten } from '../../image/test/support/rotten-pack.ts';
+import { plantCorruptPack } from '../../image/test/support/corrupt-pack.ts';
 import { collect } from '../../image/test/support/streams.ts';
 import { anyRef, createTestNode, ingestBytes, type TestNode } from '../../image/test/support/test-node.ts';
 import { propertyRuns } from '../../../test/setup/property-runs.ts';
@@ -58,7 +58,7 @@ describe('image stream', () => {
     const seeder = createTestNode();
     const node = createTestNode();
     const { manifest } = await ingestBytes(seeder, diskImage(8, 1));
-    const { chunk } = await plantRotten(seeder, manifest, node.cache, { rottenChunk: 6 });
+    const { chunk } = await plantCorruptPack(seeder, manifest, node.cache, { corruptChunk: 6 });
     expect((await collect(readImage(node, manifest, { length: chunk * 65536 }))).length).toBe(chunk * 65536);
     await expect(
       collect(readImage(node, manifest, { offset: chunk * 65536 + 65535, length: 1 })),
@@ -72,7 +72,7 @@ describe('image stream', () => {
     const node = createFetchNode(seeder, [seeder]);
     const image = diskImage(8, 1);
     const { manifest } = await ingestBytes(seeder, image);
-    await plantRotten(seeder, manifest, node.cache, { rottenChunk: 6 });
+    await plantCorruptPack(seeder, manifest, node.cache, { corruptChunk: 6 });
     expect((await collect(readImage(node, manifest))).equals(image)).toBe(true);
   });
 

@@ -8,10 +8,10 @@ import { forward, forwardDeletion } from './forward.ts';
 import { clientDisconnected, GatewayError } from './gateway-error.ts';
 import { createUpstream, type Upstream, type UpstreamOptions } from './glance/upstream.ts';
 import { withDefaults, type GatewayTuning } from './options.ts';
-import { answerError } from './ranges/write-body.ts';
+import { sendError } from './ranges/write-body.ts';
 import { forwardMetadata } from './read/prepared-disks.ts';
 import { FileRequest } from './read/serve-file.ts';
-import { createShownRecords } from './shown-records.ts';
+import { createRecentMetadata } from './recent-metadata.ts';
 import { createUploadHandler } from './upload/upload-handler.ts';
 import { createUploadPermits, type UploadPermits } from './upload/upload-permits.ts';
 
@@ -197,7 +197,7 @@ function createHandlers(
     ...deps,
     upstream,
     tuning,
-    records: createShownRecords(deps.clock),
+    records: createRecentMetadata(deps.clock),
     preparations: new Map(),
     endedWaits: new Map(),
     downloads: new Map(),
@@ -241,7 +241,7 @@ async function answer(handler: Handler, exchange: Exchange, logger: Logger): Pro
     }
     if (response.headersSent || signal.aborted) return void request.socket.destroy();
     const message = isCodedError(error) ? error.message : 'Internal Quarry error on this host. Check the Quarry log';
-    answerError(response, failureStatus(method, error), message);
+    sendError(response, failureStatus(method, error), message);
   }
 }
 
@@ -251,14 +251,14 @@ function clientOf(socket: Socket): string {
 }
 
 /** Idempotent methods (RFC 9110, 9.2.2). PUT is excluded because Nova does not rewind its file before a retry. */
-const REPEATABLE = new Set(['GET', 'HEAD', 'OPTIONS', 'DELETE']);
+const RETRYABLE_METHODS = new Set(['GET', 'HEAD', 'OPTIONS', 'DELETE']);
 
 /**
  * Chooses the status to return when Glance did not respond. Nova retries a request only after a 503. It must not retry
  * an upload whose data it has already sent, because its file is then at EOF and the second upload would be empty.
  */
 function failureStatus(method: string, error: unknown): number {
-  if (REPEATABLE.has(method)) return 503;
+  if (RETRYABLE_METHODS.has(method)) return 503;
   // A non-idempotent request is safe to retry only if the connection to Glance was never established.
   return method !== 'PUT' && isCodedError(error) && error.canRetry ? 503 : 502;
 }

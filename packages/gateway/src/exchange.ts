@@ -4,7 +4,7 @@ import { imageRef, type ImageRef } from '@quarry/content';
 import type { Clock, Logger } from '@quarry/runtime';
 import type { GlanceMetadata } from './glance/image-metadata.ts';
 import type { Upstream } from './glance/upstream.ts';
-import type { UpstreamAnswer } from './glance/upstream-messages.ts';
+import type { UpstreamResponse } from './glance/upstream-messages.ts';
 import { endToEndHeaders, type RawHeaders } from './headers.ts';
 import type { GatewayTuning } from './options.ts';
 import type { GlanceCaller, GatewayObserver, ImageService, Preparation, PreparedDisks } from './ports.ts';
@@ -66,7 +66,7 @@ export interface GatewayDeps {
 export interface HandlerDeps extends GatewayDeps {
   readonly upstream: Upstream;
   readonly tuning: GatewayTuning;
-  readonly records: ShownRecords;
+  readonly records: RecentMetadata;
   /**
    * Planned preparations, keyed by `downloadKey`. For each of them, the client was sent image metadata without the
    * hash.
@@ -82,7 +82,7 @@ export interface HandlerDeps extends GatewayDeps {
 }
 
 /** Image metadata that Glance recently returned to clients of this gateway. See `recent-metadata.ts`. */
-export interface ShownRecords {
+export interface RecentMetadata {
   /** Replaces the metadata stored for this caller. Pass undefined if Glance's response contained no usable metadata. */
   note(show: Exchange, record: GlanceMetadata | undefined): void;
   /** Notifies watchers that Glance has deleted an image. */
@@ -92,12 +92,12 @@ export interface ShownRecords {
   /**
    * Notifies `watcher` when this caller receives newer metadata or the image is deleted, until the result is disposed.
    */
-  watch(exchange: Exchange, watcher: RecordWatcher): Disposable;
+  watch(exchange: Exchange, watcher: MetadataWatcher): Disposable;
 }
 
-export interface RecordWatcher {
+export interface MetadataWatcher {
   /** `rawHeaders` are the headers of the caller's metadata request, which carry its current tokens. */
-  onShown(record: GlanceMetadata | undefined, rawHeaders: RawHeaders): void;
+  onMetadata(record: GlanceMetadata | undefined, rawHeaders: RawHeaders): void;
   onDeleted(): void;
 }
 
@@ -138,7 +138,7 @@ function kindOf(method: string, isFile: boolean): Exclude<Route['kind'], 'other'
 }
 
 /** Writes the status line and end-to-end headers of a Glance response to the client. */
-export function writeHeadOf(response: ServerResponse, answer: UpstreamAnswer): void {
+export function writeHeadOf(response: ServerResponse, answer: UpstreamResponse): void {
   const headers = endToEndHeaders(answer.rawHeaders);
   // If an error response has no Content-Type, Nova fails on the missing header instead of retrying.
   if (answer.status >= 400 && answer.header('content-type') === undefined) headers.push('Content-Type', 'text/plain');

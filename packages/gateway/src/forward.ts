@@ -5,14 +5,14 @@ import { writeBody, type BodyListener } from './ranges/write-body.ts';
 import { GatewayError } from './gateway-error.ts';
 import { boundImage, showImage, type GlanceMetadata } from './glance/image-metadata.ts';
 import { readBody, type GlanceDeps } from './glance/upstream.ts';
-import type { UpstreamAnswer } from './glance/upstream-messages.ts';
+import type { UpstreamResponse } from './glance/upstream-messages.ts';
 import { endToEndHeaders, findHeader } from './headers.ts';
 import type { GlanceImage } from './ports.ts';
 
 /** Forwards a request to Glance and relays the response to the client. */
 export async function forward(deps: HandlerDeps, exchange: Exchange): Promise<void> {
   const answer = await requestFromGlance(deps, exchange);
-  await relayAnswer(deps, exchange, await withLinksToClient(deps, exchange, answer));
+  await relayResponse(deps, exchange, await withLinksToClient(deps, exchange, answer));
 }
 
 /**
@@ -23,7 +23,7 @@ export function requestFromGlance(
   { upstream }: GlanceDeps,
   exchange: Exchange,
   isData = false,
-): Promise<UpstreamAnswer> {
+): Promise<UpstreamResponse> {
   const { request, response, route, signal } = exchange;
   const isRead = route.kind === 'show' || route.kind === 'file-get';
   return upstream.request({
@@ -40,10 +40,10 @@ export function requestFromGlance(
 }
 
 /** Relays a Glance response to the client. If this function rejects, the caller must abort the connection. */
-export async function relayAnswer(
+export async function relayResponse(
   { clock, tuning, images }: GlanceDeps & Pick<HandlerDeps, 'images'>,
   exchange: Exchange,
-  answer: UpstreamAnswer,
+  answer: UpstreamResponse,
   listener?: BodyListener,
 ): Promise<void> {
   // Only a successful /v2/ request proves that the token is valid. Paths such as /healthcheck need no token.
@@ -65,8 +65,8 @@ export async function relayAnswer(
 export async function withLinksToClient(
   deps: GlanceDeps,
   { request }: Pick<Exchange, 'request'>,
-  answer: UpstreamAnswer,
-): Promise<UpstreamAnswer> {
+  answer: UpstreamResponse,
+): Promise<UpstreamResponse> {
   const { host } = request.headers;
   if (host === undefined || answer.header('content-encoding') !== undefined) return answer;
   const changed = (text: string): string => {
@@ -77,7 +77,7 @@ export async function withLinksToClient(
   if (location !== '' && location !== `http://${host}${request.url}`) return withHeaders(answer, { location });
   const isVersions = answer.status === 300 || /^\/versions\/?$/.test(request.url ?? '');
   if (!isVersions || request.method !== 'GET') return answer;
-  const body = await deps.upstream.readAnswer(answer);
+  const body = await deps.upstream.readResponse(answer);
   const bytes = Buffer.from(changed(body.toString('latin1')), 'latin1');
   return { ...withHeaders(answer, { 'content-length': `${bytes.length}` }), body: Readable.from([bytes]) };
 }
@@ -85,7 +85,7 @@ export async function withLinksToClient(
 /**
  * Restores and enforces a `Content-Length` that a proxy has removed. Without it, a truncated body can look complete.
  */
-export function withLength(answer: UpstreamAnswer, length: number | undefined): UpstreamAnswer {
+export function withLength(answer: UpstreamResponse, length: number | undefined): UpstreamResponse {
   if (length === undefined || answer.header('content-length') !== undefined) return answer;
   let missingBytes = length;
   const wrong = (): Error =>
@@ -102,7 +102,7 @@ export function withLength(answer: UpstreamAnswer, length: number | undefined): 
 }
 
 /** Returns a copy of the response with new values for existing headers. The keys of `values` must be lowercase. */
-export function withHeaders(answer: UpstreamAnswer, values: Readonly<Record<string, string>>): UpstreamAnswer {
+export function withHeaders(answer: UpstreamResponse, values: Readonly<Record<string, string>>): UpstreamResponse {
   const rawHeaders = answer.rawHeaders.map((text, i) =>
     i % 2 === 0 ? text : (values[(answer.rawHeaders[i - 1] as string).toLowerCase()] ?? text),
   );
@@ -122,7 +122,7 @@ export async function forwardDeletion(deps: HandlerDeps, exchange: Exchange): Pr
   const answer = await requestFromGlance(deps, exchange);
   if (answer.status === 204 && exchange.route.image) deps.records.noteDeletion(exchange.route.image);
   const forgotten = answer.status === 204 && image ? forget(deps, image) : undefined;
-  await relayAnswer(deps, exchange, answer);
+  await relayResponse(deps, exchange, answer);
   await Promise.race([forgotten, untilAborted(exchange.signal)]); // do not outlast the shutdown grace period
 }
 

@@ -13,12 +13,12 @@ const HOP_BY_HOP = new Set([
 ]);
 
 /** Headers that are forwarded even if `Connection` lists them, because removing them would change the message. */
-const NEVER_NAMED = new Set(['content-length', 'host']);
+const ALWAYS_END_TO_END = new Set(['content-length', 'host']);
 
 /** Removes hop-by-hop headers and the headers listed in `without`, whose names must be lowercase. */
 export function endToEndHeaders(rawHeaders: RawHeaders, without: readonly string[] = []): string[] {
   const left = new Set([...HOP_BY_HOP, ...without]);
-  for (const named of headerList(rawHeaders, 'connection')) if (!NEVER_NAMED.has(named)) left.add(named);
+  for (const named of headerList(rawHeaders, 'connection')) if (!ALWAYS_END_TO_END.has(named)) left.add(named);
   const kept: string[] = [];
   for (let i = 0; i + 1 < rawHeaders.length; i += 2) {
     const name = rawHeaders[i] as string;

@@ -4,7 +4,7 @@ export type { GatewayDeps } from './exchange.ts';
 export { GatewayError, type GatewayErrorCode } from './gateway-error.ts';
 export { createUpstream } from './glance/upstream.ts';
 export type { Upstream, UpstreamOptions } from './glance/upstream.ts';
-export type { UpstreamAnswer, UpstreamRequest } from './glance/upstream-messages.ts';
+export type { UpstreamResponse, UpstreamRequest } from './glance/upstream-messages.ts';
 export { gatewayDefaults, type GatewayTuning } from './options.ts';
 export { openSpool, type Spool, type SpoolFile, type SpoolOptions } from './spool.ts';
 export type * from './ports.ts';

@@ -22,7 +22,7 @@ export const gatewayDefaults = {
    * because stock Nova also waits for an overloaded Glance. Other requests wait for a response as long as the client
    * does, because storing an image is slow.
    */
-  answerMs: 300_000,
+  responseMs: 300_000,
   /**
    * How long a download runs before the gateway looks up the expiry time of its token. Most downloads finish sooner.
    */
@@ -58,7 +58,7 @@ export const gatewayDefaults = {
    * Timeout for Glance's response after the last byte of an upload, and again for the updated image metadata. Glance
    * stores that copy or split an upload can take minutes.
    */
-  uploadAnswerMs: 1_800_000,
+  uploadResponseMs: 1_800_000,
   /** How long a client is allowed to keep sending a rejected upload while the gateway is shutting down. */
   drainMs: 20_000,
   /**
@@ -75,7 +75,7 @@ export const gatewayDefaults = {
    * Maximum size of the image metadata that the gateway reads, after long strings are truncated. Typical metadata is
    * about 1 KiB.
    */
-  maxRecordBytes: 1_048_576,
+  maxMetadataBytes: 1_048_576,
   /**
    * A discarded response of up to this size is drained so that its connection can be reused. A larger one is aborted.
    */
@@ -112,5 +112,5 @@ export type GatewayTuning = Readonly<typeof gatewayDefaults>;
 export function withDefaults(options: Partial<GatewayTuning>): GatewayTuning {
   // Unless they are set explicitly, the longer timeouts that keep a client waiting scale with `stallMs`.
   const { stallMs = gatewayDefaults.stallMs, idleTimeoutMs = 10 * stallMs } = options;
-  return { ...gatewayDefaults, idleTimeoutMs, answerMs: idleTimeoutMs, ...options };
+  return { ...gatewayDefaults, idleTimeoutMs, responseMs: idleTimeoutMs, ...options };
 }

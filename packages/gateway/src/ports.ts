@@ -80,7 +80,7 @@ export interface ImageService {
       readonly awaitsSeeder: boolean;
       readonly client?: DownloadClient;
       /** Called with the reason when a source fails or is abandoned. Must not throw. */
-      readonly onTrouble: (reason: string) => void;
+      readonly onProblem: (reason: string) => void;
       readonly follow: Follow;
     },
   ): Promise<OpenedImage>;
@@ -150,7 +150,7 @@ export interface Preparation {
     /** The client that requested the download. Its tokens can be newer than the ones passed to `plan`. */
     readonly caller: GlanceCaller;
     /** Sends the response headers, which causes Nova to open and truncate its file. */
-    readonly beginAnswer: () => void;
+    readonly beginResponse: () => void;
     /**
      * Blocks other downloads of the image until the result is disposed, and throws if one is already running. With that
      * exclusion, Nova opening its file after `beginResponse` proves that this client is Nova.

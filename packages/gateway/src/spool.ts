@@ -57,7 +57,7 @@ export async function openSpool(
   { directory, fileBytes, maxBytes, minFree, reserveBytes }: SpoolOptions,
 ): Promise<Spool & { readonly usedBytes: number }> {
   let usedBytes = 0;
-  let made = 0;
+  let createdCount = 0;
   try {
     await mkdir(directory, { recursive: true, mode: 0o700 });
     for (const name of await readdir(directory)) if (FILE_NAME.test(name)) await unlink(join(directory, name));
@@ -68,7 +68,7 @@ export async function openSpool(
   const openIfDiskHasSpace = async (): Promise<FileHandle | undefined> => {
     const { bavail, blocks, bsize } = await statfs(directory);
     if ((bavail - minFree * blocks) * bsize - fileBytes < reserveBytes) return undefined;
-    const path = join(directory, `upload-${process.pid}-${made++}.spool`);
+    const path = join(directory, `upload-${process.pid}-${createdCount++}.spool`);
     const handle = await open(path, 'wx+', 0o600);
     try {
       await unlink(path);

@@ -40,7 +40,7 @@ const WAKE_SHARES = 1 / 16;
 /** Each stream is guaranteed this fraction of `maxAheadBytes`, regardless of the number of streams. */
 const MIN_SHARE = 1 / 16;
 /** All streams in this process that are buffering data for a second reader. They share one memory budget. */
-const keeping = new Set<Tee>();
+const bufferingTees = new Set<Tee>();
 
 export class Tee {
   /** The stream for the first reader. It can be iterated only once, and rejects if the source fails. */
@@ -146,7 +146,7 @@ export class Tee {
 
   /** Whether this stream is buffering more than `shares` times its share of the memory budget. */
   #exceedsShares(shares: number): boolean {
-    const shareBytes = this.#options.maxAheadBytes * Math.max(MIN_SHARE, 1 / Math.max(1, keeping.size));
+    const shareBytes = this.#options.maxAheadBytes * Math.max(MIN_SHARE, 1 / Math.max(1, bufferingTees.size));
     return !this.#dropped && this.#backlog.memoryBytes > shares * shareBytes;
   }
 
@@ -166,7 +166,7 @@ export class Tee {
   }
 
   #keep(bytes: Uint8Array): void {
-    keeping.add(this);
+    bufferingTees.add(this);
     this.#backlog.push(bytes);
     this.#startSpilling();
     if (this.#exceedsShares(WAKE_SHARES)) this.#wakeSecond();
@@ -198,7 +198,7 @@ export class Tee {
   #fail(reason: unknown): void {
     if (this.#dropped) return;
     this.#dropped = { reason };
-    keeping.delete(this);
+    bufferingTees.delete(this);
     this.#backlog.clear();
     this.#wakeFirst();
     this.#wakeSecond();

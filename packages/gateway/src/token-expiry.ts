@@ -15,11 +15,11 @@ const TOKENS = ['x-auth-token', 'x-service-token'];
 export async function tokenExpires(
   deps: GlanceDeps,
   rawHeaders: RawHeaders,
-  options: { readonly signal: AbortSignal; readonly assumedLifeMs?: number },
+  options: { readonly signal: AbortSignal; readonly assumedLifetimeMs?: number },
 ): Promise<void> {
   const { clock, tuning } = deps;
   await clock.sleep(tuning.reserveAfterMs, options); // most downloads finish within this delay
-  const endMs = (await knownEnd(deps, rawHeaders, options)) ?? clock.now() + (options.assumedLifeMs ?? Infinity);
+  const endMs = (await knownEnd(deps, rawHeaders, options)) ?? clock.now() + (options.assumedLifetimeMs ?? Infinity);
   if (endMs === Infinity) return new Promise(() => {});
   await clock.sleep(Math.max(0, endMs - tuning.reserveBeforeMs - clock.now()), options);
 }
@@ -44,9 +44,9 @@ async function knownEnd(
   const key = createHash('sha256').update(tokens.join('\n')).digest('base64');
   const end =
     known.get(key) ??
-    findTokenLife(deps, tokens).then((lifeMs) => {
-      if (lifeMs === undefined) known.delete(key);
-      return lifeMs === undefined ? undefined : clock.now() + lifeMs;
+    findTokenLifetime(deps, tokens).then((lifetimeMs) => {
+      if (lifetimeMs === undefined) known.delete(key);
+      return lifetimeMs === undefined ? undefined : clock.now() + lifetimeMs;
     });
   known.set(key, end);
   for (const oldest of known.keys()) {
@@ -62,33 +62,33 @@ async function knownEnd(
  * Returns the remaining lifetime of a request's tokens in milliseconds, which Keystone reports to a token's owner.
  * Returns Infinity if Glance does not check tokens, and undefined if the lifetime cannot be determined.
  */
-async function findTokenLife(deps: GlanceDeps, tokens: readonly string[]): Promise<number | undefined> {
+async function findTokenLifetime(deps: GlanceDeps, tokens: readonly string[]): Promise<number | undefined> {
   const { signal } = new AbortController(); // shared by downloads, so only closing the upstream aborts it
   const { upstream, clock } = deps;
   try {
     const list = await upstream.get({ path: '/v2/images?limit=1', rawHeaders: [], signal });
-    await upstream.readAnswer(list);
+    await upstream.readResponse(list);
     if (list.status === 200) return Infinity;
     const uri = KEYSTONE_URI.exec(list.header('www-authenticate') ?? '')?.[1];
     if (uri === undefined) return undefined;
     const keystone = upstream.at(uri.replace(/(\/v\d+(\.\d+)?)?\/*$/, ''));
     try {
-      const lives: number[] = [];
+      const lifetimes: number[] = [];
       for (const token of tokens) {
         const tokenHeaders = ['X-Auth-Token', token, 'X-Subject-Token', token, 'Accept', 'application/json'];
         const path = '/v3/auth/tokens?nocatalog';
         const answer = await keystone.get({ path, rawHeaders: tokenHeaders, signal });
-        const body = await upstream.readAnswer(answer);
+        const body = await upstream.readResponse(answer);
         const { token: issued } = JSON.parse(body.toString()) as {
           readonly token?: { readonly expires_at?: string };
         };
         // Prefer Keystone's clock, but fall back to the local one, because not every web server sends a `Date` header.
         const nowMs = Date.parse(answer.header('date') ?? '') || clock.wallMs();
-        lives.push(Date.parse(issued?.expires_at ?? '') - nowMs);
+        lifetimes.push(Date.parse(issued?.expires_at ?? '') - nowMs);
       }
       // Keystone returns no details for an expired user token, but Glance accepts it as long as the service token is
       // valid.
-      const known = lives.filter((lifeMs) => !Number.isNaN(lifeMs));
+      const known = lifetimes.filter((lifetimeMs) => !Number.isNaN(lifetimeMs));
       return known.length > 0 ? Math.min(...known) : undefined;
     } finally {
       keystone.close();

@@ -9,13 +9,13 @@ import { query, type startGateway, type TestGateway } from './support/start-gate
 /**
  * A fake Glance that accepts tokens starting with `good`. For /v2/slow, it sends only the start of the response body.
  */
-function answerAsGlance(request: WireRequest): void {
+function respondAsGlance(request: WireRequest): void {
   if (!request.headers['x-auth-token']?.startsWith('good')) return reply(request, '401 Unauthorized', []);
   if (request.target !== '/v2/slow') return reply(request, '200 OK', [], 'ok');
   request.socket.write('HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\nabc');
 }
 
-const start = (options: Parameters<typeof startGateway>[1], answer = answerAsGlance): ReturnType<typeof startBefore> =>
+const start = (options: Parameters<typeof startGateway>[1], answer = respondAsGlance): ReturnType<typeof startBefore> =>
   startBefore(answer, options);
 
 /** Opens a new connection to the gateway and writes `text` to it. */
@@ -41,7 +41,7 @@ describe('the connection limit', () => {
   ])('frees a slot for a new client by closing a connection that %s', async (_, text) => {
     // This fake Glance does not respond to a request until its body has arrived.
     const { glance, gateway } = await start({ maxConnections: 2 }, (request) => {
-      if (request.method !== 'POST') answerAsGlance(request);
+      if (request.method !== 'POST') respondAsGlance(request);
     });
     const download = await open(gateway, slow);
     await once(download, 'data');
@@ -55,7 +55,7 @@ describe('the connection limit', () => {
   it('gives Glance time to check a pending request before closing its connection for a new client', async () => {
     const clock = createVirtualClock();
     const { glance, gateway } = await start({ maxConnections: 1, clock, requestMs: 4000 }, (request) => {
-      if (request.headers['x-auth-token'] === 'good') answerAsGlance(request);
+      if (request.headers['x-auth-token'] === 'good') respondAsGlance(request);
     });
     const unknown = await open(gateway, 'GET /v2/images HTTP/1.1\r\nHost: g\r\n\r\n');
     while (glance.requests.length < 1) await new Promise(setImmediate);
@@ -119,7 +119,7 @@ describe('connection floods', () => {
     let hasNovaRequested = false;
     const { glance, gateway } = await start({ maxConnections: 8, clock, requestMs: 4000 }, (requested) => {
       if (requested.headers['x-auth-token'] === 'good') hasNovaRequested = true;
-      if (requested.method === 'GET') answerAsGlance(requested);
+      if (requested.method === 'GET') respondAsGlance(requested);
     });
     for (let n = 0; n < 40; n += 1) await open(gateway, textOf(n));
     const nova = await open(gateway, request('GET /v2/images', 'good'));

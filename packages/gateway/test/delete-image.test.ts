@@ -53,7 +53,7 @@ describe('image deletion', () => {
   });
 
   test('only forwards the deletion if the image has no data or its metadata is unavailable', async () => {
-    const { glance, images, url } = await open({ answerMs: 30 });
+    const { glance, images, url } = await open({ responseMs: 30 });
     expect(await remove(url, glance.add().id)).toBe(204);
     glance.onShow = () => true; // never respond to the metadata request
     expect(await remove(url, glance.add(ACTIVE).id)).toBe(204);

@@ -3,7 +3,7 @@ import { CodedError, unlessAborted } from '@quarry/runtime';
 import { expect, test } from 'vitest';
 import type { PreparedDisks } from '../src/index.ts';
 import { asGlance, bytes, FILE, image, start, until, withData } from './support/file-gateway.ts';
-import { answerAsGlance, ID } from './support/glance-images.ts';
+import { respondAsGlance, ID } from './support/glance-images.ts';
 import { reply } from './support/scripted-glance.ts';
 import { query } from './support/start-gateway.ts';
 
@@ -38,7 +38,7 @@ test('does not wait for a signature again when Nova retries a request after a ti
 
 test.for([
   { what: 'supports ranges', glance: asGlance, answers: true },
-  { what: 'does not support ranges', glance: answerAsGlance(image, { hasRanges: false }), answers: true },
+  { what: 'does not support ranges', glance: respondAsGlance(image, { hasRanges: false }), answers: true },
   { what: 'fails', glance: withData((request) => reply(request, '503 Unavailable', [])), answers: false },
   {
     what: 'sends no data after the headers',

@@ -64,8 +64,8 @@ describe('request forwarding', () => {
     expect(glance.requests[0]?.target).toBe('/image/');
     const links = [{ href: `${gateway.url}/v2/` }, { href: 'https://elsewhere/v2/' }];
     expect(JSON.parse(versions.body.toString())).toEqual({ versions: [{ links }] });
-    const made = await query(gateway.url, '/v2/images', { method: 'POST' });
-    expect(made.headers.location).toBe(`${gateway.url}/v2/images/1`);
+    const created = await query(gateway.url, '/v2/images', { method: 'POST' });
+    expect(created.headers.location).toBe(`${gateway.url}/v2/images/1`);
   });
 
   it('rewrites redirects to point to the gateway unless that would create a loop', async () => {
@@ -315,7 +315,7 @@ describe('Glance failures', () => {
 
   it('responds with 503 when Glance does not respond within the timeout', async () => {
     const clock = createVirtualClock();
-    const { glance, gateway } = await start(() => {}, { clock, answerMs: 1_000 });
+    const { glance, gateway } = await start(() => {}, { clock, responseMs: 1_000 });
     const answered = query(gateway.url, '/v2/images');
     await until(() => glance.requests.length > 0);
     await clock.advance(1_001);
@@ -329,7 +329,7 @@ describe('Glance failures', () => {
       (request) => {
         finish = () => reply(request, '202 Accepted', []);
       },
-      { clock, answerMs: 1_000, stallMs: 1_000 },
+      { clock, responseMs: 1_000, stallMs: 1_000 },
     );
     const answered = query(gateway.url, '/v2/images/x/import', { method: 'POST', body: '{}' });
     await until(() => glance.requests.length > 0);

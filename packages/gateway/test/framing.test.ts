@@ -55,8 +55,8 @@ describe.for(Object.entries(FRAMES))('a proxy that responds with %s', ([, frame]
 
   test('detects a truncated response and resumes the download', async () => {
     let answers = 0;
-    const [whole, cut] = [proxy(frame, { hasRanges: false }), proxy(frame, { data: bytes.subarray(0, 200_000) })];
-    const { gateway } = await start((request) => (isData(request) && answers++ === 0 ? cut : whole)(request));
+    const [whole, truncated] = [proxy(frame, { hasRanges: false }), proxy(frame, { data: bytes.subarray(0, 200_000) })];
+    const { gateway } = await start((request) => (isData(request) && answers++ === 0 ? truncated : whole)(request));
     expect((await query(gateway.url, FILE)).body.equals(bytes)).toBe(true);
     expect(answers).toBe(2);
   });

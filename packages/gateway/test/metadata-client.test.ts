@@ -28,13 +28,13 @@ describe.for(['request', 'get'] as const)('Upstream.%s', (send) => {
     await once(server.listen(0, '127.0.0.1'), 'listening');
     const host = `127.0.0.1:${(server.address() as AddressInfo).port}`;
     const clock = createVirtualClock();
-    const upstream = createUpstream({ clock }, { url: `http://${host}/image`, answerMs: 1000 });
+    const upstream = createUpstream({ clock }, { url: `http://${host}/image`, responseMs: 1000 });
     onTestFinished(() => void server.close());
     onTestFinished(() => upstream.close());
     const rawHeaders = ['Host', 'gateway', 'X-Auth-Token', 'é', 'X-Roles', 'a', 'X-Roles', 'b'];
     const request = { method: 'GET', path: '/v2?a=1', rawHeaders: [...rawHeaders, 'Accept-Encoding', 'identity'] };
     const result = upstream[send]({ ...request, signal: new AbortController().signal })
-      .then(async (answered) => `${answered.status} ${String(await upstream.readAnswer(answered))}`)
+      .then(async (answered) => `${answered.status} ${String(await upstream.readResponse(answered))}`)
       .catch(errorCode);
     return { result, received: received.promise, host, clock, upstream };
   }

@@ -6,11 +6,11 @@ import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { createGateway, type Gateway } from '../src/create-gateway.ts';
 import type { GatewayObserver, ImageService } from '../src/ports.ts';
 
-const nobody = (): never => {
+const unexpected = (): never => {
   throw new Error('unexpected image operation');
 };
-const images: ImageService = { open: nobody, ingest: nobody, forget: nobody, limit: nobody };
-const observer: GatewayObserver = { answered: () => {}, served: nobody, uploaded: nobody };
+const images: ImageService = { open: unexpected, ingest: unexpected, forget: unexpected, limit: unexpected };
+const observer: GatewayObserver = { answered: () => {}, served: unexpected, uploaded: unexpected };
 
 let glance: http.Server;
 let requested: string[];

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest';
 import { GatewayError } from '../src/index.ts';
 import type { Preparation, PreparedDisks } from '../src/index.ts';
 import { asGlance, bytes, FILE, image, start } from './support/file-gateway.ts';
-import { answerAsGlance, ID } from './support/glance-images.ts';
+import { respondAsGlance, ID } from './support/glance-images.ts';
 import { openBytes } from './support/memory-images.ts';
 import { reply } from './support/scripted-glance.ts';
 import type { WireRequest } from './support/scripted-glance.ts';
@@ -12,8 +12,8 @@ const SHOW = `/v2/images/${ID}`;
 const headers = { 'X-OpenStack-Request-ID': 'req-nova', 'X-Auth-Token': 'secret' };
 
 const disks = (run: Preparation['run']): PreparedDisks => ({ plan: async (planned) => ({ image: planned, run }) });
-const placed: Preparation['run'] = async ({ beginAnswer }) => {
-  beginAnswer();
+const placed: Preparation['run'] = async ({ beginResponse }) => {
+  beginResponse();
   return true;
 };
 const qcow2 = { ...image.record, disk_format: 'qcow2' };
@@ -44,8 +44,8 @@ test('reports disk_format raw to Nova once its file has been replaced, even on a
 });
 
 test('aborts the download and keeps reporting qcow2 if preparation fails after the headers were sent', async () => {
-  const failing: Preparation['run'] = async ({ beginAnswer }) => {
-    beginAnswer();
+  const failing: Preparation['run'] = async ({ beginResponse }) => {
+    beginResponse();
     throw new Error('the disk writer crashed');
   };
   const { gateway } = await start(withQcow2, { preparedDisks: disks(failing) });
@@ -86,7 +86,7 @@ test('delivers an unsigned image that matches the hash withheld from Nova', asyn
 });
 
 test('aborts the download of an unsigned image that does not match the hash withheld from Nova', async () => {
-  const wrongGlance = answerAsGlance({ ...image, bytes: wrong });
+  const wrongGlance = respondAsGlance({ ...image, bytes: wrong });
   const { gateway } = await start(wrongGlance, { preparedDisks: disks(async () => false) });
   await query(gateway.url, SHOW, { headers });
   const answer = await query(gateway.url, FILE, { headers }).catch(() => undefined); // can fail before the headers

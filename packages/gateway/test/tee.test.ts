@@ -37,7 +37,7 @@ function beforeWrites(step: (buffers: readonly Uint8Array[]) => Promise<unknown>
 }
 
 /** Advances the virtual clock until the promise settles. */
-async function outwait<T>(promise: Promise<T>): Promise<T> {
+async function advanceUntilSettled<T>(promise: Promise<T>): Promise<T> {
   let isSettled = false;
   const settled = promise.finally(() => (isSettled = true));
   while (!isSettled) {
@@ -184,7 +184,7 @@ describe('Tee', () => {
       const stalled = new Promise((resolve) => (tee.onStall = resolve));
       const sending = drain(tee.first);
       await writing.promise;
-      expect((await outwait(sending)).length).toBe(100_000);
+      expect((await advanceUntilSettled(sending)).length).toBe(100_000);
       expect(await stalled).toMatchObject({ code: 'GATEWAY_TEE_DROPPED' });
       await expect(drain(secondOf(tee))).rejects.toBe(await stalled);
       while (spool.usedBytes > 0) await turn();

@@ -23,7 +23,7 @@ describeWith(['openssl'], 'Upstream over TLS', () => {
   beforeAll(async () => {
     dir = mkdtempSync(join(tmpdir(), 'quarry-tls-'));
     const key = join(dir, 'key.pem');
-    const made = [
+    const keyArgs = [
       '-newkey',
       'ec',
       '-pkeyopt',
@@ -35,7 +35,7 @@ describeWith(['openssl'], 'Upstream over TLS', () => {
       certificate(),
     ];
     const named = ['-subj', '/CN=glance', '-addext', 'subjectAltName=DNS:localhost'];
-    execFileSync('openssl', ['req', '-x509', '-days', '2', ...made, ...named], { stdio: 'ignore' });
+    execFileSync('openssl', ['req', '-x509', '-days', '2', ...keyArgs, ...named], { stdio: 'ignore' });
     server = https.createServer({ key: readFileSync(key), cert: readFileSync(certificate()) }, (request, response) => {
       if (request.url !== '/') tokens.push(request.headers['x-auth-token'] as string | undefined);
       const hash = createHash('sha256');

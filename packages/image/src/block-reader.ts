@@ -42,7 +42,7 @@ export function openBlockReader(deps: BlockReaderDeps, manifest: Manifest, optio
   const { ranges, descriptorOf, allocate, signal } = options;
   const isOld = selectOldChunks(cache, packsIn(manifest, ranges));
 
-  const wasHere = ({ descriptor, firstChunk, count }: StepPart): boolean =>
+  const wasCached = ({ descriptor, firstChunk, count }: StepPart): boolean =>
     chunksFrom(firstChunk, count).some((chunk) => isOld(descriptor.id, chunk));
   const readPart = async (part: StepPart, block: Uint8Array): Promise<void> => {
     const { descriptor, firstChunk, count, at, length } = part;
@@ -51,7 +51,7 @@ export function openBlockReader(deps: BlockReaderDeps, manifest: Manifest, optio
       if (errorCode(cause) !== 'CACHE_CHUNK_ABSENT') throw cacheFailure('reading an image', cause, signal);
       throw badChunks(descriptor, chunksFrom(firstChunk, count), cause);
     });
-    if (wasHere(part)) await verify(deps, part, into, { signal });
+    if (wasCached(part)) await verify(deps, part, into, { signal });
   };
 
   return async (range) => {

@@ -11,7 +11,7 @@ export { createDescriptorCache, extentAtOffset, imageSteps, rangeOf } from './im
 export type { ImageRange, ImageStep, StepPart, VerifiedStep } from './image-steps.ts';
 export { digestImage, type DigestedBatch, type DigestedImage } from './ingest/chunk-image.ts';
 export { openSparse, type SparseSource } from './ingest/open-sparse.ts';
-export { ingestImage, keepShared, nextPublishTime } from './ingest/ingest-image.ts';
+export { ingestImage, restoreSharedPacks, nextPublishTime } from './ingest/ingest-image.ts';
 export { publishRawImage } from './ingest/publish-raw-image.ts';
 export type { IngestDeps, IngestOptions, IngestProgress, IngestResult } from './ingest/ingest-image.ts';
 export type { ImageSource, IngestReport } from './ingest/ingest-port.ts';
@@ -20,8 +20,8 @@ export { openBatch, type FileBatch } from './range-reader.ts';
 export {
   packsUsedOnlyBy,
   removeImage,
-  removeUnnamedPacks,
-  withoutThoseInUse,
+  removeOrphanedPacks,
+  filterUnusedPacks,
   type RemovedImage,
 } from './remove-image.ts';
 export {

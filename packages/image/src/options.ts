@@ -8,7 +8,7 @@ export const imageDefaults = {
   /** Approximate amount of data whose chunks an ingest looks up in one cache query. */
   batchBytes: (4 * MIB) as number,
   /** Number of batches that are hashed or looked up while an earlier batch is being assigned to packs. */
-  batchesUnderWay: 2,
+  batchesInFlight: 2,
   /** How far to read ahead in a source, before chunking and hashing. */
   maxReadAheadBytes: (4 * MIB) as number,
   /** Maximum amount of data that an ingest can have queued for writing to the cache. */

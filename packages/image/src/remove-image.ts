@@ -44,12 +44,14 @@ export async function removeImage(
 ): Promise<RemovedImage> {
   const { cache, catalog } = deps;
   const { signal, keepsPublic = false, which = () => true } = options;
-  const going = (await catalog.findRecords(ref, { signal })).filter((record) => which(record));
+  const removedRecords = (await catalog.findRecords(ref, { signal })).filter((record) => which(record));
   const images: ManifestId[] = [];
-  const withFiles = keepsPublic ? going.filter(({ dedupScope }) => dedupScope !== publicScope) : going;
+  const withFiles = keepsPublic
+    ? removedRecords.filter(({ dedupScope }) => dedupScope !== publicScope)
+    : removedRecords;
   for (const [id, naming] of Map.groupBy(withFiles, ({ manifest }) => manifest))
     if ((await catalog.countRecords(id, { signal })) <= naming.length) images.push(id);
-  const unused = new Set(await packsUsedOnlyBy(catalog, going, { signal }));
+  const unused = new Set(await packsUsedOnlyBy(catalog, removedRecords, { signal }));
   const isUsed = (pack: PackId): boolean => !unused.has(pack);
   const only = new Set(keepsPublic ? publicPacksIn(cache, unused) : []);
   const discarded = await cache.discard(unused.difference(only), { images, isUsed, signal });
@@ -68,7 +70,7 @@ function publicPacksIn(cache: Pick<PackCache, 'access'>, packs: Iterable<PackId>
   return [...packs].filter((pack) => cache.access(pack)?.kind === 'open');
 }
 
-interface UnnamedOptions extends AbortOptions {
+interface OrphanOptions extends AbortOptions {
   /** Also removes packs that are part of Nova's base files and, on a seeder, all public descriptors. */
   readonly isPurge?: boolean | undefined;
   /**
@@ -83,29 +85,29 @@ interface UnnamedOptions extends AbortOptions {
  * image. Packs that are in use are kept, including those of an ingest in progress. If an image is published or removed
  * in the meantime, the remaining packs are left for the next call.
  */
-export async function removeUnnamedPacks(
+export async function removeOrphanedPacks(
   {
     cache,
     catalog,
   }: { readonly cache: Pick<PackCache, 'access' | 'evict' | 'inventory'>; readonly catalog: ImageCatalog },
-  { isPurge = false, findObsolete, signal }: UnnamedOptions = {},
+  { isPurge = false, findObsolete, signal }: OrphanOptions = {},
 ): Promise<EvictionReport> {
   const packs = Array.from(cache.inventory(), ({ pack }) => pack);
-  const unnamed = new Set<PackId>();
+  const orphans = new Set<PackId>();
   const obsolete = new Set<PackId>();
   let hasChanged = false;
   // Stop on any catalog change: a new record may refer to these packs, and its ingest releases them right after writing
   // it.
   const forget = catalog.onChange(() => {
     hasChanged = true;
-    unnamed.clear();
+    orphans.clear();
     obsolete.clear();
   });
   try {
-    const found = await withoutThoseInUse(catalog, packs, { signal });
-    if (!hasChanged) for (const pack of found) unnamed.add(pack);
+    const found = await filterUnusedPacks(catalog, packs, { signal });
+    if (!hasChanged) for (const pack of found) orphans.add(pack);
     const report = await cache.evict(0, {
-      only: unnamed,
+      only: orphans,
       keepsPublicDescriptors: !isPurge,
       includesLinked: isPurge,
       signal,
@@ -130,11 +132,11 @@ export async function packsUsedOnlyBy(
     const manifest = await catalog.findManifest(record.manifest, options);
     for (const pack of manifest?.packs ?? []) ownUses.set(pack, (ownUses.get(pack) ?? 0) + 1);
   }
-  return await withoutThoseInUse(catalog, ownUses.keys(), { ...options, ignoredUses: ownUses });
+  return await filterUnusedPacks(catalog, ownUses.keys(), { ...options, ignoredUses: ownUses });
 }
 
 /** Returns the packs that no published manifest uses. Reads one index entry per pack. */
-export async function withoutThoseInUse(
+export async function filterUnusedPacks(
   catalog: Pick<ImageCatalog, 'countUses'>,
   packs: Iterable<PackId>,
   { signal, ignoredUses }: AbortOptions & { readonly ignoredUses?: ReadonlyMap<PackId, number> } = {},

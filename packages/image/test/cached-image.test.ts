@@ -19,7 +19,7 @@ import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
 import { destinationFailure } from '../src/file/destination.ts';
 import { checkSpace, createPartFile, dataBytesOf, writeCachedImage } from '../src/index.ts';
 import { diskImage, noise } from './support/any-image.ts';
-import { plantRotten } from './support/rotten-pack.ts';
+import { plantCorruptPack } from './support/corrupt-pack.ts';
 import { createTestNode, ingestBytes } from './support/test-node.ts';
 
 const CHUNK = 65536;
@@ -64,7 +64,7 @@ describe('writeCachedImage with corrupt or missing data', () => {
     const seeder = createTestNode();
     const { manifest } = await ingestBytes(seeder, image);
     const node = createTestNode();
-    const { pack } = await plantRotten(seeder, manifest, node.cache, { rottenChunk: 6 });
+    const { pack } = await plantCorruptPack(seeder, manifest, node.cache, { corruptChunk: 6 });
     const write = () => writeCachedImage(node, manifest, join(directory, 'image'));
     await expect(write()).rejects.toMatchObject({ code: 'IMAGE_CHUNK_BAD', details: { pack, chunks: [6] } });
     await expect(write()).rejects.toMatchObject({ code: 'IMAGE_CHUNKS_ABSENT', details: { offset: 46 * CHUNK } });

@@ -29,7 +29,7 @@ function createListingBuilder(): ManifestBuilder & { readonly places: string[] }
 }
 
 /** Wraps a cache so that `findChunks` holds back its result until `gate` resolves. */
-function slowToAnswer(cache: PackCache, gate: () => Promise<void>): PackCache {
+function withDelayedLookups(cache: PackCache, gate: () => Promise<void>): PackCache {
   return {
     ...cache,
     async findChunks(digests, requested) {
@@ -43,14 +43,14 @@ function slowToAnswer(cache: PackCache, gate: () => Promise<void>): PackCache {
 describe('ChunkPacker', () => {
   test('stores a chunk only once when its pack is finished while a lookup is in flight', async () => {
     const cache = createMemoryPackCache();
-    let questions = 0;
+    let lookups = 0;
     const untilFinished = async (): Promise<void> => {
-      questions += 1;
-      if (questions === 1) return;
+      lookups += 1;
+      if (lookups === 1) return;
       while (cache.usage().packs === 0) await new Promise((resolve) => setImmediate(resolve));
       await new Promise((resolve) => setImmediate(resolve));
     };
-    const packer = new ChunkPacker({ cache: slowToAnswer(cache, untilFinished), compute }, options);
+    const packer = new ChunkPacker({ cache: withDelayedLookups(cache, untilFinished), compute }, options);
     for (let number = 0; number < limits.maxChunksPerPack; number += 1) packer.add([chunk(number)]);
     await packer.endBatch(() => {});
     packer.add([chunk(7)]); // looked up before its pack has been started

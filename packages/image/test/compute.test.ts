@@ -46,11 +46,11 @@ describe.for([0, 1, 2])('Compute with %i worker threads', (threads) => {
 describe('worker thread startup', () => {
   const mebibyte = new Uint8Array(2 ** 20);
   /** Hashes the given amount of data at the given rate, and resolves to whether a worker thread was started. */
-  async function isBegunAfter(mebibytes: number, perSecond: number): Promise<boolean> {
+  async function startsThreadAfter(mebibytes: number, perSecond: number): Promise<boolean> {
     const clock = createVirtualClock();
     const compute = createCompute({ maxThreads: 1, clock });
-    let isBegun = false;
-    const onThread = (): void => void (isBegun = true);
+    let isStarted = false;
+    const onThread = (): void => void (isStarted = true);
     process.on('worker', onThread);
     try {
       for (let i = 0; i < mebibytes; i += 1) {
@@ -58,7 +58,7 @@ describe('worker thread startup', () => {
         await clock.advance(1000 / perSecond);
       }
       await nextTurn(); // Node.js reports a new thread on the next tick
-      return isBegun;
+      return isStarted;
     } finally {
       process.off('worker', onThread);
       await compute.close();
@@ -66,9 +66,9 @@ describe('worker thread startup', () => {
   }
 
   test('starts a worker thread when a lot of data is hashed quickly', async () =>
-    expect(await isBegunAfter(64, 1000)).toBe(true));
+    expect(await startsThreadAfter(64, 1000)).toBe(true));
   test('does not start a worker thread for a small image', async () =>
-    expect(await isBegunAfter(31, 1000)).toBe(false));
+    expect(await startsThreadAfter(31, 1000)).toBe(false));
   test('does not start a worker thread when data arrives slowly', async () =>
-    expect(await isBegunAfter(500, 12)).toBe(false));
+    expect(await startsThreadAfter(500, 12)).toBe(false));
 });

@@ -15,9 +15,9 @@ describe('ImageHasher', () => {
     async (algorithm) => {
       const hasher = createImageHasher(algorithm);
       const [a, b] = [noise(3_000_000, 1), noise(10, 2)];
-      const spoilt = Buffer.from(a);
-      await hasher.update(spoilt);
-      spoilt.fill(0); // the hasher has already copied the data
+      const overwritten = Buffer.from(a);
+      await hasher.update(overwritten);
+      overwritten.fill(0); // the hasher has already copied the data
       await hasher.updateZeros(70_000_000);
       await hasher.update(b);
       await hasher.updateZeros(0);

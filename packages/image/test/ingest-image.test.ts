@@ -72,7 +72,7 @@ describe('ingestImage', () => {
       fc.asyncProperty(anyImage, fc.constantFrom(100_000, 600_000, 1 << 20), async (image, bufferBytes) => {
         const node = createTestNode();
         const pool = createBufferAllocator({ bufferBytes }).openPool();
-        const spoiling = { ...pool, give: (buffer: Uint8Array): void => pool.give(spoiled(buffer)) };
+        const overwritingPool = { ...pool, give: (buffer: Uint8Array): void => pool.give(overwritten(buffer)) };
         async function* source(): AsyncGenerator<Uint8Array> {
           for (let at = 0; at < image.length; at += bufferBytes) {
             const part = image.subarray(at, at + bufferBytes);
@@ -82,7 +82,7 @@ describe('ingestImage', () => {
           }
         }
         const given = { ref: anyRef, dedupScope: publicScope, imageBytes: image.length };
-        const { manifest } = await ingestImage(node, { ...given, bytes: source(), pool: spoiling });
+        const { manifest } = await ingestImage(node, { ...given, bytes: source(), pool: overwritingPool });
         expect((await readImage(node, manifest)).equals(image)).toBe(true);
       }),
       { numRuns: propertyRuns(25) },
@@ -242,8 +242,8 @@ describe('ingestImage with worker threads', () => {
   }
 
   test('produces the same packs and manifest with and without worker threads', async () => {
-    const alone = createCompute({ maxThreads: 0 });
-    const expected = [await ingestWith(alone, image), await ingestWith(alone, bytes)];
+    const singleThreaded = createCompute({ maxThreads: 0 });
+    const expected = [await ingestWith(singleThreaded, image), await ingestWith(singleThreaded, bytes)];
     for (const maxThreads of [1, 2]) {
       const compute = createCompute({ maxThreads });
       onTestFinished(() => compute.close());
@@ -359,7 +359,7 @@ describe('ingestImage failures', () => {
 });
 
 /** Overwrites a buffer, as its next user would. */
-function spoiled(buffer: Uint8Array): Uint8Array {
+function overwritten(buffer: Uint8Array): Uint8Array {
   new Uint8Array(buffer.buffer).fill(0xee);
   return buffer;
 }

@@ -31,7 +31,7 @@ interface Call {
 
 export function createCallClient(deps: ClientDeps, options: NetworkOptions): Network['call'] {
   const { idleTimeoutMs } = options;
-  const inTurn = createKeyedSemaphore(options.maxCallsPerHandler);
+  const runLimited = createKeyedSemaphore(options.maxCallsPerHandler);
   const running = new Set<AbortController>();
   deps.closing.addEventListener('abort', () => {
     for (const controller of running) controller.abort(deps.closing.reason);
@@ -66,7 +66,10 @@ export function createCallClient(deps: ClientDeps, options: NetworkOptions): Net
     signal?.addEventListener('abort', cancel);
     running.add(controller);
     try {
-      return bytesOf(call, await inTurn(`${peer} ${name}`, () => run(call, controller), { signal: controller.signal }));
+      return bytesOf(
+        call,
+        await runLimited(`${peer} ${name}`, () => run(call, controller), { signal: controller.signal }),
+      );
     } finally {
       running.delete(controller);
       signal?.removeEventListener('abort', cancel);

@@ -48,7 +48,7 @@ const MAX_PEERS = 8192;
 export function createCallServer(deps: ServerDeps, options: NetworkOptions): CallServer {
   const { clock, logger } = deps;
   const handlers = new Map<string, { readonly maxRequestBytes: number; readonly handler: CallHandler }>();
-  const limits = new Map<PeerId, { readonly atOnce: Semaphore; readonly rate: TokenBucket }>();
+  const limits = new Map<PeerId, { readonly concurrency: Semaphore; readonly rate: TokenBucket }>();
   const memory = createRequestMemory({ maxBytes: options.maxRequestMemoryBytes });
   const accepts = (name: string, byteLength: number): boolean =>
     byteLength <= (handlers.get(name)?.maxRequestBytes ?? -1);
@@ -66,10 +66,10 @@ export function createCallServer(deps: ServerDeps, options: NetworkOptions): Cal
       return FAILED;
     }
   };
-  const inTurn: Serving['inTurn'] = async (peer, signal, work) => {
+  const runLimited: Serving['runLimited'] = async (peer, signal, work) => {
     const { servedPerSecond: tokensPerSecond } = options;
     const limit = limits.get(peer) ?? {
-      atOnce: createSemaphore(options.maxServedPerPeer),
+      concurrency: createSemaphore(options.maxServedPerPeer),
       rate: createTokenBucket({ tokensPerSecond, burst: 2 * tokensPerSecond, nowMs: clock.now() }),
     };
     setRecent(limits, peer, limit, MAX_PEERS);
@@ -78,9 +78,9 @@ export function createCallServer(deps: ServerDeps, options: NetworkOptions): Cal
       if (waitMs > 0) await clock.sleep(waitMs);
       if (!signal.aborted) await work((bytes) => void limit.rate.take(clock.now(), Math.floor(bytes / BYTES_PER_CALL)));
     };
-    await limit.atOnce.run(paced, { signal });
+    await limit.concurrency.run(paced, { signal });
   };
-  const serving: Serving = { ...deps, idleTimeoutMs: options.idleTimeoutMs, memory, accepts, answer, inTurn };
+  const serving: Serving = { ...deps, idleTimeoutMs: options.idleTimeoutMs, memory, accepts, answer, runLimited };
   return {
     handle(name, { maxRequestBytes }, handler) {
       if (handlers.has(name)) throw new TypeError(`${name} already has a handler`);
@@ -104,7 +104,7 @@ interface Serving extends ServerDeps {
    * Runs `work` within the peer's concurrency and rate limits. `work` reports the bytes transferred through `charge`,
    * which delays the peer's later calls.
    */
-  readonly inTurn: (
+  readonly runLimited: (
     peer: PeerId,
     signal: AbortSignal,
     work: (charge: (bytes: number) => void) => Promise<void>,
@@ -137,7 +137,7 @@ function serveCall(serving: Serving, peer: PeerId, stream: Stream): void {
     state = 'answering';
     watch.pause(); // A slow handler must not count as a stalled peer.
     try {
-      await serving.inTurn(peer, signal, async (charge) => {
+      await serving.runLimited(peer, signal, async (charge) => {
         const answer = await serving.answer(name, { peer, bytes, signal });
         charge(bytes.length + answer.bytes.length);
         await send(answer);

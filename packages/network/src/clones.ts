@@ -50,7 +50,7 @@ export function watchForClones(deps: CloneDeps): (peer: PeerId, stream: Stream, 
   const compared = new WeakMap<Connection, Connection>();
   const compare = async (older: Connection, newer: Connection): Promise<void> => {
     for (let round = 0; round < ROUNDS && older.status === 'open' && newer.status === 'open'; round += 1) {
-      await introduce(deps, older, newer);
+      await relayCheck(deps, older, newer);
       await clock.sleep(PAUSE_MS, { signal: deps.closing });
     }
   };
@@ -105,19 +105,19 @@ export function watchForClones(deps: CloneDeps): (peer: PeerId, stream: Stream, 
  * Relays a clone check between two connections. Closes the older connection if it is unresponsive, for example because
  * the peer's address changed.
  */
-async function introduce(deps: CloneDeps, older: Connection, newer: Connection): Promise<void> {
+async function relayCheck(deps: CloneDeps, older: Connection, newer: Connection): Promise<void> {
   const { clock, closing } = deps;
-  const late = new Error('the connection is unresponsive');
+  const timeoutError = new Error('the connection is unresponsive');
   const streams: MessageStream[] = [];
   const closeAll = (): void => streams.forEach((stream) => stream.close());
   try {
     for (const connection of [newer, older]) {
-      const deadline = { ms: TIMEOUT_MS, late: () => late, signal: closing };
+      const deadline = { ms: TIMEOUT_MS, timeoutError: () => timeoutError, signal: closing };
       const raw = await withDeadline(clock, deadline, (signal) => connection.newStream(CLONE_PROTOCOL, { signal }));
       streams.push(toMessageStream(raw, deps, LIMITS));
     }
   } catch (error) {
-    if (error === late && streams.length > 0) older.abort(late);
+    if (error === timeoutError && streams.length > 0) older.abort(timeoutError);
     return closeAll();
   }
   for (const [i, stream] of streams.entries()) {

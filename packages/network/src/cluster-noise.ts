@@ -33,7 +33,7 @@ export interface ClusterNoiseDeps extends Pick<Credentials, 'certificate' | 'clu
   /** Called with a peer's verified certificate before its connection opens. */
   readonly onCertificate: (certificate: Certificate) => void;
   /** Called with the address of a host that tried to connect without a certificate for this cluster. */
-  readonly onStranger: (host: string) => void;
+  readonly onRejectedHost: (host: string) => void;
   /** Called before each outbound handshake. The connection gater only sees dials whose address has a peer ID. */
   readonly onDial?: (connection: MultiaddrConnection) => void;
 }
@@ -41,12 +41,12 @@ export interface ClusterNoiseDeps extends Pick<Credentials, 'certificate' | 'clu
 export function clusterNoise(
   deps: ClusterNoiseDeps,
 ): (components: NoiseComponents) => ConnectionEncrypter<NoiseExtensions> {
-  const { certificate, cluster, onStranger } = deps;
+  const { certificate, cluster, onRejectedHost } = deps;
   const create = noise({ prologueBytes: cluster });
   const admit = (peer: PeerId, bytes: Uint8Array): boolean => {
-    const shown = openCertificate(bytes, cluster);
-    if (shown?.peer !== peer.toString()) return false;
-    deps.onCertificate(shown);
+    const presented = openCertificate(bytes, cluster);
+    if (presented?.peer !== peer.toString()) return false;
+    deps.onCertificate(presented);
     return true;
   };
   return (components) => {
@@ -69,12 +69,12 @@ export function clusterNoise(
       },
       async secureInbound(socket, options) {
         const secured = await plain.secureInbound(socket, options).catch((error: unknown) => {
-          if (isRefusal(error)) onStranger(remoteHost(socket));
+          if (isRefusal(error)) onRejectedHost(remoteHost(socket));
           throw error;
         });
         const frames = openHandshakeFrames(secured.connection, options);
         if (!admit(secured.remotePeer, await frames.read())) {
-          onStranger(remoteHost(socket));
+          onRejectedHost(remoteHost(socket));
           throw new Error(otherClusterMessage);
         }
         await frames.write(certificate.encoded);
@@ -105,7 +105,7 @@ export function remoteHost(connection: object): string {
 }
 
 /** A host that tried to connect without a certificate for this cluster. */
-export interface Stranger {
+export interface RejectedHost {
   readonly host: string;
   readonly attempts: number;
   /** Time since the host's last attempt. */
@@ -115,7 +115,7 @@ export interface Stranger {
 /** Anyone can attempt to connect, so only the most recent hosts are tracked. */
 const MAX_HOSTS = 32;
 
-export function createStrangers(clock: Clock) {
+export function createRejectedHosts(clock: Clock) {
   const seen = new Map<string, { readonly attempts: number; readonly atMs: number }>();
   return {
     /** Records an attempt. Returns true if the host was not already tracked. */
@@ -125,7 +125,7 @@ export function createStrangers(clock: Clock) {
       return attempts === 1;
     },
     /** Lists the tracked hosts, most recent first. */
-    list: (): readonly Stranger[] =>
+    list: (): readonly RejectedHost[] =>
       [...seen].toReversed().map(([host, { attempts, atMs }]) => ({ host, attempts, agoMs: clock.now() - atMs })),
   };
 }

@@ -8,7 +8,7 @@ import type { ClusterNoiseDeps } from './cluster-noise.ts';
 import { waitAtMost } from './deadlines.ts';
 import type { Identity } from './identity.ts';
 import { limitHandshake } from './input-limits.ts';
-import { answerJoins } from './join-exchange.ts';
+import { serveJoins } from './join-exchange.ts';
 import type { JoinHandler } from './join-messages.ts';
 import type { NetworkOptions } from './network-options.ts';
 
@@ -30,7 +30,7 @@ export async function createLibp2pNode(deps: NodeDeps, options: NetworkOptions):
     addresses: { listen: [...options.listen], announce: [...options.announce] },
     // This transport sets TCP_NODELAY on both inbound and outbound connections.
     transports: [tcp()],
-    connectionEncrypters: [clusterNoise({ ...deps, onDial: limitHandshake }), answerJoins(deps.findJoinHandler)],
+    connectionEncrypters: [clusterNoise({ ...deps, onDial: limitHandshake }), serveJoins(deps.findJoinHandler)],
     streamMuxers: [
       yamux({
         // The connection monitor detects dead connections instead.
@@ -68,7 +68,7 @@ export async function createLibp2pNode(deps: NodeDeps, options: NetworkOptions):
 }
 
 const GRACE_MS = 1200;
-const AFTER_CUT_MS = 300;
+const AFTER_ABORT_MS = 300;
 
 /** Stops a libp2p node. A peer can delay a graceful close, so connections are aborted after `GRACE_MS`. */
 export async function stopNode(node: Libp2p, clock: Clock, logger: Logger): Promise<void> {
@@ -78,6 +78,6 @@ export async function stopNode(node: Libp2p, clock: Clock, logger: Logger): Prom
   // libp2p's timers do not keep the process alive between its shutdown steps, but `waitAtMost` does.
   if (await waitAtMost(clock, GRACE_MS, hasStopped)) return;
   for (const connection of node.getConnections()) connection.abort(new Error('closing'));
-  if (await waitAtMost(clock, AFTER_CUT_MS, hasStopped)) return;
+  if (await waitAtMost(clock, AFTER_ABORT_MS, hasStopped)) return;
   logger.warn('timed out closing peer connections; stopping without waiting for them');
 }

@@ -6,14 +6,18 @@ import type { Clock } from '@quarry/runtime';
  */
 export async function withDeadline<T>(
   clock: Clock,
-  { ms, late, signal }: { readonly ms: number; readonly late: () => Error; readonly signal?: AbortSignal | undefined },
+  {
+    ms,
+    timeoutError,
+    signal,
+  }: { readonly ms: number; readonly timeoutError: () => Error; readonly signal?: AbortSignal | undefined },
   work: (signal: AbortSignal) => Promise<T>,
 ): Promise<T> {
   signal?.throwIfAborted();
   const ending = new AbortController();
   const onAbort = (): void => ending.abort(signal?.reason);
   signal?.addEventListener('abort', onAbort, { once: true });
-  const cancelTimer = clock.after(ms, () => ending.abort(late()));
+  const cancelTimer = clock.after(ms, () => ending.abort(timeoutError()));
   try {
     return await work(ending.signal);
   } catch (error) {

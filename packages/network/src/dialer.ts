@@ -14,7 +14,7 @@ import type { Network } from './network.ts';
 import { SwarmError } from './swarm-error.ts';
 
 /** Opens connections to peers and bootstrap addresses, and closes idle connections. */
-export interface Dialler {
+export interface Dialer {
   readonly dial: Network['dial'];
   readonly dialAddress: (address: string | readonly string[], abortOptions?: AbortOptions) => Promise<PeerId>;
   readonly dialBootstrap: (addresses: readonly string[], abortOptions?: AbortOptions) => Promise<PeerId>;
@@ -27,7 +27,7 @@ export interface Dialler {
   readonly unreachable: ReadonlyMap<string, SwarmError>;
 }
 
-interface DiallerDeps {
+interface DialerDeps {
   readonly node: Libp2p;
   readonly clock: Clock;
   readonly random: Random;
@@ -39,7 +39,7 @@ interface DiallerDeps {
   readonly closing: AbortSignal;
 }
 
-export function createDialer(deps: DiallerDeps, options: NetworkOptions): Dialler {
+export function createDialer(deps: DialerDeps, options: NetworkOptions): Dialer {
   const { node, clock, peers, closing } = deps;
   const unreachable = new Map<string, SwarmError>();
   const bootstrapPeers = new Map<string, PeerId>();
@@ -55,7 +55,7 @@ export function createDialer(deps: DiallerDeps, options: NetworkOptions): Dialle
     closing.throwIfAborted();
     const peer = addresses[0] && peerOfAddress(addresses[0]);
     if (peer !== undefined && deps.isBanned(peer)) throw bannedError(peer);
-    const late = (): Error => new Error(`no response within ${options.dialTimeoutMs} ms`);
+    const timeoutError = (): Error => new Error(`no response within ${options.dialTimeoutMs} ms`);
     try {
       const open = peer && openConnection(peer);
       if (open) {
@@ -65,7 +65,7 @@ export function createDialer(deps: DiallerDeps, options: NetworkOptions): Dialle
       if (addresses.length === 0) throw new Error('the peer has no known address');
       const deadline = {
         ms: options.dialTimeoutMs,
-        late,
+        timeoutError,
         signal: signal ? AbortSignal.any([closing, signal]) : closing,
       };
       const connection = await withDeadline(clock, deadline, (ending) =>
@@ -88,9 +88,9 @@ export function createDialer(deps: DiallerDeps, options: NetworkOptions): Dialle
   const forget = (peer: PeerId): void => void node.peerStore.delete(toLibp2pPeerId(peer)).catch(() => {});
   peers.listen({ peerDisconnected: forget });
 
-  const dialAddress: Dialler['dialAddress'] = async (address, abortOptions = {}) =>
+  const dialAddress: Dialer['dialAddress'] = async (address, abortOptions = {}) =>
     await connect([address].flat().join(', '), [address].flat().map(parseAddress), abortOptions);
-  const dialBootstrap: Dialler['dialBootstrap'] = (group, abortOptions) =>
+  const dialBootstrap: Dialer['dialBootstrap'] = (group, abortOptions) =>
     dialAddress(group, abortOptions).catch(async (error: unknown) => {
       for (const address of errorCode(error) === 'SWARM_BAD_ADDRESS' ? group : []) {
         // Ignore errors from individual addresses, because the original error describes the problem better.

@@ -41,19 +41,19 @@ const MAX_WAITING = 1024;
 const MAX_PROVEN_ADDRESSES = 8192;
 
 export function createHandshakeQueue(clock: Clock): HandshakeQueue {
-  const known = createLine(clock);
-  const unknown = createLine(clock);
+  const known = createLane(clock);
+  const unknown = createLane(clock);
   const isFree = createRequestLimit(clock, FREE_HANDSHAKES);
   /** Addresses learned from successful handshakes, because a host behind NAT does not announce its source address. */
   const proven = new Map<string, PeerId>();
   let announced: HostsByAddress = new Map();
   const hostAt = (address: string): string | undefined => proven.get(address) ?? announced.get(address);
-  const lineOf = (address: string) => (hostAt(address) === undefined ? unknown : known);
+  const laneOf = (address: string) => (hostAt(address) === undefined ? unknown : known);
   return {
-    add: (address, handshake) => lineOf(address).add(handshake, hostAt(address) ?? address),
+    add: (address, handshake) => laneOf(address).add(handshake, hostAt(address) ?? address),
     noteCertified(address, peer) {
       if (!isFree(peer)) return;
-      lineOf(address).refund();
+      laneOf(address).refund();
       setRecent(proven, address, peer, MAX_PROVEN_ADDRESSES);
     },
     setHosts: (hosts) => void (announced = hosts),
@@ -67,15 +67,15 @@ export function createHandshakeQueue(clock: Clock): HandshakeQueue {
 /**
  * Creates one handshake queue. Each owner's newest handshake starts first, because older callers may have timed out.
  */
-function createLine(clock: Clock) {
+function createLane(clock: Clock) {
   const waiting = createLimitedConnections<Handshake>({ max: MAX_WAITING, drops: 'oldest' });
-  const turns = createTokenBucket({ ...HANDSHAKES, nowMs: clock.now() });
+  const bucket = createTokenBucket({ ...HANDSHAKES, nowMs: clock.now() });
   let cancelTimer: (() => void) | undefined;
   const beginDue = (): void => {
-    while (waiting.size > 0 && turns.tryTake(clock.now(), 1)) {
+    while (waiting.size > 0 && bucket.tryTake(clock.now(), 1)) {
       const handshake = waiting.take();
       if (handshake?.isOpen()) handshake.begin();
-      else turns.refund(1);
+      else bucket.refund(1);
     }
     if (waiting.size === 0) return;
     cancelTimer ??= clock.after(1000 / HANDSHAKES.tokensPerSecond, () => {
@@ -89,7 +89,7 @@ function createLine(clock: Clock) {
       beginDue();
     },
     refund(): void {
-      turns.refund(1);
+      bucket.refund(1);
       beginDue();
     },
     close(): void {

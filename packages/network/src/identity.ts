@@ -46,10 +46,10 @@ export function identityFromSeed(seed: Uint8Array): Identity {
  * same identity. The file contains the private key in libp2p's protobuf encoding. Rejects with SWARM_BAD_IDENTITY.
  */
 export async function loadIdentity(path: string, random: Random): Promise<Identity> {
-  const kept = await readSecretFile(path, RULES);
-  if (kept !== undefined) return decodeIdentity(path, kept);
-  const made = await createIdentity(random);
-  if (await saveIdentity(path, made)) return made;
+  const existing = await readSecretFile(path, RULES);
+  if (existing !== undefined) return decodeIdentity(path, existing);
+  const created = await createIdentity(random);
+  if (await saveIdentity(path, created)) return created;
   const first = await readSecretFile(path, RULES);
   if (first === undefined) throw badIdentity(path, 'the file was deleted while Quarry was reading it', undefined);
   return decodeIdentity(path, first);

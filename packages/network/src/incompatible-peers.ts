@@ -15,7 +15,7 @@ export interface IncompatiblePeers {
 }
 
 export function createIncompatiblePeers({ clock, logger }: { clock: Clock; logger: Logger }): IncompatiblePeers {
-  const peers = new Map<PeerId, { protocol: string; firstMs: number; lastMs: number; isLasting: boolean }>();
+  const peers = new Map<PeerId, { protocol: string; firstMs: number; lastMs: number; isPersistent: boolean }>();
   const recent = (peer: PeerId) => {
     const entry = peers.get(peer);
     return entry && clock.now() - entry.lastMs < FORGET_MS ? entry : undefined;
@@ -23,16 +23,16 @@ export function createIncompatiblePeers({ clock, logger }: { clock: Clock; logge
   return {
     rejected(peer, protocol) {
       const lastMs = clock.now();
-      const before = recent(peer) ?? { protocol, firstMs: lastMs, isLasting: false };
-      const isLasting = lastMs - before.firstMs >= STARTING_MS;
-      if (isLasting && !before.isLasting)
+      const before = recent(peer) ?? { protocol, firstMs: lastMs, isPersistent: false };
+      const isPersistent = lastMs - before.firstMs >= STARTING_MS;
+      if (isPersistent && !before.isPersistent)
         logger.warn('peer does not support a protocol required by this version of Quarry', { peer, protocol });
-      peers.set(peer, { ...before, lastMs, isLasting });
+      peers.set(peer, { ...before, lastMs, isPersistent });
     },
     accepted: (peer, protocol) => {
       if (peers.get(peer)?.protocol === protocol) peers.delete(peer);
     },
     forget: (peer) => void peers.delete(peer),
-    list: () => [...peers].flatMap(([peer, { protocol }]) => (recent(peer)?.isLasting ? [{ peer, protocol }] : [])),
+    list: () => [...peers].flatMap(([peer, { protocol }]) => (recent(peer)?.isPersistent ? [{ peer, protocol }] : [])),
   };
 }

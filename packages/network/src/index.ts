@@ -12,7 +12,7 @@ export {
 } from './addresses.ts';
 export { fingerprintOf, generateClusterKey, loadClusterKey, parseClusterKey, saveClusterKey } from './cluster-key.ts';
 export type { ClusterKey } from './cluster-key.ts';
-export type { Stranger } from './cluster-noise.ts';
+export type { RejectedHost } from './cluster-noise.ts';
 export { certify, encodeHostKey, loadHostKey } from './credentials.ts';
 export type { Credentials } from './credentials.ts';
 export type { Traffic } from './frames.ts';

@@ -42,7 +42,7 @@ const refusals: Readonly<Record<JoinRefusal, (name: string) => string>> = {
 };
 
 /** The seeder's side of the join protocol. The limits on incomplete handshakes apply to the entire exchange. */
-export function answerJoins(findHandler: () => JoinHandler | undefined): Encrypter {
+export function serveJoins(findHandler: () => JoinHandler | undefined): Encrypter {
   return (components) => {
     const plain = joinNoise(components);
     return {
@@ -74,13 +74,13 @@ export async function redeemTicket(
   { identity, name, zone }: Omit<JoinRequest, 'ticket'> & { readonly identity: Identity },
   { clock, timeoutMs, signal }: AbortOptions & { readonly clock: Clock; readonly timeoutMs: number },
 ): Promise<JoinAnswer> {
-  const late = (): Error => new Error(`no response within ${timeoutMs} ms`);
+  const timeoutError = (): Error => new Error(`no response within ${timeoutMs} ms`);
   const done = new AbortController();
   const requestAll = (ending: AbortSignal): Promise<JoinAnswer> => {
     const options = { identity, signal: AbortSignal.any([ending, done.signal]) };
     return Promise.any(addresses.map((address) => requestAt(address, { ticket, name, zone }, options)));
   };
-  const answer = await withDeadline(clock, { ms: timeoutMs, late, signal }, requestAll)
+  const answer = await withDeadline(clock, { ms: timeoutMs, timeoutError, signal }, requestAll)
     .catch((error: unknown) => {
       throw signal?.aborted ? signal.reason : dialError(error, addresses.join(', '));
     })

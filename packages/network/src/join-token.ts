@@ -35,11 +35,13 @@ export function encodeJoinToken({ ticket, seeder, addresses }: JoinToken): strin
 
 /** Throws SWARM_BAD_IDENTITY if the text is not a complete token. The error message never contains the text. */
 export function parseJoinToken(text: string): JoinToken {
-  const word = text.trim();
-  const bytes = Buffer.from(word.slice(TOKEN_PREFIX.length), 'base64url');
+  const token = text.trim();
+  const bytes = Buffer.from(token.slice(TOKEN_PREFIX.length), 'base64url');
   const body = bytes.subarray(0, -CHECKSUM_BYTES);
-  if (!word.startsWith(TOKEN_PREFIX) || !checksum(body).equals(bytes.subarray(-CHECKSUM_BYTES))) {
-    const problem = word.startsWith(TOKEN_PREFIX) ? 'is incomplete or mistyped' : `does not start with ${TOKEN_PREFIX}`;
+  if (!token.startsWith(TOKEN_PREFIX) || !checksum(body).equals(bytes.subarray(-CHECKSUM_BYTES))) {
+    const problem = token.startsWith(TOKEN_PREFIX)
+      ? 'is incomplete or mistyped'
+      : `does not start with ${TOKEN_PREFIX}`;
     throw new SwarmError(
       'SWARM_BAD_IDENTITY',
       `the join token ${problem}: run "quarry join --show" on the seeder and copy the entire token`,

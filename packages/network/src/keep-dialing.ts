@@ -3,7 +3,7 @@ import { isCodedError } from '@quarry/runtime';
 import type { Clock, Logger, Random } from '@quarry/runtime';
 import { SwarmError } from './swarm-error.ts';
 
-interface KeepDiallingDeps {
+interface KeepDialingDeps {
   readonly clock: Clock;
   readonly random: Random;
   readonly logger: Logger;
@@ -18,18 +18,14 @@ interface KeepDiallingDeps {
 /** A connection that the peer closes within this time is treated as refused. */
 const REFUSED_WITHIN_MS = 1000;
 
-interface KeepDiallingOptions {
+interface KeepDialingOptions {
   readonly redialFirstMs: number;
   readonly redialMaxMs: number;
   readonly signal: AbortSignal;
 }
 
 /** Maintains a connection to the address, redialing with backoff, until the signal is aborted. Never rejects. */
-export async function keepDialing(
-  deps: KeepDiallingDeps,
-  address: string,
-  options: KeepDiallingOptions,
-): Promise<void> {
+export async function keepDialing(deps: KeepDialingDeps, address: string, options: KeepDialingOptions): Promise<void> {
   const { clock, unreachable } = deps;
   const { redialFirstMs, redialMaxMs, signal } = options;
   let failures = 0;

@@ -15,8 +15,8 @@ import { createCallServer } from './call-server.ts';
 import type { Certificate } from './certificate.ts';
 import { CLONE_PROTOCOL, watchForClones } from './clones.ts';
 import type { Clone } from './clones.ts';
-import { createStrangers } from './cluster-noise.ts';
-import type { Stranger } from './cluster-noise.ts';
+import { createRejectedHosts } from './cluster-noise.ts';
+import type { RejectedHost } from './cluster-noise.ts';
 import { createConnectedPeers } from './connected-peers.ts';
 import { createConnectionGater } from './connection-gater.ts';
 import { createLibp2pNode, stopNode } from './create-libp2p-node.ts';
@@ -65,7 +65,7 @@ export interface Libp2pNetwork extends Network {
    */
   unreachable(): ReadonlyMap<string, SwarmError>;
   /** Hosts that tried to connect without a certificate for this cluster, most recent first. */
-  strangers(): readonly Stranger[];
+  rejectedHosts(): readonly RejectedHost[];
   /** Connected peers whose version of Quarry does not support a protocol that this host needs. */
   readonly incompatible: IncompatiblePeers['list'];
   /** Registers the handler for hosts that present a join token instead of a certificate. */
@@ -91,15 +91,16 @@ export async function createLibp2pNetwork(deps: NetworkDeps, chosen: Partial<Net
   const closer = new AbortController();
   const closing = closer.signal;
   setMaxListeners(0, closing);
-  const strangers = createStrangers(clock);
+  const rejectedHosts = createRejectedHosts(clock);
   const traffic: Traffic = { sentBytes: 0, receivedBytes: 0 };
-  const onStranger = (host: string): void => {
-    if (strangers.add(host)) logger.warn('refused a host without a certificate for this cluster', { host });
+  const onRejectedHost = (host: string): void => {
+    if (rejectedHosts.add(host)) logger.warn('refused a host without a certificate for this cluster', { host });
   };
   let joinHandler: JoinHandler | undefined;
   const findJoinHandler = (): JoinHandler | undefined => joinHandler;
   const certificates = new Map<PeerId, Certificate>();
-  const onCertificate = (shown: Certificate): void => setRecent(certificates, shown.peer, shown, MAX_CERTIFICATES);
+  const onCertificate = (presented: Certificate): void =>
+    setRecent(certificates, presented.peer, presented, MAX_CERTIFICATES);
   const certificateOf = (peer: PeerId) => (peer === identity.peerId ? deps.certificate : certificates.get(peer));
   const handshakes = createHandshakeQueue(clock);
   const buffers = createBufferLimits();
@@ -109,15 +110,15 @@ export async function createLibp2pNetwork(deps: NetworkDeps, chosen: Partial<Net
     afterRead: (peer) => buffers.check(peer),
   });
   const gater = createConnectionGater({ isBanned, handshakes, input, maxConnections: options.maxConnections });
-  const node = await createLibp2pNode({ ...deps, gater, onCertificate, onStranger, findJoinHandler }, options);
+  const node = await createLibp2pNode({ ...deps, gater, onCertificate, onRejectedHost, findJoinHandler }, options);
   node.addEventListener('connection:open', ({ detail }) => buffers.add(detail));
   node.addEventListener('peer:connect', ({ detail }) => peers.add(peerIdOf(detail)));
   node.addEventListener('peer:disconnect', ({ detail }) => peers.remove(peerIdOf(detail)));
 
-  const dialler = createDialer({ ...deps, node, peers, certificateOf, isBanned, closing }, options);
+  const dialer = createDialer({ ...deps, node, peers, certificateOf, isBanned, closing }, options);
   const incompatible = createIncompatiblePeers(deps);
   peers.listen({ peerDisconnected: incompatible.forget });
-  const { markUsed } = dialler;
+  const { markUsed } = dialer;
   const { openStream, onStreams } = createStreams({ node, logger, isBanned, closing, markUsed, incompatible });
   const server = createCallServer({ clock, logger, traffic }, options);
   onStreams(CALL_PROTOCOL, MAX_STREAMS.calls, server.serve);
@@ -125,10 +126,13 @@ export async function createLibp2pNetwork(deps: NetworkDeps, chosen: Partial<Net
   const ownAddresses = watchOwnAddresses(node, options.announce);
 
   const openInTime = (peer: PeerId, protocol: string, { signal }: AbortOptions): Promise<Stream> => {
-    const late = (): Error => new SwarmError('SWARM_UNREACHABLE', 'the peer is not responding', { canRetry: true });
-    return withDeadline(clock, { ms: options.idleTimeoutMs, late, signal }, (end) => openStream(peer, protocol, end));
+    const timeoutError = (): Error =>
+      new SwarmError('SWARM_UNREACHABLE', 'the peer is not responding', { canRetry: true });
+    return withDeadline(clock, { ms: options.idleTimeoutMs, timeoutError, signal }, (end) =>
+      openStream(peer, protocol, end),
+    );
   };
-  const cut = (peer: PeerId, error: Error): void => {
+  const disconnect = (peer: PeerId, error: Error): void => {
     for (const connection of connectionsTo(node, peer)) connection.abort(error);
   };
   let closed: Promise<void> | undefined;
@@ -145,7 +149,7 @@ export async function createLibp2pNetwork(deps: NetworkDeps, chosen: Partial<Net
     await close();
     throw listenError(options.listen, cause);
   }
-  dialler.start();
+  dialer.start();
 
   const self = identity.peerId;
   return {
@@ -158,9 +162,9 @@ export async function createLibp2pNetwork(deps: NetworkDeps, chosen: Partial<Net
       const connection = newestConnection(node, peer);
       return connection && hostOfAddress(connection.remoteAddr);
     },
-    dial: dialler.dial,
-    dialAddress: dialler.dialAddress,
-    dialBootstrap: dialler.dialBootstrap,
+    dial: dialer.dial,
+    dialAddress: dialer.dialAddress,
+    dialBootstrap: dialer.dialBootstrap,
     call: createCallClient({ self, clock, traffic, answer: server.answer, openStream, closing }, options),
     handle: server.handle,
     openMessages: async (peer, protocol, limits) =>
@@ -173,17 +177,17 @@ export async function createLibp2pNetwork(deps: NetworkDeps, chosen: Partial<Net
       toDuplex(await openInTime(peer, protocol, abortOptions), traffic),
     handleBytes: (protocol, handler) =>
       onStreams(protocol, MAX_STREAMS.bytes, (peer, stream) => handler(peer, toDuplex(stream, traffic))),
-    hangUp: (peer) => cut(peer, new Error('closed by this host')),
+    hangUp: (peer) => disconnect(peer, new Error('closed by this host')),
     ban(peer, reason) {
       if (banned.has(peer)) return;
       banned.add(peer);
       logger.warn('banned a host', { peer, reason });
-      cut(peer, bannedError(peer));
+      disconnect(peer, bannedError(peer));
     },
     unban: (peer) => void banned.delete(peer),
-    bootstrapPeers: () => [...new Set(dialler.bootstrapPeers.values())],
-    unreachable: () => dialler.unreachable,
-    strangers: strangers.list,
+    bootstrapPeers: () => [...new Set(dialer.bootstrapPeers.values())],
+    unreachable: () => dialer.unreachable,
+    rejectedHosts: rejectedHosts.list,
     incompatible: incompatible.list,
     handleJoins(handler) {
       joinHandler = async (request) => {

@@ -90,7 +90,7 @@ export function watchOwnAddresses(node: Libp2p, announce: readonly string[]): ()
  */
 export async function addressesForNewHosts(
   addresses: readonly string[],
-  { neighbours, clock }: { readonly neighbours: readonly string[]; readonly clock: Clock },
+  { neighbors, clock }: { readonly neighbors: readonly string[]; readonly clock: Clock },
 ): Promise<string[]> {
   const resolve = async (name: string): Promise<string[]> => {
     // Ignore names that do not resolve, because they are only hints.
@@ -98,7 +98,7 @@ export async function addressesForNewHosts(
     return (found ?? []).map(({ address }) => address);
   };
   const name = hostname();
-  const [named = [], ...others] = await Promise.all([name, ...neighbours].map(resolve));
+  const [named = [], ...others] = await Promise.all([name, ...neighbors].map(resolve));
   const likely = new Set([...named, ...(await Promise.all([...others.flat(), ...REMOTE_ADDRESSES].map(sourceFor)))]);
   const chosen = moveToFront(addresses, (address) => likely.has(hostOf(address)));
   const own = addresses.find((address) => named.includes(hostOf(address)) && !LOCAL.test(hostOf(address)));

@@ -56,11 +56,11 @@ export async function readSecretFile(path: string, rules: SecretFileRules): Prom
  * created.
  */
 export async function createSecretFile(path: string, bytes: Uint8Array, what: string): Promise<boolean> {
-  const beside = `${path}.${randomBytes(6).toString('hex')}.new`;
+  const tempPath = `${path}.${randomBytes(6).toString('hex')}.new`;
   try {
     await mkdir(dirname(path), { recursive: true, mode: 0o700 });
-    await writeSynced(beside, bytes);
-    await link(beside, path);
+    await writeSynced(tempPath, bytes);
+    await link(tempPath, path);
     await syncDirectory(dirname(path));
     return true;
   } catch (cause) {
@@ -71,7 +71,7 @@ export async function createSecretFile(path: string, bytes: Uint8Array, what: st
       { details: { path }, cause },
     );
   } finally {
-    await rm(beside, { force: true });
+    await rm(tempPath, { force: true });
   }
 }
 

@@ -171,10 +171,10 @@ describe('per-peer call limits', () => {
     one.hangUp(other.peerId);
     await until(() => one.peers().length + other.peers().length === 0);
     await one.dial(other.peerId, other.addresses());
-    const late = one.call(other.peerId, 'count', bytes(''), SMALL);
+    const delayed = one.call(other.peerId, 'count', bytes(''), SMALL);
     await roundTrip(one, other);
     await clock.advance(1000);
-    await late;
+    await delayed;
     expect(servedAtMs.at(-1)).toBeGreaterThan(servedAtMs[0] ?? 0);
   });
 });

@@ -14,14 +14,14 @@ import {
 const PREFIX = 'quarry-cluster-key-v1:';
 const good = generateClusterKey(createSeededRandom(1));
 const encoded = (bytes: Uint8Array): string => `${PREFIX}${Buffer.from(bytes).toString('base64url')}`;
-const made: string[] = [];
+const tempDirs: string[] = [];
 const temporary = async (): Promise<string> => {
   const directory = await mkdtemp(join(tmpdir(), 'quarry-key-'));
-  made.push(directory);
+  tempDirs.push(directory);
   return directory;
 };
 
-afterAll(() => Promise.all(made.map((directory) => rm(directory, { recursive: true }))));
+afterAll(() => Promise.all(tempDirs.map((directory) => rm(directory, { recursive: true }))));
 
 describe('cluster key', () => {
   test('encodes a cluster key as one line, and ignores surrounding whitespace when parsing it', () => {

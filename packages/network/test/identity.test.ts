@@ -49,12 +49,12 @@ describe('identity', () => {
 describe('identity file', () => {
   test('creates the identity file once with owner-only permissions, then reuses it', async () => {
     const path = await newPath();
-    const made = await loadIdentity(path, systemRandom);
+    const created = await loadIdentity(path, systemRandom);
     expect((await stat(path)).mode & 0o777).toBe(0o600);
     expect(await readdir(join(path, '..'))).toEqual(['identity.key']);
     const read = await loadIdentity(path, systemRandom);
-    expect(read.peerId).toBe(made.peerId);
-    expect(await readFile(path)).toEqual(Buffer.from(privateKeyToProtobuf(made.privateKey)));
+    expect(read.peerId).toBe(created.peerId);
+    expect(await readFile(path)).toEqual(Buffer.from(privateKeyToProtobuf(created.privateKey)));
   });
 
   test('returns the same identity to concurrent callers that race to create the file', async () => {

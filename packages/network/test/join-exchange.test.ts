@@ -102,7 +102,7 @@ test("does not reveal the ticket to a different host at the seeder's address", a
 });
 
 /** Tries to open a stream after the join handshake. Sends `before` unencrypted, followed by an invalid ticket. */
-async function dialAsStranger(address: string, before: Uint8Array): Promise<void> {
+async function dialWithoutCertificate(address: string, before: Uint8Array): Promise<void> {
   const protocol = '/quarry/join/2';
   const encrypter = (components: NoiseComponents) => {
     const plain = noise({ prologueBytes: Buffer.from(protocol) })(components);
@@ -116,13 +116,13 @@ async function dialAsStranger(address: string, before: Uint8Array): Promise<void
     };
     return { protocol, secureOutbound, secureInbound: plain.secureInbound.bind(plain) };
   };
-  const stranger = await createLibp2p({
+  const outsider = await createLibp2p({
     transports: [tcp()],
     connectionEncrypters: [encrypter],
     streamMuxers: [yamux()],
   });
-  onTestFinished(async () => await stranger.stop());
-  await stranger.dialProtocol(multiaddr(address), CALL_PROTOCOL);
+  onTestFinished(async () => await outsider.stop());
+  await outsider.dialProtocol(multiaddr(address), CALL_PROTOCOL);
 }
 
 /** An empty Noise message is two zero bytes. */
@@ -132,12 +132,12 @@ test('does not give a modified client a connection through the join handshake', 
   const { address, network, seen } = await startSeeder();
   const connected: string[] = [];
   network.listen({ peerConnected: (peer) => void connected.push(peer) });
-  await expect(dialAsStranger(address, emptyMessages(1))).rejects.toThrow();
+  await expect(dialWithoutCertificate(address, emptyMessages(1))).rejects.toThrow();
   expect({ requested: seen.length, connected }).toEqual({ requested: 1, connected: [] });
 });
 
 test('disconnects an unauthenticated peer that sends more data than joining requires', async () => {
   const { address, seen } = await startSeeder();
-  await expect(dialAsStranger(address, emptyMessages(2000))).rejects.toThrow();
+  await expect(dialWithoutCertificate(address, emptyMessages(2000))).rejects.toThrow();
   expect(seen).toEqual([]);
 });

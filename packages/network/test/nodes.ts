@@ -81,7 +81,7 @@ export async function startRawNode(given?: Credentials): Promise<RawNode> {
     privateKey: credentials.identity.privateKey,
     addresses: { listen: ['/ip4/127.0.0.1/tcp/0'] },
     transports: [tcp()],
-    connectionEncrypters: [clusterNoise({ ...credentials, onCertificate() {}, onStranger() {} })],
+    connectionEncrypters: [clusterNoise({ ...credentials, onCertificate() {}, onRejectedHost() {} })],
     streamMuxers: [yamux()],
   });
   onTestFinished(async () => await libp2p.stop());

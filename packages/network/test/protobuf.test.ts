@@ -101,10 +101,10 @@ describe('protobuf messages', () => {
   test('either rejects a corrupt message with SWARM_BAD_MESSAGE or decodes it within the field limits', () => {
     const damaged = fc
       .tuple(anyOuter, fc.array(fc.tuple(fc.nat(), fc.nat(255))), fc.nat(20))
-      .map(([value, changes, cut]) => {
+      .map(([value, changes, truncatedBytes]) => {
         const bytes = Uint8Array.from(outer.encode(value));
         for (const [at, byte] of changes) bytes[at % bytes.length] = byte;
-        return bytes.subarray(0, bytes.length - cut);
+        return bytes.subarray(0, bytes.length - truncatedBytes);
       });
     fc.assert(
       fc.property(fc.oneof(damaged, fc.uint8Array()), (bytes) => {

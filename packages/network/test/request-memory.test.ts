@@ -6,19 +6,19 @@ const [attacker, member] = ['attacker', 'member'] as [PeerId, PeerId];
 
 test('cancels the oldest requests of the peer that uses the most request memory', () => {
   const memory = createRequestMemory({ maxBytes: 100 });
-  const cancelled: string[] = [];
+  const canceled: string[] = [];
   const reserve = (peer: PeerId, bytes: number, name: string): (() => void) =>
-    memory.reserve(peer, bytes, () => cancelled.push(name));
+    memory.reserve(peer, bytes, () => canceled.push(name));
   const endFirst = reserve(attacker, 40, 'first');
   reserve(attacker, 40, 'second');
-  expect(cancelled).toEqual([]);
+  expect(canceled).toEqual([]);
   reserve(member, 30, 'honest');
-  expect(cancelled).toEqual(['first']);
+  expect(canceled).toEqual(['first']);
   endFirst(); // its memory was already released
   reserve(attacker, 30, 'third');
-  expect(cancelled).toEqual(['first']);
+  expect(canceled).toEqual(['first']);
   reserve(member, 30, 'honest too');
-  expect(cancelled).toEqual(['first', 'second']);
+  expect(canceled).toEqual(['first', 'second']);
 });
 
 test('releases the memory of a finished request', () => {

@@ -31,15 +31,15 @@ import {
 } from './nodes.ts';
 
 /** Starts a libp2p node without a certificate. `prologueBytes` is its guess at the cluster's public key, if any. */
-async function startStranger(prologueBytes?: Uint8Array): Promise<Libp2p> {
-  const stranger = await createLibp2p({
+async function startUncertifiedPeer(prologueBytes?: Uint8Array): Promise<Libp2p> {
+  const outsider = await createLibp2p({
     addresses: { listen: ['/ip4/127.0.0.1/tcp/0'] },
     transports: [tcp()],
     connectionEncrypters: [noise(prologueBytes ? { prologueBytes } : {})],
     streamMuxers: [yamux()],
   });
-  onTestFinished(async () => await stranger.stop());
-  return stranger;
+  onTestFinished(async () => await outsider.stop());
+  return outsider;
 }
 
 function address(node: Libp2pNetwork): string {
@@ -85,11 +85,11 @@ describe('node from another cluster', () => {
         [one, foreign],
         [foreign, one],
       ] as const) {
-        const attempts = (): number => to.strangers()[0]?.attempts ?? 0;
+        const attempts = (): number => to.rejectedHosts()[0]?.attempts ?? 0;
         const before = attempts();
         await expect(dial(from, to)).rejects.toMatchObject({ code: 'SWARM_OTHER_CLUSTER', canRetry: false });
         await until(() => attempts() === before + 1);
-        expect(to.strangers()).toMatchObject([{ host: '127.0.0.1' }]);
+        expect(to.rejectedHosts()).toMatchObject([{ host: '127.0.0.1' }]);
         expect([from.peers(), to.peers()]).toEqual([[], []]);
       }
     },
@@ -103,14 +103,14 @@ describe('peer without a certificate', () => {
     ['a guessed prologue', new Uint8Array(32).fill(1)],
   ] as const)('rejects connections to and from a peer with no certificate and %s', async ([, prologueBytes]) => {
     const node = await startNode();
-    const stranger = await startStranger(prologueBytes);
+    const outsider = await startUncertifiedPeer(prologueBytes);
     node.handle('test', { maxRequestBytes: 10 }, async () => bytes('secret'));
-    await expect(stranger.dial(multiaddr(address(node)))).rejects.toThrow();
-    await expect(stranger.dialProtocol(multiaddr(address(node)), '/quarry/call/1')).rejects.toThrow();
-    const dial = node.dialAddress(String(stranger.getMultiaddrs()[0]));
+    await expect(outsider.dial(multiaddr(address(node)))).rejects.toThrow();
+    await expect(outsider.dialProtocol(multiaddr(address(node)), '/quarry/call/1')).rejects.toThrow();
+    const dial = node.dialAddress(String(outsider.getMultiaddrs()[0]));
     await expect(dial).rejects.toMatchObject({ code: 'SWARM_OTHER_CLUSTER' });
     expect(node.peers()).toEqual([]);
-    expect(stranger.getConnections()).toEqual([]);
+    expect(outsider.getConnections()).toEqual([]);
     expect(node.traffic()).toMatchObject({ receivedBytes: 0, sentBytes: 0 });
   });
 
@@ -242,7 +242,7 @@ describe('compromised node', () => {
     const node = await startNode();
     const hostile = await startRawNode(await forge(await newCredentials()));
     await expect(hostile.open(node, '/quarry/call/1')).rejects.toThrow();
-    await until(() => node.strangers().length === 1);
+    await until(() => node.rejectedHosts().length === 1);
     await expect(node.dialAddress(String(hostile.libp2p.getMultiaddrs()[0]))).rejects.toThrow();
     expect(node.peers()).toEqual([]);
   });
@@ -262,45 +262,45 @@ test.for(['seeder', 'node'] as const)(
   async (role) => {
     const [node, other] = [await startNode(), await startNode({}, { role })];
     const lost = await createIdentity(systemRandom);
-    const dialled = node.dialBootstrap([address(other).replace(other.peerId, lost.peerId)]).catch(errorCode);
-    expect(await dialled).toBe(role === 'seeder' ? other.peerId : 'SWARM_BAD_ADDRESS');
+    const dialed = node.dialBootstrap([address(other).replace(other.peerId, lost.peerId)]).catch(errorCode);
+    expect(await dialed).toBe(role === 'seeder' ? other.peerId : 'SWARM_BAD_ADDRESS');
   },
 );
 
 describe('banned peers', () => {
   test('disconnects a banned peer immediately, and neither accepts nor dials it again', async () => {
-    const [host, liar] = await startPair();
-    const gone = [disconnected(host, liar.peerId), disconnected(liar, host.peerId)];
-    host.ban(liar.peerId, 'sent a bad chunk');
+    const [host, malicious] = await startPair();
+    const gone = [disconnected(host, malicious.peerId), disconnected(malicious, host.peerId)];
+    host.ban(malicious.peerId, 'sent a bad chunk');
     await Promise.all(gone);
     // The host drops the connection once it learns the dialer's identity, so the dial may appear to succeed.
-    await liar.dial(host.peerId, host.addresses()).catch(() => undefined);
-    await disconnected(liar, host.peerId);
+    await malicious.dial(host.peerId, host.addresses()).catch(() => undefined);
+    await disconnected(malicious, host.peerId);
     expect(host.peers()).toEqual([]);
-    await expect(host.dial(liar.peerId, liar.addresses())).rejects.toMatchObject({ code: 'SWARM_BANNED' });
-    await expect(host.call(liar.peerId, '/x', bytes(''), { maxBytes: 1 })).rejects.toMatchObject({
+    await expect(host.dial(malicious.peerId, malicious.addresses())).rejects.toMatchObject({ code: 'SWARM_BANNED' });
+    await expect(host.call(malicious.peerId, '/x', bytes(''), { maxBytes: 1 })).rejects.toMatchObject({
       code: 'SWARM_BANNED',
     });
-    await expect(host.dialAddress(address(liar).replace(/\/p2p\/.*/, ''))).rejects.toMatchObject({
+    await expect(host.dialAddress(address(malicious).replace(/\/p2p\/.*/, ''))).rejects.toMatchObject({
       code: expect.stringMatching(/^SWARM_/),
     });
     expect(host.peers()).toEqual([]);
   });
 
   test('enforces bans from a previous run that are passed in the options', async () => {
-    const liar = await startNode();
-    const host = await startNode({ banned: [liar.peerId] });
-    await liar.dial(host.peerId, host.addresses()).catch(() => undefined);
-    await disconnected(liar, host.peerId);
+    const malicious = await startNode();
+    const host = await startNode({ banned: [malicious.peerId] });
+    await malicious.dial(host.peerId, host.addresses()).catch(() => undefined);
+    await disconnected(malicious, host.peerId);
     expect(host.peers()).toEqual([]);
   });
 
   test('allows connections to a peer again after it is unbanned', async () => {
-    const [host, liar] = await startPair();
-    host.ban(liar.peerId, 'sent a bad chunk');
-    host.unban(liar.peerId);
-    await host.dial(liar.peerId, liar.addresses());
-    expect(host.peers()).toEqual([liar.peerId]);
+    const [host, malicious] = await startPair();
+    host.ban(malicious.peerId, 'sent a bad chunk');
+    host.unban(malicious.peerId);
+    await host.dial(malicious.peerId, malicious.addresses());
+    expect(host.peers()).toEqual([malicious.peerId]);
   });
 
   test('disconnects a peer that is no longer admitted, as if it were banned', async () => {
@@ -315,8 +315,8 @@ describe('banned peers', () => {
   });
 
   test('still accepts other peers after banning one', async () => {
-    const [host, liar] = await startPair();
-    host.ban(liar.peerId, 'sent a bad chunk');
+    const [host, malicious] = await startPair();
+    host.ban(malicious.peerId, 'sent a bad chunk');
     const other = await startNode();
     await other.dial(host.peerId, host.addresses());
     await connected(host, other.peerId);

@@ -6,7 +6,7 @@ import { readlink, rm, symlink } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { createBaseDirectory } from '@quarry/files/protocol';
 import { exists, ownDirectoryIn } from './writer/instance-files.ts';
-import { findUnfitFileSystem } from './writer/nova-config.ts';
+import { findUnsupportedFileSystem } from './writer/nova-config.ts';
 
 /**
  * Sets up the directory and points `link` at it. systemd follows the link, so `ReadWritePaths=` does not need to know
@@ -21,7 +21,7 @@ export async function provideBaseDirectory(
 ): Promise<void> {
   const directory = ownDirectoryIn(baseDirectory);
   if (!isOn && !(await exists(directory))) return;
-  if ((await findUnfitFileSystem({ instancesPath: dirname(baseDirectory), baseDirectory })) !== undefined) return;
+  if ((await findUnsupportedFileSystem({ instancesPath: dirname(baseDirectory), baseDirectory })) !== undefined) return;
   await createBaseDirectory(baseDirectory, uid);
   if ((await readlink(link).catch(() => undefined)) === directory) return; // the link may not exist yet
   await rm(link, { force: true });

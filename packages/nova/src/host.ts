@@ -4,7 +4,7 @@ export { baseFileFindings, type BaseFileVerdict } from './doctor/base-file-findi
 export { createNovaApi, findNovaUrl } from './nova-api.ts';
 export { findNovaProcesses, type NovaProcess } from './nova-process.ts';
 export { basePathOf, openBaseFile } from './open-base-file.ts';
-export { findUnfitFileSystem, parseNovaConfig } from './writer/nova-config.ts';
+export { findUnsupportedFileSystem, parseNovaConfig } from './writer/nova-config.ts';
 export { createWriterClient } from './writer/writer-client.ts';
 export { isDirectoryOfNova } from './writer/running-nova.ts';
 export { parseNovaSettings, readFilesOfProcess, readNovaFiles, type NovaFiles } from './nova-settings.ts';

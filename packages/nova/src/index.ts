@@ -15,5 +15,5 @@ export { createPreparer } from './prepare/preparer.ts';
 export { planMsFor } from './prepare/run-preparation.ts';
 export { hasShelvedName } from './prepare/decide.ts';
 export { FIXES, slowBecause } from './slow/causes.ts';
-export { checkLastingCauses, findLastingCauses } from './doctor/lasting-causes.ts';
+export { checkPersistentCauses, findPersistentCauses } from './doctor/persistent-causes.ts';
 export { createUnshelveNotes, type UnshelveNotes } from './slow/unshelve-notes.ts';

@@ -19,7 +19,7 @@ export interface NovaInstance {
 }
 
 /** https://docs.openstack.org/api-ref/compute/#show-server-details */
-interface ServerAnswer {
+interface ServerResponseBody {
   readonly server?: {
     readonly 'OS-EXT-STS:vm_state'?: string;
     readonly 'OS-EXT-STS:task_state'?: string | null;
@@ -48,7 +48,7 @@ const MICROVERSION = { 'openstack-api-version': 'compute 2.47' };
  * after a minute. Stock Nova does not depend on this request, so Nova's action must continue even if no response
  * arrives.
  */
-export const NOVA_ANSWER_MS = 60_000;
+export const NOVA_TIMEOUT_MS = 60_000;
 /** Maximum number of attempts for a request that a busy API resets or that its proxy gives up on. */
 const MAX_TRIES = 3;
 
@@ -103,9 +103,9 @@ export function createNovaApi({ url, caFile }: Endpoint): NovaApi {
   return {
     url: base,
     async show(instance, { headers }, options) {
-      const body = await repeatIfBusy(() => getServer(instance, tokensIn(headers), options), options);
+      const body = await retryIfBusy(() => getServer(instance, tokensIn(headers), options), options);
       if (body === undefined) return undefined;
-      const { server } = JSON.parse(body) as ServerAnswer;
+      const { server } = JSON.parse(body) as ServerResponseBody;
       return {
         vmState: server?.['OS-EXT-STS:vm_state'],
         taskState: server?.['OS-EXT-STS:task_state'] ?? undefined,
@@ -120,8 +120,8 @@ export function createNovaApi({ url, caFile }: Endpoint): NovaApi {
       const response = await get('/', {}, options);
       const parsing = Promise.resolve(response.body).then(JSON.parse);
       // A response that is not JSON is reported by the errors below.
-      const answer = (await parsing.catch(() => undefined)) as { version?: { id?: string } } | undefined;
-      if (answer?.version?.id === 'v2.1') return;
+      const versionDocument = (await parsing.catch(() => undefined)) as { version?: { id?: string } } | undefined;
+      if (versionDocument?.version?.id === 'v2.1') return;
       const { status } = response;
       if (BUSY_STATUSES.includes(status))
         throw new NovaError('NOVA_API_REFUSED', `Nova is temporarily unavailable (HTTP ${status}) at ${base}`, {
@@ -132,7 +132,7 @@ export function createNovaApi({ url, caFile }: Endpoint): NovaApi {
   };
 }
 
-async function repeatIfBusy<T>(request: () => Promise<T>, { signal }: AbortOptions): Promise<T> {
+async function retryIfBusy<T>(request: () => Promise<T>, { signal }: AbortOptions): Promise<T> {
   for (let tries = 1; ; tries += 1) {
     try {
       return await request();

@@ -10,7 +10,7 @@ export interface NovaProcess {
   /** The effective user ID, as seen from this host. */
   readonly uid: number;
   /** The command-line arguments, starting with the program. */
-  readonly words: readonly string[];
+  readonly args: readonly string[];
   /** Whether the process has CAP_DAC_OVERRIDE for other users' files, as root usually does. */
   readonly ignoresModes: boolean;
 }
@@ -41,8 +41,8 @@ export async function findNovaProcesses(root = '/', owner?: number): Promise<rea
 /** Returns undefined if the process is not nova-compute or has exited. */
 export async function describeNovaProcess(pid: string, root = '/'): Promise<NovaProcess | undefined> {
   const directory = join(root, 'proc', pid);
-  const words = (await readOfProcess(directory, 'cmdline')).split('\0');
-  const [interpreter = '', ...rest] = words;
+  const args = (await readOfProcess(directory, 'cmdline')).split('\0');
+  const [interpreter = '', ...rest] = args;
   const program = /\/?python[\d.]*$/.test(interpreter) ? rest.find((word) => !word.startsWith('-')) : interpreter;
   if (program?.split('/').at(-1) !== PROGRAM) return undefined;
   const status = await readOfProcess(directory, 'status');
@@ -52,7 +52,7 @@ export async function describeNovaProcess(pid: string, root = '/'): Promise<Nova
   const mapsAllUsers = /^\s*0\s+0\s+4294967295$/m.test(await readOfProcess(directory, 'uid_map'));
   const ignoresModes = (uid === ROOT || mapsAllUsers) && (capabilities & CAP_DAC_OVERRIDE) !== 0n;
   const fields = (await readOfProcess(directory, 'stat')).replace(/^.*\) /s, '').split(' ');
-  return { directory, startTicks: fields[START_TIME_AT] ?? '', uid, words, ignoresModes };
+  return { directory, startTicks: fields[START_TIME_AT] ?? '', uid, args, ignoresModes };
 }
 
 /**

@@ -21,11 +21,11 @@ export interface NovaFiles {
 interface Source {
   readonly path: string;
   readonly isDirectory: boolean;
-  readonly isUsual: boolean;
+  readonly isDefault: boolean;
 }
 
-const usualSources = (paths: readonly string[], isDirectory: boolean): Source[] =>
-  paths.map((path) => ({ path, isDirectory, isUsual: true }));
+const defaultSources = (paths: readonly string[], isDirectory: boolean): Source[] =>
+  paths.map((path) => ({ path, isDirectory, isDefault: true }));
 
 /** Reads `files` if given. Otherwise reads the default configuration files that exist under `root`. */
 export function readNovaFiles({
@@ -35,25 +35,25 @@ export function readNovaFiles({
   readonly files?: readonly string[] | undefined;
   readonly root?: string;
 }): Promise<NovaFiles> {
-  if (files) return readSources(files.map((path) => ({ path, isDirectory: false, isUsual: false })));
-  return readSources(below(root, [...usualSources(FILES, false), ...usualSources(DIRECTORIES, true)]));
+  if (files) return readSources(files.map((path) => ({ path, isDirectory: false, isDefault: false })));
+  return readSources(below(root, [...defaultSources(FILES, false), ...defaultSources(DIRECTORIES, true)]));
 }
 
 /**
  * Reads the configuration of a running nova-compute, in the same order as oslo.config. Settings from the process's
  * environment come last.
  */
-export async function readFilesOfProcess({ directory, words }: NovaProcess): Promise<NovaFiles> {
-  const named = [...words.join('\0').matchAll(/\0--config-(file|dir)[=\0]([^\0]+)/g)].map(([, kind, path = '']) => ({
+export async function readFilesOfProcess({ directory, args }: NovaProcess): Promise<NovaFiles> {
+  const named = [...args.join('\0').matchAll(/\0--config-(file|dir)[=\0]([^\0]+)/g)].map(([, kind, path = '']) => ({
     path: join(isAbsolute(path) ? 'root' : 'cwd', path),
     isDirectory: kind === 'dir',
-    isUsual: false,
+    isDefault: false,
   }));
-  const usual = [...usualSources(FILES, false), ...usualSources(DIRECTORIES, true)].filter(
+  const defaults = [...defaultSources(FILES, false), ...defaultSources(DIRECTORIES, true)].filter(
     (source) => !named.some(({ isDirectory }) => isDirectory === source.isDirectory),
   );
-  const files = await readSources(below(directory, [...below('root', usual), ...named]));
-  const environment = await readSources([{ path: join(directory, 'environ'), isDirectory: false, isUsual: false }]);
+  const files = await readSources(below(directory, [...below('root', defaults), ...named]));
+  const environment = await readSources([{ path: join(directory, 'environ'), isDirectory: false, isDefault: false }]);
   return {
     texts: [...files.texts, ...environment.texts.flatMap(settingsIn)],
     unreadable: [...files.unreadable, ...environment.unreadable],
@@ -78,10 +78,10 @@ function below(root: string, sources: readonly Source[]): Source[] {
 async function readSources(sources: readonly Source[]): Promise<NovaFiles> {
   const unreadable: string[] = [];
   const texts: string[] = [];
-  for (const { path, isDirectory, isUsual } of sources) {
+  for (const { path, isDirectory, isDefault } of sources) {
     const report = (file: string, error: unknown): [] => {
       const code = errorCode(error) ?? messageOf(error);
-      if (code !== 'ENOENT' || !isUsual) unreadable.push(`${file} (${code})`);
+      if (code !== 'ENOENT' || !isDefault) unreadable.push(`${file} (${code})`);
       return [];
     };
     for (const file of isDirectory ? await filesIn(path).catch((error: unknown) => report(path, error)) : [path])

@@ -5,7 +5,7 @@ import { rmSync, statSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { basename, join } from 'node:path';
 import { digestOf, digestRangesSync, isZero } from '@quarry/content';
-import { createComparisons, createVirtualClock, systemClock, type FileRange } from '@quarry/runtime';
+import { createVerificationCache, createVirtualClock, systemClock, type FileRange } from '@quarry/runtime';
 import { native } from '@quarry/runtime/linux';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 import { canMount, mountPrivately, XFS } from '../../../test/integration/support/private-mount.ts';
@@ -31,12 +31,12 @@ function start({ ageMs = 2100, parent = tmpdir() } = {}) {
   const timers = createVirtualClock();
   const wallMs = (): number => (statSync(path, { throwIfNoEntry: false })?.ctimeMs ?? 0) + ageMs;
   const clock = { ...timers, now: () => state.nowMs, wallMs };
-  const comparisons = createComparisons(clock);
+  const verifications = createVerificationCache(clock);
   const digestRanges = async (ranges: readonly FileRange[]): Promise<Uint8Array> => {
     for (const { length } of ranges) state.readBytes += length;
     return digestRangesSync(ranges);
   };
-  const baseDigests = createBaseDigests({ clock, comparisons, compute: { digestRanges } }, directory);
+  const baseDigests = createBaseDigests({ clock, verifications, compute: { digestRanges } }, directory);
   onTestFinished(() => baseDigests.close());
   /** Checks the digests against the file, and resolves to the number of bytes read to compute them. */
   const read = async (): Promise<number> => {
@@ -50,7 +50,7 @@ function start({ ageMs = 2100, parent = tmpdir() } = {}) {
     }
     return state.readBytes - earlierBytes;
   };
-  return { directory, path, state, timers, comparisons, baseDigests, read };
+  return { directory, path, state, timers, verifications, baseDigests, read };
 }
 
 /**
@@ -66,7 +66,7 @@ test.skipIf(!existsSync('/dev/shm'))('scans a base file on tmpfs every time', as
 });
 
 describeIf(missingForCtime, 'base file digests on a disk file system', () => {
-  test('rescans an unchanged base file only after a week or an I/O error', () => expectPasses(start()));
+  test('rescans an unchanged base file only after a week or an I/O error', () => expectScans(start()));
 
   test.for([1900, -5000])('scans a base file every time if its ctime is only %i ms old', async (ageMs) => {
     const { read } = start({ ageMs });
@@ -98,14 +98,14 @@ describeIf(missingForCtime, 'base file digests on a disk file system', () => {
   });
 });
 
-async function expectPasses({ state, comparisons, read }: ReturnType<typeof start>): Promise<void> {
+async function expectScans({ state, verifications, read }: ReturnType<typeof start>): Promise<void> {
   expect([await read(), await read()]).toEqual([BYTES, 0]);
   state.nowMs = WEEK_MS - 1;
-  comparisons.noteError(Object.assign(new Error('full'), { code: 'ENOSPC' }));
+  verifications.noteError(Object.assign(new Error('full'), { code: 'ENOSPC' }));
   expect(await read()).toBe(0);
   state.nowMs = WEEK_MS;
   expect([await read(), await read()]).toEqual([BYTES, 0]);
-  comparisons.noteError(new Error('read failed', { cause: Object.assign(new Error('bad'), { code: 'EIO' }) }));
+  verifications.noteError(new Error('read failed', { cause: Object.assign(new Error('bad'), { code: 'EIO' }) }));
   expect([await read(), await read()]).toEqual([BYTES, 0]);
 }
 
@@ -188,7 +188,7 @@ describeIf((await canMount(XFS)) ? [] : ['root, a loop device and xfsprogs'], 'b
   ]);
 
   test('rescans even a newly written base file only after a week or an I/O error', () =>
-    expectPasses(start({ parent: disk.path, ageMs: 0 })));
+    expectScans(start({ parent: disk.path, ageMs: 0 })));
 
   test('throttles a scan in advance, reuses it for the next read, and renews it after half a week', async () => {
     const { path, state, baseDigests, read } = start({ parent: disk.path });

@@ -177,9 +177,9 @@ function planWithoutNode(request: string) {
 describeWith(['qemu-utils', 'python3'], 'base file placement', () => {
   test("places a base file only while Nova holds the lock, and reports it as placed only to Nova's request", async () => {
     await expect(place()).rejects.toMatchObject({ code: 'WRITER_REFUSED' });
-    expect(await writer.lookAtBase(download)).toMatchObject({ stage: 'unlocked' });
+    expect(await writer.inspectBase(download)).toMatchObject({ stage: 'unlocked' });
     await lock();
-    expect(await writer.lookAtBase(download)).toMatchObject({ stage: 'locked', obstacle: undefined });
+    expect(await writer.inspectBase(download)).toMatchObject({ stage: 'locked', obstacle: undefined });
     await place();
     await writer.close();
     expect([await planWithoutNode(download.request), await planWithoutNode('req-cinder')]).toEqual([
@@ -188,10 +188,10 @@ describeWith(['qemu-utils', 'python3'], 'base file placement', () => {
     ]);
     writer = open();
     await writer.recover();
-    expect(await writer.lookAtBase({ image, request: 'req-cinder' })).toMatchObject({ isDownloading: true });
-    expect(await writer.lookAtBase(download)).toMatchObject({ stage: 'placed' });
+    expect(await writer.inspectBase({ image, request: 'req-cinder' })).toMatchObject({ isDownloading: true });
+    expect(await writer.inspectBase(download)).toMatchObject({ stage: 'placed' });
     await fs.rename(part, base);
-    expect(await writer.lookAtBase(download)).toMatchObject({ stage: 'cached' });
+    expect(await writer.inspectBase(download)).toMatchObject({ stage: 'cached' });
     expect([await namesInBase(), (await fs.readFile(base)).equals(raw)]).toEqual([[basename(base)], true]);
   });
 
@@ -204,7 +204,7 @@ describeWith(['qemu-utils', 'python3'], 'base file placement', () => {
       await unlock();
       await lock();
       writer = open();
-      expect((await writer.lookAtBase({ image, request: 'req-next' })).obstacle).toContain('earlier attempt');
+      expect((await writer.inspectBase({ image, request: 'req-next' })).obstacle).toContain('earlier attempt');
       expect(await namesInBase()).toEqual([]);
     },
   );
@@ -228,7 +228,7 @@ describeWith(['qemu-utils', 'python3'], 'base file placement', () => {
     await place();
     expect((await fs.stat(part)).mode & 0o777).toBe(0o444);
     await fs.rename(part, base);
-    await writer.lookAtBase(download);
+    await writer.inspectBase(download);
     expect((await fs.stat(base)).mode & 0o777).toBe(0o644);
   });
 
@@ -239,22 +239,22 @@ describeWith(['qemu-utils', 'python3'], 'base file placement', () => {
       await Promise.all([lock(), fs.mkdir(directory)]);
       await fs.writeFile(join(directory, 'kernel'), 'a kernel');
       await fs.writeFile(join(directory, 'disk.info'), JSON.stringify({ [join(directory, name)]: 'raw' }));
-      expect(await writer.lookAtBase(download)).toMatchObject({ mayBeKernel: name === 'kernel' });
+      expect(await writer.inspectBase(download)).toMatchObject({ mayBeKernel: name === 'kernel' });
     },
   );
 
   test('adds a base file for a disk only if Nova neither has it nor is downloading it', async () => {
     const add = (): Promise<boolean> => write(file.name).then(() => writer.addBase({ image, ...file, isLazy: false }));
     const unlock = await lock();
-    expect([await writer.lookAtBaseImage({ image }), await add(), await namesInBase()]).toEqual([
+    expect([await writer.inspectBaseImage({ image }), await add(), await namesInBase()]).toEqual([
       { kind: 'locked' },
       false,
       [],
     ]);
     await unlock();
-    expect([await writer.lookAtBaseImage({ image }), await add()]).toEqual([{ kind: 'missing' }, true]);
+    expect([await writer.inspectBaseImage({ image }), await add()]).toEqual([{ kind: 'missing' }, true]);
     const { ino } = await fs.stat(base);
-    expect([await writer.lookAtBaseImage({ image }), await add()]).toEqual([{ kind: 'file', path: base }, false]);
+    expect([await writer.inspectBaseImage({ image }), await add()]).toEqual([{ kind: 'file', path: base }, false]);
     expect([(await fs.stat(base)).ino, await namesInBase()]).toEqual([ino, [basename(base)]]);
     await lock(); // the disk writer has released the lock
   });

@@ -10,7 +10,7 @@ import { systemClock } from '@quarry/runtime';
 import { createDiskCache } from '@quarry/cache';
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { noise } from '../../image/test/support/any-image.ts';
-import { connect, createKnowingPeer } from '../../image/test/support/fetch-node.ts';
+import { connect, createMetadataOnlyPeer } from '../../image/test/support/fetch-node.ts';
 import { readBatches } from '../../image/test/support/read-batches.ts';
 import { streamOf } from '../../image/test/support/streams.ts';
 import { createTestNode } from '../../image/test/support/test-node.ts';
@@ -55,7 +55,10 @@ async function sign(isConverted: boolean) {
         (await reorderChunks(new Uint8Array(32), file.manifest, read)).manifest,
         {},
       );
-  const peers = [await createKnowingPeer(seeder, file.manifest), await createKnowingPeer(converter, rawImage)];
+  const peers = [
+    await createMetadataOnlyPeer(seeder, file.manifest),
+    await createMetadataOnlyPeer(converter, rawImage),
+  ];
   const fields = { name: 'web', baseImage: undefined, instance, diskFormat: 'qcow2', isSigned: false };
   const image: GlanceImage = { ...source, ...key, ...fields };
   return { seeder, peers, complete: [seeder, converter], image, file: file.manifest };
@@ -103,7 +106,7 @@ async function start({ isConverted = false, space = {} as Partial<PreparerSpace>
   };
 }
 
-const ONE_COPY = { requests: 1, limitedBytes: fileBytes.length };
+const ONE_FULL_READ = { requests: 1, limitedBytes: fileBytes.length };
 
 test.for([true, false])(
   'prepares a disk with a single rate-limited Glance request (cache has space: %s)',
@@ -113,7 +116,7 @@ test.for([true, false])(
       expect(isLazy).toBe(hasSpace);
       expect((await readBatches(batches)).equals(disk)).toBe(true);
     });
-    expect(counts).toEqual(ONE_COPY);
+    expect(counts).toEqual(ONE_FULL_READ);
     if (!hasSpace) expect(deps.cache.usage().cachedBytes).toBeLessThanOrEqual(fileBytes.length - disk.length);
   },
 );
@@ -121,13 +124,13 @@ test.for([true, false])(
 test('builds the base file of a private image with a single rate-limited Glance request', async () => {
   const { deps, wanted, counts, readBase } = await start();
   await provideBaseFile(deps, wanted, async ({ name }) => expect(readBase(name).equals(disk)).toBe(true), { signal });
-  expect(counts).toEqual(ONE_COPY);
+  expect(counts).toEqual(ONE_FULL_READ);
 });
 
 test('caches everything that the ordinary download needs even if the disk writer fails', async () => {
   const { deps, prepare, counts, file } = await start();
   await expect(prepare(() => Promise.reject(new Error('refused')))).rejects.toThrow('refused');
-  expect([counts, findAbsentRanges(deps.cache, file)]).toEqual([ONE_COPY, []]);
+  expect([counts, findAbsentRanges(deps.cache, file)]).toEqual([ONE_FULL_READ, []]);
 });
 
 test('finishes a read from Glance after the fetch that started it is aborted', async () => {
@@ -138,7 +141,7 @@ test('finishes a read from Glance after the fetch that started it is aborted', a
   deps.cache.onPresent(() => leaving.abort(new Error('the disk writer died')));
   await expect(opened.fill(undefined, { signal: leaving.signal })).rejects.toThrow('died');
   await fallback[Symbol.asyncDispose]();
-  expect([counts, findAbsentRanges(deps.cache, file)]).toEqual([ONE_COPY, []]);
+  expect([counts, findAbsentRanges(deps.cache, file)]).toEqual([ONE_FULL_READ, []]);
 });
 
 test.for([
@@ -164,7 +167,7 @@ test.for([false, true])(
 
 test('avoids a deadlock between two snapshots that list each other as their base image', async () => {
   const { deps, wanted } = await start();
-  vi.spyOn(deps.writer, 'lookAtBaseImage').mockResolvedValue({ kind: 'locked' });
+  vi.spyOn(deps.writer, 'inspectBaseImage').mockResolvedValue({ kind: 'locked' });
   const baseImages = createBaseImages(deps);
   const leaving = new AbortController();
   const provide = (name: string, base: string) =>

@@ -13,8 +13,8 @@ const raw = Buffer.alloc(3 * 2 ** 18, 'data');
 
 /** Places a disk in a child process that is killed before the given step. Resolves to whether it was killed. */
 async function placeUntil(step: number, instancesPath: string, source: string): Promise<boolean> {
-  const words = ['--conditions=source', script, instancesPath, source, `${step}`];
-  return await promisify(execFile)(process.execPath, words).then(
+  const args = ['--conditions=source', script, instancesPath, source, `${step}`];
+  return await promisify(execFile)(process.execPath, args).then(
     () => false,
     (error: { readonly signal?: string }) => {
       if (error.signal === 'SIGKILL') return true;

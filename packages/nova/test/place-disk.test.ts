@@ -144,7 +144,7 @@ describeWith(['qemu-utils', 'python3'], 'disk preparation', () => {
    * `isLazy`, plain files stand in for the files that the FUSE server would expose.
    */
   async function prepare(disk: Buffer, conditions: Conditions = {}): Promise<number> {
-    const { baseImage, isLazy = false, isGone = false, hasSpace = true, beforePass, error } = conditions;
+    const { baseImage, isLazy = false, isGone = false, hasSpace = true, beforeScan, error } = conditions;
     const rawImage = await publish(snapshot, disk);
     const contents = new Map([[rawImage.manifest.id, disk]]);
     if (baseImage) contents.set((await publish(baseImageId, baseImage)).manifest.id, baseImage);
@@ -160,7 +160,7 @@ describeWith(['qemu-utils', 'python3'], 'disk preparation', () => {
       settings: { instancesPath: host.nova.instancesPath, isLazy, readTimeoutMs: 1000 },
     });
     const read: BaseDigests['read'] = async (path, options) => {
-      await beforePass?.(rawImage.manifest);
+      await beforeScan?.(rawImage.manifest);
       return await usual.baseDigests.read(path, options);
     };
     const space = hasSpace ? usual.space : { ...usual.space, reserveInCache: async () => undefined };
@@ -220,7 +220,7 @@ describeWith(['qemu-utils', 'python3'], 'disk preparation', () => {
     const disk = usedDisk(baseImage, 4 * MIB, 10);
     const fetchedBytes = await prepare(disk, { baseImage, isLazy });
     expect(readFileSync(host.base(baseImageId)).equals(baseImage)).toBe(true);
-    expect(await writer.lookAtBaseImage({ image: baseImageId })).toMatchObject({ kind: isLazy ? 'lazy' : 'file' });
+    expect(await writer.inspectBaseImage({ image: baseImageId })).toMatchObject({ kind: isLazy ? 'lazy' : 'file' });
     expect(fetchedBytes).toBeLessThanOrEqual(expectAsNova(disk) + CLUSTER);
   });
 
@@ -236,11 +236,11 @@ describeWith(['qemu-utils', 'python3'], 'disk preparation', () => {
       const disk = Buffer.concat([baseImage, noise(MIB, 19)]);
       noise(MIB, 20).copy(disk);
       writeFileSync(host.base(baseImageId), baseImage);
-      const beforePass = async (manifest: Manifest): Promise<void> => {
+      const beforeScan = async (manifest: Manifest): Promise<void> => {
         const unknown = [{ from: isSigned ? MIB : 0, to: 2 * MIB }];
         await expect.poll(() => findAbsentRanges(cache.packs, manifest)).toEqual(unknown);
       };
-      expect(await prepare(disk, { ...conditions, ...(isSigned && { baseImage }), beforePass })).toBe(2 * MIB);
+      expect(await prepare(disk, { ...conditions, ...(isSigned && { baseImage }), beforeScan })).toBe(2 * MIB);
       expectAsNova(disk);
     },
   );
@@ -249,13 +249,13 @@ describeWith(['qemu-utils', 'python3'], 'disk preparation', () => {
     const baseImage = noise(MIB, 21);
     const disk = Buffer.concat([baseImage, noise(MIB, 22)]);
     writeFileSync(host.base(baseImageId), baseImage);
-    const beforePass = async (manifest: Manifest): Promise<void> => {
+    const beforeScan = async (manifest: Manifest): Promise<void> => {
       await expect.poll(() => findAbsentRanges(cache.packs, manifest)).toEqual([{ from: 0, to: MIB }]);
       const names = readdirSync(pathOf('cache'), { recursive: true, encoding: 'utf8' });
       const path = join(pathOf('cache'), names.find((name) => name.endsWith('.pack')) ?? '');
       writeFileSync(path, Buffer.alloc(statSync(path).size, 1));
     };
-    await prepare(disk, { isLazy: true, beforePass });
+    await prepare(disk, { isLazy: true, beforeScan });
     expectAsNova(disk);
   });
 
@@ -354,5 +354,5 @@ interface Conditions {
   /** The error with which the disk writer rejects. */
   readonly error?: Error;
   /** Delays the scan of the base file. Called with the snapshot's manifest. */
-  readonly beforePass?: (manifest: Manifest) => Promise<void>;
+  readonly beforeScan?: (manifest: Manifest) => Promise<void>;
 }

@@ -7,7 +7,7 @@ import type { NovaInstance } from '../src/nova-api.ts';
 import { refusedBySetting } from '../src/writer/disk-writer.ts';
 import { asErrorOfBaseImage, FIXES, slowBecause } from '../src/slow/causes.ts';
 import { decideCause, type CauseFacts } from '../src/slow/decide-cause.ts';
-import { findLastingCauses } from '../src/doctor/lasting-causes.ts';
+import { findPersistentCauses } from '../src/doctor/persistent-causes.ts';
 
 const baseDirectory = '/instances/_base';
 const instance: NovaInstance = {
@@ -23,12 +23,12 @@ const usual = {
   baseDirectory,
   instance,
   disks: { isSpawning: true, suspects: [] },
-  outlook: { stage: 'locked', baseDirectory, host: 'c1' },
+  inspection: { stage: 'locked', baseDirectory, host: 'c1' },
   status: { instancesPath: '/instances', baseDirectory, problems: [], lazyProblems: [] },
   isDiskNew: true,
 } as const;
 const noDisk = { disks: { isSpawning: false, suspects: [] } };
-const unlocked = { outlook: { ...usual.outlook, stage: 'unlocked' } } as const;
+const unlocked = { inspection: { ...usual.inspection, stage: 'unlocked' } } as const;
 const elsewhere = { instance: { ...instance, hostId: 'other' } };
 const novaFails = (code: string, status?: number) => ({
   instance: undefined,
@@ -86,16 +86,16 @@ test.for<[string, Partial<CauseFacts>]>([
   ['has a huge disk', { error: new CodedError('IMAGE_NO_SPACE', 'no space') }],
 ])('raises no warning for a single user who repeatedly %s', ([, changes]) => {
   const record = ended(decideCause({ ...usual, ...changes }));
-  expect(findLastingCauses([record, record, record], 0)).toEqual([]);
+  expect(findPersistentCauses([record, record, record], 0)).toEqual([]);
 });
 
 test('warns about a cause that affects two projects until a disk is prepared, for at most a day', () => {
   const slow = slowBecause('nova-access', 'rejected', 'if-repeated');
   const records = [ended(slow, 'a'), ended(slow, 'b'), ended(undefined)];
   const prepared = { ...ended(undefined), via: 'unshelve' } as const;
-  expect(findLastingCauses([prepared, ...records, { ...prepared, result: 'failed' }], 0)).toMatchObject([slow]);
-  expect(findLastingCauses([...records, prepared], 0)).toEqual([]);
-  expect(findLastingCauses(records, 24 * 3_600_000)).toEqual([]);
+  expect(findPersistentCauses([prepared, ...records, { ...prepared, result: 'failed' }], 0)).toMatchObject([slow]);
+  expect(findPersistentCauses([...records, prepared], 0)).toEqual([]);
+  expect(findPersistentCauses(records, 24 * 3_600_000)).toEqual([]);
 });
 
 test('docs/troubleshooting.md lists every cause of a slow unshelve', () => {

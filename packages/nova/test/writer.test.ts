@@ -83,17 +83,17 @@ const placeWith = async (
   return await writer.place(placement, { onBuilt: () => void onBuilt() });
 };
 const place = async (): Promise<void> => void (await placeWith({}));
-const lookAtBase = () => writer.lookAtBase({ image: snapshot, request });
+const inspectBase = () => writer.inspectBase({ image: snapshot, request });
 const lockSnapshot = async (): Promise<void> => void (await host.lock(snapshot));
 
 /** Expects nothing to remain of a failed preparation once Nova has requested the image again. */
 const expectNothingLeft = (): Promise<void> =>
-  expect.poll(() => lookAtBase().then(() => host.files())).toEqual([`${instance}/disk.info`, 'socket']);
+  expect.poll(() => inspectBase().then(() => host.files())).toEqual([`${instance}/disk.info`, 'socket']);
 
-const qemuImg = (...words: string[]): string => execFileSync('qemu-img', words, { encoding: 'utf8' });
+const qemuImg = (...args: string[]): string => execFileSync('qemu-img', args, { encoding: 'utf8' });
 
 /** Restarts the disk writer, and advances the clock past the time that Nova has to rebase the disk. */
-async function passRebase(): Promise<void> {
+async function advancePastRebase(): Promise<void> {
   const clock = createVirtualClock();
   await open({}, clock);
   const findMarks = async () => (await host.files()).filter((path) => path.includes('disk.quarry'));
@@ -104,15 +104,15 @@ describeWith(['qemu-utils', 'python3'], 'preconditions for preparing a disk', ()
   beforeEach(lockSnapshot);
 
   test('prepares a disk only while Nova is creating one and has not started its own download', async () => {
-    expect(await writer.lookAtDisks(download)).toMatchObject({ isSpawning: false });
+    expect(await writer.inspectDisks(download)).toMatchObject({ isSpawning: false });
     await expect(place()).rejects.toThrow('not creating a disk');
     await host.spawn();
-    expect(await writer.lookAtDisks(download)).toEqual({ isSpawning: true, suspects: [] });
-    expect(await lookAtBase()).toMatchObject({ host: hostname() });
+    expect(await writer.inspectDisks(download)).toEqual({ isSpawning: true, suspects: [] });
+    expect(await inspectBase()).toMatchObject({ host: hostname() });
     await writeFile(part, 'a download by Nova');
     await expect(place()).rejects.toThrow('another download of this image already has a file in _base');
     await rename(part, host.base(snapshot));
-    expect(await writer.lookAtDisks(download)).toMatchObject({ isSpawning: false });
+    expect(await writer.inspectDisks(download)).toMatchObject({ isSpawning: false });
     await expect(place()).rejects.toMatchObject({ code: 'WRITER_REFUSED' });
   });
 
@@ -120,15 +120,15 @@ describeWith(['qemu-utils', 'python3'], 'preconditions for preparing a disk', ()
     await open({ imagesType });
     await host.spawn();
     const obstacle = `images_type is ${imagesType}`;
-    expect(await lookAtBase()).toMatchObject({ obstacle });
+    expect(await inspectBase()).toMatchObject({ obstacle });
     await expect(place()).rejects.toMatchObject({ code: 'WRITER_REFUSED', message: obstacle });
-    await expect(writer.lookAtBaseImage({ image: baseImage })).rejects.toThrow(obstacle);
+    await expect(writer.inspectBaseImage({ image: baseImage })).rejects.toThrow(obstacle);
     expect((await writer.status()).problems.map(({ message }) => message)).toEqual([obstacle]);
   });
 
   test('refuses to prepare a disk if disk.info lists another format, regardless of the configuration', async () => {
     await host.spawn('raw');
-    expect(await writer.lookAtDisks(download)).toMatchObject({ obstacle: 'Nova is creating the disk as raw' });
+    expect(await writer.inspectDisks(download)).toMatchObject({ obstacle: 'Nova is creating the disk as raw' });
     await expect(place()).rejects.toThrow('as raw');
   });
 
@@ -149,13 +149,13 @@ describeWith(['qemu-utils', 'python3'], 'preconditions for preparing a disk', ()
 
   test('waits for a base image that Nova is writing, unless its download may be waiting for this one', async () => {
     const unlock = await host.lock(baseImage);
-    expect(await writer.lookAtBaseImage({ image: baseImage })).toEqual({ kind: 'locked' });
+    expect(await writer.inspectBaseImage({ image: baseImage })).toEqual({ kind: 'locked' });
     await open({ limitsDownloads: true });
-    await expect(writer.lookAtBaseImage({ image: baseImage })).rejects.toThrow('may be waiting for this one');
+    await expect(writer.inspectBaseImage({ image: baseImage })).rejects.toThrow('may be waiting for this one');
     await writeFile(host.base(baseImage), raw);
-    expect(await writer.lookAtBaseImage({ image: baseImage })).toEqual({ kind: 'locked' });
+    expect(await writer.inspectBaseImage({ image: baseImage })).toEqual({ kind: 'locked' });
     await unlock();
-    expect(await writer.lookAtBaseImage({ image: baseImage })).toMatchObject({ kind: 'file' });
+    expect(await writer.inspectBaseImage({ image: baseImage })).toMatchObject({ kind: 'file' });
   });
 
   test('rejects any image or instance ID that is not a UUID', async () => {
@@ -163,9 +163,9 @@ describeWith(['qemu-utils', 'python3'], 'preconditions for preparing a disk', ()
     const bad = { code: 'WRITER_BAD_REQUEST' };
     for (const id of ['..', '../../etc', '', `${instance}/..`, `${instance}\n`, `${instance}\0`, '%2e%2e', '_base']) {
       for (const name of ['snapshot', 'instance'])
-        await expect(writer.lookAtDisks({ ...download, [name]: id })).rejects.toMatchObject(bad);
+        await expect(writer.inspectDisks({ ...download, [name]: id })).rejects.toMatchObject(bad);
       for (const name of ['instance', 'baseImage']) await expect(placeWith({ [name]: id })).rejects.toMatchObject(bad);
-      await expect(writer.lookAtBaseImage({ image: id })).rejects.toMatchObject(bad);
+      await expect(writer.inspectBaseImage({ image: id })).rejects.toMatchObject(bad);
       await expect(writer.checkLink({ image: id, lazyName: '', mayRemove: true })).rejects.toMatchObject(bad);
       await expect(writer.setAside(id, {})).rejects.toMatchObject(bad);
     }
@@ -181,8 +181,8 @@ describeWith(['qemu-utils', 'python3'], 'disk placement', () => {
     expect((await readFile(part)).equals(raw)).toBe(true);
     expect((await stat(host.disk)).mode & 0o777).toBe((await stat(`${host.disk}.info`)).mode & 0o644);
     await open();
-    expect(await lookAtBase()).toMatchObject({ stage: 'placed' });
-    expect((await writer.lookAtDisks(download)).suspects).toEqual([]);
+    expect(await inspectBase()).toMatchObject({ stage: 'placed' });
+    expect((await writer.inspectDisks(download)).suspects).toEqual([]);
   });
 
   test('places a disk without waiting for other disks that have stalled', async () => {
@@ -224,7 +224,7 @@ describeWith(['qemu-utils', 'python3'], 'disk placement', () => {
       await writeFile(part, 'written by Nova');
     }
     await expect(placeWith({ batches: batches() })).rejects.toThrow('another download');
-    await lookAtBase();
+    await inspectBase();
     expect(await readFile(part, 'utf8')).toBe('written by Nova');
   });
 
@@ -304,7 +304,7 @@ describeWith(['qemu-utils', 'python3'], 'disk placement', () => {
     const backing = `backing file: /in/container/_base/${basename(host.base(baseImage))}\n`;
     expect(qemuImg('info', host.disk)).toContain(backing);
     await rename(part, host.base(snapshot));
-    await passRebase();
+    await advancePastRebase();
     expect(qemuImg('compare', host.disk, host.base(snapshot))).toContain('identical');
   });
 
@@ -332,7 +332,7 @@ describeWith(['qemu-utils', 'python3'], 'disk placement', () => {
     await place();
     await rm(part);
     await expectNothingLeft();
-    expect(await lookAtBase()).toMatchObject({ obstacle: expect.stringContaining('earlier attempt') });
+    expect(await inspectBase()).toMatchObject({ obstacle: expect.stringContaining('earlier attempt') });
   });
 
   test('keeps the disk once Nova has accepted the snapshot, because Nova would otherwise boot an empty disk', async () => {
@@ -355,7 +355,7 @@ describeWith(['qemu-utils', 'python3'], 'disk placement', () => {
       execFileSync('fallocate', ['-n', '-l', '4M', host.disk]); // as Nova does with preallocate_images = space
       qemuImg('resize', '-q', host.disk, '1G');
       if (isRebased) qemuImg('rebase', '-b', host.base(baseImage), '-F', 'raw', host.disk);
-      await passRebase();
+      await advancePastRebase();
       expect(qemuImg('info', host.disk).includes('backing file')).toBe(isRebased);
       expect(qemuImg('compare', host.disk, host.base(snapshot))).toContain('identical');
     },
@@ -418,16 +418,16 @@ describeWith(['python3'], 'stale disks from failed unshelves', () => {
   });
 
   test('suspects the disk of an unrelated instance only if Nova has never booted it', async () => {
-    expect((await writer.lookAtDisks({ snapshot })).suspects).toEqual([instance]);
+    expect((await writer.inspectDisks({ snapshot })).suspects).toEqual([instance]);
     await writeFile(join(dirname(host.disk), 'console.log'), '');
-    expect((await writer.lookAtDisks({ snapshot })).suspects).toEqual([]);
-    expect((await writer.lookAtDisks(download)).suspects).toEqual([instance]);
+    expect((await writer.inspectDisks({ snapshot })).suspects).toEqual([]);
+    expect((await writer.inspectDisks(download)).suspects).toEqual([instance]);
   });
 
   test('moves each stale disk aside under a unique name and preserves its data', async () => {
     await lockSnapshot();
     await writer.setAside(instance, {});
-    expect(await writer.lookAtDisks(download)).toEqual({ isSpawning: true, suspects: [] });
+    expect(await writer.inspectDisks(download)).toEqual({ isSpawning: true, suspects: [] });
     await writeFile(host.disk, 'newer');
     showInstance = async () => ({ ...unshelving, taskState: undefined });
     await Promise.all([writer.setAside(instance, {}), writer.setAside(instance, {})]);

@@ -5,8 +5,8 @@ import { OriginError } from './options.ts';
 /** @throws OriginError ORIGIN_BAD_RESPONSE if `json` is not valid metadata for the image `ref` */
 export function recordOf(json: unknown, ref: ImageRef): GlanceMetadata {
   const record = parseGlanceMetadata(json);
-  if (!record) throw notARecord('it has no valid image ID');
-  if (record.ref !== ref) throw notARecord(`requested image ${ref}, but received image ${record.ref}`);
+  if (!record) throw invalidMetadata('it has no valid image ID');
+  if (record.ref !== ref) throw invalidMetadata(`requested image ${ref}, but received image ${record.ref}`);
   return record;
 }
 
@@ -15,13 +15,13 @@ export function recordOf(json: unknown, ref: ImageRef): GlanceMetadata {
  * @throws OriginError if the image data cannot be read in the image's current status
  */
 export function imageOf(record: GlanceMetadata): OriginImage {
-  const { ref, name, status, imageBytes, hash, format, tags, isOfUser, dedupScope: whose, problem } = record;
+  const { ref, name, status, imageBytes, hash, format, tags, isOfUser, dedupScope: scope, problem } = record;
   const details = { ref, status };
   if (problem !== undefined && (status === 'active' || status === 'unknown'))
     throw new OriginError('ORIGIN_BAD_RESPONSE', `image ${ref} cannot be used: ${problem}`, { details });
   switch (status) {
     case 'active':
-      if (imageBytes === undefined) throw notARecord(`image ${ref} is active, but has no size`);
+      if (imageBytes === undefined) throw invalidMetadata(`image ${ref} is active, but has no size`);
       return {
         ref,
         name,
@@ -31,7 +31,7 @@ export function imageOf(record: GlanceMetadata): OriginImage {
         baseImage: record.baseImage,
         imageBytes,
         hash,
-        dedupScope: whose,
+        dedupScope: scope,
         format,
         version: versionOf(record, imageBytes),
       };
@@ -61,7 +61,7 @@ function versionOf({ hash, checksum, createdAt }: GlanceMetadata, imageBytes: nu
   return `${content};size=${imageBytes}${checksum === undefined ? '' : `;md5=${checksum}`}`;
 }
 
-export function notARecord(why: string): OriginError {
+export function invalidMetadata(why: string): OriginError {
   return new OriginError(
     'ORIGIN_BAD_RESPONSE',
     `the response is not valid Glance image metadata: ${why}. Check that the URL points to Glance`,

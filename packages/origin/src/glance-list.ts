@@ -1,12 +1,12 @@
 import { parseGlanceMetadata, type GlanceMetadata, type ListOptions } from '@quarry/content';
-import { notARecord } from './glance-image.ts';
+import { invalidMetadata } from './glance-image.ts';
 import { originDefaults, OriginError } from './options.ts';
 
 /** Fetches the JSON of `/v2/images` with the given query string, which starts with `?`. */
 type GetPage = (query: string) => Promise<unknown>;
 
 /** Number of earlier image IDs to keep as fallback pagination markers, in case the last image of a page is deleted. */
-const SPARE_MARKERS = 32;
+const FALLBACK_MARKERS = 32;
 /** Statuses that Glance returns for a marker image that was deleted or is no longer visible to the token. */
 const BAD_MARKER: readonly unknown[] = [400, 403, 404];
 /** Statuses that mean the server is overloaded and wants fewer requests. */
@@ -17,7 +17,7 @@ const BUSY: readonly unknown[] = [429, 503];
  * what Glance omits by default: hidden images, other projects' community images, and shared images that the project has
  * not accepted.
  */
-export async function* listGlanceRecords(
+export async function* listGlanceMetadata(
   getPage: GetPage,
   filter: Readonly<Record<string, string>>,
   onSkipped: ListOptions['onSkipped'],
@@ -62,7 +62,7 @@ async function* listPages(
   onSkipped: ListOptions['onSkipped'],
 ): AsyncGenerator<GlanceMetadata, void, undefined> {
   const followed = new Set<string>();
-  let spare: string[] = [];
+  let fallbackMarkers: string[] = [];
   let marker: string | undefined;
   let limit = originDefaults.pageImages;
   for (;;) {
@@ -72,7 +72,7 @@ async function* listPages(
       json = await getPage(`?${parameters.toString()}`);
     } catch (error) {
       if (!(error instanceof OriginError)) throw error;
-      if (marker !== undefined && BAD_MARKER.includes(error.details.status)) marker = spare.pop();
+      if (marker !== undefined && BAD_MARKER.includes(error.details.status)) marker = fallbackMarkers.pop();
       else if (limit > 1 && mayBeTooLarge(error)) limit = Math.max(1, Math.floor(limit / 16));
       else throw error;
       continue;
@@ -81,17 +81,17 @@ async function* listPages(
     for (const image of images) {
       const record = parseGlanceMetadata(image);
       if (!record) {
-        onSkipped?.({ name: 'an image without an ID', reason: notARecord('it has no valid image ID').message });
+        onSkipped?.({ name: 'an image without an ID', reason: invalidMetadata('it has no valid image ID').message });
         continue;
       }
-      spare.push(record.ref);
+      fallbackMarkers.push(record.ref);
       yield record;
     }
     if (next === undefined) return;
-    if (followed.has(next)) throw notARecord('the image list repeats a page');
+    if (followed.has(next)) throw invalidMetadata('the image list repeats a page');
     followed.add(next);
     marker = next;
-    spare = spare.filter((ref) => ref !== next).slice(-SPARE_MARKERS);
+    fallbackMarkers = fallbackMarkers.filter((ref) => ref !== next).slice(-FALLBACK_MARKERS);
     limit = Math.min(originDefaults.pageImages, 2 * limit);
   }
 }
@@ -106,10 +106,10 @@ function mayBeTooLarge({ code, canRetry, details: { status } }: OriginError): bo
  */
 function parsePage(json: unknown): { readonly images: readonly unknown[]; readonly next: string | undefined } {
   if (typeof json !== 'object' || json === null || !('images' in json) || !Array.isArray(json.images))
-    throw notARecord('it is not an image list');
+    throw invalidMetadata('it is not an image list');
   if (!('next' in json) || typeof json.next !== 'string') return { images: json.images, next: undefined };
   const next = /[?&]marker=([\w-]+)/.exec(json.next)?.[1];
   if (next === undefined)
-    throw notARecord(`the link to the next page has no marker (${JSON.stringify(json.next.slice(0, 200))})`);
+    throw invalidMetadata(`the link to the next page has no marker (${JSON.stringify(json.next.slice(0, 200))})`);
   return { images: json.images, next };
 }

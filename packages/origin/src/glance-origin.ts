@@ -2,7 +2,7 @@ import { isGlanceId } from '@quarry/content';
 import type { GlanceMetadata, ImageRef, ListOptions, Origin, OriginImage } from '@quarry/content';
 import type { Clock, AbortOptions } from '@quarry/runtime';
 import { createCallScope, type Call } from './call-scope.ts';
-import { listGlanceRecords } from './glance-list.ts';
+import { listGlanceMetadata } from './glance-list.ts';
 import { checksumIn, imageOf, recordOf } from './glance-image.ts';
 import { createHttpClient, httpStatus, type HttpResponse } from './http-client.ts';
 import { findPresence, type GlancePresence } from './glance-presence.ts';
@@ -105,7 +105,7 @@ export function createGlanceOrigin({ clock, token }: GlanceOriginDeps, options: 
   };
   const describe = async (ref: ImageRef, call: Call): Promise<OriginImage> => imageOf(await show(ref, call));
   const records = (filter: Readonly<Record<string, string>>, call: Call, onSkipped: ListOptions['onSkipped']) =>
-    listGlanceRecords((query) => getJson(query, 'the Glance image list', call), filter, onSkipped);
+    listGlanceMetadata((query) => getJson(query, 'the Glance image list', call), filter, onSkipped);
   const canRange = ({ ref }: OriginImage): boolean => ranges.find(ref) !== false;
 
   return {

@@ -191,8 +191,8 @@ function requestError(cause: unknown, origin: string, { what, call, isNotHttp }:
     const message = `${what}: the certificate of ${origin} is not trusted (${code}). Check its host name, validity period and issuer`;
     return new OriginError('ORIGIN_UNAVAILABLE', message, { details, cause });
   }
-  const answerText = cause instanceof Error ? cause.message : String(cause);
-  const message = `${what}: cannot reach ${origin} (${code || answerText}). Check that the server is running and that the URL is correct`;
+  const causeText = cause instanceof Error ? cause.message : String(cause);
+  const message = `${what}: cannot reach ${origin} (${code || causeText}). Check that the server is running and that the URL is correct`;
   return new OriginError('ORIGIN_UNAVAILABLE', message, { details, cause, canRetry: true });
 }
 

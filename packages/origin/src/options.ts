@@ -21,7 +21,7 @@ export const originDefaults = {
    * Maximum size of a response other than image data, after long strings are truncated. Typical Glance image metadata
    * is about 1 KiB.
    */
-  maxRecordBytes: 4_194_304,
+  maxMetadataBytes: 4_194_304,
   /** Maximum page size for Glance image lists. Glance's own default is 25, and its maximum is 1,000. */
   pageImages: 250,
   /** A token is renewed this long before it expires, or when less than a tenth of its lifetime remains. */

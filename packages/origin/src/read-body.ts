@@ -190,14 +190,14 @@ export function plain(response: HttpResponse, what: string): HttpResponse {
  * @throws OriginError ORIGIN_BAD_RESPONSE
  */
 export async function readJson(response: HttpResponse, what: string, server: 'Glance' | 'Keystone'): Promise<unknown> {
-  const { maxRecordBytes } = originDefaults;
+  const { maxMetadataBytes } = originDefaults;
   const bad = (why: string, cause?: unknown): OriginError =>
     new OriginError('ORIGIN_BAD_RESPONSE', `${what}: ${why}. Check that the URL points to ${server}`, { cause });
   const parts: Uint8Array[] = [];
   let bytes = 0;
   for await (const part of withShortStrings(plain(response, what).read())) {
     bytes += part.length;
-    if (bytes > maxRecordBytes) throw bad(`the response is larger than ${maxRecordBytes} bytes`);
+    if (bytes > maxMetadataBytes) throw bad(`the response is larger than ${maxMetadataBytes} bytes`);
     parts.push(part);
   }
   try {

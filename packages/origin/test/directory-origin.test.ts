@@ -113,8 +113,8 @@ describe('directory origin', () => {
   });
 
   test('skips file names that are not valid UTF-8 or contain a line break', async () => {
-    const unsayable = Buffer.concat([Buffer.from(directory), Buffer.from('/\xff\xfe', 'latin1')]);
-    await writeFile(unsayable, 'x');
+    const invalidUtf8 = Buffer.concat([Buffer.from(directory), Buffer.from('/\xff\xfe', 'latin1')]);
+    await writeFile(invalidUtf8, 'x');
     await writeFile(at('line\nbreak'), 'x');
     await writeFile(at('fine'), 'x');
     expect(await names()).toEqual(['fine']);

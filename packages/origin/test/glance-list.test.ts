@@ -93,6 +93,6 @@ test('decompresses lists and image data that a proxy has compressed, and detects
   expect(await listed(imagesOf(300), (response, json) => zipped(response, json))).toHaveLength(300);
   const whole = await withData((_, response) => zipped(response, BYTES));
   expect((await readAll(whole.origin.open(whole.image))).equals(BYTES)).toBe(true);
-  const cut = await withData((_, response) => zipped(response, BYTES, -20));
-  expect(await failureOf(readAll(cut.origin.open(cut.image)))).toMatchObject({ code: 'ORIGIN_TRUNCATED' });
+  const truncated = await withData((_, response) => zipped(response, BYTES, -20));
+  expect(await failureOf(readAll(truncated.origin.open(truncated.image)))).toMatchObject({ code: 'ORIGIN_TRUNCATED' });
 });

@@ -91,13 +91,13 @@ describe('Glance connections', () => {
   test.for([
     ['reset', (response: ServerResponse): void => void response.socket?.resetAndDestroy()],
     ['closed', (response: ServerResponse): void => void response.socket?.end()],
-  ] as const)('fails with ORIGIN_TRUNCATED if the connection is %s mid-body', async ([, cut]) => {
+  ] as const)('fails with ORIGIN_TRUNCATED if the connection is %s mid-body', async ([, disconnect]) => {
     const { origin, image } = await withData((_, response) => {
       response.writeHead(200, {
         'content-length': BYTES.length,
         'content-md5': glanceMetadata(ID, BYTES).checksum as string,
       });
-      response.write(BYTES.subarray(0, 70_000), () => cut(response));
+      response.write(BYTES.subarray(0, 70_000), () => disconnect(response));
     });
     let received = 0;
     const reading = (async () => {

@@ -75,7 +75,7 @@ describe('Glance image metadata', () => {
 
   test.for([
     ['an HTML page', '<html>'],
-    ['too large', `[${'0,'.repeat(originDefaults.maxRecordBytes / 2)}0]`],
+    ['too large', `[${'0,'.repeat(originDefaults.maxMetadataBytes / 2)}0]`],
   ] as const)('rejects a metadata response that is %s', async ([, body]) => {
     const { origin } = originAt(await startHttpServer((_, response) => response.end(body)));
     expect(await failureOf(origin.describe(REF))).toMatchObject({ code: 'ORIGIN_BAD_RESPONSE' });

@@ -72,8 +72,8 @@ describeWith(['openssl'], 'Glance origin over TLS', () => {
       const origin = createGlanceOrigin({ clock: systemClock }, { url: ${JSON.stringify(url)} });
       console.log(JSON.stringify(await origin.describe(${JSON.stringify(ID)})));
       await origin.close();`;
-    const words = ['--conditions=source', '--input-type=module', '--eval', script];
-    const { stdout } = await promisify(execFile)(process.execPath, words, { env, cwd: import.meta.dirname });
+    const args = ['--conditions=source', '--input-type=module', '--eval', script];
+    const { stdout } = await promisify(execFile)(process.execPath, args, { env, cwd: import.meta.dirname });
     expect(JSON.parse(stdout)).toMatchObject(known);
   });
 });

@@ -56,7 +56,7 @@ export interface ChosenHost {
 }
 
 /** Returns the reason why a private image must not be prefetched to the host, or undefined if that is allowed. */
-export function findGroupObstacle(
+export function findGroupViolation(
   { host, isNamed }: ChosenHost,
   holders: readonly Holder[],
   hosts: HostGroups,

@@ -24,7 +24,7 @@ export interface KeyGuardDeps {
  * the instance. Any other pin of a private image is reported as refused and is never sent to the host.
  */
 export function guardKeys(deps: KeyGuardDeps, requestPins: RequestPins): RequestPins {
-  const findObstacle = (host: PeerId, { record, shelvedOn }: WantedPin): string | undefined => {
+  const findRefusalReason = (host: PeerId, { record, shelvedOn }: WantedPin): string | undefined => {
     if (record.dedupScope === publicScope) return undefined;
     if (!deps.isSeeder) return 'only a seeder can request this kind of pin. Run the command on a seeder';
     return shelvedOn?.host === host || deps.hostList.groupOf(host) !== undefined ? undefined : NOT_APPROVED;
@@ -34,7 +34,7 @@ export function guardKeys(deps: KeyGuardDeps, requestPins: RequestPins): Request
     const add: WantedPin[] = [];
     const refused: PinStatus[] = [];
     for (const pin of request.add ?? []) {
-      const reason = findObstacle(host, pin);
+      const reason = findRefusalReason(host, pin);
       if (reason === undefined) add.push(pin);
       else refused.push(refusedStatus({ ...nameOfPin(pin), requester: '' }, reason));
     }

@@ -3,7 +3,7 @@ export { chooseHosts, type PrefetchTargets } from './cluster/decide-hosts.ts';
 export { countReplicas, findUnreplicated } from './cluster/find-unreplicated.ts';
 export { createTask, followPins, isOpenTask, removePins, type PinTask } from './cluster/follow-pins.ts';
 export { createLazyPins, type LazyPin } from './cluster/lazy-pins.ts';
-export { DEFAULT_GROUP, findGroupObstacle, type ChosenHost, type HostGroups } from './groups.ts';
+export { DEFAULT_GROUP, findGroupViolation, type ChosenHost, type HostGroups } from './groups.ts';
 export { findLocalManifests } from './host/local-work.ts';
 export type { PinService } from './host/pin-service.ts';
 export { pinOfReason } from './host/pin-table.ts';

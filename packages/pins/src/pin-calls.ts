@@ -68,7 +68,7 @@ export function openPinCalls(deps: PinCallsDeps, answer: AnswerPinRequest): Requ
 function serveCalls({ network, trustsPeer, clock }: PinCallsDeps, answer: AnswerPinRequest): void {
   const admits = createRequestLimit(clock, REQUEST_LIMIT);
   const charge = (peer: PeerId, cost: number): void => {
-    for (let paid = 0; paid < cost; paid += 1)
+    for (let charged = 0; charged < cost; charged += 1)
       if (!admits(peer)) throw new SwarmError('SWARM_REFUSED', 'too many requests. Try again later');
   };
   network.handle(CALL_NAME, { maxRequestBytes: MAX_REQUEST_BYTES }, async ({ peer, bytes, signal }) => {

@@ -24,7 +24,7 @@ export interface OwnerRules {
 }
 
 /** Maximum lifetime of a pin that any member can request, so that the pins of a lost host eventually expire. */
-export const MAX_MEMBER_LIFE_MS: number = 7 * 86_400_000;
+export const MAX_MEMBER_LIFETIME_MS: number = 7 * 86_400_000;
 
 export const ownerRules: Readonly<Record<PinOwner, OwnerRules>> = {
   operator: { requester: 'none', isShared: true, isWeak: false, outlivesImage: false, maxPins: Infinity },

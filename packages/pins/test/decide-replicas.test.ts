@@ -22,11 +22,11 @@ function hostsOf(capacities: readonly number[]): HostCapacity[] {
 }
 
 function snapshotOf(secret: string, hosts: readonly number[], facts: Partial<Snapshot> = {}): Snapshot {
-  const copies = hosts.map((n): Replica => ({ host: `h${n}` as PeerId, state: 'complete' }));
+  const replicas = hosts.map((n): Replica => ({ host: `h${n}` as PeerId, state: 'complete' }));
   const usual = { project: 'p', bytes: 1, ageMs: HOUR_MS, group: 'g', mayAdd: true, unable: new Set<string>() };
   const { ageMs = HOUR_MS, basePacks = new Map<PackId, number>() } = facts;
   const derived = { isRecent: ageMs <= 30 * DAY_MS, basePacks, baseBytes: sumOf(basePacks.values()) };
-  return { secret, copies, firstHost: copies[0]?.host, offer: 'none', ...usual, ...derived, ...facts };
+  return { secret, replicas, firstHost: replicas[0]?.host, offer: 'none', ...usual, ...derived, ...facts };
 }
 
 /** Applies placement decisions until they converge. A new replica completes after one round. */
@@ -36,22 +36,22 @@ function settle(initial: readonly Snapshot[], hosts: readonly HostCapacity[], wa
     const changes = new Map(
       decideReplicas(snapshots, hosts, wantedReplicas).map((change) => [change.snapshot, change]),
     );
-    const isFilling = snapshots.some(({ copies }) => copies.some(({ state }) => state === 'filling'));
+    const isFilling = snapshots.some(({ replicas }) => replicas.some(({ state }) => state === 'filling'));
     if (changes.size === 0 && !isFilling) return snapshots;
     snapshots = snapshots.map((snapshot) => {
       const { add = [], remove = [] } = changes.get(snapshot) ?? {};
-      const kept = snapshot.copies.filter(({ host }) => !remove.includes(host));
+      const kept = snapshot.replicas.filter(({ host }) => !remove.includes(host));
       const needsSource = add.length > 0 || kept.length > 0;
       if (needsSource && !kept.some(({ state }) => state === 'complete'))
         throw new Error('a replica lost its last source');
       const added = add.map((host): Replica => ({ host, state: 'filling' }));
-      return { ...snapshot, copies: [...kept.map(({ host }): Replica => ({ host, state: 'complete' })), ...added] };
+      return { ...snapshot, replicas: [...kept.map(({ host }): Replica => ({ host, state: 'complete' })), ...added] };
     });
   }
   throw new Error('replica placement did not converge');
 }
 
-const countsOf = (snapshots: readonly Snapshot[]): number[] => snapshots.map(({ copies }) => copies.length);
+const countsOf = (snapshots: readonly Snapshot[]): number[] => snapshots.map(({ replicas }) => replicas.length);
 
 test("converges from any state to a placement that fits every host's capacity", () => {
   const facts = fc.record({
@@ -75,7 +75,7 @@ test("converges from any state to a placement that fits every host's capacity", 
       );
       expect(Math.max(0, ...countsOf(settled))).toBeLessThanOrEqual(wantedReplicas);
       for (const { peer, capacityBytes } of hosts) {
-        const own = settled.filter(({ copies }) => copies.some(({ host }) => host === peer));
+        const own = settled.filter(({ replicas }) => replicas.some(({ host }) => host === peer));
         const bases = own.flatMap(({ basePacks, baseBytes }) => (2 * baseBytes <= capacityBytes ? [...basePacks] : []));
         const used = [...own.map(({ bytes }) => bytes), ...new Map(bases).values()];
         expect(sumOf(used)).toBeLessThanOrEqual(capacityBytes);
@@ -162,15 +162,25 @@ test('gives a host that overstates its capacity at most 25% of the snapshot keys
     isOwnZone: fc.boolean(),
     salt: fc.nat(),
   });
-  const NIGHT = 600;
+  const SHELVED_COUNT = 600;
   const property = fc.property(clouds, ({ hostCount, honestCapacity, claim, bytes, isOwnZone, salt }) => {
     const honest = hostsOf(Array(hostCount - 1).fill(honestCapacity));
     const sizes = { capacityBytes: claim, capacityWithBasesBytes: claim };
-    const liar = { ...(honest[0] as HostCapacity), ...sizes, peer: 'liar' as PeerId, zone: isOwnZone ? 'own' : 'z0' };
-    const night = Array.from({ length: NIGHT }, (_, n) => snapshotOf(`${salt} ${n}`, [n % honest.length], { bytes }));
-    const settled = settle([...night, ...fillHosts(honest, (n) => `p${n}`)], [...honest, liar]).slice(0, NIGHT);
-    const keys = settled.filter(({ copies }) => copies.some(({ host }) => host === 'liar')).length;
-    const expected = NIGHT * Math.min(1 / 4, 8 / honest.length);
+    const malicious = {
+      ...(honest[0] as HostCapacity),
+      ...sizes,
+      peer: 'malicious' as PeerId,
+      zone: isOwnZone ? 'own' : 'z0',
+    };
+    const shelved = Array.from({ length: SHELVED_COUNT }, (_, n) =>
+      snapshotOf(`${salt} ${n}`, [n % honest.length], { bytes }),
+    );
+    const settled = settle([...shelved, ...fillHosts(honest, (n) => `p${n}`)], [...honest, malicious]).slice(
+      0,
+      SHELVED_COUNT,
+    );
+    const keys = settled.filter(({ replicas }) => replicas.some(({ host }) => host === 'malicious')).length;
+    const expected = SHELVED_COUNT * Math.min(1 / 4, 8 / honest.length);
     expect(Math.abs(keys - expected)).toBeLessThan(5 * Math.sqrt(expected));
   });
   fc.assert(property, { numRuns: propertyRuns(6) });
@@ -230,15 +240,15 @@ test.for([30, 35, 40])(
 
 test("does not raise a project's share of the other hosts when one host reports unlimited capacity", () => {
   const honest = hostsOf(Array(10).fill(20));
-  const liar = {
+  const malicious = {
     ...(honest[0] as HostCapacity),
-    peer: 'liar' as PeerId,
+    peer: 'malicious' as PeerId,
     capacityBytes: 2 ** 50,
     capacityWithBasesBytes: 2 ** 50,
   };
   const others = fillHosts(honest, (n) => `p${n % 3}`);
   const flood = Array.from({ length: 300 }, (_, n) => snapshotOf(`${n}`, [n % 10], { project: 'greedy' }));
-  const kept = settle([...others, ...flood], [...honest, liar]).slice(0, others.length);
+  const kept = settle([...others, ...flood], [...honest, malicious]).slice(0, others.length);
   expect(countsOf(kept).filter((count) => count > 0).length).toBeGreaterThanOrEqual(100);
 });
 
@@ -247,12 +257,12 @@ test("prioritizes a project's snapshots from the last 24 hours while they use le
   const property = fc.property(clouds, ({ hostCount, isShelvedEvenly }) => {
     const hosts = hostsOf(Array(hostCount).fill(18));
     const basePacks = new Map([['debian' as PackId, 2]]);
-    const night = Array.from({ length: 3 * hostCount }, (_, n) =>
+    const shelved = Array.from({ length: 3 * hostCount }, (_, n) =>
       snapshotOf(`${n}`, [isShelvedEvenly ? n % hostCount : 0], { basePacks }),
     );
     const tooLarge = snapshotOf('huge', [0], { bytes: 10_000, ageMs: 1 });
-    const settled = settle([...night, tooLarge, ...fillHosts(hosts, (n) => `p${n % 3}`)], hosts);
-    expect(countsOf(settled.slice(0, night.length))).toEqual(night.map(() => 2));
+    const settled = settle([...shelved, tooLarge, ...fillHosts(hosts, (n) => `p${n % 3}`)], hosts);
+    expect(countsOf(settled.slice(0, shelved.length))).toEqual(shelved.map(() => 2));
   });
   fc.assert(property, { numRuns: propertyRuns(6) });
 });
@@ -260,12 +270,12 @@ test("prioritizes a project's snapshots from the last 24 hours while they use le
 test('keeps a replica of every snapshot when capacity is sufficient for one replica each but not for two', () => {
   const clouds = fc.record({ hostCount: fc.integer({ min: 2, max: 100 }), perHost: fc.integer({ min: 4, max: 7 }) });
   const property = fc.property(clouds, ({ hostCount, perHost }) => {
-    const night = Array.from({ length: perHost * hostCount }, (_, n) =>
+    const shelved = Array.from({ length: perHost * hostCount }, (_, n) =>
       snapshotOf(`${n}`, [n % hostCount], { ageMs: HOUR_MS - n }),
     );
     const hosts = hostsOf(Array(hostCount).fill(7));
-    const evening = settle(night.slice(0, night.length / 2), hosts);
-    expect(countsOf(settle([...evening, ...night.slice(evening.length)], hosts))).not.toContain(0);
+    const firstHalf = settle(shelved.slice(0, shelved.length / 2), hosts);
+    expect(countsOf(settle([...firstHalf, ...shelved.slice(firstHalf.length)], hosts))).not.toContain(0);
   });
   fc.assert(property, { numRuns: propertyRuns(6) });
 });

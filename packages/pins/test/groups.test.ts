@@ -3,7 +3,7 @@ import type { ImageKey, PeerId } from '@quarry/content';
 import { createLifecycle } from '@quarry/runtime';
 import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
-import { DEFAULT_GROUP, findGroupObstacle } from '../src/groups.ts';
+import { DEFAULT_GROUP, findGroupViolation } from '../src/groups.ts';
 import { pinRequest } from '../src/pin-messages.ts';
 import { ShelvedReplicas } from '../src/shelved/shelved-replicas.ts';
 import { createWorld, imageOf, listedOf, WITHOUT_STORE, trust, rawImageOf, wanted } from './pin-world.ts';
@@ -83,7 +83,7 @@ test("sends image keys only to approved hosts in the shelving host's group, and 
     }
     const startReplicas = () => {
       const lifecycle = createLifecycle();
-      const copies = new ShelvedReplicas({
+      const replicas = new ShelvedReplicas({
         ...seeder,
         describe: (image) => ({ ...listedOf(web), ref: image }),
         reportOffer() {},
@@ -94,8 +94,8 @@ test("sends image keys only to approved hosts in the shelving host's group, and 
         ...WITHOUT_STORE,
         listedHosts: () => [...world.groups.keys()] as PeerId[],
       });
-      void copies.run(lifecycle);
-      return { copies, lifecycle };
+      void replicas.run(lifecycle);
+      return { replicas, lifecycle };
     };
     let running = startReplicas();
 
@@ -115,11 +115,11 @@ test("sends image keys only to approved hosts in the shelving host's group, and 
           isFixed: (own ?? DEFAULT_GROUP) !== DEFAULT_GROUP,
         });
         await Promise.all([node.download(next), seeder.download(next)]);
-        await world.run(running.copies.pinOffered(node.peer, next.record as ImageKey, running.lifecycle));
+        await world.run(running.replicas.pinOffered(node.peer, next.record as ImageKey, running.lifecycle));
       } else if (kind === 'prefetch') {
-        const holders = running.copies.holdersOf(web.record);
-        const obstacle = findGroupObstacle({ host: node.peer, isNamed: false }, holders, seeder.hostList);
-        if (holders.length > 0 && !obstacle) await seeder.request(node, { add: [wanted('prefetch', web)] });
+        const holders = running.replicas.holdersOf(web.record);
+        const violation = findGroupViolation({ host: node.peer, isNamed: false }, holders, seeder.hostList);
+        if (holders.length > 0 && !violation) await seeder.request(node, { add: [wanted('prefetch', web)] });
       } else if (kind === 'restart') {
         await running.lifecycle.close();
         running = startReplicas();
@@ -140,9 +140,9 @@ test("sends image keys only to approved hosts in the shelving host's group, and 
 test('requires --hosts to prefetch a private image with no known shelving host once there are several groups', async () => {
   const { add, groups } = createWorld();
   const { hostList } = await add('seeder');
-  const obstacleOf = (isNamed: boolean) => findGroupObstacle({ host: 'n1', isNamed }, [], hostList);
+  const violationOf = (isNamed: boolean) => findGroupViolation({ host: 'n1', isNamed }, [], hostList);
   groups.set('n1', DEFAULT_GROUP);
-  expect(obstacleOf(false)).toBeUndefined();
+  expect(violationOf(false)).toBeUndefined();
   groups.set('n2', 'bank');
-  expect([obstacleOf(false), obstacleOf(true)]).toEqual([expect.stringContaining('--hosts'), undefined]);
+  expect([violationOf(false), violationOf(true)]).toEqual([expect.stringContaining('--hosts'), undefined]);
 });

@@ -163,13 +163,13 @@ test('limits lazy pins to half of the capacity, and to a quarter for each approv
     const hosts = await Promise.all(names.map((name) => world.add(name)));
     const kept = new Map<string, Set<number>>();
     for (const [name, index] of sequence) {
-      const payer = name.replace(/\d/, '');
-      const own = new Set(kept.get(payer)).add(index);
+      const quotaKey = name.replace(/\d/, '');
+      const own = new Set(kept.get(quotaKey)).add(index);
       const fits = own.size <= 2 && new Set([index, ...[...kept.values()].flatMap((some) => [...some])]).size <= 4;
       const add = [wanted('lazy', rawImages[index] as FoundManifest)];
       const [status] = await (hosts[names.indexOf(name)] as Host).request(seeder, { add });
       expect(status?.state).toBe(fits ? 'complete' : 'refused');
-      if (fits) kept.set(payer, own);
+      if (fits) kept.set(quotaKey, own);
     }
     // Guests depend on these pins, so shrinking the cache must not remove any.
     const before = seeder.pins().list().length;

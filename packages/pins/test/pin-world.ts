@@ -124,7 +124,7 @@ export const WITHOUT_STORE = {
   adopt() {},
   isMakingRawImage: () => false,
   recentMs: 30 * DAY_MS,
-  pinnedPart: 0.8,
+  pinnedFraction: 0.8,
   secretOf: (image: string) => image,
 };
 
@@ -230,7 +230,7 @@ export function createWorld() {
       trustsPeer: (other) => other === peer || other.startsWith('seeder'),
       hostList,
       isExpelled,
-      deleteCopy: async (image) => void (await removeImage({ cache, catalog }, image)),
+      deleteReplica: async (image) => void (await removeImage({ cache, catalog }, image)),
       openBaseFile: async () => undefined,
       readBaseFile: async () => {},
       recordKey: async () => {},

@@ -43,12 +43,12 @@ test('completes a small replica before a large one that started earlier', async 
   };
   const large = await imageOf('large', [4, 5, 6, 7]);
   const small = await imageOf('small', [8]);
-  const copy = async (found: typeof large): Promise<void> =>
+  const replicate = async (found: typeof large): Promise<void> =>
     fetchMissing(deps, await findNeeds(deps, found, found.manifest.packs, { signal }), policy, { signal });
-  const copyingLarge = copy(large);
+  const replicatingLarge = replicate(large);
   await clock.advance(500);
-  await run(copy(small));
+  await run(replicate(small));
   expect([has(small), has(large)]).toEqual([true, false]);
-  await run(copyingLarge);
+  await run(replicatingLarge);
   expect(has(large)).toBe(true);
 });

@@ -34,7 +34,7 @@ async function start(zones: readonly string[]) {
   for (const [index, zone] of zones.entries()) nodes.push(await world.add(`n${index + 1}`, { zone }));
   const createdAtMs = new Map<ImageRef, number>();
   const reported: Offer[] = [];
-  const settings = { copies: 2, isDeciding: true };
+  const settings = { replicas: 2, isDeciding: true };
   let readings = 0;
   const deps: ShelvedReplicasDeps = {
     ...seeder,
@@ -45,24 +45,24 @@ async function start(zones: readonly string[]) {
     describe: (image) => ({ ...listedOf(web), ref: image, createdAtMs: createdAtMs.get(image) }),
     isDeciding: () => settings.isDeciding,
     reportOffer: (offer) => void reported.push(offer),
-    wantedReplicas: () => settings.copies,
+    wantedReplicas: () => settings.replicas,
     ...WITHOUT_STORE,
     listedHosts: () => nodes.map(({ peer }) => peer),
   };
   let running = createLifecycle();
   onTestFinished(() => running.close());
-  let copies = new ShelvedReplicas(deps);
-  void copies.run(running);
+  let replicas = new ShelvedReplicas(deps);
+  void replicas.run(running);
   const restartSeeder = async (): Promise<void> => {
     await running.close();
     running = createLifecycle();
-    copies = new ShelvedReplicas(deps);
-    void copies.run(running);
+    replicas = new ShelvedReplicas(deps);
+    void replicas.run(running);
   };
   const shelve = async (host: Host, image: FoundManifest): Promise<void> => {
     createdAtMs.set(image.record.ref, world.clock.wallMs());
     await Promise.all([host.download(image), seeder.download(image)]);
-    await world.run(copies.pinOffered(host.peer, image.record as ImageKey, running));
+    await world.run(replicas.pinOffered(host.peer, image.record as ImageKey, running));
     await world.clock.advance(10_000);
   };
   const hostsOf = ({ record }: FoundManifest): string[] =>
@@ -75,7 +75,7 @@ async function start(zones: readonly string[]) {
     nodes: nodes as [Host, Host, Host, Host],
     deps,
     reported,
-    copies,
+    replicas,
     settings,
     shelve,
     restartSeeder,
@@ -113,7 +113,7 @@ describe('shelved snapshot replication', () => {
 
   test('does not replicate to another host when one replica is configured, even if the shelving host refuses the pin', async () => {
     const { nodes, shelve, hostsOf, settings } = await start(['a', 'b']);
-    settings.copies = 1;
+    settings.replicas = 1;
     nodes[0].state.maxPinnedBytes = 1;
     await shelve(nodes[0], web);
     expect(hostsOf(web)).toEqual([]);
@@ -172,7 +172,7 @@ describe('shelved snapshot replication', () => {
       for (const [peer, member] of before) members.set(peer, member);
       await clock.advance(3 * MINUTE_MS);
       expect(hostsOf(web)).toEqual(['n1', 'n2']);
-      settings.copies = 3;
+      settings.replicas = 3;
       await clock.advance(20_000);
       expect(hostsOf(web)).toEqual(['n1', 'n2', 'n3']);
     },
@@ -219,7 +219,7 @@ describe('shelved snapshot replication', () => {
     handlers.delete('n2');
     await shelve(nodes[0], web);
     expect(hostsOf(web)).toEqual(['n1', 'n3']);
-    settings.copies = 3;
+    settings.replicas = 3;
     await nodes[1].stop();
     await clock.advance(5000);
     await nodes[1].start();
@@ -274,9 +274,11 @@ describe('shelved snapshot replication', () => {
   });
 
   test('pins nothing for an offer with an invalid image key', async () => {
-    const { seeder, nodes, copies, run } = await start(['a']);
+    const { seeder, nodes, replicas, run } = await start(['a']);
     await seeder.download(web);
-    await run(copies.pinOffered(nodes[0].peer, { ...(web.record as ImageKey), imageBytes: 1 }, new AbortController()));
+    await run(
+      replicas.pinOffered(nodes[0].peer, { ...(web.record as ImageKey), imageBytes: 1 }, new AbortController()),
+    );
     expect(nodes[0].pins().list()).toEqual([]);
   });
 
@@ -296,10 +298,10 @@ describe('shelved snapshot replication', () => {
 
   test('does not replicate when one replica is configured, or when no compute host holds the snapshot', async () => {
     const { nodes, shelve, hostsOf, clock, settings } = await start(['a', 'b']);
-    settings.copies = 1;
+    settings.replicas = 1;
     await shelve(nodes[0], web);
     await nodes[0].stop();
-    settings.copies = 2;
+    settings.replicas = 2;
     await clock.advance(30 * MINUTE_MS);
     expect(hostsOf(web)).toEqual([]);
   });
@@ -339,37 +341,37 @@ describe('shelved snapshot replication', () => {
   test.for([1, 2])(
     'keeps a replica on a draining host if no other host can accept it (%i replicas configured)',
     async (wantedReplicas) => {
-      const { nodes, shelve, hostsOf, clock, settings, copies } = await start(['a', 'b']);
-      settings.copies = wantedReplicas;
+      const { nodes, shelve, hostsOf, clock, settings, replicas } = await start(['a', 'b']);
+      settings.replicas = wantedReplicas;
       nodes[1].state.maxPinnedBytes = 1;
       await shelve(nodes[0], web);
       nodes[0].state.isDraining = true;
-      expect(copies.movesFrom(nodes[0].peer)).toEqual({ moving: ['web'], unplaced: [] });
+      expect(replicas.movesFrom(nodes[0].peer)).toEqual({ moving: ['web'], unplaced: [] });
       await clock.advance(15_000);
-      expect(copies.movesFrom(nodes[0].peer)).toEqual({ moving: [], unplaced: ['web'] });
-      expect(copies.movesFrom(nodes[1].peer)).toEqual({ moving: [], unplaced: [] });
+      expect(replicas.movesFrom(nodes[0].peer)).toEqual({ moving: [], unplaced: ['web'] });
+      expect(replicas.movesFrom(nodes[1].peer)).toEqual({ moving: [], unplaced: [] });
       await clock.advance(5 * MINUTE_MS);
       expect(hostsOf(web)).toEqual(['n1']);
     },
   );
 
   test('reports a replica as moving until another host has a complete replica', async () => {
-    const { nodes, shelve, hostsOf, clock, copies } = await start(['a', 'b']);
+    const { nodes, shelve, hostsOf, clock, replicas } = await start(['a', 'b']);
     const gate = Promise.withResolvers<void>();
     nodes[1].state.beforeFetch = () => gate.promise;
     await shelve(nodes[0], web);
     nodes[0].state.isDraining = true;
     await clock.advance(5 * MINUTE_MS);
-    expect(copies.movesFrom(nodes[0].peer)).toEqual({ moving: ['web'], unplaced: [] });
+    expect(replicas.movesFrom(nodes[0].peer)).toEqual({ moving: ['web'], unplaced: [] });
     gate.resolve();
     await clock.advance(MINUTE_MS);
-    expect([hostsOf(web), copies.movesFrom(nodes[0].peer)]).toEqual([['n2'], { moving: [], unplaced: [] }]);
+    expect([hostsOf(web), replicas.movesFrom(nodes[0].peer)]).toEqual([['n2'], { moving: [], unplaced: [] }]);
   });
 
   test("keeps only the shelving host's replica when the operator lowers the replica count to one", async () => {
     const { nodes, shelve, hostsOf, clock, settings } = await start(['a', 'b']);
     await shelve(nodes[1], web);
-    settings.copies = 1;
+    settings.replicas = 1;
     await clock.advance(10_000);
     expect([hostsOf(web), nodes[0].content()]).toEqual([['n2'], {}]);
   });
@@ -424,7 +426,7 @@ function readinessDeps({ holdings, peersOf, clock }: World, seeder: Host): Readi
     holdings,
     nodes: () => peersOf('node'),
     seeders: () => [],
-    hasWholeCopy: () => false,
+    hasCompleteReplica: () => false,
     describe: () => undefined,
     snapshots: () => [listedOf(web)],
     explain: () => ({ reason: 'replicating' }),
@@ -524,9 +526,9 @@ describe('snapshot readiness', async () => {
     const { node, count } = await startCounting();
     await node.cache.evict(0, { only: new Set([packId(0)]) });
     expect(await count({})).toEqual(needing(2));
-    expect(await count({ hasWholeCopy: () => true })).toEqual(ready);
+    expect(await count({ hasCompleteReplica: () => true })).toEqual(ready);
     await node.cache.evict(0);
-    expect(await count({ hasWholeCopy: () => true })).toEqual(needing(2));
+    expect(await count({ hasCompleteReplica: () => true })).toEqual(needing(2));
   });
 
   test('warns about a private base image that no host has cached, because Nova downloads it too', async () => {

@@ -84,9 +84,9 @@ test.for([
   ['source', { isSourceLost: true }],
 ] as const)(
   'retains the snapshot file while there is no %s for its raw image, and fetches the raw image later',
-  async ([, obstacle]) => {
+  async ([, blocker]) => {
     const { clock, host, pin, status, signRawImage, expectCompleteReplica } = await start();
-    Object.assign(host.state, obstacle);
+    Object.assign(host.state, blocker);
     signRawImage();
     await pin();
     expect(status()).toMatchObject({ state: 'complete', reason: expect.stringContaining('is missing the raw image') });

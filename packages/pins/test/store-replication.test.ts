@@ -32,7 +32,7 @@ async function start(capacities: readonly number[], agesInDays: readonly number[
     const listed = listedOf(images[n] as FoundManifest);
     glance.set(listed.ref, { ...listed, ...unread });
   }
-  const settings = { copies: 2, refusal: undefined as Partial<SignAnswer> | undefined };
+  const settings = { replicas: 2, refusal: undefined as Partial<SignAnswer> | undefined };
   const requests: ImageRef[] = [];
   const reads: ImageRef[] = [];
   let ticks = 0;
@@ -49,7 +49,7 @@ async function start(capacities: readonly number[], agesInDays: readonly number[
     return { ...answer, state: 'working' };
   };
   const swarm = { seedersFor: () => [seeder.peer], askSeeder };
-  const copies = new ShelvedReplicas({
+  const replicas = new ShelvedReplicas({
     ...seeder,
     ...WITHOUT_STORE,
     trust,
@@ -64,11 +64,11 @@ async function start(capacities: readonly number[], agesInDays: readonly number[
     clock: { ...clock, wallMs: () => clock.wallMs() + (ticks += 0.001) },
     isDeciding: () => true,
     reportOffer() {},
-    wantedReplicas: () => settings.copies,
+    wantedReplicas: () => settings.replicas,
   });
   const lifecycle = createLifecycle();
   onTestFinished(() => lifecycle.close());
-  void copies.run(lifecycle);
+  void replicas.run(lifecycle);
   const hostsOf = (ref: ImageRef): string[] =>
     nodes.flatMap((node) => (world.members.has(node.peer) && node.pins().imagesOf('shelve').has(ref) ? node.peer : []));
   return {
@@ -81,7 +81,7 @@ async function start(capacities: readonly number[], agesInDays: readonly number[
     settings,
     requests,
     reads,
-    copies,
+    replicas,
     hostsOf,
     stop: () => lifecycle.close(),
   };
@@ -92,7 +92,7 @@ test('reads only the newest snapshots that fit from the store, and the rest once
   const capacities = fc.array(fc.integer({ min: 1, max: 3 }), { minLength: 1, maxLength: 2 });
   const ages = fc.uniqueArray(fc.constantFrom(2, 3, 9, 20, 29, 31, 200), { minLength: 1, maxLength: 6 });
   const property = fc.asyncProperty(capacities, ages, async (sizes, days) => {
-    const { clock, nodes, glance, reads, copies, hostsOf, stop } = await start(sizes, days);
+    const { clock, nodes, glance, reads, replicas, hostsOf, stop } = await start(sizes, days);
     const recent = [...glance.values()]
       .filter((_, n) => (days[n] ?? 0) < 30)
       .sort((a, b) => (b.createdAtMs ?? 0) - (a.createdAtMs ?? 0))
@@ -102,10 +102,10 @@ test('reads only the newest snapshots that fit from the store, and the rest once
     expect(reads).toEqual(recent.slice(0, capacity));
     expect(reads.filter((ref) => hostsOf(ref).length === 0)).toEqual([]);
 
-    const reasons = recent.slice(capacity).map((ref) => copies.explain(ref));
+    const reasons = recent.slice(capacity).map((ref) => replicas.explain(ref));
     expect(reasons.filter(({ reason }) => reason !== 'no-capacity')).toEqual([]);
     const missingBytes = reasons.reduce((sum, { missingCacheBytes = 0 }) => sum + missingCacheBytes, 0);
-    for (const { state } of nodes.slice(0, 1)) state.maxPinnedBytes += WITHOUT_STORE.pinnedPart * missingBytes;
+    for (const { state } of nodes.slice(0, 1)) state.maxPinnedBytes += WITHOUT_STORE.pinnedFraction * missingBytes;
     await clock.advance(3 * MINUTE_MS);
     expect(reads).toEqual(recent);
     expect(recent.filter((ref) => hostsOf(ref).length === 0)).toEqual([]);
@@ -132,13 +132,13 @@ test('replicates from the Glance store only to approved hosts', async () => {
 });
 
 test('removes replicas created from the Glance store when a second group appears, because their group is unknown', async () => {
-  const { clock, groups, nodes, copies, hostsOf } = await start([9, 9], [1]);
+  const { clock, groups, nodes, replicas, hostsOf } = await start([9, 9], [1]);
   await clock.advance(MINUTE_MS);
   expect(hostsOf(web.record.ref)).toHaveLength(2);
   groups.set('n2', 'bank');
   await clock.advance(2 * MINUTE_MS);
   expect(nodes.map((node) => node.content())).toEqual([{}, {}]);
-  expect(copies.explain(web.record.ref)).toEqual({ reason: 'no-group' });
+  expect(replicas.explain(web.record.ref)).toEqual({ reason: 'no-group' });
 });
 
 test.for([
@@ -147,12 +147,12 @@ test.for([
 ])(
   "keeps a snapshot within its shelving host's group after that host goes offline: $group",
   async ({ group, hosts }) => {
-    const { clock, run, groups, seeder, nodes, glance, copies, hostsOf } = await start([9, 9, 9], [1]);
+    const { clock, run, groups, seeder, nodes, glance, replicas, hostsOf } = await start([9, 9, 9], [1]);
     const [first] = nodes as [Cloud['nodes'][number]];
     groups.set('n1', group).set('n3', group);
     glance.set(web.record.ref, { ...listedOf(web), seeded: { atMs: clock.wallMs() } });
     await Promise.all([first.download(web), seeder.download(web)]);
-    await run(copies.pinOffered(first.peer, web.record as ImageKey, new AbortController()));
+    await run(replicas.pinOffered(first.peer, web.record as ImageKey, new AbortController()));
     await first.stop();
     await clock.advance(30 * MINUTE_MS);
     expect(hostsOf(web.record.ref)).toEqual(hosts);
@@ -182,7 +182,7 @@ test.for([
 });
 
 test('reports already-read instead of no-capacity for a snapshot that was read once and evicted from all caches', async () => {
-  const { clock, seeder, nodes, glance, copies, hostsOf } = await start([1], [2]);
+  const { clock, seeder, nodes, glance, replicas, hostsOf } = await start([1], [2]);
   const { ref, imageBytes } = web.record;
   const setCapacity = async (packs: number): Promise<void> => {
     for (const { state } of nodes) state.maxPinnedBytes = packs * PACK_BYTES;
@@ -191,28 +191,28 @@ test('reports already-read instead of no-capacity for a snapshot that was read o
   await setCapacity(1);
   glance.set(ref, { ...(glance.get(ref) as GlanceSnapshot), backgroundBytes: imageBytes });
   await setCapacity(0.5);
-  expect(copies.explain(ref).reason).toBe('no-capacity');
+  expect(replicas.explain(ref).reason).toBe('no-capacity');
   await setCapacity(1);
   expect(hostsOf(ref)).toEqual(['n1']);
   await seeder.cache.evict(0);
   await setCapacity(0.5);
-  expect(copies.explain(ref).reason).toBe('already-read');
+  expect(replicas.explain(ref).reason).toBe('already-read');
 });
 
 test('reports seeder-refused instead of no-capacity for a snapshot that the seeder is not allowed to read', async () => {
-  const { clock, glance, copies } = await start([0.5], [2]);
+  const { clock, glance, replicas } = await start([0.5], [2]);
   const { ref } = web.record;
   await clock.advance(MINUTE_MS);
-  expect(copies.explain(ref).reason).toBe('no-capacity');
+  expect(replicas.explain(ref).reason).toBe('no-capacity');
   const reason = 'it is deactivated in Glance';
   glance.set(ref, { ...(glance.get(ref) as GlanceSnapshot), isTaken: false, reason });
   await clock.advance(MINUTE_MS);
-  expect(copies.explain(ref)).toEqual({ reason: 'seeder-refused', detail: reason });
+  expect(replicas.explain(ref)).toEqual({ reason: 'seeder-refused', detail: reason });
 });
 
 test('adopts the signature of a snapshot that hosts pinned while the seeder was down', async () => {
   const { clock, seeder, nodes, settings, adoptions } = await start([9], [1]);
-  settings.copies = 1;
+  settings.replicas = 1;
   await seeder.request(nodes[0] as Cloud['nodes'][number], { add: [wanted('shelve', web, Infinity)] });
   await clock.advance(5 * MINUTE_MS);
   expect(adoptions).toEqual([web.record.ref]);
@@ -224,7 +224,7 @@ test.for<[string, (cloud: Cloud) => unknown]>([
   ['no-group', ({ groups }) => groups.set('n2', 'bank')],
   ['no-host', ({ groups }) => groups.set('n1', undefined).set('n2', undefined)],
   ['no-host', ({ groups }) => groups.set('n1', 'bank').set('n2', undefined)],
-  ['replication-off', ({ settings }) => (settings.copies = 1)],
+  ['replication-off', ({ settings }) => (settings.replicas = 1)],
   ['hosts-offline', ({ nodes }) => nodes[1]?.stop()],
   ['replicating', ({ glance }) => glance.set(web.record.ref, { ...listedOf(web), stage: 'queued' })],
 ])('does not read from the Glance store while the unready reason is %s', async ([reason, cause]) => {
@@ -232,15 +232,15 @@ test.for<[string, (cloud: Cloud) => unknown]>([
   await cause(cloud);
   await cloud.clock.advance(9 * MINUTE_MS);
   expect(cloud.requests).toEqual([]);
-  expect(cloud.copies.explain(web.record.ref)).toEqual({ reason });
+  expect(cloud.replicas.explain(web.record.ref)).toEqual({ reason });
 });
 
 test("reports a seeder's refusal as the unready reason for as long as it lasts, and retries rarely", async () => {
-  const { clock, settings, requests, copies, hostsOf } = await start([9, 9], [1]);
+  const { clock, settings, requests, replicas, hostsOf } = await start([9, 9], [1]);
   settings.refusal = { reason: 'rule "small" skips it' };
   await clock.advance(MINUTE_MS);
   for (let step = 0; step < 300; step += 1) {
-    expect(copies.explain(web.record.ref)).toEqual({ reason: 'seeder-refused', detail: 'rule "small" skips it' });
+    expect(replicas.explain(web.record.ref)).toEqual({ reason: 'seeder-refused', detail: 'rule "small" skips it' });
     await clock.advance(5000);
   }
   expect(requests).toHaveLength(3);
@@ -264,11 +264,11 @@ test('replicates a previously read snapshot from the seeder that still has it, w
 });
 
 test('resumes a replica that failed for lack of a source once the seeder has the snapshot again', async () => {
-  const { clock, nodes, copies } = await start([9], [1]);
+  const { clock, nodes, replicas } = await start([9], [1]);
   const [node] = nodes as [Cloud['nodes'][number]];
   node.state.isSourceLost = true;
   await clock.advance(MINUTE_MS);
-  expect(copies.explain(web.record.ref)).toMatchObject({ reason: 'replication-failed' });
+  expect(replicas.explain(web.record.ref)).toMatchObject({ reason: 'replication-failed' });
   await clock.advance(15 * MINUTE_MS);
   node.state.isSourceLost = false;
   await clock.advance(60 * MINUTE_MS);

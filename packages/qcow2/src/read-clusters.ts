@@ -12,7 +12,7 @@ export type ReadCluster = (guestOffset: number) => Promise<Uint8Array>;
  * offset.
  */
 const IS_COMPRESSED = 1n << 62n;
-const PLACE_BITS = 54;
+const OFFSET_BITS = 54;
 const SECTOR_COUNT_BITS = 8;
 const SECTOR_BYTES = 512;
 /** Reading ahead pays off because consecutive clusters are usually stored next to each other. */
@@ -51,8 +51,8 @@ export async function openClusters(file: Qcow2File): Promise<ReadCluster> {
     const entry = cluster % ENTRIES_PER_TABLE;
     const value = entries.getBigUint64(entry * ENTRY_BYTES);
     if ((value & IS_COMPRESSED) === 0n) return await readData(readEntry(entries, entry), CLUSTER_BYTES);
-    const offset = Number(BigInt.asUintN(PLACE_BITS, value));
-    const sectors = 1 + Number(BigInt.asUintN(SECTOR_COUNT_BITS, value >> BigInt(PLACE_BITS)));
+    const offset = Number(BigInt.asUintN(OFFSET_BITS, value));
+    const sectors = 1 + Number(BigInt.asUintN(SECTOR_COUNT_BITS, value >> BigInt(OFFSET_BITS)));
     const compressed = await readData(offset, sectors * SECTOR_BYTES - (offset % SECTOR_BYTES));
     return await promisify(inflateRaw)(compressed, { chunkSize: CLUSTER_BYTES, maxOutputLength: CLUSTER_BYTES });
   };

@@ -52,16 +52,16 @@ export function createBufferAllocator(options: {
   const Memory = isShared ? SharedArrayBuffer : ArrayBuffer;
   const free: ArrayBufferLike[] = [];
   /** Number of buffers that have stayed unused since the last check. */
-  let spare = 0;
-  let isLooking = false;
-  const lookLater = (): void => {
-    if (!clock || isLooking || free.length === 0) return;
-    isLooking = true;
+  let idleCount = 0;
+  let isTrimScheduled = false;
+  const scheduleTrim = (): void => {
+    if (!clock || isTrimScheduled || free.length === 0) return;
+    isTrimScheduled = true;
     clock.after(IDLE_MS, () => {
-      isLooking = false;
-      free.splice(0, spare);
-      spare = free.length;
-      lookLater();
+      isTrimScheduled = false;
+      free.splice(0, idleCount);
+      idleCount = free.length;
+      scheduleTrim();
     });
   };
   return {
@@ -71,14 +71,14 @@ export function createBufferAllocator(options: {
         bufferBytes,
         take() {
           const memory = free.pop() ?? new Memory(BLOCK_OFFSET_BYTES + bufferBytes);
-          spare = Math.min(spare, free.length);
+          idleCount = Math.min(idleCount, free.length);
           taken.add(memory);
           return new Uint8Array(memory, BLOCK_OFFSET_BYTES, bufferBytes);
         },
         give({ buffer: memory }) {
           if (!taken.delete(memory)) return;
           free.push(memory);
-          lookLater();
+          scheduleTrim();
         },
       };
     },

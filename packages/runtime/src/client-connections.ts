@@ -72,7 +72,7 @@ interface Connection {
 
 export function createClientConnections(clock: Clock, limits: ConnectionLimits): ClientConnections {
   const files = (openFileLimit() ?? Infinity) * limits.fileShare;
-  const places = Math.min(limits.maxConnections, Math.ceil(files / 4)); // a request may open another connection
+  const slots = Math.min(limits.maxConnections, Math.ceil(files / 4)); // a request may open another connection
   const waiting = createConnectionQueue<(socket: Socket) => void>(Math.min(16 * limits.maxConnections, files / 2));
   /** Keyed by addresses and ports, because Node.js has no public API to get from a TLS socket to its TCP socket. */
   const served = new Map<string, Connection>();
@@ -80,7 +80,7 @@ export function createClientConnections(clock: Clock, limits: ConnectionLimits):
   let cancelSweep: (() => void) | undefined;
 
   const admit = (): void => {
-    while (served.size < places) {
+    while (served.size < slots) {
       const [socket, serve] = waiting.take() ?? [];
       if (!socket || !serve) return;
       const name = nameOf(socket);
@@ -110,7 +110,7 @@ export function createClientConnections(clock: Clock, limits: ConnectionLimits):
     for (const { socket } of overdue.slice(0, waiting.size)) socket.destroy();
     admit();
   };
-  const beginNext = createBeginner(clock, () => waiting.size > 0);
+  const beginNext = createRequestStarter(clock, () => waiting.size > 0);
   return {
     guard(server) {
       const listeners = server.listeners('connection');
@@ -158,7 +158,7 @@ export function createClientConnections(clock: Clock, limits: ConnectionLimits):
  * so if unauthenticated clients could fill an iteration with requests, new connections would be stuck in the kernel's
  * backlog. Only one unauthenticated request therefore starts per iteration.
  */
-function createBeginner(clock: Clock, isCrowded: () => boolean): (connection: Connection) => void {
+function createRequestStarter(clock: Clock, isCrowded: () => boolean): (connection: Connection) => void {
   const turns = createSemaphore(1);
   const perToken = createKeyedSemaphore(MAX_CHECKS_PER_TOKEN);
   return (connection) => {
@@ -194,8 +194,8 @@ function createBeginner(clock: Clock, isCrowded: () => boolean): (connection: Co
  */
 function findOverdue(all: readonly Connection[], nowMs: number, limits: ConnectionLimits): readonly Connection[] {
   const { requestMs, keptRequests = 0 } = limits;
-  const strangers = all.filter(({ caller }) => caller === undefined);
-  const late = strangers.filter((one) => nowMs - one.sinceMs >= (isRequesting(one) ? CHECK_MS : requestMs));
+  const unauthenticated = all.filter(({ caller }) => caller === undefined);
+  const timedOut = unauthenticated.filter((one) => nowMs - one.sinceMs >= (isRequesting(one) ? CHECK_MS : requestMs));
   const accepted = all.filter(({ caller }) => caller !== undefined);
   const byCaller = Map.groupBy(accepted, ({ caller }) => caller);
   const slow = accepted
@@ -209,7 +209,7 @@ function findOverdue(all: readonly Connection[], nowMs: number, limits: Connecti
     .slice(0, Math.max(0, accepted.length - Math.ceil(all.length / 2)))
     .filter(({ one }, rank) => one.requests.length === 0 || rank < accepted.length - keptRequests)
     .filter(({ one, isGreedy }) => isGreedy || nowMs - one.sinceMs >= MEASURE_MS);
-  return [...late.sort((a, b) => Number(isRequesting(a)) - Number(isRequesting(b))), ...slow.map(({ one }) => one)];
+  return [...timedOut.sort((a, b) => Number(isRequesting(a)) - Number(isRequesting(b))), ...slow.map(({ one }) => one)];
 }
 
 /** Returns whether the request is waiting for token validation. An upload's body is not read until then. */

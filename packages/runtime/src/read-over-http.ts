@@ -4,7 +4,7 @@ import process from 'node:process';
 import { Readable } from 'node:stream';
 import type * as NodeTls from 'node:tls';
 import { allocateBlock } from './buffer-pool.ts';
-import { parseAnswer } from './parse-answer.ts';
+import { parseResponse } from './parse-response.ts';
 
 export interface DataRequest {
   readonly host: string;
@@ -24,7 +24,7 @@ export interface DataRequest {
 /** A request to a Unix domain socket. */
 type LocalRequest = Pick<DataRequest, 'path' | 'headers' | 'signal' | 'onConnect'> & { readonly socketPath: string };
 
-export interface DataAnswer {
+export interface DataResponse {
   readonly status: number;
   readonly statusMessage: string;
   /** Alternating header names and values, in the order and case in which they were sent. */
@@ -57,7 +57,7 @@ const HEADER_LINE = /^([\w!#$%&'*+.^`|~-]+):[ \t]*(.*?)[ \t]*$/;
  * the server send the data again. For any other unusual response, resolves to undefined, and the caller should retry
  * with a regular HTTP client. Rejects with the socket's error or the signal's reason.
  */
-export function readOverHttp(request: DataRequest | LocalRequest): Promise<DataAnswer | undefined> {
+export function readOverHttp(request: DataRequest | LocalRequest): Promise<DataResponse | undefined> {
   const { path, headers, signal, onConnect } = request;
   return new Promise((resolve, reject) => {
     if (signal.aborted) return reject(signal.reason);
@@ -71,9 +71,9 @@ export function readOverHttp(request: DataRequest | LocalRequest): Promise<DataA
      */
     let missingBytes = 0;
     const free: Uint8Array<ArrayBuffer>[] = [];
-    const passedOn = new WeakSet<ArrayBufferLike>();
+    const delivered = new WeakSet<ArrayBufferLike>();
     const recycle = ({ buffer }: Uint8Array): boolean => {
-      if (missingBytes === 0 || free.length >= MAX_FREE_BLOCKS || !passedOn.delete(buffer)) return false;
+      if (missingBytes === 0 || free.length >= MAX_FREE_BLOCKS || !delivered.delete(buffer)) return false;
       free.push(new Uint8Array((buffer as ArrayBuffer).transfer(), block.byteOffset, BLOCK_BYTES));
       return true;
     };
@@ -101,7 +101,7 @@ export function readOverHttp(request: DataRequest | LocalRequest): Promise<DataA
       const isFull = filled === block.length;
       const bytes = isFull ? block : new Uint8Array(block.subarray(0, filled));
       if (isFull) {
-        passedOn.add(block.buffer);
+        delivered.add(block.buffer);
         block = free.pop() ?? allocateBlock(BLOCK_BYTES);
       }
       filled = 0;
@@ -129,17 +129,17 @@ export function readOverHttp(request: DataRequest | LocalRequest): Promise<DataA
       head = undefined;
       if (isDataWithoutLength(text)) {
         missingBytes = Infinity;
-        resolve(answerOf(body));
+        resolve(responseOf(body));
         return body.push(received);
       }
-      const answer = parseHead(text);
+      const response = parseHead(text);
       const rest = received.subarray(end + 4);
-      if (!answer || rest.length > answer.bodyBytes) {
+      if (!response || rest.length > response.bodyBytes) {
         resolve(undefined);
         body.destroy();
         return false;
       }
-      const { bodyBytes, ...displayed } = answer;
+      const { bodyBytes, ...displayed } = response;
       missingBytes = bodyBytes;
       resolve({ ...displayed, body, recycle });
       block.set(rest); // fits, because one read is never larger than a block
@@ -191,14 +191,16 @@ function isDataWithoutLength(head: string): boolean {
   );
 }
 
-async function answerOf(wire: Readable): Promise<DataAnswer> {
-  const body = await parseAnswer(wire, MAX_HEAD_BYTES);
+async function responseOf(wire: Readable): Promise<DataResponse> {
+  const body = await parseResponse(wire, MAX_HEAD_BYTES);
   const { statusCode: status = 0, statusMessage = '', rawHeaders } = body;
   return { status, statusMessage, rawHeaders, body, recycle: () => false };
 }
 
 /** Returns undefined unless the response has exactly one `Content-Length` and no `Transfer-Encoding`. */
-function parseHead(text: string): (Omit<DataAnswer, 'body' | 'recycle'> & { readonly bodyBytes: number }) | undefined {
+function parseHead(
+  text: string,
+): (Omit<DataResponse, 'body' | 'recycle'> & { readonly bodyBytes: number }) | undefined {
   const [first = '', ...lines] = text.split('\r\n');
   const [, status, statusMessage = ''] = STATUS_LINE.exec(first) ?? [];
   const rawHeaders = lines.flatMap((line) => HEADER_LINE.exec(line)?.slice(1) ?? ['']);

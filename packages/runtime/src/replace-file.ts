@@ -16,14 +16,14 @@ export async function replaceFile(
     owner,
   }: { readonly mode?: number; readonly owner?: { readonly uid: number; readonly gid: number } } = {},
 ): Promise<void> {
-  const beside = `${path}.new`;
-  await rm(beside, { force: true });
-  await using file = await open(beside, 'wx', mode);
+  const tempPath = `${path}.new`;
+  await rm(tempPath, { force: true });
+  await using file = await open(tempPath, 'wx', mode);
   if (mode !== 0o600) await file.chmod(mode); // override the umask
   if (owner) await file.chown(owner.uid, owner.gid);
   await writeFile(file, content);
   await file.sync();
-  await rename(beside, path);
+  await rename(tempPath, path);
   await syncDirectory(dirname(path));
 }
 

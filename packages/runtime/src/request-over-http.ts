@@ -19,7 +19,7 @@ export interface HttpRequestOptions {
   readonly onConnect?: (() => void) | undefined;
 }
 
-export interface HttpAnswer {
+export interface HttpResponse {
   readonly status: number;
   readonly statusMessage: string;
   /** Keyed by lowercase name. Repeated headers have an array of values. */
@@ -46,7 +46,7 @@ export function loadUndici(): Promise<typeof Undici> {
  * `url`.
  * @throws undici and socket errors, or the signal's reason
  */
-export async function requestOverHttp(url: URL | string, options: HttpRequestOptions): Promise<HttpAnswer> {
+export async function requestOverHttp(url: URL | string, options: HttpRequestOptions): Promise<HttpResponse> {
   const { method = 'GET', headers = {}, tls, lookup, maxHeaderBytes, signal, onConnect } = options;
   const { origin, protocol, pathname, search } = new URL(url);
   const { Client } = await loadUndici();
@@ -63,9 +63,14 @@ export async function requestOverHttp(url: URL | string, options: HttpRequestOpt
   if (onConnect) client.once('connect', onConnect);
   const close = (): void => void client.destroy().catch(() => {}); // the request is already finished
   try {
-    const answer = await client.request({ method, path: pathname + search, headers, signal: signal ?? null });
-    answer.body.on('error', () => {}).once('close', close); // the body's consumer also receives the error
-    return { status: answer.statusCode, statusMessage: answer.statusText, headers: answer.headers, body: answer.body };
+    const response = await client.request({ method, path: pathname + search, headers, signal: signal ?? null });
+    response.body.on('error', () => {}).once('close', close); // the body's consumer also receives the error
+    return {
+      status: response.statusCode,
+      statusMessage: response.statusText,
+      headers: response.headers,
+      body: response.body,
+    };
   } catch (error) {
     close();
     signal?.throwIfAborted();

@@ -32,7 +32,7 @@ export interface Problem {
   readonly value: unknown;
 }
 
-const WORDS: Readonly<Record<string, string>> = {
+const TYPE_DESCRIPTIONS: Readonly<Record<string, string>> = {
   string: 'a string',
   number: 'a number',
   boolean: 'true or false',
@@ -41,7 +41,8 @@ const WORDS: Readonly<Record<string, string>> = {
 };
 
 /** Replaces the default `valibot` messages, which would quote the value. */
-const message = ({ expected }: v.BaseIssue<unknown>): string => WORDS[expected ?? ''] ?? expected ?? 'valid';
+const message = ({ expected }: v.BaseIssue<unknown>): string =>
+  TYPE_DESCRIPTIONS[expected ?? ''] ?? expected ?? 'valid';
 
 /** Returns the schema's output, or throws the error that `fail` creates. */
 export function parseWith<T>(schema: Schema<T>, value: unknown, fail: (problem: Problem) => Error): T {

@@ -154,13 +154,13 @@ export class TurnQueue<Caller extends TurnOptions> {
   #mustYield({ owner }: Caller): boolean {
     if (owner === undefined || this.#historyOf(owner).dueAtBytes <= this.#bytes) return false;
     const usage = this.#usageOf(owner);
-    let hasRival = false;
+    let hasCompetitor = false;
     for (const other of this.#callersOf.keys()) {
       if (typeof other !== 'string' || other === owner) continue;
       if (this.#usageOf(other) > usage) return false;
-      hasRival = true;
+      hasCompetitor = true;
     }
-    return hasRival;
+    return hasCompetitor;
   }
 
   #usageOf(owner: string): number {

@@ -18,7 +18,7 @@ export async function within<T>(
   signal: AbortSignal | undefined,
   work: (options: Abortable) => Promise<T>,
 ): Promise<T> {
-  const late = new AbortController();
+  const timeout = new AbortController();
   const timeoutMs = (): number => (typeof ms === 'number' ? ms : ms());
   let allowedMs = timeoutMs();
   const onTimeout = (): void => {
@@ -28,11 +28,11 @@ export async function within<T>(
       cancel = clock.after(moreMs, onTimeout);
       return;
     }
-    late.abort(new RuntimeError('RUNTIME_STALLED', `no response within ${allowedMs / 1000} s`, { canRetry: true }));
+    timeout.abort(new RuntimeError('RUNTIME_STALLED', `no response within ${allowedMs / 1000} s`, { canRetry: true }));
   };
   let cancel = clock.after(allowedMs, onTimeout);
   try {
-    return await work({ signal: signal ? AbortSignal.any([signal, late.signal]) : late.signal });
+    return await work({ signal: signal ? AbortSignal.any([signal, timeout.signal]) : timeout.signal });
   } finally {
     cancel();
   }

@@ -6,7 +6,7 @@ import { createServer as createTlsServer } from 'node:tls';
 import type { ConnectionOptions } from 'node:tls';
 import { afterEach, expect, test } from 'vitest';
 import { readOverHttp } from '../src/index.ts';
-import type { DataAnswer } from '../src/index.ts';
+import type { DataResponse } from '../src/index.ts';
 
 const closing: (() => void)[] = [];
 afterEach(() => {
@@ -19,7 +19,7 @@ type Answer = (socket: Socket, request: string) => unknown;
 async function query(
   answer: Answer,
   { signal = new AbortController().signal, tls }: { signal?: AbortSignal; tls?: ConnectionOptions } = {},
-): Promise<DataAnswer | undefined> {
+): Promise<DataResponse | undefined> {
   const onSocket = (socket: Socket): void => {
     socket.on('error', () => {});
     socket.once('data', (request) => answer(socket, request.toString('latin1')));
@@ -68,7 +68,7 @@ test('reads a large body intact, even when the consumer is slow', async () => {
     socket.write(data);
   });
   expect(request).toBe('GET /a?b=c HTTP/1.1\r\nHost: glance\r\nX-A: ü\r\n\r\n');
-  const { status, statusMessage, rawHeaders, body } = answer as DataAnswer;
+  const { status, statusMessage, rawHeaders, body } = answer as DataResponse;
   expect([status, statusMessage]).toEqual([200, 'All good']);
   expect(rawHeaders).toEqual(['Content-Length', '5000011', 'X-Two', '1', 'x-two', '2']);
   const nextTurn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
@@ -81,18 +81,18 @@ test('reads headers and a body that arrive one byte at a time', async () => {
       await new Promise((resolve) => socket.write(Uint8Array.of(byte), resolve));
     }
   });
-  expect(await digestOf((answer as DataAnswer).body)).toBe(createHash('sha256').update('hello').digest('hex'));
+  expect(await digestOf((answer as DataResponse).body)).toBe(createHash('sha256').update('hello').digest('hex'));
 });
 
 test('fails with ECONNRESET if the connection closes before the body is complete', async () => {
   const answer = await query((socket) => socket.end('HTTP/1.1 200 OK\r\nContent-Length: 6\r\n\r\nhello'));
-  await expect(digestOf((answer as DataAnswer).body)).rejects.toMatchObject({ code: 'ECONNRESET' });
+  await expect(digestOf((answer as DataResponse).body)).rejects.toMatchObject({ code: 'ECONNRESET' });
 });
 
 test("fails the body with the signal's reason when the request is aborted", async () => {
   const stop = new AbortController();
   const answer = await query((socket) => socket.write('HTTP/1.1 200 OK\r\nContent-Length: 6\r\n\r\nhello'), stop);
-  const reading = digestOf((answer as DataAnswer).body);
+  const reading = digestOf((answer as DataResponse).body);
   stop.abort(new Error('enough'));
   await expect(reading).rejects.toThrow('enough');
 });
@@ -116,7 +116,7 @@ test('reads a large body over TLS, and discards trailing data', async () => {
   const answer = await query((socket) => socket.write(Buffer.concat([Buffer.from(head), data, randomBytes(300_000)])), {
     tls,
   });
-  expect(await digestOf((answer as DataAnswer).body)).toBe(createHash('sha256').update(data).digest('hex'));
+  expect(await digestOf((answer as DataResponse).body)).toBe(createHash('sha256').update(data).digest('hex'));
 });
 
 const CHUNKED = 'HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n';
@@ -133,7 +133,7 @@ test.each([1, 70_001, 9_000_011].flatMap((bytes) => [{ bytes }, { bytes, tls }])
       (socket) => socket.end(Buffer.concat([Buffer.from('HTTP/1.0 206 OK\r\n\r\n'), data])),
     ];
     for (const answer of answers) {
-      const { body } = (await query(answer, options)) as DataAnswer;
+      const { body } = (await query(answer, options)) as DataResponse;
       expect(await digestOf(body, nextTurn)).toBe(createHash('sha256').update(data).digest('hex'));
     }
     await closed.promise;
@@ -147,7 +147,7 @@ test.each(['100 Continue', '102 Processing', '103 Early Hints', '104 Upload Resu
     const heads = `HTTP/1.1 ${status}\r\n\r\nHTTP/1.1 206 OK\r\nContent-Length: ${data.length}\r\n\r\n`;
     const answer = await query((socket) => socket.write(Buffer.concat([Buffer.from(heads), data])));
     expect(answer?.status).toBe(206);
-    expect(await digestOf((answer as DataAnswer).body)).toBe(createHash('sha256').update(data).digest('hex'));
+    expect(await digestOf((answer as DataResponse).body)).toBe(createHash('sha256').update(data).digest('hex'));
   },
 );
 
@@ -158,12 +158,12 @@ test('rejects a response with both Content-Length and chunked encoding instead o
 
 test('fails if a chunked body is truncated, malformed or aborted', async () => {
   const read = async (...asked: Parameters<typeof query>): Promise<string> =>
-    await digestOf(((await query(...asked)) as DataAnswer).body);
+    await digestOf(((await query(...asked)) as DataResponse).body);
   await expect(read((socket) => socket.end(`${CHUNKED}5\r\nhello\r\n`))).rejects.toMatchObject({ code: 'ECONNRESET' });
   await expect(read((socket) => socket.write(`${CHUNKED}many\r\n`))).rejects.toThrow('Parse Error');
   const stop = new AbortController();
   const answer = await query((socket) => socket.write(`${CHUNKED}5\r\nhello`), stop);
-  const reading = digestOf((answer as DataAnswer).body);
+  const reading = digestOf((answer as DataResponse).body);
   stop.abort(new Error('enough'));
   await expect(reading).rejects.toThrow('enough');
 });
@@ -185,7 +185,7 @@ test('reuses recycled blocks, but never overwrites a block that the consumer kee
   const { body, recycle } = (await query((socket) => {
     socket.write(`HTTP/1.1 200 OK\r\nContent-Length: ${data.length}\r\n\r\n`);
     socket.write(data);
-  })) as DataAnswer;
+  })) as DataResponse;
   while (body.readableLength < body.readableHighWaterMark) await new Promise((resolve) => setImmediate(resolve));
   const blocks: Uint8Array[] = [];
   const recycled: Uint8Array[] = [];

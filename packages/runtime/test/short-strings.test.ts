@@ -16,10 +16,10 @@ test.for(['x', '"', '\\', '\u0001', 'ä', '😀', '\\u', '"}'])(
       const long = 'a'.repeat(shift) + unit.repeat(3000);
       const short = { name: unit.repeat(255), size: 7, tags: ['', unit] };
       const json = await shortened(JSON.stringify({ long, ...short, [long]: 1 }), 97 + shift);
-      const { long: cut, ...rest } = JSON.parse(json) as { long: string };
+      const { long: truncated, ...rest } = JSON.parse(json) as { long: string };
       expect(rest).toMatchObject(short);
-      expect(long.startsWith(cut.slice(0, -1))).toBe(true);
-      expect(Buffer.byteLength(JSON.stringify(cut))).toBeLessThan(2060);
+      expect(long.startsWith(truncated.slice(0, -1))).toBe(true);
+      expect(Buffer.byteLength(JSON.stringify(truncated))).toBeLessThan(2060);
     }
   },
 );

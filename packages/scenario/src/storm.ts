@@ -138,10 +138,10 @@ export type StormFault =
    * - `slow`: it advertises all chunks, but sends them very slowly.
    */
   | {
-      readonly kind: 'lie';
+      readonly kind: 'malicious';
       readonly host: number;
       readonly atMs: number;
-      readonly lie: 'badChunks' | 'falseHaves' | 'silent' | 'slow';
+      readonly behavior: 'badChunks' | 'falseHaves' | 'silent' | 'slow';
     }
   /** The listed hosts cannot reach the other hosts, the seeders or the Glance store. */
   | { readonly kind: 'partition'; readonly hosts: readonly number[]; readonly atMs: number; readonly untilMs: number }

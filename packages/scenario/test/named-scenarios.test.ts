@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest';
 import { boundOf, expandScenario, loadScenario, scenarioNames } from '../src/index.ts';
-import { expectSound } from './sound-storm.ts';
+import { expectValidStorm } from './valid-storm.ts';
 
 describe('built-in scenarios', () => {
   const names = scenarioNames().map(({ name }) => name);
@@ -8,13 +8,13 @@ describe('built-in scenarios', () => {
   test('include all required benchmark scenarios', () => {
     const displayed = ['same-image', 'fast-origin', 'distinct-snapshots', 'warm-base', 'shelved'];
     displayed.push('unread-image', 'staggered', 'mixed-speed', 'rack-aware', 'killed', 'no-seeder', 'small-image');
-    expect(names).toEqual(expect.arrayContaining([...displayed, 'origin-down', 'liars', 'morning']));
+    expect(names).toEqual(expect.arrayContaining([...displayed, 'origin-down', 'malicious-peers', 'mass-unshelve']));
   });
 
   test.each(names)('scenario %s expands to a valid workload that is identical for the same seed', (name) => {
     const scenario = loadScenario(name);
     const storm = expandScenario(scenario, { seed: 7, nodes: 20 });
-    expectSound(storm);
+    expectValidStorm(storm);
     expect(storm.hosts).toHaveLength(20);
     expect(expandScenario(loadScenario(name), { seed: 7, nodes: 20 })).toEqual(storm);
     const { boundMs } = boundOf(storm);

@@ -15,12 +15,12 @@ export interface SuspendedDeletion {
  * Largest fraction of the seeded images that can go missing from a single listing. Beyond that the seeder deletes none
  * of them, because its Glance account may have lost its role.
  */
-const MAX_MISSING_PART = 0.2;
+const MAX_MISSING_FRACTION = 0.2;
 /**
  * Number of missing images that is always tolerated, because a percentage of a small catalog would be less than one
  * image.
  */
-const ALWAYS_MISSING = 10;
+const MISSING_ALLOWANCE = 10;
 /** Minimum number of non-public images whose simultaneous disappearance suggests that the account has lost its role. */
 const MIN_ROLE_LOSS = 4;
 
@@ -36,12 +36,12 @@ export function findAbsent(
     ({ ref, queuedAtMs, isRequested }) => !refs.has(ref) && !(isRequested && queuedAtMs > wallMs),
   );
   // Other nodes may have cached any image that has a hash, even if this seeder never read it.
-  const isAround = ({ seeded, hash }: WatchedImage): boolean => seeded !== undefined || hash !== undefined;
-  for (const image of missing) if (!isAround(image)) images.delete(image.ref);
-  const absent = missing.filter(isAround);
+  const mayBeCached = ({ seeded, hash }: WatchedImage): boolean => seeded !== undefined || hash !== undefined;
+  for (const image of missing) if (!mayBeCached(image)) images.delete(image.ref);
+  const absent = missing.filter(mayBeCached);
   const suspended = areDeletionsConfirmed
     ? undefined
-    : suspendDeletion(absent, all.filter(isAround), { listed: refs.size });
+    : suspendDeletion(absent, all.filter(mayBeCached), { listed: refs.size });
   // An unlisted image cannot be read even if it still exists, so remove it from the queue.
   for (const image of absent)
     if (image.stage === 'queued')
@@ -64,13 +64,13 @@ function suspendDeletion(
   if (absent.length === 0) return undefined;
   // An empty directory origin may just be an unmounted file system. Glance images, which have a hash, are checked
   // individually before they are deleted.
-  if (listed === 0 && (absent.length > ALWAYS_MISSING || absent.some(({ hash }) => hash === undefined)))
+  if (listed === 0 && (absent.length > MISSING_ALLOWANCE || absent.some(({ hash }) => hash === undefined)))
     return because('the image list is empty');
-  const isOthers = ({ visibility }: WatchedImage): boolean => visibility !== 'public' && visibility !== undefined;
-  const others = known.filter(isOthers).length;
-  if (others >= MIN_ROLE_LOSS && absent.filter(isOthers).length === others)
+  const isNonPublic = ({ visibility }: WatchedImage): boolean => visibility !== 'public' && visibility !== undefined;
+  const others = known.filter(isNonPublic).length;
+  if (others >= MIN_ROLE_LOSS && absent.filter(isNonPublic).length === others)
     return because("all private images have disappeared from the list. Quarry's account may have lost its role");
-  if (absent.length > Math.max(ALWAYS_MISSING, MAX_MISSING_PART * known.length))
-    return because(`more than ${Math.round(MAX_MISSING_PART * 100)}% of all images went missing at the same time`);
+  if (absent.length > Math.max(MISSING_ALLOWANCE, MAX_MISSING_FRACTION * known.length))
+    return because(`more than ${Math.round(MAX_MISSING_FRACTION * 100)}% of all images went missing at the same time`);
   return undefined;
 }

@@ -10,15 +10,15 @@ export function shareOwnerOf({ visibility, owner }: Pick<WatchedImage, 'visibili
 
 /**
  * Whether the seeder can start on an image alongside those it is already reading. Images that no host has requested are
- * read one at a time, and up to `maxAtOnce` requested images run concurrently. Less urgent images do not count toward
+ * read one at a time, and up to `maxConcurrent` requested images run concurrently. Less urgent images do not count toward
  * the limit of a more urgent one, and tenant images never count toward the limit of an operator image.
  */
-export function mayStart(image: WatchedImage, reading: readonly WatchedImage[], maxAtOnce: number): boolean {
+export function mayStart(image: WatchedImage, reading: readonly WatchedImage[], maxConcurrent: number): boolean {
   if (urgencyOf(image) === 0) return reading.every((other) => urgencyOf(other) > 0);
-  const rivals = reading
+  const competing = reading
     .filter((other) => urgencyOf(other) >= urgencyOf(image))
     .filter((other) => shareOwnerOf(image) !== undefined || shareOwnerOf(other) === undefined);
-  return rivals.length < maxAtOnce;
+  return competing.length < maxConcurrent;
 }
 
 /**

@@ -25,7 +25,7 @@ const POSTPONED_MS = 600_000;
 export interface ReadFailure {
   readonly message: string;
   /** Whether the failure was caused by the image itself rather than by the origin or this host. */
-  readonly isItsOwn: boolean;
+  readonly isCausedByImage: boolean;
   /**
    * Whether hosts are waiting and the Glance store has not sent any data. Hosts keep waiting after any number of such
    * failures.
@@ -37,8 +37,8 @@ export interface ReadFailure {
 }
 
 export function afterFailure(image: WatchedImage, failure: ReadFailure): WatchedImage {
-  const { message, isItsOwn, awaitsStore = false, isForbidden, wallMs } = failure;
-  const ownFailures = (image.attempts > 0 ? (image.ownFailures ?? 0) : 0) + Number(isItsOwn);
+  const { message, isCausedByImage, awaitsStore = false, isForbidden, wallMs } = failure;
+  const ownFailures = (image.attempts > 0 ? (image.ownFailures ?? 0) : 0) + Number(isCausedByImage);
   if (ownFailures >= MAX_ATTEMPTS)
     return {
       ...image,
@@ -48,7 +48,7 @@ export function afterFailure(image: WatchedImage, failure: ReadFailure): Watched
       notBeforeMs: 0,
     };
   // Attempts made during a store outage do not count against the reads that follow it.
-  const earlier = image.awaitsStore && isItsOwn ? ownFailures - 1 : image.attempts;
+  const earlier = image.awaitsStore && isCausedByImage ? ownFailures - 1 : image.attempts;
   const attempts = Math.min(MAX_ATTEMPTS - 1, earlier + 1);
   const usualMs = Math.min(MAX_BACK_OFF_MS, FIRST_BACK_OFF_MS * 2 ** (attempts - 1));
   const doHostsWait = awaitsStore || (image.isAwaited && attempts < AWAITED_ATTEMPTS);
@@ -68,9 +68,9 @@ export function afterFailure(image: WatchedImage, failure: ReadFailure): Watched
  * Number of retries after an offer times out. With backoff, this gives a restarting host more than ten minutes to come
  * back.
  */
-export const MAX_LATE_OFFERS = 6;
+export const MAX_OFFER_TIMEOUTS = 6;
 
-export function afterLateOffer(image: WatchedImage, wallMs: number): WatchedImage {
+export function afterOfferTimeout(image: WatchedImage, wallMs: number): WatchedImage {
   const { lateOffers = 0, isAwaited } = image;
   const notBeforeMs = isAwaited ? 0 : wallMs + FIRST_BACK_OFF_MS * 2 ** lateOffers;
   return {

@@ -7,7 +7,7 @@ export interface ReadSlots {
   /** The images currently being read. */
   readonly busy: ReadonlySet<ImageRef>;
   /** See `mayStart`. Default: no limit. */
-  readonly maxAtOnce?: number;
+  readonly maxConcurrent?: number;
   /**
    * Whether to start only images that a download is waiting for, or that can be signed without reading the Glance
    * store.
@@ -18,7 +18,7 @@ export interface ReadSlots {
 }
 
 /** Returns the next image to read from the queued `images`, or undefined if none can start now. */
-export function firstOf(
+export function selectNextImage(
   images: ReadonlyMap<ImageRef, WatchedImage>,
   slots: ReadSlots,
   { wallMs, lastTurn }: Pick<Shares, 'lastTurn'> & { readonly wallMs: number },
@@ -40,10 +40,10 @@ function readingOf(images: ReadonlyMap<ImageRef, WatchedImage>, { busy }: ReadSl
 
 /** Returns the queued images that are eligible to start now, ignoring their individual backoff delays. */
 export function startable(images: ReadonlyMap<ImageRef, WatchedImage>, slots: ReadSlots): WatchedImage[] {
-  const { busy, maxAtOnce = Infinity, isOnlyUrgent = false, expectsOffer } = slots;
+  const { busy, maxConcurrent = Infinity, isOnlyUrgent = false, expectsOffer } = slots;
   const reading = readingOf(images, slots);
   return [...images.values()]
     .filter((image) => !busy.has(image.ref) && (urgencyOf(image) > 0 || !isOnlyUrgent))
     .filter((image) => !followsBase(image, image.baseImage && images.get(image.baseImage)))
-    .filter((image) => !expectsOffer?.(image) && mayStart(image, reading, maxAtOnce));
+    .filter((image) => !expectsOffer?.(image) && mayStart(image, reading, maxConcurrent));
 }

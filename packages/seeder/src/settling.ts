@@ -16,11 +16,11 @@ export interface Settling {
   endList(refs: ReadonlySet<ImageRef>): void;
 }
 
-interface Sighting {
+interface Observation {
   readonly content: string | undefined;
   readonly changedAtMs: number;
   /** When the current series of writes started. */
-  readonly beganAtMs: number;
+  readonly startedAtMs: number;
 }
 
 /** Minimum time that a modified file must remain unchanged before it is read. */
@@ -39,30 +39,30 @@ const LONG_COPY_MS = 3_600_000;
  * already complete.
  */
 export function createSettling(): Settling {
-  const sightings = new Map<ImageRef, Sighting>();
+  const observations = new Map<ImageRef, Observation>();
   let isFirstList = true;
   let dueAtMs: number | undefined;
 
-  const see = ({ ref, content, writtenAtMs = 0 }: ListedImage, wallMs: number): Sighting => {
-    const known = sightings.get(ref);
+  const see = ({ ref, content, writtenAtMs = 0 }: ListedImage, wallMs: number): Observation => {
+    const known = observations.get(ref);
     if (known && known.content === content) return known;
     // The modification time can be in the future if the clocks of this host and the file server differ.
     const changedAtMs = Math.min(writtenAtMs, wallMs);
-    const isNewSpell = !known || changedAtMs - known.changedAtMs > END_OF_WRITES_MS;
+    const isNewWrite = !known || changedAtMs - known.changedAtMs > END_OF_WRITES_MS;
     const firstMs = isFirstList ? Math.min(changedAtMs, wallMs - NEW_FILE_MS) : changedAtMs;
-    const seen = { content, changedAtMs, beganAtMs: isNewSpell ? firstMs : known.beganAtMs };
-    sightings.set(ref, seen);
+    const seen = { content, changedAtMs, startedAtMs: isNewWrite ? firstMs : known.startedAtMs };
+    observations.set(ref, seen);
     return seen;
   };
 
   return {
     reasonToWait(image, wallMs) {
       if (image.writtenAtMs === undefined) return undefined;
-      const { changedAtMs, beganAtMs } = see(image, wallMs);
-      const writingMs = changedAtMs - beganAtMs;
+      const { changedAtMs, startedAtMs } = see(image, wallMs);
+      const writingMs = changedAtMs - startedAtMs;
       // A slow copy can pause for longer, so the required idle time grows with the time spent writing.
       const neededMs = Math.min(MAX_QUIET_MS, Math.max(QUIET_MS, writingMs / 4));
-      const readyAtMs = Math.max(changedAtMs + neededMs, beganAtMs + NEW_FILE_MS);
+      const readyAtMs = Math.max(changedAtMs + neededMs, startedAtMs + NEW_FILE_MS);
       if (wallMs >= readyAtMs) return undefined;
       dueAtMs = Math.min(dueAtMs ?? Infinity, readyAtMs);
       const until = `Quarry will read it once it has been unchanged for ${formatDuration(neededMs)}`;
@@ -78,7 +78,7 @@ export function createSettling(): Settling {
     },
     endList(refs) {
       isFirstList = false;
-      for (const ref of sightings.keys()) if (!refs.has(ref)) sightings.delete(ref);
+      for (const ref of observations.keys()) if (!refs.has(ref)) observations.delete(ref);
     },
   };
 }

@@ -8,10 +8,10 @@ import type { ImageRef } from '@quarry/content';
 import { findAbsent, type SuspendedDeletion } from './absent-images.ts';
 import { evictedFor, followsBase, shareOwnerOf } from './fair-share.ts';
 import { createImageIndex, type ImageIndex } from './image-index.ts';
-import { afterFailure, afterLateOffer, afterPostponement, evaluated, isOutdated } from './image-stage.ts';
+import { afterFailure, afterOfferTimeout, afterPostponement, evaluated, isOutdated } from './image-stage.ts';
 import { MAX_ATTEMPTS, queuedWith } from './image-stage.ts';
 import type { Postponement, ReadFailure } from './image-stage.ts';
-import { firstOf, startable, type ReadSlots } from './next-image.ts';
+import { selectNextImage, startable, type ReadSlots } from './next-image.ts';
 import { createSettling } from './settling.ts';
 import type { WatchPolicy } from './watch-policy.ts';
 import { isPrivate } from './watch-state.ts';
@@ -68,7 +68,7 @@ export interface WatchTable {
   /** Reports that the last host has stopped waiting for the image. */
   left(ref: ImageRef): void;
   /** Reports that hosts did not send an offered image in time. The image is retried after a delay. */
-  late(ref: ImageRef, wallMs: number): void;
+  offerTimedOut(ref: ImageRef, wallMs: number): void;
   /** Returns the next image to read, and records the turn for its project. See `fair-share.ts`. */
   next(wallMs: number, slots: ReadSlots): WatchedImage | undefined;
   /** Reports that another seeder is about to sign the image. The image is retried after a delay. */
@@ -166,14 +166,14 @@ export function createWatchTable(initial: WatchState, policy: WatchPolicy): Watc
       if (known) put({ ...known, backgroundBytes: Math.min(known.imageBytes, (known.backgroundBytes ?? 0) + bytes) });
     },
     noteShelvedOn: (ref, shelvedOn) => change(images.get(ref), { shelvedOn }),
-    late(ref, wallMs) {
+    offerTimedOut(ref, wallMs) {
       const known = queued.get(ref);
-      if (known) put(afterLateOffer(known, wallMs));
+      if (known) put(afterOfferTimeout(known, wallMs));
     },
     left: (ref) => change(queued.get(ref), { isAwaited: false }),
 
     next(wallMs, slots) {
-      const best = firstOf(queued, slots, { wallMs, lastTurn });
+      const best = selectNextImage(queued, slots, { wallMs, lastTurn });
       turns += 1;
       if (best) lastTurn.set(shareOwnerOf(best), turns);
       return best;

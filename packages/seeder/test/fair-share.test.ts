@@ -25,13 +25,13 @@ test('skips empty images, and reads operator images before community images', ()
 });
 
 /** Simulates a seeder working through the table's queue. */
-function queueOf(table: WatchTable, maxAtOnce: number) {
+function queueOf(table: WatchTable, maxConcurrent: number) {
   const reading: WatchedImage[] = [];
   return {
     reading,
     /** Starts every read that is eligible to start. */
     fill: (): void => {
-      const next = () => table.next(0, { busy: new Set(reading.map(({ ref }) => ref)), maxAtOnce });
+      const next = () => table.next(0, { busy: new Set(reading.map(({ ref }) => ref)), maxConcurrent });
       for (let image = next(); image; image = next()) reading.push(image);
     },
     finish: (choice: number): void => {
@@ -45,30 +45,34 @@ test('reads unrequested images one at a time, and never delays a download for th
   const request = fc.constantFrom('await', 'offer', undefined);
   const step = fc.record({ owner, request, finished: fc.option(fc.nat(), { freq: 2 }) });
   fc.assert(
-    fc.property(fc.integer({ min: 1, max: 16 }), fc.array(step, { maxLength: 50, size: 'max' }), (maxAtOnce, steps) => {
-      const table = tableOf([]);
-      const { reading, fill, finish } = queueOf(table, maxAtOnce);
-      for (const [i, { owner, request, finished }] of steps.entries()) {
-        const image = listedImage(`${i}-shelved`, { owner, visibility: owner === 'operator' ? 'public' : 'private' });
-        table.list([image], { isWhole: false, wallMs: 0 });
-        if (request) table.request(image.ref, request);
-        if (finished !== null) finish(finished);
-        fill();
-        const count = (which: (one: WatchedImage) => boolean | undefined) => ({
-          queued: [...table.queued.values()].filter(which).length,
-          read: reading.filter(which).length,
-        });
-        const unrequested = count((one) => urgencyOf(one) === 0);
-        expect(unrequested.read).toBe(Math.min(1, unrequested.queued));
-        for (const { read, queued } of [
-          count((one) => one.isAwaited),
-          count((one) => one.isAwaited && one.owner === 'operator'),
-        ])
-          expect(read).toBeGreaterThanOrEqual(Math.min(maxAtOnce, queued));
-        // Offers, tenant downloads and operator image downloads each have their own limit.
-        expect(reading.length).toBeLessThanOrEqual(3 * maxAtOnce + 1);
-      }
-    }),
+    fc.property(
+      fc.integer({ min: 1, max: 16 }),
+      fc.array(step, { maxLength: 50, size: 'max' }),
+      (maxConcurrent, steps) => {
+        const table = tableOf([]);
+        const { reading, fill, finish } = queueOf(table, maxConcurrent);
+        for (const [i, { owner, request, finished }] of steps.entries()) {
+          const image = listedImage(`${i}-shelved`, { owner, visibility: owner === 'operator' ? 'public' : 'private' });
+          table.list([image], { isWhole: false, wallMs: 0 });
+          if (request) table.request(image.ref, request);
+          if (finished !== null) finish(finished);
+          fill();
+          const count = (which: (one: WatchedImage) => boolean | undefined) => ({
+            queued: [...table.queued.values()].filter(which).length,
+            read: reading.filter(which).length,
+          });
+          const unrequested = count((one) => urgencyOf(one) === 0);
+          expect(unrequested.read).toBe(Math.min(1, unrequested.queued));
+          for (const { read, queued } of [
+            count((one) => one.isAwaited),
+            count((one) => one.isAwaited && one.owner === 'operator'),
+          ])
+            expect(read).toBeGreaterThanOrEqual(Math.min(maxConcurrent, queued));
+          // Offers, tenant downloads and operator image downloads each have their own limit.
+          expect(reading.length).toBeLessThanOrEqual(3 * maxConcurrent + 1);
+        }
+      },
+    ),
   );
 });
 
@@ -92,7 +96,7 @@ test('serves projects round-robin, regardless of how many images each has or whe
 
 test('queues a repeatedly failing image behind all others, regardless of its priority', () => {
   const table = tableOf([listedImage('broken'), ...imagesOf('modest', 1)]);
-  const why = { message: 'stalled', isItsOwn: false, wallMs: 0 };
+  const why = { message: 'stalled', isCausedByImage: false, wallMs: 0 };
   for (let i = 0; i < 2; i++) table.failed(table.next(1e9, IDLE) as WatchedImage, why);
   expect(table.next(1e9, IDLE)?.owner).toBe('modest');
 });
@@ -108,7 +112,7 @@ test.for(Array.from({ length: 30 }, (_, seed) => seed))(
     const tooLarge = listedImage('too-large', { imageBytes: 9000 });
     const table = createWatchTable(emptyState, selectAll);
     /** Simulates one poll and its reads with a 5,000-byte cache. Returns the number of reads. */
-    const pass = (images: readonly ListedImage[]): number => {
+    const poll = (images: readonly ListedImage[]): number => {
       table.list(images, { isWhole: true, wallMs: 0 });
       let reads = 0;
       for (let image = table.next(0, IDLE); image; image = table.next(0, IDLE)) {
@@ -125,8 +129,8 @@ test.for(Array.from({ length: 30 }, (_, seed) => seed))(
       }
       return reads;
     };
-    pass(greedy);
-    const reads = Array.from({ length: 8 }, () => pass([...greedy, ...others, tooLarge]));
+    poll(greedy);
+    const reads = Array.from({ length: 8 }, () => poll([...greedy, ...others, tooLarge]));
     expect(others.map(({ ref }) => table.find(ref)?.stage)).toEqual(others.map(() => 'seeded'));
     expect(reads.at(-1)).toBe(0);
   },

@@ -24,7 +24,7 @@ export interface Host extends TestNode {
 }
 
 export type TestSeeder = ReturnType<typeof createTestSeeder>;
-type Settings = Partial<Pick<SigningDeps, 'cache' | 'catalog' | 'signer' | 'rawImageMaker'>>;
+type Settings = Partial<Pick<SigningDeps, 'cache' | 'catalog' | 'signer' | 'rawImageBuilder'>>;
 
 const SECOND_MS = 1000;
 /** A stalled host responds after this long, so that a seeder without a timeout fails the test instead of hanging it. */

@@ -130,7 +130,7 @@ describe('watch table', () => {
     let wallMs = 0;
     const waits: number[] = [];
     for (let image = table.next(wallMs, IDLE); image; image = table.next(wallMs, IDLE)) {
-      table.failed(image, { message: 'hash mismatch', isItsOwn: true, wallMs });
+      table.failed(image, { message: 'hash mismatch', isCausedByImage: true, wallMs });
       const dueAtMs = table.dueAtMs(IDLE);
       if (dueAtMs === undefined) break;
       expect(table.next(dueAtMs - 1, IDLE)).toBeUndefined();
@@ -152,7 +152,7 @@ describe('watch table', () => {
     table.list([listedImage('a')], { isWhole: true, wallMs: 0 });
     for (let i = 0; i < 100; i += 1) {
       const image = table.next(i * 3_600_000, IDLE);
-      if (image) table.failed(image, { message: '503', isItsOwn: false, wallMs: i * 3_600_000 });
+      if (image) table.failed(image, { message: '503', isCausedByImage: false, wallMs: i * 3_600_000 });
     }
     expect(table.counts().queued).toBe(1);
   });

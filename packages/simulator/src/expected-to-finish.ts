@@ -28,10 +28,10 @@ export function expectedToFinish(storm: Storm): ReadonlySet<number> {
 /** During a graceful shutdown, a seeder waits until this many other hosts have each segment that is still needed. */
 export const LEAVE_HOLDERS = 3;
 /** The longest outage that an unshelve must survive. Outages at most GAP_MS apart count as one. */
-const SOON_MS = 20_000;
+const MAX_OUTAGE_MS = 20_000;
 const GAP_MS = 5_000;
 /** If a host dies this shortly before the seeders shut down, they may not have detected its failure yet. */
-const OVERLOOKED_MS = 10_000;
+const UNDETECTED_FAILURE_MS = 10_000;
 
 interface Interval {
   readonly fromMs: number;
@@ -44,7 +44,7 @@ interface HostFacts {
   /** Times at which the host is killed, in ascending order. */
   readonly killsMs: number[];
   isTorn: boolean;
-  isLiar: boolean;
+  isMalicious: boolean;
 }
 
 interface Facts {
@@ -55,7 +55,7 @@ interface Facts {
 }
 
 function readFaults(storm: Storm): Facts {
-  const hosts = storm.hosts.map((): HostFacts => ({ outages: [], killsMs: [], isTorn: false, isLiar: false }));
+  const hosts = storm.hosts.map((): HostFacts => ({ outages: [], killsMs: [], isTorn: false, isMalicious: false }));
   const partitions: (Interval & { readonly hosts: ReadonlySet<number> })[] = [];
   const originOutages: Interval[] = [];
   let seedersLeave: Facts['seedersLeave'];
@@ -81,8 +81,8 @@ function readFaults(storm: Storm): Facts {
       case 'stall':
         host?.outages.push({ fromMs: fault.atMs, untilMs: until(fault.untilMs) });
         break;
-      case 'lie':
-        if (host) host.isLiar = true;
+      case 'malicious':
+        if (host) host.isMalicious = true;
         break;
       case 'partition':
         partitions.push({ fromMs: fault.atMs, untilMs: until(fault.untilMs), hosts: new Set(fault.hosts) });
@@ -105,11 +105,11 @@ function mustFinish(storm: Storm, facts: Facts, unshelve: StormUnshelve): boolea
   const { host, atMs } = unshelve;
   const self = facts.hosts[host];
   if (self === undefined || atMs >= storm.limitMs) return false;
-  if (self.isLiar || self.killsMs.some((killMs) => killMs >= atMs)) return false;
+  if (self.isMalicious || self.killsMs.some((killMs) => killMs >= atMs)) return false;
   // The unshelve arrives while the host is dead.
   if (self.outages.some(({ fromMs, untilMs }) => self.killsMs.includes(fromMs) && atMs < untilMs)) return false;
 
-  const toStore = cutsBetween(facts, host, undefined);
+  const toStore = partitionsBetween(facts, host, undefined);
   const canReach = (outages: readonly Interval[]): boolean => areShort([...self.outages, ...outages], atMs);
   const mayRead = storm.origin.isReadable && hasReadLeft(storm, facts, host);
   if (mayRead && canReach([...toStore, ...facts.originOutages])) return true;
@@ -117,9 +117,11 @@ function mustFinish(storm: Storm, facts: Facts, unshelve: StormUnshelve): boolea
 
   const holders = storm.hosts.flatMap((_, other) => {
     const holder = facts.hosts[other];
-    if (holder === undefined || holder.isLiar || holder.isTorn) return [];
-    const reaches = canReach(other === host ? [] : [...holder.outages, ...cutsBetween(facts, host, other)]);
-    return reaches ? [{ other, runs: cachedRuns(storm, facts, other, other === host ? atMs : atMs + SOON_MS) }] : [];
+    if (holder === undefined || holder.isMalicious || holder.isTorn) return [];
+    const reaches = canReach(other === host ? [] : [...holder.outages, ...partitionsBetween(facts, host, other)]);
+    return reaches
+      ? [{ other, runs: cachedRuns(storm, facts, other, other === host ? atMs : atMs + MAX_OUTAGE_MS) }]
+      : [];
   });
   const runs = holders.flatMap((holder) => holder.runs);
   return (storm.images[unshelve.image]?.runs ?? []).every((run) => isCovered(run, runs));
@@ -133,7 +135,8 @@ function mustFinish(storm: Storm, facts: Facts, unshelve: StormUnshelve): boolea
 function hasReadLeft(storm: Storm, facts: Facts, host: number): boolean {
   const { budgetReads, seeders } = storm.origin;
   const lost = facts.hosts.filter(
-    ({ outages }, other) => other !== host && !areShort([...outages, ...cutsBetween(facts, host, other)], -Infinity),
+    ({ outages }, other) =>
+      other !== host && !areShort([...outages, ...partitionsBetween(facts, host, other)], -Infinity),
   ).length;
   const share = 1 - (lost + (facts.seedersLeave === undefined ? 0 : seeders)) / (storm.hosts.length + seeders);
   return share > 0.5 || budgetReads * share >= 1;
@@ -143,18 +146,18 @@ function hasReadLeft(storm: Storm, facts: Facts, host: number): boolean {
 function seedersStayFor(storm: Storm, facts: Facts, atMs: number): boolean {
   if (facts.seedersLeave === undefined) return true;
   if (!facts.seedersLeave.isOrderly || atMs >= facts.seedersLeave.atMs) return false;
-  const sinceMs = facts.seedersLeave.atMs - OVERLOOKED_MS;
+  const sinceMs = facts.seedersLeave.atMs - UNDETECTED_FAILURE_MS;
   const lost = storm.hosts.filter((_, index) => {
     const host = facts.hosts[index];
-    if (host === undefined || host.isLiar || host.isTorn) return true;
+    if (host === undefined || host.isMalicious || host.isTorn) return true;
     if (host.killsMs.some((killMs) => killMs >= sinceMs)) return true;
-    return !areShort([...host.outages, ...cutsBetween(facts, index, undefined)], sinceMs);
+    return !areShort([...host.outages, ...partitionsBetween(facts, index, undefined)], sinceMs);
   });
   return lost.length < LEAVE_HOLDERS;
 }
 
 /** Returns the partitions that separate two hosts, or a host and the origin if `other` is undefined. */
-function cutsBetween(facts: Facts, one: number, other: number | undefined): readonly Interval[] {
+function partitionsBetween(facts: Facts, one: number, other: number | undefined): readonly Interval[] {
   return facts.partitions.filter(({ hosts }) => hosts.has(one) !== (other !== undefined && hosts.has(other)));
 }
 
@@ -168,7 +171,7 @@ function areShort(outages: readonly Interval[], sinceMs: number): boolean {
       stretch !== undefined && follows
         ? { fromMs: stretch.fromMs, untilMs: Math.max(stretch.untilMs, untilMs) }
         : { fromMs, untilMs };
-    if (stretch.untilMs - stretch.fromMs > SOON_MS) return false;
+    if (stretch.untilMs - stretch.fromMs > MAX_OUTAGE_MS) return false;
   }
   return true;
 }

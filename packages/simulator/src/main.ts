@@ -108,14 +108,14 @@ function simulateCommand(): Command {
 }
 
 /** Runs `npm run simulate` with these arguments, and returns the exit code. */
-export async function simulateCli(words: readonly string[], context: SimulateContext): Promise<number> {
+export async function simulateCli(args: readonly string[], context: SimulateContext): Promise<number> {
   const { out, err } = context;
   const program = simulateCommand().configureOutput({
     writeOut: (text) => void out.write(text),
     writeErr: (text) => void err.write(text),
   });
   try {
-    program.parse(words, { from: 'user' });
+    program.parse(args, { from: 'user' });
     return await run(program.opts<Flags>(), context);
   } catch (error) {
     return reportError('simulate', error, context);

@@ -5,7 +5,7 @@ import type { ChaosOutcome, ChaosSummary } from './chaos/run-chaos.ts';
 import type { SimulationReport, SimulationResult } from './simulation.ts';
 
 /** The stable fields of the `--json` output, in the order in which they are printed. Other fields may follow them. */
-export const promisedFields: readonly (keyof SimulationReport)[] = [
+export const stableFields: readonly (keyof SimulationReport)[] = [
   'scenario',
   'seed',
   'nodes',
@@ -36,7 +36,7 @@ export function jsonReport(result: SimulationResult, realSeconds: number): Recor
   const report: SimulationReport = { ...result.report, realSeconds };
   const failed = unshelves.filter(({ endedMs, why }) => endedMs === undefined || why !== undefined);
   return {
-    ...Object.fromEntries(promisedFields.map((field) => [field, report[field]])),
+    ...Object.fromEntries(stableFields.map((field) => [field, report[field]])),
     shelved,
     regives,
     events,

@@ -49,7 +49,7 @@ export type InvariantName =
   | 'budgetExceeded'
   | 'tooManyReads'
   | 'linkExceeded'
-  | 'tooManyCopies'
+  | 'amplificationExceeded'
   | 'unfinished'
   | 'failed'
   | 'hung';

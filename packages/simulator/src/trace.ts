@@ -147,7 +147,7 @@ export function createTraceWriter(places: readonly string[], write: (text: strin
       if (isClosed) return;
       isClosed = true;
       const endNs = atMs === undefined ? lastNs : nsOf(atMs);
-      for (const id of open.keys()) end(endNs, id, { isPartitioned: true });
+      for (const id of open.keys()) end(endNs, id, { isUnfinished: true });
       write(isFirst ? '[]\n' : '\n]\n');
     },
   };

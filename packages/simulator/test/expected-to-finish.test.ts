@@ -42,7 +42,7 @@ describe('expectedToFinish', () => {
   });
 
   test('does not require an unshelve on a malicious host to finish', () => {
-    expect(withFaults({ kind: 'lie', host: 2, atMs: 0, lie: 'falseHaves' })).toEqual([0, 1]);
+    expect(withFaults({ kind: 'malicious', host: 2, atMs: 0, behavior: 'falseHaves' })).toEqual([0, 1]);
   });
 
   test('requires an unshelve to finish after a short stall or partition, but not after a long or permanent one', () => {
@@ -53,14 +53,14 @@ describe('expectedToFinish', () => {
       [1, 2],
       [1, 2],
     ]);
-    const cut = (untilMs: number): number[] => withFaults({ kind: 'partition', hosts: [0, 1], atMs: 0, untilMs });
-    expect([cut(15_000), cut(Infinity)]).toEqual([[0, 1, 2], [2]]);
+    const partition = (untilMs: number): number[] => withFaults({ kind: 'partition', hosts: [0, 1], atMs: 0, untilMs });
+    expect([partition(15_000), partition(Infinity)]).toEqual([[0, 1, 2], [2]]);
   });
 
   test('does not require an unshelve to finish if its host is partitioned repeatedly with no time to recover', () => {
-    const cut = (atMs: number): StormFault => ({ kind: 'partition', hosts: [0], atMs, untilMs: atMs + 12_000 });
-    expect(withFaults(cut(0), cut(13_000))).toEqual([1, 2]);
-    expect(withFaults(cut(0), cut(40_000))).toEqual([0, 1, 2]);
+    const partition = (atMs: number): StormFault => ({ kind: 'partition', hosts: [0], atMs, untilMs: atMs + 12_000 });
+    expect(withFaults(partition(0), partition(13_000))).toEqual([1, 2]);
+    expect(withFaults(partition(0), partition(40_000))).toEqual([0, 1, 2]);
   });
 
   test('does not require unshelves to finish if Glance is the only source and stays down', () => {
@@ -76,8 +76,8 @@ describe('expectedToFinish', () => {
     const reads = (budgetReads: number, ...faults: StormFault[]): number[] =>
       noSeeder({ origin: { ...origin, seeders: 0, isReadable: true, budgetReads }, faults });
     expect(reads(1, { kind: 'kill', host: 0, atMs: 10 })).toEqual([1, 2]);
-    const cut: StormFault = { kind: 'partition', hosts: [1, 2], atMs: 0, untilMs: Infinity };
-    expect([reads(2, cut), reads(3, cut), reads(Infinity, cut)]).toEqual([[], [0], [0]]);
+    const partition: StormFault = { kind: 'partition', hosts: [1, 2], atMs: 0, untilMs: Infinity };
+    expect([reads(2, partition), reads(3, partition), reads(Infinity, partition)]).toEqual([[], [0], [0]]);
   });
 
   test('requires unshelves to finish after a graceful seeder shutdown if at most two hosts are lost, but not after a seeder crash', () => {
@@ -89,7 +89,7 @@ describe('expectedToFinish', () => {
       withFaults(
         leave(true),
         { kind: 'kill', host: 0, atMs: 200 },
-        { kind: 'lie', host: 1, atMs: 0, lie: 'badChunks' },
+        { kind: 'malicious', host: 1, atMs: 0, behavior: 'badChunks' },
       ),
     ).toEqual([2]);
     const three = [0, 1, 3].map((host): StormFault => ({ kind: 'kill', host, atMs: 200 }));
@@ -112,7 +112,7 @@ describe('expectedToFinish', () => {
     const restart = (tornChunks: number): StormFault => ({ kind: 'restart', host: 1, atMs: 5000, tornChunks });
     expect(held({ kind: 'kill', host: 1, atMs: 5 }, restart(0))).toEqual([0]);
     expect(held({ kind: 'kill', host: 1, atMs: 5 }, restart(2))).toEqual([]);
-    expect(held({ kind: 'lie', host: 2, atMs: 5, lie: 'badChunks' })).toEqual([]);
+    expect(held({ kind: 'malicious', host: 2, atMs: 5, behavior: 'badChunks' })).toEqual([]);
     expect(held({ kind: 'partition', hosts: [0, 1], atMs: 5, untilMs: Infinity })).toEqual([]);
     expect(held({ kind: 'partition', hosts: [0, 1, 2], atMs: 5, untilMs: Infinity })).toEqual([0]);
   });

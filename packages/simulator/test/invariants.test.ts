@@ -26,7 +26,7 @@ describe('invariant checks', () => {
     const storm = evenStorm(3, {
       origin: { seeders: 0 },
       holdings: [{ host: 0, run: { pack: 0, firstChunk: 0, chunkCount: 1024 } }],
-      faults: [{ kind: 'lie', host: 0, atMs: 0, lie: 'badChunks' }],
+      faults: [{ kind: 'malicious', host: 0, atMs: 0, behavior: 'badChunks' }],
     });
     const { report, broken } = await run(storm, { skipsVerification: true });
     expect([report.badChunksAccepted, report.invariantsBroken, broken.length]).toEqual([2048, 2048, 21]);
@@ -63,7 +63,7 @@ describe('invariant checks', () => {
       ...notice,
       assigned: notice.assigned.map((one) => ({ ...one, source: undefined })),
     }));
-    expect(names(await run(storm, toOrigin))).toEqual(['tooManyCopies']);
+    expect(names(await run(storm, toOrigin))).toEqual(['amplificationExceeded']);
   });
 
   test('detects a download that fails although it was expected to finish', async () => {
@@ -75,7 +75,7 @@ describe('invariant checks', () => {
   });
 
   test('detects a download that hangs, whether or not it was expected to finish', async () => {
-    const stringsAlong = (scheduler: Scheduler): Scheduler => {
+    const neverAssigns = (scheduler: Scheduler): Scheduler => {
       const notices = new Map<Parameters<Scheduler['leave']>[0], SegmentNotice>();
       return {
         ...scheduler,
@@ -84,10 +84,10 @@ describe('invariant checks', () => {
       };
     };
     const limitMs = 100_000;
-    expect(names(await run(evenStorm(2, { limitMs }), { wrapScheduler: stringsAlong }))).toEqual(['unfinished']);
-    const hopeless = evenStorm(2, { limitMs, origin: { seeders: 0 } });
-    expect(names(await run(hopeless, { wrapScheduler: stringsAlong }))).toEqual(['hung']);
-    expect(names(await run(hopeless))).toEqual([]);
+    expect(names(await run(evenStorm(2, { limitMs }), { wrapScheduler: neverAssigns }))).toEqual(['unfinished']);
+    const withoutSource = evenStorm(2, { limitMs, origin: { seeders: 0 } });
+    expect(names(await run(withoutSource, { wrapScheduler: neverAssigns }))).toEqual(['hung']);
+    expect(names(await run(withoutSource))).toEqual([]);
   });
 });
 

@@ -63,7 +63,7 @@ describe('trace writer', () => {
       writer.begin(1, 0, 'unshelve', 'vm');
       writer.mark(5, 0, 'decision', 'hedge');
     });
-    expect(events.find(({ ph }) => ph === 'X')).toMatchObject({ ts: 1000, dur: 4000, args: { isPartitioned: true } });
+    expect(events.find(({ ph }) => ph === 'X')).toMatchObject({ ts: 1000, dur: 4000, args: { isUnfinished: true } });
     expect(events.find(({ ph }) => ph === 'i')).toMatchObject({ name: 'hedge', ts: 5000, s: 't' });
   });
 

@@ -17,11 +17,11 @@ import {
 } from '@quarry/scenario';
 import type { CommandContext, Storm } from '@quarry/scenario';
 import { Command, Option } from 'commander';
-import type { Contestant } from './contestant.ts';
-import { createAria2 } from './contestants/aria2.ts';
-import { createDirect } from './contestants/direct.ts';
-import { createQuarry } from './contestants/quarry.ts';
-import { untilDisk } from './contestants/until-disk.ts';
+import type { DownloadMethod } from './download-method.ts';
+import { createAria2 } from './methods/aria2.ts';
+import { createDirect } from './methods/direct.ts';
+import { createQuarry } from './methods/quarry.ts';
+import { untilDisk } from './methods/until-disk.ts';
 import { monthCli } from './month/month-cli.ts';
 import { textReport } from './run/reports.ts';
 import { runLoadTest } from './run/run-load-test.ts';
@@ -40,7 +40,7 @@ interface LoadTestOptions {
   /** Bytes per second, or `file` to use the rate from the scenario file. */
   readonly link: number | 'file';
   readonly scale: number;
-  readonly against: readonly Contestant[];
+  readonly against: readonly DownloadMethod[];
   /**
    * When an unshelve counts as finished: the gateway has sent the last byte, `quarry fetch` has exited, or the disk is
    * ready.
@@ -54,21 +54,21 @@ interface LoadTestOptions {
 }
 
 /** The download methods that `--against` accepts. Quarry always runs. */
-export const otherContestants: readonly Contestant[] = [createAria2(), createDirect()];
-const otherNames = `${otherContestants.map(({ name }) => name).join(', ')}, or all`;
+export const otherMethods: readonly DownloadMethod[] = [createAria2(), createDirect()];
+const otherNames = `${otherMethods.map(({ name }) => name).join(', ')}, or all`;
 
 const LINK = '20Mbit/s';
 const SCALE = '1/32';
 /** Option defaults that apply when `--scenario` is not given. */
 const MISSION: Partial<LoadTestOptions> = {
-  scenario: 'mission',
+  scenario: 'reference-cloud',
   until: 'disk',
   against: against('direct'),
   report: 'load-test-report.html',
 };
 
 const text = `
-Without --scenario, the load test runs "--scenario mission --until disk --against direct": 25 hosts shelve 300 instances,
+Without --scenario, the load test runs "--scenario reference-cloud --until disk --against direct": 25 hosts shelve 300 instances,
 which are then unshelved on other hosts, first with Quarry and then directly from Glance. This requires 5 GiB of memory,
 15 GiB of disk space and two CPU cores. It prints the URL of a live console and writes a report to load-test-report.html.
 
@@ -130,15 +130,15 @@ function loadTestCommand(): Command {
 }
 
 /** Runs `npm run storm` with the given arguments and returns the exit code. */
-export async function loadTestCli(words: readonly string[], context: CommandContext): Promise<number> {
-  if (words[0] === 'month') return await monthCli(words.slice(1), context);
+export async function loadTestCli(args: readonly string[], context: CommandContext): Promise<number> {
+  if (args[0] === 'month') return await monthCli(args.slice(1), context);
   const { out, err } = context;
   const program = loadTestCommand().configureOutput({
     writeOut: (written) => void out.write(written),
     writeErr: (written) => void err.write(written),
   });
   try {
-    program.parse(words, { from: 'user' });
+    program.parse(args, { from: 'user' });
     if (program.getOptionValue('scenario') === undefined)
       for (const [name, value] of Object.entries(MISSION))
         if (program.getOptionValueSource(name) !== 'cli') program.setOptionValue(name, value);
@@ -170,12 +170,12 @@ async function run(options: LoadTestOptions, context: CommandContext): Promise<n
   }
   const chosen = [createQuarry(undefined, options.until === 'file' ? 'file' : 'gateway'), ...options.against];
   const recordings = new Map<string, Recording>();
-  const contestants = (options.until === 'disk' ? chosen.map(untilDisk) : chosen).map((contestant) =>
-    watched(contestant, report === undefined ? undefined : recordings),
+  const methods = (options.until === 'disk' ? chosen.map(untilDisk) : chosen).map((method) =>
+    watched(method, report === undefined ? undefined : recordings),
   );
   if (logs !== undefined) await mkdir(logs, { recursive: true }).catch(cannotWrite(logs));
   const result = await onSite(storm, { ...deps, until: options.until, isCompressed }, (site) =>
-    runLoadTest(site, { contestants, logs: logs && resolve(logs) }),
+    runLoadTest(site, { methods, logs: logs && resolve(logs) }),
   );
   const code = await print(result, textReport(result), isGood(result));
   if (report !== undefined) {
@@ -197,10 +197,10 @@ function isEachDownloadNew(storm: Storm): boolean {
   return new Set(unshelves.map(({ host, image }) => `${host} ${image}`)).size === unshelves.length;
 }
 
-function against(value: string): readonly Contestant[] {
-  if (value === 'all') return otherContestants;
+function against(value: string): readonly DownloadMethod[] {
+  if (value === 'all') return otherMethods;
   return [...new Set(value.split(',').map((name) => name.trim()))].map((wanted) => {
-    const found = otherContestants.find(({ name }) => name === wanted);
+    const found = otherMethods.find(({ name }) => name === wanted);
     if (found) return found;
     throw new LoadTestError(
       'STORM_BAD_ARGUMENT',

@@ -8,7 +8,7 @@ import { checkMachine } from './check-machine.ts';
 import { harnessPrefix, stalePrefixes, whyNoTestNetwork } from './network/namespaces.ts';
 import { createTestNetwork } from './network/test-network.ts';
 import type { TestNetwork } from './network/test-network.ts';
-import { withFiles } from './played-storm.ts';
+import { withFiles } from './workload.ts';
 import { makeSourceImages } from './source-images.ts';
 import type { SourceImages, LoadTestMode } from './source-images.ts';
 import { LoadTestError } from './load-test-error.ts';
@@ -40,7 +40,7 @@ const PROGRESS_MS = 20_000;
 export async function onSite<T>(
   storm: Storm,
   deps: LoadTestMode & { readonly clock: Clock; readonly line: ProgressLine; readonly signal: AbortSignal },
-  play: (site: Site) => Promise<T>,
+  run: (site: Site) => Promise<T>,
 ): Promise<T> {
   const { clock, line, signal, until, isCompressed } = deps;
   const why = whyNoTestNetwork();
@@ -70,12 +70,12 @@ export async function onSite<T>(
     const mode = { until, isCompressed };
     await checkMachine(storm, mode, directory);
     note(`creating ${storm.images.length} images and a network of ${storm.hosts.length} hosts`);
-    const onMade = (count: number): void => progress(`created ${count} of ${storm.images.length} images`);
-    const options = { ...mode, directory: join(directory, 'images'), seed: storm.seed, signal, onMade };
+    const onCreated = (count: number): void => progress(`created ${count} of ${storm.images.length} images`);
+    const options = { ...mode, directory: join(directory, 'images'), seed: storm.seed, signal, onCreated };
     const images = await makeSourceImages(storm, options);
     const network = await createTestNetwork({ clock, lifecycle, note }, { storm, signal });
     const tools = { directory, clock, lifecycle, signal, note, progress };
-    return await play({ ...mode, ...tools, storm: withFiles(storm, images.files), images, network });
+    return await run({ ...mode, ...tools, storm: withFiles(storm, images.files), images, network });
   } finally {
     line.end();
     await cleanUp(lifecycle, note);

@@ -59,12 +59,12 @@ export interface SourceImagesOptions extends LoadTestMode, Abortable {
   /** A 32-bit integer. */
   readonly seed: number;
   /** Called with the number of images created so far. */
-  readonly onMade?: (count: number) => void;
+  readonly onCreated?: (count: number) => void;
 }
 
 const CHUNK = limits.fixedChunkBytes;
 const CHUNKS_PER_WRITE = 16;
-const IMAGES_AT_ONCE = 4;
+const CONCURRENT_IMAGES = 4;
 
 /** Returns the index of a snapshot's base image, which is the first earlier image that shares chunks with it. */
 export function baseOf({ images }: Storm, image: number): number | undefined {
@@ -80,12 +80,12 @@ export function chunksOf(runs: readonly StormRun[] = []): number {
 export async function makeSourceImages(storm: Storm, options: SourceImagesOptions): Promise<SourceImages> {
   await mkdir(options.directory, { recursive: true });
   const make = (storm.content === 'ext4' ? createExt4Maker : createRandomMaker)(storm, options);
-  const slots = createSemaphore(IMAGES_AT_ONCE);
+  const slots = createSemaphore(CONCURRENT_IMAGES);
   const failed = new AbortController();
-  let made = 0;
+  let created = 0;
   const making = storm.images.map(async ({ name }, image) => {
     const file = await slots.run(() => make(image, name, join(options.directory, `${name}.img`)), failed);
-    options.onMade?.((made += 1));
+    options.onCreated?.((created += 1));
     return file;
   });
   const files = await Promise.all(making).catch(async (error: unknown) => {
@@ -110,7 +110,7 @@ type Maker = (image: number, name: string, path: string) => Promise<SourceImage>
 
 /** Creates images with random content. Raw images with identical chunks are hard links to one file. */
 function createRandomMaker(storm: Storm, options: SourceImagesOptions): Maker {
-  const made = new Map<string, Promise<SourceImage>>();
+  const created = new Map<string, Promise<SourceImage>>();
   return async (image, name, path) => {
     const runs = storm.images[image]?.runs ?? [];
     const write = async (): Promise<SourceImage> => ({ name, path, ...(await writeRuns(path, runs, options)) });
@@ -118,8 +118,8 @@ function createRandomMaker(storm: Storm, options: SourceImagesOptions): Maker {
     if (baseImage !== undefined) return await toSnapshot(await write(), baseImage, options);
     if (options.isCompressed) return (await toCompressed(await write(), options)).file;
     const key = JSON.stringify(runs);
-    const first = made.get(key) ?? write();
-    made.set(key, first);
+    const first = created.get(key) ?? write();
+    created.set(key, first);
     const same = await first;
     if (same.path !== path) await link(same.path, path);
     return { ...same, name, path };
@@ -181,8 +181,8 @@ async function toQcow2(raw: RawDisk, flags: readonly string[], { signal }: Abort
  */
 async function countWrongDiskBytes(source: SourceImage, disk: string, { signal }: Abortable): Promise<number> {
   const format = source.md5 === undefined ? 'raw' : 'qcow2';
-  const succeeds = (...words: readonly string[]): Promise<boolean> =>
-    runToEnd(['qemu-img', ...words], { signal }).then(
+  const succeeds = (...args: readonly string[]): Promise<boolean> =>
+    runToEnd(['qemu-img', ...args], { signal }).then(
       () => true,
       () => {
         signal.throwIfAborted();

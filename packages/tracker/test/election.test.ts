@@ -42,7 +42,7 @@ describe('tracker election', () => {
     ];
     await clock.advance(5000);
     const silent = new Set<string>();
-    networks.isCut = (x, y) => silent.has(x) || silent.has(y);
+    networks.isPartitioned = (x, y) => silent.has(x) || silent.has(y);
     for (const next of ['s2', 'a']) {
       const lost = hosts.shift() as LocalHost;
       if (how === 'killed') lost.kill();
@@ -155,10 +155,10 @@ describe('tracker election', () => {
     const hosts = [start('s', { role: 'seeder' }), ...Array.from('abcd').map((name) => start(name))];
     await clock.advance(5000);
     const isRemote = (name: string): boolean => 'cd'.includes(name);
-    networks.isCut = (x, y) => isRemote(x) !== isRemote(y);
+    networks.isPartitioned = (x, y) => isRemote(x) !== isRemote(y);
     await clock.advance(30_000);
     expect(hosts.map(({ peer }) => shareOf(peer))).toEqual([0.6, 0, 0, 0.4, 0]);
-    networks.isCut = () => false;
+    networks.isPartitioned = () => false;
     await clock.advance(15_000);
     expect(trackersOf(hosts)).toEqual(['s']);
     expect(shareOf('s')).toBe(1);
@@ -176,7 +176,7 @@ describe('tracker election', () => {
         for (const { remote, restarted } of steps) {
           for (const name of restarted) hosts.get(name)?.close();
           await clock.advance(1000);
-          networks.isCut = (x, y) => remote.includes(x) !== remote.includes(y);
+          networks.isPartitioned = (x, y) => remote.includes(x) !== remote.includes(y);
           for (const name of restarted) hosts.set(name, launch(name));
           await clock.advance(15_000);
           expect([...hosts.keys()].reduce((sum, name) => sum + shareOf(name), 0)).toBeLessThan(1.001);
@@ -195,7 +195,7 @@ describe('tracker election', () => {
     await clock.advance(700_000);
     start('b');
     await clock.advance(5000);
-    networks.isCut = () => true;
+    networks.isPartitioned = () => true;
     await clock.advance(15_000);
     expect([shareOf('s'), shareOf('b')]).toEqual([1 / 3, 1 / 3]);
     expelled.add('a');
@@ -213,9 +213,9 @@ describe('a second seeder', () => {
   test('learns the offline hosts from the first seeder on takeover, and ignores hosts invented by a node', async () => {
     const { clock, networks, start, shareOf } = createCluster();
     start('t', { role: 'seeder' });
-    const [a, ...away] = ['a', 'b', 'c', 'd'].map((name) => start(name));
+    const [a, ...offline] = ['a', 'b', 'c', 'd'].map((name) => start(name));
     await clock.advance(5000);
-    for (const host of away) host.close();
+    for (const host of offline) host.close();
     start('s', { role: 'seeder' });
     await clock.advance(10_000);
     const member = memberOf('invented', 'node');
@@ -223,7 +223,7 @@ describe('a second seeder', () => {
     send?.({ member, wallMs: 0, isOther: true });
     await clock.advance(1000);
     expect(shareOf('s')).toBe(3 / 6);
-    networks.isCut = () => true;
+    networks.isPartitioned = () => true;
     await clock.advance(15_000);
     expect(shareOf('a')).toBe(1 / 6);
   });

@@ -95,11 +95,14 @@ test.each([
   'honors prolonged reports that an image is spreading only from a seeder (tracker is a %s: %s)',
   async (role, isTrustedHost) => {
     const { add, start, clock } = createFetchCluster();
-    const liar = add('a', { role });
+    const attacker = add('a', { role });
     const notice = { cancelled: [], assigned: [], unavailable: [], isSpreading: true };
-    liar.tracker.serve(segmentChannel, (context) => ({ update() {}, tick: () => context.send('b' as PeerId, notice) }));
-    liar.start();
-    const { fetcher } = await start('b', { bootstrap: [liar.peer] });
+    attacker.tracker.serve(segmentChannel, (context) => ({
+      update() {},
+      tick: () => context.send('b' as PeerId, notice),
+    }));
+    attacker.start();
+    const { fetcher } = await start('b', { bootstrap: [attacker.peer] });
     await clock.advance(4000);
     let lastMs = 0;
     watch(fetcher.fetch(chunksFrom(0, 8), { onSpread: () => void (lastMs = clock.now()) }));

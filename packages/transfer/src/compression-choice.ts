@@ -10,7 +10,7 @@ export interface SendConditions {
    * The number of responses being sent, including this one. They may share a CPU core, so each compression delays all
    * of them.
    */
-  readonly sendingAnswers: number;
+  readonly sendingResponses: number;
 }
 
 /** Disk images typically compress by 2.7x. */
@@ -29,8 +29,8 @@ const URGENT_FRAME_MS = 50;
  * @param savedShare the fraction of the uncompressed size that compression saves, at most 1
  */
 export function isWorthCompressing(conditions: SendConditions, savedShare: number): boolean {
-  const { waitMsPerByte, compressMsPerByte, sendingAnswers } = conditions;
-  return savedShare * waitMsPerByte > compressMsPerByte * (sendingAnswers + DECODING_SHARE);
+  const { waitMsPerByte, compressMsPerByte, sendingResponses } = conditions;
+  return savedShare * waitMsPerByte > compressMsPerByte * (sendingResponses + DECODING_SHARE);
 }
 
 /** The number of records to send uncompressed after `misses` consecutive attempts saved too little. */

@@ -21,7 +21,7 @@ const GRACE_MS = 2000;
 const GRANT_MS = 10_000;
 
 /** The main thread's state for a response to another host. */
-export interface Answer {
+export interface SegmentResponse {
   readonly id: number;
   readonly peer: PeerId;
   readonly client: Client;
@@ -44,22 +44,22 @@ type CachedSegment = Omit<GrantedSegment, 'arriving'>;
 /**
  * Waits until the next chunk can be served, then sends the thread a grant. Resolves when the thread returns the grant.
  */
-export async function grantChunks(deps: GrantDeps, answer: Answer, answered: number): Promise<void> {
+export async function grantChunks(deps: GrantDeps, response: SegmentResponse, servedChunks: number): Promise<void> {
   const { cache } = deps;
-  const { chunks, request } = answer;
-  const { descriptor, isFinal } = await untilAnswerable(deps, answer, chunks[answered] ?? 0);
+  const { chunks, request } = response;
+  const { descriptor, isFinal } = await untilServable(deps, response, chunks[servedChunks] ?? 0);
   const send = (segment: CachedSegment | undefined, recalled?: AbortSignal): Promise<void> =>
-    sendGrant(deps, answer, segment, recalled);
+    sendGrant(deps, response, segment, recalled);
   const present = descriptor && cache.present(request.pack);
   if (!descriptor || !present) return await send(undefined);
 
   const run = segmentChunks(descriptor.chunkCount, request.segment);
   const segment = { layout: layoutOf(descriptor, run), isChecked: request.isChecked, isFinal, file: undefined };
-  const cached = chunks.slice(answered).filter((chunk) => hasChunk(present, run.first + chunk));
+  const cached = chunks.slice(servedChunks).filter((chunk) => hasChunk(present, run.first + chunk));
   if (cached.length === 0) return await send(segment);
   const read = (file: ChunkFile, { signal }: { readonly signal: AbortSignal }) => send({ ...segment, file }, signal);
   if (await deps.files.read(request.pack, run, read)) return;
-  await dropDamaged(deps, answer, cached);
+  await dropDamaged(deps, response, cached);
   await send({ ...segment, isFinal: true });
 }
 
@@ -69,12 +69,12 @@ export async function grantChunks(deps: GrantDeps, answer: Answer, answered: num
  */
 function sendGrant(
   { arrivals, clock }: GrantDeps,
-  answer: Answer,
+  response: SegmentResponse,
   cached: CachedSegment | undefined,
   recalled: AbortSignal | undefined,
 ): Promise<void> {
-  if (answer.ended.signal.aborted) return Promise.resolve();
-  const { id, chunks, request, client, counted } = answer;
+  if (response.ended.signal.aborted) return Promise.resolve();
+  const { id, chunks, request, client, counted } = response;
   const relayed = cached && arrivals.streams.get(segmentKey(request.pack, request.segment))?.relayed;
   const returned = Promise.withResolvers<void>();
   const recall = (): void => client.thread.send({ kind: 'recall', id });
@@ -84,8 +84,8 @@ function sendGrant(
   };
   const cancelTimer = clock.after(GRANT_MS, recall);
   relayed?.recalls.add(recallFile);
-  answer.returnGrant = () => {
-    answer.returnGrant = undefined;
+  response.returnGrant = () => {
+    response.returnGrant = undefined;
     cancelTimer();
     relayed?.recalls.delete(recallFile);
     recalled?.removeEventListener('abort', recall);
@@ -104,21 +104,21 @@ function sendGrant(
  * descriptor is undefined if the pack is unknown or the peer is not allowed to read it. Both cases take the same time,
  * so the peer cannot distinguish them.
  */
-async function untilAnswerable(
+async function untilServable(
   deps: GrantDeps,
-  answer: Answer,
+  response: SegmentResponse,
   chunk: number,
 ): Promise<{ readonly descriptor: PackDescriptor | undefined; readonly isFinal: boolean }> {
   const { cache, arrivals, clock } = deps;
-  const { peer, request, chunks } = answer;
+  const { peer, request, chunks } = response;
   const { pack, segment } = request;
   const graceMs = request.skipsMissing ? 0 : GRACE_MS;
   for (;;) {
     if (!deps.admits(peer)) throw new RangeError('the peer is not allowed to read from this host');
-    const descriptor = mayRead(deps, answer) ? (answer.descriptor ?? (await cache.findPack(pack))) : undefined;
+    const descriptor = mayRead(deps, response) ? (response.descriptor ?? (await cache.findPack(pack))) : undefined;
     let isArriving = false;
     if (descriptor) {
-      answer.descriptor = descriptor;
+      response.descriptor = descriptor;
       const { first, count } = segmentChunks(descriptor.chunkCount, segment);
       if (segment >= segmentCount(descriptor.chunkCount) || (chunks.at(-1) ?? 0) >= count)
         throw new RangeError('the request refers to chunks that do not exist');
@@ -126,21 +126,21 @@ async function untilAnswerable(
       const stream = present && arrivals.streams.get(segmentKey(pack, segment));
       const isWanted = stream?.relayed?.file.target.isWanted;
       isArriving = stream !== undefined && hasChunk(stream.chunks, first + chunk) && isWanted?.[chunk] !== 0;
-      if (isArriving) answer.graceEndMs = undefined;
+      if (isArriving) response.graceEndMs = undefined;
       if ((present && hasChunk(present, first + chunk)) || (isArriving && isWanted))
         return { descriptor, isFinal: false };
     }
     let leftMs = GRANT_MS;
     if (!isArriving) {
-      answer.graceEndMs ??= clock.now() + graceMs;
-      leftMs = answer.graceEndMs - clock.now();
+      response.graceEndMs ??= clock.now() + graceMs;
+      leftMs = response.graceEndMs - clock.now();
     }
     if (leftMs <= 0) return { descriptor, isFinal: true };
-    await arrivals.changed(pack, leftMs, { signal: answer.ended.signal });
+    await arrivals.changed(pack, leftMs, { signal: response.ended.signal });
   }
 }
 
-function mayRead({ cache, self }: GrantDeps, { peer, request }: Answer): boolean {
+function mayRead({ cache, self }: GrantDeps, { peer, request }: SegmentResponse): boolean {
   const access = cache.access(request.pack);
   if (access?.kind !== 'secret') return access?.kind === 'open';
   return checkPackProof(request.proof, access.secret, { requester: peer, server: self });
@@ -149,17 +149,17 @@ function mayRead({ cache, self }: GrantDeps, { peer, request }: Answer): boolean
 /** Drops damaged chunks of the response's segment from the cache. `chunks` are relative to the start of the segment. */
 export async function dropDamaged(
   { cache, logger }: GrantDeps,
-  answer: Answer,
+  response: SegmentResponse,
   chunks: readonly number[],
 ): Promise<void> {
-  const { descriptor, request } = answer;
+  const { descriptor, request } = response;
   if (!descriptor) return;
   const { first } = segmentChunks(descriptor.chunkCount, request.segment);
   const damaged = createChunkSet(descriptor.chunkCount);
   for (const chunk of chunks) addChunk(damaged, first + chunk);
-  if (!answer.hasDamage)
+  if (!response.hasDamage)
     logger.warn('dropped cached chunks that are damaged or whose file has changed', { pack: request.pack });
-  answer.hasDamage = true;
+  response.hasDamage = true;
   await cache.dropChunks(request.pack, damaged).catch((error: unknown) => {
     logger.warn('cannot persist the removal of damaged chunks', { pack: request.pack, error: errorCode(error) });
   });

@@ -30,9 +30,9 @@ export async function probeSource(
   let outcome = endpoints.length > 0 ? await run(endpoints) : 'unreachable';
   if (outcome === 'complete') return 'ok';
   if (outcome === 'unreachable') {
-    const late = new AbortController();
-    const cancel = deps.clock.after(PROBE_OPEN_MS, () => late.abort());
-    const port = await openLibp2p(deps, source, AbortSignal.any([signal, late.signal])).finally(cancel);
+    const timeout = new AbortController();
+    const cancel = deps.clock.after(PROBE_OPEN_MS, () => timeout.abort());
+    const port = await openLibp2p(deps, source, AbortSignal.any([signal, timeout.signal])).finally(cancel);
     if (signal.aborted) port?.close();
     else if (port) outcome = await run(port, port);
   }

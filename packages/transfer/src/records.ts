@@ -21,7 +21,7 @@ export const ABSENT = 3;
 export const BLOCK_BYTES: number = 256 * 1024;
 
 /** An empty request raises the current response to urgent priority. It has no response of its own. */
-export const PRIORITISE: Uint8Array = new Uint8Array(LENGTH_BYTES);
+export const PRIORITIZE: Uint8Array = new Uint8Array(LENGTH_BYTES);
 
 /** A one-byte request is a probe. The byte specifies the response size, in units that nearly fill a standard packet. */
 const PROBE_UNIT_BYTES = 1400;
@@ -33,7 +33,7 @@ const MAX_PROBE_UNITS = 47;
 export const PROBE_UNITS: readonly number[] = [1, 6, MAX_PROBE_UNITS];
 
 /** The size of the response to a probe, which consists of zeros rather than records. */
-export function probeAnswerBytes(units: number): number {
+export function probeResponseBytes(units: number): number {
   return 1 + PROBE_UNIT_BYTES * Math.min(units, MAX_PROBE_UNITS);
 }
 

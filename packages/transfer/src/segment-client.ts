@@ -82,11 +82,11 @@ export function createSegmentClient(deps: ClientDeps): SegmentClient {
         stream,
         done.catch(() => {}), // the error is delivered to the caller
       );
-      const prioritise = (): void => {
+      const prioritize = (): void => {
         stream.isUrgent = true;
-        stream.job?.thread.send({ kind: 'prioritise', id: stream.job.id });
+        stream.job?.thread.send({ kind: 'prioritize', id: stream.job.id });
       };
-      return { receivedBytes: () => sum(PLAIN_BYTES), soFar: () => resultOf('aborted'), prioritise, done };
+      return { receivedBytes: () => sum(PLAIN_BYTES), soFar: () => resultOf('aborted'), prioritize, done };
     },
     probe: (source, { signal }) => probeSource(deps, state, source, AbortSignal.any([signal, closing.signal])),
     handleResult: (id, result) => state.jobs.get(id)?.finish(result),

@@ -2,7 +2,7 @@ import type { PackId } from '@quarry/content';
 import { messageOf } from '@quarry/runtime';
 import type { Client, ClientTable } from './client-table.ts';
 import { dropDamaged, grantChunks } from './grant-chunks.ts';
-import type { Answer, GrantDeps } from './grant-chunks.ts';
+import type { SegmentResponse, GrantDeps } from './grant-chunks.ts';
 import { chunkRequest, chunksOfMask } from './segment-messages.ts';
 import type { GrantRequest, SenderEvent } from './thread-protocol.ts';
 import type { TrafficTable } from './traffic.ts';
@@ -33,10 +33,10 @@ const ENDED = new Error('the response has finished');
 
 export function createSegmentServer(deps: ServerDeps): SegmentServer {
   const { clients, logger } = deps;
-  const answers = new Map<number, Answer>();
+  const responses = new Map<number, SegmentResponse>();
 
   /** Starts a response. Returns undefined if the connection is closed instead, to move it to another thread. */
-  const begin = ({ id, request: bytes }: GrantRequest, client: Client): Answer | undefined => {
+  const begin = ({ id, request: bytes }: GrantRequest, client: Client): SegmentResponse | undefined => {
     const request = chunkRequest.decode(bytes);
     const chunks = chunksOfMask(request.mask);
     if (chunks.length === 0) throw new RangeError('the request does not specify any chunks');
@@ -45,33 +45,33 @@ export function createSegmentServer(deps: ServerDeps): SegmentServer {
     const { owner: peer, isLibp2p } = client;
     const counted = deps.traffic.begin({ peer, direction: 'sentBytes', isLibp2p });
     const urgency = { wantsUrgency: request.isUrgent, isUrgent: false };
-    const answer = { id, peer, client, request, chunks, counted, ended: new AbortController(), ...urgency };
-    answers.set(id, answer);
+    const response = { id, peer, client, request, chunks, counted, ended: new AbortController(), ...urgency };
+    responses.set(id, response);
     client.isBusy = true;
     client.thread.streams += 1;
     deps.threads.noteStream();
-    return answer;
+    return response;
   };
-  const end = (answer: Answer): void => {
-    answers.delete(answer.id);
-    answer.client.isBusy = false;
-    answer.client.isReused = true;
-    answer.client.thread.streams -= 1;
-    answer.returnGrant?.();
-    answer.ended.abort(ENDED);
-    answer.counted.end();
+  const end = (response: SegmentResponse): void => {
+    responses.delete(response.id);
+    response.client.isBusy = false;
+    response.client.isReused = true;
+    response.client.thread.streams -= 1;
+    response.returnGrant?.();
+    response.ended.abort(ENDED);
+    response.counted.end();
   };
-  const updateUrgency = (answer: Answer): void => {
-    if (answer.isUrgent || !answer.wantsUrgency) return;
-    const urgent = [...answers.values()].filter(({ isUrgent, peer }) => isUrgent && peer === answer.peer);
-    answer.isUrgent = urgent.length < MAX_URGENT_PER_PEER;
-    if (answer.isUrgent) answer.client.thread.send({ kind: 'urgent', id: answer.id });
+  const updateUrgency = (response: SegmentResponse): void => {
+    if (response.isUrgent || !response.wantsUrgency) return;
+    const urgent = [...responses.values()].filter(({ isUrgent, peer }) => isUrgent && peer === response.peer);
+    response.isUrgent = urgent.length < MAX_URGENT_PER_PEER;
+    if (response.isUrgent) response.client.thread.send({ kind: 'urgent', id: response.id });
   };
   const refuse = (client: Client, error: unknown): void => {
     logger.debug('rejected a segment request', { peer: client.owner, error: messageOf(error) });
     client.close();
   };
-  const beginOrRefuse = (event: GrantRequest): Answer | undefined => {
+  const beginOrRefuse = (event: GrantRequest): SegmentResponse | undefined => {
     const client = clients.get(event.connection);
     if (!client) return undefined;
     try {
@@ -81,40 +81,40 @@ export function createSegmentServer(deps: ServerDeps): SegmentServer {
       return undefined;
     }
   };
-  const handle = async (event: SenderEvent, answer: Answer): Promise<void> => {
+  const handle = async (event: SenderEvent, response: SegmentResponse): Promise<void> => {
     if (event.kind === 'request') {
-      answer.returnGrant?.();
-      updateUrgency(answer);
-      await grantChunks(deps, answer, event.answered);
-    } else if (event.kind === 'prioritised') {
-      answer.wantsUrgency = true;
-      updateUrgency(answer);
-    } else if (event.kind === 'served') end(answer);
-    else if (event.kind === 'returned') answer.returnGrant?.();
-    else if (event.kind === 'damaged') await dropDamaged(deps, answer, event.chunks);
+      response.returnGrant?.();
+      updateUrgency(response);
+      await grantChunks(deps, response, event.servedChunks);
+    } else if (event.kind === 'prioritized') {
+      response.wantsUrgency = true;
+      updateUrgency(response);
+    } else if (event.kind === 'served') end(response);
+    else if (event.kind === 'returned') response.returnGrant?.();
+    else if (event.kind === 'damaged') await dropDamaged(deps, response, event.chunks);
     else {
       const { maxBytes, isUrgent } = event;
-      const options = { signal: answer.ended.signal, isUrgent, owner: answer.peer };
+      const options = { signal: response.ended.signal, isUrgent, owner: response.peer };
       const bytes = deps.quota?.isLimited() ? await deps.quota.take(maxBytes, options) : maxBytes;
-      answer.client.thread.send({ kind: 'quota', id: answer.id, bytes });
+      response.client.thread.send({ kind: 'quota', id: response.id, bytes });
     }
   };
 
   return {
     handle(event) {
-      const answer = answers.get(event.id) ?? (event.kind === 'request' ? beginOrRefuse(event) : undefined);
-      if (!answer) return;
-      handle(event, answer).catch((error: unknown) => {
+      const response = responses.get(event.id) ?? (event.kind === 'request' ? beginOrRefuse(event) : undefined);
+      if (!response) return;
+      handle(event, response).catch((error: unknown) => {
         // Once a response has finished, its connection is either closed or carrying the next response, so leave it
         // alone.
-        if (!answer.ended.signal.aborted) refuse(answer.client, error);
+        if (!response.ended.signal.aborted) refuse(response.client, error);
       });
     },
     handleThreadExit(thread) {
-      for (const answer of answers.values()) if (answer.client.thread === thread) end(answer);
+      for (const response of responses.values()) if (response.client.thread === thread) end(response);
     },
     recall(pack) {
-      for (const { id, client, request, returnGrant } of answers.values())
+      for (const { id, client, request, returnGrant } of responses.values())
         if (returnGrant && request.pack === pack) client.thread.send({ kind: 'recall', id });
     },
   };

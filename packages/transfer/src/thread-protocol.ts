@@ -124,7 +124,7 @@ export type ToThread =
   | { readonly kind: 'receive'; readonly job: ReceiveJob }
   | { readonly kind: 'probe'; readonly job: ProbeJob }
   | { readonly kind: 'abort'; readonly id: number }
-  | { readonly kind: 'prioritise'; readonly id: number }
+  | { readonly kind: 'prioritize'; readonly id: number }
   /** A peer has opened a libp2p stream. */
   | { readonly kind: 'accept'; readonly peer: PeerId; readonly port: MessagePort }
   | { readonly kind: 'grant'; readonly id: number; readonly grant: Grant }
@@ -144,7 +144,7 @@ export interface GrantRequest {
   readonly connection: number;
   readonly request: Uint8Array;
   /** The number of requested chunks that have already been served. */
-  readonly answered: number;
+  readonly servedChunks: number;
 }
 
 /** An event on an authenticated inbound connection. */
@@ -154,8 +154,8 @@ export type ConnectionEvent =
 
 export type SenderEvent =
   | GrantRequest
-  /** The client has sent `PRIORITISE`. */
-  | { readonly kind: 'prioritised'; readonly id: number }
+  /** The client has sent `PRIORITIZE`. */
+  | { readonly kind: 'prioritized'; readonly id: number }
   /** The thread has returned a recalled grant. */
   | { readonly kind: 'returned'; readonly id: number }
   | { readonly kind: 'take'; readonly id: number; readonly maxBytes: number; readonly isUrgent: boolean }

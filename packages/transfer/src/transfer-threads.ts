@@ -131,7 +131,7 @@ class ThreadSet implements TransferThreads {
     const threads = [...this.#states.keys()];
     const streams = threads.reduce((sum, thread) => sum + thread.streams, 0);
     for (let index = 1; index < threadsWanted(this.#load, streams, this.#deps.cores); index += 1)
-      if (!threads.some((thread) => thread.index === index)) this.#startFurther(index);
+      if (!threads.some((thread) => thread.index === index)) this.#startExtra(index);
     for (const [thread, state] of this.#states)
       if (state === 'ready' && thread !== this.#first && mayEnd(this.#load, thread)) void this.#stop(thread);
     if (streams === 0 && threads.every((thread) => thread === this.#first)) return;
@@ -141,7 +141,7 @@ class ThreadSet implements TransferThreads {
     });
   }
 
-  #startFurther(index: number): void {
+  #startExtra(index: number): void {
     if (!this.#first || this.#deps.clock.now() < this.#pausedUntilMs) return;
     const { port1, port2 } = new MessageChannel();
     try {

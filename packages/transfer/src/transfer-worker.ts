@@ -35,18 +35,18 @@ const dialer = createDialer({ keys, counters, clock, isFirstThread: !toFirst });
 const idleMs = (): number => performance.nodeTiming.idleTime;
 const receiver = createReceiver({ dialer, download: limits.download, clock, idleMs, post });
 const compressor = createCompressor(clock, host);
-const sendingAnswers = (): number => sumOf(allCounters, SENDING);
-const sender = createSender(index, { limits, compressor, sendingAnswers, counters, clock, post });
-const shakeHands = createDataServer({ keys, limits, counters, serve: sender.serve });
+const sendingResponses = (): number => sumOf(allCounters, SENDING);
+const sender = createSender(index, { limits, compressor, sendingResponses, counters, clock, post });
+const startHandshake = createDataServer({ keys, limits, counters, serve: sender.serve });
 
 /** If other threads are running, the main thread chooses which one handles a new connection. */
 function place(socket: Socket): void {
-  if (!ownLimits.isShared()) return shakeHands(socket);
+  if (!ownLimits.isShared()) return startHandshake(socket);
   try {
     post({ kind: 'socket', fd: duplicateSocket(socket) });
     socket.destroy();
   } catch {
-    shakeHands(socket); // no free file descriptor or no native module, so serve the connection on this thread
+    startHandshake(socket); // no free file descriptor or no native module, so serve the connection on this thread
   }
 }
 
@@ -60,12 +60,12 @@ main.on('message', (message: ToThread) => {
       );
     case 'abort':
       return receiver.abort(message.id);
-    case 'prioritise':
-      return receiver.prioritise(message.id);
+    case 'prioritize':
+      return receiver.prioritize(message.id);
     case 'accept':
       return sender.serve({ peer: message.peer, isLibp2p: true }, portStream(message.port));
     case 'socket':
-      return shakeHands(new Socket({ fd: message.fd }).on('error', () => {})); // also reported by the TLS socket
+      return startHandshake(new Socket({ fd: message.fd }).on('error', () => {})); // also reported by the TLS socket
     case 'join':
       return ownLimits.serve(message.port);
     case 'rates':

@@ -28,9 +28,9 @@ function startSender({ isSeeder = false, linkBytesPerSecond = Infinity } = {}) {
   const connect = (bytesPerSecond: number) => {
     const link = createLink();
     compressor.noteSpeed(link, bytesPerSecond);
-    return (block = text, sendingAnswers = 1): boolean => {
+    return (block = text, sendingResponses = 1): boolean => {
       buffer.set(block, HEAD_BYTES);
-      return compressor.compress(link, record, sendingAnswers).isFrame;
+      return compressor.compress(link, record, sendingResponses).isFrame;
     };
   };
   return { machine, compressor, connect };
@@ -42,16 +42,16 @@ describe('the decision to compress', () => {
       mbits: fc.integer({ min: 1, max: 100_000 }),
       compressMbPerSecond: fc.integer({ min: 20, max: 2000 }),
       savedPercent: fc.integer({ min: -1, max: 99 }),
-      sendingAnswers: fc.integer({ min: 1, max: 50 }),
+      sendingResponses: fc.integer({ min: 1, max: 50 }),
     });
     fc.assert(
-      fc.property(cases, ({ mbits, compressMbPerSecond, savedPercent, sendingAnswers }) => {
+      fc.property(cases, ({ mbits, compressMbPerSecond, savedPercent, sendingResponses }) => {
         // Each response is 1 MB. One link and one thread serve all of them, and each receiver decompresses its own.
-        const plainMs = (sendingAnswers * 8000) / mbits;
+        const plainMs = (sendingResponses * 8000) / mbits;
         const compressMs = 1000 / compressMbPerSecond;
-        const framedMs = plainMs * (1 - savedPercent / 100) + sendingAnswers * compressMs + compressMs / 3;
+        const framedMs = plainMs * (1 - savedPercent / 100) + sendingResponses * compressMs + compressMs / 3;
         fc.pre(Math.abs(framedMs - plainMs) > 1e-6);
-        const conditions = { waitMsPerByte: plainMs / 1e6, compressMsPerByte: compressMs / 1e6, sendingAnswers };
+        const conditions = { waitMsPerByte: plainMs / 1e6, compressMsPerByte: compressMs / 1e6, sendingResponses };
         return isWorthCompressing(conditions, savedPercent / 100) === framedMs < plainMs;
       }),
     );

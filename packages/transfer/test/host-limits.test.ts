@@ -16,7 +16,7 @@ function startThreads() {
   const certified: string[] = [];
   const first = createOwnLimits(clock, RATES, { noteCertified: (address) => void certified.push(address) });
   const { port1, port2 } = new MessageChannel();
-  const further = createRemoteLimits(clock, RATES, port1);
+  const extra = createRemoteLimits(clock, RATES, port1);
   const stop = new AbortController();
   first.serve(port2);
   onTestFinished(() => {
@@ -24,7 +24,7 @@ function startThreads() {
     port1.close();
   });
   /** Resolves once all earlier messages on the port have been replied to. */
-  const roundTrip = (): Promise<unknown> => further.admitsProbe('round trip' as PeerId);
+  const roundTrip = (): Promise<unknown> => extra.admitsProbe('round trip' as PeerId);
   const run = async (ms: number): Promise<void> => {
     for (let passed = 0; passed < ms; passed += 5) {
       await roundTrip();
@@ -41,50 +41,50 @@ function startThreads() {
     take().catch(() => {}); // the test has ended
     return flow;
   };
-  return { clock, first, further, certified, ports: [port1, port2] as const, roundTrip, run, startFlow };
+  return { clock, first, extra, certified, ports: [port1, port2] as const, roundTrip, run, startFlow };
 }
 
 test.each(['upload', 'download'] as const)(
   'shares one %s limit equally between flows on two threads',
   async (direction) => {
-    const { first, further, run, startFlow } = startThreads();
-    const flows = [first, further].map((limits) => startFlow(limits[direction]));
+    const { first, extra, run, startFlow } = startThreads();
+    const flows = [first, extra].map((limits) => startFlow(limits[direction]));
     await run(2000);
     for (const { bytes } of flows) expect(bytes / (2 * RATE)).toBeCloseTo(0.5, 1);
   },
 );
 
 test('does not give a peer a larger share of the limit for using connections on more threads', async () => {
-  const { first, further, run, startFlow } = startThreads();
-  for (const limits of [first, first, further, further]) startFlow(limits.upload, { owner: 'greedy' });
-  const modest = startFlow(further.upload, { owner: 'modest' });
+  const { first, extra, run, startFlow } = startThreads();
+  for (const limits of [first, first, extra, extra]) startFlow(limits.upload, { owner: 'greedy' });
+  const modest = startFlow(extra.upload, { owner: 'modest' });
   await run(2000);
   expect(modest.bytes / (2 * RATE)).toBeGreaterThan(0.45);
 });
 
 test('gives urgent flows on an additional thread three quarters of the limit', async () => {
-  const { first, further, run, startFlow } = startThreads();
+  const { first, extra, run, startFlow } = startThreads();
   startFlow(first.download);
-  const urgent = [1, 2].map(() => startFlow(further.download, { isUrgent: true }));
+  const urgent = [1, 2].map(() => startFlow(extra.download, { isUrgent: true }));
   await run(2000);
   expect(urgent.reduce((sum, { bytes }) => sum + bytes, 0) / (2 * RATE)).toBeCloseTo(0.75, 1);
 });
 
 test('avoids a cross-thread call per record while the limit is not reached, until the rate changes', async () => {
-  const { first, further, clock } = startThreads();
+  const { first, extra, clock } = startThreads();
   const waiting = first.upload.take(1);
   await clock.advance(50);
   await waiting;
-  await further.upload.take(1000);
-  expect(further.upload.take(1000)).toBeUndefined();
-  further.setRates(RATES);
-  await expect(further.upload.take(1000)).resolves.toBeUndefined();
+  await extra.upload.take(1000);
+  expect(extra.upload.take(1000)).toBeUndefined();
+  extra.setRates(RATES);
+  await expect(extra.upload.take(1000)).resolves.toBeUndefined();
 });
 
 test.each(['is canceled', 'loses its thread'])('does not delay other calls after a call %s', async (how) => {
-  const { first, further, clock, ports, roundTrip } = startThreads();
+  const { first, extra, clock, ports, roundTrip } = startThreads();
   const cancel = new AbortController();
-  further.upload.take(1000 * RATE, cancel)?.catch(() => {}); // canceled below
+  extra.upload.take(1000 * RATE, cancel)?.catch(() => {}); // canceled below
   await roundTrip();
   const next = first.upload.take(1000);
   if (how === 'is canceled') {
@@ -100,9 +100,9 @@ test.each(['is canceled', 'loses its thread'])('does not delay other calls after
 });
 
 test('counts probes and handshakes across all threads', async () => {
-  const { first, further, certified } = startThreads();
-  further.noteCertified('192.0.2.7', peer);
-  const probes = Array.from({ length: 200 }, (_, i) => (i % 2 === 0 ? first : further).admitsProbe(peer));
+  const { first, extra, certified } = startThreads();
+  extra.noteCertified('192.0.2.7', peer);
+  const probes = Array.from({ length: 200 }, (_, i) => (i % 2 === 0 ? first : extra).admitsProbe(peer));
   expect((await Promise.all(probes)).filter(Boolean)).toHaveLength(128);
   expect(certified).toEqual(['192.0.2.7']);
 });

@@ -3,7 +3,7 @@ import type { PeerId } from '@quarry/content';
 import { createVirtualClock } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
 import { expect, test } from 'vitest';
-import { PROBE_UNITS, probeAnswerBytes } from '../src/records.ts';
+import { PROBE_UNITS, probeResponseBytes } from '../src/records.ts';
 import type { Connection } from '../src/thread/connection.ts';
 import type { Dialer } from '../src/thread/dialer.ts';
 import { probe } from '../src/thread/probe.ts';
@@ -18,7 +18,7 @@ test('accepts a probe response that arrived while the process was suspended', as
     await new Promise(setImmediate);
     // After a pause, Node.js runs all expired timers before it reads from sockets.
     if (units > 0) for (const ring of new Set(timers)) if (timers.delete(ring)) ring();
-    connection.onBytes(new Uint8Array(), probeAnswerBytes(units));
+    connection.onBytes(new Uint8Array(), probeResponseBytes(units));
   }
   expect(await outcome).toBe('complete');
 });

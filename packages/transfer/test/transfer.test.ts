@@ -14,7 +14,7 @@ import { createSeededRandom } from '@quarry/runtime';
 import { createTransfer } from '@quarry/transfer';
 import type { Worker } from 'node:worker_threads';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
-import { FRAME, PLAIN, PRIORITISE, withLength } from '../src/records.ts';
+import { FRAME, PLAIN, PRIORITIZE, withLength } from '../src/records.ts';
 import {
   absentRecord,
   connectRaw,
@@ -71,8 +71,8 @@ const chunks = (pack: SamplePack, first: number, end: number) =>
   plainRecord(...range(first, end).map((chunk) => pack.chunk(chunk)));
 const frameOf = (plain: Uint8Array) => frameRecord(zstdCompressSync(plain));
 
-async function rawServer(...[answer, options]: [Parameters<typeof serveRaw>[1], Parameters<typeof serveRaw>[2]?]) {
-  const server = await serveRaw(await newCredentials(), answer, options);
+async function rawServer(...[response, options]: [Parameters<typeof serveRaw>[1], Parameters<typeof serveRaw>[2]?]) {
+  const server = await serveRaw(await newCredentials(), response, options);
   onTestFinished(() => server.close());
   return server;
 }
@@ -161,12 +161,12 @@ describe('segment transfers', () => {
   test('reports a slow link to the source in the next request', async () => {
     const packs = [1, 2].map(() => newPack({ chunkBytes: () => 16_384 }));
     const source = await rawServer(async ({ pack: id }, socket) => {
-      const answer = chunks(packs.find(({ descriptor }) => descriptor.id === id) as SamplePack, 0, 8);
+      const response = chunks(packs.find(({ descriptor }) => descriptor.id === id) as SamplePack, 0, 8);
       const before = b.transfer.stats().receivedBytes;
-      socket.write(answer.subarray(0, 100));
+      socket.write(response.subarray(0, 100));
       await until(() => b.transfer.stats().receivedBytes > before);
       await sleep(50);
-      socket.write(answer.subarray(100));
+      socket.write(response.subarray(100));
     });
     for (const pack of packs) await fetchFrom(source, pack);
     const [first, second] = source.requests.map(({ linkBytesPerSecond }) => linkBytesPerSecond);
@@ -238,14 +238,14 @@ describe('streams in progress', () => {
 
   test('relays a chunk before the rest of its record has arrived over a slow link', async () => {
     const pack = newPack();
-    const answer = chunks(pack, 0, 8);
-    const source = await stalledSource(answer.subarray(0, 10));
+    const response = chunks(pack, 0, 8);
+    const source = await stalledSource(response.subarray(0, 10));
     const [parent, child] = [await b.receive(source, pack), await c.receive(b, pack)];
     const socket = await source.socket;
     let at = 10;
-    await until(() => (socket.write(answer.subarray(at, (at += 10))), child.receivedBytes() > 0));
-    expect(at).toBeLessThan(answer.length);
-    socket.write(answer.subarray(at));
+    await until(() => (socket.write(response.subarray(at, (at += 10))), child.receivedBytes() > 0));
+    expect(at).toBeLessThan(response.length);
+    socket.write(response.subarray(at));
     expect([(await parent.done).outcome, (await child.done).outcome]).toEqual(['complete', 'complete']);
   });
 
@@ -341,13 +341,13 @@ describe('damaged and corrupt data', () => {
   test('asks a malicious peer to verify its chunks, then reports it as corrupt, and never caches or relays the bad data', async () => {
     const pack = newPack();
     const wrong = Buffer.alloc(pack.chunk(2).length);
-    const liar = await rawServer(({ isChecked }, socket) =>
+    const attacker = await rawServer(({ isChecked }, socket) =>
       socket.write(isChecked ? plainRecord(wrong) : plainRecord(pack.chunk(0), pack.chunk(1), wrong)),
     );
     const child = await c.receive(b, pack);
-    expect(await fetchFrom(liar, pack)).toMatchObject({ outcome: 'corrupt' });
-    expect(await fetchFrom(liar, pack)).toMatchObject({ outcome: 'corrupt' });
-    expect(liar.requests.map(({ isChecked, mask }) => [isChecked, ...mask])).toEqual([
+    expect(await fetchFrom(attacker, pack)).toMatchObject({ outcome: 'corrupt' });
+    expect(await fetchFrom(attacker, pack)).toMatchObject({ outcome: 'corrupt' });
+    expect(attacker.requests.map(({ isChecked, mask }) => [isChecked, ...mask])).toEqual([
       [false, 0xff],
       [true, 0xfc],
       [true, 0xfc],
@@ -372,9 +372,9 @@ describe('damaged and corrupt data', () => {
     ['a frame with the wrong chunks', (pack) => frameOf(pack.run(4, 4))],
     ['a frame that is not zstd', () => frameRecord(Buffer.alloc(50, 1))],
     ['bytes after the end of the response', () => Buffer.concat([absentRecord(8), absentRecord(1)])],
-  ])('reports a source as corrupt if it sends %s', async (_, answer) => {
+  ])('reports a source as corrupt if it sends %s', async (_, response) => {
     const pack = newPack({ isCompressible: true, chunkBytes: () => 3000 });
-    const source = await rawServer((_request, socket) => socket.write(answer(pack)));
+    const source = await rawServer((_request, socket) => socket.write(response(pack)));
     expect(await fetchFrom(source, pack)).toMatchObject({ outcome: 'corrupt', plainBytes: 0 });
   });
 });
@@ -395,14 +395,14 @@ describe('access control', () => {
       { pack: id, proof: makePackProof(secret, { requester: own.identity.peerId, server: c.peer }) },
     ];
     await until(() => a.transfer.stats().servedStreams === 0);
-    const answers = requests.map(async (request) => {
+    const responses = requests.map(async (request) => {
       const client = await rawClient(a, Promise.resolve(own));
       client.socket.write(encodeRequest(request));
       return { bytes: await client.read(4), atMs: a.clock.now() };
     });
     await until(() => a.transfer.stats().servedStreams === requests.length);
     await a.clock.advance(2000);
-    for (const answer of answers) expect(await answer).toEqual({ bytes: absentRecord(8), atMs: a.clock.now() });
+    for (const response of responses) expect(await response).toEqual({ bytes: absentRecord(8), atMs: a.clock.now() });
   });
 
   test('rejects a client without a cluster certificate or without the private key for its peer ID', async () => {
@@ -420,11 +420,11 @@ describe('access control', () => {
       stdio: ['ignore', 'pipe', 'ignore'],
     });
     const pack = newPack();
-    const answer = (_: unknown, socket: Duplex) => socket.write(chunks(pack, 0, 8));
-    const otherCluster = await serveRaw(await newCredentials(newClusterKey()), answer);
+    const response = (_: unknown, socket: Duplex) => socket.write(chunks(pack, 0, 8));
+    const otherCluster = await serveRaw(await newCredentials(newClusterKey()), response);
     onTestFinished(() => otherCluster.close());
-    const impostor = await rawServer(answer, { claimed: (await newCredentials()).identity.peerId });
-    for (const server of [otherCluster, impostor, await rawServer(answer, { tls: { key: pem, cert: pem } })]) {
+    const impostor = await rawServer(response, { claimed: (await newCredentials()).identity.peerId });
+    for (const server of [otherCluster, impostor, await rawServer(response, { tls: { key: pem, cert: pem } })]) {
       expect(await fetchFrom(server, pack)).toMatchObject({ outcome: 'failed', firstByteMs: undefined });
       expect(server.requests).toEqual([]);
     }
@@ -450,12 +450,12 @@ describe('access control', () => {
     const { id } = pack.descriptor;
     const random = createSeededRandom(2);
     const closed: Socket[] = [];
-    const strangers = range(0, 160).map((i) => {
+    const unauthenticated = range(0, 160).map((i) => {
       const socket = connect(c.port, '127.0.0.1').on('error', () => {});
       if (i < 5) socket.write(random.bytes(2000));
       return socket.resume().on('close', () => closed.push(socket));
     });
-    onTestFinished(() => strangers.forEach((socket) => socket.destroy()));
+    onTestFinished(() => unauthenticated.forEach((socket) => socket.destroy()));
     await until(() => closed.length >= 5);
     const own = newCredentials();
     for (const bytes of [
@@ -475,7 +475,7 @@ describe('access control', () => {
 
   test('disconnects a peer that keeps sending fragments without a request', async () => {
     const { socket, closed } = await rawClient(c);
-    for (let i = 0; i < 17; i += 1) await new Promise((resolve) => socket.write(PRIORITISE, resolve));
+    for (let i = 0; i < 17; i += 1) await new Promise((resolve) => socket.write(PRIORITIZE, resolve));
     socket.write(withLength(Uint8Array.of(0))); // a probe, which would normally get a response
     socket.resume();
     await closed;
@@ -570,7 +570,7 @@ describe('rate limits and quota', () => {
     limitQuota(0);
     const stream = await b.receive(a, packs[0]);
     await until(() => budget.takes.length > 0);
-    stream.prioritise?.();
+    stream.prioritize?.();
     await until(() => ((budget.bytes = 1), budget.takes.includes(true)));
     budget.bytes = Infinity;
     expect([budget.takes[0], (await stream.done).outcome]).toEqual([false, 'complete']);

@@ -12,7 +12,7 @@ import type { Credentials } from '@quarry/network';
 import { systemRandom } from '@quarry/runtime';
 import { segmentChannel } from '@quarry/tracker/decisions';
 import { openUnnamedStream, startRawNode } from '../../../packages/network/test/nodes.ts';
-import { PRIORITISE } from '../../../packages/transfer/src/records.ts';
+import { PRIORITIZE } from '../../../packages/transfer/src/records.ts';
 import { connectRaw, encodeRequest } from '../../../packages/transfer/test/support/raw-peer.ts';
 import { learn, noUpdate, range } from './attacked-cluster.ts';
 import type { AttackedCluster, GlanceImage } from './attacked-cluster.ts';
@@ -67,7 +67,7 @@ export const attacks: Readonly<Record<string, Attack>> = {
           answers += Number((await read(4)).length > 0);
         }
         for (let piece = 0; piece < 100_000 && !socket.destroyed; piece += 1)
-          await new Promise((resolve) => socket.write(PRIORITISE, resolve));
+          await new Promise((resolve) => socket.write(PRIORITIZE, resolve));
         socket.destroy();
       });
     return () => answers;

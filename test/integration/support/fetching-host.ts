@@ -38,7 +38,7 @@ export async function startFetchingHost(options: HostOptions, lifecycle: Lifecyc
   const role = seeder ? 'node' : 'seeder';
   const directory = await mkdtemp(join(tmpdir(), 'quarry-fetching-'));
   lifecycle.onClose('directory', () => rm(directory, { recursive: true, force: true }));
-  const disk = await createDiskCache(base, { directory, reserveBytes: 0, reservePart: 0 });
+  const disk = await createDiskCache(base, { directory, reserveBytes: 0, reserveFraction: 0 });
   lifecycle.onClose('cache', () => disk.close());
   const cache = disk.packs;
   const identity = await createIdentity(systemRandom);

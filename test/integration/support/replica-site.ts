@@ -96,7 +96,7 @@ export async function startReplicaSite() {
     },
     /** The bytes of this image that Glance has sent. */
     countStoreBytes: async ({ id }: { readonly id: string }): Promise<number> =>
-      readsOfImageData(await readAccessLog(glance), id).reduce((sum, { answerBytes }) => sum + answerBytes, 0),
+      readsOfImageData(await readAccessLog(glance), id).reduce((sum, { responseBytes }) => sum + responseBytes, 0),
   };
 }
 

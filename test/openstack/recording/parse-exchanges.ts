@@ -4,7 +4,7 @@ export interface Exchange {
   readonly path: string;
   readonly request: Message;
   /** Empty if the connection closed before any response. Interim (100) responses precede the final one. */
-  readonly answers: readonly Message[];
+  readonly responses: readonly Message[];
 }
 
 export interface Message {
@@ -14,14 +14,14 @@ export interface Message {
   readonly headers: readonly (readonly [name: string, value: string])[];
   readonly body: Buffer;
   /** False if the connection closed, or the recording was taken, before the entire body arrived. */
-  readonly isWhole: boolean;
+  readonly isComplete: boolean;
 }
 
 /** All bytes sent over one connection, in each direction. */
 export interface Conversation {
   readonly fromClient: Buffer;
   readonly fromServer: Buffer;
-  readonly isOver: boolean;
+  readonly isClosed: boolean;
 }
 
 /** An exchange, and the offset of its request in the client's byte stream. */
@@ -30,23 +30,23 @@ export interface PlacedExchange {
   readonly offset: number;
 }
 
-export function parseExchanges({ fromClient, fromServer, isOver }: Conversation): PlacedExchange[] {
-  const client = createReader(fromClient, isOver);
-  const server = createReader(fromServer, isOver);
+export function parseExchanges({ fromClient, fromServer, isClosed }: Conversation): PlacedExchange[] {
+  const client = createReader(fromClient, isClosed);
+  const server = createReader(fromServer, isClosed);
   const exchanges: PlacedExchange[] = [];
   for (;;) {
     const offset = client.offset();
     const request = client.message(() => 'none');
     if (request === undefined) return exchanges;
     const [method = '', path = ''] = request.startLine.split(' ');
-    const answers: Message[] = [];
+    const responses: Message[] = [];
     for (;;) {
-      const answer = server.message((startLine) => bodyOfAnswer(method, statusOf(startLine)));
-      if (answer === undefined) break;
-      answers.push(answer);
-      if (statusOf(answer.startLine) >= 200) break;
+      const response = server.message((startLine) => responseFraming(method, statusOf(startLine)));
+      if (response === undefined) break;
+      responses.push(response);
+      if (statusOf(response.startLine) >= 200) break;
     }
-    exchanges.push({ exchange: { method, path, request, answers }, offset });
+    exchanges.push({ exchange: { method, path, request, responses }, offset });
   }
 }
 
@@ -61,7 +61,7 @@ export function headerOf(message: Message, name: string): string | undefined {
 /** How the body is delimited in a message that does not specify its length (RFC 9112, section 6.3). */
 type Unframed = 'none' | 'until-close' | 'never';
 
-function bodyOfAnswer(method: string, status: number): Unframed {
+function responseFraming(method: string, status: number): Unframed {
   return method === 'HEAD' || status < 200 || status === 204 || status === 304 ? 'never' : 'until-close';
 }
 
@@ -70,7 +70,7 @@ interface Reader {
   message(unframed: (startLine: string) => Unframed): Message | undefined;
 }
 
-function createReader(bytes: Buffer, isOver: boolean): Reader {
+function createReader(bytes: Buffer, isClosed: boolean): Reader {
   let at = 0;
   const line = (): string | undefined => {
     const end = bytes.indexOf('\r\n', at);
@@ -84,18 +84,18 @@ function createReader(bytes: Buffer, isOver: boolean): Reader {
     at += taken.length;
     return taken;
   };
-  const chunks = (): { body: Buffer; isWhole: boolean } => {
+  const chunks = (): { body: Buffer; isComplete: boolean } => {
     const parts: Buffer[] = [];
     for (;;) {
       const size = line();
       const length = size === undefined ? Number.NaN : Number.parseInt(size, 16);
       if (length === 0) {
         while (line() !== '' && at < bytes.length); // skip trailers
-        return { body: Buffer.concat(parts), isWhole: true };
+        return { body: Buffer.concat(parts), isComplete: true };
       }
       const part = Number.isNaN(length) ? Buffer.alloc(0) : take(length);
       parts.push(part);
-      if (part.length < length || Number.isNaN(length)) return { body: Buffer.concat(parts), isWhole: false };
+      if (part.length < length || Number.isNaN(length)) return { body: Buffer.concat(parts), isComplete: false };
       line();
     }
   };
@@ -112,14 +112,14 @@ function createReader(bytes: Buffer, isOver: boolean): Reader {
       const header = (name: string): string | undefined => headers.find(([each]) => each.toLowerCase() === name)?.[1];
       const kind = unframed(startLine);
       const length = header('content-length');
-      if (kind === 'never') return { startLine, headers, body: Buffer.alloc(0), isWhole: true };
+      if (kind === 'never') return { startLine, headers, body: Buffer.alloc(0), isComplete: true };
       if (header('transfer-encoding')?.toLowerCase() === 'chunked') return { startLine, headers, ...chunks() };
       if (length !== undefined) {
         const body = take(Number(length));
-        return { startLine, headers, body, isWhole: body.length === Number(length) };
+        return { startLine, headers, body, isComplete: body.length === Number(length) };
       }
-      if (kind === 'none') return { startLine, headers, body: Buffer.alloc(0), isWhole: true };
-      return { startLine, headers, body: take(bytes.length), isWhole: isOver };
+      if (kind === 'none') return { startLine, headers, body: Buffer.alloc(0), isComplete: true };
+      return { startLine, headers, body: take(bytes.length), isComplete: isClosed };
     },
   };
 }

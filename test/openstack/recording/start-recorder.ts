@@ -13,14 +13,14 @@ export interface Recorder {
 
 interface Piece {
   /** Sequence number that orders the pieces across all connections. */
-  readonly turn: number;
+  readonly sequence: number;
   readonly bytes: Buffer;
 }
 
 interface Connection {
   readonly fromClient: Piece[];
   readonly fromServer: Piece[];
-  isOver: boolean;
+  isClosed: boolean;
   /** Number of this connection's exchanges that `take` has already returned. */
   taken: number;
 }
@@ -29,16 +29,16 @@ export async function startRecorder(target: string): Promise<Recorder> {
   const { hostname, port } = new URL(target);
   const sockets = new Set<Socket>();
   let connections: Connection[] = [];
-  let turn = 0;
+  let sequence = 0;
   const server = createServer({ allowHalfOpen: true, noDelay: true }, (client) => {
     const upstream = connect({ host: hostname, port: Number(port), allowHalfOpen: true, noDelay: true });
-    const connection: Connection = { fromClient: [], fromServer: [], isOver: false, taken: 0 };
+    const connection: Connection = { fromClient: [], fromServer: [], isClosed: false, taken: 0 };
     connections.push(connection);
     const pass = (from: Socket, to: Socket, pieces: Piece[]): void => {
       sockets.add(from);
       from.on('data', (bytes: Buffer) => {
-        turn += 1;
-        pieces.push({ turn, bytes }); // record before the receiver can see the bytes
+        sequence += 1;
+        pieces.push({ sequence, bytes }); // record before the receiver can see the bytes
         if (!to.write(bytes)) from.pause();
       });
       to.on('drain', () => from.resume());
@@ -46,7 +46,7 @@ export async function startRecorder(target: string): Promise<Recorder> {
       from.on('error', () => {}); // handled by the 'close' event that follows
       from.on('close', (hadError) => {
         sockets.delete(from);
-        connection.isOver = true;
+        connection.isClosed = true;
         if (hadError) to.destroy();
       });
     };
@@ -62,14 +62,14 @@ export async function startRecorder(target: string): Promise<Recorder> {
         const all = parseExchanges({
           fromClient: joined(connection.fromClient),
           fromServer: joined(connection.fromServer),
-          isOver: connection.isOver,
+          isClosed: connection.isClosed,
         });
         const fresh = all.slice(connection.taken);
         connection.taken = all.length;
-        return fresh.map(({ exchange, offset }) => ({ exchange, turn: turnAt(connection.fromClient, offset) }));
+        return fresh.map(({ exchange, offset }) => ({ exchange, sequence: sequenceAt(connection.fromClient, offset) }));
       });
-      connections = connections.filter(({ isOver }) => !isOver);
-      return placed.toSorted((a, b) => a.turn - b.turn).map(({ exchange }) => exchange);
+      connections = connections.filter(({ isClosed }) => !isClosed);
+      return placed.toSorted((a, b) => a.sequence - b.sequence).map(({ exchange }) => exchange);
     },
     async close() {
       for (const socket of sockets) socket.destroy();
@@ -83,11 +83,11 @@ function joined(pieces: readonly Piece[]): Buffer {
   return Buffer.concat(pieces.map(({ bytes }) => bytes));
 }
 
-function turnAt(pieces: readonly Piece[], offset: number): number {
+function sequenceAt(pieces: readonly Piece[], offset: number): number {
   let end = 0;
-  for (const { turn, bytes } of pieces) {
+  for (const { sequence, bytes } of pieces) {
     end += bytes.length;
-    if (offset < end) return turn;
+    if (offset < end) return sequence;
   }
   throw new Error(`byte ${offset} is beyond the data recorded for this connection`);
 }

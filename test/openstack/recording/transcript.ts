@@ -10,50 +10,52 @@ const MAX_PRINTED_BYTES = 20_000;
 
 /** Returns one string per exchange, followed by `outcomes`, the results that the client reported. */
 export function transcribe(exchanges: readonly Exchange[], outcomes: readonly string[], url: string): string[] {
-  const neutral = createNeutralizer(new URL(url).host);
-  const spoken = exchanges.map(({ request, answers }) => {
+  const normalize = createNormalizer(new URL(url).host);
+  const formatted = exchanges.map(({ request, responses }) => {
     const lines = [
-      ...linesOf('>', request, neutral, { showsBody: answers.every(({ isWhole }) => isWhole) && request.isWhole }),
-      ...answers
+      ...linesOf('>', request, normalize, {
+        showsBody: responses.every(({ isComplete }) => isComplete) && request.isComplete,
+      }),
+      ...responses
         .filter(({ startLine }) => !startLine.includes(' 100 ')) // uWSGI never sends 100 Continue
-        .flatMap((answer) => linesOf('<', answer, neutral, { showsBody: true })),
+        .flatMap((response) => linesOf('<', response, normalize, { showsBody: true })),
     ];
-    if (answers.length === 0) lines.push('< (no response)');
+    if (responses.length === 0) lines.push('< (no response)');
     return lines.join('\n');
   });
-  return [...spoken, ...outcomes.map(neutral)];
+  return [...formatted, ...outcomes.map(normalize)];
 }
 
-type Neutralizer = (text: string) => string;
+type Normalizer = (text: string) => string;
 
 function linesOf(
   sign: string,
   message: Message,
-  neutral: Neutralizer,
+  normalize: Normalizer,
   { showsBody }: { readonly showsBody: boolean },
 ): string[] {
-  const lines = [neutral(message.startLine)];
+  const lines = [normalize(message.startLine)];
   for (const [name, value] of message.headers) {
     // Skip hop-by-hop headers, which a proxy sets separately on each side (RFC 9110, section 7.6.1). Also skip `Date`,
     // which uWSGI omits and a proxy adds (section 6.6.1).
     if (sign === '<' && /^(connection|keep-alive|transfer-encoding|date)$/i.test(name)) continue;
-    lines.push(`${name.toLowerCase()}: ${neutral(value)}`);
+    lines.push(`${name.toLowerCase()}: ${normalize(value)}`);
   }
   // The body is omitted for incomplete exchanges: if the server rejects a request early, the amount sent varies.
-  if (showsBody && message.body.length > 0) lines.push(...bodyOf(message, neutral).split('\n'));
-  if (!message.isWhole && sign === '<') lines.push('(truncated)');
+  if (showsBody && message.body.length > 0) lines.push(...bodyOf(message, normalize).split('\n'));
+  if (!message.isComplete && sign === '<') lines.push('(truncated)');
   return lines.map((line) => `${sign} ${line}`);
 }
 
-function bodyOf(message: Message, neutral: Neutralizer): string {
+function bodyOf(message: Message, normalize: Normalizer): string {
   const type = headerOf(message, 'content-type') ?? '';
   const isText = /json|^text\//.test(type);
-  if (isText && message.body.length <= MAX_PRINTED_BYTES) return neutral(message.body.toString());
+  if (isText && message.body.length <= MAX_PRINTED_BYTES) return normalize(message.body.toString());
   const hash = createHash('sha256').update(message.body).digest('hex');
   return `(${message.body.length} bytes, sha256 ${hash})`;
 }
 
-function createNeutralizer(host: string): Neutralizer {
+function createNormalizer(host: string): Normalizer {
   const numbers = new Map<string, number>();
   const numbered = (kind: string, value: string): string => {
     const number = numbers.get(value) ?? numbers.size + 1;

@@ -1,5 +1,5 @@
-import { makeBytes } from './made-bytes.ts';
-import type { Scenario, Stage } from './scenario.ts';
+import { makeBytes } from './make-bytes.ts';
+import type { Scenario, ScenarioContext } from './scenario.ts';
 import { large, octets, small, withImage } from './with-image.ts';
 
 /** `bytes=-` is omitted because it makes Glance fail, and uWSGI then closes the connection without a response. */
@@ -28,8 +28,13 @@ const RANGES = [
   '',
 ];
 
-async function eachHeader(stage: Stage, path: string, name: string, values: readonly string[]): Promise<void> {
-  for (const value of values) await stage.call('GET', path, stage.alice, { headers: { [name]: value } });
+async function eachHeader(
+  context: ScenarioContext,
+  path: string,
+  name: string,
+  values: readonly string[],
+): Promise<void> {
+  for (const value of values) await context.call('GET', path, context.alice, { headers: { [name]: value } });
 }
 
 export const downloadScenarios: readonly Scenario[] = [
@@ -37,54 +42,54 @@ export const downloadScenarios: readonly Scenario[] = [
     title: 'handles every kind of Range header, before and after the first full download',
     statuses:
       '206 206 206 206 206 206 206 206 416 416 400 416 206 416 416 416 416 206 206 206 416 416 200 200 206 206 206 206 206 206 206 206 416 416 400 416 206 416 416 416 416 206 206 206 416 416 206 206 416 200 200 200 200 206',
-    async run(stage) {
-      await withImage(stage, large, async (file) => {
-        await eachHeader(stage, file, 'Range', RANGES);
-        for (let i = 0; i < 2; i += 1) await stage.call('GET', file, stage.alice);
-        await eachHeader(stage, file, 'Range', RANGES);
-        await eachHeader(stage, file, 'Content-Range', ['bytes 0-9/*', `bytes 0-9/${large.length}`, 'bytes 0-9/1']);
+    async run(context) {
+      await withImage(context, large, async (file) => {
+        await eachHeader(context, file, 'Range', RANGES);
+        for (let i = 0; i < 2; i += 1) await context.call('GET', file, context.alice);
+        await eachHeader(context, file, 'Range', RANGES);
+        await eachHeader(context, file, 'Content-Range', ['bytes 0-9/*', `bytes 0-9/${large.length}`, 'bytes 0-9/1']);
         for (const name of ['If-None-Match', 'If-Match', 'If-Range', 'If-Modified-Since']) {
-          await eachHeader(stage, file, name, ['"x"']);
+          await eachHeader(context, file, name, ['"x"']);
         }
-        await stage.call('GET', file, stage.alice, { headers: { range: 'bytes=0-9', 'if-range': '"x"' } });
+        await context.call('GET', file, context.alice, { headers: { range: 'bytes=0-9', 'if-range': '"x"' } });
       });
     },
   },
   {
     title: 'serves a small image and an empty image',
     statuses: '200 206 416 400 200 200 416 416 400',
-    async run(stage) {
-      await withImage(stage, small, async (file) => {
-        await stage.call('GET', file, stage.alice);
-        await eachHeader(stage, file, 'Range', ['bytes=0-99', 'bytes=3000-', 'bytes=0-9,20-29']);
+    async run(context) {
+      await withImage(context, small, async (file) => {
+        await context.call('GET', file, context.alice);
+        await eachHeader(context, file, 'Range', ['bytes=0-99', 'bytes=3000-', 'bytes=0-9,20-29']);
       });
-      await withImage(stage, new Uint8Array(), async (file, image) => {
-        await stage.call('GET', image, stage.alice);
-        await stage.call('GET', file, stage.alice);
-        await eachHeader(stage, file, 'Range', ['bytes=0-99', 'bytes=0-', 'bytes=0-9,20-29']);
+      await withImage(context, new Uint8Array(), async (file, image) => {
+        await context.call('GET', image, context.alice);
+        await context.call('GET', file, context.alice);
+        await eachHeader(context, file, 'Range', ['bytes=0-99', 'bytes=0-', 'bytes=0-9,20-29']);
       });
     },
   },
   {
     title: 'handles downloads of an image whose data was never uploaded',
     statuses: '200 204 400',
-    async run(stage) {
-      await withImage(stage, undefined, async (file, image) => {
-        await stage.call('GET', image, stage.alice);
-        await stage.call('GET', file, stage.alice);
-        await eachHeader(stage, file, 'Range', ['bytes=0-9,20-29']);
+    async run(context) {
+      await withImage(context, undefined, async (file, image) => {
+        await context.call('GET', image, context.alice);
+        await context.call('GET', file, context.alice);
+        await eachHeader(context, file, 'Range', ['bytes=0-9,20-29']);
       });
     },
   },
   {
     title: 'handles HTTP methods that Glance does not support',
     statuses: '405 405 200 405 405 415 405 405 405 200 415 405 405',
-    async run(stage) {
-      await withImage(stage, large, async (file, image) => {
+    async run(context) {
+      await withImage(context, large, async (file, image) => {
         for (const path of [file, image]) {
           for (const method of ['HEAD', 'POST', 'OPTIONS', 'PATCH', 'DELETE', 'PUT', 'TRACE']) {
             if (path === image && method === 'DELETE') continue;
-            await stage.call(method, path, stage.alice);
+            await context.call(method, path, context.alice);
           }
         }
       });
@@ -93,8 +98,8 @@ export const downloadScenarios: readonly Scenario[] = [
   {
     title: 'handles unusual and malformed request paths',
     statuses: '200 200 404 200 404 200 200 200 200 200 200 200 404 404 200 200 404 404 404 404 404 404 200 300 300 300',
-    async run(stage) {
-      await withImage(stage, large, async (file, image, id) => {
+    async run(context) {
+      await withImage(context, large, async (file, image, id) => {
         const paths = [
           `${file}?x=y`,
           `${file}?`,
@@ -123,34 +128,34 @@ export const downloadScenarios: readonly Scenario[] = [
           `/images/${id}/file`,
           `http://elsewhere.example${file}`,
         ];
-        for (const path of paths) await stage.call('GET', path, stage.alice);
+        for (const path of paths) await context.call('GET', path, context.alice);
       });
     },
   },
   {
     title: 'handles GET and DELETE requests that have a body',
     statuses: '400 200 400 200 400',
-    async run(stage) {
-      await withImage(stage, large, async (file, image) => {
+    async run(context) {
+      await withImage(context, large, async (file, image) => {
         for (const path of [image, file]) {
           for (const length of ['1', '0']) {
             const headers = { ...octets, 'content-length': length };
-            await stage.call('GET', path, stage.alice, { headers, body: 'x'.repeat(Number(length)) });
+            await context.call('GET', path, context.alice, { headers, body: 'x'.repeat(Number(length)) });
           }
         }
-        await stage.call('DELETE', image, stage.alice, { headers: { 'content-length': '1' }, body: 'x' });
+        await context.call('DELETE', image, context.alice, { headers: { 'content-length': '1' }, body: 'x' });
       });
     },
   },
   {
     title: 'handles downloads of an image whose file is missing from the Glance store',
     statuses: '200 204 204 416',
-    async run(stage) {
-      await withImage(stage, makeBytes('lost', large.length), async (file, image, id) => {
-        await stage.loseFile(id);
-        await stage.call('GET', image, stage.alice);
-        await stage.call('GET', file, stage.alice);
-        await eachHeader(stage, file, 'Range', ['bytes=0-99', `bytes=${large.length}-`]);
+    async run(context) {
+      await withImage(context, makeBytes('lost', large.length), async (file, image, id) => {
+        await context.deleteStoreFile(id);
+        await context.call('GET', image, context.alice);
+        await context.call('GET', file, context.alice);
+        await eachHeader(context, file, 'Range', ['bytes=0-99', `bytes=${large.length}-`]);
       });
     },
   },

@@ -1,7 +1,7 @@
 import { downloadScenarios } from './download-scenarios.ts';
 import { novaScenarios } from './nova-scenarios.ts';
 import { permissionScenarios } from './permission-scenarios.ts';
-import { recordScenarios } from './record-scenarios.ts';
+import { metadataScenarios } from './metadata-scenarios.ts';
 import type { Scenario } from './scenario.ts';
 import { uploadScenarios } from './upload-scenarios.ts';
 
@@ -11,5 +11,5 @@ export const scenarios: readonly Scenario[] = [
   ...downloadScenarios,
   ...permissionScenarios,
   ...uploadScenarios,
-  ...recordScenarios,
+  ...metadataScenarios,
 ];

@@ -1,5 +1,5 @@
-import { makeBytes } from './made-bytes.ts';
-import type { Stage } from './scenario.ts';
+import { makeBytes } from './make-bytes.ts';
+import type { ScenarioContext } from './scenario.ts';
 
 // One image above and one below the gateway's `minImageBytes`. Smaller downloads are always forwarded to Glance.
 export const large: Buffer = makeBytes('large', 1_200_000);
@@ -14,12 +14,12 @@ export const patch: Readonly<Record<string, string>> = {
 
 /** Creates an image owned by alice, calls `use`, and deletes the image. Without `data`, the image stays queued. */
 export async function withImage(
-  stage: Stage,
+  context: ScenarioContext,
   data: Uint8Array | undefined,
   use: (file: string, image: string, id: string) => Promise<void>,
   visibility = 'private',
 ): Promise<void> {
-  const alice = stage.straight(stage.alice);
+  const alice = context.direct(context.alice);
   const image = { name: 'image', diskFormat: 'raw', more: { visibility, os_distro: 'debian' } } as const;
   const { id } = await alice.createImage(data === undefined ? image : { ...image, bytes: data });
   await use(`/v2/images/${id}/file`, `/v2/images/${id}`, id);

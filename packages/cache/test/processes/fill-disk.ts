@@ -91,7 +91,7 @@ async function withReserve(): Promise<unknown> {
 
 /** Writes twice the disk's capacity, and reports how much space is left for other programs. */
 async function withSpaceForOthers(): Promise<unknown> {
-  const cache = await opened({ reserveBytes: 0, reservePart: 0.25 });
+  const cache = await opened({ reserveBytes: 0, reserveFraction: 0.25 });
   const filled = await fill(cache.packs);
   const { bavail, blocks } = await statfs(mount);
   const { present, right } = await compare(cache.packs);
@@ -114,7 +114,7 @@ async function onFullDisk(): Promise<unknown> {
   let cache = await opened({ reserveBytes: 0 });
   await fill(cache.packs);
   await cache.close();
-  await takeTheRest(ballast);
+  await fillRemainingSpace(ballast);
   cache = await opened({ reserveBytes: 0 });
   const { present, right } = await compare(cache.packs);
   const written = await codeOf(async () => {
@@ -133,7 +133,7 @@ async function withoutReserve(): Promise<unknown> {
   const filled = await fill(cache.packs);
   const synced = await codeOf(() => cache.packs.sync());
   const before = await compare(cache.packs);
-  await takeTheRest(ballast);
+  await fillRemainingSpace(ballast);
   // Add pins until writes to the index fail too.
   let pinned = 'done';
   let pins = 0;
@@ -181,7 +181,7 @@ async function withoutReserve(): Promise<unknown> {
 }
 
 /** Writes a file until the disk is full. */
-async function takeTheRest(path: string): Promise<void> {
+async function fillRemainingSpace(path: string): Promise<void> {
   const file = await open(path, 'w');
   try {
     for (let size = 2 ** 20; size > 0; size >>= 1) {

@@ -17,7 +17,7 @@ import { crashPackOptions, CRASH_PACKS } from './crash-packs.ts';
 const [directory = '', seed = ''] = process.argv.slice(2);
 const random = createSeededRandom(Number(seed));
 const below = (limit: number): number => Math.floor(random.next() * limit);
-const say = (line: string): void => void writeSync(1, `${line}\n`);
+const print = (line: string): void => void writeSync(1, `${line}\n`);
 
 const { packs: cache } = await createDiskCache(
   { clock: systemClock, logger: silentLogger },
@@ -30,22 +30,22 @@ const { packs: cache } = await createDiskCache(
     descriptorCacheBytes: 10_000,
   },
 );
-cache.onAbsent((id) => say(`absent ${id}`));
+cache.onAbsent((id) => print(`absent ${id}`));
 const samples = Array.from({ length: CRASH_PACKS }, (_, i) => samplePack(crashPackOptions(i)));
 const discarded = new Set<PackId>();
 const reportAdding = (id: PackId): void => {
-  if (discarded.delete(id)) say(`adding ${id}`);
+  if (discarded.delete(id)) print(`adding ${id}`);
 };
 let reference = cache.reference([]);
 flushCompileCache(); // this process is killed, so it cannot flush on exit
-say('open');
+print('open');
 
 for (;;) {
   const pack = samples[below(samples.length)];
   if (!pack) continue;
   const { id, pieceCount, chunkCount } = pack.descriptor;
-  const dice = below(100);
-  if (dice < 6) {
+  const roll = below(100);
+  if (roll < 6) {
     const packs = samples.slice(0, 2 + below(2));
     // The image omits the first chunk of each pack.
     const image = sampleImage(
@@ -57,13 +57,13 @@ for (;;) {
       await cache.addPack(descriptor);
     }
     await cache.beginImage(image);
-    say('began an image');
+    print('began an image');
     if (random.next() < 0.5) continue;
     for (const each of packs) for (const piece of each.pieces()) await cache.writePiece(piece);
     const file = await cache.linkImage(image);
     if (random.next() < 0.8) rmSync(file);
-    say('linked an image');
-  } else if (dice < 70) {
+    print('linked an image');
+  } else if (roll < 70) {
     reportAdding(id);
     await cache.addPack(pack.descriptor);
     const pieces = Array.from({ length: 4 }, () => below(pieceCount));
@@ -74,25 +74,25 @@ for (;;) {
         return cache.writePiece(pack.piece(piece, mask));
       }),
     );
-    say('wrote');
-  } else if (dice < 80) {
+    print('wrote');
+  } else if (roll < 80) {
     const before = [...cache.inventory()].map(
       ({ pack: known, present }) => `${known}:${Buffer.from(present.bits).toString('hex')}`,
     );
     await cache.sync();
-    say(`durable ${before.join(' ')}`);
-  } else if (dice < 86) {
+    print(`durable ${before.join(' ')}`);
+  } else if (roll < 86) {
     const stage = await cache.stagePack();
     await stage.append([pack.bytes.subarray(0, 5000), pack.bytes.subarray(5000)]);
     reportAdding(id);
     if (random.next() < 0.8) await stage.finish(pack.descriptor);
-    say('staged');
-  } else if (dice < 92) {
+    print('staged');
+  } else if (roll < 92) {
     const dropped = createChunkSet(chunkCount);
     addRun(dropped, below(chunkCount - 4), 4);
     await cache.dropChunks(id, dropped);
-    say('dropped');
-  } else if (dice < 94) {
+    print('dropped');
+  } else if (roll < 94) {
     reference.release();
     reference = cache.reference(random.next() < 0.5 ? [id] : []);
     await cache.unpin(`reason ${below(3)}`);
@@ -100,10 +100,10 @@ for (;;) {
     const { pinnedPacks } = await cache.discard(ids);
     for (const gone of ids.filter((each) => !pinnedPacks.includes(each))) {
       discarded.add(gone);
-      say(`discarded ${gone}`);
+      print(`discarded ${gone}`);
     }
-  } else if (dice < 97) {
+  } else if (roll < 97) {
     await cache.evict(cache.usage().presentBytes >> 1);
-    say('evicted');
+    print('evicted');
   } else await cache.pin([id], `reason ${below(3)}`);
 }

@@ -55,14 +55,14 @@ export function createApiClient(deps: { readonly fetch: typeof fetch; readonly t
         throw new ApiError('gone', 'the connection to the daemon was lost');
       })) as (T & { readonly event?: unknown; readonly error?: unknown }) | null;
       // A long-running call sends status 200 up front, so a later failure is reported in the body.
-      if (answer?.event === 'error') throw new ApiError('refused', wordsOf(answer.error));
+      if (answer?.event === 'error') throw new ApiError('refused', errorText(answer.error));
       return answer as T;
     },
     async post<T>(path: string, body: Readonly<Record<string, unknown>>) {
       const response = await send(path, { method: 'POST', body: JSON.stringify(body) });
       const text = await response.text().catch(() => ''); // a missing final event is reported below
       const last = parsed(text.trim().split('\n').at(-1) ?? '');
-      if (last.event === 'error') throw new ApiError('refused', wordsOf(last.error));
+      if (last.event === 'error') throw new ApiError('refused', errorText(last.error));
       if (last.event !== 'done')
         throw new ApiError('gone', 'the connection to the daemon was lost before it responded');
       return last.result as T;
@@ -72,7 +72,9 @@ export function createApiClient(deps: { readonly fetch: typeof fetch; readonly t
 
 async function messageOf(response: Response): Promise<string> {
   // If the body contains no error message, report the HTTP status instead.
-  return wordsOf(parsed(await response.text().catch(() => '')).error) || `the daemon returned HTTP ${response.status}`;
+  return (
+    errorText(parsed(await response.text().catch(() => '')).error) || `the daemon returned HTTP ${response.status}`
+  );
 }
 
 function parsed(text: string): Readonly<Record<string, unknown>> {
@@ -84,7 +86,7 @@ function parsed(text: string): Readonly<Record<string, unknown>> {
   }
 }
 
-function wordsOf(failure: unknown): string {
+function errorText(failure: unknown): string {
   return typeof failure === 'object' && failure !== null && 'message' in failure ? String(failure.message) : '';
 }
 

@@ -46,15 +46,15 @@ export function App(props: { client: ApiClient; clock: PageClock; token: TokenSt
     setRefusal(given === '' ? '' : undefined);
     setVisit(visit + 1);
   };
-  if (refusal !== undefined) return <SignIn refusal={refusal} enter={signIn} />;
+  if (refusal !== undefined) return <SignIn refusal={refusal} onSignIn={signIn} />;
   return (
     <PageProvider value={context}>
-      <Inside key={visit} leave={token.get() === '' ? undefined : () => signIn('')} />
+      <SignedIn key={visit} onSignOut={token.get() === '' ? undefined : () => signIn('')} />
     </PageProvider>
   );
 }
 
-function Inside({ leave }: { leave: (() => void) | undefined }): VNode {
+function SignedIn({ onSignOut }: { onSignOut: (() => void) | undefined }): VNode {
   const outer = usePage();
   const query = useQuery<SessionSummary>(summaryPaths.session, SESSION_EVERY_MS);
   const section = useSection();
@@ -77,8 +77,8 @@ function Inside({ leave }: { leave: (() => void) | undefined }): VNode {
           ))}
         </nav>
         <Session query={query} />
-        {leave && (
-          <button type="button" onClick={leave}>
+        {onSignOut && (
+          <button type="button" onClick={onSignOut}>
             Sign out
           </button>
         )}
@@ -111,7 +111,7 @@ function statusText({ value, error, atMs }: Query<SessionSummary>): string {
 
 /** Shows which daemon the console is connected to, and whether it is still responding. */
 function Session({ query }: { query: Query<SessionSummary> }): VNode {
-  const { value, error, again } = query;
+  const { value, error, refresh } = query;
   return (
     <>
       {value && (
@@ -124,7 +124,7 @@ function Session({ query }: { query: Query<SessionSummary> }): VNode {
         {statusText(query)}
       </p>
       {error && (
-        <button type="button" onClick={again}>
+        <button type="button" onClick={refresh}>
           Retry now
         </button>
       )}
@@ -136,7 +136,7 @@ function sentenceOf({ kind, message }: ApiError): string {
   return kind === 'gone' ? 'No response.' : `${message}.`;
 }
 
-function SignIn({ refusal, enter }: { refusal: string; enter: (token: string) => void }): VNode {
+function SignIn({ refusal, onSignIn }: { refusal: string; onSignIn: (token: string) => void }): VNode {
   const [token, setToken] = useState('');
   const field = useRef<HTMLInputElement>(null);
   useEffect(() => field.current?.focus(), []);
@@ -147,7 +147,7 @@ function SignIn({ refusal, enter }: { refusal: string; enter: (token: string) =>
         class="card"
         onSubmit={(event) => {
           event.preventDefault();
-          if (token.trim() !== '') enter(token.trim());
+          if (token.trim() !== '') onSignIn(token.trim());
         }}
       >
         {refusal !== '' && (

@@ -21,7 +21,7 @@ Chart.defaults.animation = false;
 Chart.defaults.maintainAspectRatio = false;
 
 /** Resolves a color variable from the style sheet, such as `peer`, to `#rrggbb`. A canvas cannot use CSS variables. */
-export function colour(name: string): string {
+export function cssColor(name: string): string {
   const value = getComputedStyle(document.documentElement).getPropertyValue(`--${name}`).trim();
   return value.length === 4 ? value.replaceAll(/\w/g, '$&$&') : value;
 }

@@ -28,10 +28,10 @@ export function formatElapsed(ms: number): string {
 }
 
 /** Formats a fraction as a percentage, without ever rounding to 0% or 100%. */
-export function formatPercent(part: number): string {
-  if (part <= 0) return '0%';
-  if (part >= 1) return '100%';
-  const percent = Math.min(99.9, Math.max(0.1, part * 100));
+export function formatPercent(fraction: number): string {
+  if (fraction <= 0) return '0%';
+  if (fraction >= 1) return '100%';
+  const percent = Math.min(99.9, Math.max(0.1, fraction * 100));
   return `${percent < 10 || percent > 99 ? percent.toFixed(1) : percent.toFixed(0)}%`;
 }
 

@@ -1,7 +1,7 @@
 import type { ChartConfiguration } from 'chart.js';
 import type { ComponentChildren, VNode } from 'preact';
 import type { HostProgress } from '@quarry/summaries';
-import { Canvas, colour, Legend } from './chart.tsx';
+import { Canvas, cssColor, Legend } from './chart.tsx';
 import { counted, formatBytes, formatCount, formatElapsed } from './format.ts';
 import { causeText, isRunning, progressOf, SOURCES, sourcesText, stateText, sumOf } from './host-progress.ts';
 
@@ -80,7 +80,7 @@ function tooltipOf(host: HostProgress): string[] {
 /** Once the storm is over, every progress bar would be full, so bar length shows each host's elapsed time instead. */
 function configure(hosts: readonly HostProgress[], isOver: boolean): ChartConfiguration<'bar'> {
   const hasRows = hosts.length <= MAX_ROWS;
-  const color = colour('muted');
+  const color = cssColor('muted');
   const parts = hosts.map((host) => partsOf(host).map((part) => part * (isOver ? host.elapsedMs : 100)));
   const names = {
     stacked: true,
@@ -93,7 +93,7 @@ function configure(hosts: readonly HostProgress[], isOver: boolean): ChartConfig
     stacked: true,
     min: 0,
     ...(isOver ? {} : { max: 100 }),
-    grid: { color: colour('line') },
+    grid: { color: cssColor('line') },
     border: { display: false },
     ticks: { color, maxTicksLimit: 6, callback: (value: string | number) => valueText(Number(value)) },
   };
@@ -106,7 +106,7 @@ function configure(hosts: readonly HostProgress[], isOver: boolean): ChartConfig
       datasets: KINDS.map(({ name, tone }, kind) => ({
         label: name,
         data: parts.map((each) => each[kind] ?? 0),
-        backgroundColor: colour(tone),
+        backgroundColor: cssColor(tone),
         maxBarThickness: 44,
         categoryPercentage: 1,
         // Gaps between very thin bars flicker.

@@ -69,7 +69,7 @@ export function HostsSection(): VNode {
         const member = rows.find(({ peer }) => peer === chosen);
         return (
           <>
-            {member && <Host key={member.peer} member={member} isSelf={member.peer === self} again={query.again} />}
+            {member && <Host key={member.peer} member={member} isSelf={member.peer === self} refresh={query.refresh} />}
             {hasList && (
               <QueryContent query={list} what="groups and approvals">
                 {() => rows.some(needsApproval) && <ApprovalNotice />}
@@ -101,13 +101,13 @@ function ApprovalNotice(): VNode {
 }
 
 /** Shows the selected host's details, and the actions that an operator can take on it. */
-function Host({ member, isSelf, again }: { member: HostRow; isSelf: boolean; again: () => void }): VNode {
+function Host({ member, isSelf, refresh }: { member: HostRow; isSelf: boolean; refresh: () => void }): VNode {
   const { peer, role, state, reason, stats, listed } = member;
-  const change = useChange(again);
+  const change = useChange(refresh);
   const name = nameOf(member);
   const node = isSelf ? {} : { node: peer };
   const button = (label: string, path: string, body: Readonly<Record<string, unknown>>, done: string): VNode => (
-    <button type="button" disabled={change.isOff} onClick={() => change.run(path, body, done)}>
+    <button type="button" disabled={change.isDisabled} onClick={() => change.run(path, body, done)}>
       {label}
     </button>
   );
@@ -141,7 +141,7 @@ function Host({ member, isSelf, again }: { member: HostRow; isSelf: boolean; aga
             {role === 'seeder' && button('Pause', '/v1/pause', node, 'Paused: this host no longer reads from Glance.')}
             {role === 'seeder' && button('Resume', '/v1/resume', node, 'Resumed: this host reads from Glance again.')}
             {!isSelf && (
-              <button type="button" disabled={change.isOff} onClick={ban}>
+              <button type="button" disabled={change.isDisabled} onClick={ban}>
                 Ban …
               </button>
             )}

@@ -33,7 +33,7 @@ export function ImagesSection(): VNode {
     <QueryContent query={query} what="the images">
       {({ result = [] }) => (
         <>
-          {chosen && <Image key={chosen.image} image={chosen} again={query.again} />}
+          {chosen && <Image key={chosen.image} image={chosen} refresh={query.refresh} />}
           <Table
             label="Images"
             rows={result}
@@ -49,8 +49,8 @@ export function ImagesSection(): VNode {
   );
 }
 
-function Image({ image: { image, name }, again }: { image: ImageListing; again: () => void }): VNode {
-  const change = useChange(again);
+function Image({ image: { image, name }, refresh }: { image: ImageListing; refresh: () => void }): VNode {
+  const change = useChange(refresh);
   const { value: copies } = useQuery<number | null>(`${summaryPaths.copies}/${encodeURIComponent(image)}`, EVERY_MS);
   const purge = (isClusterWide: boolean): void => {
     const where = isClusterWide ? 'all hosts' : 'this host';
@@ -68,10 +68,10 @@ function Image({ image: { image, name }, again }: { image: ImageListing; again: 
       )}
       <ReadOnly />
       <div class="tools">
-        <button type="button" disabled={change.isOff} onClick={() => purge(false)}>
+        <button type="button" disabled={change.isDisabled} onClick={() => purge(false)}>
           Delete from this host …
         </button>
-        <button type="button" disabled={change.isOff} onClick={() => purge(true)}>
+        <button type="button" disabled={change.isDisabled} onClick={() => purge(true)}>
           Delete from all hosts …
         </button>
       </div>

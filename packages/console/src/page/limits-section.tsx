@@ -44,7 +44,7 @@ function Limit(props: { name: LimitName; title: string; isOfCluster: boolean; va
   const [text, setText] = useState('');
   const change = useChange();
   const amount = text.trim() === '' ? undefined : amountOf(name, text);
-  const isWrong = text.trim() !== '' && amount === undefined;
+  const isInvalid = text.trim() !== '' && amount === undefined;
   return (
     <form
       class="card"
@@ -65,14 +65,14 @@ function Limit(props: { name: LimitName; title: string; isOfCluster: boolean; va
           autoComplete="off"
           placeholder={name === 'originReads' ? '8 or unlimited' : '100 MiB/s or unlimited'}
           value={text}
-          disabled={change.isOff}
-          aria-invalid={isWrong}
+          disabled={change.isDisabled}
+          aria-invalid={isInvalid}
           onInput={(event) => setText(event.currentTarget.value)}
         />
-        <button type="submit" disabled={change.isOff || amount === undefined}>
+        <button type="submit" disabled={change.isDisabled || amount === undefined}>
           Set
         </button>
-        {isWrong && <span class="failed">Invalid limit.</span>}
+        {isInvalid && <span class="failed">Invalid limit.</span>}
       </div>
       {change.outcome}
     </form>

@@ -1,7 +1,7 @@
 import type { ChartConfiguration } from 'chart.js';
 import type { VNode } from 'preact';
 import type { OriginTraffic } from '@quarry/summaries';
-import { Canvas, colour, Legend } from './chart.tsx';
+import { Canvas, cssColor, Legend } from './chart.tsx';
 import type { LegendItem } from './chart.tsx';
 import { formatRate } from './format.ts';
 import type { Ceiling } from './verdict.ts';
@@ -10,7 +10,7 @@ interface OriginChartProps {
   readonly store: OriginTraffic;
   readonly ceiling: Ceiling | undefined;
   /** Samples measured without Quarry. If present, they replace the estimate from `store.deliveredBytes`. */
-  readonly aloneBytes?: readonly number[] | undefined;
+  readonly baselineSamples?: readonly number[] | undefined;
   /** Formats a time, given in milliseconds since the start of the first sample. */
   readonly timeText: (ms: number) => string;
 }
@@ -25,13 +25,13 @@ const MAX_POINTS = 90;
 /**
  * Charts Glance store throughput over time, compared with its ceiling and with the throughput needed without Quarry.
  */
-export function OriginChart({ store, ceiling, aloneBytes, timeText }: OriginChartProps): VNode {
+export function OriginChart({ store, ceiling, baselineSamples, timeText }: OriginChartProps): VNode {
   const { sentBytes, everyMs } = store;
-  const without = aloneBytes ?? store.deliveredBytes;
+  const without = baselineSamples ?? store.deliveredBytes;
   const samples = Math.max(1, sentBytes.length, without.length);
   const endMs = samples * everyMs;
   const lines: Line[] = [{ name: 'with Quarry', tone: 'seeder', points: pointsOf(sentBytes, everyMs) }];
-  const name = aloneBytes ? 'measured without Quarry' : 'needed without Quarry';
+  const name = baselineSamples ? 'measured without Quarry' : 'needed without Quarry';
   if (without.length > 0) lines.push({ name, tone: 'muted', points: pointsOf(without, everyMs) });
   const peaks = lines.map((line) => `${line.name}: peak ${formatRate(peakOf([line]))}`);
   if (ceiling) {
@@ -74,8 +74,8 @@ function configure(
 ): ChartConfiguration<'line'> {
   // Scale the values to the unit of the labels, so that the ticks fall on round numbers.
   const unit = 1024 ** Math.floor(Math.log2(Math.max(1024, peakOf(lines))) / 10);
-  const color = colour('muted');
-  const grid = { color: colour('line') };
+  const color = cssColor('muted');
+  const grid = { color: cssColor('line') };
   const stepSize = 1000 * ([1, 2, 5, 10, 20, 30, 60, 120, 300].find((step) => endMs / step <= 8000) ?? 600);
   return {
     type: 'line',
@@ -83,8 +83,8 @@ function configure(
       datasets: lines.map(({ name, tone, isDashed, points }) => ({
         label: name,
         data: points.map(({ x, y }) => ({ x, y: y / unit })),
-        borderColor: colour(tone),
-        backgroundColor: `${colour(tone)}${tone === 'muted' ? '22' : '77'}`,
+        borderColor: cssColor(tone),
+        backgroundColor: `${cssColor(tone)}${tone === 'muted' ? '22' : '77'}`,
         borderWidth: tone === 'seeder' ? 2.5 : 1.5,
         borderDash: isDashed ? [6, 4] : [],
         fill: !isDashed,

@@ -6,10 +6,10 @@ import { counted, formatPercent, formatRate, formatTime, sentence, withShortPeer
 import { isRunning, slowestFirst } from './host-progress.ts';
 import { HostsChart } from './hosts-chart.tsx';
 import { QueryContent, usePage, useQuery } from './page.tsx';
-import { Attention, SavedTile, Tile, VerdictCard } from './picture.tsx';
+import { Attention, SavedTile, Tile, VerdictCard } from './dashboard.tsx';
 import { OriginChart } from './origin-chart.tsx';
 import { ShelvedLine } from './shelved-section.tsx';
-import { ceilingOf, currentVerdict, ratesNow, useText } from './verdict.ts';
+import { ceilingOf, currentVerdict, ratesNow, utilizationText } from './verdict.ts';
 
 const EVERY_MS = 2000;
 const CHECKS_EVERY_MS = 10_000;
@@ -24,24 +24,24 @@ export function OverviewSection(): VNode {
   const query = useQuery<Overview>(summaryPaths.overview, EVERY_MS);
   return (
     <QueryContent query={query} what="the overview">
-      {(overview) => <Picture overview={overview} />}
+      {(overview) => <Dashboard overview={overview} />}
     </QueryContent>
   );
 }
 
-function Picture({ overview }: { overview: Overview }): VNode {
+function Dashboard({ overview }: { overview: Overview }): VNode {
   const isWholeCluster = overview.onlyThisHost === undefined;
   const hosts = slowestFirst(overview.hosts);
   const store = recent(overview.store, hosts);
   const { sent, delivered } = ratesNow(store, hosts);
   const ceiling = ceilingOf(store, sent);
   const startMs = overview.atMs - store.sentBytes.length * store.everyMs;
-  const use = ceiling ? [useText(sent, ceiling), `${ceiling.name}: ${formatRate(ceiling.bytesPerSecond)}`] : [];
-  const need = ceiling && delivered > 0 ? [useText(delivered, ceiling, 'the')] : [];
+  const use = ceiling ? [utilizationText(sent, ceiling), `${ceiling.name}: ${formatRate(ceiling.bytesPerSecond)}`] : [];
+  const need = ceiling && delivered > 0 ? [utilizationText(delivered, ceiling, 'the')] : [];
   const saving =
     delivered > sent ? `Quarry saves ${formatPercent(1 - sent / delivered)} of it` : 'data received by hosts';
   return (
-    <div class="picture">
+    <div class="dashboard">
       <VerdictCard
         verdict={currentVerdict(store, hosts, isWholeCluster)}
         slowest={isWholeCluster ? hosts[0] : undefined}

@@ -28,7 +28,7 @@ export function usePage(): PageContext {
 }
 
 export interface Query<T> extends Polled<T> {
-  readonly again: () => void;
+  readonly refresh: () => void;
 }
 
 const NOTHING: Polled<never> = { value: undefined, atMs: undefined, error: undefined, nextAtMs: undefined };
@@ -40,7 +40,7 @@ export function useQuery<T>(path: string | undefined, everyMs: number): Query<T>
   const poller = useRef<Poller | undefined>(undefined);
   useEffect(() => {
     if (path === undefined) return undefined;
-    const made = createPoller<T>(clock, {
+    const created = createPoller<T>(clock, {
       everyMs,
       read: (signal) => client.get<T>(path, signal),
       onChange(next) {
@@ -48,16 +48,16 @@ export function useQuery<T>(path: string | undefined, everyMs: number): Query<T>
         if (next.error) onError(next.error);
       },
     });
-    poller.current = made;
-    const seen = (): void => made.setVisible(document.visibilityState === 'visible');
+    poller.current = created;
+    const seen = (): void => created.setVisible(document.visibilityState === 'visible');
     document.addEventListener('visibilitychange', seen);
     seen();
     return () => {
       document.removeEventListener('visibilitychange', seen);
-      made.stop();
+      created.stop();
     };
   }, [path, everyMs, client, clock]);
-  return { ...(polled.path === path ? polled : NOTHING), again: () => poller.current?.now() };
+  return { ...(polled.path === path ? polled : NOTHING), refresh: () => poller.current?.now() };
 }
 
 /** Renders a query according to its state: loading, failed, stale or current. */
@@ -92,7 +92,7 @@ export function QueryContent<T>(props: {
  * the caller is not allowed to make changes.
  */
 export interface Change {
-  readonly isOff: boolean;
+  readonly isDisabled: boolean;
   readonly outcome: VNode;
   readonly run: (path: string, body: Readonly<Record<string, unknown>>, done: string) => void;
 }
@@ -102,7 +102,7 @@ export function useChange(after: () => void = () => {}): Change {
   const [isBusy, setBusy] = useState(false);
   const [result, setResult] = useState<{ readonly isOk: boolean; readonly text: string }>();
   return {
-    isOff: isBusy || session?.mayControl !== true,
+    isDisabled: isBusy || session?.mayControl !== true,
     outcome: (
       <p role="status" class={result ? `notice ${result.isOk ? 'done' : 'error'}` : 'hidden'}>
         {result?.text}

@@ -2,25 +2,25 @@
 import { render } from 'preact';
 import type { VNode } from 'preact';
 import { useState } from 'preact/hooks';
-import type { StormOutcome, LoadTestReport } from '../report.ts';
+import type { LoadTestOutcome, LoadTestReport } from '../report.ts';
 import { formatBytes, formatCount, formatElapsed } from './format.ts';
 import { slowestFirst } from './host-progress.ts';
 import { HostsChart } from './hosts-chart.tsx';
-import { Attention, SavedTile, Tile, VerdictCard } from './picture.tsx';
+import { Attention, SavedTile, Tile, VerdictCard } from './dashboard.tsx';
 import { OriginChart } from './origin-chart.tsx';
-import { ceilingOf, stormVerdict } from './verdict.ts';
+import { ceilingOf, loadTestVerdict } from './verdict.ts';
 
 function Report({ report }: { report: LoadTestReport }): VNode {
-  const { title, about, quarry, alone, store, frames } = report;
+  const { title, about, quarry, baseline, store, frames } = report;
   const [chosen, setChosen] = useState(frames.length - 1);
   const atEnd = slowestFirst(frames.at(-1)?.hosts ?? []);
-  const compared = (text: (outcome: StormOutcome) => string, ratio = ''): { value: string; notes: string[] } => ({
+  const compared = (text: (outcome: LoadTestOutcome) => string, ratio = ''): { value: string; notes: string[] } => ({
     value: text(quarry),
-    notes: alone ? [`Without Quarry: ${text(alone)}`, ratio] : ['Not run without Quarry'],
+    notes: baseline ? [`Without Quarry: ${text(baseline)}`, ratio] : ['Not run without Quarry'],
   });
-  const without = alone ? stormVerdict({ ...store, sentBytes: alone.sentBytes }, []) : undefined;
+  const without = baseline ? loadTestVerdict({ ...store, sentBytes: baseline.sentBytes }, []) : undefined;
   // Times and sizes are comparable only if both runs did the same work.
-  const other = alone && alone.finished === quarry.finished && quarry.finished > 0 ? alone : undefined;
+  const other = baseline && baseline.finished === quarry.finished && quarry.finished > 0 ? baseline : undefined;
   const time = other && ratioText(other.durationMs / quarry.durationMs, 'as fast', 'as long');
   const bytes = other && ratioText(other.storeBytes / quarry.storeBytes, 'less', 'as much');
   return (
@@ -31,20 +31,20 @@ function Report({ report }: { report: LoadTestReport }): VNode {
         <p class="quiet">{about}</p>
       </header>
       <main>
-        <div class="picture">
+        <div class="dashboard">
           <VerdictCard
-            verdict={stormVerdict(store, atEnd)}
+            verdict={loadTestVerdict(store, atEnd)}
             slowest={atEnd[0]}
             note={without && `Without Quarry: ${without.headline} (${without.reason}).`}
           />
           <Tile title="Time with Quarry" {...compared(({ durationMs }) => formatElapsed(durationMs), time)} />
           <Tile title="Read from the store" {...compared(({ storeBytes }) => formatBytes(storeBytes), bytes)} />
           <SavedTile title="Saved" savings={report.saved} />
-          <Tile title="Correct disks" {...compared(rightText, 'verified byte by byte')} />
+          <Tile title="Correct disks" {...compared(correctDisksText, 'verified byte by byte')} />
           <OriginChart
             store={store}
             ceiling={ceilingOf(store, 0)}
-            aloneBytes={alone?.sentBytes}
+            baselineSamples={baseline?.sentBytes}
             timeText={(ms) => `${Math.round(ms / 1000)}\u00a0s`}
           />
           <Attention problems={report.problems} isComplete />
@@ -72,7 +72,7 @@ function Report({ report }: { report: LoadTestReport }): VNode {
   );
 }
 
-function rightText({ finished, unshelves, wrongBytes }: StormOutcome): string {
+function correctDisksText({ finished, unshelves, wrongBytes }: LoadTestOutcome): string {
   return wrongBytes > 0
     ? `${formatBytes(wrongBytes)} incorrect`
     : `${formatCount(finished)} of ${formatCount(unshelves)}`;

@@ -6,7 +6,7 @@ import type { ChartConfiguration } from 'chart.js';
 import type { VNode } from 'preact';
 import { summaryPaths } from '@quarry/summaries';
 import type { Overview, ShelvedHistory, ShelvedSample, ShelvedSummary } from '@quarry/summaries';
-import { Canvas, colour, Legend } from './chart.tsx';
+import { Canvas, cssColor, Legend } from './chart.tsx';
 import { counted, formatBytes, formatCount, formatDateTime, formatRate } from './format.ts';
 import { QueryContent, useQuery } from './page.tsx';
 
@@ -25,7 +25,7 @@ export function ShelvedSection(): VNode {
     <QueryContent query={query} what="the shelved snapshots">
       {({ shelved, atMs }) =>
         shelved ? (
-          <Picture shelved={shelved} atMs={atMs} />
+          <Dashboard shelved={shelved} atMs={atMs} />
         ) : (
           <p class="empty">No data yet. Snapshot readiness is computed only by a seeder that reads from Glance.</p>
         )
@@ -47,13 +47,13 @@ export function ShelvedLine({ snapshots, readySnapshots, storeBytes, caveat, rea
   );
 }
 
-function Picture({ shelved, atMs }: { shelved: ShelvedSummary; atMs: number }): VNode {
+function Dashboard({ shelved, atMs }: { shelved: ShelvedSummary; atMs: number }): VNode {
   const { value: history } = useQuery<ShelvedHistory>(summaryPaths.shelvedHistory, HISTORY_EVERY_MS);
   const { recentSnapshots, readyRecentSnapshots } = shelved;
   const samples = [...(history?.samples ?? []).filter((sample) => sample.atMs < atMs), { ...shelved, atMs }];
   const label = `Recent shelved snapshots over time. Currently ${readyRecentSnapshots} of ${recentSnapshots} are ready`;
   return (
-    <div class="picture">
+    <div class="dashboard">
       <section class="card wide">
         <div class="heading">
           <h3>{`${readyRecentSnapshots} of ${counted(recentSnapshots, 'recent snapshot')} ready`}</h3>
@@ -115,12 +115,12 @@ function configure(samples: readonly ShelvedSample[], endMs: number, everyMs: nu
   const startMs = Math.min(samples[0]?.atMs ?? endMs, endMs - HOUR_MS);
   // Scale the values to the unit of the labels, so that the ticks fall on round numbers.
   const unit = 1024 ** Math.floor(Math.log2(Math.max(1024, ...samples.map(({ storeBytes }) => storeBytes))) / 10);
-  const color = colour('muted');
+  const color = cssColor('muted');
   const lineOf = ({ name, tone }: typeof READY, read: (sample: ShelvedSample) => number) => ({
     label: name,
     data: samples.map((sample) => ({ x: sample.atMs, y: read(sample) })),
-    borderColor: colour(tone),
-    backgroundColor: `${colour(tone)}77`,
+    borderColor: cssColor(tone),
+    backgroundColor: `${cssColor(tone)}77`,
     borderWidth: 1.5,
     pointRadius: samples.map((_, index) => (index === samples.length - 1 ? 3 : 0)),
     // Leave a gap in the line for periods when the seeder was down.
@@ -151,7 +151,7 @@ function configure(samples: readonly ShelvedSample[], endMs: number, everyMs: nu
         y: {
           ...axis,
           stacked: true,
-          grid: { color: colour('line') },
+          grid: { color: cssColor('line') },
           ticks: { color, maxTicksLimit: 6, precision: 0 },
         },
         bytes: {

@@ -50,9 +50,13 @@ export function ceilingOf(origin: OriginTraffic, rate: number): Ceiling | undefi
 }
 
 /** Formats utilization, such as `40% of its link`. The value can exceed 100%. */
-export function useText(rate: number, { name, bytesPerSecond }: Ceiling, article: 'its' | 'the' = 'its'): string {
-  const part = rate / bytesPerSecond;
-  return `${part > 1 ? `${formatCount(100 * part)}%` : formatPercent(part)} of ${article} ${name}`;
+export function utilizationText(
+  rate: number,
+  { name, bytesPerSecond }: Ceiling,
+  article: 'its' | 'the' = 'its',
+): string {
+  const fraction = rate / bytesPerSecond;
+  return `${fraction > 1 ? `${formatCount(100 * fraction)}%` : formatPercent(fraction)} of ${article} ${name}`;
 }
 
 /** Returns the current verdict. A node sees only its own traffic, so it cannot rule out the store as the bottleneck. */
@@ -78,7 +82,7 @@ export function currentVerdict(origin: OriginTraffic, hosts: readonly HostProgre
 }
 
 /** Returns the verdict for a finished load test. The samples in `origin` must cover exactly that test. */
-export function stormVerdict(origin: OriginTraffic, hosts: readonly HostProgress[]): Verdict {
+export function loadTestVerdict(origin: OriginTraffic, hosts: readonly HostProgress[]): Verdict {
   const { sentBytes, everyMs } = origin;
   if (sentBytes.length === 0)
     return { kind: 'unsure', headline: 'Inconclusive', reason: 'store throughput was not measured' };
@@ -87,16 +91,20 @@ export function stormVerdict(origin: OriginTraffic, hosts: readonly HostProgress
   const ceiling = ceilingOf(origin, rate);
   if (verdict.kind === 'full' || !ceiling) return verdict;
   const full = sentBytes.filter((bytes) => rateOf([bytes], everyMs) >= FULL * ceiling.bytesPerSecond);
-  const part = full.length / sentBytes.length;
-  if (part < 0.25) return verdict;
-  const headline = `The store was the bottleneck for ${formatPercent(part)} of the time`;
-  return { kind: part < 0.5 ? 'unsure' : 'full', headline, reason: `on average it used ${useText(rate, ceiling)}` };
+  const fraction = full.length / sentBytes.length;
+  if (fraction < 0.25) return verdict;
+  const headline = `The store was the bottleneck for ${formatPercent(fraction)} of the time`;
+  return {
+    kind: fraction < 0.5 ? 'unsure' : 'full',
+    headline,
+    reason: `on average it used ${utilizationText(rate, ceiling)}`,
+  };
 }
 
 function verdictOf(origin: OriginTraffic, rate: number, hosts: readonly HostProgress[], isPast: boolean): Verdict {
   const [is, sends, wait] = isPast ? ['was', 'on average it sent', 'waited'] : ['is', 'it is sending', 'wait'];
   const ceiling = ceilingOf(origin, rate);
-  const sent = `${sends} ${formatRate(rate)}${ceiling ? `, ${useText(rate, ceiling)}` : ''}`;
+  const sent = `${sends} ${formatRate(rate)}${ceiling ? `, ${utilizationText(rate, ceiling)}` : ''}`;
   if (ceiling && rate >= FULL * ceiling.bytesPerSecond)
     return { kind: 'full', headline: `The store ${is} the bottleneck`, reason: sent };
   // Slow disks or a busy seeder can make hosts wait for the store even though its link is not saturated.

@@ -2,7 +2,7 @@ import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import type { HostProgress, OriginTraffic } from '@quarry/summaries';
 import { savedBytes, slowestFirst, stateText } from '../../src/page/host-progress.ts';
-import { currentVerdict, stormVerdict } from '../../src/page/verdict.ts';
+import { currentVerdict, loadTestVerdict } from '../../src/page/verdict.ts';
 
 const host = (more: Partial<HostProgress> = {}): HostProgress => ({
   host: 'a',
@@ -66,7 +66,7 @@ describe('the bottleneck verdict', () => {
     [10, 'The store was not the bottleneck'],
   ] as const)('evaluates a load test whose store link is saturated for %i of 100 s as: %s', ([seconds, headline]) => {
     const sent = [...steady(100, seconds), ...steady(0, 100 - seconds)];
-    expect(stormVerdict(store(sent, null, 100), [ended()]).headline).toBe(headline);
+    expect(loadTestVerdict(store(sent, null, 100), [ended()]).headline).toBe(headline);
   });
 
   test('never prints invalid numbers, and always reports a saturated store link as the bottleneck', () => {
@@ -77,7 +77,7 @@ describe('the bottleneck verdict', () => {
     );
     fc.assert(
       fc.property(fc.nat(1000), fc.nat(30), rate, rate, hosts, (sent, seconds, limit, link, some) => {
-        for (const verdictOf of [currentVerdict, stormVerdict]) {
+        for (const verdictOf of [currentVerdict, loadTestVerdict]) {
           const { kind, headline, reason } = verdictOf(store(steady(sent, seconds), limit, link), some);
           expect(headline + reason).not.toMatch(/NaN|Infinity|undefined|null/);
           if (link && sent >= link && seconds > 0) expect(kind).toBe('full');

@@ -67,20 +67,20 @@ function partsOf(workload: Workload, demands: readonly Demand[]): BoundParts {
     for (const host of hosts) addPackSets(sets, everCached[host] ?? new Map());
     return sets;
   };
-  const gate = (bytesPerSecond: number): Gate => createGate(bytesPerSecond, workload.packs);
+  const link = (bytesPerSecond: number): RequiredLink => createRequiredLink(bytesPerSecond, workload.packs);
   const originRate = originRateOf(workload);
   const allUplinks = workload.hosts.reduce((sum, host) => sum + host.upBytesPerSecond, originRate);
-  const hosts = workload.hosts.map((host) => gate(host.downBytesPerSecond));
-  const zones = workload.zones.map((zone) => gate(zone.downBytesPerSecond));
+  const hosts = workload.hosts.map((host) => link(host.downBytesPerSecond));
+  const zones = workload.zones.map((zone) => link(zone.downBytesPerSecond));
   const insideOf = workload.zones.map((_, zone) =>
     union([...workload.hosts.keys()].filter((h) => workload.hosts[h]?.zone === zone)),
   );
-  const origin = gate(originRate);
+  const origin = link(originRate);
   const anywhere = union([...workload.hosts.keys()]);
   const swarm = createFluidQueue(allUplinks);
   const holders = soleHolders(workload, everCached).map(({ host, sole }) => ({
     sole,
-    uplink: gate(workload.hosts[host]?.upBytesPerSecond ?? Infinity),
+    uplink: link(workload.hosts[host]?.upBytesPerSecond ?? Infinity),
   }));
 
   const isAwaited = awaitedUnshelves(workload);
@@ -97,7 +97,8 @@ function partsOf(workload: Workload, demands: readonly Demand[]): BoundParts {
     zones[zone]?.pass(atMs, minusPackSets(needed, insideOf[zone] ?? new Map()));
     for (const { sole, uplink } of holders) uplink.pass(atMs, commonPackSets(sole, needed));
   }
-  const latest = (gates: readonly Gate[]): number => gates.reduce((most, each) => Math.max(most, each.finishMs()), 0);
+  const latest = (links: readonly RequiredLink[]): number =>
+    links.reduce((most, each) => Math.max(most, each.finishMs()), 0);
   return {
     originMs: origin.finishMs(),
     nodeMs: latest(hosts),
@@ -109,13 +110,13 @@ function partsOf(workload: Workload, demands: readonly Demand[]): BoundParts {
 }
 
 /** Models a link that each requested chunk must cross at least once. */
-interface Gate {
+interface RequiredLink {
   /** Queues the chunks that have not been requested over this link before, and returns their size in bytes. */
   pass(atMs: number, chunks: PackSets): number;
   finishMs(): number;
 }
 
-function createGate(bytesPerSecond: number, packs: readonly WorkloadPack[]): Gate {
+function createRequiredLink(bytesPerSecond: number, packs: readonly WorkloadPack[]): RequiredLink {
   const queue = createFluidQueue(bytesPerSecond);
   const requested: PackSets = new Map();
   return {
@@ -194,16 +195,16 @@ function hostsOf(fault: WorkloadFault): readonly number[] {
  * and the bound must hold either way.
  */
 export function awaitedUnshelves(workload: Workload): boolean[] {
-  const liars = new Set<number>();
+  const maliciousHosts = new Set<number>();
   const lastDeathMs = new Map<number, number>();
   for (const fault of workload.faults) {
-    if (fault.kind === 'lie') liars.add(fault.host);
+    if (fault.kind === 'malicious') maliciousHosts.add(fault.host);
     if (fault.kind === 'kill')
       lastDeathMs.set(fault.host, Math.max(fault.atMs, lastDeathMs.get(fault.host) ?? -Infinity));
   }
   return workload.unshelves.map(({ host, atMs }) => {
     const deathMs = lastDeathMs.get(host) ?? -Infinity;
-    return !liars.has(host) && deathMs < atMs;
+    return !maliciousHosts.has(host) && deathMs < atMs;
   });
 }
 

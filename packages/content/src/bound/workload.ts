@@ -60,7 +60,7 @@ export interface ImageOnHost {
 export type WorkloadFault = { readonly atMs: number } & (
   | { readonly kind: 'kill'; readonly host: number }
   | { readonly kind: 'restart'; readonly host: number }
-  | { readonly kind: 'lie'; readonly host: number }
+  | { readonly kind: 'malicious'; readonly host: number }
   | { readonly kind: 'stall' | 'slowLink' | 'slowCpu'; readonly host: number }
   | { readonly kind: 'partition'; readonly hosts: readonly number[] }
   | { readonly kind: 'seedersLeave' | 'originFails' }

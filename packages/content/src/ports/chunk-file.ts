@@ -50,7 +50,7 @@ export interface OpenChunks extends AsyncDisposable {
    * Resolves to the chunks that do not match their digests. Skips chunks whose last verification is still valid, and
    * chunks for which `needsVerification` returns false. Rejects with any error from `digestRanges`.
    */
-  findDamaged(digestRanges: DigestRanges, isInDoubt?: (chunk: number) => boolean): Promise<readonly number[]>;
+  findDamaged(digestRanges: DigestRanges, needsVerification?: (chunk: number) => boolean): Promise<readonly number[]>;
   /**
    * Whether the cache still has every chunk that was opened. Data copied from the ranges is valid only if this returns
    * true after the copy has finished.

@@ -62,7 +62,7 @@ export interface SegmentStream {
   /** Returns the result that the stream would have if it were aborted now. */
   soFar?(): SegmentResult;
   /** Raises the priority of the running stream to urgent. See `SegmentRequest.isUrgent`. */
-  prioritise?(): void;
+  prioritize?(): void;
   /**
    * Resolves once the stream has finished or been aborted, and the chunks it received are present in the cache. Rejects
    * only with errors from this host's cache, such as CACHE_DISK_FULL.

@@ -33,15 +33,15 @@ export function imageCatalogSuite(name: string, harness: ImageCatalogHarness): v
       return created;
     };
 
-    findingLaws(subject);
-    removingLaws(subject);
-    countingLaws(subject);
-    closingLaws(subject, harness.capabilities);
+    findingTests(subject);
+    removingTests(subject);
+    countingTests(subject);
+    closingTests(subject, harness.capabilities);
   });
 }
 
 /** Tests for storing and looking up records and manifests. */
-function findingLaws(subject: () => Promise<ImageCatalogSubject>): void {
+function findingTests(subject: () => Promise<ImageCatalogSubject>): void {
   test('finds a manifest by its ID, and returns undefined for an unknown ID', async () => {
     const { catalog } = await subject();
     const manifest = sampleManifest(1);
@@ -117,7 +117,7 @@ function findingLaws(subject: () => Promise<ImageCatalogSubject>): void {
 }
 
 /** Tests for removing and replacing records and manifests. */
-function removingLaws(subject: () => Promise<ImageCatalogSubject>): void {
+function removingTests(subject: () => Promise<ImageCatalogSubject>): void {
   test("removes a ref's records along with any manifests that are no longer referenced", async () => {
     const { catalog } = await subject();
     const [shared, own] = [sampleManifest(1), sampleManifest(2)];
@@ -168,26 +168,26 @@ function removingLaws(subject: () => Promise<ImageCatalogSubject>): void {
 
   test("notifies listeners of each change with the ref's current records", async () => {
     const { catalog } = await subject();
-    const heard: [string, number[]][] = [];
-    const stop = catalog.onChange((ref, records) => heard.push([ref, records.map((r) => r.publishedAtMs)]));
+    const events: [string, number[]][] = [];
+    const stop = catalog.onChange((ref, records) => events.push([ref, records.map((r) => r.publishedAtMs)]));
     await catalog.putRecord(sampleRecord({ ref: 'a', publishedAtMs: 1000 }));
-    expect(heard).toEqual([['a', [1000]]]);
+    expect(events).toEqual([['a', [1000]]]);
     await catalog.putRecord(sampleRecord({ ref: 'a', publisher: 2, publishedAtMs: 2000 }));
     await catalog.putRecord(sampleRecord({ ref: 'a', publishedAtMs: 500 })); // older than the stored record, so ignored
     await catalog.putManifest(sampleManifest(1));
     await catalog.removeRecords(imageRef('b'));
     await catalog.removeRecords(imageRef('a'));
-    expect(heard.slice(1)).toEqual([
+    expect(events.slice(1)).toEqual([
       ['a', [2000, 1000]],
       ['a', []],
     ]);
     stop();
     await catalog.putRecord(sampleRecord({ ref: 'a', publishedAtMs: 3000 }));
-    expect(heard).toHaveLength(3);
+    expect(events).toHaveLength(3);
   });
 }
 
-function countingLaws(subject: () => Promise<ImageCatalogSubject>): void {
+function countingTests(subject: () => Promise<ImageCatalogSubject>): void {
   test('keeps record counts and pack use counts consistent with the listing after random changes', async () => {
     const { catalog } = await subject();
     const step = fc.record({
@@ -212,7 +212,7 @@ function countingLaws(subject: () => Promise<ImageCatalogSubject>): void {
 }
 
 /** Tests for closing, aborting and persistence. */
-function closingLaws(
+function closingTests(
   subject: () => Promise<ImageCatalogSubject>,
   { isDurable }: ImageCatalogHarness['capabilities'],
 ): void {

@@ -54,14 +54,14 @@ export function originSuite(name: string, harness: OriginHarness): void {
       return { ...created, bytes, image: await created.origin.describe(ref) };
     };
 
-    readingLaws(subject, withImage, harness, harness.capabilities);
-    changingLaws(subject, withImage, harness.capabilities);
-    endingLaws(withImage);
+    readingTests(subject, withImage, harness, harness.capabilities);
+    changingTests(subject, withImage, harness.capabilities);
+    endingTests(withImage);
   });
 }
 
 /** Tests for describing and reading images. */
-function readingLaws(
+function readingTests(
   subject: () => Promise<OriginSubject>,
   withImage: WithImage,
   harness: OriginHarness,
@@ -99,14 +99,14 @@ function readingLaws(
   test('yields buffers that the reader can retain and modify', async () => {
     const { origin, bytes, image } = await withImage(400_000);
     const kept: Uint8Array[] = [];
-    const spoilt: Uint8Array[] = [];
+    const overwritten: Uint8Array[] = [];
     for await (const buffer of origin.open(image)) {
       kept.push(Uint8Array.from(buffer)); // `slice` of a Buffer would return a view
       buffer.fill(0xee);
-      spoilt.push(buffer);
+      overwritten.push(buffer);
     }
     expectBytes(Buffer.concat(kept), bytes);
-    expect(spoilt.every((buffer) => buffer.every((byte) => byte === 0xee))).toBe(true);
+    expect(overwritten.every((buffer) => buffer.every((byte) => byte === 0xee))).toBe(true);
     expectBytes(Buffer.concat(await buffersOf(origin.open(image))), bytes);
   });
 
@@ -167,7 +167,7 @@ function readingLaws(
 }
 
 /** Tests for removed and replaced images, and for listing. */
-function changingLaws(
+function changingTests(
   subject: () => Promise<OriginSubject>,
   withImage: WithImage,
   { isReplaceable }: OriginHarness['capabilities'],
@@ -223,7 +223,7 @@ function changingLaws(
 }
 
 /** Tests for aborting calls and closing the origin. */
-function endingLaws(withImage: WithImage): void {
+function endingTests(withImage: WithImage): void {
   test('rejects with the abort reason if the signal is already aborted', async () => {
     const { origin, image } = await withImage(1000);
     const reason = new Error('not wanted any more');

@@ -20,7 +20,7 @@ export function createMemoryImageCatalog(): MemoryImageCatalog {
     if (isClosed) throw new MemoryCacheError('CACHE_CLOSED', 'the in-memory catalog is closed: create a new one');
     signal?.throwIfAborted();
   };
-  const dropUnnamed = (id: ManifestId): void => {
+  const dropIfUnreferenced = (id: ManifestId): void => {
     for (const published of records.values()) {
       for (const record of published.values()) if (record.manifest === id) return;
     }
@@ -51,7 +51,7 @@ export function createMemoryImageCatalog(): MemoryImageCatalog {
       const known = published.get(publisher);
       if (known && known.publishedAtMs >= record.publishedAtMs) return false;
       records.set(record.ref, published.set(publisher, record));
-      if (known) dropUnnamed(known.manifest);
+      if (known) dropIfUnreferenced(known.manifest);
       notify(record.ref);
       return true;
     },
@@ -83,7 +83,7 @@ export function createMemoryImageCatalog(): MemoryImageCatalog {
       const published = records.get(ref);
       for (const record of removed) published?.delete(Buffer.from(record.publisher).toString('hex'));
       if (published?.size === 0) records.delete(ref);
-      for (const record of removed) dropUnnamed(record.manifest);
+      for (const record of removed) dropIfUnreferenced(record.manifest);
       if (removed.length > 0) notify(ref);
       return removed.length;
     },

@@ -12,7 +12,7 @@ import type { Session } from './feature-cli.ts';
 export interface Passthrough {
   readonly finding: Finding;
   /** False if a call to the node would hang, or if its socket cannot be determined from the settings. */
-  readonly mayAskNode: boolean;
+  readonly canQueryNode: boolean;
 }
 
 const LOG = '"journalctl -u quarry-node -n 20"';
@@ -48,7 +48,7 @@ export async function findPassthrough({
     if (resolve(config().control.socket) !== settings.controlSocket) return undefined;
   } catch (error) {
     const advice = 'Fix the settings, run "quarry config check", and restart quarry-node.';
-    return { finding: describe(`its settings are invalid (${messageOf(error)})`, advice), mayAskNode: false };
+    return { finding: describe(`its settings are invalid (${messageOf(error)})`, advice), canQueryNode: false };
   }
-  return { finding: describe(...TEXTS[reason]), mayAskNode: reason !== 'frozen' };
+  return { finding: describe(...TEXTS[reason]), canQueryNode: reason !== 'frozen' };
 }

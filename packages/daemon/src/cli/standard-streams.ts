@@ -19,14 +19,14 @@ export function prepareStandardStreams(): void {
   process.stdout.on('error', (error) => failure.abort(error));
   // There is nowhere to report a failure of standard error, and the exit code still conveys the result.
   process.stderr.on('error', () => {});
-  for (const stream of [process.stdout, process.stderr]) repairFileStream(stream);
+  for (const stream of [process.stdout, process.stderr]) patchFileStream(stream);
 }
 
 /**
  * Node.js uses a `Socket` for terminals and pipes. Its other stream types ignore short writes to a file and discard all
  * output to a block device. Replacing `_write` fixes both problems for every caller, including libraries.
  */
-function repairFileStream(stream: Writable & { readonly fd: number }): void {
+function patchFileStream(stream: Writable & { readonly fd: number }): void {
   if (stream instanceof Socket) return;
   stream._write = (bytes: Buffer, _encoding, done) => {
     try {

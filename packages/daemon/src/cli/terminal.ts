@@ -40,7 +40,7 @@ interface TerminalStreams {
 
 const REDRAW_MS = 100;
 const LINE_MS = 10_000;
-const LINE_PART = 0.1;
+const LINE_FRACTION = 0.1;
 
 interface Mark {
   readonly atMs: number;
@@ -66,7 +66,7 @@ export function createTerminal(
   /** Whether a progress update is due. A terminal shows the first update immediately, a log only after a delay. */
   const isDue = ({ doneBytes, totalBytes }: Progress, last: Mark, nowMs: number): boolean => {
     if (err.isTTY) return nowMs - last.atMs >= REDRAW_MS || !isDrawn;
-    return nowMs - last.atMs >= LINE_MS && doneBytes - last.doneBytes >= LINE_PART * (totalBytes ?? 0);
+    return nowMs - last.atMs >= LINE_MS && doneBytes - last.doneBytes >= LINE_FRACTION * (totalBytes ?? 0);
   };
   return {
     isJson: options.isJson,

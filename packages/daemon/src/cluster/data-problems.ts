@@ -101,14 +101,14 @@ const dataProblemTexts: Readonly<Record<DataProblem, readonly [message: string, 
 
 export function explainDataFinding({ problem, hosts }: DataFinding): { message: string; advice: string } {
   const [message, advice] = dataProblemTexts[problem];
-  const doubt = hosts.length === 1 ? ` The problem could also be on ${hosts[0]}.` : '';
-  return { message: `this host ${message} (tested with ${hosts.join(', ')})`, advice: `${advice}${doubt}` };
+  const caveat = hosts.length === 1 ? ` The problem could also be on ${hosts[0]}.` : '';
+  return { message: `this host ${message} (tested with ${hosts.join(', ')})`, advice: `${advice}${caveat}` };
 }
 
 const MAX_NAMED = 5;
 
 /** Returns one line for each data transfer problem that other hosts report about themselves. */
-export function brokenHostLines(
+export function dataProblemLines(
   members: readonly (Pick<Member, 'dataProblem'> & { peer: string; host?: string })[],
 ): string[] {
   return [...Map.groupBy(members, ({ dataProblem }) => dataProblem)].flatMap(([problem, hosts]) => {

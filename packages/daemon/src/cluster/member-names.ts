@@ -18,7 +18,7 @@ interface KnownMember extends NamedMember {
 }
 
 /** Minimum length of an abbreviated peer ID. All peer IDs start with the same characters. */
-const LEAST_LETTERS = 6;
+const MIN_PEER_ID_LENGTH = 6;
 
 /**
  * Finds the hosts that match an operator's input, which can be a name, a name and port, an address, a full or
@@ -28,25 +28,25 @@ const LEAST_LETTERS = 6;
 function matchMembers<Member extends KnownMember>(text: string, members: readonly Member[]): readonly Member[] {
   const exact = members.filter(({ peer }) => peer === text);
   if (exact.length > 0) return exact;
-  const ways = [
+  const strategies = [
     bestOfEachName(
-      members.filter(({ host = '' }) => [host, withoutScope(host)].some((name) => isSameName(name, text))),
+      members.filter(({ host = '' }) => [host, withoutDnsDomain(host)].some((name) => isSameName(name, text))),
     ),
     members.filter(({ host, addresses }) => addresses.some((address) => `${host}:${portOf(address)}` === text)),
     members.filter(({ addresses }) => addresses.some((address) => hostOfAddress(address) === text)),
     members.filter(({ zone }) => zone !== undefined && isSameName(zone, text)),
   ];
   const byId =
-    text.length < LEAST_LETTERS ? [] : members.filter(({ peer }) => peer.endsWith(text) || peer.startsWith(text));
+    text.length < MIN_PEER_ID_LENGTH ? [] : members.filter(({ peer }) => peer.endsWith(text) || peer.startsWith(text));
   // A host chooses its own name and zone, so neither must be able to shadow another host's peer ID.
-  return [...new Set([...(ways.find((way) => way.length > 0) ?? []), ...byId])];
+  return [...new Set([...(strategies.find((matches) => matches.length > 0) ?? []), ...byId])];
 }
 
 /** Compares host names case-insensitively, as DNS does. An unqualified name matches the same name in any domain. */
 export function isSameHostName(one: string, other: string): boolean {
   const first = one.toLowerCase();
   const second = other.toLowerCase();
-  return first === second || withoutScope(first) === second || first === withoutScope(second);
+  return first === second || withoutDnsDomain(first) === second || first === withoutDnsDomain(second);
 }
 
 function bestOfEachName<Member extends KnownMember>(members: readonly Member[]): readonly Member[] {
@@ -113,7 +113,7 @@ export function hostOfAddress(multiaddr: string): string {
 }
 
 /** Strips the DNS domain from a host name. IP addresses and names with a port are returned unchanged. */
-function withoutScope(name: string): string {
+function withoutDnsDomain(name: string): string {
   return /^[\d.]+$|:/.test(name) ? name : name.replace(/[.].*/, '');
 }
 

@@ -55,12 +55,14 @@ export async function openNetwork(
   // A host never dials its own peer ID, so a clone of its bootstrap peer would remain isolated and go undetected. A
   // temporary guest peer therefore connects to both.
   const own = network.addresses();
-  const namesakes = bootstrap.filter((address) => address.endsWith(`/p2p/${network.peerId}`) && !own.includes(address));
-  if (clusterKey && own.length > 0 && namesakes.length > 0) {
+  const possibleClones = bootstrap.filter(
+    (address) => address.endsWith(`/p2p/${network.peerId}`) && !own.includes(address),
+  );
+  if (clusterKey && own.length > 0 && possibleClones.length > 0) {
     const { clock, random } = deps;
     const guest = await createLibp2pNetwork(
       { ...(await certifyGuest(clusterKey)), clock, random, logger: silentLogger },
-      { bootstrap: [...own.slice(0, 1), ...namesakes].map((address) => address.replace(/\/p2p\/.*/, '')) },
+      { bootstrap: [...own.slice(0, 1), ...possibleClones].map((address) => address.replace(/\/p2p\/.*/, '')) },
     );
     const cancel = clock.after(GUEST_MS, () => void guest.close());
     lifecycle.onClose('clone detection', () => {
@@ -82,8 +84,8 @@ export type { JoinToken } from '@quarry/network';
 /** Creates the token that other hosts use to join this seeder's cluster. */
 export async function createJoinToken(config: Config, { addresses, ...token }: JoinToken): Promise<string> {
   // Compute hosts can reach Glance, so prefer addresses on the same network as Glance.
-  const neighbours = [URL.parse(config.origin.url)?.hostname.replace(/^\[|\]$/g, '') ?? []].flat();
-  const chosen = await addressesForNewHosts(addresses, { neighbours, clock: systemClock });
+  const neighbors = [URL.parse(config.origin.url)?.hostname.replace(/^\[|\]$/g, '') ?? []].flat();
+  const chosen = await addressesForNewHosts(addresses, { neighbors, clock: systemClock });
   return encodeJoinToken({ ...token, addresses: chosen });
 }
 

@@ -69,7 +69,7 @@ const UNSIGNED_WARNING_MS = 3_600_000;
  * Reasons for a missing signature that a user can cause, by keeping a seeder busy or by deleting or deactivating their
  * image. These must not raise a warning.
  */
-const OBSTACLES_OF_USERS: readonly unknown[] = ['busy', 'unknown-image', 'image'];
+const USER_CAUSED_OBSTACLES: readonly unknown[] = ['busy', 'unknown-image', 'image'];
 
 type OwnHandlers = Omit<SwarmHandlers, keyof PeerHandlers>;
 
@@ -201,7 +201,7 @@ async function explainUnsigned(warnings: Warnings, signing: Promise<void>): Prom
   } catch (error) {
     const message = `${messageOf(error)}, so this host read it from Glance and does not share it with peers. Run "quarry doctor" on the seeder`;
     const isUnsigned = isCodedError(error) && error.code === 'SWARM_NOT_SIGNED';
-    if (isUnsigned && !OBSTACLES_OF_USERS.includes(error.details.obstacle))
+    if (isUnsigned && !USER_CAUSED_OBSTACLES.includes(error.details.obstacle))
       warnings.set(UNSIGNED_TOPIC, message, { forMs: UNSIGNED_WARNING_MS });
     throw error;
   }

@@ -10,7 +10,7 @@ export interface Address {
 }
 
 const NOVA_SETTINGS = ['nova.conf', 'nova-compute.conf', 'nova.conf.d', 'nova-compute.conf.d'];
-const ANSWER_WITHIN_MS = 5000;
+const RESPONSE_TIMEOUT_MS = 5000;
 /** Allows for containers, which copy nova.conf into place after their process has started. */
 const COPY_WITHIN_MS = 60_000;
 /** The unit of time values in /proc (USER_HZ in proc(5)). */
@@ -46,7 +46,7 @@ export function isAddressOf({ host, port }: Address, url: URL): boolean {
  * a proxy, and returns an empty text/plain response.
  */
 export async function isGateway(clock: Clock, url: URL, { signal }: Abortable): Promise<boolean> {
-  const { status, headers, body } = await within(clock, ANSWER_WITHIN_MS, signal, (options) =>
+  const { status, headers, body } = await within(clock, RESPONSE_TIMEOUT_MS, signal, (options) =>
     requestOverHttp(url, { method: 'OPTIONS', headers: { 'max-forwards': '0' }, ...options }),
   );
   body.destroy();

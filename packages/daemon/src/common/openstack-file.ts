@@ -23,7 +23,7 @@ const NAMES = [
  * Describes what OpenStack stores under this name or path, such as "a Glance image". Returns undefined for any other
  * name.
  */
-export function recogniseOpenStackFile(path: string): string | undefined {
+export function recognizeOpenStackFile(path: string): string | undefined {
   return NAMES.find(({ pattern }) => pattern.test(path))?.what;
 }
 
@@ -37,7 +37,7 @@ export async function refuseOpenStackFile(name: string, path: string | undefined
   const follow = (link: string) => inForeignDirectory(dirname(link), () => realpath(link)).catch(() => link);
   const target = path === undefined ? name : await follow(path);
   for (const file of [target, name]) {
-    const what = recogniseOpenStackFile(file);
+    const what = recognizeOpenStackFile(file);
     if (what === undefined) continue;
     throw new DaemonError(
       'DAEMON_OPENSTACK_FILE',

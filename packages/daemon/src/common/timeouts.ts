@@ -3,7 +3,7 @@ import type { Abortable, Clock } from '@quarry/runtime';
 
 /** The maximum number of hosts that are queried concurrently. */
 const CONCURRENT = 16;
-const ANSWER_MS = 5000;
+const RESPONSE_TIMEOUT_MS = 5000;
 
 /**
  * Sends a request to each host, with limited concurrency. `missed` is called for each host whose request fails or times
@@ -18,7 +18,7 @@ export async function requestFromEach<Host>(
   const slots = createSemaphore(CONCURRENT);
   const requestFromOne = async (host: Host): Promise<void> => {
     try {
-      await within(clock, ANSWER_MS, signal, (options) => request(host, options));
+      await within(clock, RESPONSE_TIMEOUT_MS, signal, (options) => request(host, options));
     } catch (error) {
       signal?.throwIfAborted();
       missed(host, error);

@@ -8,7 +8,7 @@ export interface PinLimits {
 }
 
 /** The fraction of the cache that pins can occupy. The rest is reserved for new images. */
-export const MAX_PINNED_PART = 0.8;
+export const MAX_PINNED_FRACTION = 0.8;
 
 /** `config` must include the settings of all features. */
 export function pinLimitsOf(config: Config): PinLimits {

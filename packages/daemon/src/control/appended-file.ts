@@ -20,7 +20,7 @@ const CLOSE_TIMEOUT_MS = 500;
 /** Creates an append-only, line-oriented file that is rotated when it reaches its maximum size. */
 export function createAppendedFile(clock: Clock, { path, maxBytes, keptFiles }: AppendedFileOptions) {
   let file: { readonly handle: FileHandle; bytes: number } | undefined;
-  const turns = createSemaphore(1);
+  const mutex = createSemaphore(1);
   let isClosed = false;
   const write = async (line: string): Promise<void> => {
     if (isClosed) throw new Error('the audit log is closed');
@@ -35,17 +35,17 @@ export function createAppendedFile(clock: Clock, { path, maxBytes, keptFiles }: 
     await file.handle.datasync();
     file.bytes += line.length;
   };
-  const inTurn = <T>(work: () => Promise<T>): Promise<T> =>
-    within(clock, DISK_TIMEOUT_MS, undefined, (options) => unlessAborted(turns.run(work, options), options));
+  const runExclusive = <T>(work: () => Promise<T>): Promise<T> =>
+    within(clock, DISK_TIMEOUT_MS, undefined, (options) => unlessAborted(mutex.run(work, options), options));
   return {
     /**
      * Serializes operations, so that a hung disk blocks only one thread. Rejects with RUNTIME_STALLED after the
      * timeout. An operation that has not started by then never runs.
      */
-    inTurn,
+    runExclusive,
     /** Resolves once the line has been synced to disk. */
     append: (line: string): Promise<void> =>
-      inTurn(async () => {
+      runExclusive(async () => {
         try {
           await write(line);
         } catch (error) {
@@ -56,7 +56,7 @@ export function createAppendedFile(clock: Clock, { path, maxBytes, keptFiles }: 
         }
       }),
     async close(): Promise<void> {
-      const closed = turns.run(async () => {
+      const closed = mutex.run(async () => {
         isClosed = true;
         await file?.handle.close();
       });

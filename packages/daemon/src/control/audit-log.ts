@@ -121,7 +121,7 @@ export function createAuditLog(
     async note(event) {
       const writing = settle({ change: nextChange(), ...event, phase: 'done' });
       // After the timeout, the write continues in the background.
-      await within(deps.clock, NOTE_WAIT_MS, undefined, (late) => unlessAborted(writing, late)).catch(() => {});
+      await within(deps.clock, NOTE_WAIT_MS, undefined, (deadline) => unlessAborted(writing, deadline)).catch(() => {});
     },
     refused({ action, who, error }) {
       const nowMs = deps.clock.now();
@@ -136,7 +136,7 @@ export function createAuditLog(
         () => {},
       );
     },
-    read: (query) => file.inTurn(() => readEntries(options, query)),
+    read: (query) => file.runExclusive(() => readEntries(options, query)),
     get failures() {
       return failures;
     },

@@ -4,7 +4,7 @@ import type { Socket } from 'node:net';
 import { userInfo } from 'node:os';
 import process from 'node:process';
 import { errorCode, messageOf } from '@quarry/runtime';
-import { controlSockets } from '../common/spare-path.ts';
+import { controlSockets } from '../common/fallback-path.ts';
 import { ControlError } from './control-error.ts';
 
 /**

@@ -12,19 +12,19 @@ import {
   within,
 } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger, Random, AbortOptions } from '@quarry/runtime';
-import { controlSockets, makeSpareDirectory } from '../common/spare-path.ts';
+import { controlSockets, makeFallbackDirectory } from '../common/fallback-path.ts';
 import type { Config } from '../config/config.ts';
-import { answerControl, createRouteTable } from './answer-control.ts';
-import type { AccessControl, RouteTable } from './answer-control.ts';
+import { handleControlRequest, createRouteTable } from './handle-control-request.ts';
+import type { AccessControl, RouteTable } from './handle-control-request.ts';
 import { audited, auditRoutes } from './audit-log.ts';
 import type { AuditLog } from './audit-log.ts';
 import type { ConsoleUser } from './console-sessions.ts';
 import { openConsole, showMetrics } from './control-api.ts';
 import { routeOf, textOf } from './control-call.ts';
-import type { ControlAnswer, ControlRoute } from './control-call.ts';
+import type { ControlResponse, ControlRoute } from './control-call.ts';
 import { ControlError } from './control-error.ts';
 import { createLoopbackConsole } from './loopback-console.ts';
-import { removeStaleSocket, closeServer, http, listenAddress, listenOn, refuseForeignPage } from './sockets.ts';
+import { removeStaleSocket, closeServer, http, listenAddress, listenOn, refuseCrossSiteRequest } from './sockets.ts';
 
 interface ControlDeps {
   readonly routes: readonly ControlRoute[];
@@ -36,7 +36,7 @@ interface ControlDeps {
   readonly cacheLoss?: (() => AbortSignal) | undefined;
 }
 
-const DISK_ANSWER_MS = 1000;
+const DISK_PROBE_TIMEOUT_MS = 1000;
 
 /** Serves the control routes on the Unix socket, and to the web console once an operator opens it. */
 export async function openControl(config: Config, deps: ControlDeps, lifecycle: Lifecycle): Promise<void> {
@@ -57,12 +57,12 @@ export async function openControl(config: Config, deps: ControlDeps, lifecycle: 
         unlink(`${socket}.probe`).catch(() => {}),
         options,
       );
-    if (deps.cacheLoss?.().aborted) await within(deps.clock, DISK_ANSWER_MS, undefined, tryDisk);
+    if (deps.cacheLoss?.().aborted) await within(deps.clock, DISK_PROBE_TIMEOUT_MS, undefined, tryDisk);
     await serveControl(routes, socket, lifecycle);
   } catch (error) {
     if (!isDiskFault(error) && !isTimeout(error)) throw error;
     const [, spare] = controlSockets(socket);
-    await makeSpareDirectory()
+    await makeFallbackDirectory()
       .then(() => serveControl(routes, spare, lifecycle))
       .catch((failure: unknown) => {
         // This user may not have write access to /run. Rethrow the disk error, so that the gateway waits for the disk.
@@ -87,7 +87,7 @@ const MAX_USER_LENGTH = 64;
 const socketAccess: AccessControl = {
   headers: {},
   admit(request) {
-    refuseForeignPage(request);
+    refuseCrossSiteRequest(request);
     return { via: 'socket', ownerUid: process.getuid?.() ?? -1, claimedUser: claimedUser(request) };
   },
 };
@@ -104,7 +104,7 @@ function claimedUser({ headers }: IncomingMessage): string | undefined {
 export async function serveControl(routes: RouteTable, socketPath: string, lifecycle: Lifecycle): Promise<void> {
   await removeStaleSocket(socketPath);
   const deps = { routes, access: socketAccess, closing: lifecycle.signal };
-  const server = http.createServer((request, response) => void answerControl(deps, request, response));
+  const server = http.createServer((request, response) => void handleControlRequest(deps, request, response));
   await listenOn(server, socketPath);
   lifecycle.onClose('the control socket', () => closeServer(server));
   await chmod(socketPath, 0o600);
@@ -112,7 +112,7 @@ export async function serveControl(routes: RouteTable, socketPath: string, lifec
 
 const HEALTH_PATH = '/healthz';
 
-export type HealthCheck = () => Extract<ControlAnswer, { kind: 'bytes' }>;
+export type HealthCheck = () => Extract<ControlResponse, { kind: 'bytes' }>;
 
 /** Serves /metrics and /healthz over TCP, without authentication. */
 export async function serveMetrics(

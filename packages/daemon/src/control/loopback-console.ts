@@ -7,18 +7,18 @@ import type { IncomingMessage, ServerOptions } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { createClientConnections, createSemaphore } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger, Random } from '@quarry/runtime';
-import { answerControl, createRouteTable } from './answer-control.ts';
-import type { AccessControl } from './answer-control.ts';
+import { handleControlRequest, createRouteTable } from './handle-control-request.ts';
+import type { AccessControl } from './handle-control-request.ts';
 import { actionOf } from './audit-log.ts';
 import type { AuditLog } from './audit-log.ts';
 import { createConsoleSessions } from './console-sessions.ts';
 import type { ConsoleSessions, ConsoleUser } from './console-sessions.ts';
 import type { Caller, ControlRoute } from './control-call.ts';
 import { ControlError } from './control-error.ts';
-import { closeServer, http, listenOn, refuseForeignPage } from './sockets.ts';
+import { closeServer, http, listenOn, refuseCrossSiteRequest } from './sockets.ts';
 
 /** A stable port lets operators reuse their tunnel. */
-const USUAL_PORT = 9748;
+const DEFAULT_PORT = 9748;
 const ANY_PORT = 0;
 
 /** These timeouts bound how long a slow or idle client can hold a connection. */
@@ -71,7 +71,7 @@ export function createLoopbackConsole(deps: ConsoleDeps, lifecycle: Lifecycle): 
     clients.guard(server);
     server.on('request', (request, response) => {
       const admit: AccessControl['admit'] = (_, route) => {
-        refuseForeignPage(request, { mayLink: route?.role === 'public' });
+        refuseCrossSiteRequest(request, { mayLink: route?.role === 'public' });
         if (route?.role === 'public') return { via: 'console', name: '', role: 'public' };
         const caller = { via: 'console', ...userOf(request, sessions) } as const;
         if (route?.role === 'control' && caller.role !== 'control') throw refusal(caller, route, deps.audit);
@@ -79,7 +79,7 @@ export function createLoopbackConsole(deps: ConsoleDeps, lifecycle: Lifecycle): 
         return caller;
       };
       const answering = { routes, access: { admit, headers: securityHeaders }, closing: lifecycle.signal };
-      clients.answer(response, () => void answerControl(answering, request, response));
+      clients.answer(response, () => void handleControlRequest(answering, request, response));
     });
     await listenOn(server, wanted, '127.0.0.1');
     lifecycle.onClose('the console', () => closeServer(server, clients));
@@ -94,7 +94,7 @@ export function createLoopbackConsole(deps: ConsoleDeps, lifecycle: Lifecycle): 
     open: (user) =>
       opening.run(async () => {
         const session = sessions.begin(user);
-        port ??= await listen(USUAL_PORT).catch(listenOnFreePort);
+        port ??= await listen(DEFAULT_PORT).catch(listenOnFreePort);
         return { port, ...session };
       }),
   };

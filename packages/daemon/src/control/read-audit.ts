@@ -11,7 +11,7 @@ import { ControlError } from './control-error.ts';
 
 export const MAX_AUDIT_ENTRIES = 10_000;
 /** A shorter string could be a name that accidentally matches the start or end of an ID. */
-const MIN_ID_LETTERS = 6;
+const MIN_ID_LENGTH = 6;
 
 /** Only detects incomplete lines, which a crash can leave behind. All other fields are passed through unvalidated. */
 export const entrySchema = v.looseObject({
@@ -64,32 +64,32 @@ export async function readEntries({ path, keptFiles }: AppendedFileOptions, quer
       throw error;
     });
     if (!file) break;
-    const fitting: AuditEntry[] = [];
+    const matching: AuditEntry[] = [];
     let hasOlder = false;
     for await (const line of file.readLines()) {
       const entry = tryJson(entrySchema, line);
       if (!entry) continue;
       if (Date.parse(entry.at) < query.sinceMs) hasOlder = true;
-      else if (fits(entry, query)) fitting.push(entry);
+      else if (matches(entry, query)) matching.push(entry);
     }
-    found = [...fitting, ...found];
+    found = [...matching, ...found];
     if (hasOlder || found.length >= query.limit) break;
   }
   return found.slice(-query.limit);
 }
 
-function fits(entry: AuditEntry, { keys, image, host }: AuditQuery): boolean {
+function matches(entry: AuditEntry, { keys, image, host }: AuditQuery): boolean {
   if (keys !== undefined && (keys === 'only') !== (entry.action === 'key')) return false;
   if (image === undefined && host === undefined) return true;
   const event = eventOf(entry);
   if (!event) return false;
   const isImage =
     image === undefined ||
-    (image.length >= MIN_ID_LETTERS && event.image.startsWith(image)) ||
+    (image.length >= MIN_ID_LENGTH && event.image.startsWith(image)) ||
     isSameName(event.imageName, image);
   if (!isImage || host === undefined) return isImage;
   return (
-    (host.length >= MIN_ID_LETTERS && event.peer.endsWith(host)) ||
+    (host.length >= MIN_ID_LENGTH && event.peer.endsWith(host)) ||
     `${event.host.toLowerCase()}.`.startsWith(`${host.toLowerCase()}.`)
   );
 }

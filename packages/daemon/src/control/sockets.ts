@@ -34,7 +34,7 @@ export async function removeStaleSocket(path: string): Promise<void> {
       `the control socket path is longer than ${MAX_SOCKET_PATH_BYTES} bytes: ${path}. Set control.socket to a shorter path`,
     );
   }
-  if (await isAnswered(path))
+  if (await isListening(path))
     throw new ControlError(
       'CONTROL_BAD_SOCKET',
       `another daemon is using ${path}. Stop it, or set control.socket to a different path`,
@@ -42,7 +42,7 @@ export async function removeStaleSocket(path: string): Promise<void> {
   await rm(path, { force: true });
 }
 
-function isAnswered(path: string): Promise<boolean> {
+function isListening(path: string): Promise<boolean> {
   return new Promise((resolve) => {
     const probe = connect(path, () => {
       probe.destroy();
@@ -106,7 +106,10 @@ const OWN_HOST = /^(quarry|localhost|127[.]0[.]0[.]1|\[::1\])?(:\d+)?$/i;
  * this URL.
  * @throws ControlError CONTROL_FORBIDDEN
  */
-export function refuseForeignPage({ headers }: IncomingMessage, { mayLink = false }: { mayLink?: boolean } = {}): void {
+export function refuseCrossSiteRequest(
+  { headers }: IncomingMessage,
+  { mayLink = false }: { mayLink?: boolean } = {},
+): void {
   const { origin, host = '', 'sec-fetch-site': site = 'none' } = headers;
   const isOwnSite =
     ['same-origin', 'none'].includes(site) && (origin === undefined || URL.parse(origin)?.host === host);

@@ -42,7 +42,7 @@ interface Claim extends WantedDownload {
   /** Bytes that the client has not yet received. */
   leftBytes: number;
   /** The cache space needed per remaining byte, from 0 to 1. */
-  cachedPart: number;
+  cachedFraction: number;
   endMs: number;
   readonly withdrawn: AbortController;
 }
@@ -54,26 +54,26 @@ const CONVERTED_BYTES_PER_MS = 50_000;
  * The chunks become evictable when the conversion starts, so the chunks and the converted file can share the same
  * space.
  */
-function bytesOf({ leftBytes, cachedPart, lengthBytes, isConverted }: Claim): number {
-  return leftBytes + (isConverted ? lengthBytes : leftBytes * cachedPart);
+function bytesOf({ leftBytes, cachedFraction, lengthBytes, isConverted }: Claim): number {
+  return leftBytes + (isConverted ? lengthBytes : leftBytes * cachedFraction);
 }
 
 export function createDownloadSpace(deps: DownloadSpaceDeps): DownloadSpace {
   const { clock } = deps;
   const claims = new Set<Claim>();
   const prune = (): void => claims.forEach((claim) => claim.endMs <= clock.now() && claims.delete(claim));
-  const findLack = (capacityBytes: number): Error | undefined => {
+  const checkShortage = (capacityBytes: number): Error | undefined => {
     if (claims.values().reduce((sum, claim) => sum + bytesOf(claim), 0) <= capacityBytes) return undefined;
     const message = `the disk has only ${formatBytes(Math.max(0, capacityBytes))} available for downloads, and Nova needs that space for its own files`;
     return new CodedError('CACHE_DISK_FULL', message, { canRetry: true });
   };
   const makeSpace = async (): Promise<void> => {
-    const cached = [...claims].filter(({ cachedPart, leftBytes }) => cachedPart * leftBytes > 0);
+    const cached = [...claims].filter(({ cachedFraction, leftBytes }) => cachedFraction * leftBytes > 0);
     if (cached.length === 0) return;
-    const lack = findLack(await deps.reachableBytes().catch(() => Infinity)); // the cache reports its errors
-    for (const claim of lack ? cached : []) {
-      claim.cachedPart = 0;
-      claim.withdrawn.abort(lack);
+    const shortage = checkShortage(await deps.reachableBytes().catch(() => Infinity)); // the cache reports its errors
+    for (const claim of shortage ? cached : []) {
+      claim.cachedFraction = 0;
+      claim.withdrawn.abort(shortage);
     }
   };
 
@@ -82,15 +82,15 @@ export function createDownloadSpace(deps: DownloadSpaceDeps): DownloadSpace {
     const withdrawn = new AbortController();
     const { signal } = withdrawn;
     if (!(await deps.isSharedDisk())) return await open({ admit: async () => {}, signal });
-    const claim: Claim = { ...wanted, leftBytes: lengthBytes, cachedPart: 0, endMs: Infinity, withdrawn };
+    const claim: Claim = { ...wanted, leftBytes: lengthBytes, cachedFraction: 0, endMs: Infinity, withdrawn };
     const admit: Admission['admit'] = async (chunkBytes) => {
       if (chunkBytes === 0) return;
       const capacityBytes = await deps.reachableBytes();
-      claim.cachedPart = Math.min(1, chunkBytes / Math.max(1, lengthBytes));
-      const lack = findLack(capacityBytes);
-      if (!lack) return;
-      claim.cachedPart = 0;
-      throw lack;
+      claim.cachedFraction = Math.min(1, chunkBytes / Math.max(1, lengthBytes));
+      const shortage = checkShortage(capacityBytes);
+      if (!shortage) return;
+      claim.cachedFraction = 0;
+      throw shortage;
     };
     const end = (): void => {
       if (claim.endMs < Infinity) return;

@@ -23,7 +23,7 @@ interface GatewayImagesDeps extends Omit<DownloadDeps, 'compute'>, IngestDeps, O
   readonly growHeap: () => void;
   readonly reportUpload: (ref: ImageRef) => void;
   /** Whether this node expects to have peers but is not connected to any. */
-  readonly isLonely: () => boolean;
+  readonly isIsolated: () => boolean;
   /** Whether an operator has pinned or prefetched the image, in which case the cache retains its chunks anyway. */
   readonly isPinned: (ref: ImageRef) => boolean;
   /** Whether the cluster currently has a seeder. */
@@ -64,7 +64,7 @@ export function createGatewayImages(deps: GatewayImagesDeps, { stallMs }: { read
         const find = async (abortOptions: Abortable) => {
           const found = await findManifest(parts, image, {
             ...abortOptions,
-            searchMs: deps.isLonely() ? SEARCH_MS : 0,
+            searchMs: deps.isIsolated() ? SEARCH_MS : 0,
           });
           if (found) await admit(deps.isPinned(image.ref) ? 0 : dataBytesOf(found.manifest));
           return found;

@@ -69,7 +69,7 @@ export function createBoundedLabel(maxValues: number): (value: string) => string
 }
 
 /** Forwards each event to the node's observer, which may not exist yet because the node is still starting. */
-export function laterObserver(observe: (notify: (observer: GatewayObserver) => void) => void): GatewayObserver {
+export function deferredObserver(observe: (notify: (observer: GatewayObserver) => void) => void): GatewayObserver {
   return {
     answered: (...answer) => observe((observer) => observer.answered(...answer)),
     began(image, bytes) {

@@ -24,7 +24,7 @@ export interface LastGood {
 
 export async function openLastGood(logger: Logger, lifecycle: Lifecycle): Promise<LastGood> {
   const path = standbyPaths().saved;
-  const authorities = join(dirname(path), 'authorities.pem');
+  const savedCaFile = join(dirname(path), 'authorities.pem');
   const onDamaged = (details: object): void =>
     logger.error('the last known good settings file is corrupt', { ...details });
   let saved = (await readSaved(path, fromJson(savedSchema), onDamaged)) ?? {};
@@ -34,7 +34,7 @@ export async function openLastGood(logger: Logger, lifecycle: Lifecycle): Promis
     current: () => saved,
     findCaCertificates() {
       const caFile = saved.settings?.caFile ?? '';
-      return caFile === '' || isReadable(caFile) ? caFile : authorities;
+      return caFile === '' || isReadable(caFile) ? caFile : savedCaFile;
     },
     update({ settings = saved.settings, bytesPerSecond = saved.bytesPerSecond }) {
       if (!settings || isDeepStrictEqual(saved, { settings, bytesPerSecond })) return;
@@ -45,7 +45,7 @@ export async function openLastGood(logger: Logger, lifecycle: Lifecycle): Promis
       writing = writing
         .then(async () => {
           await replaceFile(path, `${text}\n`);
-          if (settings.caFile !== '') await replaceFile(authorities, readCaCertificates(settings.caFile));
+          if (settings.caFile !== '') await replaceFile(savedCaFile, readCaCertificates(settings.caFile));
         })
         .catch((error: unknown) => logger.error('cannot save the last known good settings', { path, error }));
     },

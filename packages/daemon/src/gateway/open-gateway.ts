@@ -8,7 +8,7 @@ import { PASSTHROUGH_TOPIC, type Warnings } from '../common/warnings.ts';
 import type { Config } from '../config/config.ts';
 import { novaSectionOf } from '../config/nova-section.ts';
 import type { Metrics } from '../metrics/metrics.ts';
-import { createGatewayObserver, laterObserver } from './gateway-observer.ts';
+import { createGatewayObserver, deferredObserver } from './gateway-observer.ts';
 import type { ClusterLimit } from './grant-bytes.ts';
 import { createNovaListener, findGatewaySocket } from './nova-listener.ts';
 import { createPassthroughParts, type PassthroughParts } from './passthrough-parts.ts';
@@ -93,8 +93,8 @@ export async function openGateway(
     {
       clock,
       logger,
-      ...laterParts(findParts),
-      observer: laterObserver((notify) => (observer ? notify(observer) : void earlyEvents?.push(notify))),
+      ...deferredParts(findParts),
+      observer: deferredObserver((notify) => (observer ? notify(observer) : void earlyEvents?.push(notify))),
       overflow: createLazySpool({ clock, logger }, config.node.dataDirectory, config.cache.minFree),
     },
     { glance: { url: glance, caFile: settings.caFile || undefined }, stallMs },
@@ -167,7 +167,7 @@ function limitUntilStart(
 }
 
 /** Delegates each call to the components that `findParts` resolves to. */
-function laterParts(findParts: (options: AbortOptions) => Promise<PassthroughParts>): PassthroughParts {
+function deferredParts(findParts: (options: AbortOptions) => Promise<PassthroughParts>): PassthroughParts {
   return {
     images: {
       open: async (image, options) => (await findParts(options)).images.open(image, options),

@@ -3,7 +3,7 @@ import { errorCode, messageOf, requestOverHttp, secureContextOf, within, type Cl
 import type { AbortOptions } from '@quarry/runtime';
 import type { PassthroughSettings } from '../common/standby-protocol.ts';
 
-const ANSWER_MS = 5000;
+const RESPONSE_TIMEOUT_MS = 5000;
 
 /**
  * Checks that Glance is running at the given address. Resolves to undefined if so, or else to a description of the
@@ -18,7 +18,7 @@ export async function probeGlance(
   try {
     const tls = caFile === '' ? undefined : { secureContext: secureContextOf({ caFile }) };
     const get = (path: string) =>
-      within(clock, ANSWER_MS, signal, async (options) => {
+      within(clock, RESPONSE_TIMEOUT_MS, signal, async (options) => {
         const { status, body } = await requestOverHttp(glance.replace(/\/+$/, '') + path, { tls, ...options });
         return { status, body: await text(body) };
       });

@@ -56,7 +56,7 @@ export function serveNova(
           images.labels.note(image.ref, image);
           images.noteRequested(image.ref);
         },
-        isLonely: () => images.expectsPeers && images.peers() === 0,
+        isIsolated: () => images.expectsPeers && images.peers() === 0,
         hasSeeder: () => swarm.members().some(({ role }) => role === 'seeder'),
         async forget({ ref, imageBytes, hash }) {
           const key = { ref, imageBytes, hash };

@@ -27,7 +27,7 @@ export interface StandbyClient extends Disposable {
   leave(): void;
 }
 
-const PASSING = "this host is in passthrough mode and only forwards Nova's requests to Glance";
+const PASSTHROUGH = "this host is in passthrough mode and only forwards Nova's requests to Glance";
 const UNSTABLE =
   'the node has crashed repeatedly and must stay up for a minute before it serves Nova. Check "journalctl -u quarry-node"';
 const NO_STANDBY =
@@ -39,24 +39,28 @@ export function startStandbyClient(deps: StandbyClientDeps, settings: Passthroug
   const steps = createSemaphore(1);
   let state: NodeState = 'starting';
   let connection: StandbyConnection | undefined;
-  let answeredAtMs = clock.now();
+  let respondedAtMs = clock.now();
   let findShare: (() => number) | undefined;
   let limit: ClusterLimit | undefined;
   let granting: Promise<unknown> | undefined;
   /** Whether the settings have been verified and can replace the standby's saved settings. */
-  let areGood = false;
+  let areSettingsVerified = false;
 
-  const isStandbyAway = (): boolean => clock.now() - answeredAtMs >= SILENCE_MS;
+  const isStandbyDown = (): boolean => clock.now() - respondedAtMs >= SILENCE_MS;
   const send = async (): Promise<StandbyStatus | undefined> => {
     connection ??= connectToStandby(clock);
     const share = findShare?.();
     const bytesPerSecond = share === Infinity ? null : share;
-    const status = await connection.send({ state, settings: areGood ? settings : undefined, bytesPerSecond });
-    if (status) answeredAtMs = clock.now();
+    const status = await connection.send({
+      state,
+      settings: areSettingsVerified ? settings : undefined,
+      bytesPerSecond,
+    });
+    if (status) respondedAtMs = clock.now();
     else disconnect();
     if (status?.wantsGrants && limit) granting ??= grantBytes(deps, limit, left).then(() => (granting = undefined));
-    deps.setShared(status ? !status.isIdle : !isStandbyAway());
-    warnings.set('standby', isStandbyAway() ? NO_STANDBY : undefined);
+    deps.setShared(status ? !status.isIdle : !isStandbyDown());
+    warnings.set('standby', isStandbyDown() ? NO_STANDBY : undefined);
     return status;
   };
   const disconnect = (): void => {
@@ -69,19 +73,19 @@ export function startStandbyClient(deps: StandbyClientDeps, settings: Passthroug
     const problem = isNew ? await probeGlance(clock, settings, left) : undefined;
     if (problem !== undefined)
       throw new Error(`${problem}, so ${last?.glance} remains in use. Correct gateway.glance or origin.caFile`);
-    areGood = true;
+    areSettingsVerified = true;
   };
   /** Advances the handover by one step. Rejects with the reason why the node is not serving Nova. */
   const advance = async (): Promise<void> => {
     let status = await send();
     // If the standby has no settings at all, send them even though this node may still fail to start.
-    if (status && !areGood && (findShare || !status.settings)) {
+    if (status && !areSettingsVerified && (findShare || !status.settings)) {
       await checkSettings(status.settings);
       status = await send();
     }
     if (state === 'starting' && findShare) {
       // Wait for the standby, which may start later after a boot, because only it has the last known good settings.
-      if (!areGood && !isStandbyAway()) return;
+      if (!areSettingsVerified && !isStandbyDown()) return;
       state = 'ready';
       status &&= await send();
     }
@@ -96,7 +100,7 @@ export function startStandbyClient(deps: StandbyClientDeps, settings: Passthroug
   const step = (): Promise<void> =>
     steps.run(advance).then(
       () => warnings.set(PASSTHROUGH_TOPIC, undefined),
-      (error: unknown) => warnings.set(PASSTHROUGH_TOPIC, `${PASSING}: ${messageOf(error)}`),
+      (error: unknown) => warnings.set(PASSTHROUGH_TOPIC, `${PASSTHROUGH}: ${messageOf(error)}`),
     );
   const run = async (): Promise<void> => {
     for (;;) {

@@ -39,8 +39,8 @@ export async function startStandby(deps: StandbyDeps): Promise<Standby> {
   const changing = createSemaphore(1);
   const clients = new Set<Socket>();
   let history: NodeHistory = {};
-  let ofNode: Socket | undefined;
-  let ofGrants: Socket | undefined;
+  let nodeSocket: Socket | undefined;
+  let grantSocket: Socket | undefined;
 
   const describe = (): StandbyStatus => ({
     reason: decidePassthrough(history, clock.now()),
@@ -60,13 +60,13 @@ export async function startStandby(deps: StandbyDeps): Promise<Standby> {
     for await (const line of createInterface(client)) {
       const heartbeat = tryJson(heartbeatSchema, line);
       if (heartbeat) {
-        ofNode = client;
+        nodeSocket = client;
         history = afterHeartbeat(history, heartbeat.state, clock.now());
         lastGood.update(heartbeat);
       }
       const grant = tryJson(grantSchema, line);
       if (grant) {
-        ofGrants = client;
+        grantSocket = client;
         await limit.grant(grant.grantedBytes);
       }
       client.write(`${JSON.stringify(heartbeat ? await reconcile() : describe())}\n`);
@@ -74,8 +74,8 @@ export async function startStandby(deps: StandbyDeps): Promise<Standby> {
   };
   const onEnd = (client: Socket): void => {
     clients.delete(client);
-    if (client === ofGrants) limit.endGrants();
-    if (client !== ofNode) return;
+    if (client === grantSocket) limit.endGrants();
+    if (client !== nodeSocket) return;
     history = afterDisconnect(history, clock.now());
     void reconcile();
   };

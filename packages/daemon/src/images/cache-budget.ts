@@ -30,8 +30,8 @@ const EVERY_MS = 10_000;
  * disk unnoticed.
  */
 const FASTEST_BYTES_PER_MS = 4 * 2 ** 20;
-const MIN_LOOK_MS = 20;
-const MAX_LOOK_MS = 1000;
+const MIN_POLL_MS = 20;
+const MAX_POLL_MS = 1000;
 /** The time a seeder is given after an upload or offer to pin the snapshot and release less valuable replicas. */
 const DECISION_MS = 30_000;
 
@@ -64,7 +64,7 @@ export function createCacheBudget(deps: CacheBudgetDeps, limits: CacheLimits) {
   let checking: Promise<void> | undefined;
   let decidedAtMs = -Infinity;
   let dueAtMs = -Infinity;
-  let freeAtLastLook = 0;
+  let freeAtLastPoll = 0;
 
   /**
    * Leaves pinned replicas alone while a seeder's decision is pending. LRU eviction would let one tenant's uploads
@@ -112,20 +112,20 @@ export function createCacheBudget(deps: CacheBudgetDeps, limits: CacheLimits) {
     );
   };
   /** Checks the free space, evicts if necessary, and resolves to the delay until the next check. */
-  const look = async (): Promise<number> => {
+  const poll = async (): Promise<number> => {
     if (deps.cacheLoss?.().aborted) return EVERY_MS;
     const space = await deps.readCapacity();
-    const isFilling = space.freeBytes < Math.min(freeAtLastLook, reserveOf(space, limits));
-    freeAtLastLook = space.freeBytes;
+    const isFilling = space.freeBytes < Math.min(freeAtLastPoll, reserveOf(space, limits));
+    freeAtLastPoll = space.freeBytes;
     const hasChunks = cache.usage().cachedBytes > 0;
     const isDue = clock.now() >= dueAtMs;
     if (isDue) dueAtMs = clock.now() + EVERY_MS;
     if (isDue || (isFilling && hasChunks)) await keep();
-    if (!hasChunks) return MAX_LOOK_MS;
-    return Math.min(MAX_LOOK_MS, Math.max(MIN_LOOK_MS, space.freeBytes / FASTEST_BYTES_PER_MS));
+    if (!hasChunks) return MAX_POLL_MS;
+    return Math.min(MAX_POLL_MS, Math.max(MIN_POLL_MS, space.freeBytes / FASTEST_BYTES_PER_MS));
   };
   const check = (): void => {
-    checking = look()
+    checking = poll()
       .catch((error: unknown) => {
         logger.error('eviction failed', { error });
         return EVERY_MS;

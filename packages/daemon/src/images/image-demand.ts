@@ -27,7 +27,7 @@ const HALF_LIFE_MS = 3 * DAY_MS;
 const MAX_SAVED = 16_384;
 const MAX_REPORTED = 1000;
 /** The weight of a single request after six half-lives. Smaller counts are dropped. */
-const FORGOTTEN = 1 / 64;
+const MIN_COUNT = 1 / 64;
 /** Keeps the counts finite if the host's clock jumps from 1970 to the present. */
 const MAX_HALF_LIVES = 500;
 /** Caps a reported count, in case a node reports an implausible value. */
@@ -131,7 +131,7 @@ export function createRequestCounts(startMs: number, saved?: SavedCounts) {
     state(nowMs: number): SavedCounts {
       const weight = weightAt(nowMs);
       for (const [place, [image, count]] of sorted().entries())
-        if (place >= MAX_SAVED || count / weight < FORGOTTEN) counts.delete(image);
+        if (place >= MAX_SAVED || count / weight < MIN_COUNT) counts.delete(image);
         else counts.set(image, count / weight);
       baseMs = latestMs;
       return { sinceMs, atMs: latestMs, counts: [...counts] };

@@ -2,7 +2,7 @@
 import { asImage, imageKeyOf, imageRef, possibleRawImageRef, publicScope } from '@quarry/content';
 import type { ImageCatalog, ImageRecord, ImageRef, Manifest, Origin, PackId, PackCache } from '@quarry/content';
 import { usableRecords, type Trust } from '@quarry/download';
-import { removeImage, removeUnnamedPacks } from '@quarry/image';
+import { removeImage, removeOrphanedPacks } from '@quarry/image';
 import type { PinService } from '@quarry/pins';
 import { createSemaphore } from '@quarry/runtime';
 import type { Abortable, Clock, Logger, AbortOptions } from '@quarry/runtime';
@@ -74,8 +74,8 @@ export function createImageLifecycle(deps: ImageLifecycleDeps): ImageLifecycle {
       ...(await catalog.findRecords(image)),
       ...(rawImageRef ? await catalog.findRecords(rawImageRef) : []),
     ];
-    const goes = (record: ImageRecord): boolean => (ref === image || record.ref === ref) && which(record);
-    const deleted = records.filter(goes);
+    const shouldDelete = (record: ImageRecord): boolean => (ref === image || record.ref === ref) && which(record);
+    const deleted = records.filter(shouldDelete);
     if (deleted.length === 0) return { packs: 0, bytes: 0 };
     const isWholeImage = deleted.length === records.length;
     await pins.endWith(deleted, { isWholeImage });
@@ -84,7 +84,7 @@ export function createImageLifecycle(deps: ImageLifecycleDeps): ImageLifecycle {
     let bytes = 0;
     // Check both references, because a pin may have cached the raw image since the records were read.
     for (const one of rawImageRef ? [image, rawImageRef] : [image]) {
-      const removed = await removeImage({ cache, catalog }, one, { which: goes, keepsPublic });
+      const removed = await removeImage({ cache, catalog }, one, { which: shouldDelete, keepsPublic });
       packs += removed.packs.length;
       bytes += removed.bytes;
     }
@@ -148,7 +148,7 @@ function createSweeps(deps: ImageLifecycleDeps, { signal }: Abortable) {
     try {
       if (awaitsLostRecords()) return;
       const findObsolete = async (packs: readonly PackId[]) => (await deps.findObsolete?.(packs, { signal })) ?? [];
-      const { evictedPacks: packs, evictedBytes: bytes } = await removeUnnamedPacks(deps, { findObsolete, signal });
+      const { evictedPacks: packs, evictedBytes: bytes } = await removeOrphanedPacks(deps, { findObsolete, signal });
       if (packs > 0) logger.info('deleted orphaned chunks', { packs, bytes });
     } catch (error) {
       if (!signal.aborted) logger.error('the periodic sweep for orphaned chunks failed', { error });

@@ -40,13 +40,13 @@ type ImageLabel = readonly [image: string, name: string, isOfUser?: boolean];
 const MAX_IMAGES = 65_536;
 
 export function createImageLabels(earlier: readonly ImageLabel[] = [], onChange: () => void = () => {}): ImageLabels {
-  const ofOperators = new Map<string, Labels>();
-  const ofUsers = new Map<string, Labels>();
-  const find = (ref: string): Labels | undefined => ofOperators.get(ref) ?? ofUsers.get(ref);
+  const operatorLabels = new Map<string, Labels>();
+  const userLabels = new Map<string, Labels>();
+  const find = (ref: string): Labels | undefined => operatorLabels.get(ref) ?? userLabels.get(ref);
   const put = (ref: string, { name, isOfUser }: Labels): void => {
-    ofOperators.delete(ref);
-    ofUsers.delete(ref);
-    const known = isOfUser ? ofUsers : ofOperators;
+    operatorLabels.delete(ref);
+    userLabels.delete(ref);
+    const known = isOfUser ? userLabels : operatorLabels;
     known.set(ref, isOfUser ? { name, isOfUser } : { name });
     if (known.size > MAX_IMAGES) for (const oldest of known.keys().take(1)) known.delete(oldest);
   };
@@ -58,7 +58,7 @@ export function createImageLabels(earlier: readonly ImageLabel[] = [], onChange:
       if (JSON.stringify(find(ref)) !== before) onChange();
     },
     of: (ref) => find(ref) ?? { name: ref },
-    all: () => [...ofOperators, ...ofUsers].map(([image, { name, isOfUser = false }]) => [image, name, isOfUser]),
+    all: () => [...operatorLabels, ...userLabels].map(([image, { name, isOfUser = false }]) => [image, name, isOfUser]),
   };
 }
 
@@ -110,12 +110,12 @@ export function matchImages<Image extends Pick<NamedImage, 'image' | 'name'>>(
   text: string,
   images: readonly Image[],
 ): readonly Image[] {
-  const ways = [
+  const strategies = [
     images.filter(({ image }) => image === text),
     images.filter(({ name }) => isSameName(name, text)),
     images.filter(({ image }) => image.normalize('NFKC').startsWith(text.normalize('NFKC'))),
   ];
-  return ways.find((found) => found.length > 0) ?? [];
+  return strategies.find((found) => found.length > 0) ?? [];
 }
 
 /** How long the names fetched from the seeders are cached. */
@@ -183,8 +183,8 @@ export function createImageNames(deps: {
       if (found.length > 1) throw ambiguous(text, found);
       // Never select a user-owned image by name, even if it is the only match: the operator's image of that name may
       // just be missing here.
-      const namesakes = found.length > 0 ? [] : images.filter(({ name }) => isSameName(name, text));
-      if (namesakes.length > 0) throw ambiguous(text, namesakes, 'only non-public images are named');
+      const sameName = found.length > 0 ? [] : images.filter(({ name }) => isSameName(name, text));
+      if (sameName.length > 0) throw ambiguous(text, sameName, 'only non-public images are named');
       return found[0]?.image ?? text;
     },
   };

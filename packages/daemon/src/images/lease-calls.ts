@@ -8,7 +8,7 @@ import type { Network } from '@quarry/network';
 import { createRequestLimit, SwarmError } from '@quarry/network/messages';
 import { within } from '@quarry/runtime';
 import type { Abortable, Clock } from '@quarry/runtime';
-import type { AnswerLease, LeaseVerdict } from '@quarry/seeder/watch';
+import type { LeaseHandler, LeaseVerdict } from '@quarry/seeder/watch';
 import type { Member } from '@quarry/tracker';
 import { leaseAnswer, leaseRequest, MAX_LEASES_PER_CALL } from './lease-messages.ts';
 
@@ -57,7 +57,7 @@ export async function* requestLeases(
 /** Serves `leases` calls on this seeder for all hosts, including the seeder itself. */
 export function serveLeases(
   { network, signer, clock }: LeaseCallsDeps & { readonly signer: Signer },
-  answer: AnswerLease,
+  answer: LeaseHandler,
 ): void {
   const admits = createRequestLimit(clock, REQUEST_LIMIT);
   network.handle(CALL_NAME, { maxRequestBytes: MAX_MESSAGE_BYTES }, async ({ peer, bytes, signal }) => {

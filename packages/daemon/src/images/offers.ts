@@ -24,7 +24,7 @@ interface Offer {
   readonly key: ImageKey;
   readonly record: ImageRecord;
   /** Runs one round of the offer once a concurrency slot is available. */
-  readonly inTurn: (round: () => Promise<Outcome>) => Promise<Outcome>;
+  readonly withSlot: (round: () => Promise<Outcome>) => Promise<Outcome>;
 }
 
 /** `notAsked` means that a seeder could not query Glance, or received a record without data. */
@@ -38,7 +38,7 @@ const MAX_PAUSE_MS = { working: 5000, unanswered: 5000, notAsked: 600_000, refus
  * shown the image to this host, so either Glance is busy or the seeder's request hit a lagging database. The period for
  * `gone` is short, because a deleted image must not be retained for long.
  */
-const PASSING_MS: Partial<Record<Outcome, number>> = { gone: 60_000, notAsked: 1_800_000, unanswered: 1_800_000 };
+const TRANSIENT_MS: Partial<Record<Outcome, number>> = { gone: 60_000, notAsked: 1_800_000, unanswered: 1_800_000 };
 /** Timeout for looking up a record that a seeder has just signed. */
 const SEARCH_MS = 2000;
 /**
@@ -64,8 +64,9 @@ export async function startOffers(deps: OffersDeps, lifecycle: Lifecycle): Promi
     const ending = new AbortController();
     const signal = AbortSignal.any([ending.signal, lifecycle.signal]);
     running.set(ref, { ending, record });
-    const inTurn: Offer['inTurn'] = (round) => (isOwnRecord(signer, record) ? round() : rounds.run(round, { signal }));
-    const task = runOffer(deps, { key, record, inTurn }, { signal })
+    const withSlot: Offer['withSlot'] = (round) =>
+      isOwnRecord(signer, record) ? round() : rounds.run(round, { signal });
+    const task = runOffer(deps, { key, record, withSlot }, { signal })
       .catch((error: unknown) => {
         if (!signal.aborted) logger.error('cannot offer an image to the seeders', { image: ref, error });
       })
@@ -102,7 +103,7 @@ async function runOffer(deps: OffersDeps, offer: Offer, { signal }: Abortable): 
  * Repeats an offer until the image is signed or deleted. While a seeder is processing it, its chunks are protected from
  * eviction, even if the cache is over its size limit.
  */
-async function repeatOffer(deps: OffersDeps, { key, record, inTurn }: Offer, { signal }: Abortable): Promise<void> {
+async function repeatOffer(deps: OffersDeps, { key, record, withSlot }: Offer, { signal }: Abortable): Promise<void> {
   const { cache, catalog, clock, signer, swarm } = deps;
   const manifest = await catalog.findManifest(record.manifest, { signal });
   const round = async (): Promise<Outcome> => {
@@ -110,18 +111,18 @@ async function repeatOffer(deps: OffersDeps, { key, record, inTurn }: Offer, { s
     const kind = canSend(deps, record, manifest) ? 'offer' : 'follow';
     const request = { kind, key: asImage(key), offer: record } as const;
     const outcome = await askSeeders(deps, request, { signal });
-    const passingMs = isOwnRecord(signer, record) ? PASSING_MS[outcome] : undefined;
-    if (passingMs !== undefined && clock.wallMs() - record.publishedAtMs < passingMs) {
+    const transientMs = isOwnRecord(signer, record) ? TRANSIENT_MS[outcome] : undefined;
+    if (transientMs !== undefined && clock.wallMs() - record.publishedAtMs < transientMs) {
       // Keep reporting the upload, or a seeder that finds the image in its listing would read it from the Glance store.
       swarm.reportUpload(request.key.ref);
       return 'unanswered';
     }
-    return outcome === 'signed' && !(await takeSigned(deps, request, { signal })) ? 'refused' : outcome;
+    return outcome === 'signed' && !(await cacheSigned(deps, request, { signal })) ? 'refused' : outcome;
   };
   for (let pauseMs = FIRST_PAUSE_MS; ; ) {
     const reference = cache.reference(manifest?.packs ?? []);
     try {
-      const outcome = await inTurn(round);
+      const outcome = await withSlot(round);
       if (outcome === 'signed' || outcome === 'working') deps.cacheBudget.noteUpload();
       if (outcome === 'signed' || outcome === 'gone') return;
       if (outcome === 'working') deps.leases.noteAccepted(key);
@@ -180,7 +181,7 @@ async function askSeeders(
  * Caches the signed record. If the seeder signed a different manifest, this host copies its chunks into that manifest's
  * packs, so that it can still serve as a source. Resolves to false if that is not currently possible.
  */
-async function takeSigned(
+async function cacheSigned(
   deps: OffersDeps,
   request: SignRequest & { readonly offer: ImageRecord },
   { signal }: Abortable,

@@ -1,6 +1,6 @@
 import { asImage, chunkLength, chunksOf, countChunks, imageRef, packBytes, possibleRawImageRef } from '@quarry/content';
 import type { ImageCatalog, ImageRecord, ImageRef, PackId, PackCache } from '@quarry/content';
-import { packsUsedOnlyBy, removeUnnamedPacks } from '@quarry/image';
+import { packsUsedOnlyBy, removeOrphanedPacks } from '@quarry/image';
 import type { AbortOptions } from '@quarry/runtime';
 import type { AffectedImages, PurgeReport, PurgeRequest } from '../common/call-types.ts';
 import { DaemonError } from '../common/daemon-error.ts';
@@ -46,7 +46,7 @@ export async function purgeImages(
     bytes += removed.bytes;
   }
   // Also remove orphaned chunks, left by an earlier record or a failed read, which cannot be purged by image name.
-  const unnamed = await removeUnnamedPacks({ cache, catalog }, { isPurge: what === 'all', signal });
+  const unnamed = await removeOrphanedPacks({ cache, catalog }, { isPurge: what === 'all', signal });
   packs += unnamed.evictedPacks;
   bytes += unnamed.evictedBytes;
   let notified = 0; // publish after the local purge: a tombstone also deletes the image here

@@ -22,7 +22,7 @@ export function openMetrics(
   lifecycle: Lifecycle,
 ): { readonly metrics: Metrics; readonly observe: (stream: StreamEvent) => void } {
   const metrics = createMetrics(metricSpecs, (error) => logger.warn('cannot read a metric', { error }));
-  const loop = createLoopWatch({ clock: systemClock });
+  const loop = createEventLoopMonitor({ clock: systemClock });
   lifecycle.onClose('the event loop monitor', () => loop.close());
   metrics.onScrape(async () => {
     await setProcessMetrics(metrics);
@@ -47,7 +47,7 @@ const WINDOW_MS = 30_000;
  * it dead. Reading the value does not reset it, so there can be multiple readers. Samples are aligned to whole seconds,
  * like the console's rate samples, because every wakeup costs an idle node CPU time.
  */
-export function createLoopWatch({ clock }: { readonly clock: Clock }) {
+export function createEventLoopMonitor({ clock }: { readonly clock: Clock }) {
   let worstMs = 0;
   let worstBeforeMs = 0;
   let windowEndsMs = clock.now() + WINDOW_MS;
@@ -182,7 +182,7 @@ function setTracker(metrics: Metrics, { scheduler, granting }: SwarmStats, isTra
   metrics.set('quarry_is_tracker', Number(isTracker));
   metrics.set('quarry_tracker_streams', scheduler.streams);
   metrics.set('quarry_tracker_waiting_segments', scheduler.waitingSegments);
-  metrics.set('quarry_tracker_suspended_hosts', scheduler.setAside.length);
+  metrics.set('quarry_tracker_suspended_hosts', scheduler.suspended.length);
   metrics.set('quarry_tracker_origin_streams_total', scheduler.originStreams);
   metrics.set('quarry_tracker_repeated_origin_streams_total', scheduler.repeatedOriginStreams);
   metrics.set('quarry_tracker_origin_reads', granting.reads);

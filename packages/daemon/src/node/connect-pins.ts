@@ -7,7 +7,7 @@ import { basePathOf, openBaseFile } from '@quarry/nova/host';
 import { createLazyPins, openPins, pinOwners } from '@quarry/pins';
 import type { Lifecycle } from '@quarry/runtime';
 import { novaSectionOf } from '../config/nova-section.ts';
-import { MAX_PINNED_PART, pinLimitsOf } from '../config/pins-section.ts';
+import { MAX_PINNED_FRACTION, pinLimitsOf } from '../config/pins-section.ts';
 import type { RecordKey } from '../operator/host-events.ts';
 import type { OperatorState } from '../operator/operator-state.ts';
 import type { Cluster } from './open-cluster.ts';
@@ -60,14 +60,14 @@ export async function connectPins(parts: PinParts, lifecycle: Lifecycle) {
       hasTombstone: (record) => swarm.hasTombstone(record),
       async readSpace() {
         const allowedBytes = cache.usage().cachedBytes + (await parts.freeBytes());
-        const maxWithBasesBytes = MAX_PINNED_PART * allowedBytes;
+        const maxWithBasesBytes = MAX_PINNED_FRACTION * allowedBytes;
         return { maxWithBasesBytes, maxPinnedBytes: Math.min(pinLimits.maxBytes, maxWithBasesBytes) };
       },
       openBaseFile: (image) => openBaseFile(nova.instancesPath, image),
       async readBaseFile(image, options) {
         if (nova.url !== '') await baseDigests.readAhead(basePathOf(nova.instancesPath, image), options);
       },
-      async deleteCopy(image) {
+      async deleteReplica(image) {
         if (!cluster.downloads.running().some((download) => download.image === image)) await parts.forget(image);
       },
       onOutlived: (outlived) => warnings.set('lazy-pins', describeOutlived(outlived, cluster.hostNames())),

@@ -5,15 +5,15 @@
 import { deriveImageSecret, imageRef, publicScope } from '@quarry/content';
 import type { ImageKey, ImageRecord, ImageRef, PeerId } from '@quarry/content';
 import type { GlanceOrigin } from '@quarry/origin';
-import { createReadiness, findGroupObstacle, isOnHosts, isShelvedName, ShelvedReplicas } from '@quarry/pins';
+import { createReadiness, findGroupViolation, isOnHosts, isShelvedName, ShelvedReplicas } from '@quarry/pins';
 import type { ChosenHost, Readiness, RequestPins, SnapshotForm } from '@quarry/pins';
 import type { Abortable, Lifecycle } from '@quarry/runtime';
 import { textAs } from '@quarry/runtime/schema';
-import type { RawImageMaker } from '@quarry/seeder/raw-images';
+import type { RawImageBuilder } from '@quarry/seeder/raw-images';
 import type { Watcher } from '@quarry/seeder/watch';
 import * as v from 'valibot';
 import { requestFromEach } from '../common/timeouts.ts';
-import { MAX_PINNED_PART, type PinLimits } from '../config/pins-section.ts';
+import { MAX_PINNED_FRACTION, type PinLimits } from '../config/pins-section.ts';
 import { setReadiness } from '../metrics/readiness-metrics.ts';
 import type { OperatorState } from '../operator/operator-state.ts';
 import type { Cluster } from './open-cluster.ts';
@@ -28,7 +28,7 @@ interface ShelvedParts {
   readonly requestPins: RequestPins;
   readonly pinLimits: PinLimits;
   readonly glance: GlanceOrigin | undefined;
-  readonly rawImageMaker: Pick<RawImageMaker, 'isMaking'> | undefined;
+  readonly rawImageBuilder: Pick<RawImageBuilder, 'isBuilding'> | undefined;
 }
 
 export interface Shelved {
@@ -36,7 +36,7 @@ export interface Shelved {
   start(watcher: Pick<Watcher, 'table' | 'summary' | 'backgroundReads'>): void;
   /** See `ShelvedReplicas.pinOffered`. */
   pinOffered(host: PeerId, key: ImageKey, options: Abortable): Promise<void>;
-  /** See `findGroupObstacle`. Any host is allowed to store a public image. */
+  /** See `findGroupViolation`. Any host is allowed to store a public image. */
   readonly findObstacle: (record: ImageRecord, chosen: ChosenHost) => string | undefined;
   /** See `isOnHosts`. */
   readonly isOnHosts: (ref: ImageRef, options: Abortable) => Promise<boolean>;
@@ -72,7 +72,7 @@ export async function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle):
     void swarm.requestReport(seeder, name, content, lifecycle).catch(logFailure);
   const placementSecret = glance && Buffer.from(await deriveImageSecret(disk.signer, PLACEMENT_SEED)).toString('hex');
   let isStarted = false;
-  let copies: ShelvedReplicas | undefined;
+  let replicas: ShelvedReplicas | undefined;
   let readiness: Shelved['readiness'] = async () => undefined;
   metrics.onScrape(async () => {
     if (isStarted) setReadiness(metrics, await readiness());
@@ -86,7 +86,7 @@ export async function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle):
         // Skip snapshots without a hash: Nova's snapshots of Ceph-backed disks have none, and no host downloads them.
         snapshots: () => watched.images().filter(({ name, hash }) => isShelvedName(name) && hash !== undefined),
         describe: (image: ImageRef) => watched.find(image),
-        isMakingRawImage: (image: ImageRef) => parts.rawImageMaker?.isMaking(image) === true,
+        isMakingRawImage: (image: ImageRef) => parts.rawImageBuilder?.isBuilding(image) === true,
         recentMs: parts.pinLimits.recentMs,
       };
       readiness = createReadiness(
@@ -96,8 +96,8 @@ export async function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle):
           nodes: nodeIds,
           seeders: () => [self.peer, ...otherSeeders()],
           requestForms: (options) => requestForms({ clock: base.clock, swarm }, nodeIds(), options),
-          hasWholeCopy: (image) => copies?.hasWholeCopy(image) === true,
-          explain: (image) => copies?.explain(image) ?? { reason: 'replication-off' },
+          hasCompleteReplica: (image) => replicas?.hasCompleteReplica(image) === true,
+          explain: (image) => replicas?.explain(image) ?? { reason: 'replication-off' },
           backgroundReads: watcher.backgroundReads,
           listedAtMs() {
             const { lastPass } = watcher.summary();
@@ -107,7 +107,7 @@ export async function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle):
         lifecycle,
       );
       if (!glance) return;
-      copies = new ShelvedReplicas({
+      replicas = new ShelvedReplicas({
         ...facts,
         hostList,
         requestPins: parts.requestPins,
@@ -130,28 +130,28 @@ export async function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle):
         reportRefusal: (refusal) => otherSeeders().forEach((seeder) => report(seeder, 'refusal', refusal)),
         wantedReplicas: () => parts.pinLimits.shelvedReplicas,
         secretOf: (image) => `${placementSecret} ${image}`,
-        pinnedPart: MAX_PINNED_PART,
+        pinnedFraction: MAX_PINNED_FRACTION,
       });
       cluster.memberReports.provide('offer', (offer) => {
-        copies?.noteOffer(v.parse(offerSchema, offer));
+        replicas?.noteOffer(v.parse(offerSchema, offer));
         return true;
       });
       cluster.memberReports.provide('refusal', (refusal) => {
-        copies?.noteRefusal(v.parse(refusalSchema, refusal));
+        replicas?.noteRefusal(v.parse(refusalSchema, refusal));
         return true;
       });
       // Safe to serve to all members: the report lists only snapshots that the requesting host has reported or
       // uploaded.
-      const reportMoves = (host: PeerId) => copies && { ...copies.movesFrom(host), ...copies.hostStates() };
+      const reportMoves = (host: PeerId) => replicas && { ...replicas.movesFrom(host), ...replicas.hostStates() };
       cluster.memberReports.provide('moves', (_, { peer }) => reportMoves(peer), { isForAll: true });
-      const running = copies.run(lifecycle);
+      const running = replicas.run(lifecycle);
       lifecycle.onClose('shelved snapshot replication', () => running);
     },
-    pinOffered: async (host, key, options) => await copies?.pinOffered(host, key, options),
+    pinOffered: async (host, key, options) => await replicas?.pinOffered(host, key, options),
     findObstacle(record, chosen) {
       if (record.dedupScope === publicScope) return undefined;
       if (self.role !== 'seeder') return 'only a seeder can request such a pin. Run the command on a seeder';
-      return findGroupObstacle(chosen, copies?.holdersOf(record) ?? [], hostList);
+      return findGroupViolation(chosen, replicas?.holdersOf(record) ?? [], hostList);
     },
     isOnHosts: (ref, options) =>
       isOnHosts(

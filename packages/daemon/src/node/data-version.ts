@@ -19,7 +19,7 @@ const STATE_VERSION = 1;
  * The state that refers to packs or images in the cache. Lazy files are not included, because guests still read them
  * and their state contains its own record and manifest.
  */
-const STATE_OF_CACHE = ['watch'];
+const CACHE_DEPENDENT_STATE = ['watch'];
 
 type NewerFormat = Awaited<ReturnType<typeof findNewerFormat>>;
 
@@ -40,8 +40,8 @@ export async function explainNewerData(directory: string, newerCache: NewerForma
 }
 
 /** Call this while holding the cache lock, after a cache in an older format has been emptied. */
-export async function removeStateOfCache(directory: string): Promise<void> {
-  for (const name of STATE_OF_CACHE) await rm(join(directory, name), { recursive: true, force: true });
+export async function removeCacheDependentState(directory: string): Promise<void> {
+  for (const name of CACHE_DEPENDENT_STATE) await rm(join(directory, name), { recursive: true, force: true });
   await syncDirectory(directory);
 }
 

@@ -13,7 +13,7 @@ import { openMetrics } from '../metrics/open-metrics.ts';
 import type { OperatorState } from '../operator/operator-state.ts';
 import { handleClones } from './handle-clones.ts';
 import { createHeapGrowth } from './heap-growth.ts';
-import { knowHosts } from './know-hosts.ts';
+import { createKnownHosts } from './known-hosts.ts';
 import type { Base } from './base.ts';
 import type { Disk } from './open-disk.ts';
 import { openDownloads } from './open-downloads.ts';
@@ -96,7 +96,7 @@ export async function openCluster({ base, disk, operator, metricSpecs }: Cluster
   const rates = createRateRing(clock, everySecond, { seconds: RATE_SECONDS });
   lifecycle.onClose('traffic rates', () => rates.stop());
 
-  const known = knowHosts({ self, operator, swarm, network });
+  const known = createKnownHosts({ self, operator, swarm, network });
   const namesNow = known.hostNames;
   const memberReports = createMemberReports({ clock, trusts: trustsPeer });
   const ownStats = createMemberStats({

@@ -2,17 +2,24 @@ import { readdir, realpath } from 'node:fs/promises';
 import { join, resolve } from 'node:path';
 import { createCompute } from '@quarry/image';
 import { createBaseDigests, createNovaFileNames, createWriterClient, type DiskWriter } from '@quarry/nova';
-import { createComparisons, errorCode, isTimeout, makeDirectory, messageOf, openFileLimit } from '@quarry/runtime';
+import {
+  createVerificationCache,
+  errorCode,
+  isTimeout,
+  makeDirectory,
+  messageOf,
+  openFileLimit,
+} from '@quarry/runtime';
 import { unlessAborted, within } from '@quarry/runtime';
 import type { Clock, Lifecycle } from '@quarry/runtime';
 import { createDiskCache, findNewerFormat, openOptionalCache, cacheDefaults, CacheError } from '@quarry/cache';
 import type { DiskCache } from '@quarry/cache';
 import { DaemonError } from '../common/daemon-error.ts';
-import { sparePath } from '../common/spare-path.ts';
+import { fallbackPath } from '../common/fallback-path.ts';
 import { CACHE_TOPIC } from '../common/warnings.ts';
 import { novaSectionOf, writesNovaFiles } from '../config/nova-section.ts';
 import type { Base } from './base.ts';
-import { explainNewerData, removeStateOfCache, saveVersion } from './data-version.ts';
+import { explainNewerData, removeCacheDependentState, saveVersion } from './data-version.ts';
 import { openCredentials } from './open-credentials.ts';
 
 // Re-exported for uninstallation, which reads the cache while no daemon has it open.
@@ -46,9 +53,9 @@ export async function openDisk(base: Base, { isCacheOptional = false }, lifecycl
   const options = {
     directory: cacheDirectory,
     // The index holds the lock, so every path to the directory must resolve to the same index.
-    spareIndex: sparePath(join(await realpath(dataDirectory).catch(() => dataDirectory), 'cache')),
+    fallbackIndex: fallbackPath(join(await realpath(dataDirectory).catch(() => dataDirectory), 'cache')),
     keepsDescriptors: role === 'seeder',
-    reservePart: config.cache.minFree,
+    reserveFraction: config.cache.minFree,
     // Idle cache files must not use up the file descriptors needed for connections to Nova and Glance.
     maxOpenFiles: Math.min(cacheDefaults.maxOpenFiles, Math.floor((openFileLimit() ?? Infinity) / 16)),
   };
@@ -60,14 +67,14 @@ export async function openDisk(base: Base, { isCacheOptional = false }, lifecycl
   const nova = novaSectionOf(config);
   const writer: DiskWriter = createWriterClient({ socketPath: nova.writer });
   const fileNames = createNovaFileNames({ writer, clock }, resolve(nova.instancesPath));
-  const comparisons = createComparisons(clock);
+  const verifications = createVerificationCache(clock);
   const cacheDeps = {
     fileNames,
-    comparisons: writesNovaFiles(nova) ? comparisons : undefined,
+    verifications: writesNovaFiles(nova) ? verifications : undefined,
     clock,
     logger: base.logger,
     onFault,
-    onOlderCacheEmptied: () => removeStateOfCache(dataDirectory),
+    onOlderCacheEmptied: () => removeCacheDependentState(dataDirectory),
   };
   const optional = isCacheOptional ? await openOptionalCache(cacheDeps, { ...options, hangMs }) : undefined;
   const cache = optional ?? (await createDiskCache(cacheDeps, options));
@@ -76,7 +83,7 @@ export async function openDisk(base: Base, { isCacheOptional = false }, lifecycl
   if (cache.indexDamage) warnings.set(cacheDirectory, damageText(cache.indexDamage, cacheDirectory));
   const compute = createCompute({ clock });
   lifecycle.onClose('compute threads', () => compute.close());
-  const baseDigests = createBaseDigests({ clock, compute, comparisons }, cacheDirectory);
+  const baseDigests = createBaseDigests({ clock, compute, verifications }, cacheDirectory);
   lifecycle.onClose('the base file clones', () => baseDigests.close());
   return {
     credentials,

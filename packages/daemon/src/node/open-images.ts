@@ -123,7 +123,7 @@ export async function openImages({ base, disk, operator, cluster }: ImageParts, 
   return {
     ...pinning,
     shelved: await connectShelved(
-      { base, disk, operator, cluster, requestPins, pinLimits, glance, rawImageMaker: seeder?.rawImageMaker },
+      { base, disk, operator, cluster, requestPins, pinLimits, glance, rawImageBuilder: seeder?.rawImageBuilder },
       lifecycle,
     ),
     ...sources,
@@ -137,7 +137,7 @@ export async function openImages({ base, disk, operator, cluster }: ImageParts, 
     // The seeder components are undefined on a node.
     signing: seeder?.signing,
     seeding: seeder?.seeding,
-    rawImageMaker: seeder?.rawImageMaker,
+    rawImageBuilder: seeder?.rawImageBuilder,
     demand,
     names: createImageNames({
       ...base,

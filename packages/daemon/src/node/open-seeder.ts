@@ -4,7 +4,7 @@ import { resolve } from 'node:path';
 import { parseAddress, peerOfAddress } from '@quarry/network';
 import type { Abortable, Lifecycle } from '@quarry/runtime';
 import { adoptRawImage, createSeeding, createSigning, openRestorer, withHosts } from '@quarry/seeder/signing';
-import { openRawImageMaker, type RawImageMaker, type RawImageMakerDeps } from '@quarry/seeder/raw-images';
+import { openRawImageBuilder, type RawImageBuilder, type RawImageBuilderDeps } from '@quarry/seeder/raw-images';
 import { QEMU_IMG_TOPIC } from '../common/warnings.ts';
 import type { ImageLifecycle } from '../images/image-lifecycle.ts';
 import type { ImageLabels } from '../images/image-names.ts';
@@ -19,27 +19,27 @@ interface SeederDeps extends Pick<Parameters<typeof createSigning>[0], 'originRe
   readonly cluster: Cluster;
   readonly imageLifecycle: ImageLifecycle;
   readonly labels: ImageLabels;
-  readonly freeBytes: RawImageMakerDeps['freeBytes'];
+  readonly freeBytes: RawImageBuilderDeps['freeBytes'];
 }
 
 /** How long a newly started seeder waits to connect to the other seeders, so that it can adopt their manifests. */
-const MEET_MS = 5000;
+const SEEDER_WAIT_MS = 5000;
 const POLL_MS = 50;
 
 export async function openSeeder(deps: SeederDeps, lifecycle: Lifecycle) {
   const { base, disk, cluster } = deps;
   const restorer = openRestorer(adoptDepsOf(deps), lifecycle);
   cluster.swarm.handle({ onNoSource: restorer.onNoSource });
-  const rawImageMaker = await openRawImages(deps, lifecycle);
+  const rawImageBuilder = await openRawImages(deps, lifecycle);
   const signing = createSigning({
     ...adoptDepsOf(deps),
     metrics: cluster.metrics,
     originReads: deps.originReads,
-    rawImageMaker,
+    rawImageBuilder,
   });
   return {
     restorer,
-    rawImageMaker,
+    rawImageBuilder,
     signing,
     seeding: createSeeding({
       ...base,
@@ -47,7 +47,7 @@ export async function openSeeder(deps: SeederDeps, lifecycle: Lifecycle) {
       catalog: disk.catalog,
       metrics: cluster.metrics,
       labels: deps.labels,
-      rawImageMaker,
+      rawImageBuilder,
       signing,
     }),
   };
@@ -65,27 +65,27 @@ export function createPeerCheck({ base, disk, cluster }: Pick<SeederDeps, 'base'
   const { swarm } = cluster;
   const isMember = (other: string): boolean => swarm.members().some(({ peer }) => peer === other);
   const named = config.network.bootstrap.flatMap((address) => peerOfAddress(parseAddress(address)) ?? []);
-  const hasMetAll = (): boolean => {
+  const areAllSeedersConnected = (): boolean => {
     const seeders = [...named, ...swarm.services.knownSeeders().map(({ peer }) => peer)];
     return seeders.every((peer) => peer === self.peer || isMember(peer));
   };
   let untilMs: number | undefined;
   return async ({ signal }: Abortable): Promise<boolean> => {
-    untilMs ??= clock.now() + MEET_MS;
-    while (clock.now() < untilMs && !hasMetAll()) await clock.sleep(POLL_MS, { signal });
+    untilMs ??= clock.now() + SEEDER_WAIT_MS;
+    while (clock.now() < untilMs && !areAllSeedersConnected()) await clock.sleep(POLL_MS, { signal });
     return swarm.members().length > 0;
   };
 }
 
 /** Resolves to undefined if raw images are disabled on this seeder. */
-async function openRawImages(deps: SeederDeps, lifecycle: Lifecycle): Promise<RawImageMaker | undefined> {
+async function openRawImages(deps: SeederDeps, lifecycle: Lifecycle): Promise<RawImageBuilder | undefined> {
   const { base, disk, cluster } = deps;
   const { config } = base;
   const directory = resolve(config.node.dataDirectory, 'converting');
   await rm(directory, { recursive: true, force: true }); // may be left over from a crash
   if (!config.seeder.rawImages) return undefined;
   const { originReads } = deps;
-  return openRawImageMaker(
+  return openRawImageBuilder(
     {
       ...base,
       compute: disk.compute,
@@ -99,7 +99,7 @@ async function openRawImages(deps: SeederDeps, lifecycle: Lifecycle): Promise<Ra
       adoptRawImage: (rawImage, options) => adoptRawImage(adoptDepsOf(deps), rawImage, options),
       withHosts: (dedupScope, options) =>
         withHosts({ clock: base.clock, cache: disk.cache, swarm: cluster.swarm }, dedupScope, options),
-      warnOfQemuImg: (message) => base.warnings.set(QEMU_IMG_TOPIC, message),
+      setQemuImgWarning: (message) => base.warnings.set(QEMU_IMG_TOPIC, message),
       arrivingBytes: () => originReads.values().reduce((sum, read) => sum + read.totalBytes - read.doneBytes, 0),
     },
     lifecycle,

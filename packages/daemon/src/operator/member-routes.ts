@@ -4,7 +4,7 @@ import type { Abortable, Clock, Logger } from '@quarry/runtime';
 import { anyTable } from '@quarry/runtime/schema';
 import * as v from 'valibot';
 import type { QuarrySwarm } from '../cluster/quarry-swarm.ts';
-import { createRouteTable, failureOf, parseBody } from '../control/answer-control.ts';
+import { createRouteTable, failureOf, parseBody } from '../control/handle-control-request.ts';
 import { actionOf, audited } from '../control/audit-log.ts';
 import type { AuditLog } from '../control/audit-log.ts';
 import type { ControlFailure } from '../control/control-api.ts';
@@ -13,7 +13,7 @@ import type { Body, Caller, ControlRoute } from '../control/control-call.ts';
 import { ControlError } from '../control/control-error.ts';
 
 /** How long to wait for a change on another host. The change may still be applied after the timeout. */
-const ANSWER_MS = 30_000;
+const RESPONSE_TIMEOUT_MS = 30_000;
 const MAX_FOR_LENGTH = 200;
 
 /**
@@ -51,7 +51,7 @@ export async function callMember(
 ): Promise<unknown> {
   const message = { path, body, for: whoText(caller) };
   try {
-    const bytes = await within(clock, ANSWER_MS, signal, (options) =>
+    const bytes = await within(clock, RESPONSE_TIMEOUT_MS, signal, (options) =>
       swarm.callMember(node, encoded(message), options),
     );
     const answer = JSON.parse(Buffer.from(bytes).toString()) as { result?: unknown; error?: ControlFailure };
@@ -65,7 +65,7 @@ export async function callMember(
     if (isTimeout(cause))
       throw new ControlError(
         'CONTROL_LOST',
-        `${node} did not respond within ${ANSWER_MS / 1000} s. It may still apply the change`,
+        `${node} did not respond within ${RESPONSE_TIMEOUT_MS / 1000} s. It may still apply the change`,
       );
     const isOld = codesOf(cause).includes('SWARM_REFUSED');
     throw new ControlError(
@@ -79,7 +79,7 @@ export async function callMember(
 }
 
 /** Handles control requests from seeders and refuses those from other hosts. Changes are recorded in the audit log. */
-export function createMemberAnswerer(deps: {
+export function createMemberRequestHandler(deps: {
   readonly routes: readonly ControlRoute[];
   readonly trusts: (peer: string) => boolean;
   readonly audit: AuditLog;

@@ -18,19 +18,24 @@ import { addConfigFlags, clientKeys, clientOf, configOf, flagsOf } from './flags
 import { runDaemon } from './run-daemon.ts';
 
 /**
- * Runs a command, prints any error on one line, and returns the exit code. `stopLater` extends the timeout for a
+ * Runs a command, prints any error on one line, and returns the exit code. `extendShutdownTimeout` extends the timeout for a
  * graceful shutdown.
  */
 export async function runCli(
-  words: readonly string[],
+  cliArgs: readonly string[],
   signal: AbortSignal,
-  stopLater: (ms: number) => void,
+  extendShutdownTimeout: (ms: number) => void,
 ): Promise<number> {
   const terminal = (isJson = program.opts<{ json?: boolean }>().json === true) =>
     createTerminal({ out: process.stdout, err: process.stderr }, systemClock, { isJson });
-  const program: Command = createProgram({ clock: systemClock, signal, stopLater, terminal: () => terminal() });
+  const program: Command = createProgram({
+    clock: systemClock,
+    signal,
+    extendShutdownTimeout,
+    terminal: () => terminal(),
+  });
   try {
-    await program.parseAsync(words, { from: 'user' });
+    await program.parseAsync(cliArgs, { from: 'user' });
     return typeof process.exitCode === 'number' ? process.exitCode : exitCodes.ok.code;
   } catch (thrown) {
     if (thrown instanceof CommanderError) return thrown.exitCode === 0 ? exitCodes.ok.code : exitCodes.usage.code;
@@ -94,7 +99,7 @@ export function reportError(error: unknown, { isJson }: { readonly isJson: boole
 export function createCli(program: Command, context: CliContext): Cli {
   return {
     program,
-    catalogue: settingCatalog,
+    catalog: settingCatalog,
     run(command, action, { hasNoDaemon, hasAllSettings, settings = [] } = {}) {
       const keys = hasAllSettings ? configKeys : [...clientKeys, ...settings];
       if (!hasNoDaemon) addConfigFlags(command, keys, ['node.dataDirectory', ...settings]);

@@ -41,7 +41,7 @@ export async function runDaemon(
     // Give the gateway's in-flight downloads and uploads time to finish.
     const drainMs = !isSeeder && config.gateway.glance !== '' ? config.gateway.drainMs : 0;
     void service.stopping(drainMs);
-    if (drainMs > 0) context.stopLater(drainMs);
+    if (drainMs > 0) context.extendShutdownTimeout(drainMs);
     if (isSeeder && context.signal.aborted && config.seeder.drainMs > 0)
       await drain(daemon, config.seeder.drainMs, logger, context);
     await daemon.close();
@@ -89,7 +89,7 @@ async function startService(
  * always closed cleanly.
  */
 async function drain(daemon: RunningDaemon, timeoutMs: number, logger: Logger, context: CliContext): Promise<void> {
-  context.stopLater(timeoutMs);
+  context.extendShutdownTimeout(timeoutMs);
   const terminal = context.terminal();
   let loggedMs = -Infinity;
   try {
@@ -115,7 +115,7 @@ async function drain(daemon: RunningDaemon, timeoutMs: number, logger: Logger, c
   } catch (error) {
     terminal.note(`stopping without waiting for nodes: ${String(error)}`);
   }
-  context.stopLater(0);
+  context.extendShutdownTimeout(0);
 }
 
 function announceReady(daemon: RunningDaemon, config: Config, terminal: Terminal): void {

@@ -2,7 +2,7 @@ import { codesOf, createLifecycle, isCodedError, isDiskFault, messageOf, systemC
 import type { Lifecycle } from '@quarry/runtime';
 import type { CliContext } from '../cli/feature-cli.ts';
 import { DaemonError } from '../common/daemon-error.ts';
-import { controlSockets, makeSpareDirectory } from '../common/spare-path.ts';
+import { controlSockets, makeFallbackDirectory } from '../common/fallback-path.ts';
 import type { ServiceManager } from '../common/systemd.ts';
 import type { Warnings } from '../common/warnings.ts';
 import type { RunningDaemon, StartOptions } from '../compose.ts';
@@ -50,7 +50,7 @@ export async function startWithGateway(
     gateway.stopWaiting();
     logger.warn(WAITING, { reason });
     void service.ready('waiting for the disk'); // otherwise systemd would kill the daemon
-    explainToCommands(config, () => problem ?? '', waiting).catch(() => {}); // the reason is also logged
+    serveStartupStatus(config, () => problem ?? '', waiting).catch(() => {}); // the reason is also logged
   };
   const slow = `startup has taken more than ${SLOW_START_MS / 1000} s. Check ${config.node.dataDirectory}`;
   const cancelSlow = context.clock.after(SLOW_START_MS, () => report(slow));
@@ -65,7 +65,7 @@ export async function startWithGateway(
         );
         return daemon;
       } catch (error) {
-        if (!gateway || !isProblemOfDisk(error)) throw error;
+        if (!gateway || !isDiskProblem(error)) throw error;
         cancelSlow();
         report(messageOf(error));
         await context.clock.sleep(pauseMs, context);
@@ -79,7 +79,7 @@ export async function startWithGateway(
   }
 }
 
-function isProblemOfDisk(error: unknown): boolean {
+function isDiskProblem(error: unknown): boolean {
   const hasDamagedKey = isCodedError(error) && error.details.isDamaged === true;
   return hasDamagedKey || isDiskFault(error) || codesOf(error).includes('CACHE_VERSION');
 }
@@ -88,13 +88,13 @@ function isProblemOfDisk(error: unknown): boolean {
  * Responds to `quarry status` with the startup problem. This covers all other commands too, because they request the
  * status first.
  */
-async function explainToCommands(config: Config, problem: () => string, lifecycle: Lifecycle): Promise<void> {
-  const { createRouteTable } = await import('../control/answer-control.ts');
+async function serveStartupStatus(config: Config, problem: () => string, lifecycle: Lifecycle): Promise<void> {
+  const { createRouteTable } = await import('../control/handle-control-request.ts');
   const { serveControl } = await import('../control/control-server.ts');
   const [, , path] = controlSockets(config.control.socket);
   const status = routeOf(showStatus, () => {
     throw new DaemonError('DAEMON_DIRECTORY_UNUSABLE', problem());
   });
-  await makeSpareDirectory();
+  await makeFallbackDirectory();
   await serveControl(createRouteTable([status]), path, lifecycle);
 }

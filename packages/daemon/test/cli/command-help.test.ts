@@ -8,7 +8,7 @@ import { createProgram } from '../../src/program/run-cli.ts';
 const program = createProgram({
   clock: createVirtualClock(),
   signal: new AbortController().signal,
-  stopLater: () => {},
+  extendShutdownTimeout: () => {},
   terminal() {
     throw new TypeError('no command runs here');
   },

@@ -5,7 +5,7 @@ import type { Member } from '@quarry/tracker';
 import type { ProbeResult } from '@quarry/transfer';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { createDataProbes } from '../../src/cluster/data-probes.ts';
-import { brokenHostLines } from '../../src/cluster/data-problems.ts';
+import { dataProblemLines } from '../../src/cluster/data-problems.ts';
 import type { QuarrySwarm } from '../../src/cluster/quarry-swarm.ts';
 import { unlessPartitioned } from '../../src/cluster/unless-partitioned.ts';
 
@@ -174,7 +174,7 @@ describe('probes', () => {
 
 test('the list of broken hosts stays short', () => {
   const members = Array.from({ length: 900 }, (_, at) => ({ peer: `h${at}`, dataProblem: 'sends-nothing' as const }));
-  expect(brokenHostLines([{ peer: 'good' }, ...members])).toEqual([
+  expect(dataProblemLines([{ peer: 'good' }, ...members])).toEqual([
     expect.stringContaining('each of h0, h1, h2, h3, h4 and 895 more cannot send data'),
   ]);
 });

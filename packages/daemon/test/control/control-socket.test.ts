@@ -6,7 +6,7 @@ import process from 'node:process';
 import { createLifecycle } from '@quarry/runtime';
 import type { Lifecycle } from '@quarry/runtime';
 import { afterEach, beforeEach, expect, test } from 'vitest';
-import { createRouteTable } from '../../src/control/answer-control.ts';
+import { createRouteTable } from '../../src/control/handle-control-request.ts';
 import type { ControlRoute } from '../../src/control/control-call.ts';
 import { serveControl } from '../../src/control/control-server.ts';
 import { closeServer, listenForGroup, listenOn } from '../../src/control/sockets.ts';

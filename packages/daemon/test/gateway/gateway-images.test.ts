@@ -58,7 +58,7 @@ function service(
       isPinned: () => false,
       isSharedDisk: async () => false,
       reachableBytes: async () => Infinity,
-      isLonely: () => false,
+      isIsolated: () => false,
       hasSeeder: () => false,
       growHeap: () => {},
       noteCaller() {},
@@ -89,7 +89,7 @@ const opening = {
   length: bytes.length,
   signal,
   awaitsSeeder: true,
-  onTrouble: () => {},
+  onProblem: () => {},
   follow() {},
 };
 const collect = async (opened: { readonly bytes: AsyncIterable<Uint8Array> }): Promise<Buffer> =>

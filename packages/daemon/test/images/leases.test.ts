@@ -26,8 +26,8 @@ async function createWorld() {
   const facts = { day: 0, isInUse: false, isPartitioned: false, seeders: ['seeder'] };
   const clock = { ...seeder.clock, wallMs: () => seeder.clock.wallMs() + facts.day * DAY_MS };
   const networks = createMemoryNetworks(clock);
-  networks.isCut = () => facts.isPartitioned;
-  const serve = (name: string, role: 'seeder' | 'node', answer = seeder.watcher.answerLease): void => {
+  networks.isPartitioned = () => facts.isPartitioned;
+  const serve = (name: string, role: 'seeder' | 'node', answer = seeder.watcher.handleLease): void => {
     const network = networks.add(name as PeerId, { role, name, zone: '' });
     if (answer) serveLeases({ network, signer, clock }, answer);
   };

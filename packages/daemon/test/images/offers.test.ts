@@ -6,7 +6,7 @@ import { CodedError, createLifecycle, createSeededRandom } from '@quarry/runtime
 import { expect, onTestFinished, test } from 'vitest';
 import { readImage } from '../../../image/test/support/read-image.ts';
 import { createCacheBackedSwarm } from '../../../image/test/support/cache-backed-swarm.ts';
-import { RED, strayPacks, trueOffer } from '../../../seeder/test/signing/offering.ts';
+import { RED, strayPacks, validOffer } from '../../../seeder/test/signing/offering.ts';
 import { idle, startGlanceSeeder } from '../../../seeder/test/watch/watching-seeder.ts';
 import { startOffers, type OffersDeps } from '../../src/images/offers.ts';
 
@@ -36,7 +36,7 @@ async function start(fields: Record<string, unknown> = {}) {
     key,
     link,
     records,
-    shelve: async () => (await trueOffer(host, { ...key, dedupScope: RED }, bytes)).record,
+    shelve: async () => (await validOffer(host, { ...key, dedupScope: RED }, bytes)).record,
     /** Starts the daemon of the host. */
     run: async () => {
       const lifecycle = createLifecycle();
@@ -106,7 +106,7 @@ test.for([
       await seeder.clock.advance(1000);
     }
     Object.assign(glance.api, { presenceOf, showMetadata });
-    await seeder.watcher.passNow();
+    await seeder.watcher.pollNow();
     await seeder.clock.advance(5000);
     await idle(seeder.watcher);
     await untilEnded();

@@ -2,7 +2,7 @@
 import { dedupScope, imageRef } from '@quarry/content';
 import type { ImageRef } from '@quarry/content';
 import { createMemoryImageCatalog, createMemoryPackCache } from '@quarry/content/memory';
-import { ingestImage, removeImage, removeUnnamedPacks } from '@quarry/image';
+import { ingestImage, removeImage, removeOrphanedPacks } from '@quarry/image';
 import { createSeededRandom, createVirtualClock, silentLogger } from '@quarry/runtime';
 import { expect, test } from 'vitest';
 import { createImageLabels } from '../../src/images/image-names.ts';
@@ -103,8 +103,8 @@ test('an image that is published during a cleanup keeps its chunks', async () =>
       return uses;
     },
   };
-  await removeUnnamedPacks({ cache, catalog: slow });
+  await removeOrphanedPacks({ cache, catalog: slow });
   expect(cache.usage().presentBytes).toBe(MIB);
-  await removeUnnamedPacks({ cache, catalog });
+  await removeOrphanedPacks({ cache, catalog });
   expect(cache.usage().presentBytes).toBe(MIB);
 });

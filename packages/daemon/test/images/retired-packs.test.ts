@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { dedupScope } from '@quarry/content';
 import type { PackId, PeerId } from '@quarry/content';
 import { samplePack } from '@quarry/content/conformance';
-import { removeUnnamedPacks } from '@quarry/image';
+import { removeOrphanedPacks } from '@quarry/image';
 import { createVirtualClock, silentLogger, systemClock } from '@quarry/runtime';
 import { createDiskCache } from '@quarry/cache';
 import { expect, onTestFinished, test } from 'vitest';
@@ -33,7 +33,7 @@ test('a seeder keeps only the public descriptors, until no host has had their ch
   const select = createRetiredPacks({ swarm: { holdings }, clock });
   const sweepAfter = async (ms: number) => {
     await clock.advance(ms);
-    await removeUnnamedPacks(parts, { findObsolete: (packs) => select(packs, new AbortController()) });
+    await removeOrphanedPacks(parts, { findObsolete: (packs) => select(packs, new AbortController()) });
     return parts.cache.usage();
   };
 
@@ -41,6 +41,6 @@ test('a seeder keeps only the public descriptors, until no host has had their ch
   expect(await sweepAfter(2 * RETIRED_MS)).toMatchObject({ packs: 1 });
   held.length = 0;
   expect(await sweepAfter(RETIRED_MS - 1)).toMatchObject({ packs: 1 });
-  expect(await removeUnnamedPacks(parts)).toMatchObject({ evictedPacks: 0 });
+  expect(await removeOrphanedPacks(parts)).toMatchObject({ evictedPacks: 0 });
   expect(await sweepAfter(1)).toMatchObject({ packs: 0 });
 });

@@ -2,7 +2,7 @@ import { createVirtualClock } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
 import { describe, expect, test } from 'vitest';
 import { createMetrics } from '../../src/metrics/metrics.ts';
-import { createLoopWatch, createStreamTally } from '../../src/metrics/open-metrics.ts';
+import { createEventLoopMonitor, createStreamTally } from '../../src/metrics/open-metrics.ts';
 import { createBoundedLabel } from '../../src/gateway/gateway-observer.ts';
 import { streamEvent } from '../../../download/test/records/stream-event.ts';
 
@@ -11,7 +11,7 @@ describe('the watch of the event loop', () => {
     const clock = createVirtualClock();
     let lateMs = 0;
     const late: Clock = { ...clock, now: () => clock.now(), after: (ms, then) => clock.after(ms + lateMs, then) };
-    const watch = createLoopWatch({ clock: late });
+    const watch = createEventLoopMonitor({ clock: late });
     await clock.advance(5000);
     expect(watch.worstLagMs()).toBe(0);
     lateMs = 700; // as if something blocked

@@ -15,7 +15,7 @@ export interface Place {
  * Entry priorities. A full set evicts the lowest first. A `fallback` entry is an additional location of a shared block,
  * for when Glance deletes the first file that contained it.
  */
-export const kinds = { spare: 0, single: 1, shared: 2 } as const;
+export const kinds = { fallback: 0, single: 1, shared: 2 } as const;
 type Kind = (typeof kinds)[keyof typeof kinds];
 
 /** An entry consists of an 8-byte digest, the file ID with the entry's kind in its low bits, and the block number. */

@@ -23,7 +23,7 @@ const LOCK_NB = 4;
  * Returns the reason why block sharing cannot free space on a file system, or undefined if it can. Calls `hasReflinks`
  * only for XFS.
  */
-export function findObstacle(type: number, hasReflinks: () => boolean): string | undefined {
+export function findUnsupportedReason(type: number, hasReflinks: () => boolean): string | undefined {
   switch (type) {
     case fileSystems.xfs:
       if (hasReflinks()) return undefined;
@@ -41,7 +41,7 @@ export function findObstacle(type: number, hasReflinks: () => boolean): string |
   }
 }
 
-export function refusal(directory: string, reason: string): CompactError {
+export function unusableError(directory: string, reason: string): CompactError {
   return new CompactError('COMPACT_UNUSABLE', `cannot compact ${directory}: ${reason}. Nothing was changed`);
 }
 
@@ -52,8 +52,8 @@ export function refusal(directory: string, reason: string): CompactError {
  */
 export async function lockForWriting(directory: string, fd: number): Promise<void> {
   await access(directory, constants.W_OK).catch((error: unknown) => {
-    if (errorCode(error) === 'EROFS') throw refusal(directory, 'it is mounted read-only');
-    throw refusal(
+    if (errorCode(error) === 'EROFS') throw unusableError(directory, 'it is mounted read-only');
+    throw unusableError(
       directory,
       `user ${process.getuid?.()} owns the images, but does not have permission to write the index there`,
     );
@@ -77,12 +77,12 @@ export async function lockForWriting(directory: string, fd: number): Promise<voi
 export async function becomeOwner(directory: string, uid: number, gids: readonly [number, ...number[]]): Promise<void> {
   if (process.getuid?.() === uid) return;
   if (process.getuid?.() !== 0)
-    throw refusal(directory, `its images belong to user ${uid}. Run this command as that user, or as root`);
+    throw unusableError(directory, `its images belong to user ${uid}. Run this command as that user, or as root`);
   process.setgroups?.(gids);
   process.setgid?.(gids[0]);
   process.setuid?.(uid);
   for (const path of [directory, process.execPath, import.meta.filename])
     await access(path, constants.R_OK).catch(() => {
-      throw refusal(directory, `user ${uid} owns the images, but does not have permission to read ${path}`);
+      throw unusableError(directory, `user ${uid} owns the images, but does not have permission to read ${path}`);
     });
 }

@@ -9,7 +9,7 @@ import { createRateLimit, errorCode, type Abortable, type Clock } from '@quarry/
 import { hasReflinks } from '@quarry/runtime/linux';
 import type { Progressing } from '../progress.ts';
 import { BLOCK_BYTES, stampOf } from './block-files.ts';
-import { becomeOwner, findObstacle, lockForWriting, refusal } from './check-directory.ts';
+import { becomeOwner, findUnsupportedReason, lockForWriting, unusableError } from './check-directory.ts';
 import { CompactError } from './compact-error.ts';
 import { compactFiles, isDiskFull, type CompactCounts } from './compact-files.ts';
 import { loadState, saveState, type ListedFile } from './compact-state.ts';
@@ -50,13 +50,13 @@ export async function compactDirectory(
   const { isDryRun, bytesPerSecond, signal } = options;
   await using handle = await open(directory, constants.O_DIRECTORY).catch((error: unknown) => {
     if (errorCode(error) !== 'EACCES') throw error;
-    throw refusal(
+    throw unusableError(
       directory,
       'you do not have permission to read it. Run this command as the owner of the images, or as root',
     );
   });
-  const obstacle = findObstacle((await statfs(directory)).type, () => hasReflinks(handle.fd));
-  if (obstacle) throw refusal(directory, obstacle);
+  const unsupportedReason = findUnsupportedReason((await statfs(directory)).type, () => hasReflinks(handle.fd));
+  if (unsupportedReason) throw unusableError(directory, unsupportedReason);
   const all = await listFiles(directory);
   const byOwner = [...Map.groupBy(all, ({ stats }) => stats.uid).values()];
   const [own = [], ...foreign] = byOwner.sort((a, b) => b.length - a.length);

@@ -41,7 +41,7 @@ export interface CompactCounts {
  */
 const READS_PER_SAVE = 200;
 /** If the extent limit excludes more than this fraction of a window, a second plan is worth the extra reads. */
-const MAX_DROPPED_PART = 1 / 16;
+const MAX_DROPPED_FRACTION = 1 / 16;
 
 /**
  * Compacts the files and updates `state`. A file that fails is left for the next run. If the signal is aborted,
@@ -53,8 +53,8 @@ export async function compactFiles(
   state: CompactState,
   { signal, onProgress }: Abortable & Progressing,
 ): Promise<CompactCounts> {
-  const pass = new Pass(deps, state, signal);
-  const { counts } = pass;
+  const compactor = new Compactor(deps, state, signal);
+  const { counts } = compactor;
   const pending = [...state.files.values()].filter(({ doneBlocks, blocks }) => doneBlocks < blocks);
   const totalBytes = pending.reduce((sum, { doneBlocks, blocks }) => sum + (blocks - doneBlocks) * BLOCK_BYTES, 0);
   let doneBytes = 0;
@@ -62,9 +62,9 @@ export async function compactFiles(
   let isSaved = !state.isOutdated;
   if (totalBytes > 0) onProgress?.({ step: 'compacting', doneBytes, totalBytes });
   for (const file of pending) {
-    while (file.doneBlocks < file.blocks && pass.isUsable(file.id) && !signal.aborted) {
+    while (file.doneBlocks < file.blocks && compactor.isUsable(file.id) && !signal.aborted) {
       const count = Math.min(WINDOW_BLOCKS, file.blocks - file.doneBlocks);
-      if (!(await pass.tryWindow({ file: file.id, block: file.doneBlocks, count }))) continue;
+      if (!(await compactor.tryWindow({ file: file.id, block: file.doneBlocks, count }))) continue;
       file.doneBlocks += count;
       doneBytes += count * BLOCK_BYTES;
       onProgress?.({ step: 'compacting', doneBytes, totalBytes });
@@ -81,7 +81,7 @@ export async function compactFiles(
   return counts;
 }
 
-class Pass {
+class Compactor {
   readonly counts: CompactCounts = {
     compactedFiles: 0,
     readBytes: 0,
@@ -123,7 +123,7 @@ class Pass {
       const match = plan.matches[at];
       if (match === 'hole') continue;
       if (match) index.add(digest, match, kinds.shared);
-      index.add(digest, { file: window.file, block: window.block + at }, match ? kinds.spare : kinds.single);
+      index.add(digest, { file: window.file, block: window.block + at }, match ? kinds.fallback : kinds.single);
     }
     return true;
   }
@@ -134,7 +134,7 @@ class Pass {
     const sources = await this.#readSources(guessSources(blocks, hits));
     if (!sources) return undefined;
     const plan = planWindow(blocks, sources);
-    const derived = plan.droppedBlocks > MAX_DROPPED_PART * blocks.length ? findDerivedFile(hits) : undefined;
+    const derived = plan.droppedBlocks > MAX_DROPPED_FRACTION * blocks.length ? findDerivedFile(hits) : undefined;
     if (derived === undefined) return plan;
 
     const ownHits = hits.map((hit) => (hit?.file === derived ? hit : undefined));
@@ -185,8 +185,8 @@ class Pass {
       return true;
     } catch (error) {
       // The error does not identify which of the two files failed, so probe the source with a read.
-      const isSourceWell = source === 'hole' || (await this.#read({ ...source, count: 1 })) !== undefined;
-      if (isSourceWell) this.#noteFailure(target.file, error);
+      const isSourceReadable = source === 'hole' || (await this.#read({ ...source, count: 1 })) !== undefined;
+      if (isSourceReadable) this.#noteFailure(target.file, error);
       return false;
     }
   }

@@ -13,7 +13,7 @@ export type WorkerRequest =
   | { readonly kind: 'read'; readonly from: BlockPosition; readonly count: number }
   | { readonly kind: 'share'; readonly source: BlockPosition; readonly target: BlockPosition; readonly count: number };
 
-export interface WorkerAnswer {
+export interface WorkerResponse {
   readonly blocks?: readonly Block[];
   readonly error?: { readonly code: string; readonly message: string };
 }
@@ -61,7 +61,7 @@ async function read(from: BlockPosition, count: number): Promise<readonly Block[
   });
 }
 
-async function answer(request: WorkerRequest): Promise<WorkerAnswer> {
+async function handleRequest(request: WorkerRequest): Promise<WorkerResponse> {
   try {
     if (request.kind === 'read') return { blocks: await read(request.from, request.count) };
     using opened = new DisposableStack();
@@ -87,4 +87,4 @@ function receive(): WorkerRequest | undefined {
 }
 
 for (let request = receive(); request; request = receive())
-  writeFileSync(STDOUT, `${JSON.stringify(await answer(request))}\n`);
+  writeFileSync(STDOUT, `${JSON.stringify(await handleRequest(request))}\n`);

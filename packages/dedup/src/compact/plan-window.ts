@@ -6,7 +6,7 @@ import type { Place } from './block-index.ts';
 /** 64 MiB. A window and its source blocks must stay in the page cache until the kernel has compared them. */
 export const WINDOW_BLOCKS = 1024;
 /** Maximum number of extents that sharing can add to a window. Each extent costs one seek on a hard disk. */
-export const MAX_CUTS = 128;
+export const MAX_NEW_EXTENTS = 128;
 
 /** A candidate block in another file, freshly read from disk. */
 export interface Source extends Block, Place {}
@@ -50,10 +50,10 @@ export function guessSources(blocks: readonly Block[], hits: readonly (Place | u
   for (const [at, { digest }] of blocks.entries()) {
     const distanceTo = (index: number): number => Math.abs((known[index]?.at ?? Infinity) - at);
     if (distanceTo(closest + 1) < distanceTo(closest)) closest += 1;
-    const neighbour = known[closest];
-    if (!neighbour || digest === ZEROS) continue;
-    const block = neighbour.hit.block + at - neighbour.at;
-    if (block >= 0) guesses.push({ file: neighbour.hit.file, block });
+    const neighbor = known[closest];
+    if (!neighbor || digest === ZEROS) continue;
+    const block = neighbor.hit.block + at - neighbor.at;
+    if (block >= 0) guesses.push({ file: neighbor.hit.file, block });
   }
   const runs: Run[] = [];
   for (const { file, block } of guesses.sort((a, b) => a.file - b.file || a.block - b.block)) {
@@ -107,11 +107,11 @@ export function planWindow(blocks: readonly Block[], sources: readonly Source[])
     if (last?.to === at && isNextOnDisk(matches[at - 1], match)) last.to += 1;
     else extents.push({ from: at, to: at + 1 });
   }
-  const cuts = new Set<number>();
+  const boundaries = new Set<number>();
   const isChosen = blocks.map(() => false);
   for (const { from, to } of extents.sort((a, b) => b.to - b.from - (a.to - a.from))) {
-    if (cuts.size + [from, to].filter((cut) => !cuts.has(cut)).length > MAX_CUTS) continue;
-    cuts.add(from).add(to);
+    if (boundaries.size + [from, to].filter((boundary) => !boundaries.has(boundary)).length > MAX_NEW_EXTENTS) continue;
+    boundaries.add(from).add(to);
     isChosen.fill(true, from, to);
   }
 

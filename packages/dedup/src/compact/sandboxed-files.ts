@@ -14,7 +14,7 @@ import { CodedError, messageOf, type Abortable } from '@quarry/runtime';
 import { NO_SANDBOX_EXIT_CODE, sandboxCommand } from '@quarry/runtime/linux';
 import { BLOCK_BYTES, CALL_BLOCKS, stampOf, type BlockFiles, type BlockPosition } from './block-files.ts';
 import { CompactError } from './compact-error.ts';
-import type { WorkerAnswer, WorkerRequest } from './compact-worker.ts';
+import type { WorkerResponse, WorkerRequest } from './compact-worker.ts';
 
 /** A fully sparse file. Zero blocks that are deduplicated against it take no space. */
 const ZEROS_FILE = '.quarry-zeros';
@@ -69,20 +69,20 @@ function startWorker(directory: string) {
   // process.
   const child = spawn(process.execPath, inSandbox(directory, [WORKER]), { cwd: directory, env: {}, detached: true });
   const ended = Promise.all([once(child, 'close'), text(child.stderr)]).then(
-    ([[code, signal], stderr]) => explainEnd(code, stderr.trim() || `signal ${signal}`),
-    (error: unknown) => explainEnd(undefined, messageOf(error)),
+    ([[code, signal], stderr]) => workerExitError(code, stderr.trim() || `signal ${signal}`),
+    (error: unknown) => workerExitError(undefined, messageOf(error)),
   );
   child.stdin.on('error', () => {}); // `ended` reports the cause
   const lines = createInterface(child.stdout)[Symbol.asyncIterator]();
   return {
-    async send(request: WorkerRequest, { signal }: Abortable): Promise<WorkerAnswer> {
+    async send(request: WorkerRequest, { signal }: Abortable): Promise<WorkerResponse> {
       signal.throwIfAborted();
       child.stdin.write(`${JSON.stringify(request)}\n`);
       const line = await lines.next();
       if (line.done) throw await ended;
-      const answer = JSON.parse(line.value) as WorkerAnswer;
-      if (answer.error) throw new CodedError(answer.error.code, answer.error.message);
-      return answer;
+      const response = JSON.parse(line.value) as WorkerResponse;
+      if (response.error) throw new CodedError(response.error.code, response.error.message);
+      return response;
     },
     async stop(): Promise<void> {
       child.kill('SIGKILL');
@@ -92,10 +92,10 @@ function startWorker(directory: string) {
 }
 
 /** Returns the Node.js arguments that run `args` in a sandbox that can read only `directory` and Quarry's code. */
-export function inSandbox(directory: string, words: readonly string[]): readonly string[] {
+export function inSandbox(directory: string, args: readonly string[]): readonly string[] {
   const code = resolve(import.meta.dirname, IS_SOURCE ? '../../..' : '..');
   const [modules = code] = /^.*\/node_modules/.exec(createRequire(import.meta.url).resolve('koffi')) ?? [];
-  return sandboxCommand([process.execPath, '--conditions=source', '--max-semi-space-size=1', ...words], {
+  return sandboxCommand([process.execPath, '--conditions=source', '--max-semi-space-size=1', ...args], {
     readable: [directory, process.execPath, code, modules],
     writable: [],
     environment: { OPENSSL_CONF: '/dev/null', MALLOC_ARENA_MAX: '1' },
@@ -104,7 +104,7 @@ export function inSandbox(directory: string, words: readonly string[]): readonly
   });
 }
 
-function explainEnd(exitCode: unknown, detail: string): CompactError {
+function workerExitError(exitCode: unknown, detail: string): CompactError {
   if (exitCode === NO_SANDBOX_EXIT_CODE)
     return new CompactError(
       'COMPACT_UNUSABLE',

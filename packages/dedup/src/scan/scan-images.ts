@@ -84,7 +84,7 @@ export async function scanImages(
         source,
         async (batch) => {
           readBytes += collect(batch, table, list, found);
-          while (list.size > maxChunks / 4) thinOut(table, list);
+          while (list.size > maxChunks / 4) downsample(table, list);
           options.onProgress?.({ step: 'scanning', image: image.name, doneBytes: readBytes, totalBytes });
         },
         { signal },
@@ -103,9 +103,9 @@ export async function scanImages(
       if (codesOf(error).includes('ORIGIN_UNAUTHORIZED')) stop.abort(error);
     }
   };
-  const places = createSemaphore(concurrent);
+  const slots = createSemaphore(concurrent);
   // `scanOne` records its own errors. Only waiting for a slot can reject, which happens when the scan is stopped.
-  const all = chosen.map((source, number) => places.run(() => scanOne(source, number), { signal }).catch(() => {}));
+  const all = chosen.map((source, number) => slots.run(() => scanOne(source, number), { signal }).catch(() => {}));
   // Keep the process alive while all reads are waiting for the rate limiter.
   const over = new AbortController();
   clock.sleep(Infinity, { signal: over.signal }).catch(() => {}); // rejects when aborted below
@@ -119,7 +119,7 @@ export async function scanImages(
 }
 
 /** Halves the chunk sampling rate, for the current image and for all images read before it. */
-function thinOut(table: DigestTable, list: Map<number, number>): void {
+function downsample(table: DigestTable, list: Map<number, number>): void {
   table.raise();
   for (const digest of list.keys()) if (!table.keeps(digest)) list.delete(digest);
 }

@@ -87,18 +87,18 @@ export function createScanTally(
       readonly chosen: number;
       readonly seconds: number;
     }): ScanReport {
-      const stands = 2 ** table.level;
+      const scale = 2 ** table.level;
       const ownBytes = new Map<number, number>();
       const uniqueOf = new Map<string, number>();
       let unique = 0;
-      let borders = 0;
+      let privateDuplicates = 0;
       let squares = 0;
-      for (const { bytes, image, images, isBehindBorder } of table.entries()) {
+      for (const { bytes, image, images, isPrivateDuplicate } of table.entries()) {
         unique += bytes;
         squares += bytes ** 2;
-        if (isBehindBorder) borders += bytes;
-        uniqueOf.set(dedupScopeOf(image), (uniqueOf.get(dedupScopeOf(image)) ?? 0) + bytes * stands);
-        if (images === 1) ownBytes.set(image, (ownBytes.get(image) ?? 0) + bytes * stands);
+        if (isPrivateDuplicate) privateDuplicates += bytes;
+        uniqueOf.set(dedupScopeOf(image), (uniqueOf.get(dedupScopeOf(image)) ?? 0) + bytes * scale);
+        if (images === 1) ownBytes.set(image, (ownBytes.get(image) ?? 0) + bytes * scale);
       }
       const own = read.map(({ number }) => ownBytes.get(number) ?? 0);
       return {
@@ -108,13 +108,13 @@ export function createScanTally(
         zeroBytes: read.reduce((sum, { zeroBytes }) => sum + zeroBytes, 0),
         chunks,
         fixedImages,
-        uniqueBytes: unique * stands,
+        uniqueBytes: unique * scale,
         // Chunks are sampled independently, so variance = (1 - p) / p² × the sum of the squared sizes in the sample.
-        uniqueBytesError: 1.96 * Math.sqrt(squares * (stands - 1) * stands),
+        uniqueBytesError: 1.96 * Math.sqrt(squares * (scale - 1) * scale),
         ownBytes: own.reduce((sum, bytes) => sum + bytes, 0),
-        allUniqueBytes: { least: unique * stands, most: unique * stands + mostOfOthers(own, options.all.length) },
-        behindBordersBytes: borders * stands,
-        keptOneIn: stands,
+        allUniqueBytes: { least: unique * scale, most: unique * scale + upperBoundForUnread(own, options.all.length) },
+        behindBordersBytes: privateDuplicates * scale,
+        keptOneIn: scale,
         scopes: scopeReports(read, imageOf, dedupScopeOf, uniqueOf),
         failures,
         seconds,
@@ -127,7 +127,7 @@ export function createScanTally(
  * Returns an upper bound, at 97.5% confidence, for the data that the unread images add. On average, an unread image
  * adds no more than the unshared data of an image that was read.
  */
-function mostOfOthers(own: readonly number[], all: number): number {
+function upperBoundForUnread(own: readonly number[], all: number): number {
   const others = all - own.length;
   if (others === 0 || own.length === 0) return 0;
   const mean = own.reduce((sum, bytes) => sum + bytes, 0) / own.length;
@@ -162,7 +162,7 @@ interface TableEntry {
   /** Number of images that use this cached chunk, which is 1 unless the chunk is public. */
   readonly images: number;
   /** True if another private image contains the same chunk, but this image is not allowed to share it. */
-  readonly isBehindBorder: boolean;
+  readonly isPrivateDuplicate: boolean;
 }
 
 /** A dedup scope that contains a chunk. */
@@ -234,10 +234,10 @@ export function createDigestTable(maxChunks: number, dedupScopeOf: (image: numbe
         for (let holder: Holder | undefined = first; holder; holder = holder.next) holders.push(holder);
         const shared = holders.find(({ dedupScope }) => dedupScope === PUBLIC);
         const images = holders.reduce((sum, holder) => sum + holder.images, 0);
-        if (shared) yield { bytes: first.bytes, image: shared.image, images, isBehindBorder: false };
+        if (shared) yield { bytes: first.bytes, image: shared.image, images, isPrivateDuplicate: false };
         for (const each of shared ? [] : holders) {
           for (let copy = 0; copy < each.images; copy += 1)
-            yield { bytes: first.bytes, image: each.image, images: 1, isBehindBorder: each !== first || copy > 0 };
+            yield { bytes: first.bytes, image: each.image, images: 1, isPrivateDuplicate: each !== first || copy > 0 };
         }
       }
     },

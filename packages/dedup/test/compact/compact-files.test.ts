@@ -7,11 +7,11 @@ import * as fc from 'fast-check';
 import { expect, onTestFinished, test } from 'vitest';
 import { BLOCK_BYTES, type Block, type BlockFiles } from '../../src/compact/block-files.ts';
 import { ENTRY_BYTES } from '../../src/compact/block-index.ts';
-import { fileSystems, findObstacle } from '../../src/compact/check-directory.ts';
+import { fileSystems, findUnsupportedReason } from '../../src/compact/check-directory.ts';
 import { compactFiles, type CompactDeps } from '../../src/compact/compact-files.ts';
 import { loadState, saveState } from '../../src/compact/compact-state.ts';
-import { MAX_CUTS, planWindow, WINDOW_BLOCKS } from '../../src/compact/plan-window.ts';
-import { inventStore } from './invented-store.ts';
+import { MAX_NEW_EXTENTS, planWindow, WINDOW_BLOCKS } from '../../src/compact/plan-window.ts';
+import { createSyntheticStore } from './synthetic-store.ts';
 
 const blocksPerFile = 2 * WINDOW_BLOCKS;
 const FILE_BYTES = blocksPerFile * BLOCK_BYTES;
@@ -20,7 +20,7 @@ async function start(bases: number, maxIndexBytes?: number) {
   const directory = await mkdtemp(join(tmpdir(), 'quarry-index-'));
   onTestFinished(() => rm(directory, { recursive: true }));
   const path = join(directory, 'index');
-  const store = inventStore({ blocksPerFile, bases });
+  const store = createSyntheticStore({ blocksPerFile, bases });
   const run = async (count: number, deps: Partial<CompactDeps> = {}, signal = new AbortController().signal) => {
     const state = await loadState(path, store.list(count), maxIndexBytes);
     const usual = { disk: store.disk, limit: { take: () => undefined }, save: async () => {} };
@@ -131,13 +131,16 @@ test('limits the extents in a window, no matter how scattered its changes and so
           expect(blocks[block]?.digest).toBe(source === 'hole' ? 0 : 1 + source.block + block - at);
           offsets[block] = source === 'hole' ? source : diskOffsetOf(block);
         }
-      expect(offsets.filter((offset, at) => offset !== offsets[at - 1]).length).toBeLessThanOrEqual(MAX_CUTS + 1);
-      if (all.length < MAX_CUTS) expect(all.filter((cell, at) => cell !== 'changed' && offsets[at] === 0)).toEqual([]);
+      expect(offsets.filter((offset, at) => offset !== offsets[at - 1]).length).toBeLessThanOrEqual(
+        MAX_NEW_EXTENTS + 1,
+      );
+      if (all.length < MAX_NEW_EXTENTS)
+        expect(all.filter((cell, at) => cell !== 'changed' && offsets[at] === 0)).toEqual([]);
     }),
   );
 });
 
 test('rejects NFS and ZFS with a fix specific to each', () => {
-  expect(findObstacle(fileSystems.nfs, () => true)).toContain('on the NFS server');
-  expect(findObstacle(fileSystems.zfs, () => true)).toContain('its own compression');
+  expect(findUnsupportedReason(fileSystems.nfs, () => true)).toContain('on the NFS server');
+  expect(findUnsupportedReason(fileSystems.zfs, () => true)).toContain('its own compression');
 });

@@ -55,8 +55,8 @@ describe('digest table', () => {
     ];
     const table = createDigestTable(1000, (i) => store[i]?.dedupScope ?? 0);
     addAll(table, store);
-    const behind = [...table.entries()].filter(({ isBehindBorder }) => isBehindBorder);
-    expect(behind.map(({ bytes }) => bytes)).toEqual([6, 6]);
+    const duplicates = [...table.entries()].filter(({ isPrivateDuplicate }) => isPrivateDuplicate);
+    expect(duplicates.map(({ bytes }) => bytes)).toEqual([6, 6]);
   });
 
   test('stays within its size limit when it has to sample, counts every use of a sampled chunk, and is unbiased', () => {

@@ -17,7 +17,7 @@ export interface RequestHistory {
   readonly received: readonly ImageRange[];
 }
 
-const SPARE_MS = 1000;
+const LATENCY_ALLOWANCE_MS = 1000;
 /**
  * Minimum distance worth skipping. Closing a request early wastes the data in its connection buffers, which is less
  * than this.
@@ -62,5 +62,5 @@ function canAfford(history: RequestHistory, at: number): boolean {
   const receivedBytes = received.reduce((sum, { from, to }) => sum + to - from, 0);
   const savedMs = (1000 * (reachedBytes - receivedBytes)) / stateDefaults.assumedBytesPerSecond;
   const nextMs = waitedMs / Math.max(1, received.length);
-  return waitedMs + nextMs <= SPARE_MS + savedMs;
+  return waitedMs + nextMs <= LATENCY_ALLOWANCE_MS + savedMs;
 }

@@ -2,7 +2,7 @@ import type { OriginImage } from '@quarry/content';
 import type { ImageRange, VerifiedStep } from '@quarry/image';
 import type { Abortable } from '@quarry/runtime';
 import type { LimitedOrigin } from './limited-origin.ts';
-import { differs } from './verified-steps.ts';
+import { mismatchError } from './verified-steps.ts';
 
 /** The origin of an image whose manifest is known. Direct reads share their origin requests with the chunk fetch. */
 export interface KnownOrigin {
@@ -114,6 +114,6 @@ export class DirectRead {
       else last ??= block;
     }
     if (offset === to && last) return yield last;
-    throw differs({ ref: image.ref, offset: from, expected: to - from, actual: offset - from });
+    throw mismatchError({ ref: image.ref, offset: from, expected: to - from, actual: offset - from });
   }
 }

@@ -7,7 +7,7 @@ import { OriginRequest, type OriginRequestDeps } from './origin-request.ts';
  * Maximum number of consecutive interrupted responses. Without range support, every retry downloads the same bytes
  * again.
  */
-const MAX_BROKEN_ANSWERS = 4;
+const MAX_INTERRUPTED_RESPONSES = 4;
 
 /** Reads ranges of an image from its origin, one at a time. Ranges that are read in file order can share a request. */
 export class OriginCursor {
@@ -15,7 +15,7 @@ export class OriginCursor {
   #request: OriginRequest | undefined;
   /** The request history, excluding the current request. */
   #earlier: RequestHistory = { hasRanges: undefined, waitedMs: 0, received: [] };
-  #brokenAnswers = 0;
+  #interruptedResponses = 0;
 
   constructor(deps: OriginRequestDeps) {
     this.#deps = deps;
@@ -65,10 +65,10 @@ export class OriginCursor {
     const request = current ?? this.#send(range, to);
     try {
       const bytes = await request.read(range, { signal });
-      this.#brokenAnswers = 0;
+      this.#interruptedResponses = 0;
       return bytes;
     } catch (error) {
-      if (request.isClosed && request.answerMs !== undefined && !this.canRange) this.#brokenAnswers += 1;
+      if (request.isClosed && request.firstByteMs !== undefined && !this.canRange) this.#interruptedResponses += 1;
       throw error;
     }
   }
@@ -91,8 +91,8 @@ export class OriginCursor {
 
   #send(range: ImageRange, neededTo: number): OriginRequest {
     const { ref, imageBytes } = this.#deps.image;
-    if (this.#brokenAnswers >= MAX_BROKEN_ANSWERS) {
-      const message = `the download of image ${ref} from Glance was interrupted ${MAX_BROKEN_ANSWERS} times in a row. Check the Glance log`;
+    if (this.#interruptedResponses >= MAX_INTERRUPTED_RESPONSES) {
+      const message = `the download of image ${ref} from Glance was interrupted ${MAX_INTERRUPTED_RESPONSES} times in a row. Check the Glance log`;
       throw new ImageError('IMAGE_STALLED', message, { details: { offset: range.from } });
     }
     this.close();
@@ -106,11 +106,11 @@ export class OriginCursor {
     const { hasRanges, waitedMs, received } = this.#earlier;
     const request = this.#request;
     if (!this.canRange) return { ...this.#earlier, hasRanges: false };
-    if (request?.answerMs === undefined) return this.#earlier;
+    if (request?.firstByteMs === undefined) return this.#earlier;
     const { from, to } = request.range;
     return {
       hasRanges: to - from < this.#deps.image.imageBytes || hasRanges,
-      waitedMs: waitedMs + request.answerMs,
+      waitedMs: waitedMs + request.firstByteMs,
       received: [...received, { from, to: request.receivedTo }],
     };
   }

@@ -3,7 +3,7 @@ import type { ImageRange } from '@quarry/image';
 import { CodedError, formatDuration, unlessAborted, type Abortable, type Clock } from '@quarry/runtime';
 import type { DownloadTuning } from '../options.ts';
 import type { LimitedOrigin } from './limited-origin.ts';
-import { differs } from './verified-steps.ts';
+import { mismatchError } from './verified-steps.ts';
 
 export interface OriginRequestDeps {
   readonly reader: LimitedOrigin;
@@ -22,7 +22,7 @@ export class OriginRequest {
   /** Offset of the first byte that has not been received yet. */
   receivedTo: number;
   /** The origin's time to first byte, excluding the wait on the rate limit. Undefined until the response starts. */
-  answerMs: number | undefined;
+  firstByteMs: number | undefined;
   /** Whether the request is waiting on the origin rate limit. */
   isQueued = false;
   readonly #deps: OriginRequestDeps;
@@ -105,7 +105,7 @@ export class OriginRequest {
       // has changed.
       const isTooLong = end > to || (end === to && (await this.#next()) !== undefined);
       if (!bytes || isTooLong)
-        throw differs({ ref: this.#deps.image.ref, offset: from, expected: to - from, actual: end - from });
+        throw mismatchError({ ref: this.#deps.image.ref, offset: from, expected: to - from, actual: end - from });
       this.#buffers.push(bytes);
       this.receivedTo = end;
       this.#receiving = undefined;
@@ -149,7 +149,7 @@ export class OriginRequest {
     const nowMs = this.#deps.clock.now();
     this.isQueued = isQueued;
     if (!isQueued) this.#sentAtMs ??= nowMs;
-    else if (this.#sentAtMs !== undefined) this.answerMs ??= nowMs - this.#sentAtMs;
+    else if (this.#sentAtMs !== undefined) this.firstByteMs ??= nowMs - this.#sentAtMs;
     this.#watchStall();
   }
 
@@ -157,7 +157,7 @@ export class OriginRequest {
     const { clock, tuning, image } = this.#deps;
     this.#cancelStall();
     if (this.isQueued || this.isClosed) return;
-    const stallMs = this.answerMs === undefined ? tuning.idleTimeoutMs : tuning.originStallMs;
+    const stallMs = this.firstByteMs === undefined ? tuning.idleTimeoutMs : tuning.originStallMs;
     this.#cancelStall = clock.after(stallMs, () => {
       const message = `Glance has sent no data for image ${image.ref} for ${formatDuration(stallMs)}`;
       this.close(new CodedError('ORIGIN_STALLED', message, { canRetry: true }));

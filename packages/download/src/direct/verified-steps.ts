@@ -30,7 +30,7 @@ export async function* gatheredSteps(
         bytes ??= new Uint8Array(step.length);
         if (block.bytes) bytes.set(part, start - offset);
         else bytes.fill(0, start - offset, blockEnd - offset);
-      } else if (!isZero(part)) throw differs({ offset });
+      } else if (!isZero(part)) throw mismatchError({ offset });
       if (Math.min(offset + length, to) > blockEnd) break;
       yield { ...step, bytes };
       index += 1;
@@ -55,7 +55,7 @@ export function piecesOf({ descriptor, firstChunk, count, at }: StepPart, bytes:
     try {
       pieces.push(verifyPiece(descriptor, piece, mask, inPiece));
     } catch (cause) {
-      throw differs({ pack: descriptor.id, piece }, cause);
+      throw mismatchError({ pack: descriptor.id, piece }, cause);
     }
     chunk = end;
   }
@@ -66,7 +66,7 @@ function isZero(bytes: Uint8Array): boolean {
   return bytes.length === 0 || (bytes[0] === 0 && Buffer.compare(bytes.subarray(1), bytes.subarray(0, -1)) === 0);
 }
 
-export function differs(details: Readonly<Record<string, unknown>>, cause?: unknown): ImageError {
+export function mismatchError(details: Readonly<Record<string, unknown>>, cause?: unknown): ImageError {
   const message =
     'the image in Glance does not match its manifest: either the image has changed or the manifest is incorrect';
   return new ImageError('IMAGE_ORIGIN_MISMATCH', message, { details, cause });

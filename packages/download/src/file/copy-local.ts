@@ -129,9 +129,9 @@ function runsOf(group: readonly LocalCopy[]): LocalCopy[][] {
   const runs: LocalCopy[][] = [];
   for (const copy of group) {
     const last = runs.at(-1)?.at(-1);
-    const goesOn =
+    const isAdjacent =
       last?.from.pack === copy.from.pack && last.from.chunk + 1 === copy.from.chunk && last.chunk + 1 === copy.chunk;
-    if (goesOn) runs.at(-1)?.push(copy);
+    if (isAdjacent) runs.at(-1)?.push(copy);
     else runs.push([copy]);
   }
   return runs;

@@ -8,7 +8,7 @@ import { chunkRuns } from './chunk-runs.ts';
 import type { FilePacks } from './file-packs.ts';
 import type { FetchListener, ImageFileDeps } from './file-port.ts';
 import type { FileProgress } from './file-progress.ts';
-import type { OriginPass } from './origin-pass.ts';
+import type { OriginScan } from './origin-scan.ts';
 import { planFetch } from './plan-fetch.ts';
 import { missingBytesOf, runFetch, type ChunkCounts } from './run-fetch.ts';
 
@@ -25,7 +25,7 @@ export function createFileFetches(
   deps: ImageFileDeps,
   { record, manifest }: FoundManifest,
   { packs, progress }: { readonly packs: FilePacks; readonly progress: FileProgress },
-  pass: OriginPass | undefined,
+  scan: OriginScan | undefined,
 ): FileFetches {
   const { cache } = deps;
   // The open file holds a reference to its packs, so chunks of discarded packs are still readable and need no fetch.
@@ -35,13 +35,13 @@ export function createFileFetches(
       const preparing = packs.prepare(ranges, options);
       const failing = new AbortController();
       // Join the origin scan immediately, so that it does not skip this fetch's chunks to serve a later call.
-      using origin = pass?.join({
+      using origin = scan?.join({
         findRuns: async () => await chunkRuns(manifest, await preparing, ranges),
         onBytes: (bytes) => options.onBytes?.(bytes, true),
         onCacheError: (error) => failing.abort(error),
       });
-      const earlierBytes = pass?.cachedBytes ?? 0;
-      const corrected = (counts: ChunkCounts) => withOriginBytes(counts, (pass?.cachedBytes ?? 0) - earlierBytes);
+      const earlierBytes = scan?.cachedBytes ?? 0;
+      const corrected = (counts: ChunkCounts) => withOriginBytes(counts, (scan?.cachedBytes ?? 0) - earlierBytes);
       const descriptorOf = await preparing;
       const needs = await rangeNeeds(manifest, descriptorOf, ranges);
       const plan = await planFetch({ cache: planningCache }, needs, descriptorOf, options);
@@ -55,7 +55,7 @@ export function createFileFetches(
         origin,
         onNoSource() {
           // If the origin is already sending the image to this host, a seeder would only read the same data again.
-          if (!pass || (record.dedupScope === publicScope && pass.receivedBytes === 0))
+          if (!scan || (record.dedupScope === publicScope && scan.receivedBytes === 0))
             deps.swarm.reportNoSource(record);
         },
         onCounts(counts) {

@@ -5,7 +5,7 @@ import type { AbortOptions, Clock, Random } from '@quarry/runtime';
 import type { LimitedOrigin } from '../direct/limited-origin.ts';
 import type { DownloadTuning } from '../options.ts';
 import type { FoundManifest } from '../resolving/find-image.ts';
-import type { OriginPass } from './origin-pass.ts';
+import type { OriginScan } from './origin-scan.ts';
 import type { ChunkCounts } from './run-fetch.ts';
 
 /**
@@ -26,7 +26,7 @@ import type { ChunkCounts } from './run-fetch.ts';
  */
 export interface ImageFile extends FoundManifest {
   /** Undefined if the file has no origin. */
-  readonly originPass?: OriginPass | undefined;
+  readonly originScan?: OriginScan | undefined;
   /**
    * Yields the data of the ranges in the given order, in buffers of at most 1 MiB. If the cache fails, an urgent read
    * yields the rest of a range as a single buffer. The caller must not modify the buffers.

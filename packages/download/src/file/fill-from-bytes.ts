@@ -9,7 +9,7 @@ interface RawFile {
 }
 
 /**
- * Like `fillFromCopy`, but copies the data through memory. This suits short ranges, because it does not start a thread
+ * Like `fillFromLocalFile`, but copies the data through memory. This suits short ranges, because it does not start a thread
  * or interrupt streams that are delivering other chunks of the same pieces.
  * @throws ImageError IMAGE_ORIGIN_MISMATCH; the errors of `copy`, `ImageFile.describe` and the cache
  */

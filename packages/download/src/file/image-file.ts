@@ -17,7 +17,7 @@ import type {
   ReadOptions,
 } from './file-port.ts';
 import { createFileProgress } from './file-progress.ts';
-import { OriginPass } from './origin-pass.ts';
+import { OriginScan } from './origin-scan.ts';
 import { predictReads, type Run } from './predict-reads.ts';
 import { readRanges, type RangeReadDeps } from './read-ranges.ts';
 import { readUncached, untilLoss } from './read-uncached.ts';
@@ -41,7 +41,7 @@ export function openImageFile(deps: ImageFileDeps, found: FoundManifest, options
 class OpenFile implements ImageFile {
   readonly record: FoundManifest['record'];
   readonly manifest: FoundManifest['manifest'];
-  readonly originPass: OriginPass | undefined;
+  readonly originScan: OriginScan | undefined;
   readonly #deps: ImageFileDeps;
   readonly #options: ImageFileOptions;
   readonly #closing = new AbortController();
@@ -62,8 +62,8 @@ class OpenFile implements ImageFile {
     this.#deps = deps;
     this.#options = options;
     this.#packs = createFilePacks(deps, this, options, this.#closing);
-    this.originPass = options.origin && new OriginPass({ cache, clock, tuning: downloadDefaults, ...options.origin });
-    this.#fetches = createFileFetches(deps, this, { packs: this.#packs, progress: this.#progress }, this.originPass);
+    this.originScan = options.origin && new OriginScan({ cache, clock, tuning: downloadDefaults, ...options.origin });
+    this.#fetches = createFileFetches(deps, this, { packs: this.#packs, progress: this.#progress }, this.originScan);
     this.#reference = cache.reference(manifest.packs, { mayUseReserve: options.cacheFile?.directory !== undefined });
     this.#buffers = createBuffers(deps);
   }
@@ -127,7 +127,7 @@ class OpenFile implements ImageFile {
   }
 
   progress() {
-    return { ...this.#progress.progress(), origin: this.originPass?.receivedBytes ?? 0 };
+    return { ...this.#progress.progress(), origin: this.originScan?.receivedBytes ?? 0 };
   }
 
   recycle(bytes: Uint8Array): void {
@@ -136,7 +136,7 @@ class OpenFile implements ImageFile {
 
   async close(): Promise<void> {
     this.#closing.abort(new Error('the image file is closed'));
-    await Promise.allSettled([...this.#calls, this.originPass?.close()]);
+    await Promise.allSettled([...this.#calls, this.originScan?.close()]);
     this.#reference.release();
   }
 

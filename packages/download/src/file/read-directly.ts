@@ -3,13 +3,13 @@ import type { Manifest, PackDescriptor, PackId, PackCache } from '@quarry/conten
 import { hasRun, imageSteps, type ImageRange, type ImageStep, type VerifiedStep } from '@quarry/image';
 import type { Abortable } from '@quarry/runtime';
 import { piecesOf } from '../direct/verified-steps.ts';
-import type { OriginPass } from './origin-pass.ts';
+import type { OriginScan } from './origin-scan.ts';
 
 interface DirectDeps {
   readonly cache: Pick<PackCache, 'present'>;
   readonly manifest: Manifest;
   readonly descriptorOf: (pack: PackId) => Promise<PackDescriptor>;
-  readonly pass: OriginPass;
+  readonly scan: OriginScan;
 }
 
 /** A request stops at a cached run of at least this size. A new request costs Glance as much time as sending 4 MiB. */
@@ -20,15 +20,15 @@ const MIN_SKIPPED_BYTES = 4 * 2 ** 20;
  * @throws ImageError IMAGE_ORIGIN_MISMATCH; the errors of `OriginCursor.read` and `imageSteps`
  */
 export async function readDirectly(deps: DirectDeps, range: ImageRange, { signal }: Abortable): Promise<VerifiedStep> {
-  const { cache, manifest, descriptorOf, pass } = deps;
-  const to = Math.min(range.to, pass.cursor.endFor(range.from));
+  const { cache, manifest, descriptorOf, scan } = deps;
+  const to = Math.min(range.to, scan.cursor.endFor(range.from));
   const { value: step } = await imageSteps(manifest, descriptorOf, { from: range.from, to }).next();
   if (!step) throw new TypeError(`byte ${range.from} is outside the requested range`);
   const { offset, length, parts } = step;
   if (parts.length === 0) return { offset, length, bytes: undefined };
   const findEnd = (): Promise<number> => endOfMissing(cache, imageSteps(manifest, descriptorOf, range));
-  const bytes = await pass.cursor.read({ from: offset, to: offset + length }, findEnd, { signal });
-  void pass.write(parts.flatMap((part) => piecesOf(part, bytes)));
+  const bytes = await scan.cursor.read({ from: offset, to: offset + length }, findEnd, { signal });
+  void scan.write(parts.flatMap((part) => piecesOf(part, bytes)));
   return { offset, length, bytes };
 }
 

@@ -64,7 +64,7 @@ export async function* readRanges<Block extends { readonly length: number }>(
       if (stateBefore.name === 'failed') throw stateBefore.error;
       if (stateBefore.name === 'none' && !options.isFilled) {
         fetches += 1;
-        if (fetches > MAX_FETCHES) throw keepsLosing(range.from);
+        if (fetches > MAX_FETCHES) throw repeatedLossError(range.from);
         beginFetch([range, ...ranges.slice(index + 1)]);
       }
       await unlessAborted(changed, { signal });
@@ -123,7 +123,7 @@ async function readOrRepair<Block>(
   }
 }
 
-function keepsLosing(offset: number): ImageError {
+function repeatedLossError(offset: number): ImageError {
   const message = `the cache loses byte ${offset} of the image after every download. Check the cache disk`;
   return new ImageError('IMAGE_CHUNK_BAD', message, { details: { offset }, canRetry: true });
 }

@@ -13,7 +13,7 @@ export interface AwaitSignatureDeps extends Pick<SeederCalls, 'seedersFor' | 'as
 }
 
 /** The reason why a host stopped waiting for a seeder. If `isFinal` is set, the host does not try the next seeder. */
-interface Ending {
+interface StopReason {
   readonly reason: string;
   /** A `SeederObstacle`. */
   readonly obstacle: string | undefined;
@@ -48,11 +48,11 @@ async function awaitSeeders(deps: AwaitSignatureDeps, key: ImageKey, options: Si
   let obstacle: string | undefined = 'silent';
   for (const seeder of deps.seedersFor(key.ref)) {
     const name = deps.nameOf(seeder);
-    const ending = await awaitSeeder(deps, seeder, key, options);
-    if (!ending) return;
-    reasons.push(`seeder ${name}: ${ending.reason}`);
-    if (obstacle === 'silent') obstacle = ending.obstacle;
-    if (ending.isFinal) break;
+    const stopReason = await awaitSeeder(deps, seeder, key, options);
+    if (!stopReason) return;
+    reasons.push(`seeder ${name}: ${stopReason.reason}`);
+    if (obstacle === 'silent') obstacle = stopReason.obstacle;
+    if (stopReason.isFinal) break;
   }
   const reason = reasons.join('; ') || 'no seeder is connected';
   throw new SwarmError('SWARM_NOT_SIGNED', `no seeder has signed image ${key.ref} (${reason})`, {
@@ -67,16 +67,16 @@ async function awaitSeeder(
   seeder: PeerId,
   key: ImageKey,
   options: SignatureWait,
-): Promise<Ending | undefined> {
+): Promise<StopReason | undefined> {
   const { signal, stallMs, awaitsRawImage = false, isPrefetch } = options;
   const ended = new AbortController();
   const isStoreSilent = watchStore(clock, options, ended);
   let progress = firstProgress(clock.now());
   let kind: 'await' | 'refill' | 'follow' = options.needsChunks ? 'refill' : 'await';
-  let ending: Ending | undefined;
+  let stopReason: StopReason | undefined;
   let hasWaited = false;
   try {
-    for (let pauseMs = FIRST_PAUSE_MS; !ending; pauseMs = Math.min(MAX_PAUSE_MS, 2 * pauseMs)) {
+    for (let pauseMs = FIRST_PAUSE_MS; !stopReason; pauseMs = Math.min(MAX_PAUSE_MS, 2 * pauseMs)) {
       let reason = `no progress for ${formatDuration(stallMs)}`;
       try {
         const answer = await askSeeder(seeder, { kind, key, ...(isPrefetch && { isPrefetch }) }, { signal });
@@ -94,7 +94,7 @@ async function awaitSeeder(
         hasWaited ||= kind !== 'follow';
         const wasMeasured = progress.workedMs >= MEASURE_MS;
         progress = nextProgress(progress, answer, clock.now());
-        if (!wasMeasured && progress.workedMs >= MEASURE_MS) ending = compareWithOrigin(progress, key, options);
+        if (!wasMeasured && progress.workedMs >= MEASURE_MS) stopReason = compareWithOrigin(progress, key, options);
       } catch (error) {
         // Keep polling: a single failed call to a busy seeder must not make all hosts fall back to the origin.
         signal?.throwIfAborted();
@@ -102,15 +102,16 @@ async function awaitSeeder(
         if (!seedersFor(key.ref).includes(seeder)) return { reason, obstacle: 'silent' };
       }
       if (clock.now() - progress.movedAtMs >= stallMs && !isStoreSilent(progress))
-        ending = { reason, obstacle: 'silent' };
-      if (!ending) await clock.sleep(pauseMs, { signal });
+        stopReason = { reason, obstacle: 'silent' };
+      if (!stopReason) await clock.sleep(pauseMs, { signal });
     }
-    return ending;
+    return stopReason;
   } finally {
     ended.abort(new Error('stopped waiting for the seeder'));
     // Do not send `leave` once the image is signed, because this host still needs the chunks that the seeder retains
     // for it.
-    const isLeaving = kind !== 'follow' && (ending !== undefined || errorCode(signal?.reason) === 'SWARM_NOT_SIGNED');
+    const isLeaving =
+      kind !== 'follow' && (stopReason !== undefined || errorCode(signal?.reason) === 'SWARM_NOT_SIGNED');
     if (isLeaving) askSeeder(seeder, { kind: 'leave', key }, {}).catch(() => {}); // the wait also expires without polls
   }
 }
@@ -119,7 +120,7 @@ function compareWithOrigin(
   { answer, bytesPerSecond: seederBytesPerSecond }: SeederProgress,
   { imageBytes }: ImageKey,
   { client, limitBytesPerSecond = Infinity }: SignatureWait,
-): Ending | undefined {
+): StopReason | undefined {
   if (!client || decideWait({ ...answer, imageBytes, seederBytesPerSecond, limitBytesPerSecond }) === 'wait') return;
   const waitMs = (1000 * (answer?.aheadBytes ?? 0)) / seederBytesPerSecond;
   return {

@@ -2,7 +2,7 @@
 import { stateDefaults } from '../states.ts';
 import type { SignAnswer } from './sign-messages.ts';
 
-export interface WaitFacts extends Pick<SignAnswer, 'aheadBytes' | 'storeBytes' | 'waitingDownloads'> {
+export interface WaitInputs extends Pick<SignAnswer, 'aheadBytes' | 'storeBytes' | 'waitingDownloads'> {
   readonly imageBytes: number;
   /** The seeder's throughput, measured from the growth of its `workedBytes`. */
   readonly seederBytesPerSecond: number;
@@ -18,16 +18,16 @@ const MIN_WAIT_MS = 30_000;
  */
 const DOWNLOAD_FACTOR = 8;
 /** Maximum number of times that a seeder processes each byte of an image: once to receive it and once to hash it. */
-const SEEDER_PASSES = 2;
+const SEEDER_READS_PER_BYTE = 2;
 
-export function decideWait(facts: WaitFacts): 'wait' | 'leave' {
+export function decideWait(facts: WaitInputs): 'wait' | 'leave' {
   const { imageBytes, aheadBytes = 0, storeBytes = 0, waitingDownloads = 1 } = facts;
   // The seeder is already reading the image from the Glance store, which would send the same data again, and no faster.
   if (storeBytes > 0) return 'wait';
   // If all waiting downloads fell back to Glance, the store would have to send this much before this image was
   // complete.
   const sharedBytes = Math.max(1, waitingDownloads) * imageBytes;
-  const isStorm = waitingDownloads > 1 && aheadBytes <= SEEDER_PASSES * sharedBytes;
+  const isStorm = waitingDownloads > 1 && aheadBytes <= SEEDER_READS_PER_BYTE * sharedBytes;
   if (isStorm) return 'wait';
   const downloadMs = (1000 * sharedBytes) / Math.min(stateDefaults.assumedBytesPerSecond, facts.limitBytesPerSecond);
   const waitMs = (1000 * aheadBytes) / facts.seederBytesPerSecond;

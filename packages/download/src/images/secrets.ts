@@ -85,7 +85,7 @@ export function createSecrets(
       .flatMap((key) => byTopic.get(imageLocator(key)) ?? [])
       .find((record) => record.secret && context.isTrusted(record))?.secret;
 
-  const askUntilAnswered = async (seeder: PeerId, request: SecretRequest, { signal }: Abortable): Promise<void> => {
+  const pollForSecret = async (seeder: PeerId, request: SecretRequest, { signal }: Abortable): Promise<void> => {
     const { key } = request;
     let heardAtMs = clock.now();
     while (!signal.aborted && clock.now() - heardAtMs < SILENCE_MS && seedersFor(key.ref).includes(seeder)) {
@@ -113,7 +113,7 @@ export function createSecrets(
     const tokens = callers.get(key.ref) ?? (await findOwnTokens());
     if (!tokens) return;
     const waves = createWaves(clock, () => known.get(imageLocator(key)) !== undefined, { signal });
-    const ask = (seeder: PeerId): Promise<void> => askUntilAnswered(seeder, { key, tokens }, { signal });
+    const ask = (seeder: PeerId): Promise<void> => pollForSecret(seeder, { key, tokens }, { signal });
     await waves.sendQuery(seedersFor(key.ref), ask, () => HEAD_START_MS);
     await waves.linger(TOKEN_CHECK_MS);
   };

@@ -23,7 +23,7 @@ export type Cause = (typeof causes)[number];
 
 export type TimeByCause = Readonly<Record<Cause, number>>;
 
-export interface AttributionFacts {
+export interface AttributionInputs {
   readonly beganMs: number;
   readonly endedMs: number;
   /** Total time during which the client was not reading. */
@@ -53,7 +53,7 @@ const FULL_LINK = 0.8;
  * If a stream spent more than this fraction of its time on this host's rate limit, its transfer time is attributed to
  * the limit too.
  */
-const LIMITED_PART = 0.2;
+const LIMITED_FRACTION = 0.2;
 const SLICES = 40;
 
 /**
@@ -62,7 +62,7 @@ const SLICES = 40;
  */
 export function attributeTime(
   streams: readonly StreamEvent[],
-  facts: AttributionFacts,
+  facts: AttributionInputs,
 ): { readonly waits: TimeByCause; readonly parts: readonly Part[] } {
   const { beganMs, endedMs } = facts;
   const waits = nothing();
@@ -101,7 +101,7 @@ export function attributeTime(
   return { waits, parts };
 }
 
-interface Slice extends Pick<AttributionFacts, 'pressure'> {
+interface Slice extends Pick<AttributionInputs, 'pressure'> {
   readonly fromMs: number;
   readonly toMs: number;
   readonly gapCause: (atMs: number) => Cause;
@@ -173,7 +173,7 @@ function sharesOf(stream: StreamEvent): readonly (readonly [Cause, number])[] {
     [limit, limitMs / ms],
     ['cpu', verifyMs / ms],
     ['disk', writeMs / ms],
-    [limitMs > LIMITED_PART * ms ? limit : sender, Math.max(0, 1 - (limitMs + verifyMs + writeMs) / ms)],
+    [limitMs > LIMITED_FRACTION * ms ? limit : sender, Math.max(0, 1 - (limitMs + verifyMs + writeMs) / ms)],
   ];
 }
 

@@ -6,7 +6,7 @@ import type { DownloadExplanation, DownloadSummary, RunningSummary } from '@quar
 import type { StreamEvent } from '@quarry/tracker';
 import type { Downloads, DownloadVia } from './download-port.ts';
 import { MAX_RECORDS, type DownloadRecord, type SlowUnshelve } from './download-record.ts';
-import { createSpeedometer, type Speedometer } from './speedometer.ts';
+import { createRateMeter, type RateMeter } from './rate-meter.ts';
 import {
   explainDownload,
   runningCause,
@@ -57,7 +57,7 @@ interface DownloadTableDeps extends HostFacts {
 
 interface Running extends Pick<DownloadRecord, 'fetch' | 'image' | 'via' | 'beganAtMs'> {
   readonly bytes: () => DownloadBytes;
-  readonly speedometer: Speedometer;
+  readonly rateMeter: RateMeter;
 }
 
 const ID_RADIX = 36;
@@ -78,19 +78,19 @@ export function createDownloadTable(deps: DownloadTableDeps, saved: readonly Dow
   const record = ({ fetch, image, via, bytes }: Running, end: DownloadEnd & { durationMs: number }) => {
     const measured = maker.recordOf({ ...end, fetch, image, via, bytesBySource: bytes().bytesBySource });
     const slowUnshelve = explainUnshelve?.(measured);
-    const made = slowUnshelve ? { ...measured, slowUnshelve } : measured;
+    const completed = slowUnshelve ? { ...measured, slowUnshelve } : measured;
     maker.noteEnd();
-    addBytes(endedBytes, via, made.bytesBySource);
-    records = [...records, made].slice(-MAX_RECORDS);
-    const summary = summarizeDownload(made, place);
-    for (const listener of listeners) listener(made, { summary, traceparent: end.traceparent });
+    addBytes(endedBytes, via, completed.bytesBySource);
+    records = [...records, completed].slice(-MAX_RECORDS);
+    const summary = summarizeDownload(completed, place);
+    for (const listener of listeners) listener(completed, { summary, traceparent: end.traceparent });
     return summary;
   };
   const watch: Downloads['watch'] = ({ image, via, beganMs = clock.now() }, bytes) => {
     const beganAtMs = clock.wallMs() - (clock.now() - beganMs);
     begunCount += 1;
     const fetch = idOf(beganAtMs, begunCount);
-    const download = { fetch, image, via, beganAtMs, bytes, speedometer: createSpeedometer(clock) };
+    const download = { fetch, image, via, beganAtMs, bytes, rateMeter: createRateMeter(clock) };
     running.add(download);
     let summary: DownloadSummary | undefined;
     return (end) => {
@@ -103,10 +103,10 @@ export function createDownloadTable(deps: DownloadTableDeps, saved: readonly Dow
     ...downloadsOf(watch),
     observe: maker.observe,
     running: () =>
-      Array.from(running, ({ bytes, speedometer, ...download }) => ({
+      Array.from(running, ({ bytes, rateMeter, ...download }) => ({
         ...download,
         ...place,
-        ...speedometer.measure(bytes()),
+        ...rateMeter.measure(bytes()),
       })),
     recent: () => records.map((one) => summarizeDownload(one, place)).toReversed(),
     records: () => records,

@@ -18,14 +18,14 @@ export interface MainCause {
 
 const STORE_CAUSES: ReadonlySet<Cause> = new Set(['seeder', 'budget', 'origin']);
 /** Downloads that beat either of these thresholds need no explanation. */
-const QUICK_MS = 500;
-const QUICK_BYTES_PER_SECOND = 100e6;
+const FAST_MS = 500;
+const FAST_BYTES_PER_SECOND = 100e6;
 /** If the image file is written more slowly than this, the disk is reported as the cause. */
 const SLOW_DISK_BYTES_PER_SECOND = 50e6;
 /** A peer that accounts for more than this fraction of the time spent on peers is reported as the slow host. */
-const ONE_PEER = 0.6;
+const SLOW_PEER_FRACTION = 0.6;
 /** Causes that account for less than this fraction of the time are omitted from the explanation. */
-const MIN_LISTED_PART = 0.05;
+const MIN_LISTED_FRACTION = 0.05;
 
 export function summarizeDownload(record: DownloadRecord, place: DownloadPlace): DownloadSummary {
   const { slowUnshelve: slow } = record;
@@ -65,14 +65,14 @@ const CHANGES_TEXTS = {
  * Returns the reason for a slow unshelve, unless fast unshelves are turned off on this host. In that case, the operator
  * wants to know what the regular download waited for.
  */
-function obstacleOf({ slowUnshelve }: DownloadRecord): string | undefined {
+function slowUnshelveReason({ slowUnshelve }: DownloadRecord): string | undefined {
   return slowUnshelve?.cause === 'turned-off' ? undefined : slowUnshelve?.reason;
 }
 
 function causeOf(record: DownloadRecord): MainCause {
   if (isSuccess(record)) {
-    const obstacle = obstacleOf(record);
-    return obstacle === undefined ? mainCause(record) : { cause: obstacle, bottleneck: 'other' };
+    const slowReason = slowUnshelveReason(record);
+    return slowReason === undefined ? mainCause(record) : { cause: slowReason, bottleneck: 'other' };
   }
   const [reason = ''] = failureText(record).split('. ');
   return { cause: isFailure(record) ? reason : `canceled: ${reason}`, bottleneck: 'other' };
@@ -80,7 +80,7 @@ function causeOf(record: DownloadRecord): MainCause {
 
 const LOST_PACKETS = 'this host received no data from other hosts: large packets were dropped';
 const UNSIGNED = 'no seeder had signed the image';
-const TROUBLE_TEXTS: ReadonlyMap<string, string> = new Map([
+const PROBLEM_TEXTS: ReadonlyMap<string, string> = new Map([
   ['unknown-image', UNSIGNED],
   ['SWARM_NOT_SIGNED', UNSIGNED],
   ['isolated', 'no other host was connected'],
@@ -99,7 +99,7 @@ export function whyNotShared(record: DownloadRecord): string | undefined {
   // `unknown-image` is irrelevant if the origin was not read, because a seeder can finish the image while this host
   // waits.
   if (trouble !== undefined && (trouble !== 'unknown-image' || origin > 0))
-    return TROUBLE_TEXTS.get(trouble) ?? `Quarry could not use its cache or other hosts (${trouble})`;
+    return PROBLEM_TEXTS.get(trouble) ?? `Quarry could not use its cache or other hosts (${trouble})`;
   if (peers.some(({ bytes }) => bytes === 0)) return 'the hosts that were contacted sent no data';
   return origin > 0 ? 'no other host had the image' : 'no other node had the image';
 }
@@ -110,7 +110,7 @@ export function explainDownload(record: DownloadRecord, place: DownloadPlace): D
     .sort((a, b) => b.ms - a.ms);
   return {
     ...summarizeDownload(record, place),
-    words: wordsFor(record, place),
+    words: explanationLines(record, place),
     waits,
     timeline: record.parts.map(({ fromMs, toMs, cause, bytes }) => ({
       fromMs,
@@ -160,36 +160,36 @@ function failureText({ error, message, via }: DownloadRecord): string {
  */
 function mainCause(record: DownloadRecord): MainCause {
   const [most] = Object.entries(record.waits).sort((a, b) => b[1] - a[1]);
-  const liar = liarOf(record);
+  const corruptPeer = corruptPeerOf(record);
   const isOther =
     most !== undefined &&
     most[1] > record.durationMs / 2 &&
     !['peer', 'seeder', 'origin', 'connecting', 'assembling', 'nobody', 'bad'].includes(most[0]);
-  if (liar && !isOther) return { cause: causeText(record, 'bad'), bottleneck: 'other' };
+  if (corruptPeer && !isOther) return { cause: causeText(record, 'bad'), bottleneck: 'other' };
   const rate = (1000 * bytesOf(record)) / Math.max(1, record.durationMs);
   // On a fast link, even a fast download can be CPU-bound, which is worth reporting.
-  const isQuick = rate >= QUICK_BYTES_PER_SECOND && !(isOther && most[0] === 'cpu');
-  if (!most || record.durationMs < QUICK_MS || isQuick) return { cause: 'no bottleneck', bottleneck: 'other' };
+  const isFast = rate >= FAST_BYTES_PER_SECOND && !(isOther && most[0] === 'cpu');
+  if (!most || record.durationMs < FAST_MS || isFast) return { cause: 'no bottleneck', bottleneck: 'other' };
   const cause = most[0] as Cause;
   return { cause: causeText(record, cause), bottleneck: STORE_CAUSES.has(cause) ? 'store' : 'other' };
 }
 
 /** Returns the main cause for a download that is still running, or undefined if it has only just started. */
 export function runningCause(record: DownloadRecord): MainCause | undefined {
-  if (record.durationMs < QUICK_MS) return undefined;
+  if (record.durationMs < FAST_MS) return undefined;
   // A running download is not writing its file yet, so time without a stream is time spent waiting for a source.
   const { assembling = 0, nobody = 0, ...waits } = record.waits;
   return mainCause({ ...record, waits: { ...waits, nobody: nobody + assembling } });
 }
 
-function liarOf({ peers }: DownloadRecord): PeerUse | undefined {
+function corruptPeerOf({ peers }: DownloadRecord): PeerUse | undefined {
   return peers.find(({ isCorrupt }) => isCorrupt);
 }
 
 /** Returns the peer that accounted for most of the wait time, if there is one. */
 function slowPeerOf({ peers }: DownloadRecord): PeerUse | undefined {
   const total = peers.reduce((sum, { ms }) => sum + ms, 0);
-  return peers.find(({ ms }) => ms > ONE_PEER * total);
+  return peers.find(({ ms }) => ms > SLOW_PEER_FRACTION * total);
 }
 
 function causeText(record: DownloadRecord, cause: Cause): string {
@@ -212,7 +212,7 @@ function causeText(record: DownloadRecord, cause: Cause): string {
     case 'disk':
       return 'slow disk on this host';
     case 'bad':
-      return `corrupt data from ${liarOf(record)?.peer ?? 'another host'}`;
+      return `corrupt data from ${corruptPeerOf(record)?.peer ?? 'another host'}`;
     case 'nobody':
       return 'waiting for a host that can send the data';
     case 'reader':
@@ -227,7 +227,7 @@ function causeText(record: DownloadRecord, cause: Cause): string {
   }
 }
 
-function wordsFor(record: DownloadRecord, place: DownloadPlace): string[] {
+function explanationLines(record: DownloadRecord, place: DownloadPlace): string[] {
   const { durationMs, streams, beside, waits, slowUnshelve: slow } = record;
   const { local, peer, seeder, origin } = record.bytesBySource;
   const words = [headline(record, place)];
@@ -240,13 +240,13 @@ function wordsFor(record: DownloadRecord, place: DownloadPlace): string[] {
     );
   const longest = Object.entries(waits)
     .sort((a, b) => b[1] - a[1])
-    .filter(([, ms]) => ms >= MIN_LISTED_PART * durationMs)
+    .filter(([, ms]) => ms >= MIN_LISTED_FRACTION * durationMs)
     .map(([name, ms]) => `${Math.round((100 * ms) / Math.max(1, durationMs))}% ${causeText(record, name as Cause)}`);
   if (longest.length > 0) words.push(`Time: ${longest.join('; ')}.`);
-  const liar = liarOf(record);
-  if (liar)
+  const corruptPeer = corruptPeerOf(record);
+  if (corruptPeer)
     words.push(
-      `${liar.peer} sent corrupt data, which was downloaded again from other hosts. Check that host's disk and memory.`,
+      `${corruptPeer.peer} sent corrupt data, which was downloaded again from other hosts. Check that host's disk and memory.`,
     );
   if (isSuccess(record) && streams === 0 && peer + seeder === 0)
     words.push(origin > 0 ? 'The entire image was read from Glance.' : 'This host already had the entire image.');
@@ -268,7 +268,9 @@ function headline(record: DownloadRecord, { node }: DownloadPlace): string {
   }
   const size = formatBytes(bytesOf(record));
   const downloaded = `${image} (${size}) was downloaded to ${node} in ${time}.`;
-  return obstacleOf(record) ? downloaded : `${downloaded} Main cause of the duration: ${mainCause(record).cause}.`;
+  return slowUnshelveReason(record)
+    ? downloaded
+    : `${downloaded} Main cause of the duration: ${mainCause(record).cause}.`;
 }
 
 function timeText(ms: number): string {

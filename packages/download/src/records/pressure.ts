@@ -66,10 +66,10 @@ export function pressureBetween(before: PressureSample, after: PressureSample, f
     const backlog = rampOf(runMs / Math.max(1, thread.sleeps - earlier.sleeps), BACKLOG_MS);
     const queued = (backlog * (thread.queuedMs - earlier.queuedMs)) / ms;
     const saturation = rampOf(runMs / ms + queued, SATURATED);
-    const lack = Math.max(saturation, rampOf(queued, QUEUED));
-    anyCpu = Math.max(anyCpu, lack);
+    const starvation = Math.max(saturation, rampOf(queued, QUEUED));
+    anyCpu = Math.max(anyCpu, starvation);
     // The main thread only starts and finishes streams, so it delays them only when it is saturated.
-    streamCpu = Math.max(streamCpu, { transfer: lack, main: saturation, worker: 0 }[thread.role]);
+    streamCpu = Math.max(streamCpu, { transfer: starvation, main: saturation, worker: 0 }[thread.role]);
   }
   return { fromMs, toMs, streamCpu, anyCpu, budget: rampOf((after.budgetMs - before.budgetMs) / ms, [0, 1]) };
 }

@@ -3,7 +3,14 @@ import type { DedupScope, ImageCatalog, ImageRecord, ImageRef, Manifest, Origin,
 import type { PackCache, Swarm } from '@quarry/content';
 import { errorCode, messageOf, type Clock, type Logger, type Random } from '@quarry/runtime';
 import { ImageError } from '@quarry/image';
-import { isCurrent, isTrusted, rivalsOf, usableRecords, type Expectation, type Trust } from './usable-records.ts';
+import {
+  isCurrent,
+  isTrusted,
+  conflictingRecords,
+  usableRecords,
+  type Expectation,
+  type Trust,
+} from './usable-records.ts';
 
 export interface FindImageDeps {
   readonly cache: Pick<PackCache, 'present'>;
@@ -81,11 +88,11 @@ export async function findImage(deps: FindImageDeps, ref: ImageRef, options: Fin
   };
   const found = await retryUntilFound(deps, request, { signal, searchMs });
   if (!found) return { found, described, rivals: 0, reason: reasonFor(deps, seen, expected, error) };
-  return { found, described, rivals: noteRivals(deps, ref, usableRecords(seen, trust, expected)), reason: undefined };
+  return { found, described, rivals: logConflicts(deps, ref, usableRecords(seen, trust, expected)), reason: undefined };
 }
 
-function noteRivals({ logger }: FindImageDeps, image: ImageRef, records: readonly ImageRecord[]): number {
-  const publishers = rivalsOf(records).map(({ publisher }) => hexOf(publisher));
+function logConflicts({ logger }: FindImageDeps, image: ImageRef, records: readonly ImageRecord[]): number {
+  const publishers = conflictingRecords(records).map(({ publisher }) => hexOf(publisher));
   if (publishers.length > 0)
     logger.warn('several seeders publish an image with this name; using the newest one', { image, publishers });
   return publishers.length;

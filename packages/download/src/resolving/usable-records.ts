@@ -39,7 +39,7 @@ export function usableRecords(records: readonly ImageRecord[], trust: Trust, exp
  * Returns the records that describe a different image under the same name as the first record. This happens when two
  * seeders each have a file with that name.
  */
-export function rivalsOf([chosen, ...others]: readonly ImageRecord[]): readonly ImageRecord[] {
+export function conflictingRecords([chosen, ...others]: readonly ImageRecord[]): readonly ImageRecord[] {
   if (!chosen) return [];
   const { publisher, manifest, hash, imageBytes } = chosen;
   return others.filter(

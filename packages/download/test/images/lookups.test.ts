@@ -163,13 +163,13 @@ describe('malicious hosts that announce an image', () => {
     ['records', () => Uint8Array.of(255, 255)],
     ['manifest', () => encodeManifest(other.manifest)],
     ['descriptor', () => encodePackDescriptor(other.descriptors[0] as never)],
-  ] as const)('bans a host that sends invalid data in a %s response (%#)', async (call, lie) => {
+  ] as const)('bans a host that sends invalid data in a %s response (%#)', async (call, corruptResponse) => {
     const { world, holder, requester } = await setUp();
     const hostile = world.addHostile('bad');
     await world.settle();
     const [record, foreign] = [await give(holder, image), await recordOf(other, hostile.signer)];
     if (call !== 'records') hostile.answer('records', () => answerOf(record));
-    hostile.answer(call, () => lie(record, foreign));
+    hostile.answer(call, () => corruptResponse(record, foreign));
     hostile.send({ announcements: [{ topic, hasRecord: true }] });
     void hostile.network.dial(requester.peer, []); // connected hosts are queried first
     await world.settle();

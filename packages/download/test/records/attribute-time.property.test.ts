@@ -2,7 +2,7 @@ import type { StreamEvent } from '@quarry/tracker';
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { attributeTime, causes } from '../../src/records/attribute-time.ts';
-import type { AttributionFacts, Cause } from '../../src/records/attribute-time.ts';
+import type { AttributionInputs, Cause } from '../../src/records/attribute-time.ts';
 import type { Pressure } from '../../src/records/pressure.ts';
 import { streamEvent } from './stream-event.ts';
 
@@ -22,7 +22,7 @@ const streamArb = fc
   })
   .map(({ fromMs, ms, ...more }) => streamEvent(fromMs, fromMs + ms, more));
 
-const attribute = (streams: readonly StreamEvent[], facts: Partial<AttributionFacts> = {}) =>
+const attribute = (streams: readonly StreamEvent[], facts: Partial<AttributionInputs> = {}) =>
   attributeTime(streams, {
     beganMs: 0,
     endedMs: DURATION_MS,
@@ -74,7 +74,7 @@ test('time attribution does not depend on the order of the streams', () => {
 });
 
 describe('main cause attribution', () => {
-  const cases: readonly (readonly [string, Cause, readonly StreamEvent[], Partial<AttributionFacts>?])[] = [
+  const cases: readonly (readonly [string, Cause, readonly StreamEvent[], Partial<AttributionInputs>?])[] = [
     ['streams wait for the disk', 'disk', [always({ writeMs: 8000 }), always({ writeMs: 6000, source: 'seeder' })]],
     ['streams share a slow disk', 'disk', [1, 2, 3, 4].map(() => always({ writeMs: 2000 }))],
     ["this host's rate limit delays streams", 'link', [always({ limitMs: 3000 })]],

@@ -64,8 +64,8 @@ test('reports a cause for a running download before any of its streams has finis
 });
 
 test('reports a peer that sent corrupt data even if it cost little time', async () => {
-  const lie = received('12D3corrupt', 10, 30, { outcome: 'corrupt' });
-  const notified = explainDownload(await recordOf([lie, received('12D3good', 40, 4900)], 5000), place);
+  const corruptStream = received('12D3corrupt', 10, 30, { outcome: 'corrupt' });
+  const notified = explainDownload(await recordOf([corruptStream, received('12D3good', 40, 4900)], 5000), place);
   expect(notified.cause).toBe('corrupt data from 12D3corrupt');
   expect(notified.words.join(' ')).toContain('12D3corrupt sent corrupt data');
 });

@@ -4,7 +4,7 @@ import type { OriginReader } from '../../src/direct/limited-origin.ts';
 export interface StoreModel {
   readonly hasRanges: boolean;
   /** Time to first byte of each response. */
-  readonly answerMs: number;
+  readonly firstByteMs: number;
   /** Transfer time per block. */
   readonly blockMs?: number;
   /** The offsets at which successive responses are interrupted. */
@@ -27,7 +27,7 @@ export function createModelStore(clock: Clock, bytes: Uint8Array, model: StoreMo
         throw new CodedError('ORIGIN_NO_RANGE', 'the store does not support range requests');
       const breaksAt = model.breaksAt?.[counts.requests] ?? Infinity;
       counts.requests += 1;
-      await clock.sleep(model.answerMs, { signal });
+      await clock.sleep(model.firstByteMs, { signal });
       for (let at = canRange ? offset : 0; at < end; ) {
         if (at >= breaksAt) throw new CodedError('ORIGIN_TRUNCATED', 'connection reset', { canRetry: true });
         await clock.sleep(model.blockMs ?? 1, { signal });

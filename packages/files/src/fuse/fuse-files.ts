@@ -38,5 +38,5 @@ export interface FuseRead extends FuseRequest {
   readonly offset: number;
   readonly length: number;
   /** Whether this is the only pending request, in which case the call is allowed to block briefly. */
-  readonly isAlone: boolean;
+  readonly isOnlyRequest: boolean;
 }

@@ -66,7 +66,7 @@ export const encodeOffset = (offset: number): Buffer => encode(8, { 0: offset })
 export const encodeEntry = (node: number, attributes: FuseAttributes): Buffer =>
   Buffer.concat([encode(40, { 0: node, 16: 1, 24: 1 }), encodeAttributes(node, attributes)]);
 
-export const encodeAttributesAnswer = (node: number, attributes: FuseAttributes): Buffer =>
+export const encodeAttributesReply = (node: number, attributes: FuseAttributes): Buffer =>
   Buffer.concat([encode(16, { 0: 1 }), encodeAttributes(node, attributes)]);
 
 export const encodeStatfs = (): Buffer => encode(80, {}, { 40: 4096, 44: 255, 48: 4096 });

@@ -10,7 +10,7 @@ import type { Abortable, Clock, Logger } from '@quarry/runtime';
 import { native } from '@quarry/runtime/linux';
 import {
   BODY_AT,
-  encodeAttributesAnswer,
+  encodeAttributesReply,
   encodeEntry,
   encodeInit,
   encodeOffset,
@@ -46,7 +46,7 @@ interface FuseServerDeps {
 }
 
 /** A reply payload or an errno value. */
-type Answer = Uint8Array | number;
+type Reply = Uint8Array | number;
 
 /** A `Clock` restarts in each process, whereas the system uptime is comparable across server restarts. */
 const uptimeMs = (): number => Number(process.hrtime.bigint() / 1_000_000n);
@@ -65,7 +65,7 @@ export async function serveFuse(deps: FuseServerDeps, { signal }: Abortable): Pr
   const queue = [...requests.rows()];
   using waiting = createPendingRequests(clock);
 
-  const reply = (unique: bigint, answer: Answer): void => {
+  const reply = (unique: bigint, answer: Reply): void => {
     if (signal.aborted) return;
     const isError = typeof answer === 'number';
     header.writeUInt32LE(header.length + (isError ? 0 : answer.length));
@@ -78,24 +78,24 @@ export async function serveFuse(deps: FuseServerDeps, { signal }: Abortable): Pr
     }
     requests.delete(unique);
   };
-  const begin = (unique: bigint, row: RequestRow, uid: number, isAlone: boolean): void => {
+  const begin = (unique: bigint, row: RequestRow, uid: number, isOnlyRequest: boolean): void => {
     const [opcode, node, thread] = row;
     const killed = new AbortController();
-    const finish = (result: Answer): void => {
+    const finish = (result: Reply): void => {
       if (result === EIO && opcode === opcodes.read && !killed.signal.aborted) deps.onReadFailed(node, thread);
       reply(unique, result);
     };
-    const finishLater = async (late: Promise<Answer>): Promise<void> => {
+    const finishLater = async (late: Promise<Reply>): Promise<void> => {
       using _watched = waiting.add(thread, killed);
       finish(await late.catch(() => EIO)); // `files` logs the cause of the failure
     };
-    const answer = orEio(logger, () => openOrRead(deps, unique, row, { killed, isAlone, uid }));
+    const answer = orEio(logger, () => openOrRead(deps, unique, row, { killed, isOnlyRequest, uid }));
     if (answer instanceof Promise) void finishLater(answer);
     else finish(answer);
   };
   const beginAll = (): void => {
-    const isAlone = queue.length === 1 && waiting.count() === 0;
-    for (const [unique, row, uid] of queue.splice(0)) begin(unique, row, uid, isAlone);
+    const isOnlyRequest = queue.length === 1 && waiting.count() === 0;
+    for (const [unique, row, uid] of queue.splice(0)) begin(unique, row, uid, isOnlyRequest);
   };
   /** Replies to the request in the inbox, or moves it to the journal if it might block. */
   const take = (): void => {
@@ -110,7 +110,7 @@ export async function serveFuse(deps: FuseServerDeps, { signal }: Abortable): Pr
       if (requests.add(unique, row, uid)) queue.push([unique, row, uid]);
       else reply(unique, EIO);
     } else if (opcode !== opcodes.forget && opcode !== opcodes.batchForget) {
-      const answer = orEio(logger, () => answerAtOnce(deps, opcode, unique, node));
+      const answer = orEio(logger, () => replyImmediately(deps, opcode, unique, node));
       reply(unique, answer);
     }
   };
@@ -159,20 +159,20 @@ function openOrRead(
   { journal, files }: FuseServerDeps,
   unique: bigint,
   [opcode, node, thread, sinceMs, offset, length]: RequestRow,
-  { killed, isAlone, uid }: Pick<FuseRead, 'killed' | 'isAlone'> & { readonly uid: number },
-): Answer | Promise<Answer> {
+  { killed, isOnlyRequest, uid }: Pick<FuseRead, 'killed' | 'isOnlyRequest'> & { readonly uid: number },
+): Reply | Promise<Reply> {
   const request = { thread, killed, waitedMs: uptimeMs() - sinceMs };
-  if (opcode === opcodes.read) return files.read(node, { ...request, offset, length, isAlone });
+  if (opcode === opcodes.read) return files.read(node, { ...request, offset, length, isOnlyRequest });
   if (files.attributes(node) === undefined) return ENOENT;
-  const addHandle = (): Answer =>
+  const addHandle = (): Reply =>
     journal.handles.add(unique, [node, processOf(thread)], uid) ? encodeOpen(unique) : ENFILE;
   return files.open(node, request)?.then(addHandle) ?? addHandle();
 }
 
 /** Handles the requests that never block. Each is idempotent, so a successor can safely repeat it. */
-function answerAtOnce({ journal, files }: FuseServerDeps, opcode: number, unique: bigint, node: number): Answer {
+function replyImmediately({ journal, files }: FuseServerDeps, opcode: number, unique: bigint, node: number): Reply {
   const { inbox, handles } = journal;
-  const describe = (found: number | undefined, encode: typeof encodeEntry): Answer => {
+  const describe = (found: number | undefined, encode: typeof encodeEntry): Reply => {
     const attributes = found === undefined ? undefined : files.attributes(found);
     return found === undefined || attributes === undefined ? ENOENT : encode(found, attributes);
   };
@@ -183,12 +183,12 @@ function answerAtOnce({ journal, files }: FuseServerDeps, opcode: number, unique
     case opcodes.lookup:
       return describe(files.lookup(inbox.toString('utf8', BODY_AT, inbox.indexOf(0, BODY_AT))), encodeEntry);
     case opcodes.getattr:
-      return describe(node, encodeAttributesAnswer);
+      return describe(node, encodeAttributesReply);
     // libvirt changes the owner and mode. These changes are ignored so that one guest cannot lock out the others.
     case opcodes.setattr:
       if (flags & SETS_SIZE) return EROFS;
       if (flags & SETS_MTIME) files.touch(node);
-      return describe(node, encodeAttributesAnswer);
+      return describe(node, encodeAttributesReply);
     case opcodes.lseek: {
       const wanted = inbox.readUInt32LE(BODY_AT + 16) === SEEK_DATA ? 'data' : 'hole';
       const offset = files.seek(node, readNumber(inbox, BODY_AT + 8), wanted);

@@ -36,11 +36,11 @@ export async function fillFromBase(
       );
     else deps.logger.warn('cannot fill a lazy file from its local file or base image; trying other sources', details);
   };
-  if (copy !== undefined) await takeFromCopy(deps, file, copy, options).catch(logFailure);
+  if (copy !== undefined) await takeFromLocalFile(deps, file, copy, options).catch(logFailure);
   if (base) await takeFromRawImage(deps, file, base, options).catch(logFailure);
 }
 
-async function takeFromCopy(deps: ImageFileDeps, file: ImageFile, path: string, { range, signal }: FillOptions) {
+async function takeFromLocalFile(deps: ImageFileDeps, file: ImageFile, path: string, { range, signal }: FillOptions) {
   await using copy = await open(path, constants.O_NOFOLLOW);
   await fillFromBytes(deps, file, { copy, ranges: findAbsentRanges(deps.cache, file.manifest, [range]) }, { signal });
 }

@@ -19,7 +19,7 @@ export function progressOf(
 }
 
 /** Whether all chunks of the file are cached. */
-export function isHere(cache: Parameters<typeof progressOf>[0], manifest: Manifest): boolean {
+export function isFullyCached(cache: Parameters<typeof progressOf>[0], manifest: Manifest): boolean {
   const { doneBytes, totalBytes } = progressOf(cache, manifest);
   return doneBytes === totalBytes;
 }

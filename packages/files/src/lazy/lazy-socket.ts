@@ -1,7 +1,7 @@
 /** The daemon's side of the socket protocol in `lazy-protocol.ts`. */
 import type { RequestListener } from 'node:http';
 import type { ByteRange } from '@quarry/content';
-import { answerError, serveRanges, type RangeBody, type RangeFile } from '@quarry/gateway/ranges';
+import { sendError, serveRanges, type RangeBody, type RangeFile } from '@quarry/gateway/ranges';
 import type { ImageRange } from '@quarry/image';
 import { messageOf, type Abortable } from '@quarry/runtime';
 import { maxLazyRangeBytes } from '../protocol/lazy-protocol.ts';
@@ -29,13 +29,13 @@ export function serveLazyReads(
   const answer: RequestListener = (request, response) => {
     const name = request.url?.slice(1) ?? '';
     const source = find(name);
-    if (!source) return answerError(response, 404, 'no incomplete lazy file has this name');
+    if (!source) return sendError(response, 404, 'no incomplete lazy file has this name');
     const left = new AbortController();
     response.once('close', () => left.abort(LEFT));
     const open: RangeFile['open'] = (range, options) => openRange(source, range, options);
     const file = { sizeBytes: source.sizeBytes, open };
     serveRanges({ request, response, signal: left.signal }, file).catch((error: unknown) =>
-      response.headersSent ? response.destroy() : answerError(response, 503, messageOf(error)),
+      response.headersSent ? response.destroy() : sendError(response, 503, messageOf(error)),
     );
   };
   return host.listen(answer, { maxConnections: MAX_CONNECTIONS });

@@ -14,7 +14,7 @@ import { LazyError } from './lazy-error.ts';
 import { LazyFile } from './lazy-file.ts';
 import type { LazyFileDeps } from './lazy-file.ts';
 import type { RawImage, LazyFiles, LazyFileSummary, LinkService } from './lazy-port.ts';
-import { isHere, progressOf } from './lazy-progress.ts';
+import { isFullyCached, progressOf } from './lazy-progress.ts';
 import { serveLazyReads, type LazySource } from './lazy-socket.ts';
 import { createLazyStates, LAZY_PIN_PREFIX, lazyId } from './lazy-state.ts';
 
@@ -98,7 +98,7 @@ export async function openLazyFiles(deps: LazyFilesDeps, lifecycle: Lifecycle): 
       const options = { signal: signal ? AbortSignal.any([signal, lifecycle.signal]) : lifecycle.signal };
       const add = async (): Promise<void> => {
         const known = files.get(id);
-        if (known?.state.isAbandoned && !known.isComplete) checkIsHere(deps, rawImage);
+        if (known?.state.isAbandoned && !known.isComplete) requireFullyCached(deps, rawImage);
         if (!known) await checkNoEarlierFile(directory, name);
         const isKnown = known?.state.owners.has(label) === true;
         if (!isKnown) checkLimits(host, files.size + Number(!known), known?.state.owners.size ?? 0);
@@ -109,7 +109,7 @@ export async function openLazyFiles(deps: LazyFilesDeps, lifecycle: Lifecycle): 
           if (file.isIdle && !idle) await checkSpace(deps, directory, [...incomplete(), file]);
           await listen();
           const isKept = await file.add({ label, timeoutMs, idle }, options);
-          if (!isKept) checkIsHere(deps, rawImage);
+          if (!isKept) requireFullyCached(deps, rawImage);
           if (headBytes) await file.saveHead(headBytes, options);
         } catch (error) {
           if (!isKnown) await drop(file, label).catch(() => {}); // the original error is more informative
@@ -206,8 +206,8 @@ async function checkSpace({ cache, host }: LazyFilesDeps, directory: string, fil
  * Requires all chunks to be cached locally. Without a pin on a seeder, deleting the image could remove the missing
  * chunks from all hosts.
  */
-function checkIsHere({ cache }: LazyFilesDeps, { record, manifest }: RawImage): void {
-  if (isHere(cache, manifest)) return;
+function requireFullyCached({ cache }: LazyFilesDeps, { record, manifest }: RawImage): void {
+  if (isFullyCached(cache, manifest)) return;
   const message = `no seeder retains ${record.ref} for this host, so a lazy file might never complete`;
   throw new LazyError('LAZY_NO_PEERS', message, { details: { image: record.ref }, canRetry: true });
 }
@@ -228,6 +228,6 @@ async function describe(
     ).catch(() => []); // the list is still useful without the instances
   const instances = [...new Set((await Promise.all([...owners.keys()].map(findInTime))).flat())];
   const progress = progressOf(cache, rawImage.manifest);
-  const trouble = { problem: problem ?? null, ...(isForged && { isForged }) };
-  return { file, image, name: images.nameOf(image), directory, ...progress, instances, ...trouble };
+  const status = { problem: problem ?? null, ...(isForged && { isForged }) };
+  return { file, image, name: images.nameOf(image), directory, ...progress, instances, ...status };
 }

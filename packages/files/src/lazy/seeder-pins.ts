@@ -48,9 +48,9 @@ function chooseRawImage(
   { base, arriving = [] }: IdleOptions,
 ): RawImage | undefined {
   const absent = findAbsentRanges(cache, rawImage.manifest);
-  const lacking = withoutChunksOf(rawImage.manifest, absent, arriving);
-  if (lacking.length === 0) return undefined;
+  const missing = withoutChunksOf(rawImage.manifest, absent, arriving);
+  if (missing.length === 0) return undefined;
   if (!base) return rawImage;
-  if (withoutChunksOf(rawImage.manifest, lacking, base.ranges).length > 0) return rawImage;
+  if (withoutChunksOf(rawImage.manifest, missing, base.ranges).length > 0) return rawImage;
   return findAbsentRanges(cache, base.manifest, base.ranges).length > 0 ? base : undefined;
 }

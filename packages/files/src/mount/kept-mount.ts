@@ -61,7 +61,7 @@ export function notify(message: string, fd?: number): void {
 }
 
 /** @throws MountError MOUNT_UNUSABLE */
-export function refuseUnfitHost(): void {
+export function checkHostSupport(): void {
   if (process.platform !== 'linux') throw new MountError('MOUNT_UNUSABLE', 'lazy files require Linux');
   if (process.getuid?.() !== 0)
     throw new MountError('MOUNT_UNUSABLE', 'mounting requires root: run this command with sudo');

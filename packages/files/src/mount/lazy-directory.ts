@@ -84,7 +84,7 @@ export function openLazyDirectory(deps: LazyDirectoryDeps): LazyDirectory {
     if (length <= 0) return scratch.subarray(0, 0);
     // Read synchronously if this is the only request, because the thread pool would double the latency.
     if (
-      request.isAlone &&
+      request.isOnlyRequest &&
       file.raw !== undefined &&
       fs.readSync(file.raw, scratch, 0, length, request.offset) === length
     )

@@ -100,6 +100,6 @@ function isRunning({ pid, startTicks }: Reader): boolean {
  */
 async function withInstance<Known extends Reader>(reader: Known): Promise<Known> {
   if (reader.instance !== undefined || !/qemu|kvm/.test(reader.program)) return reader;
-  const words = await readFile(`/proc/${reader.pid}/cmdline`, 'utf8').catch(() => ''); // the process may have exited
-  return { ...reader, instance: / -uuid ([0-9a-f-]{36}) /.exec(words.replaceAll('\0', ' '))?.[1] };
+  const cmdline = await readFile(`/proc/${reader.pid}/cmdline`, 'utf8').catch(() => ''); // the process may have exited
+  return { ...reader, instance: / -uuid ([0-9a-f-]{36}) /.exec(cmdline.replaceAll('\0', ' '))?.[1] };
 }

@@ -5,8 +5,8 @@ import { renameSync, rmSync, writeFileSync } from 'node:fs';
  * planted.
  */
 export function replaceFileNow(path: string, text: string, mode: number): void {
-  const beside = `${path}.new`;
-  rmSync(beside, { force: true });
-  writeFileSync(beside, text, { mode, flag: 'wx' });
-  renameSync(beside, path);
+  const tempPath = `${path}.new`;
+  rmSync(tempPath, { force: true });
+  writeFileSync(tempPath, text, { mode, flag: 'wx' });
+  renameSync(tempPath, path);
 }

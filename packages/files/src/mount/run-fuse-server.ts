@@ -9,22 +9,22 @@ import { removeDeadMounts } from '../fuse/fuse-mount.ts';
 import { createBaseDirectory, ensureDirectory } from '../protocol/create-base-directory.ts';
 import { lazyMountPath, lazySocketPath, novaLazyDirectory } from '../protocol/lazy-protocol.ts';
 import { createMount, inheritMount, isUnderSystemd, MountError, notify } from './kept-mount.ts';
-import { refuseUnfitHost, serveMount } from './kept-mount.ts';
+import { checkHostSupport, serveMount } from './kept-mount.ts';
 import type { KeptMount, MountSource } from './kept-mount.ts';
 
-export interface FilesDeps {
+export interface FuseCommandDeps {
   readonly clock: Clock;
   readonly logger: Logger;
   /** An error prevents only a new mount. It does not prevent a restart, which guests are waiting for. */
-  readonly readSettings: () => FilesSettings;
+  readonly readSettings: () => FuseSettings;
   /**
    * Returns the reason why the file system of this instances directory cannot support lazy files, or undefined if it
    * can.
    */
-  readonly findUnfitReason: (instancesPath: string) => Promise<string | undefined>;
+  readonly findUnsupportedReason: (instancesPath: string) => Promise<string | undefined>;
 }
 
-export interface FilesSettings {
+export interface FuseSettings {
   /** Nova's instances directory. */
   readonly instancesPath: string;
   /** The daemon's control socket. `user` is the user that the daemon runs as. */
@@ -47,7 +47,7 @@ const RESTART_PAUSE_MS = 10_000;
  * Serves until the signal is aborted. Never unmounts, because a restart must not disturb running guests.
  * @throws MountError
  */
-export async function runFuseServer(deps: FilesDeps, { signal }: Abortable): Promise<void> {
+export async function runFuseServer(deps: FuseCommandDeps, { signal }: Abortable): Promise<void> {
   const { clock, logger } = deps;
   const inherited = inheritMount();
   if (inherited) enter(inherited.source.directory);
@@ -75,7 +75,7 @@ export async function runFuseServer(deps: FilesDeps, { signal }: Abortable): Pro
 /**
  * Updates the socket path, because the operator may have moved the daemon's data directory, which contains the socket.
  */
-function withCurrentDaemon(mount: KeptMount, { logger, readSettings }: FilesDeps): KeptMount {
+function withCurrentDaemon(mount: KeptMount, { logger, readSettings }: FuseCommandDeps): KeptMount {
   try {
     const socket = resolve(lazySocketPath(readSettings().controlSocket));
     return { ...mount, source: { ...mount.source, socket } };
@@ -95,17 +95,17 @@ function dropRoot({ uid, gid }: MountSource['user'], owner: number): void {
 }
 
 /** @throws MountError MOUNT_UNUSABLE if a restart would not resolve the problem */
-async function mountOrGiveUp(deps: FilesDeps, options: Abortable): Promise<KeptMount> {
-  const { clock, readSettings, findUnfitReason } = deps;
+async function mountOrGiveUp(deps: FuseCommandDeps, options: Abortable): Promise<KeptMount> {
+  const { clock, readSettings, findUnsupportedReason } = deps;
   try {
-    refuseUnfitHost();
+    checkHostSupport();
     const settings = readSettings();
-    const unfit = await findUnfitReason(resolve(settings.instancesPath));
-    if (unfit === undefined) return await mountAnew(settings);
+    const unsupported = await findUnsupportedReason(resolve(settings.instancesPath));
+    if (unsupported === undefined) return await mountFresh(settings);
     notify('READY=1'); // there is nothing to fix, so the service must not be marked as failed
     throw new MountError(
       'MOUNT_UNUSABLE',
-      `lazy files are unavailable on this host because ${unfit}. Nova works without them`,
+      `lazy files are unavailable on this host because ${unsupported}. Nova works without them`,
     );
   } catch (cause) {
     if (cause instanceof MountError) throw cause;
@@ -118,7 +118,7 @@ async function mountOrGiveUp(deps: FilesDeps, options: Abortable): Promise<KeptM
   }
 }
 
-async function mountAnew({ instancesPath, controlSocket, user }: FilesSettings): Promise<KeptMount> {
+async function mountFresh({ instancesPath, controlSocket, user }: FuseSettings): Promise<KeptMount> {
   const directory = novaLazyDirectory(resolve(instancesPath));
   const socket = resolve(lazySocketPath(controlSocket));
   await createBaseDirectory(dirname(directory), user.uid);

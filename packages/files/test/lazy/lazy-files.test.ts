@@ -60,17 +60,17 @@ test.for([false, true])(
 
 test('returns correct data for every read and delivers the file to every owner despite restarts, deletions and failures', async () => {
   const read = fc.record({ offset: fc.nat(rawImage.bytes.length - 1), length: fc.integer({ min: 1, max: 5 * CHUNK }) });
-  const trouble = fc.constantFrom(
+  const disruption = fc.constantFrom(
     'restart',
     'wipe',
     'delete',
     'evict',
     'isCacheFailing',
-    'isWriterAway',
+    'isWriterOffline',
     'seeder',
     'mayFill',
   );
-  const steps = fc.array(fc.tuple(trouble, read), { minLength: 4, maxLength: 8 });
+  const steps = fc.array(fc.tuple(disruption, read), { minLength: 4, maxLength: 8 });
   const check = fc.asyncProperty(steps, async (all) => {
     await using host = await createLazyHost(seeder);
     const { world } = host;
@@ -81,17 +81,17 @@ test('returns correct data for every read and delivers the file to every owner d
       else if (step === 'wipe') await host.restart({ isWiped: true });
       else if (step === 'delete') await removeImage(host.daemon, rawImage.record.ref);
       else if (step === 'evict') await host.daemon.cache.evict(0);
-      else if (step === 'seeder') world.isSeederAway = true;
+      else if (step === 'seeder') world.isSeederOffline = true;
       else world[step] = !world[step];
       const wanted = rawImage.bytes.subarray(offset, offset + length);
       // Fall back to the complete file once the daemon has released it, as `quarry fuse` does.
       const readRaw = async () =>
         (await readFile(join(host.directory, `${name}.raw`))).subarray(offset, offset + length);
       const reading = host.read(name, offset, wanted.length).catch(readRaw);
-      setTimeout(() => (world.isSeederAway = false), 5);
+      setTimeout(() => (world.isSeederOffline = false), 5);
       expect((await reading).equals(wanted)).toBe(true);
     }
-    Object.assign(world, { mayFill: true, isCacheFailing: false, isWriterAway: false });
+    Object.assign(world, { mayFill: true, isCacheFailing: false, isWriterOffline: false });
     await untilGone(host);
     for (const label of ['one', 'two'])
       expect((await readFile(join(host.root, label))).equals(rawImage.bytes)).toBe(true);
@@ -106,7 +106,7 @@ test('serves zeros and previously read chunks without a source, even after a del
   await host.read(name, 0, CHUNK);
   const listed = { doneBytes: CHUNK, totalBytes: 28 * CHUNK, instances: ['instance of base'] };
   await until(async () => expect(await host.daemon.files.list()).toMatchObject([listed]));
-  host.world.isSeederAway = true;
+  host.world.isSeederOffline = true;
   await removeImage(host.daemon, rawImage.record.ref);
   await host.daemon.cache.evict(0);
   await host.restart();
@@ -118,7 +118,7 @@ test('serves zeros and previously read chunks without a source, even after a del
   await until(async () => expect(host.world.isFilling).toBe(true));
   expect(await host.daemon.catalog.findRecords(rawImage.record.ref)).toEqual([]);
 
-  Object.assign(host.world, { isSeederAway: false, mayFill: true });
+  Object.assign(host.world, { isSeederOffline: false, mayFill: true });
   await untilGone(host);
   expect(await host.daemon.catalog.findRecords(rawImage.record.ref)).toEqual([]);
 });
@@ -164,7 +164,7 @@ test('does not need a seeder for an idle file whose owner supplies the chunks, e
   await until(async () => expect(world.linkChecks).toBeGreaterThan(0));
   expect(world.references).toBe(0);
 
-  Object.assign(world, { isSeederAway: true, isLinkUsed: true });
+  Object.assign(world, { isSeederOffline: true, isLinkUsed: true });
   await removeImage(host.daemon, rawImage.record.ref);
   await untilGone(host);
   expect((await readFile(join(host.root, 'base'))).equals(rawImage.bytes)).toBe(true);
@@ -248,7 +248,7 @@ test.for([false, true])(
     await until(async () => expect(world.linkChecks).toBeGreaterThan(0));
     await until(async () => expect(world.references, 'Nova can delete the local raw file').toBe(1));
 
-    Object.assign(world, { isSeederAway: !isDamaged, isLinkUsed: true });
+    Object.assign(world, { isSeederOffline: !isDamaged, isLinkUsed: true });
     await removeImage(host.daemon, rawImage.record.ref);
     await untilGone(host);
     expect((await readFile(join(host.root, 'base'))).equals(rawImage.bytes)).toBe(true);
@@ -286,7 +286,7 @@ test('fails a pending read when its file is released, so that the FUSE server sw
   await using host = await createLazyHost(seeder);
   const owner = { directory: host.directory, label: 'base', timeoutMs: 1000, idle: {} };
   const { name } = await host.daemon.files.open(rawImage, owner);
-  host.world.isSeederAway = true;
+  host.world.isSeederOffline = true;
   const refused = expect(host.read(name, 0, 1)).rejects.toThrow('503');
   await until(async () => expect(host.world.reported.size).toBe(1));
   host.world.isDraining = true; // removes the unused link
@@ -377,11 +377,11 @@ test.for(['the download', 'a read'])('notifies the seeders when %s of a lazy fil
   const name = await open(host, rawImage);
   await host.read(name, 0, 1);
   expect([...world.reported]).toEqual([]);
-  world.isSeederAway = true;
+  world.isSeederOffline = true;
   world.mayFill = waiter === 'the download';
   const reading = waiter === 'a read' && host.read(name, 25 * CHUNK, 1);
   await until(async () => expect([...world.reported]).toEqual([rawImage.manifest.id]));
-  world.isSeederAway = false;
+  world.isSeederOffline = false;
   await reading;
 });
 

@@ -30,14 +30,14 @@ export async function createLazyHost(seeder: TestNode) {
     /** The raw image that the current seeder has signed for an image from a previous seeder. */
     signed: undefined as RawImage | undefined,
     mayFill: false,
-    isSeederAway: false,
+    isSeederOffline: false,
     /** No host has the chunks, so each fetch fails after five minutes of simulated time. */
     isSourceLost: false,
     skippedMs: 0,
     /** The value of `skippedMs` when the links were first abandoned. */
     abandonedAtMs: undefined as number | undefined,
     isCacheFailing: false,
-    isWriterAway: false,
+    isWriterOffline: false,
     /** Simulates a `chmod` that revoked the daemon's write permission for the file. */
     isClosedToDaemon: false,
     /** Simulates QEMU owning the complete file, in which case Linux refuses to hard-link it. */
@@ -100,7 +100,7 @@ export async function createLazyHost(seeder: TestNode) {
         throw new CodedError('SWARM_NO_SOURCE', 'no host has the chunks');
       }
       world.isFilling ||= isBackground;
-      while ((isBackground && !world.mayFill) || world.isSeederAway) {
+      while ((isBackground && !world.mayFill) || world.isSeederOffline) {
         if (world.mayFill || !isBackground) options?.onNoSource?.();
         await clock.sleep(100, options);
       }
@@ -142,7 +142,7 @@ export async function createLazyHost(seeder: TestNode) {
     );
     files.onComplete(directory, {
       async replaceLink({ label, path }) {
-        if (world.isWriterAway) throw new Error('the disk writer is not responding');
+        if (world.isWriterOffline) throw new Error('the disk writer is not responding');
         await rename(path, join(root, label));
         return true;
       },

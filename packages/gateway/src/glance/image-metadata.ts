@@ -4,7 +4,7 @@ import { GatewayError } from '../gateway-error.ts';
 import { endToEndHeaders, findHeader, type RawHeaders } from '../headers.ts';
 import type { GlanceImage } from '../ports.ts';
 import type { GlanceDeps } from './upstream.ts';
-import type { UpstreamAnswer } from './upstream-messages.ts';
+import type { UpstreamResponse } from './upstream-messages.ts';
 
 /** The current metadata of an image in Glance. */
 export interface GlanceMetadata extends Omit<GlanceImage, 'imageBytes' | 'hash'> {
@@ -38,17 +38,17 @@ export async function showImage(
 ): Promise<ImageDetails> {
   const headers = endToEndHeaders(rawHeaders, TRANSFER_HEADERS);
   headers.push('Accept', 'application/json', 'Accept-Encoding', 'identity');
-  const answer = await repeatIfBusy(deps, () =>
+  const answer = await retryIfBusy(deps, () =>
     deps.upstream.get({ path: `/v2/images/${ref}`, rawHeaders: headers, signal }),
   );
-  const body = await deps.upstream.readAnswer(answer, withShortStrings);
+  const body = await deps.upstream.readResponse(answer, withShortStrings);
   return { status: answer.status, record: answer.status === 200 ? parseMetadata(body.toString(), ref) : undefined };
 }
 
 /**
  * Maximum number of attempts for a request that the gateway makes itself. Nova uses the same limit for its requests.
  */
-const MAX_TRIES = 4;
+const MAX_ATTEMPTS = 4;
 
 /**
  * Whether the status is one that a proxy returns while Glance is overloaded or restarting. Such a status says nothing
@@ -62,12 +62,12 @@ export function isBusy(status: number): boolean {
  * Retries a request that an overloaded Glance has reset or that its proxy has abandoned. There is no backoff, because
  * the request has already waited in a queue, and because the client must find out immediately if Glance is down.
  */
-async function repeatIfBusy({ upstream }: GlanceDeps, send: () => Promise<UpstreamAnswer>): Promise<UpstreamAnswer> {
-  for (let tries = 1; tries < MAX_TRIES; tries += 1) {
+async function retryIfBusy({ upstream }: GlanceDeps, send: () => Promise<UpstreamResponse>): Promise<UpstreamResponse> {
+  for (let tries = 1; tries < MAX_ATTEMPTS; tries += 1) {
     try {
       const answer = await send();
       if (!isBusy(answer.status)) return answer;
-      upstream.discardAnswer(answer);
+      upstream.discardResponse(answer);
     } catch (error) {
       if (errorCode(error) !== 'GATEWAY_GLANCE_UNREACHABLE') throw error;
     }
@@ -92,13 +92,13 @@ export function parseMetadata(json: string, ref: ImageRef): GlanceMetadata {
   try {
     value = JSON.parse(json);
   } catch (cause) {
-    throw notARecord(ref, `the body is not JSON (${errorCode(cause) ?? 'syntax'})`);
+    throw invalidMetadata(ref, `the body is not JSON (${errorCode(cause) ?? 'syntax'})`);
   }
   const record = parseGlanceMetadata(value);
-  if (record?.ref !== ref) throw notARecord(ref, 'the image ID does not match');
+  if (record?.ref !== ref) throw invalidMetadata(ref, 'the image ID does not match');
   const { dedupScope, status, name, isOfUser, imageBytes, hash, checksum } = record;
-  if (status === 'unknown') throw notARecord(ref, 'the status is missing');
-  if (dedupScope === undefined) throw notARecord(ref, 'the owner is not a project ID');
+  if (status === 'unknown') throw invalidMetadata(ref, 'the status is missing');
+  if (dedupScope === undefined) throw invalidMetadata(ref, 'the owner is not a project ID');
   const { baseImage, instance, format: diskFormat, createdAtMs, isSigned } = record;
   const forNova = { baseImage, instance, diskFormat, createdAtMs, isSigned };
   return { ref, dedupScope, status, name, isOfUser, imageBytes, hash, checksum, ...forNova };
@@ -122,7 +122,7 @@ export function boundImage(metadata: GlanceMetadata): GlanceImage | undefined {
   return imageBytes === undefined || hash === undefined ? undefined : { ...image, imageBytes, hash };
 }
 
-function notARecord(ref: ImageRef, why: string): GatewayError {
+function invalidMetadata(ref: ImageRef, why: string): GatewayError {
   return new GatewayError('GATEWAY_BAD_RESPONSE', `Glance returned invalid metadata for image ${ref}: ${why}`, {
     details: { ref },
   });
@@ -132,7 +132,7 @@ function notARecord(ref: ImageRef, why: string): GatewayError {
  * Whether the response to an authorization probe shows that the download is allowed. Normally that is a 416, but if a
  * proxy strips the `Range` header, Glance starts sending the image with a 200.
  */
-export function isAllowedBy({ status, header }: Pick<UpstreamAnswer, 'status' | 'header'>): boolean {
+export function isAllowedBy({ status, header }: Pick<UpstreamResponse, 'status' | 'header'>): boolean {
   return status === 416 || (status === 200 && header('content-type') === 'application/octet-stream');
 }
 
@@ -150,10 +150,10 @@ export function probeImage(
   deps: GlanceDeps,
   { path, rawHeaders, image }: { readonly path: string; readonly rawHeaders: RawHeaders; readonly image: GlanceImage },
   { signal }: { readonly signal: AbortSignal },
-): Promise<UpstreamAnswer> {
+): Promise<UpstreamResponse> {
   const headers = endToEndHeaders(rawHeaders, ['content-length', 'range']);
   headers.push('Range', probeRange(image));
-  return repeatIfBusy(deps, () => deps.upstream.request({ method: 'GET', path, rawHeaders: headers, signal }));
+  return retryIfBusy(deps, () => deps.upstream.request({ method: 'GET', path, rawHeaders: headers, signal }));
 }
 
 /**
@@ -170,7 +170,7 @@ export async function findAllowedImage(
   const details = await showImage(deps, ref, rawHeaders, { signal });
   const image = details.record && boundImage(details.record);
   const probe = image && (await probeImage(deps, { path: `/v2/images/${ref}/file`, rawHeaders, image }, { signal }));
-  if (probe) deps.upstream.discardAnswer(probe);
+  if (probe) deps.upstream.discardResponse(probe);
   const { status } = probe ?? details;
   // Glance rejects an expired service token even if the user token is still valid, so retry with only the user token.
   if (status === 401 && findHeader(rawHeaders, 'x-service-token') !== undefined)

@@ -18,7 +18,7 @@ import { GatewayError, type GatewayErrorCode } from '../gateway-error.ts';
 import { endToEndHeaders, findHeader, type RawHeaders } from '../headers.ts';
 import type { GatewayTuning } from '../options.ts';
 import { sendBody } from './send-body.ts';
-import type { UpstreamAnswer, UpstreamRequest } from './upstream-messages.ts';
+import type { UpstreamResponse, UpstreamRequest } from './upstream-messages.ts';
 
 /** Address and timeouts of a Glance server. */
 export interface GlanceServer {
@@ -30,7 +30,7 @@ export interface GlanceServer {
   readonly tls: (() => ConnectionOptions) | undefined;
   /** Prefixes a request path with the path of Glance's base URL. */
   readonly pathOf: (path: string) => string;
-  readonly limits: Pick<GatewayTuning, 'stallMs' | 'acceptMs' | 'answerMs' | 'maxHeaderBytes'>;
+  readonly limits: Pick<GatewayTuning, 'stallMs' | 'acceptMs' | 'responseMs' | 'maxHeaderBytes'>;
   readonly clock: Clock;
   /** Aborts when the gateway shuts down. */
   readonly closing: AbortSignal;
@@ -71,8 +71,8 @@ export function findGlance(
  * Downloads image data using less CPU time than `sendRequest`. Resolves to undefined if this fast path cannot handle
  * the response, in which case the caller must use `sendRequest`.
  */
-export function readData(glance: GlanceServer, request: UpstreamRequest): Promise<UpstreamAnswer | undefined> {
-  return whileAnswering(glance, request, async (sent) => {
+export function readData(glance: GlanceServer, request: UpstreamRequest): Promise<UpstreamResponse | undefined> {
+  return withResponseTimeout(glance, request, async (sent) => {
     const { host, port } = glance;
     const answer = await readOverHttp({ ...sent, host, port, path: glance.pathOf(request.path) });
     return answer && { ...answer, header: (name) => findHeader(answer.rawHeaders, name) };
@@ -80,8 +80,8 @@ export function readData(glance: GlanceServer, request: UpstreamRequest): Promis
 }
 
 /** Sends one of the gateway's own GET requests, whose response is not image data and is not relayed to a client. */
-export function readMetadata(glance: GlanceServer, request: UpstreamRequest): Promise<UpstreamAnswer> {
-  return whileAnswering(glance, request, async (sent) => {
+export function readMetadata(glance: GlanceServer, request: UpstreamRequest): Promise<UpstreamResponse> {
+  return withResponseTimeout(glance, request, async (sent) => {
     const url = glance.address.origin + glance.pathOf(request.path);
     const { headers, ...answer } = await requestOverHttp(url, {
       ...sent,
@@ -97,7 +97,7 @@ export function readMetadata(glance: GlanceServer, request: UpstreamRequest): Pr
 type Sent = Pick<DataRequest, 'lookup' | 'tls' | 'signal' | 'onConnect'> & { readonly headers: string[] };
 
 /** Sends a request without a body, with one timeout for connecting and another for receiving the response headers. */
-async function whileAnswering<Answer>(
+async function withResponseTimeout<Answer>(
   glance: GlanceServer,
   { method, rawHeaders, ...request }: UpstreamRequest,
   send: (sent: Sent) => Promise<Answer>,
@@ -107,8 +107,8 @@ async function whileAnswering<Answer>(
   const signal = AbortSignal.any([request.signal, glance.closing, silent.signal]);
   let isConnected = false;
   const onSilent = (): void =>
-    silent.abort(failed(glance, { method, isConnected }, 'GATEWAY_STALLED', silence(isConnected)));
-  let cancel = clock.after(limits.answerMs, onSilent);
+    silent.abort(failed(glance, { method, isConnected }, 'GATEWAY_STALLED', describeTimeout(isConnected)));
+  let cancel = clock.after(limits.responseMs, onSilent);
   try {
     return await send({
       lookup: glance.lookup,
@@ -118,7 +118,7 @@ async function whileAnswering<Answer>(
       onConnect() {
         isConnected = true;
         cancel();
-        cancel = clock.after(limits.answerMs, onSilent);
+        cancel = clock.after(limits.responseMs, onSilent);
       },
     });
   } catch (error) {
@@ -140,7 +140,7 @@ export function sendRequest(
   glance: GlanceServer,
   { method, path, rawHeaders, body, onDone, signal, onContinue }: UpstreamRequest,
   agent: http.Agent,
-): Promise<UpstreamAnswer> {
+): Promise<UpstreamResponse> {
   const { clock, tls, limits } = glance;
   return new Promise((resolve, reject) => {
     const isSafe = SAFE_METHODS.has(method);
@@ -171,8 +171,8 @@ export function sendRequest(
       signal.removeEventListener('abort', onAbort);
       glance.closing.removeEventListener('abort', onAbort);
     };
-    const silent = (): void => end(fail('GATEWAY_STALLED', silence(isConnected)));
-    let watch = createStallWatch(clock, limits.answerMs, silent);
+    const silent = (): void => end(fail('GATEWAY_STALLED', describeTimeout(isConnected)));
+    let watch = createStallWatch(clock, limits.responseMs, silent);
     watch.expect();
     signal.addEventListener('abort', onAbort, { once: true });
     glance.closing.addEventListener('abort', onAbort, { once: true });
@@ -182,7 +182,7 @@ export function sendRequest(
         isConnected = true;
         watch.stop();
         // Requests that modify state have no response timeout. They time out only if Glance stops accepting their body.
-        watch = createStallWatch(clock, isSafe ? limits.answerMs : limits.acceptMs, silent);
+        watch = createStallWatch(clock, isSafe ? limits.responseMs : limits.acceptMs, silent);
         if (isSafe) watch.expect();
       };
       if (sent.reusedSocket) ready();
@@ -199,7 +199,7 @@ export function sendRequest(
         // the code that is writing the body.
         if (!sent.writableEnded) sent.destroy();
       });
-      resolve(answerOf(answer));
+      resolve(responseOf(answer));
     });
     sent.on('error', (error) => {
       const isNotHttp = errorCode(error)?.startsWith('HPE_') === true;
@@ -210,7 +210,7 @@ export function sendRequest(
     });
     sent.on('close', () => {
       if (!answered) stop();
-      reject(fail('GATEWAY_GLANCE_UNREACHABLE', `closed the connection before responding. ${LOOK_THERE}`));
+      reject(fail('GATEWAY_GLANCE_UNREACHABLE', `closed the connection before responding. ${CHECK_GLANCE}`));
     });
     if (body === undefined) return void sent.end();
     sendBody(body, sent, {
@@ -245,7 +245,7 @@ function messageHeaders(rawHeaders: RawHeaders, method: string, hasBody: boolean
   return headers;
 }
 
-function answerOf(answer: IncomingMessage): UpstreamAnswer {
+function responseOf(answer: IncomingMessage): UpstreamResponse {
   const { rawHeaders } = answer;
   return {
     status: answer.statusCode ?? 0,
@@ -256,13 +256,13 @@ function answerOf(answer: IncomingMessage): UpstreamAnswer {
   };
 }
 
-function silence(isConnected: boolean): string {
+function describeTimeout(isConnected: boolean): string {
   const what = isConnected ? 'stopped responding' : 'is not accepting connections';
   return `${what}. Quarry itself is working: check the load on Glance`;
 }
 
 const NOT_HTTP = 'sent a response that is not HTTP';
-const LOOK_THERE = 'Quarry itself is working: check Glance';
+const CHECK_GLANCE = 'Quarry itself is working: check Glance';
 
 const REASONS: Readonly<Record<string, string>> = {
   ECONNREFUSED: 'connection refused',
@@ -276,7 +276,7 @@ const REASONS: Readonly<Record<string, string>> = {
 function describeUnreachable(error: Error): string {
   if (isCertificateError(error))
     return `has a certificate that this host does not trust (${messageOf(error)}). Check the certificate's host name and validity period, and add its CA to origin.caFile or, if that is not set, to this host's trust store`;
-  return `is not reachable (${REASONS[errorCode(error) ?? ''] ?? error.message}). ${LOOK_THERE}`;
+  return `is not reachable (${REASONS[errorCode(error) ?? ''] ?? error.message}). ${CHECK_GLANCE}`;
 }
 
 function parseUrl(url: string): URL {
@@ -308,7 +308,7 @@ function checkCaCertificates(caFile: string | undefined): void {
 /**
  * Keeps only the error's message, because Node attaches the bytes that it failed to parse, and they must not be logged.
  */
-function bare(cause: unknown): unknown {
+function withMessageOnly(cause: unknown): unknown {
   if (!(cause instanceof Error)) return undefined;
   return new Error(cause.message);
 }
@@ -322,5 +322,9 @@ function failed(
 ): GatewayError {
   const details = { glance: address.origin, method, isConnected };
   const canRetry = SAFE_METHODS.has(method) || !isConnected;
-  return new GatewayError(code, `Glance at ${address.origin} ${why}`, { details, cause: bare(cause), canRetry });
+  return new GatewayError(code, `Glance at ${address.origin} ${why}`, {
+    details,
+    cause: withMessageOnly(cause),
+    canRetry,
+  });
 }

@@ -21,7 +21,7 @@ export interface UpstreamRequest {
   readonly isData?: boolean | undefined;
 }
 
-export interface UpstreamAnswer {
+export interface UpstreamResponse {
   readonly status: number;
   readonly statusMessage: string;
   /** The headers in their original order and case, including hop-by-hop headers. */
@@ -33,6 +33,6 @@ export interface UpstreamAnswer {
    * timeout of its own: see `readBody` and `readResponse`.
    */
   readonly body: Readable;
-  /** Returns a buffer of `body` for reuse. See `DataAnswer`. */
+  /** Returns a buffer of `body` for reuse. See `DataResponse`. */
   readonly recycle?: (bytes: Uint8Array) => boolean;
 }

@@ -6,7 +6,7 @@ import { endToEndHeaders, findHeader } from '../headers.ts';
 import { gatewayDefaults, type GatewayTuning } from '../options.ts';
 import { findGlance, readData, readMetadata, SAFE_METHODS, sendRequest, StaleConnection } from './send-request.ts';
 import { createUploadAgent } from './upload-agent.ts';
-import type { UpstreamRequest, UpstreamAnswer } from './upstream-messages.ts';
+import type { UpstreamRequest, UpstreamResponse } from './upstream-messages.ts';
 
 type BodyFilter = (body: AsyncIterable<Uint8Array>) => AsyncIterable<Uint8Array>;
 
@@ -20,19 +20,19 @@ export interface Upstream {
    * @throws GatewayError GATEWAY_GLANCE_UNREACHABLE, GATEWAY_STALLED or GATEWAY_BAD_RESPONSE (`canRetry` indicates
    *   whether the client can safely retry); any error from the request body; the signal's abort reason
    */
-  request(request: UpstreamRequest): Promise<UpstreamAnswer>;
+  request(request: UpstreamRequest): Promise<UpstreamResponse>;
   /**
    * Like `request`, but for the gateway's own GET requests that do not return image data. Response header names are
    * lowercase.
    */
-  get(request: Pick<UpstreamRequest, 'path' | 'rawHeaders' | 'signal'>): Promise<UpstreamAnswer>;
+  get(request: Pick<UpstreamRequest, 'path' | 'rawHeaders' | 'signal'>): Promise<UpstreamResponse>;
   /**
    * Reads the entire body of a small response into memory, passing it through `filter`.
    * @throws GatewayError the errors of `readBody`; GATEWAY_BAD_RESPONSE if the body is too large
    */
-  readAnswer(answer: UpstreamAnswer, filter?: BodyFilter): Promise<Buffer>;
+  readResponse(answer: UpstreamResponse, filter?: BodyFilter): Promise<Buffer>;
   /** Discards a response. A small body is drained so that the connection can be reused. */
-  discardAnswer(answer: UpstreamAnswer): void;
+  discardResponse(answer: UpstreamResponse): void;
   /**
    * Creates a client for another server in the same cloud, with the same CA certificates and limits. Closing this
    * client also closes the new one.
@@ -42,7 +42,7 @@ export interface Upstream {
   close(): void;
 }
 
-export interface UpstreamOptions extends Partial<Pick<GatewayTuning, 'stallMs' | 'acceptMs' | 'answerMs'>> {
+export interface UpstreamOptions extends Partial<Pick<GatewayTuning, 'stallMs' | 'acceptMs' | 'responseMs'>> {
   /** Base URL of the upstream Glance server, optionally with a path prefix. */
   readonly url: string;
   /** PEM file with the CA certificates for Glance. Defaults to the host's trust store. */
@@ -93,8 +93,8 @@ export function createUpstream({ clock }: { readonly clock: Clock }, options: Up
       const request = { ...given, method: 'GET' };
       return asRequested(request, await readMetadata(glance, request));
     },
-    readAnswer: (answer, filter) => readSmall(answer, clock, limits, filter),
-    discardAnswer(answer) {
+    readResponse: (answer, filter) => readSmall(answer, clock, limits, filter),
+    discardResponse(answer) {
       const isSmall = Number(answer.header('content-length')) <= limits.maxDiscardedBytes;
       // Drain the body only so that the connection can be reused. Errors do not matter.
       if (isSmall) readSmall(answer, clock, limits).catch(() => {});
@@ -117,7 +117,7 @@ export function createUpstream({ clock }: { readonly clock: Clock }, options: Up
   };
 }
 
-function asRequested({ method, rawHeaders: requested }: UpstreamRequest, answer: UpstreamAnswer): UpstreamAnswer {
+function asRequested({ method, rawHeaders: requested }: UpstreamRequest, answer: UpstreamResponse): UpstreamResponse {
   const { status, statusMessage, body } = answer;
   const encoding = answer.header('content-encoding');
   const hasData = method === 'GET' && (status === 200 || status === 206);
@@ -138,7 +138,7 @@ export interface GlanceDeps {
  * Yields a response body. `stallMs` limits the wait for each block, excluding time spent in the consumer.
  * @throws GatewayError GATEWAY_GLANCE_TRUNCATED, GATEWAY_STALLED, or the GatewayError that the body was destroyed with
  */
-export async function* readBody({ body }: UpstreamAnswer, clock: Clock, stallMs: number): AsyncGenerator<Buffer> {
+export async function* readBody({ body }: UpstreamResponse, clock: Clock, stallMs: number): AsyncGenerator<Buffer> {
   let readBytes = 0;
   const watch = createStallWatch(clock, stallMs, () => {
     const message = `Glance sent no data for ${stallMs / 1000} s, after ${readBytes} bytes`;
@@ -162,18 +162,21 @@ export async function* readBody({ body }: UpstreamAnswer, clock: Clock, stallMs:
 }
 
 async function readSmall(
-  answer: UpstreamAnswer,
+  answer: UpstreamResponse,
   clock: Clock,
   tuning: GatewayTuning,
   filter: BodyFilter = (body) => body,
 ): Promise<Buffer> {
-  const { maxRecordBytes, stallMs } = tuning;
+  const { maxMetadataBytes, stallMs } = tuning;
   const blocks: Uint8Array[] = [];
   let readBytes = 0;
   for await (const block of filter(readBody(answer, clock, stallMs))) {
     readBytes += block.length;
-    if (readBytes > maxRecordBytes)
-      throw new GatewayError('GATEWAY_BAD_RESPONSE', `the response from Glance is larger than ${maxRecordBytes} bytes`);
+    if (readBytes > maxMetadataBytes)
+      throw new GatewayError(
+        'GATEWAY_BAD_RESPONSE',
+        `the response from Glance is larger than ${maxMetadataBytes} bytes`,
+      );
     blocks.push(block);
   }
   return Buffer.concat(blocks);

@@ -6,4 +6,4 @@
  * - `write-body.ts`: writes a response body with backpressure. Also used for responses to Nova.
  */
 export { serveRanges, type RangeBody, type RangeExchange, type RangeFile } from './serve-ranges.ts';
-export { answerError } from './write-body.ts';
+export { sendError } from './write-body.ts';

@@ -2,7 +2,7 @@ import type { IncomingMessage } from 'node:http';
 import type { ByteRange } from '@quarry/content';
 import type { Abortable } from '@quarry/runtime';
 import { contentRange, parseRange } from './parse-range.ts';
-import { answerError, writeBody, type Reply } from './write-body.ts';
+import { sendError, writeBody, type Reply } from './write-body.ts';
 
 /**
  * A file whose data might not have been fetched yet. Contract:
@@ -35,7 +35,7 @@ export interface RangeExchange extends Reply {
 export async function serveRanges(exchange: RangeExchange, file: RangeFile): Promise<void> {
   const { request, response, signal } = exchange;
   const range = parseRange(request.headers.range ?? '', file.sizeBytes);
-  if (!range) return answerError(response, 416, 'the request must specify a single range within the image');
+  if (!range) return sendError(response, 416, 'the request must specify a single range within the image');
   const ended = new AbortController();
   try {
     const body = await file.open(range, { signal: AbortSignal.any([signal, ended.signal]) });

@@ -9,7 +9,7 @@ export interface Reply {
 }
 
 /** Sends a plain-text error response. */
-export function answerError(response: ServerResponse, status: number, message: string): void {
+export function sendError(response: ServerResponse, status: number, message: string): void {
   const body = Buffer.from(`${printable(message)}\n`); // Nova writes this body to its log
   response.writeHead(status, { 'Content-Type': 'text/plain; charset=UTF-8', 'Content-Length': body.length });
   response.end(body);

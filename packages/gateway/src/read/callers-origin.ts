@@ -4,31 +4,31 @@ import type { Exchange, HandlerDeps } from '../exchange.ts';
 import { requestFromGlance } from '../forward.ts';
 import { GatewayError } from '../gateway-error.ts';
 import { boundImage, isSameContent, showImage } from '../glance/image-metadata.ts';
-import type { UpstreamAnswer } from '../glance/upstream-messages.ts';
+import type { UpstreamResponse } from '../glance/upstream-messages.ts';
 import { endToEndHeaders } from '../headers.ts';
 import type { GlanceOrigin } from '../ports.ts';
 import { freeBuffer } from '../tee.ts';
 import { isEncoded, isExpected, type AllowedRead } from './decide-read.ts';
-import type { ReservedAnswer } from './reserved-answer.ts';
+import type { ReservedResponse } from './reserved-response.ts';
 
 /** An origin that reads one image from Glance, using the headers of the client that requested it. */
 export interface CallersOrigin extends GlanceOrigin {
   /** The client's token, which is used to share the read rate limit fairly between clients. */
   readonly caller: string | undefined;
   /** Glance's response to the client's original request, if that request was forwarded. */
-  firstAnswer(): UpstreamAnswer | undefined;
+  firstResponse(): UpstreamResponse | undefined;
   /** Reuses or frees a buffer that was received from Glance. Other buffers are ignored. */
   recycle(bytes: Uint8Array): void;
 }
 
 /** A response whose body starts `skipBytes` before the requested range. */
 interface Opened {
-  readonly answer: UpstreamAnswer;
+  readonly answer: UpstreamResponse;
   readonly skipBytes: number;
 }
 
 /** Maximum number of full-image responses that are interrupted without getting further than an earlier attempt. */
-const MAX_WASTED_ANSWERS = 2;
+const MAX_WASTED_RESPONSES = 2;
 
 /**
  * Creates the origin for one download. Failed reads reject with a GatewayError, with `canRetry` set if a later attempt
@@ -38,21 +38,21 @@ export function createCallersOrigin(
   deps: HandlerDeps,
   exchange: Exchange,
   allowed: AllowedRead,
-  reserved: ReservedAnswer,
+  reserved: ReservedResponse,
 ): CallersOrigin {
-  const answers = new WeakMap<Uint8Array, UpstreamAnswer>();
-  let firstAnswer: UpstreamAnswer | undefined;
+  const answers = new WeakMap<Uint8Array, UpstreamResponse>();
+  let firstResponse: UpstreamResponse | undefined;
   let canRange = true;
   // These counters are shared by a preparation and the download that follows it.
-  const breaks = { furthestBytes: 0, wastedAnswers: 0 };
+  const breaks = { furthestBytes: 0, wastedResponses: 0 };
 
   const requestFirst = async (requesting: Exchange): Promise<Opened> => {
     const answer = await requestFromGlance(deps, requesting, true);
     if (isExpected(answer, allowed)) {
-      firstAnswer = answer;
+      firstResponse = answer;
       return { answer, skipBytes: 0 };
     }
-    deps.upstream.discardAnswer(answer);
+    deps.upstream.discardResponse(answer);
     throw refused(answer.status, allowed);
   };
   const query = async (range: ByteRange, signal: AbortSignal): Promise<Opened> => {
@@ -64,7 +64,7 @@ export function createCallersOrigin(
       opened = await (isAsRequested && !exchange.response.headersSent
         ? requestFirst(requesting)
         : requestRange(deps, requesting, allowed, { ...range, isToEnd }));
-      if (opened && isToEnd) reserved.noteOwnAnswer(opened.answer);
+      if (opened && isToEnd) reserved.noteOwnResponse(opened.answer);
       if (opened && (opened.answer.status === 206 || range.length === allowed.image.imageBytes)) return opened;
     } catch (error) {
       if (!(error instanceof GatewayError) || error.details.status !== 401) throw error;
@@ -83,13 +83,13 @@ export function createCallersOrigin(
     kind: 'glance',
     caller: exchange.caller.headers['x-auth-token'],
     canRange: () => canRange,
-    firstAnswer: () => firstAnswer,
+    firstResponse: () => firstResponse,
     recycle(bytes) {
       const answer = answers.get(bytes);
       if (answers.delete(bytes) && !answer?.recycle?.(bytes)) freeBuffer(bytes);
     },
     async *open(_, { offset = 0, length = allowed.image.imageBytes - offset, signal = exchange.signal, onSkip } = {}) {
-      if (breaks.wastedAnswers >= MAX_WASTED_ANSWERS) {
+      if (breaks.wastedResponses >= MAX_WASTED_RESPONSES) {
         const message = `Glance repeatedly interrupted the download of image ${allowed.image.ref}. Check the Glance log`;
         throw new GatewayError('GATEWAY_GLANCE_TRUNCATED', message);
       }
@@ -113,7 +113,7 @@ export function createCallersOrigin(
       } catch (cause) {
         signal.throwIfAborted();
         const reachedBytes = answer.status === 200 ? offset + at : 0;
-        if (reachedBytes > 0 && reachedBytes <= breaks.furthestBytes) breaks.wastedAnswers += 1;
+        if (reachedBytes > 0 && reachedBytes <= breaks.furthestBytes) breaks.wastedResponses += 1;
         breaks.furthestBytes = Math.max(breaks.furthestBytes, reachedBytes);
         if (isCodedError(cause) && cause.canRetry) throw cause;
         const message = `Glance interrupted the download of image ${allowed.image.ref}: ${messageOf(cause)}`;
@@ -149,13 +149,13 @@ async function requestRange(
   const headers = endToEndHeaders(request.rawHeaders, ['accept-encoding', 'content-length', 'content-range', 'range']);
   headers.push('Accept-Encoding', 'identity'); // the data sent so far was uncompressed
   const path = request.url ?? '/';
-  const query = (range: readonly string[]): Promise<UpstreamAnswer> =>
+  const query = (range: readonly string[]): Promise<UpstreamResponse> =>
     deps.upstream.request({ method: 'GET', path, rawHeaders: [...headers, ...range], signal, isData: true });
   const isWhole = length === image.imageBytes;
   const span = `${offset}-${offset + length - 1}`;
   let answer = await query(isWhole ? [] : ['Range', `bytes=${span}`]);
   if (answer.status === 400 && !isWhole) {
-    deps.upstream.discardAnswer(answer); // 400 means that the Glance store does not support ranges
+    deps.upstream.discardResponse(answer); // 400 means that the Glance store does not support ranges
     if (!isToEnd) return undefined;
     answer = await query([]);
   }
@@ -171,7 +171,7 @@ async function requestRange(
       throw changed(`Glance sent ${sentBytes} bytes`);
     return { answer, skipBytes: isPart ? 0 : offset };
   } catch (error) {
-    deps.upstream.discardAnswer(answer);
+    deps.upstream.discardResponse(answer);
     throw error;
   }
 }

@@ -1,6 +1,6 @@
 import type { ByteRange } from '@quarry/content';
 import { boundImage, isAllowedBy, type GlanceMetadata, type ImageDetails } from '../glance/image-metadata.ts';
-import type { UpstreamAnswer } from '../glance/upstream-messages.ts';
+import type { UpstreamResponse } from '../glance/upstream-messages.ts';
 import type { GlanceImage } from '../ports.ts';
 import { contentRange, parseRange } from '../ranges/parse-range.ts';
 
@@ -20,13 +20,13 @@ export interface RequestedRange extends ByteRange {
 }
 
 /** The decision to forward the request to Glance unchanged. `reason` is written to the audit log. */
-export interface PassRead {
+export interface ForwardRead {
   readonly kind: 'pass';
   readonly reason: string;
 }
 
 export type ReadStep =
-  | PassRead
+  | ForwardRead
   /** Check with Glance whether this caller is allowed to download the image. See `probeRange`. */
   | {
       readonly kind: 'probe';
@@ -66,8 +66,8 @@ function findRefusal(
 
 /** Interprets Glance's response to the authorization probe. */
 export function decideByProbe(
-  probe: Pick<UpstreamAnswer, 'status' | 'header'>,
-): PassRead | { readonly kind: 'allowed' | 'refused' } {
+  probe: Pick<UpstreamResponse, 'status' | 'header'>,
+): ForwardRead | { readonly kind: 'allowed' | 'refused' } {
   const { status } = probe;
   if (isAllowedBy(probe)) return { kind: 'allowed' };
   if (status === 401 || status === 403 || status === 404) return { kind: 'refused' };
@@ -103,7 +103,7 @@ export function servedHead(
  * Whether a response has the expected size and checksum, which is required before another source can resume it. A proxy
  * can strip both headers, so the reader must still count the bytes.
  */
-export function isExpected(answer: UpstreamAnswer, { image, checksum, range }: AllowedRead): boolean {
+export function isExpected(answer: UpstreamResponse, { image, checksum, range }: AllowedRead): boolean {
   const isPage = answer.header('content-type')?.startsWith('text/html') === true;
   const md5 = answer.header('content-md5');
   return (
@@ -119,7 +119,7 @@ export function isExpected(answer: UpstreamAnswer, { image, checksum, range }: A
  * Returns the expected body size of a 200 or 206 download response, even if it has no `Content-Length`. Returns
  * undefined if the size is unknown.
  */
-export function lengthOf(answer: UpstreamAnswer, imageBytes: number | undefined): number | undefined {
+export function lengthOf(answer: UpstreamResponse, imageBytes: number | undefined): number | undefined {
   const length = answer.header('content-length');
   if (length !== undefined) return Number(length);
   if (isEncoded(answer)) return undefined;
@@ -129,6 +129,6 @@ export function lengthOf(answer: UpstreamAnswer, imageBytes: number | undefined)
 }
 
 /** Whether the body has a content encoding, such as gzip. */
-export function isEncoded(answer: UpstreamAnswer): boolean {
+export function isEncoded(answer: UpstreamResponse): boolean {
   return (answer.header('content-encoding') ?? 'identity') !== 'identity';
 }

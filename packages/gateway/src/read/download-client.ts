@@ -8,7 +8,7 @@ import { tokenExpires } from '../token-expiry.ts';
 /** Maximum number of abandoned waits to remember. */
 const MAX_ENDED_WAITS = 1024;
 /** The lifetime assumed for a token whose expiry Keystone does not report. This is half of Keystone's default. */
-const ASSUMED_LIFE_MS = 30 * 60_000;
+const ASSUMED_LIFETIME_MS = 30 * 60_000;
 
 export function downloadClientOf(deps: HandlerDeps, exchange: Exchange, ref: ImageRef): DownloadClient {
   const { endedWaits } = deps;
@@ -26,7 +26,7 @@ export function downloadClientOf(deps: HandlerDeps, exchange: Exchange, ref: Ima
       if (key !== undefined && endedWaits.has(key)) throw endedWaits.get(key);
       const ending = new AbortController();
       const signal = AbortSignal.any([exchange.signal, ending.signal]);
-      tokenExpires(deps, exchange.request.rawHeaders, { signal, assumedLifeMs: ASSUMED_LIFE_MS }).then(
+      tokenExpires(deps, exchange.request.rawHeaders, { signal, assumedLifetimeMs: ASSUMED_LIFETIME_MS }).then(
         () => ending.abort(notSigned("the client's token is about to expire")),
         () => {}, // the wait finished before the token expired
       );
@@ -64,7 +64,7 @@ async function requestFirstByte(
     upstream.request({ method: 'GET', path: `/v2/images/${ref}/file`, rawHeaders: [...headers, ...range], signal });
   let answer = await query(['Range', 'bytes=0-0']);
   if (answer.status === 400) {
-    upstream.discardAnswer(answer); // Glance rejects unsupported ranges without contacting the store
+    upstream.discardResponse(answer); // Glance rejects unsupported ranges without contacting the store
     answer = await query([]);
   }
   try {

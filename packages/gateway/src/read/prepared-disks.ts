@@ -9,11 +9,11 @@ import { Readable } from 'node:stream';
 import type { ImageRef } from '@quarry/content';
 import { unlessAborted, type Abortable } from '@quarry/runtime';
 import { downloadKey, type Exchange, type HandlerDeps } from '../exchange.ts';
-import { requestFromGlance, relayAnswer, withHeaders, withLinksToClient } from '../forward.ts';
+import { requestFromGlance, relayResponse, withHeaders, withLinksToClient } from '../forward.ts';
 import { GatewayError } from '../gateway-error.ts';
 import { boundImage, findAllowedImage, parseMetadata, type GlanceMetadata } from '../glance/image-metadata.ts';
 import { readBody } from '../glance/upstream.ts';
-import type { UpstreamAnswer } from '../glance/upstream-messages.ts';
+import type { UpstreamResponse } from '../glance/upstream-messages.ts';
 import type { GlanceImage, Preparation } from '../ports.ts';
 import { downloadClientOf } from './download-client.ts';
 
@@ -25,10 +25,10 @@ export async function forwardMetadata(deps: HandlerDeps, exchange: Exchange): Pr
   const answer = await withLinksToClient(deps, exchange, await requestFromGlance(deps, exchange));
   // If the metadata request fails, Nova falls back to copying the base file from another host.
   if (answer.status !== 200 && exchange.route.image) deps.preparedDisks?.noteDownload?.(exchange.route.image);
-  await relayAnswer(deps, exchange, await withChanges(deps, exchange, answer));
+  await relayResponse(deps, exchange, await withChanges(deps, exchange, answer));
 }
 
-async function withChanges(deps: HandlerDeps, exchange: Exchange, answer: UpstreamAnswer): Promise<UpstreamAnswer> {
+async function withChanges(deps: HandlerDeps, exchange: Exchange, answer: UpstreamResponse): Promise<UpstreamResponse> {
   const isPlain = answer.status === 200 && answer.header('content-encoding') === undefined;
   // Invalidate any previously stored metadata, even if this response contains none to replace it.
   deps.records.note(exchange, undefined);
@@ -40,7 +40,7 @@ async function withChanges(deps: HandlerDeps, exchange: Exchange, answer: Upstre
     readBytes += next.value.length;
     // A user can make image metadata very large. In that case, relay it unchanged and let the client download the image
     // as usual.
-    if (readBytes > deps.tuning.maxRecordBytes) return { ...answer, body: Readable.from(joined(blocks, rest)) };
+    if (readBytes > deps.tuning.maxMetadataBytes) return { ...answer, body: Readable.from(joined(blocks, rest)) };
   }
   const body = Buffer.concat(blocks);
   const metadata = metadataIn(body, exchange);

@@ -2,9 +2,9 @@ import { createByteCounter, type DownloadEnd, type OpenedImage } from '@quarry/c
 import { errorCode, messageOf } from '@quarry/runtime';
 import { downloadEndOf } from '../download-end.ts';
 import { hasBody, writeHead, writeHeadOf, type Exchange, type HandlerDeps } from '../exchange.ts';
-import { requestFromGlance, relayAnswer, withLength } from '../forward.ts';
+import { requestFromGlance, relayResponse, withLength } from '../forward.ts';
 import { isSameContent, probeImage, showImage, type ImageDetails } from '../glance/image-metadata.ts';
-import type { UpstreamAnswer } from '../glance/upstream-messages.ts';
+import type { UpstreamResponse } from '../glance/upstream-messages.ts';
 import { endToEndHeaders } from '../headers.ts';
 import type { Preparation, Served } from '../ports.ts';
 import { writeBody } from '../ranges/write-body.ts';
@@ -13,7 +13,7 @@ import { createCallersOrigin, type CallersOrigin } from './callers-origin.ts';
 import { decideByProbe, decideRead, isExpected, lengthOf, servedHead, type AllowedRead } from './decide-read.ts';
 import { checkedBytes, enterDownload, excludeOthers, takePreparation } from './prepared-disks.ts';
 import { downloadClientOf } from './download-client.ts';
-import { reserveAnswer } from './reserved-answer.ts';
+import { reserveResponse } from './reserved-response.ts';
 
 /** A download that Glance has authorized. `requestId` comes from Glance's response to the authorization probe. */
 type Allowed = AllowedRead & { readonly requestId: string | undefined };
@@ -74,18 +74,18 @@ export class FileRequest {
       signal.throwIfAborted();
       if (errorCode(error) !== 'GATEWAY_BAD_RESPONSE') throw error;
     }
-    if (!details) return this.#passOn('odd-record');
+    if (!details) return this.#forwardToGlance('odd-record');
     this.#audit.dedupScope = details.record?.dedupScope ?? 'unknown';
     this.#imageBytes = details.record?.imageBytes;
     const requested = { range: headers.range, hasContentRange: 'content-range' in headers, hasBody: hasBody(request) };
     const read = decideRead(requested, details, this.#deps.tuning.minImageBytes);
-    if (read.kind === 'pass') return this.#passOn(read.reason);
+    if (read.kind === 'pass') return this.#forwardToGlance(read.reason);
 
     const probe = await probeImage(this.#deps, { path, rawHeaders, image: read.image }, { signal });
     const verdict = decideByProbe(probe);
     if (verdict.kind === 'refused') return this.#relay(probe);
-    this.#deps.upstream.discardAnswer(probe);
-    if (verdict.kind === 'pass') return this.#passOn(verdict.reason);
+    this.#deps.upstream.discardResponse(probe);
+    if (verdict.kind === 'pass') return this.#forwardToGlance(verdict.reason);
     this.#exchange.accept();
     this.#isAllowed = true;
     this.#deps.images.noteCaller?.(read.image.ref, this.#exchange.caller);
@@ -93,7 +93,7 @@ export class FileRequest {
   }
 
   async #download(allowed: Allowed): Promise<void> {
-    const reserved = reserveAnswer(this.#deps, this.#exchange, {
+    const reserved = reserveResponse(this.#deps, this.#exchange, {
       ...allowed.range,
       isExpected: (answer) => isExpected(answer, allowed),
     });
@@ -119,13 +119,13 @@ export class FileRequest {
     } catch (error) {
       const isGlanceDown = error instanceof GatewayError && error.canRetry && error.details.status === undefined;
       if (signal.aborted || isGlanceDown || errorCode(error) === 'IMAGE_STALLED') throw error;
-      return await this.#passOn(errorCode(error) ?? 'unknown');
+      return await this.#forwardToGlance(errorCode(error) ?? 'unknown');
     }
     const recycle = (block: Uint8Array): void => {
       opened.recycle(block);
       origin.recycle(block);
     };
-    const answer = opened.isFromCluster ? undefined : origin.firstAnswer();
+    const answer = opened.isFromCluster ? undefined : origin.firstResponse();
     if (answer?.header('content-length') !== undefined) writeHeadOf(response, answer);
     else this.#writeHead(allowed);
     await this.#writeBody(opened.bytes, recycle);
@@ -134,10 +134,10 @@ export class FileRequest {
   async #open({ image, range }: Allowed, origin: CallersOrigin): Promise<OpenedImage> {
     const { offset, length, isWhole } = range;
     const { signal } = this.#exchange;
-    const onTrouble = (reason: string): void => void (this.#audit.reason ??= reason);
+    const onProblem = (reason: string): void => void (this.#audit.reason ??= reason);
     // A client that requests only a small range must not have to wait for a seeder to read the entire image.
     const wait = { awaitsSeeder: isWhole, client: downloadClientOf(this.#deps, this.#exchange, image.ref) };
-    const options = { offset, length, signal, origin, ...wait, onTrouble, follow: this.#counter.follow };
+    const options = { offset, length, signal, origin, ...wait, onProblem, follow: this.#counter.follow };
     this.#counter.setSize(length);
     this.#beginRecord();
     const opened = await this.#deps.images.open(image, options);
@@ -153,12 +153,12 @@ export class FileRequest {
    */
   async #serveWithoutHash(allowed: Allowed, origin: CallersOrigin, preparation: Preparation): Promise<void> {
     const { response, caller, signal } = this.#exchange;
-    const beginAnswer = (): void => {
+    const beginResponse = (): void => {
       response.setHeader('X-Accel-Buffering', 'no'); // or nginx holds the headers until the body ends
       this.#writeHead(allowed, ['content-length', 'content-md5']);
       response.flushHeaders();
     };
-    const options = { beginAnswer, excludeOthers: () => excludeOthers(this.#deps, this.#exchange), origin, signal };
+    const options = { beginResponse, excludeOthers: () => excludeOthers(this.#deps, this.#exchange), origin, signal };
     if (isSameContent(preparation.image, allowed.image) && (await preparation.run({ ...options, caller }))) {
       this.#audit.served = 'prepared';
       return writeBody(this.#exchange, []);
@@ -169,20 +169,20 @@ export class FileRequest {
     await this.#writeBody(bytes, (block) => opened.recycle(block));
   }
 
-  async #passOn(reason: string): Promise<undefined> {
+  async #forwardToGlance(reason: string): Promise<undefined> {
     this.#audit.reason = reason;
     const answer = await requestFromGlance(this.#deps, this.#exchange);
     await this.#relay(withLength(answer, lengthOf(answer, this.#imageBytes)));
   }
 
-  async #relay(answer: UpstreamAnswer): Promise<undefined> {
+  async #relay(answer: UpstreamResponse): Promise<undefined> {
     if (hasImageData(answer.status)) {
       const progress = () => ({ peer: 0, seeder: 0, origin: this.#audit.sentBytes, missingBytes: Infinity });
       this.#counter.follow({ progress });
       this.#counter.setSize(lengthOf(answer, this.#imageBytes) ?? 0);
       this.#beginRecord();
     }
-    await relayAnswer(this.#deps, this.#exchange, answer, { onSent: this.#onSent });
+    await relayResponse(this.#deps, this.#exchange, answer, { onSent: this.#onSent });
   }
 
   #writeHead(allowed: Allowed, without: readonly string[] = []): void {

@@ -3,7 +3,7 @@ import type { Exchange, HandlerDeps } from '../exchange.ts';
 import { GatewayError } from '../gateway-error.ts';
 import type { GlanceMetadata } from '../glance/image-metadata.ts';
 import type { GlanceDeps } from '../glance/upstream.ts';
-import type { UpstreamAnswer } from '../glance/upstream-messages.ts';
+import type { UpstreamResponse } from '../glance/upstream-messages.ts';
 import { endToEndHeaders } from '../headers.ts';
 import type { ReadUpload } from '../ports.ts';
 import { freeBuffer, Tee } from '../tee.ts';
@@ -25,7 +25,10 @@ interface Upload {
 }
 
 /** Streams the client's data to Glance as it arrives, and tees it to the ingest. */
-export async function streamUpload(deps: HandlerDeps, { exchange, client, record, seed }: Upload): Promise<PutAnswer> {
+export async function streamUpload(
+  deps: HandlerDeps,
+  { exchange, client, record, seed }: Upload,
+): Promise<PutResponse> {
   const { overflow, clock, tuning } = deps;
   if (client.isEmpty) return await putImage(deps, exchange, undefined);
   const teeOptions = { maxAheadBytes: tuning.teeBytes, stallMs: tuning.stallMs, onDone: freeBuffer };
@@ -57,8 +60,8 @@ interface UploadSource {
 }
 
 /** Glance's response to an upload, with its complete body. */
-export interface PutAnswer {
-  readonly answer: UpstreamAnswer;
+export interface PutResponse {
+  readonly answer: UpstreamResponse;
   readonly body: Buffer;
 }
 
@@ -75,7 +78,7 @@ async function putImage(
   exchange: Exchange,
   source: UploadSource | undefined,
   expects = true,
-): Promise<PutAnswer> {
+): Promise<PutResponse> {
   const { upstream, clock, tuning } = deps;
   const { url: path = '', rawHeaders } = exchange.request;
   const ending = new AbortController();
@@ -85,7 +88,7 @@ async function putImage(
   const sent = Promise.withResolvers<void>();
   let wasRequested = false;
   let hasSent = false;
-  let cancelAnswer: (() => void) | undefined;
+  let cancelResponseTimeout: (() => void) | undefined;
   const go = (): void => {
     wasRequested = true;
     going.resolve();
@@ -93,8 +96,8 @@ async function putImage(
   const onSent = (): void => {
     hasSent = true;
     sent.resolve();
-    cancelAnswer = clock.after(tuning.uploadAnswerMs, () => {
-      const message = `Glance received the entire image, but did not respond within ${tuning.uploadAnswerMs / 1000} s`;
+    cancelResponseTimeout = clock.after(tuning.uploadResponseMs, () => {
+      const message = `Glance received the entire image, but did not respond within ${tuning.uploadResponseMs / 1000} s`;
       ending.abort(new GatewayError('GATEWAY_STALLED', message));
     });
   };
@@ -134,7 +137,7 @@ async function putImage(
       going.reject(new GatewayError('GATEWAY_BAD_RESPONSE', 'Glance or a proxy does not support 100-continue'));
       return await putImage(deps, exchange, source, false);
     }
-    const body = await upstream.readAnswer(answer);
+    const body = await upstream.readResponse(answer);
     if (source && !hasSent && answer.status < 300) {
       // Glance's response can arrive just before the client's body signals its end, so wait briefly.
       await Promise.race([sent.promise, clock.sleep(tuning.continueMs, { signal })]);
@@ -149,7 +152,7 @@ async function putImage(
     exchange.signal.removeEventListener('abort', onAbort);
     cancelGrace?.();
     cancelWait();
-    cancelAnswer?.();
+    cancelResponseTimeout?.();
     if (!hasSent) {
       const reason = new GatewayError('GATEWAY_UPLOAD_REJECTED', 'Glance did not accept the rest of the upload');
       going.reject(reason);

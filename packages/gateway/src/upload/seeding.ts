@@ -1,7 +1,7 @@
 import type { ImageHash } from '@quarry/content';
 import { errorCode, messageOf, type Logger } from '@quarry/runtime';
 import type { ImageService, PendingImage, ReadUpload } from '../ports.ts';
-import { notShared, type StoredRecord } from './stored-record.ts';
+import { notShared, type StoredMetadata } from './stored-metadata.ts';
 
 /** The result of ingesting an upload. */
 export interface SeedingEnd {
@@ -28,7 +28,7 @@ export interface Seeding {
 export interface SeedingDeps {
   readonly images: Pick<ImageService, 'ingest'>;
   readonly logger: Logger;
-  readonly stored: Pick<StoredRecord, 'find'>;
+  readonly stored: Pick<StoredMetadata, 'find'>;
 }
 
 export function startSeeding({ images, logger, stored }: SeedingDeps, image: PendingImage, read: ReadUpload): Seeding {

@@ -5,24 +5,24 @@
  */
 import { errorCode, isCodedError } from '@quarry/runtime';
 import { writeHeadOf } from '../exchange.ts';
-import { answerError } from '../ranges/write-body.ts';
+import { sendError } from '../ranges/write-body.ts';
 import type { Exchange, Handler, HandlerDeps } from '../exchange.ts';
 import { tryShowImage } from '../forward.ts';
 import { GatewayError } from '../gateway-error.ts';
 import type { GlanceMetadata } from '../glance/image-metadata.ts';
 import { createClientBody, peekBody, type ClientBody } from './client-body.ts';
-import { streamUpload, type PutAnswer } from './put-image.ts';
+import { streamUpload, type PutResponse } from './put-image.ts';
 import { startSeeding, type Seeding, type SeedingEnd } from './seeding.ts';
-import { notShared, watchStoredRecord } from './stored-record.ts';
-import { uploadAnswer } from './upload-answer.ts';
-import { findDoubt, HEAD_BYTES, isFromService, mayBeSnapshot } from './upload-permits.ts';
+import { notShared, watchStoredMetadata } from './stored-metadata.ts';
+import { uploadResponseStatus } from './upload-response-status.ts';
+import { findRetryReason, HEAD_BYTES, isFromService, mayBeSnapshot } from './upload-permits.ts';
 import type { UploadHistory, UploadPermits } from './upload-permits.ts';
 
 const NOT_SEEDED: SeedingEnd = { isSeeded: false, reason: undefined };
 /**
  * Maximum age of remembered metadata that an upload can reuse. Nova starts its upload as soon as it has the metadata.
  */
-const MAX_RECORD_AGE_MS = 60_000;
+const MAX_METADATA_AGE_MS = 60_000;
 
 export function createUploadHandler(deps: HandlerDeps, permits: UploadPermits): Handler {
   const { images, clock, tuning, logger, observer, records } = deps;
@@ -34,13 +34,13 @@ export function createUploadHandler(deps: HandlerDeps, permits: UploadPermits): 
     const client = createClientBody(request, response, { clock }, { idleMs: tuning.clientIdleMs });
     let seeding: Seeding | undefined;
     const onDeleted = (): void => seeding?.refuse(notShared(ref, 'it was deleted'));
-    using stored = watchStoredRecord(deps, exchange, { ref, onDeleted });
+    using stored = watchStoredMetadata(deps, exchange, { ref, onDeleted });
     let failure: unknown;
     const history = permits.take(exchange);
     try {
-      const record = records.take(exchange, MAX_RECORD_AGE_MS) ?? (await tryShowImage(deps, exchange));
+      const record = records.take(exchange, MAX_METADATA_AGE_MS) ?? (await tryShowImage(deps, exchange));
       if (record) exchange.accept();
-      if (mayBeSnapshot(exchange, record)) await requireFirstTry(exchange, client, history, record);
+      if (mayBeSnapshot(exchange, record)) await requireFirstAttempt(exchange, client, history, record);
       const put = await streamUpload(deps, {
         exchange,
         client,
@@ -54,14 +54,14 @@ export function createUploadHandler(deps: HandlerDeps, permits: UploadPermits): 
         if (seeding && record) images.noteCaller?.(record.ref, exchange.caller);
         seeding?.accept();
         if (seeding && client.readBytes - seeding.readBytes() <= tuning.publishBytes) await published(deps, seeding);
-      } else seeding?.refuse(notTaken(put.answer.status));
-      answerWith(exchange, client, put);
+      } else seeding?.refuse(uploadRejected(put.answer.status));
+      respondWith(exchange, client, put);
     } catch (error) {
       failure = error;
       seeding?.refuse(error);
-      answerFailure(exchange, client, error);
+      sendFailure(exchange, client, error);
     }
-    const { isSeeded, reason } = await leave(deps, exchange, client, seeding);
+    const { isSeeded, reason } = await finishUpload(deps, exchange, client, seeding);
     observer.uploaded({
       image: ref,
       status: response.headersSent ? response.statusCode : 0,
@@ -78,7 +78,7 @@ export function createUploadHandler(deps: HandlerDeps, permits: UploadPermits): 
  * @throws GatewayError GATEWAY_UPLOAD_PARTIAL if the body might be only the remainder of a file; the errors of
  *   `ClientBody.read`
  */
-async function requireFirstTry(
+async function requireFirstAttempt(
   exchange: Exchange,
   client: ClientBody,
   history: UploadHistory,
@@ -86,13 +86,18 @@ async function requireFirstTry(
 ): Promise<void> {
   const { image } = exchange.route;
   const head = await peekBody(client, HEAD_BYTES, { signal: exchange.signal });
-  const doubt = findDoubt({ history, isFromService: isFromService(exchange), diskFormat: record?.diskFormat, head });
-  if (doubt === undefined) return;
-  const message = `Quarry did not send image ${image} to Glance, because the upload may be a retry with only the rest of the file: ${doubt}. Repeat the shelve or snapshot`;
+  const retryReason = findRetryReason({
+    history,
+    isFromService: isFromService(exchange),
+    diskFormat: record?.diskFormat,
+    head,
+  });
+  if (retryReason === undefined) return;
+  const message = `Quarry did not send image ${image} to Glance, because the upload may be a retry with only the rest of the file: ${retryReason}. Repeat the shelve or snapshot`;
   throw new GatewayError('GATEWAY_UPLOAD_PARTIAL', message, { details: { image } });
 }
 
-function notTaken(status: number): GatewayError {
+function uploadRejected(status: number): GatewayError {
   return new GatewayError('GATEWAY_UPLOAD_REJECTED', `Glance rejected the upload (HTTP ${status})`, {
     details: { status },
   });
@@ -109,27 +114,27 @@ async function published({ clock, tuning }: HandlerDeps, seeding: Seeding): Prom
   waited.abort();
 }
 
-function answerWith({ request, response }: Exchange, client: ClientBody, { answer, body }: PutAnswer): void {
+function respondWith({ request, response }: Exchange, client: ClientBody, { answer, body }: PutResponse): void {
   if (response.destroyed) return;
   const canRenewToken = request.headers['x-service-token'] !== undefined;
-  const status = uploadAnswer(answer.status, { hasBegun: client.hasBegun, canRenewToken });
+  const status = uploadResponseStatus(answer.status, { hasBegun: client.hasBegun, canRenewToken });
   if (status === answer.status) {
     writeHeadOf(response, answer);
     response.end(body);
     return;
   }
-  const answerText = `${answer.status} ${answer.statusMessage}`.trim();
-  answerError(
+  const statusText = `${answer.status} ${answer.statusMessage}`.trim();
+  sendError(
     response,
     status,
-    `Glance rejected this upload (HTTP ${answerText}). Quarry returns HTTP ${status} instead, because the client would otherwise retry and send only the rest of its file as the image.`,
+    `Glance rejected this upload (HTTP ${statusText}). Quarry returns HTTP ${status} instead, because the client would otherwise retry and send only the rest of its file as the image.`,
   );
 }
 
-function answerFailure({ response, signal }: Exchange, client: ClientBody, error: unknown): void {
+function sendFailure({ response, signal }: Exchange, client: ClientBody, error: unknown): void {
   if (response.headersSent || response.destroyed || errorCode(signal.reason) === 'GATEWAY_CLIENT_GONE') return;
   const message = isCodedError(error) ? error.message : 'Internal Quarry error on this host. Check the Quarry log';
-  answerError(response, failureStatusOf(client, error), `The upload failed: ${message}`);
+  sendError(response, failureStatusOf(client, error), `The upload failed: ${message}`);
 }
 
 /**
@@ -142,7 +147,7 @@ function failureStatusOf(client: ClientBody, error: unknown): number {
 }
 
 /** Waits until the client's body has been drained, the response has been sent, and the ingest has finished. */
-async function leave(
+async function finishUpload(
   { clock, tuning }: HandlerDeps,
   { request, response, signal }: Exchange,
   client: ClientBody,
@@ -158,8 +163,8 @@ async function leave(
   };
   if (signal.aborted) onClosing();
   else signal.addEventListener('abort', onClosing, { once: true });
-  const isHeard = client.isWhole || (await client.drain());
-  if (!isHeard) request.socket.destroy();
+  const isDrained = client.isWhole || (await client.drain());
+  if (!isDrained) request.socket.destroy();
   if (!response.destroyed && !response.writableFinished) {
     await new Promise<void>((resolve) => {
       response.once('finish', resolve);

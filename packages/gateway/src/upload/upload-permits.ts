@@ -56,7 +56,7 @@ const MAX_KEY_LENGTH = 128;
 
 export function createUploadPermits(clock: Pick<Clock, 'now'>): UploadPermits {
   const permits = new Map<string, { readonly atMs: number; readonly socket: WeakRef<object> } | 'used'>();
-  let aloneSinceMs = -Infinity;
+  let exclusiveSinceMs = -Infinity;
   const keyOf = (exchange: Exchange): string =>
     (downloadKey(exchange) ?? `${exchange.route.image}`).slice(-MAX_KEY_LENGTH);
   return {
@@ -70,11 +70,11 @@ export function createUploadPermits(clock: Pick<Clock, 'now'>): UploadPermits {
       if (typeof permit === 'string') return permit;
       return {
         ageMs: upload.startedAtMs - permit.atMs,
-        isSameConnection: permit.atMs > aloneSinceMs && permit.socket.deref() === upload.request.socket,
+        isSameConnection: permit.atMs > exclusiveSinceMs && permit.socket.deref() === upload.request.socket,
       };
     },
     setShared(isShared) {
-      aloneSinceMs = isShared ? Infinity : Math.min(aloneSinceMs, clock.now());
+      exclusiveSinceMs = isShared ? Infinity : Math.min(exclusiveSinceMs, clock.now());
     },
   };
 }
@@ -108,7 +108,7 @@ export interface SnapshotUpload {
 }
 
 /** Returns the reason why an upload might be a retry, or undefined if it is a first attempt. */
-export function findDoubt({ history, isFromService, diskFormat, head }: SnapshotUpload): string | undefined {
+export function findRetryReason({ history, isFromService, diskFormat, head }: SnapshotUpload): string | undefined {
   if (history === 'used') return 'an earlier attempt failed';
   if (history === 'unknown' && isFromService)
     return 'Quarry has restarted, or the client did not fetch the image metadata first';

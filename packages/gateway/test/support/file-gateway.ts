@@ -1,5 +1,5 @@
 import { onTestFinished } from 'vitest';
-import { answerAsGlance, ID, imageFixture, isFileRequest, patternBytes } from './glance-images.ts';
+import { respondAsGlance, ID, imageFixture, isFileRequest, patternBytes } from './glance-images.ts';
 import { startScriptedGlance } from './scripted-glance.ts';
 import type { ScriptedGlance, WireRequest } from './scripted-glance.ts';
 import { startGateway } from './start-gateway.ts';
@@ -9,14 +9,14 @@ import type { TestGateway } from './start-gateway.ts';
 export const FILE: string = `/v2/images/${ID}/file`;
 export const bytes: Buffer = patternBytes(300_001);
 export const image: ReturnType<typeof imageFixture> = imageFixture(bytes);
-export const asGlance: ReturnType<typeof answerAsGlance> = answerAsGlance(image);
+export const asGlance: ReturnType<typeof respondAsGlance> = respondAsGlance(image);
 
 /**
  * Starts a gateway in front of a scripted Glance that uses the given request handler. Both are closed when the test
  * ends.
  */
 export async function start(
-  answer: (request: WireRequest) => void | Promise<void> = answerAsGlance(image),
+  answer: (request: WireRequest) => void | Promise<void> = respondAsGlance(image),
   options: Parameters<typeof startGateway>[1] = {},
 ): Promise<{ readonly glance: ScriptedGlance; readonly gateway: TestGateway }> {
   const glance = await startScriptedGlance(answer);

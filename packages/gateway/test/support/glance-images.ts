@@ -44,7 +44,7 @@ let requests = 0;
  * Returns a handler that serves one image the way Glance 25.1 does. It implements only the wire behavior that the
  * reference documents.
  */
-export function answerAsGlance(
+export function respondAsGlance(
   image: GlanceImageFixture,
   { hasRanges = true }: { readonly hasRanges?: boolean } = {},
 ): (request: WireRequest) => void {

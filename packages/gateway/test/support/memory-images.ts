@@ -77,7 +77,7 @@ export function createMemoryImages(clock: Clock = systemClock, chosen: Partial<D
         },
       };
     },
-    open(image, { offset, length, signal, awaitsSeeder, onTrouble, follow, ...options }) {
+    open(image, { offset, length, signal, awaitsSeeder, onProblem, follow, ...options }) {
       const awaitSignature = async (abortOptions: Abortable): Promise<boolean> => {
         await options.client?.wait(async (ofClient) => {
           awaited.push(image);
@@ -97,7 +97,7 @@ export function createMemoryImages(clock: Clock = systemClock, chosen: Partial<D
         },
         awaitSignature: awaitsSeeder ? awaitSignature : undefined,
       };
-      const deps = { cluster, clock, signal, onTrouble, origin: limitedOrigin(options.origin, reads) };
+      const deps = { cluster, clock, signal, onProblem, origin: limitedOrigin(options.origin, reads) };
       const described = { ...image, format: undefined, version: '' };
       const tuning = { ...downloadDefaults, ...chosen };
       const driver = new Driver({ ...deps, tuning, image: described }, { from: offset, to: offset + length });

@@ -212,7 +212,7 @@ describe('image upload', () => {
   });
 
   test('returns 504 when Glance receives an entire upload but never responds', async () => {
-    const { glance, uploaded, put } = await open({ uploadAnswerMs: 100 });
+    const { glance, uploaded, put } = await open({ uploadResponseMs: 100 });
     const { id } = glance.add();
     glance.puts = [async (scene) => void (await scene.read())];
     expect((await put(id, MIB)).status).toBe(504);
@@ -268,7 +268,7 @@ describe('image upload', () => {
   });
 
   test('forwards an upload without caching it if the metadata request times out', async () => {
-    const { glance, images, put } = await open({ answerMs: 50 });
+    const { glance, images, put } = await open({ responseMs: 50 });
     const { id } = glance.add();
     glance.onShow = () => true;
     expect((await put(id, MIB)).status).toBe(204);

@@ -71,7 +71,7 @@ export async function createPartFile(
   const opened = file;
   const behind = createWriteBehind(file);
   if (replaced)
-    await takeOwner(opened, replaced).catch(async (cause: unknown) => {
+    await copyOwnerAndMode(opened, replaced).catch(async (cause: unknown) => {
       await discard();
       throw failed('preserving its owner and mode', cause);
     });
@@ -94,7 +94,7 @@ export async function createPartFile(
         await opened.close();
         file = undefined;
         signal?.throwIfAborted();
-        await takeName(path, destination, options.mayOverwrite);
+        await moveIntoPlace(path, destination, options.mayOverwrite);
         active.delete(name);
         await syncDirectory(directory);
       } catch (cause) {
@@ -117,7 +117,7 @@ function partPrefix(name: string): string {
   return `.${digestHex(Buffer.from(name)).slice(0, 32)}.quarry-`;
 }
 
-async function takeOwner(file: FileHandle, { uid, gid, mode }: Stats): Promise<void> {
+async function copyOwnerAndMode(file: FileHandle, { uid, gid, mode }: Stats): Promise<void> {
   const own = await file.stat();
   if (own.uid !== uid || own.gid !== gid) await file.chown(uid, gid);
   await file.chmod(mode & 0o777);
@@ -147,7 +147,7 @@ function isRunning(pid: number): boolean {
  * Moves the temporary file to its destination. Unless overwriting is allowed, this uses `link`, which fails if the
  * destination was created in the meantime.
  */
-async function takeName(path: string, destination: string, mayOverwrite: boolean): Promise<void> {
+async function moveIntoPlace(path: string, destination: string, mayOverwrite: boolean): Promise<void> {
   if (mayOverwrite) return rename(path, destination);
   try {
     await link(path, destination);

@@ -32,7 +32,7 @@ export async function chunkImage(
   const announced = source.imageBytes ?? limits.maxImageBytes;
   if (announced > limits.maxImageBytes) throw tooLarge(source, announced);
   let chunker: ChunkerSpec | undefined;
-  let cut: Chunker | undefined;
+  let activeChunker: Chunker | undefined;
   /**
    * `readBytes` is the position in the image. `streamedBytes` is the position in the stream, which omits skipped zeros.
    */
@@ -70,14 +70,14 @@ export async function chunkImage(
       if (source.imageBytes === undefined) throw tooLarge(source, readBytes + block.length);
       throw sizeMismatch(source, source.imageBytes, `at least ${readBytes + block.length}`);
     }
-    cut ??= begin(block);
+    activeChunker ??= begin(block);
     if (hasher?.isThreaded && block.buffer instanceof SharedArrayBuffer)
       hashed = (await hasher.updateWithoutCopy([{ source: block }])).damaged;
     else await hasher?.update(block);
     // A single block from the source can be much larger than a batch.
     for (let at = 0; at < block.length; at += imageDefaults.batchBytes) {
       const part = block.subarray(at, at + imageDefaults.batchBytes);
-      sink.add(cut.push(part));
+      sink.add(activeChunker.push(part));
       readBytes += part.length;
       batchBytes += part.length;
       if (at + part.length === block.length) blocks.push(block);
@@ -92,8 +92,8 @@ export async function chunkImage(
       await nextTurn();
     }
   }
-  cut ??= begin(new Uint8Array(0));
-  sink.add(cut.end());
+  activeChunker ??= begin(new Uint8Array(0));
+  sink.add(activeChunker.end());
   if (readBytes > 0) await endBatch();
   return { imageBytes: readBytes, chunker: chunker as ChunkerSpec };
 }

@@ -95,7 +95,7 @@ export class ChunkPacker implements ChunkSink {
     this.#pending.push({ chunks: this.#chunks, lookup, onWritten, zeroBytes });
     this.#chunks = [];
     this.#hashing = [];
-    while (this.#pending.length > shareOf(imageDefaults.batchesUnderWay, 0)) await this.#placeFirstBatch();
+    while (this.#pending.length > shareOf(imageDefaults.batchesInFlight, 0)) await this.#placeFirstBatch();
   }
 
   /**
@@ -156,7 +156,7 @@ export class ChunkPacker implements ChunkSink {
     let next = 0;
     for (const [i, bytes] of placed.entries()) {
       const digest = digestAt(digests, i);
-      if (isNothing(digest)) {
+      if (isZeroDigest(digest)) {
         this.#sums.zeroBytes += bytes.length;
         this.#log.addZeros(bytes.length);
       } else this.#placeOne(bytes, digest, found, next++);
@@ -218,18 +218,18 @@ function digestAt(digests: Buffer, index: number): Buffer {
   return digests.subarray(index * limits.digestBytes, (index + 1) * limits.digestBytes);
 }
 
-const NOTHING = Buffer.alloc(limits.digestBytes);
+const ZERO_DIGEST = Buffer.alloc(limits.digestBytes);
 
 /** Whether this is the placeholder digest of an all-zero chunk. */
-function isNothing(digest: Buffer): boolean {
-  return digest[0] === 0 && digest.equals(NOTHING);
+function isZeroDigest(digest: Buffer): boolean {
+  return digest[0] === 0 && digest.equals(ZERO_DIGEST);
 }
 
 function withoutZeros(digests: Buffer): Uint8Array {
   const kept = Buffer.allocUnsafeSlow(digests.length);
   let length = 0;
   for (let at = 0; at < digests.length; at += limits.digestBytes) {
-    if (isNothing(digests.subarray(at, at + limits.digestBytes))) continue;
+    if (isZeroDigest(digests.subarray(at, at + limits.digestBytes))) continue;
     length += digests.copy(kept, length, at, at + limits.digestBytes);
   }
   return kept.subarray(0, length);

@@ -15,9 +15,11 @@ export async function describePack(
   { seed, signal }: { readonly seed?: Uint8Array | undefined; readonly signal?: AbortSignal | undefined },
 ): Promise<PackDescriptor> {
   if (!seed) return createPackDescriptor(parts);
-  const alone = createPackDescriptor({ ...parts, salt: packSalt(seed, parts.digests, []) });
-  const step = Math.ceil(alone.chunkCount / MAX_SAMPLES);
-  const sample = Array.from({ length: Math.ceil(alone.chunkCount / step) }, (_, i) => chunkDigest(alone, i * step));
+  const withoutSources = createPackDescriptor({ ...parts, salt: packSalt(seed, parts.digests, []) });
+  const step = Math.ceil(withoutSources.chunkCount / MAX_SAMPLES);
+  const sample = Array.from({ length: Math.ceil(withoutSources.chunkCount / step) }, (_, i) =>
+    chunkDigest(withoutSources, i * step),
+  );
   const counts = new Map<PackId, number>();
   const count = (pack: PackId): false => {
     counts.set(pack, (counts.get(pack) ?? 0) + 1);
@@ -26,12 +28,12 @@ export async function describePack(
   const digests = Buffer.concat(sample);
   const scopes = [parts.dedupScope];
   await cache.findChunks(digests, { scopes, where: count, signal });
-  if (counts.size === 0) return alone;
+  if (counts.size === 0) return withoutSources;
   const ranked = [...counts].sort((a, b) => b[1] - a[1]);
   // Reuse the earlier pack when the same image is ingested again, even if the cache has changed since.
   for (const [pack, found] of ranked) {
     const earlier = found === ranked[0]?.[1] ? await cache.findPack(pack, { signal }) : undefined;
-    if (!earlier?.salt || !alone.salt || !isSameOwnSalt(earlier.salt, alone.salt)) continue;
+    if (!earlier?.salt || !withoutSources.salt || !isSameOwnSalt(earlier.salt, withoutSources.salt)) continue;
     // Compare the ID too, because any reader of that pack could copy its salt into a pack with different chunks.
     if (createPackDescriptor({ ...parts, salt: earlier.salt }).id === pack) return earlier;
   }

@@ -18,14 +18,14 @@ import type {
 } from '@quarry/content';
 import { errorCode, messageOf, type Clock, type Logger, type AbortOptions } from '@quarry/runtime';
 import { ImageError, cacheFailure } from '../image-error.ts';
-import { withoutThoseInUse } from '../remove-image.ts';
+import { filterUnusedPacks } from '../remove-image.ts';
 import { createCompute, threadsForIngest, type Compute } from '../threads/compute.ts';
 import { createImageHasher } from '../threads/image-hasher.ts';
 import { ChunkPacker } from './chunk-packer.ts';
 import { chunkImage, sizeMismatch } from './chunk-image.ts';
 import type { ImageSource, IngestReport } from './ingest-port.ts';
 import { countIngest } from './ingest-share.ts';
-import { beginLater } from './source-blocks.ts';
+import { makeEndable } from './source-blocks.ts';
 
 export interface IngestDeps {
   readonly cache: PackCache;
@@ -91,7 +91,7 @@ export async function ingestImage(
   const { signal, onProgress, remotePacks } = options;
   const startedAtMs = clock.now();
   using _counted = countIngest();
-  const reading = beginLater(source.bytes);
+  const reading = makeEndable(source.bytes);
   checkHashes(source, signer);
   const algorithm = source.expectedHash?.algorithm ?? source.hash;
   const seed = source.dedupScope === publicScope ? undefined : await saltSeed(signer, source);
@@ -139,7 +139,7 @@ export async function ingestImage(
       await syncing;
       await catalog.putManifest(manifest, { signal });
       await catalog.putRecord(record, { signal });
-      await keepShared(cache, manifest);
+      await restoreSharedPacks(cache, manifest);
     } catch (error) {
       throw cacheFailure(`publishing image ${source.ref}`, error, signal);
     }
@@ -202,7 +202,7 @@ export async function nextPublishTime(catalog: ImageCatalog, ref: ImageRef, cloc
  * Re-adds shared packs that were discarded because another image was removed during this ingest. The ingest's reference
  * has preserved their data.
  */
-export async function keepShared(cache: PackCache, { packs }: Manifest): Promise<void> {
+export async function restoreSharedPacks(cache: PackCache, { packs }: Manifest): Promise<void> {
   for (const pack of packs) {
     const descriptor = cache.present(pack) ? undefined : await cache.findPack(pack);
     if (descriptor) await cache.addPack(descriptor);
@@ -212,7 +212,7 @@ export async function keepShared(cache: PackCache, { packs }: Manifest): Promise
 /** Deletes the new packs, except those that another image has started to use. */
 async function discardNew({ cache, catalog, logger }: IngestDeps, packs: readonly PackId[]): Promise<void> {
   try {
-    if (packs.length > 0) await cache.discard(await withoutThoseInUse(catalog, packs));
+    if (packs.length > 0) await cache.discard(await filterUnusedPacks(catalog, packs));
   } catch (error) {
     logger.warn('could not delete the data of an incomplete image; a later periodic cleanup will delete it', {
       packs: packs.length,

@@ -192,26 +192,26 @@ export class PackWriter {
   async #writeAll(pack: NewPack, stage: PackStage): Promise<void> {
     const { compute } = this.#deps;
     const { signal } = this.#options;
-    const underWay: Promise<void>[] = [];
+    const inFlight: Promise<void>[] = [];
     while (!this.#failure) {
-      const isElsewhere = compute.isThreaded && stage.appendBy !== undefined && isShared(pack.unsent[0]);
-      const maxBytes = isElsewhere ? imageDefaults.threadWriteBytes : imageDefaults.writeBytes;
-      const buffers = takeFirst(pack.unsent, maxBytes, isElsewhere);
+      const isOnWorker = compute.isThreaded && stage.appendBy !== undefined && isShared(pack.unsent[0]);
+      const maxBytes = isOnWorker ? imageDefaults.threadWriteBytes : imageDefaults.writeBytes;
+      const buffers = takeFirst(pack.unsent, maxBytes, isOnWorker);
       if (buffers.length === 0) {
         if (pack.isFull || this.#isComplete) break;
         await this.#more();
         continue;
       }
       const bytes = buffers.reduce((sum, { length }) => sum + length, 0);
-      const appending = isElsewhere
+      const appending = isOnWorker
         ? stage.appendBy?.(bytes, ({ fd, position }) => compute.write({ fd, position, parts: buffers }), { signal })
         : stage.append(buffers, { signal });
       const writing = appending?.catch(this.#fail('writing new chunks'));
-      const before = underWay.at(-1);
-      underWay.push(Promise.all([writing, before]).then(() => this.#onWritten(bytes)));
-      if (underWay.length >= imageDefaults.concurrentWrites) await underWay.shift();
+      const before = inFlight.at(-1);
+      inFlight.push(Promise.all([writing, before]).then(() => this.#onWritten(bytes)));
+      if (inFlight.length >= imageDefaults.concurrentWrites) await inFlight.shift();
     }
-    await Promise.all(underWay);
+    await Promise.all(inFlight);
   }
 
   async #finishPack(pack: NewPack, stage: PackStage): Promise<void> {

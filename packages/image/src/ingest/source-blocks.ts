@@ -158,7 +158,7 @@ export interface EndableSource extends AsyncIterable<Uint8Array> {
   end(): void;
 }
 
-export function beginLater(source: AsyncIterable<Uint8Array>): EndableSource {
+export function makeEndable(source: AsyncIterable<Uint8Array>): EndableSource {
   let hasBegun = false;
   const begin = (): AsyncIterator<Uint8Array> => {
     hasBegun = true;

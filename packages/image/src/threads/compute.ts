@@ -56,7 +56,7 @@ export function threadsForIngest(): number {
 }
 
 export function createCompute({ maxThreads = defaultThreads(), clock }: ComputeOptions = {}): Compute {
-  const made = createRecentBytes(clock);
+  const recentBytes = createRecentBytes(clock);
   const pool: ThreadPool | undefined =
     maxThreads === 0
       ? undefined
@@ -71,7 +71,7 @@ export function createCompute({ maxThreads = defaultThreads(), clock }: ComputeO
     task: ComputeTask & { readonly kind: Kind },
   ): Promise<ComputeReplies[Kind]> {
     if (pool?.isReady) return (await pool.run(forThread(task))) as ComputeReplies[Kind];
-    if (made.add(bytesOf(task)) >= imageDefaults.threadsFromBytes) void pool?.warmUp();
+    if (recentBytes.add(bytesOf(task)) >= imageDefaults.threadsFromBytes) void pool?.warmUp();
     return perform(task) as ComputeReplies[Kind];
   }
   return {

@@ -52,7 +52,7 @@ let bufferedBytes = 0;
 /** Small images are hashed on the calling thread, because that is faster than starting a worker thread. */
 export function createImageHasher(algorithm: ImageHash['algorithm'], imageBytes?: number): ImageHasher {
   if (imageBytes === undefined) return hashUnknownSize(algorithm);
-  return imageBytes <= imageDefaults.threadsFromBytes ? hashHere(algorithm) : hashOnThread(algorithm, imageBytes);
+  return imageBytes <= imageDefaults.threadsFromBytes ? hashInline(algorithm) : hashOnThread(algorithm, imageBytes);
 }
 
 function hashUnknownSize(algorithm: ImageHash['algorithm']): ImageHasher {
@@ -138,7 +138,7 @@ function hashOnThread(algorithm: ImageHash['algorithm'], imageBytes: number): Im
   };
 }
 
-function hashHere(algorithm: ImageHash['algorithm']): ImageHasher {
+function hashInline(algorithm: ImageHash['algorithm']): ImageHasher {
   const hash = createHash(algorithm);
   return {
     update: async (bytes) => void hash.update(bytes),

@@ -15,7 +15,7 @@ export interface Peer {
   readonly cache: PackCache;
   readonly catalog: ImageCatalog;
   /** If true, the peer flips a bit in every piece that it sends. */
-  readonly isLiar?: boolean;
+  readonly isMalicious?: boolean;
 }
 
 export interface CacheBackedSwarm extends Swarm {
@@ -87,7 +87,7 @@ export function createCacheBackedSwarm(cache: PackCache, peers: readonly Peer[])
             if (mask === 0) continue;
             signal?.throwIfAborted();
             const bytes = await readMasked(peer.cache, descriptor, piece, mask);
-            if (peer.isLiar) bytes[bytes.length >> 1] = (bytes[bytes.length >> 1] ?? 0) ^ 1;
+            if (peer.isMalicious) bytes[bytes.length >> 1] = (bytes[bytes.length >> 1] ?? 0) ^ 1;
             try {
               await take('peer', verifyPiece(descriptor, piece, mask, bytes));
               left &= ~mask;

@@ -31,7 +31,7 @@ export function connect(node: TestNode, publishers: readonly TestNode[], peers: 
 /**
  * Creates a peer that has the records, manifest and descriptors of one of `seeder`'s images, but none of its chunks.
  */
-export async function createKnowingPeer(seeder: TestNode, manifest: Manifest): Promise<TestNode> {
+export async function createMetadataOnlyPeer(seeder: TestNode, manifest: Manifest): Promise<TestNode> {
   const peer = createTestNode();
   await peer.catalog.putManifest(manifest);
   for await (const record of seeder.catalog.listRecords()) await peer.catalog.putRecord(record);

@@ -17,7 +17,7 @@ export interface BaseFileVerdict {
 }
 
 const check = 'base file contents';
-const WRONG_ADVICE =
+const CORRUPT_ADVICE =
   'Stop the instances that use this file and delete it, so that Nova downloads the image again. These instances have read corrupt data, so rebuild or delete them.';
 const UNCHECKED_ADVICE =
   'If the host was compromised, treat the file as corrupt (docs/recovery.md). Do not delete a file that an instance uses unless Glance still has its image.';
@@ -35,7 +35,7 @@ export async function baseFileFindings(verdicts: readonly BaseFileVerdict[]): Pr
     );
     if (result === 'wrong') {
       const message = `${path} differs from the signed image ${image}. ${users}`;
-      findings.push({ check, level: 'error', message, advice: WRONG_ADVICE });
+      findings.push({ check, level: 'error', message, advice: CORRUPT_ADVICE });
     } else {
       const message = `could not check ${path}${image ? ` (image ${image})` : ''}: ${reason}. ${users}`;
       findings.push({ check, level: 'warning', message, advice: UNCHECKED_ADVICE });

@@ -74,7 +74,11 @@ export async function verifyBaseFiles(
         throw new Error(
           'this host does not know which image it belongs to, and no seeder has signed it as a public image',
         );
-      verdicts.push({ path, image, result: (await isRight(deps, path, image, options)) ? 'right' : 'wrong' });
+      verdicts.push({
+        path,
+        image,
+        result: (await matchesSignedImage(deps, path, image, options)) ? 'right' : 'wrong',
+      });
     } catch (error) {
       options.signal.throwIfAborted();
       verdicts.push({ path, image, result: 'unchecked', reason: messageOf(error) });
@@ -85,7 +89,12 @@ export async function verifyBaseFiles(
 }
 
 /** Resolves to whether the base file matches the signed image. Rejects with the reason if they cannot be compared. */
-async function isRight(deps: VerifyDeps, base: string, image: ImageRef, options: VerifyOptions): Promise<boolean> {
+async function matchesSignedImage(
+  deps: VerifyDeps,
+  base: string,
+  image: ImageRef,
+  options: VerifyOptions,
+): Promise<boolean> {
   const { signal, onProgress } = options;
   const { key, rawImage } = await deps.findSigned(image, { signal });
   const lazyName = await lazyNameAt(base);

@@ -27,7 +27,7 @@ const MAX_DOWNLOADS = 1024;
 export function watchNovaUse(clock: Pick<Clock, 'wallMs'>, instancesPath: string): NovaUse {
   const baseDirectory = join(instancesPath, '_base');
   const startedAtMs = clock.wallMs();
-  const asked = new Map<string, true>();
+  const requested = new Map<string, true>();
   let lastDownloadAtMs = startedAtMs;
   let hasSeenNova = false;
 
@@ -41,8 +41,8 @@ export function watchNovaUse(clock: Pick<Clock, 'wallMs'>, instancesPath: string
     const directories = (await listInstances({ instancesPath })).map((instance) => join(instancesPath, instance));
     const births = await Promise.all(directories.map(async (path) => (await examine(path))?.birthtimeMs ?? 0));
     const sinceMs = Math.max(lastDownloadAtMs, Math.min(...births.filter((atMs) => atMs > startedAtMs)));
-    const background = (await listBaseFiles(baseDirectory)).filter(({ base }) => !asked.has(base));
-    const files = await Promise.all(background.map(({ base }) => examine(base)));
+    const unrequested = (await listBaseFiles(baseDirectory)).filter(({ base }) => !requested.has(base));
+    const files = await Promise.all(unrequested.map(({ base }) => examine(base)));
     // Exclude the files that Quarry placed, which are symlinks or have a second hard link.
     return files.filter((file) => file?.isFile() && file.nlink === 1 && file.birthtimeMs >= sinceMs).length;
   };
@@ -50,7 +50,7 @@ export function watchNovaUse(clock: Pick<Clock, 'wallMs'>, instancesPath: string
   return {
     noteDownload(image) {
       lastDownloadAtMs = clock.wallMs();
-      if (isInstanceId(image)) setRecent(asked, baseFilesOf({ baseDirectory }, image).base, true, MAX_DOWNLOADS);
+      if (isInstanceId(image)) setRecent(requested, baseFilesOf({ baseDirectory }, image).base, true, MAX_DOWNLOADS);
     },
     noteSnapshot() {
       hasSeenNova = true;
@@ -60,14 +60,14 @@ export function watchNovaUse(clock: Pick<Clock, 'wallMs'>, instancesPath: string
         await readdir(instancesPath);
       } catch (error) {
         // A missing directory is normal until Nova has been seen, because the gateway also runs on hosts without Nova.
-        return hasSeenNova || errorCode(error) !== 'ENOENT' ? [blindFinding(instancesPath, error)] : [];
+        return hasSeenNova || errorCode(error) !== 'ENOENT' ? [unreadableFinding(instancesPath, error)] : [];
       }
       try {
         const count = await countBypassed();
         return count === 0 ? [] : [bypassFinding(count)];
       } catch (error) {
         // `_base` does not exist until Nova's first download.
-        return errorCode(error) === 'ENOENT' ? [] : [blindFinding(baseDirectory, error)];
+        return errorCode(error) === 'ENOENT' ? [] : [unreadableFinding(baseDirectory, error)];
       }
     },
   };
@@ -86,7 +86,7 @@ function bypassFinding(count: number): Finding {
   };
 }
 
-function blindFinding(directory: string, error: unknown): Finding {
+function unreadableFinding(directory: string, error: unknown): Finding {
   return {
     check: 'nova',
     level: 'warning',

@@ -6,12 +6,12 @@
  * the data that was verified.
  */
 import { open, statfs, type FileHandle } from 'node:fs/promises';
-import type { Comparison, Comparisons } from '@quarry/runtime';
+import type { Verification, VerificationCache } from '@quarry/runtime';
 import { openClone, sharesAllBlocks } from '@quarry/runtime/linux';
 
 export interface BaseClone extends AsyncDisposable {
   readonly file: FileHandle;
-  readonly comparison: Comparison;
+  readonly verification: Verification;
   /**
    * Whether the base file still contains the same data as the clone. A result that arrives after disposal must not be
    * trusted.
@@ -33,7 +33,7 @@ export async function isOnXfs(path: string): Promise<boolean> {
  * rejects.
  */
 export async function cloneBase(
-  comparisons: Comparisons,
+  verifications: VerificationCache,
   { fd }: FileHandle,
   directory: string,
 ): Promise<BaseClone | undefined> {
@@ -43,18 +43,18 @@ export async function cloneBase(
     const base = files.use(await open(`/proc/self/fd/${fd}`));
     const file = files.use(await openClone(base, directory));
     if (!file) return undefined;
-    const comparison = comparisons.ofOwnFile(await file.stat({ bigint: true }));
+    const verification = verifications.ofOwnFile(await file.stat({ bigint: true }));
     const kept = files.move();
     return {
       file,
-      comparison,
+      verification,
       isEqual: async () =>
-        (await sharesAllBlocks(base, file)) && comparisons.holds(comparison, await file.stat({ bigint: true })),
+        (await sharesAllBlocks(base, file)) && verifications.holds(verification, await file.stat({ bigint: true })),
       isOrphan: async () => (await base.stat()).nlink === 0,
       [Symbol.asyncDispose]: () => kept.disposeAsync(),
     };
   } catch (error) {
-    comparisons.noteError(error);
+    verifications.noteError(error);
     return undefined; // fall back to the base file's own stamp
   }
 }

@@ -8,7 +8,7 @@ import { limits, type DigestRanges } from '@quarry/content';
 import type { Compute } from '@quarry/image';
 import { CLUSTER_BYTES } from '@quarry/qcow2';
 import { createSingleFlight, stampOf } from '@quarry/runtime';
-import type { Abortable, Clock, Comparisons, FileRange } from '@quarry/runtime';
+import type { Abortable, Clock, VerificationCache, FileRange } from '@quarry/runtime';
 import { cloneBase, isOnXfs } from './base-clone.ts';
 import { digestAt } from './compare-disks.ts';
 import { digestFile, type Pace } from './digest-file.ts';
@@ -44,10 +44,10 @@ export interface BaseDigests {
 interface BaseDigestsDeps {
   readonly clock: Clock;
   readonly compute: Pick<Compute, 'digestRanges'>;
-  readonly comparisons: Comparisons;
+  readonly verifications: VerificationCache;
 }
 
-const RENEWED_FROM_PART = 0.5;
+const RENEW_AT_FRACTION = 0.5;
 /** File timestamps lag behind the clock by up to one kernel tick. */
 const TICK_MS = 10;
 
@@ -55,35 +55,35 @@ const TICK_MS = 10;
  * Clones are created as unnamed files in `directory`, because this process is not allowed to create files in Nova's
  * directory.
  */
-export function createBaseDigests({ clock, compute, comparisons }: BaseDigestsDeps, directory: string): BaseDigests {
-  const known = createKnownBases(clock, comparisons);
+export function createBaseDigests({ clock, compute, verifications }: BaseDigestsDeps, directory: string): BaseDigests {
+  const known = createKnownBases(clock, verifications);
   const flights = createSingleFlight<FileDigests>();
   /** One entry for each `read` that is waiting for a scan. */
   const awaited = new Set<{ readonly stamp: string }>();
 
-  const makePass = async (path: string, options: Abortable & { readonly pace?: Pace }): Promise<FileDigests> => {
+  const scan = async (path: string, options: Abortable & { readonly pace?: Pace }): Promise<FileDigests> => {
     await using file = await openBase(path);
     const stats = await file.stat({ bigint: true });
-    const clone = await cloneBase(comparisons, file, directory);
+    const clone = await cloneBase(verifications, file, directory);
     // A clone cannot change during the scan, so it does not need the minimum ctime age that the base file itself needs.
-    const comparison = clone ? undefined : await comparisons.beforePass(file);
+    const verification = clone ? undefined : await verifications.beforeScan(file);
     const source = clone?.file ?? file;
     try {
       const found = { rawBytes: (await source.stat()).size, digests: await digestFile(compute, source, options) };
-      await known.remember(stats, { ...found, comparison, clone });
+      await known.remember(stats, { ...found, verification, clone });
       return found;
     } catch (error) {
-      comparisons.noteError(error);
+      verifications.noteError(error);
       await clone?.[Symbol.asyncDispose]();
       throw error;
     }
   };
   const canClone = async (path: string): Promise<boolean> => {
     await using file = await openBase(path);
-    await using clone = await cloneBase(comparisons, file, directory);
+    await using clone = await cloneBase(verifications, file, directory);
     return clone !== undefined;
   };
-  const look = async (path: string) => {
+  const inspect = async (path: string) => {
     await using file = await openBase(path);
     return { found: await known.recall(file.fd), stamp: stampOf(await file.stat({ bigint: true })) };
   };
@@ -91,22 +91,22 @@ export function createBaseDigests({ clock, compute, comparisons }: BaseDigestsDe
   return {
     recall: ({ fd }) => known.recall(fd),
     async read(path, options) {
-      const { found, stamp } = await look(path);
+      const { found, stamp } = await inspect(path);
       if (found) return found;
       const waiter = { stamp };
       awaited.add(waiter);
       return await flights
-        .run(stamp, (signal) => makePass(path, { signal }), options)
+        .run(stamp, (signal) => scan(path, { signal }), options)
         .finally(() => awaited.delete(waiter));
     },
     async readAhead(path, options) {
-      const { found, stamp } = await look(path);
-      if (found && found.usedPart < RENEWED_FROM_PART) return;
+      const { found, stamp } = await inspect(path);
+      if (found && found.usedFraction < RENEW_AT_FRACTION) return;
       if (!(await canClone(path))) return; // Nova's next touch would invalidate the scan
       const pace: Pace = async (...step) => {
         if (!awaited.values().some((waiter) => waiter.stamp === stamp)) await options.pace(...step);
       };
-      await flights.run(stamp, (signal) => makePass(path, { signal, pace }), options);
+      await flights.run(stamp, (signal) => scan(path, { signal, pace }), options);
     },
     async learn(path, beganWallMs, findDigests) {
       if (!(await isOnXfs(path))) return;
@@ -114,8 +114,8 @@ export function createBaseDigests({ clock, compute, comparisons }: BaseDigestsDe
       const stats = await file.stat({ bigint: true });
       if (Number(stats.birthtimeMs) < beganWallMs - TICK_MS) return;
       const found = await findDigests();
-      const clone = await cloneBase(comparisons, file, directory);
-      if (clone) await known.remember(stats, { ...found, comparison: undefined, clone });
+      const clone = await cloneBase(verifications, file, directory);
+      if (clone) await known.remember(stats, { ...found, verification: undefined, clone });
     },
     async digestRanges(ranges) {
       const [first] = ranges;

@@ -92,7 +92,7 @@ export function createBaseImages(deps: PreparerDeps): BaseImages {
 async function provide(deps: PreparerDeps, image: GlanceImage, options: FileOptions): Promise<BackingFile> {
   const { writer, clock } = deps;
   for (let hasAdded = false; ; ) {
-    const state = await writer.lookAtBaseImage({ image: image.ref, diskFormat: image.diskFormat }, options);
+    const state = await writer.inspectBaseImage({ image: image.ref, diskFormat: image.diskFormat }, options);
     if (state.kind === 'file') return await describeFile(deps, state.path);
     if (state.kind === 'lazy') return await describeLazyFile(deps, image, state.name, options);
     if (state.kind === 'locked') await clock.sleep(LOCKED_PAUSE_MS, options);

@@ -10,7 +10,7 @@ const MIN_HOLE_BYTES = 2 ** 20;
 /** Each block is divided among the worker threads. */
 const BLOCK_BYTES = 16 * 2 ** 20;
 /** With a second block in flight, the other threads do not sit idle while the slowest one finishes. */
-const BLOCKS_UNDER_WAY = 2;
+const BLOCKS_IN_FLIGHT = 2;
 
 /** Throttles a scan. Called with the size of each block, and the next block waits until the promise resolves. */
 export type Pace = (bytes: number, options: Abortable) => Promise<void>;
@@ -41,7 +41,7 @@ export async function digestFile(
     }
   };
   // Wait for all reads even if one fails, because the caller closes the file afterwards.
-  for (const result of await Promise.allSettled(Array.from({ length: BLOCKS_UNDER_WAY }, digestBlocks)))
+  for (const result of await Promise.allSettled(Array.from({ length: BLOCKS_IN_FLIGHT }, digestBlocks)))
     if (result.status === 'rejected') throw result.reason;
   if ((await file.stat()).size < size) throw new Error('the base file in _base was truncated while it was being read');
   return runs.sort((a, b) => a.first - b.first);

@@ -1,7 +1,7 @@
 import { join } from 'node:path';
 import type { PreparedDisks } from '@quarry/gateway';
 import { within, type Clock } from '@quarry/runtime';
-import { createNovaApi, NOVA_ANSWER_MS } from '../nova-api.ts';
+import { createNovaApi, NOVA_TIMEOUT_MS } from '../nova-api.ts';
 import { baseFilesOf } from '../writer/instance-files.ts';
 import { isPlacedFor } from '../writer/placed-bases.ts';
 import { isInstanceId } from './decide.ts';
@@ -27,7 +27,7 @@ export function createDiskGuard(clock: Clock, { instancesPath, novaUrl, caFile }
       const request = caller.headers['x-openstack-request-id'] ?? '';
       // A daemon that is not allowed to read Nova's files cannot have placed one.
       if (await isPlacedFor(baseFilesOf({ baseDirectory }, image.ref), request).catch(() => false)) return 'placed';
-      return await within(clock, NOVA_ANSWER_MS, signal, (options) =>
+      return await within(clock, NOVA_TIMEOUT_MS, signal, (options) =>
         refuseStaleDisk(image, instancesPath, nova && ((instance) => nova.show(instance, caller, options))),
       );
     },

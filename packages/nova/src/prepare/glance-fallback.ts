@@ -25,7 +25,7 @@ export interface GlanceFile {
    */
   readonly isShared?: boolean;
   /** Selects the chunks that are read from Glance only if a fetch explicitly requests them. */
-  readonly isSpared?: ChunkTest | undefined;
+  readonly isOnDemand?: ChunkTest | undefined;
 }
 
 /**
@@ -130,7 +130,7 @@ async function fillFromSeeder(
  * Wraps an origin so that it throws a non-retryable error after `MAX_FAILURES`. Otherwise a fetch would keep retrying
  * for as long as the errors are retryable.
  */
-function givingUp(origin: GlanceOrigin): GlanceOrigin {
+function withFailureLimit(origin: GlanceOrigin): GlanceOrigin {
   let failures = 0;
   return {
     ...origin,
@@ -155,7 +155,7 @@ function givingUp(origin: GlanceOrigin): GlanceOrigin {
 
 async function fillFile(
   deps: PreparerDeps,
-  { image, origin, isSpared }: GlanceFile,
+  { image, origin, isOnDemand }: GlanceFile,
   wants: readonly PackWant[],
   { onCounts, signal }: Abortable & Pick<FetchListener, 'onCounts'>,
 ): Promise<void> {
@@ -169,13 +169,13 @@ async function fillFile(
     );
 
   const isWanted = chunksInSets(new Map(wants.map(({ pack, chunks }) => [pack, chunks])));
-  const isRead: ChunkTest = (pack, chunk) => isWanted(pack, chunk) || !isSpared?.(pack, chunk);
+  const isRead: ChunkTest = (pack, chunk) => isWanted(pack, chunk) || !isOnDemand?.(pack, chunk);
   const ranges = selectRanges(manifest, isRead, findAbsentRanges(deps.cache, manifest));
   if (!(await deps.space.fitsOnDisk(bytesInRanges(ranges))))
     throw new ImageError('IMAGE_NO_SPACE', "this host has no space for the image's chunks. Free some space", {
       canRetry: true,
     });
-  const reader = limitedOrigin(givingUp(origin), deps.reads);
+  const reader = limitedOrigin(withFailureLimit(origin), deps.reads);
   const swarm = { ...deps.swarm, reportNoSource() {} };
   await using file = openImageFile({ ...deps, swarm }, found, { origin: { reader, image: originImageOf(image) } });
   // A store without range requests also sends the bytes between the chunks, and only the file's own progress counts

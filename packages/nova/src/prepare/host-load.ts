@@ -20,7 +20,7 @@ const MS_PER_OTHER_REQUEST = 1000;
 const MAX_ADDED_MS = 150_000;
 
 /** `baseTimeoutMs` is the timeout for a request that runs while the host has no others. */
-export function createHostLoad(aloneMs: number): HostLoad {
+export function createHostLoad(baseTimeoutMs: number): HostLoad {
   const running = new Set<{ peakOthers: number }>();
   return {
     enter() {
@@ -28,7 +28,7 @@ export function createHostLoad(aloneMs: number): HostLoad {
       running.add(request);
       for (const each of running) each.peakOthers = Math.max(each.peakOthers, running.size - 1);
       return {
-        timeoutMs: () => aloneMs + Math.min(MAX_ADDED_MS, request.peakOthers * MS_PER_OTHER_REQUEST),
+        timeoutMs: () => baseTimeoutMs + Math.min(MAX_ADDED_MS, request.peakOthers * MS_PER_OTHER_REQUEST),
         [Symbol.dispose]: () => void running.delete(request),
       };
     },

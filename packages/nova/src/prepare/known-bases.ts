@@ -1,11 +1,11 @@
 /**
  * Remembers the digests of base files for as long as the files are provably unchanged since they were scanned. See
- * `Comparisons` and `BaseClone`.
+ * `VerificationCache` and `BaseClone`.
  */
 import { fstat, type BigIntStats } from 'node:fs';
 import { open } from 'node:fs/promises';
 import { promisify } from 'node:util';
-import type { Clock, Comparison, Comparisons } from '@quarry/runtime';
+import type { Clock, Verification, VerificationCache } from '@quarry/runtime';
 import type { BaseClone } from './base-clone.ts';
 import type { DiskDigests } from './compare-disks.ts';
 
@@ -14,16 +14,16 @@ export interface FileDigests {
   readonly digests: DiskDigests;
 }
 
-/** Requires at least one of `comparison` and `clone` as proof that the file is unchanged. */
+/** Requires at least one of `verification` and `clone` as proof that the file is unchanged. */
 export interface KnownBase extends FileDigests {
-  /** The comparison of the base file itself, as opposed to that of its clone. */
-  comparison: Comparison | undefined;
+  /** The verification of the base file itself, as opposed to that of its clone. */
+  verification: Verification | undefined;
   readonly clone: BaseClone | undefined;
 }
 
 export interface KnownBases {
   /** Returns undefined if the open file must be scanned. Does not read any of the file's data. */
-  recall(fd: number): Promise<(FileDigests & { readonly usedPart: number }) | undefined>;
+  recall(fd: number): Promise<(FileDigests & { readonly usedFraction: number }) | undefined>;
   /** Takes ownership of the clone. */
   remember(stats: BigIntStats, base: KnownBase): Promise<void>;
   close(): Promise<void>;
@@ -36,14 +36,14 @@ const MAX_FILES = 128;
 /** After Nova deletes a base file, its clone holds on to the disk space for at most this long. */
 const SWEEP_MS = 10_000;
 
-export function createKnownBases(clock: Pick<Clock, 'after'>, comparisons: Comparisons): KnownBases {
+export function createKnownBases(clock: Pick<Clock, 'after'>, verifications: VerificationCache): KnownBases {
   /** Keyed by device and inode, with the most recently used file last. */
   const bases = new Map<string, KnownBase>();
   let cancelSweep: (() => void) | undefined;
   let isClosed = false;
 
-  const usedPartOf = ({ clone, comparison = clone?.comparison }: KnownBase): number =>
-    comparison ? comparisons.usedPart(comparison) : Infinity;
+  const usedFractionOf = ({ clone, verification = clone?.verification }: KnownBase): number =>
+    verification ? verifications.usedFraction(verification) : Infinity;
   const drop = async (key: string, base: KnownBase | undefined): Promise<undefined> => {
     if (bases.get(key) !== base || !bases.delete(key)) return;
     await Promise.allSettled([base?.clone?.[Symbol.asyncDispose]()]); // errors no longer matter here
@@ -52,7 +52,7 @@ export function createKnownBases(clock: Pick<Clock, 'after'>, comparisons: Compa
     cancelSweep = bases.size > 0 ? clock.after(SWEEP_MS, () => void sweep()) : undefined;
     for (const [key, base] of bases) {
       const isOrphan = await base.clone?.isOrphan().catch(() => true); // drop a file that cannot be checked
-      if (isOrphan || usedPartOf(base) >= 1) await drop(key, base);
+      if (isOrphan || usedFractionOf(base) >= 1) await drop(key, base);
     }
   };
   /**
@@ -61,13 +61,13 @@ export function createKnownBases(clock: Pick<Clock, 'after'>, comparisons: Compa
    */
   const isEqual = async (base: KnownBase, clone: BaseClone, fd: number): Promise<boolean> => {
     await using file = await open(`/proc/self/fd/${fd}`);
-    const stamp = (await comparisons.beforePass(file))?.stamp;
+    const stamp = (await verifications.beforeScan(file))?.stamp;
     if (!(await clone.isEqual())) return false;
-    base.comparison = stamp === undefined ? undefined : { ...clone.comparison, stamp };
+    base.verification = stamp === undefined ? undefined : { ...clone.verification, stamp };
     return true;
   };
   const onError = (error: unknown): false => {
-    comparisons.noteError(error);
+    verifications.noteError(error);
     return false;
   };
 
@@ -78,18 +78,18 @@ export function createKnownBases(clock: Pick<Clock, 'after'>, comparisons: Compa
       const base = bases.get(key);
       if (!base) return undefined;
       const isKnown =
-        comparisons.holds(base.comparison, stats) ||
+        verifications.holds(base.verification, stats) ||
         (base.clone && (await isEqual(base, base.clone, fd).catch(onError)));
       if (!isKnown || bases.get(key) !== base) return await drop(key, base);
       bases.delete(key);
       bases.set(key, base);
-      return { rawBytes: base.rawBytes, digests: base.digests, usedPart: usedPartOf(base) };
+      return { rawBytes: base.rawBytes, digests: base.digests, usedFraction: usedFractionOf(base) };
     },
     async remember(stats, base) {
       const key = keyOf(stats);
       const dropping = [drop(key, bases.get(key))];
       bases.set(key, base);
-      if (isClosed || usedPartOf(base) >= 1 || memoryOf([base]) > MAX_MEMORY_BYTES) dropping.push(drop(key, base));
+      if (isClosed || usedFractionOf(base) >= 1 || memoryOf([base]) > MAX_MEMORY_BYTES) dropping.push(drop(key, base));
       for (const [oldest, other] of bases)
         if (bases.size > MAX_FILES || memoryOf(bases.values()) > MAX_MEMORY_BYTES) dropping.push(drop(oldest, other));
       if (bases.size > 0) cancelSweep ??= clock.after(SWEEP_MS, () => void sweep());

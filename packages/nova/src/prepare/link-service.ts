@@ -16,7 +16,7 @@ export function createLinkService(writer: DiskWriter, logger: Logger): LinkServi
       // Nova may have failed to download the image again after the link was abandoned, in which case this file is the
       // only copy.
       if (await writer.addBase({ ...file, isLazy: false }, options)) return true;
-      if ((await writer.lookAtBaseImage({ image }, options)).kind === 'file') return true;
+      if ((await writer.inspectBaseImage({ image }, options)).kind === 'file') return true;
       throw new Error('Nova is still fetching the image itself');
     },
     abandonLink: ({ label: image, name: lazyName, isReplaceable }, options) =>

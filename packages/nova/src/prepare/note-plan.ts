@@ -53,8 +53,8 @@ export function withTrace(deps: PreparerDeps, image: GlanceImage, trace: PlanTra
     },
     writer: {
       ...writer,
-      lookAtDisks: (...args) => writer.lookAtDisks(...args).catch(onWriterError),
-      lookAtBase: (...args) => writer.lookAtBase(...args).catch(onWriterError),
+      inspectDisks: (...args) => writer.inspectDisks(...args).catch(onWriterError),
+      inspectBase: (...args) => writer.inspectBase(...args).catch(onWriterError),
     },
   };
 }
@@ -81,8 +81,8 @@ export async function notePlan(deps: DiagnosisDeps, notes: UnshelveNotes, plan: 
   const { image, request, beganMs, trace } = plan;
   const { nova } = deps;
   if (trace.hasDisk) return notes.set(image, { request, beganMs, slow: NOT_RUN });
-  const isBesideOther = trace.isSecondClient || trace.outlook?.isDownloading;
-  if (!nova || notes.hasBegun(image.ref, request) || (isBesideOther && notes.isOpen(image.ref))) return;
+  const isConcurrent = trace.isSecondClient || trace.inspection?.isDownloading;
+  if (!nova || notes.hasBegun(image.ref, request) || (isConcurrent && notes.isOpen(image.ref))) return;
   notes.set(image, { request, slow: await diagnosePlan({ ...deps, nova }, plan) });
 }
 
@@ -93,21 +93,25 @@ async function diagnosePlan(
 ): Promise<SlowUnshelve | undefined> {
   const { nova, writer, settings } = deps;
   const { instance: id } = downloadOf(image);
-  if (trace.outlook?.stage === 'cached' || trace.outlook?.stage === 'placed') return undefined;
+  if (trace.inspection?.stage === 'cached' || trace.inspection?.stage === 'placed') return undefined;
   if (!hasShelvedName(image) && !trace.disks?.isSpawning) return undefined;
   if (id === undefined)
     return slowBecause('snapshot', "the snapshot's instance_uuid property does not identify an instance");
-  const answer = await readAnswer(nova, trace.shown ?? novaStep((options) => nova.show(id, caller, options)), novaStep);
-  const needsStatus = trace.writerError === undefined && (!answer.instance || isUnshelving(answer.instance));
-  const asking = needsStatus ? step((options) => writer.status(options)) : undefined;
-  const status = await asking?.catch(() => undefined); // fall back to the plan's own error
+  const response = await readNovaResponse(
+    nova,
+    trace.shown ?? novaStep((options) => nova.show(id, caller, options)),
+    novaStep,
+  );
+  const needsStatus = trace.writerError === undefined && (!response.instance || isUnshelving(response.instance));
+  const querying = needsStatus ? step((options) => writer.status(options)) : undefined;
+  const status = await querying?.catch(() => undefined); // fall back to the plan's own error
   const baseDirectory = join(settings.instancesPath, '_base');
-  const isDiskNew = await isBegunLately(deps, id, answer.instance);
-  const slow = decideCause({ ...trace, ...answer, image, baseDirectory, status, isDiskNew });
+  const isDiskNew = await isCreatedByCurrentAction(deps, id, response.instance);
+  const slow = decideCause({ ...trace, ...response, image, baseDirectory, status, isDiskNew });
   return slow?.warns && status ? { ...slow, setup: describeSetup(nova, status) } : slow;
 }
 
-async function readAnswer(
+async function readNovaResponse(
   nova: Pick<NovaApi, 'check' | 'url'>,
   shown: Promise<NovaInstance | undefined>,
   step: TimedStep,
@@ -119,9 +123,9 @@ async function readAnswer(
     await step((options) => nova.check(options));
     return {};
   } catch (error) {
-    const lacksUrl = error instanceof SyntaxError || isTimeout(error);
+    const omitsUrl = error instanceof SyntaxError || isTimeout(error);
     const message = `no response from Nova at ${nova.url} (${messageOf(error)})`;
-    return { novaError: lacksUrl ? new Error(message, { cause: error }) : error };
+    return { novaError: omitsUrl ? new Error(message, { cause: error }) : error };
   }
 }
 
@@ -129,7 +133,7 @@ async function readAnswer(
  * Whether Nova started creating the disk during its current action. Nova saves the `spawning` state first and writes
  * `disk.info` afterwards.
  */
-async function isBegunLately(
+async function isCreatedByCurrentAction(
   { settings, clock }: DiagnosisDeps,
   id: string,
   instance: NovaInstance | undefined,

@@ -3,7 +3,7 @@
  * the base image.
  */
 import { receivedOf } from '@quarry/content';
-import { fillFromCopy, openImageFile, type ImageFile } from '@quarry/download';
+import { fillFromLocalFile, openImageFile, type ImageFile } from '@quarry/download';
 import type { RunningDownload, SlowUnshelve } from '@quarry/download/records';
 import { bytesInRanges, chunksInImage, dataBytesOf, findAbsentRanges } from '@quarry/image';
 import type { ImageRange } from '@quarry/image';
@@ -93,7 +93,7 @@ async function fetchAndPlace(
     const { unchanged, base } = changes;
     const copy = backing?.path;
     const isSpared = copy === undefined ? base && chunksInImage(base.manifest) : chunksInImage(manifest, unchanged);
-    await using fallback = openGlanceFallback(deps, { image, origin, isSpared }, { signal });
+    await using fallback = openGlanceFallback(deps, { image, origin, isOnDemand: isSpared }, { signal });
     download.follow(fallback);
     let isCloned = false;
     const placeAndNote: Place = (file, disk) => place(file, disk, () => (isCloned = true));
@@ -214,5 +214,5 @@ async function takeFromCopy(
 ): Promise<void> {
   if (copy === undefined) return;
   await using opened = await openBase(copy);
-  await fillFromCopy(deps, file, { fd: opened.fd, ranges }, options);
+  await fillFromLocalFile(deps, file, { fd: opened.fd, ranges }, options);
 }

@@ -3,7 +3,7 @@ import { findRawImage, findManifest, findRawImageWhenSigned, type FoundManifest 
 import type { GlanceImage, PreparedDisks } from '@quarry/gateway';
 import type { Abortable } from '@quarry/runtime';
 import { tokensIn } from '../nova-api.ts';
-import type { BaseOutlook, DiskOutlook } from '../writer/disk-writer.ts';
+import type { BaseInspection, DiskInspection } from '../writer/disk-writer.ts';
 import { ObstacleError, slowBecause, slowBySeeder } from '../slow/causes.ts';
 import { maxDiskBytesOf } from '../unshelve-obstacle.ts';
 import { downloadOf, findObstacle, isStale } from './decide.ts';
@@ -35,11 +35,11 @@ export async function clearStaleDisks(
   image: GlanceImage,
   { caller }: Requester,
   { step, novaStep }: TimedSteps,
-): Promise<DiskOutlook> {
+): Promise<DiskInspection> {
   const download = downloadOf(image);
-  const look = (): Promise<DiskOutlook> => step((options) => writer.lookAtDisks(download, options));
-  const outlook = await look();
-  const clearing = outlook.suspects.map(async (instance) => {
+  const inspect = (): Promise<DiskInspection> => step((options) => writer.inspectDisks(download, options));
+  const inspection = await inspect();
+  const clearing = inspection.suspects.map(async (instance) => {
     const isNamed = instance === download.instance;
     // Without confirmation from Nova, only the disk of the instance that the snapshot refers to is treated as a risk.
     // Failed queries about other instances are ignored.
@@ -57,7 +57,7 @@ export async function clearStaleDisks(
     logger.warn('moved aside a stale disk left by a failed unshelve', { audit: true, instance });
     return true;
   });
-  return (await Promise.all(clearing)).includes(true) ? await look() : outlook;
+  return (await Promise.all(clearing)).includes(true) ? await inspect() : inspection;
 }
 
 /**
@@ -68,7 +68,7 @@ export async function clearStaleDisks(
 export async function planDisk(
   deps: PreparerDeps,
   image: GlanceImage,
-  { caller, client, findAllowed, host }: Requester & Pick<BaseOutlook, 'host'>,
+  { caller, client, findAllowed, host }: Requester & Pick<BaseInspection, 'host'>,
   { signal, novaStep }: Abortable & Pick<TimedSteps, 'novaStep'>,
 ): Promise<DiskPlan> {
   const { instance = '', baseImage: named } = downloadOf(image);

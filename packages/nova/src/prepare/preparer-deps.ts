@@ -26,7 +26,7 @@ export type PreparerDeps = ImageFileDeps &
     readonly nova: NovaApi | undefined;
     readonly lazyFiles: Pick<LazyFiles, 'open'>;
     /** Whether an operator has prefetched or pinned the image on this host, but not this raw image of it. */
-    readonly isBroughtWithoutRawImage: (image: ImageRef, rawImage: Manifest) => Promise<boolean>;
+    readonly isPrefetchedWithoutRawImage: (image: ImageRef, rawImage: Manifest) => Promise<boolean>;
     readonly observer: PreparerObserver;
     readonly settings: PreparerSettings;
     /** The rate limit for reads from Glance, in bytes per second. Unlimited by default. */

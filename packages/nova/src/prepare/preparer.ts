@@ -6,7 +6,7 @@ import type { GlanceImage, Preparation, PreparedDisks } from '@quarry/gateway';
 import { setRecent, type Abortable } from '@quarry/runtime';
 import { tokensIn } from '../nova-api.ts';
 import { refusedBySetting } from '../writer/disk-writer.ts';
-import type { BaseFile, BaseOutlook, NewDisk, Unconfirmed } from '../writer/disk-writer.ts';
+import type { BaseFile, BaseInspection, NewDisk, Unconfirmed } from '../writer/disk-writer.ts';
 import { createRecentFailures } from '../recent-failures.ts';
 import { slowByError, slowByUnconfirmed } from '../slow/causes.ts';
 import type { PlanTrace } from '../slow/decide-cause.ts';
@@ -29,7 +29,7 @@ interface Plan {
   readonly rawImage: FoundManifest;
   readonly lazyObstacle: string | undefined;
   /** Undefined if only the base file is prepared. */
-  readonly disk?: DiskPlan & Pick<BaseOutlook, 'guestObstacle'>;
+  readonly disk?: DiskPlan & Pick<BaseInspection, 'guestObstacle'>;
 }
 
 interface Client {
@@ -102,7 +102,7 @@ function createPlanner(deps: PreparerDeps, load: HostLoad, declines: Declines, n
     return await runPreparation(deps, options, {
       async place(placing) {
         const tokens = disk && tokensIn(options.caller.headers);
-        const onDrawback = (cause: SlowUnshelve): void => notes.noteDrawback(image.ref, cause);
+        const onDrawback = (cause: SlowUnshelve): void => notes.noteDegradation(image.ref, cause);
         let unconfirmed: Unconfirmed | undefined;
         const place = async (file: BaseFile, newDisk?: NewDisk, onCloned?: () => void): Promise<void> => {
           using _alone = options.excludeOthers();
@@ -140,9 +140,9 @@ function createPlanner(deps: PreparerDeps, load: HostLoad, declines: Declines, n
     const traced = withTrace(deps, image, trace);
     const { instance } = downloadOf(image);
     const outlook = await step((options) =>
-      traced.writer.lookAtBase({ image: ref, request, diskFormat, instance }, options),
+      traced.writer.inspectBase({ image: ref, request, diskFormat, instance }, options),
     );
-    trace.outlook = outlook;
+    trace.inspection = outlook;
     if (outlook.stage === 'placed') return 'placed';
     if (outlook.stage === 'cached') return undefined;
     const client = clients.get(ref);
@@ -219,19 +219,19 @@ async function lookAtDisks(
 }
 
 /** Plans a base file without a disk, or rejects with the reason why that is not possible. */
-async function planBase(deps: PreparerDeps, image: GlanceImage, outlook: BaseOutlook, options: Abortable) {
+async function planBase(deps: PreparerDeps, image: GlanceImage, outlook: BaseInspection, options: Abortable) {
   const obstacle = outlook.mayBeKernel ? 'Nova may use the image as a kernel or a ramdisk' : findBaseObstacle(image);
   if (obstacle !== undefined) throw new Error(obstacle);
   const rawImage = await searchInTime(deps, () => findRawImage(deps, image, { searchMs: 0, ...options }));
   if (!rawImage) throw new Error('no seeder has created the raw image');
-  if (await deps.isBroughtWithoutRawImage(image.ref, rawImage.manifest))
+  if (await deps.isPrefetchedWithoutRawImage(image.ref, rawImage.manifest))
     throw new Error('the image is prefetched or pinned on this host, but its raw image is not');
   // Do not use a lazy file: if this is an unshelve, Nova's rebase immediately reads the entire file.
   if (outlook.isInstanceHere) return { rawImage, lazyObstacle: 'the image is a snapshot of an instance on this host' };
   return { rawImage, lazyObstacle: outlook.guestObstacle ?? outlook.lazyObstacle };
 }
 
-function findHostObstacle({ settings }: PreparerDeps, outlook: BaseOutlook): Error | undefined {
+function findHostObstacle({ settings }: PreparerDeps, outlook: BaseInspection): Error | undefined {
   const { baseDirectory, obstacle, isSettingObstacle } = outlook;
   const expected = join(settings.instancesPath, '_base');
   if (resolve(baseDirectory) !== expected)

@@ -1,6 +1,6 @@
 import type { Preparation } from '@quarry/gateway';
 import { within, type Abortable, type Clock } from '@quarry/runtime';
-import { NOVA_ANSWER_MS } from '../nova-api.ts';
+import { NOVA_TIMEOUT_MS } from '../nova-api.ts';
 import type { PreparerDeps } from './preparer-deps.ts';
 
 export type RunOptions = Parameters<Preparation['run']>[0];
@@ -19,7 +19,7 @@ export interface TimedSteps {
 export function createTimedSteps(clock: Clock, timeoutMs: () => number, { signal }: Abortable): TimedSteps {
   return {
     step: (work) => within(clock, timeoutMs, signal, work),
-    novaStep: (work) => within(clock, () => Math.max(NOVA_ANSWER_MS, timeoutMs()), signal, work),
+    novaStep: (work) => within(clock, () => Math.max(NOVA_TIMEOUT_MS, timeoutMs()), signal, work),
   };
 }
 
@@ -28,7 +28,7 @@ const MIN_STEP_MS = 10_000;
 /** The gateway's stall timeout, as a multiple of the step timeout. */
 export const STEPS_PER_STALL = 3;
 /** A cluster search that takes this long is assumed to have hit one of its internal timeouts. */
-const LATE_SEARCH_MS = 5000;
+const SLOW_SEARCH_MS = 5000;
 
 type RunDeps = Pick<PreparerDeps, 'clock' | 'cacheLoss' | 'planMs'>;
 
@@ -43,14 +43,18 @@ interface Work {
  * Runs `work` according to the contract of `Preparation.run`. There is no overall timeout: fetches and calls to the
  * disk writer detect their own stalls, and this function aborts the work if the cache stays unavailable.
  */
-export async function runPreparation(deps: RunDeps, { beginAnswer, signal }: RunOptions, work: Work): Promise<boolean> {
+export async function runPreparation(
+  deps: RunDeps,
+  { beginResponse, signal }: RunOptions,
+  work: Work,
+): Promise<boolean> {
   const stalled = new AbortController();
   const stopWatching = watchCache(deps, (reason) => stalled.abort(reason));
   let hasBegun = false;
   const onBuilt = (): void => {
     hasBegun = true;
     stopWatching();
-    beginAnswer();
+    beginResponse();
   };
   try {
     await work.place({ onBuilt, signal: AbortSignal.any([signal, stalled.signal]) });
@@ -98,6 +102,6 @@ export async function searchInTime<T>(
   for (;;) {
     const beganMs = clock.now();
     const found = await search();
-    if (found !== undefined || clock.now() - beganMs < LATE_SEARCH_MS || clock.now() > lastMs) return found;
+    if (found !== undefined || clock.now() - beganMs < SLOW_SEARCH_MS || clock.now() > lastMs) return found;
   }
 }

@@ -8,14 +8,14 @@ import type { SlowUnshelve } from '@quarry/download/records';
 import type { GlanceImage } from '@quarry/gateway';
 import { messageOf } from '@quarry/runtime';
 import type { NovaInstance } from '../nova-api.ts';
-import type { BaseOutlook, DiskOutlook, WriterStatus } from '../writer/disk-writer.ts';
+import type { BaseInspection, DiskInspection, WriterStatus } from '../writer/disk-writer.ts';
 import { isElsewhere, isUnshelving } from '../unshelve-obstacle.ts';
 import { slowBecause, slowByError, slowByNovaError } from './causes.ts';
 
 /** The facts gathered during a plan. */
 export interface PlanTrace {
-  disks?: DiskOutlook | undefined;
-  outlook?: BaseOutlook;
+  disks?: DiskInspection | undefined;
+  inspection?: BaseInspection;
   /** Nova's response about the instance that the snapshot refers to. */
   shown?: Promise<NovaInstance | undefined>;
   writerError?: unknown;
@@ -74,12 +74,12 @@ function findApiCause({ novaError, disks }: CauseFacts): SlowUnshelve {
 }
 
 function findInstanceCause(facts: CauseFacts, instance: NovaInstance): SlowUnshelve | undefined {
-  const { disks, outlook, baseDirectory, isDiskNew, error } = facts;
-  if (!disks || !outlook) return slowByError(error);
-  const isLocked = outlook.stage === 'locked';
-  if (isElsewhere(instance, outlook.host)) {
+  const { disks, inspection, baseDirectory, isDiskNew, error } = facts;
+  if (!disks || !inspection) return slowByError(error);
+  const isLocked = inspection.stage === 'locked';
+  if (isElsewhere(instance, inspection.host)) {
     if (!disks.isSpawning) return undefined;
-    const reason = `Nova is unshelving the instance on a host whose name is not "${outlook.host}"`;
+    const reason = `Nova is unshelving the instance on a host whose name is not "${inspection.host}"`;
     return slowBecause('host-name', reason, isDiskNew ? 'at-once' : undefined);
   }
   if (!disks.isSpawning && isLocked) return slowByError(disks.obstacle);

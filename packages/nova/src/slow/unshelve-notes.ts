@@ -34,7 +34,7 @@ export interface UnshelveNotes {
    * Records that the preparation of this snapshot continues in a degraded form: the disk is flat, or Nova has to create
    * it.
    */
-  noteDrawback(snapshot: string, slow: SlowUnshelve): void;
+  noteDegradation(snapshot: string, slow: SlowUnshelve): void;
   /** Whether this request has already started its download. Nova reads the metadata again after the download. */
   hasBegun(image: string, request: string | undefined): boolean;
   /** Whether a cause is recorded for this image and its download has not finished yet. */
@@ -46,7 +46,7 @@ export interface UnshelveNotes {
 interface Note extends Required<Outcome> {
   readonly snapshot: Snapshot;
   slow: SlowUnshelve | undefined;
-  drawback?: SlowUnshelve;
+  degradation?: SlowUnshelve;
   stage: 'planned' | 'begun' | 'ended';
 }
 
@@ -83,9 +83,9 @@ export function createUnshelveNotes(clock: Pick<Clock, 'now'>): UnshelveNotes {
       if (note?.stage === 'planned') note.stage = 'begun';
     },
     noteStoreRead: (image) => setRecent(storeReadTimes, image, clock.now(), MAX_IMAGES),
-    noteDrawback(snapshot, slow) {
+    noteDegradation(snapshot, slow) {
       const note = notes.get(snapshot);
-      if (note) note.drawback = { ...slow, reason: slow.reason.slice(0, MAX_REASON_LENGTH) };
+      if (note) note.degradation = { ...slow, reason: slow.reason.slice(0, MAX_REASON_LENGTH) };
     },
     hasBegun(image, request) {
       const note = notes.get(image);
@@ -105,7 +105,9 @@ export function createUnshelveNotes(clock: Pick<Clock, 'now'>): UnshelveNotes {
         const reason = explainPrepared(note, record);
         const notReady = reason === undefined ? undefined : slowBecause('not-ready', reason);
         // A deleted base image needs no action, so that cause must not hide a read from the Glance store.
-        return note.drawback?.cause === 'base-image' ? (notReady ?? note.drawback) : (note.drawback ?? notReady);
+        return note.degradation?.cause === 'base-image'
+          ? (notReady ?? note.degradation)
+          : (note.degradation ?? notReady);
       }
       const { slow, snapshot } = note;
       const dedupScope = snapshot.dedupScope === publicScope ? undefined : snapshot.dedupScope;

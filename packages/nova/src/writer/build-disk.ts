@@ -8,7 +8,7 @@
  */
 import { join, relative } from 'node:path';
 import { isCodedError, messageOf, within, type AbortOptions, type Clock, type Logger } from '@quarry/runtime';
-import { NOVA_ANSWER_MS, type NovaApi, type NovaInstance } from '../nova-api.ts';
+import { NOVA_TIMEOUT_MS, type NovaApi, type NovaInstance } from '../nova-api.ts';
 import { isNovaBusy } from '../nova-error.ts';
 import { findUnshelveObstacle, maxDiskBytesOf } from '../unshelve-obstacle.ts';
 import { baseFilesOf, exists, instanceFilesOf, readDiskInfo, type NovaPaths } from './instance-files.ts';
@@ -70,7 +70,7 @@ async function confirmUnshelve(
 ): Promise<Unconfirmed | undefined> {
   let details: NovaInstance | undefined;
   try {
-    details = await within(clock, NOVA_ANSWER_MS, signal, (timed) => api.show(instance, { headers: tokens }, timed));
+    details = await within(clock, NOVA_TIMEOUT_MS, signal, (timed) => api.show(instance, { headers: tokens }, timed));
   } catch (error) {
     signal?.throwIfAborted();
     logger.warn('cannot query the Nova API, so Nova creates the disk itself', { instance, image, error });

@@ -34,7 +34,7 @@ async function findSignature(path: string): Promise<string | undefined> {
 }
 
 async function probe(path: string, { signal }: AbortOptions): Promise<string> {
-  const words = ['info', '--force-share', '--output=json', path];
-  const { stdout } = await promisify(execFile)('qemu-img', words, { signal, timeout: PROBE_MS });
+  const args = ['info', '--force-share', '--output=json', path];
+  const { stdout } = await promisify(execFile)('qemu-img', args, { signal, timeout: PROBE_MS });
   return (JSON.parse(stdout) as { readonly format: string }).format;
 }

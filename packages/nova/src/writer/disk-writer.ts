@@ -13,14 +13,14 @@ import type { Tokens } from '../nova-api.ts';
  */
 export interface DiskWriter {
   /** Reports the state of the instance directories before a download. */
-  lookAtDisks(download: Download, abortOptions?: AbortOptions): Promise<DiskOutlook>;
+  inspectDisks(download: Download, abortOptions?: AbortOptions): Promise<DiskInspection>;
   /**
    * Renames a stale disk left by an earlier unshelve, so that Nova creates a new one. The disk writer queries the Nova
    * API with these tokens, and refuses unless the instance is offloaded and Nova has not started creating its disk.
    */
   setAside(instance: string, tokens: Tokens, abortOptions?: AbortOptions): Promise<void>;
   /** Reports the state of an image's base file. */
-  lookAtBase(download: BaseDownload, abortOptions?: AbortOptions): Promise<BaseOutlook>;
+  inspectBase(download: BaseDownload, abortOptions?: AbortOptions): Promise<BaseInspection>;
   /**
    * Replaces Nova's download with a base file. For an unshelve, also places the disk in the instance's directory. Both
    * are synced by the time this resolves.
@@ -30,7 +30,7 @@ export interface DiskWriter {
    */
   place(placement: Placement, options?: PlaceOptions): Promise<Unconfirmed | undefined>;
   /** Reports whether an image's base file can serve as a disk's backing file. Refuses if it never can. */
-  lookAtBaseImage(
+  inspectBaseImage(
     baseImage: Pick<BaseDownload, 'image' | 'diskFormat'>,
     options?: AbortOptions,
   ): Promise<BaseImageState>;
@@ -80,7 +80,7 @@ export interface BaseDownload {
   readonly diskFormat?: string | undefined;
 }
 
-export interface BaseOutlook {
+export interface BaseInspection {
   /**
    * - `cached`: Nova already has the file.
    * - `placed`: this request's download was replaced, and Nova has not accepted the replacement yet.
@@ -174,7 +174,7 @@ export interface Download {
   readonly instance?: string | undefined;
 }
 
-export interface DiskOutlook {
+export interface DiskInspection {
   /** Whether the instance has a `disk.info` but no `disk`. A failed download leaves the same state. */
   readonly isSpawning: boolean;
   /** Why a disk cannot be prepared, as a clause without a final period. Undefined if it can. */

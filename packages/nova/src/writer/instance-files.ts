@@ -170,8 +170,8 @@ export async function findInstancesOn(
   for (const name of (await readdir(instancesPath).catch(ignoreMissing)) ?? []) {
     const [, instance] = INSTANCE_DIRECTORY.exec(name) ?? [];
     if (instance === undefined) continue;
-    const answers = await Promise.all(['disk', 'disk.rescue'].map((disk) => isOnBase(join(instancesPath, name, disk))));
-    if (answers.includes(true)) found.add(instance);
+    const matches = await Promise.all(['disk', 'disk.rescue'].map((disk) => isOnBase(join(instancesPath, name, disk))));
+    if (matches.includes(true)) found.add(instance);
   }
   return [...found];
 }

@@ -21,14 +21,14 @@ export async function mayFetchKernel(nova: NovaPaths, clock: Clock): Promise<boo
 }
 
 async function hasEmptyInstance(nova: NovaPaths, clock: Clock): Promise<boolean> {
-  const looking = (await listInstances(nova)).map(async (instance) => {
+  const checks = (await listInstances(nova)).map(async (instance) => {
     const files = instanceFilesOf(nova, instance);
     if ((await readdir(files.directory)).some((name) => name !== 'kernel' && name !== 'disk.info')) return false;
     const isFresh = (await lstat(files.directory)).mtimeMs > clock.wallMs() - SPAWN_MS;
     return isFresh && (await readDiskInfo(files)) === undefined;
   });
   // Ignore errors, because Nova may delete an instance during the check.
-  return (await Promise.all(looking.map((found) => found.catch(() => false)))).includes(true);
+  return (await Promise.all(checks.map((found) => found.catch(() => false)))).includes(true);
 }
 
 /**

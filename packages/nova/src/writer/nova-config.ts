@@ -171,7 +171,10 @@ export async function findNetworkFileSystem(path: string): Promise<string | unde
  * Returns a clause that explains why the instances' file system cannot hold Quarry's files, or undefined if it can.
  * Rejects with file system errors.
  */
-export async function findUnfitFileSystem({ instancesPath, baseDirectory }: NovaPaths): Promise<string | undefined> {
+export async function findUnsupportedFileSystem({
+  instancesPath,
+  baseDirectory,
+}: NovaPaths): Promise<string | undefined> {
   const network = await findNetworkFileSystem(instancesPath);
   if (network !== undefined) return `${instancesPath} is on ${network}`;
   // A daemon that runs as Nova's user needs no ACL, so a directory that is already set up is sufficient.
@@ -182,8 +185,8 @@ export async function findUnfitFileSystem({ instancesPath, baseDirectory }: Nova
 async function findDirectoryProblems({ instancesPath, baseDirectory }: NovaConfig): Promise<readonly HostProblem[]> {
   const problem = (message: string, advice: string): readonly HostProblem[] => [{ message, advice }];
   try {
-    const unfit = await findUnfitFileSystem({ instancesPath, baseDirectory });
-    if (unfit !== undefined) return [permanent(unfit)];
+    const unsupported = await findUnsupportedFileSystem({ instancesPath, baseDirectory });
+    if (unsupported !== undefined) return [permanent(unsupported)];
     const { uid } = await stat(instancesPath);
     const ownUid = process.getuid?.();
     if (uid !== ownUid)

@@ -19,7 +19,14 @@ import { findAdditionObstacle, findDiskObstacle, findDownloadObstacle, placeDown
 import type { PlaceDeps } from './place-download.ts';
 import { createPlacedBases } from './placed-bases.ts';
 import { LIMITED_VMDK, refused, refusedBySetting } from './disk-writer.ts';
-import type { BaseDownload, BaseOutlook, DiskOutlook, Download, BaseImageState, DiskWriter } from './disk-writer.ts';
+import type {
+  BaseDownload,
+  BaseInspection,
+  DiskInspection,
+  Download,
+  BaseImageState,
+  DiskWriter,
+} from './disk-writer.ts';
 import { followNova } from './running-nova.ts';
 import { setAside } from './set-aside.ts';
 import { createUnusedDisks } from './unused-disks.ts';
@@ -67,12 +74,12 @@ export function openDiskWriter(nova: NovaConfig, { api, ...base }: WriterDeps): 
   const busy = new Set<string>();
 
   return {
-    lookAtDisks: (download) => lookAtDisks(deps, download),
+    inspectDisks: (download) => inspectDisks(deps, download),
 
     setAside: (instance, tokens, options = {}) =>
       lock(instance, () => setAside({ nova, api }, { instance, tokens }, options), options),
 
-    lookAtBase: (download) => lookAtBase(deps, download, busy),
+    inspectBase: (download) => inspectBase(deps, download, busy),
 
     async place(placement, options = {}) {
       const ids = placement.disk ? [placement.image, placement.disk.instance] : [placement.image];
@@ -85,7 +92,7 @@ export function openDiskWriter(nova: NovaConfig, { api, ...base }: WriterDeps): 
       }
     },
 
-    lookAtBaseImage: (baseImage, options = {}) => lookAtBaseImage(deps, baseImage, options),
+    inspectBaseImage: (baseImage, options = {}) => inspectBaseImage(deps, baseImage, options),
     addBase: (file, options = {}) => lock(file.image, () => addBase(nova, clock, file, options), options),
     replaceLink: (link, options) => lock(link.image, () => replaceLink(nova, clock, link), options),
     checkLink: (link, options) => lock(link.image, () => checkLink(nova, clock, link), options),
@@ -120,7 +127,7 @@ export function openDiskWriter(nova: NovaConfig, { api, ...base }: WriterDeps): 
   };
 }
 
-async function lookAtDisks({ nova, unused }: PlaceDeps, { snapshot, instance }: Download): Promise<DiskOutlook> {
+async function inspectDisks({ nova, unused }: PlaceDeps, { snapshot, instance }: Download): Promise<DiskInspection> {
   // Nova does not download an image that is already in `_base`.
   if (await exists(baseFilesOf(nova, snapshot).base)) return { isSpawning: false, suspects: [] };
   const suspects: string[] = [];
@@ -132,7 +139,11 @@ async function lookAtDisks({ nova, unused }: PlaceDeps, { snapshot, instance }: 
   return { isSpawning, obstacle: await findDiskObstacle(nova, instance), suspects };
 }
 
-async function lookAtBase(deps: PlaceDeps, download: BaseDownload, busy: ReadonlySet<string>): Promise<BaseOutlook> {
+async function inspectBase(
+  deps: PlaceDeps,
+  download: BaseDownload,
+  busy: ReadonlySet<string>,
+): Promise<BaseInspection> {
   const { nova, running, clock, placed } = deps;
   const { image, request, instance, diskFormat } = download;
   const known = { baseDirectory: nova.baseDirectory, host: running.config().host };
@@ -162,7 +173,7 @@ async function lookAtBase(deps: PlaceDeps, download: BaseDownload, busy: Readonl
   };
 }
 
-async function lookAtBaseImage(
+async function inspectBaseImage(
   deps: PlaceDeps,
   { image, diskFormat }: Pick<BaseDownload, 'image' | 'diskFormat'>,
   options: AbortOptions,

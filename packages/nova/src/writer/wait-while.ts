@@ -1,7 +1,7 @@
 import type { AbortOptions, Clock } from '@quarry/runtime';
 
 /** Each pause lasts this fraction of the time waited so far. */
-const PAUSE_PART = 1 / 4;
+const PAUSE_FRACTION = 1 / 4;
 const MAX_PAUSE_MS = 1000;
 
 interface WaitOptions extends AbortOptions {
@@ -24,7 +24,7 @@ export async function waitWhile(
   while (await isPending()) {
     const waitedMs = clock.now() - beganAtMs;
     if (waitedMs >= timeoutMs) return false;
-    await clock.sleep(Math.max(minPauseMs, Math.min(MAX_PAUSE_MS, PAUSE_PART * waitedMs)), { signal });
+    await clock.sleep(Math.max(minPauseMs, Math.min(MAX_PAUSE_MS, PAUSE_FRACTION * waitedMs)), { signal });
   }
   return true;
 }

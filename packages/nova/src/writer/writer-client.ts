@@ -44,21 +44,21 @@ export function createWriterClient(settings: { readonly socketPath: string; read
     const head = { path: `${path}?${query.toString()}`, headers: { connection: 'keep-alive' } };
     let unreadable: { readonly error: unknown } | undefined;
     const exchange = async (request: ClientRequest, ending: Abortable): Promise<Result> => {
-      const turns = createTurns(ending);
-      send(request, body(turns.take), ending).catch((error: unknown) => {
+      const credits = createCredits(ending);
+      send(request, body(credits.take), ending).catch((error: unknown) => {
         if (!ending.signal.aborted) unreadable = { error };
         request.destroy();
       });
-      return await answerOf<Result>(request, { [BUILT]: onBuilt, [CLONED]: onCloned, [NEXT]: turns.give });
+      return await readResponse<Result>(request, { [BUILT]: onBuilt, [CLONED]: onCloned, [NEXT]: credits.give });
     };
     return await withRequest(connection, head, exchange, { signal }).catch((error: unknown) => {
       throw unreadable && !signal?.aborted ? unreadable.error : error;
     });
   };
   return {
-    lookAtDisks: (download, abortOptions) => call('/look-at-disks', { ...download }, abortOptions),
+    inspectDisks: (download, abortOptions) => call('/look-at-disks', { ...download }, abortOptions),
     setAside: (instance, tokens, abortOptions) => call('/set-aside', { ...tokens, instance }, abortOptions),
-    lookAtBase: (download, abortOptions) => call('/look-at-base', { ...download }, abortOptions),
+    inspectBase: (download, abortOptions) => call('/look-at-base', { ...download }, abortOptions),
     async place({ disk, tokens, ...placement }, options = {}) {
       if (!disk) return await call('/place', placement, options);
       const { data, zeroed, instance, baseImage } = disk;
@@ -68,7 +68,7 @@ export function createWriterClient(settings: { readonly socketPath: string; read
         bodyOf(disk, channel, next),
       );
     },
-    lookAtBaseImage: (baseImage, abortOptions) => call('/look-at-base-image', baseImage, abortOptions),
+    inspectBaseImage: (baseImage, abortOptions) => call('/look-at-base-image', baseImage, abortOptions),
     addBase: (file, abortOptions) => call('/add-base', { ...file }, abortOptions),
     replaceLink: (replacement, abortOptions) => call('/replace-link', { ...replacement }, abortOptions),
     checkLink: (link, abortOptions) => call('/check-link', { ...link }, abortOptions),
@@ -178,7 +178,7 @@ async function* bodyOf(disk: NewDisk, channel: Channel, next: () => Promise<void
 }
 
 /** Counts the `NEXT` lines that the request body has not consumed yet. Each one permits one batch. */
-function createTurns(ending: Abortable): { readonly give: () => void; readonly take: () => Promise<void> } {
+function createCredits(ending: Abortable): { readonly give: () => void; readonly take: () => Promise<void> } {
   let count = 0;
   let wake = (): void => {};
   return {
@@ -200,7 +200,7 @@ async function send(request: ClientRequest, bytes: Parts, ending: Abortable): Pr
 }
 
 /** Reads the response and calls the listener for each intermediate line. The last line contains the result. */
-async function answerOf<Result>(
+async function readResponse<Result>(
   request: ClientRequest,
   listeners: Readonly<Record<string, (() => void) | undefined>>,
 ): Promise<Result> {

@@ -28,16 +28,16 @@ interface Exchange {
  * progress lines.
  */
 const calls: Readonly<Record<string, Call>> = {
-  '/look-at-disks': (writer, { snapshot = '', instance }) => writer.lookAtDisks({ snapshot, instance }),
+  '/look-at-disks': (writer, { snapshot = '', instance }) => writer.inspectDisks({ snapshot, instance }),
   '/set-aside': (writer, { instance = '', ...tokens }, _, options) => writer.setAside(instance, tokens, options),
   '/look-at-base': (writer, { image = '', request = '', instance, diskFormat }) =>
-    writer.lookAtBase({ image, request, instance, diskFormat }),
+    writer.inspectBase({ image, request, instance, diskFormat }),
   '/place': async (writer, fields, exchange, options) => {
     const download = { request: fields.request ?? '', tokens: tokensIn(fields) };
     return await writer.place({ ...baseFileOf(fields), ...download, disk: await diskOf(fields, exchange) }, options);
   },
   '/look-at-base-image': (writer, { image = '', diskFormat }, _, options) =>
-    writer.lookAtBaseImage({ image, diskFormat }, options),
+    writer.inspectBaseImage({ image, diskFormat }, options),
   '/add-base': (writer, fields, _, options) => writer.addBase(baseFileOf(fields), options),
   '/replace-link': (writer, fields) => writer.replaceLink({ ...baseFileOf(fields), lazyName: fields.lazyName ?? '' }),
   '/check-link': (writer, { image = '', lazyName = '', mayRemove }) =>
@@ -93,7 +93,7 @@ function createChannels() {
 /** Creates the HTTP server that handles the daemon's requests. A request is canceled when its connection closes. */
 export function createWriterServer(writer: DiskWriter, logger: Logger, heartbeatMs: number = SILENCE_MS / 6): Server {
   const channels = createChannels();
-  const answer = async (request: IncomingMessage, response: ServerResponse): Promise<void> => {
+  const handle = async (request: IncomingMessage, response: ServerResponse): Promise<void> => {
     const left = new AbortController();
     response.on('close', () => left.abort(new WriterError('WRITER_UNREACHABLE', 'the daemon closed the connection')));
     response.setTimeout(heartbeatMs, () => {
@@ -117,7 +117,7 @@ export function createWriterServer(writer: DiskWriter, logger: Logger, heartbeat
     }
   };
   // No request timeout, because the time it takes to receive a disk depends on the network.
-  const server = http.createServer({ requestTimeout: 0 }, (request, response) => void answer(request, response));
+  const server = http.createServer({ requestTimeout: 0 }, (request, response) => void handle(request, response));
   return server.on('upgrade', channels.accept);
 }
 

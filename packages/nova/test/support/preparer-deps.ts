@@ -1,6 +1,6 @@
 import { createDownloadTable } from '@quarry/download/records';
 import { createCompute } from '@quarry/image';
-import { createComparisons, createFileNames, systemClock } from '@quarry/runtime';
+import { createVerificationCache, createFileNames, systemClock } from '@quarry/runtime';
 import { onTestFinished } from 'vitest';
 import type { FetchNode } from '../../../image/test/support/fetch-node.ts';
 import { createBaseDigests } from '../../src/prepare/base-digests.ts';
@@ -13,7 +13,7 @@ export function preparerDepsOf(
   node: FetchNode,
   own: Pick<PreparerDeps, 'writer' | 'lazyFiles' | 'settings'>,
 ): PreparerDeps {
-  const baseDeps = { clock: systemClock, compute, comparisons: createComparisons(systemClock) };
+  const baseDeps = { clock: systemClock, compute, verifications: createVerificationCache(systemClock) };
   const baseDigests = createBaseDigests(baseDeps, own.settings.instancesPath);
   onTestFinished(() => baseDigests.close());
   return {
@@ -32,7 +32,7 @@ export function preparerDepsOf(
       fitsOnDisk: async () => true,
       evictFor: async () => {},
     },
-    isBroughtWithoutRawImage: async () => false,
+    isPrefetchedWithoutRawImage: async () => false,
     observer: { placedBase() {}, preparedDisk() {}, declined() {} },
     planMs: 100_000,
   };

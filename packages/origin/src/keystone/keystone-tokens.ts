@@ -79,9 +79,9 @@ export function createKeystoneTokens(
           `${what}: the response contains no token. Check that OS_AUTH_URL points to Keystone`,
         );
       }
-      const lifeMs = lifeOf(await readJson(response, what, 'Keystone'));
-      const marginMs = Math.min(lifeMs / 2, Math.max(originDefaults.renewBeforeMs, lifeMs / 10));
-      return { text, renewAtMs: requestedAtMs + lifeMs - marginMs };
+      const lifetimeMs = lifetimeOf(await readJson(response, what, 'Keystone'));
+      const marginMs = Math.min(lifetimeMs / 2, Math.max(originDefaults.renewBeforeMs, lifetimeMs / 10));
+      return { text, renewAtMs: requestedAtMs + lifetimeMs - marginMs };
     });
 
   return {
@@ -103,12 +103,12 @@ export function createKeystoneTokens(
  * Returns a token's lifetime in milliseconds. Both timestamps come from Keystone, because this host's clock could be
  * skewed.
  */
-function lifeOf(json: unknown): number {
+function lifetimeOf(json: unknown): number {
   const { token } = (json ?? {}) as {
     readonly token?: { readonly issued_at?: unknown; readonly expires_at?: unknown };
   };
   const ms = (value: unknown): number => (typeof value === 'string' ? Date.parse(value) : Number.NaN);
-  const lifeMs = ms(token?.expires_at) - ms(token?.issued_at);
-  if (lifeMs > 0) return lifeMs;
+  const lifetimeMs = ms(token?.expires_at) - ms(token?.issued_at);
+  if (lifetimeMs > 0) return lifetimeMs;
   throw new OriginError('ORIGIN_BAD_RESPONSE', 'Keystone sent a token without an expiry time');
 }

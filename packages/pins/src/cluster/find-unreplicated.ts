@@ -17,9 +17,9 @@ export async function findUnreplicated(
 ): Promise<ChunksByPack> {
   if (hosts.length === 0) return minusPackSets(chunks, new Map());
   const byHost = await holdings(packsOf(chunks), options);
-  const copied = new Map<PackId, ChunkSet>();
-  for (const host of hosts) addPackSets(copied, byHost.get(host)?.whole ?? new Map());
-  return minusPackSets(chunks, copied);
+  const replicated = new Map<PackId, ChunkSet>();
+  for (const host of hosts) addPackSets(replicated, byHost.get(host)?.whole ?? new Map());
+  return minusPackSets(chunks, replicated);
 }
 
 /** Queries the tracker and returns how many of `hosts` hold the rarest of `chunks`. Only complete segments count. */
@@ -31,10 +31,10 @@ export async function countReplicas(
   const byHost = await holdings(packsOf(chunks), options);
   let fewest = hosts.length;
   for (const [pack, needed] of chunks) {
-    const copies = new Uint32Array(needed.chunkCount);
+    const replicas = new Uint32Array(needed.chunkCount);
     for (const cached of hosts.flatMap((host) => byHost.get(host)?.whole.get(pack) ?? []))
-      for (const chunk of chunksOf(cached)) copies[chunk] = (copies[chunk] ?? 0) + 1;
-    for (const chunk of chunksOf(needed)) fewest = Math.min(fewest, copies[chunk] ?? 0);
+      for (const chunk of chunksOf(cached)) replicas[chunk] = (replicas[chunk] ?? 0) + 1;
+    for (const chunk of chunksOf(needed)) fewest = Math.min(fewest, replicas[chunk] ?? 0);
   }
   return fewest;
 }

@@ -2,7 +2,7 @@
 import { publicScope, type ImageRecord, type PeerId } from '@quarry/content';
 import { createKeyedSemaphore, errorCode, unlessAborted } from '@quarry/runtime';
 import type { Abortable, AbortOptions } from '@quarry/runtime';
-import { MAX_MEMBER_LIFE_MS, nameOfPin } from '../pin.ts';
+import { MAX_MEMBER_LIFETIME_MS, nameOfPin } from '../pin.ts';
 import type { WantedPin } from '../pin.ts';
 import { MAX_WAIT_MS } from '../pin-messages.ts';
 import { sleepUnlessAborted } from '../sleep-unless-aborted.ts';
@@ -72,7 +72,7 @@ export function createLazyPins(deps: LazyPinsDeps, closing: Abortable): (record:
   };
   const begin = (key: string, record: ImageRecord): PinnedRawImage => {
     const rawImage: PinnedRawImage = {
-      pin: { owner: 'lazy', record, lifeMs: MAX_MEMBER_LIFE_MS },
+      pin: { owner: 'lazy', record, lifeMs: MAX_MEMBER_LIFETIME_MS },
       released: new AbortController(),
       firstAnswer: Promise.withResolvers(),
       keepingSeeders: new Set(),

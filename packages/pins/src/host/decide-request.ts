@@ -18,7 +18,7 @@ export interface HostFacts {
 }
 
 /** Returns the reason why the host refuses the pin, or undefined if it accepts the pin. */
-export function findObstacle(
+export function findRefusalReason(
   { owner, record, shelvedOn }: WantedPin,
   from: Requester,
   host: HostFacts,

@@ -18,7 +18,7 @@ export interface Reservation {
    */
   readonly isReplica: boolean;
   /** Set only for the pins of lazy files. Pins with the same value share one quota. */
-  readonly payer?: string | undefined;
+  readonly quotaKey?: string | undefined;
 }
 
 export interface Space {
@@ -31,13 +31,13 @@ export interface Space {
 export type PresentChunks = (pack: PackId) => ChunkSet | undefined;
 
 /** The fraction of a seeder's pin capacity that lazy files can use, per quota key and in total. */
-const LAZY_PARTS = { payer: 1 / 4, all: 1 / 2 };
+const LAZY_FRACTIONS = { quotaKey: 1 / 4, all: 1 / 2 };
 
 /**
  * Returns the reason why the new reservation is refused, or undefined if it fits. Chunks that are shared between pins
  * are counted once.
  */
-export function findLackOfSpace(
+export function findQuotaViolation(
   added: Reservation,
   others: readonly Reservation[],
   { maxPinnedBytes }: Space,
@@ -48,10 +48,13 @@ export function findLackOfSpace(
     if (bytes <= maxBytes || bytes <= totalBytesOf(unionOf(counted))) return undefined;
     return `${what} are limited to ${formatBytes(maxBytes)} on this host. Raise pins.maxBytes and cache.maxBytes, or free disk space`;
   };
-  if (added.payer === undefined) return check('pins', maxPinnedBytes, ({ isReplica }) => !isReplica);
+  if (added.quotaKey === undefined) return check('pins', maxPinnedBytes, ({ isReplica }) => !isReplica);
   return (
-    check('the lazy files of one host', LAZY_PARTS.payer * maxPinnedBytes, ({ payer }) => payer === added.payer) ??
-    check('lazy files', LAZY_PARTS.all * maxPinnedBytes, ({ payer }) => payer !== undefined)
+    check(
+      'the lazy files of one host',
+      LAZY_FRACTIONS.quotaKey * maxPinnedBytes,
+      ({ quotaKey }) => quotaKey === added.quotaKey,
+    ) ?? check('lazy files', LAZY_FRACTIONS.all * maxPinnedBytes, ({ quotaKey }) => quotaKey !== undefined)
   );
 }
 

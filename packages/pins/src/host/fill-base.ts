@@ -1,7 +1,7 @@
 /** Caches the chunks that a shelved snapshot shares with public images on the host that holds the replica. */
 import { intersect, receivedOf } from '@quarry/content';
 import type { ImageRef, PackId, PackWant } from '@quarry/content';
-import { fillFromCopy, findPublicRawImage, listImage, openImageFile } from '@quarry/download';
+import { fillFromLocalFile, findPublicRawImage, listImage, openImageFile } from '@quarry/download';
 import type { FoundManifest, ManifestDeps } from '@quarry/download';
 import { bytesInRanges } from '@quarry/image';
 import { errorCode, unlessAborted, within, type Abortable } from '@quarry/runtime';
@@ -148,14 +148,14 @@ interface WantedPacks {
  */
 async function takeFromBaseFile(deps: BaseDeps, wanted: WantedPacks, { diskPace }: BasePolicy, options: Abortable) {
   const { baseImage, rawImage, packs } = wanted;
-  await using copy = await deps.openBaseFile(baseImage);
-  if (!copy) return;
+  await using baseFile = await deps.openBaseFile(baseImage);
+  if (!baseFile) return;
   try {
     await using file = openImageFile(deps, rawImage);
     for (const slice of sliceRanges(rangesInPacks(rawImage.manifest, packs), COPIED_TOGETHER_BYTES)) {
       const ranges = slice.filter((range) => !file.has(range));
       if (ranges.length === 0) continue;
-      await fillFromCopy(deps, file, { fd: copy.fd, ranges }, options);
+      await fillFromLocalFile(deps, file, { fd: baseFile.fd, ranges }, options);
       await diskPace(bytesInRanges(ranges), options);
     }
   } catch (error) {

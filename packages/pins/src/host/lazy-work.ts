@@ -5,7 +5,7 @@
 import { countChunks, fullChunkSet, isRawImage, isOfImage, limits } from '@quarry/content';
 import type { ImageCatalog, PackId, PackCache } from '@quarry/content';
 import type { FoundManifest, Trust } from '@quarry/download';
-import { isAllPresent, rangeOf, removeUnnamedPacks } from '@quarry/image';
+import { isAllPresent, rangeOf, removeOrphanedPacks } from '@quarry/image';
 import { refusal } from '../pin-error.ts';
 import type { PinNeeds } from './decide-space.ts';
 import type { Pin, SavedPin } from './pin-table.ts';
@@ -40,7 +40,7 @@ export function createLazyWork(deps: LazyDeps): PinWork {
     },
     async cleanUp({ pin, packs }, others) {
       if (packs.length === 0 || findSameRawImage(others(), pin) || deps.hasLostRecords()) return;
-      if (!(await findListed(deps, pin))) await removeUnnamedPacks(deps);
+      if (!(await findListed(deps, pin))) await removeOrphanedPacks(deps);
     },
   };
 }

@@ -3,13 +3,13 @@ import { asImage, isEmpty } from '@quarry/content';
 import type { ImageCatalog, ImageRecord, ImageRef, PackId, PackCache } from '@quarry/content';
 import { isTimeout, unlessAborted, within } from '@quarry/runtime';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
-import { MAX_MEMBER_LIFE_MS, nameOfPin, ownerRules, refusedStatus } from '../pin.ts';
+import { MAX_MEMBER_LIFETIME_MS, nameOfPin, ownerRules, refusedStatus } from '../pin.ts';
 import type { PinAnswer, PinName, PinOwner, PinRequest, PinStatus, WantedPin } from '../pin.ts';
 import type { Requester } from '../pin-calls.ts';
 import { refusal } from '../pin-error.ts';
-import { findObstacle } from './decide-request.ts';
+import { findRefusalReason } from './decide-request.ts';
 import type { HostFacts } from './decide-request.ts';
-import { findLackOfSpace, capacityForReplicas, totalBytesOf, unionOf } from './decide-space.ts';
+import { findQuotaViolation, capacityForReplicas, totalBytesOf, unionOf } from './decide-space.ts';
 import type { ReplicaCapacity, PinNeeds, Reservation, Space } from './decide-space.ts';
 import { createPinTable, keyOfPin } from './pin-table.ts';
 import type { Pin, PinTable } from './pin-table.ts';
@@ -28,7 +28,7 @@ export interface PinServiceDeps extends Pick<HostFacts, 'self' | 'isSeeder' | 'i
   readonly isApproved: (peer: string) => boolean;
   readonly readSpace: () => Promise<Space>;
   /** Deletes a snapshot after a seeder has removed its pin, unless a download is using it. */
-  readonly deleteCopy: (image: ImageRef) => Promise<void>;
+  readonly deleteReplica: (image: ImageRef) => Promise<void>;
   /** Called hourly with the pins whose image has been deleted. */
   readonly onOutlived: (pins: readonly Pin[]) => void;
   readonly clock: Clock;
@@ -168,7 +168,7 @@ export class PinService {
   /** Creates or renews a pin. Resolves to a `PinStatus` only if the request is refused immediately. */
   async #add(wanted: WantedPin, from: Requester): Promise<RunningPin | PinStatus> {
     const { clock, isDraining } = this.#deps;
-    const maxLifeMs = ownerRules[wanted.owner].requester === 'member' ? MAX_MEMBER_LIFE_MS : Infinity;
+    const maxLifeMs = ownerRules[wanted.owner].requester === 'member' ? MAX_MEMBER_LIFETIME_MS : Infinity;
     const untilMs = clock.wallMs() + Math.min(wanted.lifeMs, maxLifeMs);
     const { shelvedOn, baseImage } = wanted;
     const pin = { ...ownedBy(nameOfPin(wanted), from), untilMs, shelvedOn, baseImage };
@@ -184,9 +184,9 @@ export class PinService {
     // For an untrusted requester, refused pins count toward the limit too, because each occupies memory for a minute.
     const counted = from.isTrusted ? this.#live() : [...this.#pins.values()].filter((other) => other !== known);
     const pinCount = counted.filter(
-      (other) => other.pin.owner === pin.owner && this.#payerOf(other.pin) === this.#payerOf(pin),
+      (other) => other.pin.owner === pin.owner && this.#quotaKeyOf(other.pin) === this.#quotaKeyOf(pin),
     ).length;
-    const reason = findObstacle(wanted, from, { ...this.#deps, isDraining: isDraining(), pinCount });
+    const reason = findRefusalReason(wanted, from, { ...this.#deps, isDraining: isDraining(), pinCount });
     if (reason !== undefined) return refusedStatus(pin, reason);
     const running = this.#create(pin, wanted.record);
     running.start(known?.settled);
@@ -209,7 +209,7 @@ export class PinService {
     if (!running) return undefined;
     const ending = this.#end(running, 'the pin was removed by its owner');
     running.isReported = true;
-    if (pin.owner === 'shelve') void ending.then(() => this.#deleteCopy(pin.image));
+    if (pin.owner === 'shelve') void ending.then(() => this.#deleteReplica(pin.image));
     return running;
   }
 
@@ -217,10 +217,10 @@ export class PinService {
    * Deletes an image that is no longer pinned, because a host that should not store a tenant's disk must not keep it in
    * its cache either. Never rejects.
    */
-  async #deleteCopy(image: ImageRef): Promise<void> {
-    const { deleteCopy, logger } = this.#deps;
+  async #deleteReplica(image: ImageRef): Promise<void> {
+    const { deleteReplica, logger } = this.#deps;
     if (this.#live().some(({ pin }) => pin.image === image)) return;
-    await deleteCopy(image).catch((error: unknown) =>
+    await deleteReplica(image).catch((error: unknown) =>
       logger.error('cannot delete an unpinned snapshot', { image, error }),
     );
   }
@@ -245,13 +245,13 @@ export class PinService {
     const added = { needs, isReplica: pin.owner === 'shelve' };
     // Guests depend on the lazy pins from a previous daemon run, so keep those even if the cache has shrunk.
     const mustStay = record === undefined && !ownerRules[pin.owner].isWeak;
-    const reason = findLackOfSpace({ ...added, payer: this.#payerOf(pin) }, this.#reservations(), space);
+    const reason = findQuotaViolation({ ...added, quotaKey: this.#quotaKeyOf(pin) }, this.#reservations(), space);
     if (reason !== undefined && !mustStay) throw refusal(reason);
     running.reservation = added;
   }
 
   /** Returns the key of the quota that the pin counts against, or undefined for a shared pin. */
-  #payerOf({ owner, requester }: Pin): string | undefined {
+  #quotaKeyOf({ owner, requester }: Pin): string | undefined {
     if (ownerRules[owner].isShared) return undefined;
     return this.#deps.isApproved(requester) ? requester : WAITING_HOSTS;
   }
@@ -370,7 +370,7 @@ export class PinService {
 
   #reservations(): readonly Reservation[] {
     return this.#live().flatMap(({ pin, reservation }) =>
-      reservation ? { ...reservation, payer: this.#payerOf(pin) } : [],
+      reservation ? { ...reservation, quotaKey: this.#quotaKeyOf(pin) } : [],
     );
   }
 }

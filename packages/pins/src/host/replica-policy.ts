@@ -4,7 +4,7 @@ import type { Pace } from './fill-base.ts';
 import { sliceRanges, type FillPolicy } from './fill-work.ts';
 
 /** The fraction of the link that replication can use. A link of unknown speed or below 1 Gbit/s counts as 1 Gbit/s. */
-const LINK_PART = 1 / 8;
+const LINK_FRACTION = 1 / 8;
 const MIN_BYTES_PER_SECOND = 16 * 2 ** 20;
 /** Replication fetches at least one segment at a time, or a quarter of a second's worth of data on a fast link. */
 const MIN_SLICE_BYTES = 16 * 2 ** 20;
@@ -14,7 +14,7 @@ const TURN_SECONDS = 300;
 
 /** Fetches one replica at a time. Other transfers that use the returned `pace` share the same bandwidth limit. */
 export function createReplicaPolicy(clock: Clock, linkBytesPerSecond = 0): FillPolicy & { readonly pace: Pace } {
-  const bytesPerSecond = Math.max(MIN_BYTES_PER_SECOND, LINK_PART * linkBytesPerSecond);
+  const bytesPerSecond = Math.max(MIN_BYTES_PER_SECOND, LINK_FRACTION * linkBytesPerSecond);
   const pace = createPace(clock, bytesPerSecond);
   const sliceBytes = sliceBytesAt(bytesPerSecond);
   const turnBytes = sliceBytes * Math.ceil((TURN_SECONDS * bytesPerSecond) / sliceBytes);

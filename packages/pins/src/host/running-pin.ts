@@ -156,11 +156,11 @@ export class RunningPin {
     const { owner, image } = this.pin;
     try {
       signal.throwIfAborted();
-      const lack = await work.complete(this.#jobOf(signal));
+      const partialReason = await work.complete(this.#jobOf(signal));
       signal.throwIfAborted();
       if (this.retryAtMs === Infinity) this.#failures = 0;
-      this.#isPartial = lack !== undefined;
-      this.#setState('complete', lack ?? '');
+      this.#isPartial = partialReason !== undefined;
+      this.#setState('complete', partialReason ?? '');
     } catch (error) {
       if (signal.aborted) return;
       if (errorCode(error) === 'PIN_REFUSED') {

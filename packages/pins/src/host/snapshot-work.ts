@@ -68,21 +68,21 @@ export class SnapshotWork implements PinWork {
     const file = await this.#describe(() => findPinned(this.#deps, job), { signal });
     if (!job.isComplete) await this.#pin(job, file, []);
     await fetchMissing(this.#deps, file, this.#policy, { signal });
-    let remark: string | undefined;
-    const noteLack = (lack: string) => (error: unknown) => {
+    let partialReason: string | undefined;
+    const noteMissing = (missing: string) => (error: unknown) => {
       signal.throwIfAborted();
-      if (remark === undefined) job.repeatLater();
-      remark ??= `this replica is missing ${lack}: ${messageOf(error)}`;
+      if (partialReason === undefined) job.repeatLater();
+      partialReason ??= `this replica is missing ${missing}: ${messageOf(error)}`;
     };
     const rawImage = await this.#copyRawImage(job, file).catch(
-      noteLack('the raw image, so a fast unshelve needs a seeder'),
+      noteMissing('the raw image, so a fast unshelve needs a seeder'),
     );
     const { baseImage } = job.pin;
     const ahead = { pace: this.#basePolicy.diskPace, waitMs: MAX_WAIT_MS, signal };
     if (baseImage && isNew) await readBaseAhead(this.#deps, baseImage, ahead);
-    await this.#copyBase(job, rawImage ? [file, rawImage] : [file]).catch(noteLack('blocks of its base image'));
+    await this.#copyBase(job, rawImage ? [file, rawImage] : [file]).catch(noteMissing('blocks of its base image'));
     await this.#deps.cache.sync();
-    return remark;
+    return partialReason;
   }
 
   async cleanUp({ pin }: SavedPin): Promise<void> {
@@ -113,9 +113,9 @@ export class SnapshotWork implements PinWork {
     // other replicas on this host.
     const lost = new AbortController();
     const reportNoSource = (): void => lost.abort(new Error('no host or seeder has its chunks'));
-    const impatient = { ...this.#deps, swarm: { ...this.#deps.swarm, reportNoSource } };
+    const failFastDeps = { ...this.#deps, swarm: { ...this.#deps.swarm, reportNoSource } };
     try {
-      await fetchMissing(impatient, rawImage, this.#policy, { signal: AbortSignal.any([signal, lost.signal]) });
+      await fetchMissing(failFastDeps, rawImage, this.#policy, { signal: AbortSignal.any([signal, lost.signal]) });
     } finally {
       if (lost.signal.aborted) await this.#requestRawImage(file, { signal });
     }

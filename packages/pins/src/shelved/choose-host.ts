@@ -16,7 +16,7 @@ interface NewReplica {
 }
 
 /** Randomized placement selects this fraction of a group's hosts on average, up to `maxHosts`. */
-const SELECTED = { part: 1 / 4, maxHosts: 8 };
+const SELECTED = { fraction: 1 / 4, maxHosts: 8 };
 
 /**
  * Returns the candidate hosts for a snapshot's replicas, lowest placement score first. `bins` are the hosts in the
@@ -26,14 +26,14 @@ const SELECTED = { part: 1 / 4, maxHosts: 8 };
 export function selectHosts({ secret, firstHost }: Snapshot, bins: readonly Bin[], minHosts: number): readonly Bin[] {
   const seed = seedOf(secret);
   const first = bins.filter(({ host }) => host.peer === firstHost);
-  const roundedPart = Math.floor(SELECTED.part * (bins.length - first.length) + placementScore(seed, 0));
-  const count = Math.max(minHosts, Math.min(SELECTED.maxHosts, roundedPart));
-  const lowest: { readonly bin: Bin; readonly lot: number }[] = [];
+  const roundedCount = Math.floor(SELECTED.fraction * (bins.length - first.length) + placementScore(seed, 0));
+  const count = Math.max(minHosts, Math.min(SELECTED.maxHosts, roundedCount));
+  const lowest: { readonly bin: Bin; readonly score: number }[] = [];
   for (const bin of bins) {
-    const lot = placementScore(seed, bin.seed);
+    const score = placementScore(seed, bin.seed);
     const last = lowest[count - 1];
-    if ((last && lot >= last.lot) || bin === first[0]) continue;
-    lowest.splice(lowest.findLastIndex((other) => other.lot <= lot) + 1, 0, { bin, lot });
+    if ((last && score >= last.score) || bin === first[0]) continue;
+    lowest.splice(lowest.findLastIndex((other) => other.score <= score) + 1, 0, { bin, score });
   }
   return [...lowest.slice(0, count).map(({ bin }) => bin), ...first];
 }
@@ -44,24 +44,24 @@ export function selectHosts({ secret, firstHost }: Snapshot, bins: readonly Bin[
  * space on any of them.
  */
 export function chooseHost({ snapshot, tier, taken }: NewReplica, selected: readonly Bin[]): Bin | undefined {
-  const { copies, unable } = snapshot;
-  const { recentSpare } = tiers;
+  const { replicas, unable } = snapshot;
+  const { recentExtra } = tiers;
   /** Lower is better. Infinity means that the replica cannot claim space on this host. */
-  const harmOn = (bin: Bin): number => {
+  const costOn = (bin: Bin): number => {
     const { peer } = bin.host;
-    if (unable.has(peer) || taken.includes(bin) || copies.some(({ host }) => host === peer)) return Infinity;
+    if (unable.has(peer) || taken.includes(bin) || replicas.some(({ host }) => host === peer)) return Infinity;
     if (!bin.hasSpace(snapshot)) return Infinity;
     const victim = bin.findVictim(snapshot);
     if (!victim) return -Infinity;
     // Without this rule, extra replicas would keep evicting each other from host to host.
-    if (tier >= recentSpare && victim.tier <= tier) return Infinity;
+    if (tier >= recentExtra && victim.tier <= tier) return Infinity;
     // All extra replicas cost the same to evict, as do all old ones, so a full cluster still has a choice of zones.
-    return victim.tier >= recentSpare ? -victim.tier : 1 / (1 + victim.rank);
+    return victim.tier >= recentExtra ? -victim.tier : 1 / (1 + victim.rank);
   };
-  const harms = selected.map(harmOn);
-  const leastHarm = Math.min(...harms);
-  if (leastHarm === Infinity) return undefined;
-  const best = selected.filter((_, index) => harms[index] === leastHarm);
+  const costs = selected.map(costOn);
+  const lowestCost = Math.min(...costs);
+  if (lowestCost === Infinity) return undefined;
+  const best = selected.filter((_, index) => costs[index] === lowestCost);
   return best.find((bin) => !taken.some(({ host }) => host.zone === bin.host.zone)) ?? best[0];
 }
 

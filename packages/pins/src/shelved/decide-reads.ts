@@ -13,8 +13,8 @@ export interface ReadPlan<T> {
 }
 
 /** Whether the snapshot needs a source for replication, because no host holds it or is receiving it. */
-export function lacksSource({ copies, offer }: Snapshot): boolean {
-  return offer !== 'unpinned' && copies.every(({ state }) => state === 'failed');
+export function needsSource({ replicas, offer }: Snapshot): boolean {
+  return offer !== 'unpinned' && replicas.every(({ state }) => state === 'failed');
 }
 
 /**
@@ -22,8 +22,10 @@ export function lacksSource({ copies, offer }: Snapshot): boolean {
  * as filling again.
  */
 export function sentBySeeder<T extends Snapshot>(snapshot: T): T {
-  const copies = snapshot.copies.map((copy) => (copy.state === 'failed' ? { ...copy, state: 'filling' } : copy));
-  return { ...snapshot, copies, offer: 'unpinned' };
+  const replicas = snapshot.replicas.map((replica) =>
+    replica.state === 'failed' ? { ...replica, state: 'filling' } : replica,
+  );
+  return { ...snapshot, replicas, offer: 'unpinned' };
 }
 
 /**
@@ -34,7 +36,7 @@ export function sentBySeeder<T extends Snapshot>(snapshot: T): T {
 export function decideReads<T extends Snapshot>(
   { candidates, others }: { readonly candidates: readonly T[]; readonly others: readonly Snapshot[] },
   hosts: readonly HostCapacity[],
-  { wantedReplicas, pinnedPart }: { readonly wantedReplicas: number; readonly pinnedPart: number },
+  { wantedReplicas, pinnedFraction }: { readonly wantedReplicas: number; readonly pinnedFraction: number },
 ): ReadPlan<T> {
   if (candidates.length === 0) return { placed: [], unplaced: new Map() };
   const assumed = candidates.map((candidate) => ({ candidate, snapshot: sentBySeeder(candidate), count: 1 }));
@@ -42,9 +44,9 @@ export function decideReads<T extends Snapshot>(
   const changes = new Map(decideReplicas(all, hosts, wantedReplicas).map((change) => [change.snapshot, change]));
   const countOf = (snapshot: Snapshot): number => {
     const { add = [], remove = [] } = changes.get(snapshot) ?? {};
-    return snapshot.copies.length + add.length - remove.length;
+    return snapshot.replicas.length + add.length - remove.length;
   };
-  const ranked = rankReplicas(assumed, hosts).map(({ wish }) => wish);
+  const ranked = rankReplicas(assumed, hosts).map(({ demand }) => demand);
   const { placed = [], left = [] } = Object.groupBy(ranked, ({ snapshot }) =>
     countOf(snapshot) > 0 ? 'placed' : 'left',
   );
@@ -62,7 +64,7 @@ export function decideReads<T extends Snapshot>(
   const explain = ({ bytes }: Snapshot): Unready => ({
     reason: 'no-capacity',
     detail: bytes > maxCapacityBytes ? 'the snapshot exceeds the capacity of every host' : undefined,
-    missingCacheBytes: Math.ceil((missingBytes * bytes) / Math.max(1, leftBytes) / pinnedPart),
+    missingCacheBytes: Math.ceil((missingBytes * bytes) / Math.max(1, leftBytes) / pinnedFraction),
   });
   return {
     placed: placed.map(({ candidate }) => candidate),

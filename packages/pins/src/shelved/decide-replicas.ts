@@ -31,7 +31,7 @@ interface Plan<T extends Snapshot = Snapshot> {
   readonly snapshot: T;
   readonly count: number;
   readonly canReplicate: boolean;
-  readonly copies: readonly Placed[];
+  readonly replicas: readonly Placed[];
   /** The existing replicas that are eligible to stay, in order of preference. */
   readonly candidates: readonly Placed[];
   readonly kept: Placed[];
@@ -50,15 +50,16 @@ export function decideReplicas<T extends Snapshot>(
     ({ host }) => host.group,
   );
   const wantedOf = ({ isMisplaced }: Snapshot): number => (isMisplaced ? 0 : wantedReplicas);
-  const plans = snapshots.map((snapshot) => beginPlan(snapshot, bins, wantedOf(snapshot)));
+  const plans = snapshots.map((snapshot) => createPlan(snapshot, bins, wantedOf(snapshot)));
   const ranked = rankReplicas(plans, hosts);
-  for (const [rank, { wish: plan, index, tier }] of ranked.entries())
-    for (const copy of replicasAtRank(plan, index)) copy.resident = copy.bin.addResident(plan.snapshot, { rank, tier });
+  for (const [rank, { demand: plan, index, tier }] of ranked.entries())
+    for (const replica of replicasAtRank(plan, index))
+      replica.resident = replica.bin.addResident(plan.snapshot, { rank, tier });
 
-  for (const { wish: plan, index, tier } of ranked) {
+  for (const { demand: plan, index, tier } of ranked) {
     const { snapshot, candidates, kept, added } = plan;
     replicasAtRank(plan, index).forEach(markDecided);
-    const staying = candidates.find((copy) => !kept.includes(copy) && copy.bin.hasSpace(snapshot));
+    const staying = candidates.find((replica) => !kept.includes(replica) && replica.bin.hasSpace(snapshot));
     if (staying) {
       markDecided(staying);
       staying.bin.take(snapshot);
@@ -80,37 +81,38 @@ export function decideReplicas<T extends Snapshot>(
   });
 }
 
-function beginPlan<T extends Snapshot>(snapshot: T, bins: ReadonlyMap<PeerId, Bin>, wantedReplicas: number): Plan<T> {
+function createPlan<T extends Snapshot>(snapshot: T, bins: ReadonlyMap<PeerId, Bin>, wantedReplicas: number): Plan<T> {
   const { group, offer, mayAdd } = snapshot;
-  const copies = snapshot.copies.map((copy): Placed => ({ ...copy, bin: bins.get(copy.host) as Bin }));
+  const replicas = snapshot.replicas.map((replica): Placed => ({ ...replica, bin: bins.get(replica.host) as Bin }));
   // An operator who configures a single replica does not want any other host to read the snapshot.
   const canReplicate =
-    mayAdd && group !== undefined && wantedReplicas > 1 && (copies.some(isSource) || offer === 'unpinned');
-  const isReplaced = (copy: Placed): boolean => mustLeave(copy, snapshot) || (copy.state === 'failed' && canReplicate);
+    mayAdd && group !== undefined && wantedReplicas > 1 && (replicas.some(isSource) || offer === 'unpinned');
+  const isReplaced = (replica: Placed): boolean =>
+    mustLeave(replica, snapshot) || (replica.state === 'failed' && canReplicate);
   const candidates = inOrderOfPreference(
-    copies.filter((copy) => !isReplaced(copy)),
+    replicas.filter((replica) => !isReplaced(replica)),
     snapshot,
   );
   // An old snapshot can move but gains no replicas, so it does not reclaim the space that each mass unshelve frees.
   const mayGrow = canReplicate && (snapshot.isRecent || offer !== 'none');
-  const count = Math.min(wantedReplicas, mayGrow ? bins.size : copies.length);
-  return { snapshot, count, canReplicate, copies, candidates, kept: [], added: [] };
+  const count = Math.min(wantedReplicas, mayGrow ? bins.size : replicas.length);
+  return { snapshot, count, canReplicate, replicas, candidates, kept: [], added: [] };
 }
 
-function inOrderOfPreference(copies: readonly Placed[], { firstHost }: Snapshot): Placed[] {
+function inOrderOfPreference(replicas: readonly Placed[], { firstHost }: Snapshot): Placed[] {
   const ordered: Placed[] = [];
-  let left = copies.toSorted((a, b) => (a.host < b.host ? -1 : 1));
+  let left = replicas.toSorted((a, b) => (a.host < b.host ? -1 : 1));
   const preferences = [
-    (copy: Placed) => isSource(copy) && copy.host === firstHost,
-    (copy: Placed) => isSource(copy) && !ordered.some(({ bin }) => bin.host.zone === copy.bin.host.zone),
+    (replica: Placed) => isSource(replica) && replica.host === firstHost,
+    (replica: Placed) => isSource(replica) && !ordered.some(({ bin }) => bin.host.zone === replica.bin.host.zone),
     isSource,
-    (copy: Placed) => copy.state === 'complete',
+    (replica: Placed) => replica.state === 'complete',
     () => true,
   ];
   while (left.length > 0) {
     const [next] = preferences.flatMap((isPreferred) => left.find(isPreferred) ?? []);
     ordered.push(next as Placed);
-    left = left.filter((copy) => copy !== next);
+    left = left.filter((replica) => replica !== next);
   }
   return ordered;
 }
@@ -127,12 +129,12 @@ function markDecided({ bin, resident }: Placed): void {
   if (resident) bin.markDecided(resident);
 }
 
-function findSurplus({ snapshot, copies, kept, added }: Plan, wantedReplicas: number): readonly Placed[] {
-  const others = copies.filter((copy) => copy.bin.host.isAvailable && !kept.includes(copy));
+function findSurplus({ snapshot, replicas, kept, added }: Plan, wantedReplicas: number): readonly Placed[] {
+  const others = replicas.filter((replica) => replica.bin.host.isAvailable && !kept.includes(replica));
   if (wantedReplicas === 0 || kept.some(isSource)) return others;
-  if (kept.length + added.length > 0) return others.filter((copy) => copy.state === 'failed');
+  if (kept.length + added.length > 0) return others.filter((replica) => replica.state === 'failed');
   // No host has capacity for the snapshot. A draining host keeps its replica until another host has space.
-  return others.filter((copy) => !mustLeave(copy, snapshot));
+  return others.filter((replica) => !mustLeave(replica, snapshot));
 }
 
 function isSource({ state, bin }: Placed): boolean {

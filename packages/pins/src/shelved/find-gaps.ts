@@ -16,7 +16,7 @@ export interface GapDeps extends Pick<SnapshotCache, 'cache'> {
   /** The connected seeders. */
   readonly seeders: () => readonly PeerId[];
   /** See `ShelvedReplicas.hasCompleteReplica`. */
-  readonly hasWholeCopy: (image: ImageRef) => boolean;
+  readonly hasCompleteReplica: (image: ImageRef) => boolean;
 }
 
 interface NeededSnapshot {
@@ -55,12 +55,13 @@ export async function findGaps(
     const lacking = needs && [...partOf(needs, notOnHosts).keys()];
     // The tracker does not report partial segments, which may be all that a replica has of a retired base image. For
     // public packs, therefore, accept a host's report that its replica is complete.
-    const isReady = lacking?.every(isPublic) === true && (lacking.length === 0 || deps.hasWholeCopy(snapshot.ref));
+    const isReady =
+      lacking?.every(isPublic) === true && (lacking.length === 0 || deps.hasCompleteReplica(snapshot.ref));
     const missing = file && partOf(file, onlyInStore);
     // Even without its raw image, a snapshot can still be served from the caches as the Glance file.
-    const isSpared = missing?.size === 0 || (needs !== undefined && partOf(needs, onlyInStore).size === 0);
+    const avoidsStore = missing?.size === 0 || (needs !== undefined && partOf(needs, onlyInStore).size === 0);
     // Most Glance stores do not support range reads, so one missing chunk means reading the entire file.
-    return { snapshot, isReady, storeBytes: isReady || isSpared ? 0 : snapshot.imageBytes };
+    return { snapshot, isReady, storeBytes: isReady || avoidsStore ? 0 : snapshot.imageBytes };
   });
 }
 

@@ -50,7 +50,7 @@ export function findMoves(decision: Decision | undefined, listing: Listing, offe
   const stateOf = (image: ImageRef): keyof Moves | 'moved' => {
     if (!decision?.drainedHosts.has(peer)) return 'moving';
     const known = decision.snapshots.get(image) ?? [];
-    const pinned = known.find(({ copies }) => copies.some(({ host }) => host === peer));
+    const pinned = known.find(({ replicas }) => replicas.some(({ host }) => host === peer));
     const snapshot = pinned ?? known.find(({ wanted }) => wanted !== undefined);
     if (!snapshot) return listing.unknownImages.includes(image) && decision.hasSeenHosts ? 'unplaced' : 'moving';
     const { add = [], remove = [] } = decision.changes.get(snapshot) ?? {};

@@ -4,7 +4,7 @@ import type { ImageKey, ImageRecord, ImageRef } from '@quarry/content';
 import { findHome, renewedHome, type HostGroups } from '../groups.ts';
 import type { ShelvedOn, WantedPin } from '../pin.ts';
 import type { Snapshot } from './replica-facts.ts';
-import { copyOf, holdersIn, isFromStore, unprovenSnapshotOf } from './listed-pins.ts';
+import { replicaOf, holdersIn, isFromStore, unprovenSnapshotOf } from './listed-pins.ts';
 import type { KnownSnapshot, ListedPin } from './listed-pins.ts';
 import type { SizedRecord, SnapshotTable } from './snapshot-table.ts';
 import { ageOf, type GlanceSnapshot } from './snapshots.ts';
@@ -61,7 +61,7 @@ export async function findKnownSnapshots(
       group: home?.group,
       firstHost: home?.host,
       isMisplaced: hasSeveralGroups && holders.some(isFromStore),
-      copies: pins.map(copyOf),
+      replicas: pins.map(replicaOf),
       pins,
       wanted: wantedPinOf(record, glance, home),
     };

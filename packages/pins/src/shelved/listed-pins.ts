@@ -23,7 +23,7 @@ export function capacityOf(listing: Listing): HostCapacity {
   return { ...host, capacityBytes, capacityWithBasesBytes, isVacating, isAvailable: isConnected && isAnswering };
 }
 
-export function copyOf({ listing, pin: { state } }: ListedPin): Replica {
+export function replicaOf({ listing, pin: { state } }: ListedPin): Replica {
   return { host: listing.host.peer, state: state === 'complete' || state === 'failed' ? state : 'filling' };
 }
 
@@ -43,7 +43,7 @@ export function unprovenSnapshotOf(listed: ListedPin, age: Pick<Snapshot, 'ageMs
     ...age,
     group: undefined,
     firstHost: undefined,
-    copies: [copyOf(listed)],
+    replicas: [replicaOf(listed)],
     offer: 'none',
     mayAdd: false,
     unable: new Set(),

@@ -8,7 +8,7 @@ import type { HostCapacity, Snapshot } from './replica-facts.ts';
  * Priority tiers, in the order in which they receive capacity. `beyondHalf` holds the replicas from the first two tiers
  * that exceed their project's allowance.
  */
-export const tiers = { lastDay: 0, recentFirst: 1, beyondHalf: 2, recentSpare: 3, old: 4 } as const;
+export const tiers = { lastDay: 0, recentFirst: 1, beyondHalf: 2, recentExtra: 3, old: 4 } as const;
 
 const DAY_MS = 86_400_000;
 const HALF = 1 / 2;
@@ -20,14 +20,14 @@ const MAX_LEAD = 2;
 
 type Ranked = 'secret' | 'project' | 'group' | 'bytes' | 'basePacks' | 'baseBytes' | 'ageMs' | 'isRecent';
 
-export interface Wish {
+export interface ReplicaDemand {
   readonly snapshot: Pick<Snapshot, Ranked>;
   /** The number of replicas that the snapshot should have and is able to obtain. */
   readonly count: number;
 }
 
 export interface RankedReplica<T> {
-  readonly wish: T;
+  readonly demand: T;
   /** 0 for the snapshot's first replica. */
   readonly index: number;
   readonly tier: number;
@@ -38,20 +38,20 @@ export interface RankedReplica<T> {
  * the next replica (max-min fairness). Within a project, first replicas precede additional ones, and newer snapshots
  * precede older ones. Evicting from the end of the list therefore removes the oldest snapshot of the largest consumer.
  */
-export function rankReplicas<T extends Wish>(
-  wishes: readonly T[],
+export function rankReplicas<T extends ReplicaDemand>(
+  demands: readonly T[],
   hosts: readonly HostCapacity[],
 ): readonly RankedReplica<T>[] {
-  const newestFirst = wishes.toSorted(
+  const newestFirst = demands.toSorted(
     ({ snapshot: a }, { snapshot: b }) => a.ageMs - b.ageMs || (a.secret < b.secret ? -1 : 1),
   );
-  const copies = newestFirst
-    .flatMap((wish) =>
-      Array.from({ length: wish.count }, (_, index) => ({ wish, index, tier: tierOf(wish.snapshot, index) })),
+  const replicas = newestFirst
+    .flatMap((demand) =>
+      Array.from({ length: demand.count }, (_, index) => ({ demand, index, tier: tierOf(demand.snapshot, index) })),
     )
     .sort((a, b) => a.tier - b.tier || a.index - b.index);
   const hostsOf = Map.groupBy(hosts, ({ group }) => group);
-  const charged = Array.from(Map.groupBy(copies, ({ wish }) => wish.snapshot.group)).flatMap(([group, ofGroup]) =>
+  const charged = Array.from(Map.groupBy(replicas, ({ demand }) => demand.snapshot.group)).flatMap(([group, ofGroup]) =>
     chargeProjects(ofGroup, group === undefined ? UNKNOWN_CAPACITY : capacityOfGroup(hostsOf.get(group) ?? [])),
   );
   return charged.sort((a, b) => a.tier - b.tier || a.shareBytes - b.shareBytes);
@@ -61,27 +61,28 @@ export function rankReplicas<T extends Wish>(
 interface ChargedReplica<T> extends RankedReplica<T> {
   readonly shareBytes: number;
   /** The cumulative cost as a fraction of the group's capacity. It can exceed 1. */
-  readonly sharePart: number;
+  readonly shareFraction: number;
 }
 
 /** Walks one group's replicas in priority order, and demotes those that exceed their project's allowance. */
-function chargeProjects<T extends Wish>(
-  copies: readonly RankedReplica<T>[],
+function chargeProjects<T extends ReplicaDemand>(
+  replicas: readonly RankedReplica<T>[],
   capacity: GroupCapacity,
 ): ChargedReplica<T>[] {
-  const projects = Array.from(Map.groupBy(copies, ({ wish }) => wish.snapshot.project).values(), (ofProject) => {
+  const projects = Array.from(Map.groupBy(replicas, ({ demand }) => demand.snapshot.project).values(), (ofProject) => {
     const share = new Share(capacity);
-    const charged = ofProject.map((copy) => ({ ...copy, ...share.add(copy.wish.snapshot) }));
-    const partUpTo = (tier: number): number => charged.findLast((copy) => copy.tier <= tier)?.sharePart ?? 0;
-    return { charged, lastDayPart: partUpTo(tiers.lastDay), recentPart: partUpTo(tiers.recentFirst) };
+    const charged = ofProject.map((replica) => ({ ...replica, ...share.add(replica.demand.snapshot) }));
+    const fractionUpTo = (tier: number): number =>
+      charged.findLast((replica) => replica.tier <= tier)?.shareFraction ?? 0;
+    return { charged, lastDayFraction: fractionUpTo(tiers.lastDay), recentFraction: fractionUpTo(tiers.recentFirst) };
   });
-  const allPart = sumOf(projects.map(({ recentPart }) => recentPart));
-  return projects.flatMap(({ charged, lastDayPart, recentPart }) => {
+  const totalFraction = sumOf(projects.map(({ recentFraction }) => recentFraction));
+  return projects.flatMap(({ charged, lastDayFraction, recentFraction }) => {
     // If a project has shelved more than half of the capacity in the last 24 hours, each further shelve would evict
     // replicas on yet another host. Revoking its allowance stops this once the other projects are down to half.
-    const allowance = lastDayPart > HALF && allPart - recentPart <= HALF ? 0 : HALF;
-    return charged.map((copy) =>
-      copy.sharePart > allowance ? { ...copy, tier: Math.max(copy.tier, tiers.beyondHalf) } : copy,
+    const allowance = lastDayFraction > HALF && totalFraction - recentFraction <= HALF ? 0 : HALF;
+    return charged.map((replica) =>
+      replica.shareFraction > allowance ? { ...replica, tier: Math.max(replica.tier, tiers.beyondHalf) } : replica,
     );
   });
 }
@@ -90,7 +91,7 @@ function chargeProjects<T extends Wish>(
 export function tierOf(snapshot: Pick<Snapshot, 'ageMs' | 'isRecent'>, index: number): number {
   if (!snapshot.isRecent) return tiers.old;
   if (snapshot.ageMs <= DAY_MS) return tiers.lastDay;
-  return index === 0 ? tiers.recentFirst : tiers.recentSpare;
+  return index === 0 ? tiers.recentFirst : tiers.recentExtra;
 }
 
 interface Capacity {
@@ -106,9 +107,9 @@ interface GroupCapacity {
   readonly withBases: Capacity;
 }
 
-const ENDLESS: Capacity = { totalBytes: Infinity, maxBytes: Infinity };
+const UNLIMITED: Capacity = { totalBytes: Infinity, maxBytes: Infinity };
 /** A snapshot without a group receives no new replicas, so it can only keep the space that it already occupies. */
-const UNKNOWN_CAPACITY: GroupCapacity = { hosts: Infinity, own: ENDLESS, withBases: ENDLESS };
+const UNKNOWN_CAPACITY: GroupCapacity = { hosts: Infinity, own: UNLIMITED, withBases: UNLIMITED };
 
 function capacityOfGroup(hosts: readonly HostCapacity[]): GroupCapacity {
   const capacityOf = (claims: readonly number[]): Capacity => {
@@ -128,31 +129,31 @@ class Share {
   #ownBytes = 0;
   #baseBytes = 0;
   /** For each base image pack, the number of hosts for which the project has been charged. */
-  readonly #paid = new Map<PackId, number>();
+  readonly #chargedHosts = new Map<PackId, number>();
 
   constructor(capacity: GroupCapacity) {
     this.#capacity = capacity;
   }
 
   /** Adds a replica, and returns the cumulative cost of all replicas added so far. */
-  add(snapshot: Wish['snapshot']): Pick<ChargedReplica<unknown>, 'shareBytes' | 'sharePart'> {
+  add(snapshot: ReplicaDemand['snapshot']): Pick<ChargedReplica<unknown>, 'shareBytes' | 'shareFraction'> {
     const { own, withBases } = this.#capacity;
     // A snapshot that is too large for every host is never stored, so it is not charged.
     if (snapshot.bytes <= own.maxBytes) this.#charge(snapshot);
     const shareBytes = this.#ownBytes + this.#baseBytes;
-    const partOf = (bytes: number, { totalBytes }: Capacity): number => (bytes > 0 ? bytes / totalBytes : 0);
-    return { shareBytes, sharePart: Math.max(partOf(this.#ownBytes, own), partOf(shareBytes, withBases)) };
+    const fractionOf = (bytes: number, { totalBytes }: Capacity): number => (bytes > 0 ? bytes / totalBytes : 0);
+    return { shareBytes, shareFraction: Math.max(fractionOf(this.#ownBytes, own), fractionOf(shareBytes, withBases)) };
   }
 
   /** Charges base image packs per replica, because each replica can bring them to one more host. */
-  #charge({ bytes, basePacks, baseBytes }: Wish['snapshot']): void {
+  #charge({ bytes, basePacks, baseBytes }: ReplicaDemand['snapshot']): void {
     const { hosts, withBases } = this.#capacity;
     this.#ownBytes += bytes;
     if (!keepsBase(baseBytes, withBases.maxBytes)) return;
     for (const [pack, packBytes] of basePacks) {
-      const paid = this.#paid.get(pack) ?? 0;
-      if (paid < hosts) this.#baseBytes += packBytes;
-      this.#paid.set(pack, paid + 1);
+      const chargedHosts = this.#chargedHosts.get(pack) ?? 0;
+      if (chargedHosts < hosts) this.#baseBytes += packBytes;
+      this.#chargedHosts.set(pack, chargedHosts + 1);
     }
   }
 }

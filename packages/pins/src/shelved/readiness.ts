@@ -60,7 +60,7 @@ interface KnownSnapshot {
 const WAIT_MS = 2000;
 const COUNT_TIMEOUT_MS = 600_000;
 /** A readiness count is cached for this multiple of the time it took, to limit the load on the seeder. */
-const REST_FACTOR = 20;
+const VALIDITY_FACTOR = 20;
 /**
  * Maximum age of an image list that is still considered current. Between polls of Glance, a seeder does not see
  * snapshots that hosts offer to another seeder.
@@ -108,7 +108,7 @@ export function createReadiness(deps: ReadinessDeps, closing: Abortable): () => 
       forecasts,
       backgroundReads: deps.backgroundReads(),
     };
-    validUntilMs = clock.now() + REST_FACTOR * workMs;
+    validUntilMs = clock.now() + VALIDITY_FACTOR * workMs;
   };
 
   return async () => {

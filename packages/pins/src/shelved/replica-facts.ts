@@ -49,7 +49,7 @@ export interface Snapshot {
    * gained a second group, or they use an outdated manifest and another host holds the current one.
    */
   readonly isMisplaced?: boolean;
-  readonly copies: readonly Replica[];
+  readonly replicas: readonly Replica[];
   /**
    * Whether the snapshot was offered recently. `unpinned` means that a source exists but holds no pin: either a host
    * that refused the pin, or a seeder that read the snapshot for replication.

@@ -51,7 +51,7 @@ export class SeederReads {
   /**
    * Whether the seeder refused a read because delivered snapshots filled its cache. Reads resume once those are gone.
    */
-  #isCrowded = false;
+  #isSeederFull = false;
   #nextReadAtMs = 0;
 
   constructor(deps: SeederReadsDeps, onDelivered: OnDelivered) {
@@ -101,8 +101,8 @@ export class SeederReads {
   }
 
   #next(): ImageKey | undefined {
-    if (this.delivered.size === 0) this.#isCrowded = false;
-    if (this.#isCrowded || this.delivered.size >= MAX_DELIVERIES) return undefined;
+    if (this.delivered.size === 0) this.#isSeederFull = false;
+    if (this.#isSeederFull || this.delivered.size >= MAX_DELIVERIES) return undefined;
     const open = this.#wanted.filter(({ ref }) => !this.delivered.has(ref) && this.mayRequest(ref));
     const isTooEarly = this.#deps.clock.now() < this.#nextReadAtMs;
     return open.find(({ ref }) => ref === this.current) ?? (isTooEarly ? undefined : open[0]);
@@ -123,7 +123,7 @@ export class SeederReads {
     // Do not pace after a refusal. The pause could outlast the retry delay, and the refused snapshot would then starve
     // all others.
     this.#nextReadAtMs = 0;
-    if (answer.obstacle === 'no-capacity' && this.delivered.size > 0) this.#isCrowded = true;
+    if (answer.obstacle === 'no-capacity' && this.delivered.size > 0) this.#isSeederFull = true;
     else {
       const isReadBefore = answer.obstacle === 'already-read';
       const refusal: Refusal = isReadBefore

@@ -48,11 +48,11 @@ export interface Offer {
 
 const ROUND_MS = 2000;
 /** After a placement round without changes, the loop idles for `factor` times the round's duration, up to `maxMs`. */
-const REST = { factor: 100, maxMs: 10_000 };
+const IDLE_BACKOFF = { factor: 100, maxMs: 10_000 };
 /** Time allowed for running hosts to connect and repeat their offers after a seeder starts or takes over. */
 const RECONNECT_MS = 15_000;
 /** Retention of the offers and pin requests that the seeder remembers for each snapshot. */
-const MEMORY = { keepMs: 600_000, maxWeight: 65_536 };
+const RETENTION = { keepMs: 600_000, maxWeight: 65_536 };
 /** How long the response to an offer can be delayed while the host saves its pin. */
 const SAVE_MS = 1000;
 
@@ -70,7 +70,7 @@ export class ShelvedReplicas {
   readonly #adoptions;
   readonly #rounds = createSemaphore(1);
   readonly #startedAtMs: number;
-  #restUntilMs = -Infinity;
+  #idleUntilMs = -Infinity;
   /** The time of the startup or takeover since which all hosts have been seen. */
   #seenAllSinceMs: number | undefined;
   #decision: Decision | undefined;
@@ -79,9 +79,9 @@ export class ShelvedReplicas {
 
   constructor(deps: ShelvedReplicasDeps) {
     this.#deps = deps;
-    this.#requested = createExpiringMap<ManifestId, Set<string>>(deps.clock, MEMORY);
-    this.#offers = createExpiringMap<ImageRef, Offer & { readonly atMs: number }>(deps.clock, MEMORY);
-    this.#adoptions = createExpiringMap<ImageRef, true>(deps.clock, MEMORY);
+    this.#requested = createExpiringMap<ManifestId, Set<string>>(deps.clock, RETENTION);
+    this.#offers = createExpiringMap<ImageRef, Offer & { readonly atMs: number }>(deps.clock, RETENTION);
+    this.#adoptions = createExpiringMap<ImageRef, true>(deps.clock, RETENTION);
     this.#startedAtMs = deps.clock.now();
     this.#table = createSnapshotTable(deps);
     this.#fromStore = new StoreReplication(deps, this.#table, async (delivered, options) => {
@@ -129,7 +129,7 @@ export class ShelvedReplicas {
   }
 
   /** Whether a connected host has reported a complete replica with nothing missing. */
-  hasWholeCopy(image: ImageRef): boolean {
+  hasCompleteReplica(image: ImageRef): boolean {
     return this.#listings.all().some((listing) => {
       const pin = listing.pins.get(image);
       return capacityOf(listing).isAvailable && pin?.state === 'complete' && !pin.isPartial;
@@ -182,7 +182,7 @@ export class ShelvedReplicas {
   /** Runs one round. An urgent round runs placement even while the loop is idling. Never rejects. */
   async #tryRound({ isUrgent, signal }: Abortable & { readonly isUrgent: boolean }): Promise<void> {
     const round = (): Promise<void> => {
-      if (isUrgent) this.#restUntilMs = -Infinity;
+      if (isUrgent) this.#idleUntilMs = -Infinity;
       return this.#round({ signal });
     };
     await this.#rounds.run(round).catch((error: unknown) => {
@@ -200,7 +200,7 @@ export class ShelvedReplicas {
     await Promise.all(due.map((listing) => this.#listings.exchange(listing, {}, options)));
     const mayDecide = isDeciding();
     if (!mayDecide) this.#followedAtMs = clock.now();
-    if (clock.now() < this.#restUntilMs || listings.some(isFromBeforeTakeover)) return;
+    if (clock.now() < this.#idleUntilMs || listings.some(isFromBeforeTakeover)) return;
 
     this.#listings.recognize();
     const capacities = listings.map(capacityOf);
@@ -213,7 +213,7 @@ export class ShelvedReplicas {
     const findUnable = (manifest: ManifestId): ReadonlySet<string> => this.#requested.get(manifest) ?? new Set();
     await this.#fromStore.plan({ known, wallMs, hosts: capacities, hasSeenHosts, findUnable }, { mayRead: mayDecide });
     if (changes.length === 0)
-      this.#restUntilMs = clock.now() + Math.min(REST.maxMs, REST.factor * (clock.now() - beganAtMs));
+      this.#idleUntilMs = clock.now() + Math.min(IDLE_BACKOFF.maxMs, IDLE_BACKOFF.factor * (clock.now() - beganAtMs));
     if (!isDeciding()) return;
 
     const { requests, outdated } = requestsFor(known, changes, clock.now());

@@ -40,7 +40,7 @@ export interface SnapshotTable {
 /**
  * Without a sample, at least this fraction of a snapshot is assumed to have changed, however large its base image is.
  */
-const MIN_CHANGED_PART = 1 / 8;
+const MIN_CHANGED_FRACTION = 1 / 8;
 /**
  * Caps the estimate at this multiple of the file size, because the sample may belong to another tenant and a small
  * compressed file can expand enormously.
@@ -86,9 +86,9 @@ export function createSnapshotTable(
         // A raw snapshot is as large as the flavor's disk and is usually mostly zeros. If this guess is wrong, the
         // snapshot becomes the sample for the next estimate.
         const isSparse = format === 'raw' && base !== undefined;
-        const guessedPart = Math.max(MIN_CHANGED_PART, isSparse ? 0 : 1 - baseBytes / imageBytes);
-        const part = sample ? Math.min(MAX_GROWTH, sample.size.bytes / sample.record.imageBytes) : guessedPart;
-        return { bytes: Math.ceil(part * imageBytes), basePacks, baseBytes };
+        const guessedFraction = Math.max(MIN_CHANGED_FRACTION, isSparse ? 0 : 1 - baseBytes / imageBytes);
+        const fraction = sample ? Math.min(MAX_GROWTH, sample.size.bytes / sample.record.imageBytes) : guessedFraction;
+        return { bytes: Math.ceil(fraction * imageBytes), basePacks, baseBytes };
       };
     },
     isInCache(image) {

@@ -3,7 +3,7 @@ import { imageKeyOf } from '@quarry/content';
 import type { ImageRef, ManifestId } from '@quarry/content';
 import { DEFAULT_GROUP, findHome, type HostGroups } from '../groups.ts';
 import type { ReplicaHost, HostCapacity, Snapshot } from './replica-facts.ts';
-import { decideReads, lacksSource, sentBySeeder } from './decide-reads.ts';
+import { decideReads, needsSource, sentBySeeder } from './decide-reads.ts';
 import type { Unready } from './forecast.ts';
 import type { KnownSnapshotsDeps } from './known-snapshots.ts';
 import { holdersIn, capacityOf, type KnownSnapshot } from './listed-pins.ts';
@@ -21,7 +21,7 @@ export interface StoreReplicationDeps extends SeederReadsDeps, Pick<KnownSnapsho
   readonly wantedReplicas: () => number;
   readonly recentMs: number;
   /** See `decideReads`. */
-  readonly pinnedPart: number;
+  readonly pinnedFraction: number;
 }
 
 export interface ClusterFacts {
@@ -80,10 +80,10 @@ export class StoreReplication {
     const { delivered } = this.reads;
     const byImage = new Map(snapshots.flatMap((one) => (one.wanted ? [[one.image, one]] : [])));
     for (const [image, atMs] of delivered) {
-      const states = byImage.get(image)?.copies.map(({ state }) => state) ?? [];
+      const states = byImage.get(image)?.replicas.map(({ state }) => state) ?? [];
       const maxMs = states.length === 0 ? PIN_WITHIN_MS : DELIVERY_MS;
-      const isLate = !states.includes('filling') && this.#deps.clock.now() - atMs > maxMs;
-      if (isLate || states.includes('complete')) delivered.delete(image);
+      const isOverdue = !states.includes('filling') && this.#deps.clock.now() - atMs > maxMs;
+      if (isOverdue || states.includes('complete')) delivered.delete(image);
     }
     return snapshots.map((one) => (one.wanted && delivered.has(one.image) ? sentBySeeder(one) : one));
   }
@@ -93,10 +93,10 @@ export class StoreReplication {
    * hosts have capacity for.
    */
   async plan(facts: ClusterFacts, { mayRead }: { readonly mayRead: boolean }): Promise<void> {
-    const { snapshots, hostList, wantedReplicas, recentMs, pinnedPart } = this.#deps;
+    const { snapshots, hostList, wantedReplicas, recentMs, pinnedFraction } = this.#deps;
     const byImage = new Map(facts.known.flatMap((one) => (one.wanted ? [[one.image, one]] : [])));
     const group = this.findGroup();
-    const findObstacle = this.#createObstacleCheck(facts);
+    const findBlocker = this.#createBlockerCheck(facts);
     const estimate = this.#table.createEstimate();
     const reasons = new Map<ImageRef, Unready>();
     const unreplicated = new Set<ImageRef>();
@@ -106,25 +106,25 @@ export class StoreReplication {
       const known = byImage.get(ref);
       const age = ageOf(glance, facts.wallMs, recentMs);
       if (!age.isRecent) continue;
-      if (known && !lacksSource(known)) {
+      if (known && !needsSource(known)) {
         reasons.set(ref, explainReplicas(known));
         continue;
       }
       unreplicated.add(ref);
       const first = holdersIn([], glance.shelvedOn);
       const home = known?.group ?? (first.length > 0 ? findHome(first, hostList)?.group : group);
-      const obstacle = findObstacle(glance, home);
-      reasons.set(ref, obstacle ?? this.reads.findRefusal(ref) ?? (known ? explainReplicas(known) : REPLICATING));
-      if (obstacle || !this.reads.mayRequest(ref)) continue;
+      const blocker = findBlocker(glance, home);
+      reasons.set(ref, blocker ?? this.reads.findRefusal(ref) ?? (known ? explainReplicas(known) : REPLICATING));
+      if (blocker || !this.reads.mayRequest(ref)) continue;
       const snapshot = known ?? { ...(await this.#describe(glance, estimate, facts)), ...age };
       candidates.push({ ...snapshot, group: home, glance });
     }
     const replaced = new Set(candidates.map(({ glance }) => byImage.get(glance.ref)));
     const others = facts.known.filter((one) => !replaced.has(one));
-    const settings = { wantedReplicas: wantedReplicas(), pinnedPart };
+    const settings = { wantedReplicas: wantedReplicas(), pinnedFraction };
     const { placed, unplaced } = decideReads({ candidates, others }, facts.hosts, settings);
     for (const [{ glance }, noCapacity] of unplaced)
-      reasons.set(glance.ref, this.reads.findRefusal(glance.ref) ?? this.#foreseeRefusal(glance) ?? noCapacity);
+      reasons.set(glance.ref, this.reads.findRefusal(glance.ref) ?? this.#predictRefusal(glance) ?? noCapacity);
     this.#reasons = reasons;
     this.reads.retain(unreplicated);
     this.reads.want(mayRead ? placed.flatMap(({ glance }) => imageKeyOf({ hash: undefined, ...glance }) ?? []) : []);
@@ -134,14 +134,14 @@ export class StoreReplication {
    * Predicts a seeder's refusal. Snapshots without capacity are never requested from a seeder, but reporting
    * `no-capacity` would be misleading if the seeder would refuse them anyway.
    */
-  #foreseeRefusal({ ref, imageBytes, backgroundBytes = 0, isTaken, reason }: GlanceSnapshot): Unready | undefined {
+  #predictRefusal({ ref, imageBytes, backgroundBytes = 0, isTaken, reason }: GlanceSnapshot): Unready | undefined {
     if (this.#table.isInCache(ref)) return undefined;
     if (backgroundBytes >= imageBytes) return { reason: 'already-read' };
     return isTaken === false ? { reason: 'seeder-refused', detail: reason } : undefined;
   }
 
   /** Returns a function that reports why a snapshot cannot currently be replicated from the Glance store. */
-  #createObstacleCheck({ hosts, hasSeenHosts }: ClusterFacts) {
+  #createBlockerCheck({ hosts, hasSeenHosts }: ClusterFacts) {
     const { hostList, isMakingRawImage, wantedReplicas, clock } = this.#deps;
     const hasSeveralGroups = hostList.allGroups().size > 1;
     const groupsWithHosts = new Set(hosts.flatMap(({ isAvailable, group }) => (isAvailable ? group : [])));
@@ -172,7 +172,7 @@ export class StoreReplication {
       unable,
       project: dedupScope,
       firstHost: undefined,
-      copies: [],
+      replicas: [],
       offer: 'none',
       mayAdd: true,
     };

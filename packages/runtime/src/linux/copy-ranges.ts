@@ -38,7 +38,7 @@ const CACHED_WRITE_BYTES = 448 * 1024;
 /** Direct writes wait for the disk, so larger writes are faster. */
 const DIRECT_WRITE_BYTES = 2 ** 20;
 /** Double buffering: one block is read while the other is written. */
-const BLOCKS_UNDER_WAY = 2;
+const BLOCKS_IN_FLIGHT = 2;
 
 const readAt = promisify(read);
 const writeAt = promisify(write);
@@ -58,7 +58,7 @@ export function createRangeCopier({ isDirect = false }: { readonly isDirect?: bo
           await copyBlock(targetFd, block, buffers[lane]);
         }
       };
-      for (const result of await Promise.allSettled(Array.from({ length: BLOCKS_UNDER_WAY }, copyBlocks)))
+      for (const result of await Promise.allSettled(Array.from({ length: BLOCKS_IN_FLIGHT }, copyBlocks)))
         if (result.status === 'rejected') throw result.reason;
       return rest.length === 0;
     },

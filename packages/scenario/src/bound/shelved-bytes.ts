@@ -24,8 +24,8 @@ export interface ShelvedBytes {
   readonly allowedBytes: number;
 }
 
-const ALLOWED_COPIES = 1.05;
-const ALLOWED_CHANGED_PART = 0.02;
+const ALLOWED_AMPLIFICATION = 1.05;
+const ALLOWED_CHANGED_FRACTION = 0.02;
 
 /**
  * All sizes are uncompressed. Returns undefined if no host needs data from an image that was shelved before the start.
@@ -51,7 +51,7 @@ export function shelvedBytesOf(storm: Storm): ShelvedBytes | undefined {
   const lostBytes = bytesOf(commonPackSets(changed, fromStore));
   const baseImageBytes = bytesOf(fromStore) - lostBytes;
   const allowedBytes =
-    ALLOWED_COPIES * (baseImageBytes + lostBytes) + ALLOWED_CHANGED_PART * (changedBytes - lostBytes);
+    ALLOWED_AMPLIFICATION * (baseImageBytes + lostBytes) + ALLOWED_CHANGED_FRACTION * (changedBytes - lostBytes);
   return { baseImageBytes, changedBytes, lostBytes, allowedBytes: Math.floor(allowedBytes) };
 }
 

@@ -15,7 +15,7 @@ export function expandWave(
 ): StormUnshelve[] {
   const requesterCount = Math.min(wave.hosts ?? hostCount, hostCount);
   const count = wave.count ?? requesterCount;
-  const hosts = dealtHosts(count, Math.min(requesterCount, livingCount), random);
+  const hosts = assignHosts(count, Math.min(requesterCount, livingCount), random);
   const times = arrivals(wave, count, scales, random);
   const zipf = zipfSums(members.length);
   return hosts.map((host, i) => ({
@@ -26,7 +26,7 @@ export function expandWave(
 }
 
 /** Assigns requests to hosts in rounds, reshuffling the hosts for each round so that the requests are spread evenly. */
-function dealtHosts(count: number, hostCount: number, random: Random): number[] {
+function assignHosts(count: number, hostCount: number, random: Random): number[] {
   const all = Array.from({ length: hostCount }, (_, host) => host);
   const out: number[] = [];
   while (out.length < count) out.push(...shuffled(all, random).slice(0, count - out.length));
@@ -118,8 +118,8 @@ function expandFault(
       const { kind, factor } = fault;
       return draw(fault.hosts).map((host) => ({ kind, host, atMs, untilMs, factor }));
     }
-    case 'lie':
-      return draw(fault.hosts).map((host) => ({ kind: 'lie', host, atMs, lie: fault.lie }));
+    case 'malicious':
+      return draw(fault.hosts).map((host) => ({ kind: 'malicious', host, atMs, behavior: fault.behavior }));
     case 'partition':
       return [{ kind: 'partition', hosts: draw(fault.hosts), atMs, untilMs }];
     case 'seedersLeave':

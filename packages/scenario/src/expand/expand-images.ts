@@ -111,8 +111,8 @@ export function withShelvingHosts(
   const loads = Array.from({ length: hostCount }, (_, host) => ({ host, shelves: 0 }));
   const images = of.images.map((image, index) => {
     if (!shelved.has(index)) return image;
-    const takers = new Set(unshelvesOf.get(index)?.map(({ host }) => host));
-    const others = loads.filter(({ host }) => !takers.has(host));
+    const unshelvingHosts = new Set(unshelvesOf.get(index)?.map(({ host }) => host));
+    const others = loads.filter(({ host }) => !unshelvingHosts.has(host));
     const [chosen] = shuffled(others, random).toSorted((a, b) => a.shelves - b.shelves);
     if (!chosen)
       throw impossible(scenario, `every host unshelves "${image.name}", so no other host can have shelved it`);
@@ -157,11 +157,11 @@ function* placements(
 ): Generator<Placement> {
   const members = of.sets.get(table.images) ?? [];
   const all = Array.from({ length: hostCount }, (_, host) => host);
-  if (table.where === 'scattered' && table.copies > hostCount) {
-    const problem = `"${table.images}" requires ${table.copies} cached replicas, but the scenario has only ${hostCount} hosts`;
-    throw impossible(scenario, problem, { images: table.images, copies: table.copies, hosts: hostCount });
+  if (table.where === 'scattered' && table.replicas > hostCount) {
+    const problem = `"${table.images}" requires ${table.replicas} cached replicas, but the scenario has only ${hostCount} hosts`;
+    throw impossible(scenario, problem, { images: table.images, replicas: table.replicas, hosts: hostCount });
   }
-  const draw = (): number[] => shuffled(all, random).slice(0, table.copies);
+  const draw = (): number[] => shuffled(all, random).slice(0, table.replicas);
   // Take the union of the images, so that data shared by several of them is placed only once.
   const union = packSetsOf(
     members.flatMap((image) => of.images[image]?.runs ?? []),

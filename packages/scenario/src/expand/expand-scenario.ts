@@ -52,7 +52,7 @@ export function expandScenario(scenario: Scenario, options: ExpandOptions): Stor
   const shelved = withShelvingHosts(scenario, of, unshelves, { hostCount: count, seed });
   const deaths: StormFault[] = [];
   for (let host = counts.livingCount; host < count; host += 1) deaths.push({ kind: 'kill', host, atMs: 0 });
-  const calm: Storm = {
+  const faultFree: Storm = {
     name: scenario.name,
     about: scenario.about,
     seed,
@@ -69,7 +69,7 @@ export function expandScenario(scenario: Scenario, options: ExpandOptions): Stor
     faults: deaths,
     limitMs: Infinity,
   };
-  const { boundMs } = boundOf(calm);
+  const { boundMs } = boundOf(faultFree);
   if (boundMs === Infinity)
     throw impossible(
       scenario,
@@ -77,7 +77,7 @@ export function expandScenario(scenario: Scenario, options: ExpandOptions): Stor
     );
   const withBound = { ...scales, boundMs };
   const faults = [...deaths, ...expandFaults(scenario, count, withBound, seed)];
-  return { ...calm, faults, limitMs: limitOf(scenario, calm, faults, withBound) };
+  return { ...faultFree, faults, limitMs: limitOf(scenario, faultFree, faults, withBound) };
 }
 
 const timeoutInBounds = 20;

@@ -170,7 +170,7 @@ const cached: Keys<s.CachedTable> = {
     schema: choice('everywhere', 'scattered'),
     doc: '"everywhere": every host has the images cached. "scattered": each segment is cached on `replicas` random hosts.',
   },
-  copies: { schema: integer(1, 1000), default: 1, doc: 'Number of hosts that cache each segment, with "scattered".' },
+  replicas: { schema: integer(1, 1000), default: 1, doc: 'Number of hosts that cache each segment, with "scattered".' },
 };
 
 /** The tables of a scenario file, in the order in which the reference page lists them. */
@@ -239,7 +239,7 @@ interface AllFaults {
   readonly stall: FaultKeys<s.StallTable>;
   readonly slowLink: FaultKeys<s.SlowTable>;
   readonly slowCpu: FaultKeys<s.SlowTable>;
-  readonly lie: FaultKeys<s.LieTable>;
+  readonly malicious: FaultKeys<s.MaliciousTable>;
   readonly partition: FaultKeys<s.StallTable>;
   readonly seedersLeave: FaultKeys<s.SeedersLeaveTable>;
   readonly originFails: FaultKeys<s.OriginFailsTable>;
@@ -271,12 +271,12 @@ export const faults: AllFaults = {
     doc: "The hosts' CPUs slow down, so message handling and chunk verification take longer.",
     keys: { ...stall, factor },
   },
-  lie: {
+  malicious: {
     doc: 'Hosts act maliciously toward their peers.',
     keys: {
       hosts: faultHosts,
       at,
-      lie: {
+      behavior: {
         schema: choice('badChunks', 'falseHaves', 'silent'),
         doc: '"badChunks": hosts send corrupt chunks. "falseHaves": hosts advertise data that they do not have. "silent": like "falseHaves", but the hosts also never respond to requests.',
       },

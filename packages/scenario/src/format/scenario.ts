@@ -83,14 +83,14 @@ export interface WaveTable {
 export interface CachedTable {
   readonly images: string;
   readonly where: 'everywhere' | 'scattered';
-  readonly copies: number;
+  readonly replicas: number;
 }
 
 export type FaultTable =
   | ({ readonly kind: 'kill' } & KillTable)
   | ({ readonly kind: 'stall' } & StallTable)
   | ({ readonly kind: 'slowLink' | 'slowCpu' } & SlowTable)
-  | ({ readonly kind: 'lie' } & LieTable)
+  | ({ readonly kind: 'malicious' } & MaliciousTable)
   | ({ readonly kind: 'partition' } & StallTable)
   | ({ readonly kind: 'seedersLeave' } & SeedersLeaveTable)
   | ({ readonly kind: 'originFails' } & OriginFailsTable);
@@ -113,10 +113,10 @@ export interface SlowTable extends StallTable {
   readonly factor: number;
 }
 
-export interface LieTable {
+export interface MaliciousTable {
   readonly hosts: HostShare;
   readonly at: Span;
-  readonly lie: 'badChunks' | 'falseHaves' | 'silent';
+  readonly behavior: 'badChunks' | 'falseHaves' | 'silent';
 }
 
 export interface SeedersLeaveTable {

@@ -121,7 +121,7 @@ describe('boundOf', () => {
       unshelves: [...allAtOnce(5), { host: 3, image: 0, atMs: 30 }],
       faults: [
         { kind: 'kill', host: 0, atMs: 10 },
-        { kind: 'lie', host: 1, atMs: 50, lie: 'badChunks' },
+        { kind: 'malicious', host: 1, atMs: 50, behavior: 'badChunks' },
         { kind: 'kill', host: 2, atMs: 10 },
         { kind: 'restart', host: 2, atMs: 20, tornChunks: 0 },
         { kind: 'kill', host: 3, atMs: 10 },

@@ -37,13 +37,13 @@ export function greedyMakespanMs(storm: Storm, random: Random): number {
     for (const { host, chunk } of shuffled(misses, random)) {
       const zone = storm.hosts[host]?.zone ?? 0;
       const holders = [...before.keys()].filter((holder) => before[holder]?.has(chunk));
-      const givers = held.some((chunks) => chunks.has(chunk))
+      const sources = held.some((chunks) => chunks.has(chunk))
         ? shuffled(holders, random).map((holder) => ({
             link: up[holder],
             isInside: storm.hosts[holder]?.zone === zone,
           }))
         : [{ link: origin, isInside: false }];
-      for (const { link, isInside } of givers) {
+      for (const { link, isInside } of sources) {
         const links = isInside ? [link, down[host]] : [link, down[host], into[zone]];
         if (links.some((each) => (each?.chunks ?? 0) < 1)) continue;
         for (const each of links) if (each) each.chunks -= 1;

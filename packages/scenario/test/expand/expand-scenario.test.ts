@@ -100,7 +100,7 @@ describe('initial cache contents', () => {
   const cached = (rest: string): string => `${image}${all}[[cached]]\nimages = "image"\n${rest}\n`;
 
   test('places each scattered segment on the configured number of hosts, independently of other segments', () => {
-    const storm = stormFrom(cached('where = "scattered"\ncopies = 3'));
+    const storm = stormFrom(cached('where = "scattered"\nreplicas = 3'));
     const holders = Array.from({ length: 1600 }, (_, chunk) =>
       storm.holdings.filter(({ run }) => run.firstChunk <= chunk && chunk < run.firstChunk + run.chunkCount),
     );
@@ -136,7 +136,7 @@ describe('initial cache contents', () => {
   });
 
   test('rejects scenarios with too few hosts, an invalid link rate or no data source', () => {
-    const scattered = cached('where = "scattered"\ncopies = 3');
+    const scattered = cached('where = "scattered"\nreplicas = 3');
     expect(() => stormFrom(scattered, { nodes: 2 })).toThrow(
       /mine\.toml: "image" .* 3 cached replicas, but the scenario has only 2 hosts/,
     );
@@ -150,9 +150,9 @@ describe('initial cache contents', () => {
 describe('fault expansion', () => {
   test('never kills a host twice, and schedules faults relative to the fault-free lower bound', () => {
     const kill = (rest: string): string => `[[faults]]\nkind = "kill"\nhosts = "40%"\nat = "0.5T"\n${rest}\n`;
-    const calm = stormFrom(image + all);
+    const faultFree = stormFrom(image + all);
     const storm = stormFrom(`${image}${all}${kill('')}${kill('over = "1T"\nrestartAfter = "2s"\ntornChunks = 7')}`);
-    const { boundMs } = boundOf(calm);
+    const { boundMs } = boundOf(faultFree);
     const killed = storm.faults.filter(({ kind }) => kind === 'kill');
     expect(new Set(killed.map((fault) => 'host' in fault && fault.host)).size).toBe(32);
     expect(killed.filter(({ atMs }) => atMs === boundMs / 2)).toHaveLength(16);
@@ -162,7 +162,7 @@ describe('fault expansion', () => {
       expect(fault.atMs - (death?.atMs ?? 0)).toBeCloseTo(2000, 6);
       expect(fault.tornChunks).toBe(7);
     }
-    expect(storm.unshelves).toEqual(calm.unshelves);
+    expect(storm.unshelves).toEqual(faultFree.unshelves);
     expect(() => stormFrom(`${image}${all}${kill('')}${kill('')}${kill('')}`)).toThrow(
       /faults\[2\] requires 16 hosts, but only 8/,
     );

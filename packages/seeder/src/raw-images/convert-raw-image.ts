@@ -12,13 +12,13 @@ import { formatBytes } from '@quarry/runtime';
 import type { Abortable, Random } from '@quarry/runtime';
 import { inspectConverted, refusal } from './inspect-image.ts';
 import { convertImage, measureImage, requireQemuImg } from './qemu-img.ts';
-import type { WarnOfQemuImg } from './qemu-img.ts';
+import type { SetQemuImgWarning } from './qemu-img.ts';
 import type { RawImageSource } from './share-chunks.ts';
 
 export interface ConvertRawImageDeps extends IngestDeps {
   readonly compute: Compute;
   readonly random: Random;
-  readonly warnOfQemuImg: WarnOfQemuImg;
+  readonly setQemuImgWarning: SetQemuImgWarning;
   /** Absolute path for temporary files. Each running conversion has its own subdirectory. */
   readonly directory: string;
   readonly openDirectory: (directory: string) => Origin;
@@ -55,7 +55,7 @@ export async function convertRawImage(
 ): Promise<Manifest> {
   const { cache, manifest } = source;
   const { format, isNice, reserve, signal } = options;
-  if (format !== 'raw') await requireQemuImg(deps.warnOfQemuImg, { signal, isNice });
+  if (format !== 'raw') await requireQemuImg(deps.setQemuImgWarning, { signal, isNice });
   const sourceBytes = dataBytesOf(manifest);
   await reserve({ temporaryBytes: sourceBytes, cachedBytes: format === 'raw' ? sourceBytes : 1 });
   await mkdir(deps.directory, { mode: 0o700, recursive: true });

@@ -6,6 +6,6 @@
  * one input file, one output file and no sockets. Conversion time and space are shared fairly among projects
  * (`decide-shares.ts`).
  */
-export { openRawImageMaker } from './raw-image-maker.ts';
-export type { RawImageMakerDeps } from './raw-image-maker.ts';
-export type { RawImageMaker } from './raw-image-port.ts';
+export { openRawImageBuilder } from './raw-image-builder.ts';
+export type { RawImageBuilderDeps } from './raw-image-builder.ts';
+export type { RawImageBuilder } from './raw-image-port.ts';

@@ -6,7 +6,7 @@ import { within } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import { convertRawImage } from './convert-raw-image.ts';
 import type { ConvertRawImageDeps } from './convert-raw-image.ts';
-import type { FairTurns } from './fair-turns.ts';
+import type { FairQueue } from './fair-queue.ts';
 import { refusal } from './inspect-image.ts';
 import { findOwn, isRawImageOf } from './own-raw-images.ts';
 import type { OwnRawImagesDeps } from './own-raw-images.ts';
@@ -31,8 +31,8 @@ export interface ProvideRawImageDeps extends ConvertRawImageDeps, OwnRawImagesDe
  * qcow2 tables never waits for qemu-img.
  */
 export interface Queues {
-  readonly inspections: FairTurns;
-  readonly conversions: FairTurns;
+  readonly inspections: FairQueue;
+  readonly conversions: FairQueue;
   readonly space: Pick<RawImageSpace, 'reserve'>;
 }
 
@@ -73,13 +73,13 @@ export async function provideRawImage(
 ): Promise<Manifest | undefined> {
   const { project, image, signal } = attempt;
   const timeoutMs = MIN_TIMEOUT_MS + (image?.imageBytes ?? 0) / BYTES_PER_MS;
-  const inTurn = <T>(turns: FairTurns, work: (options: Abortable) => Promise<T>): Promise<T> =>
-    turns(project, () => within(deps.clock, timeoutMs, signal, work), { signal });
-  const found = await inTurn(queues.inspections, (options) => findOrShare(deps, attempt, options));
+  const runQueued = <T>(queue: FairQueue, work: (options: Abortable) => Promise<T>): Promise<T> =>
+    queue(project, () => within(deps.clock, timeoutMs, signal, work), { signal });
+  const found = await runQueued(queues.inspections, (options) => findOrShare(deps, attempt, options));
   if (!found || !('format' in found)) return found;
-  return await inTurn(queues.conversions, async (options) => {
+  return await runQueued(queues.conversions, async (options) => {
     attempt.isConverting = true;
-    const begunMs = deps.clock.now();
+    const startedMs = deps.clock.now();
     const manifest = await deps.catalog.findManifest(attempt.source, options);
     if (!manifest) return undefined;
     const source = sourceOf(deps, found.key, manifest, options);
@@ -91,7 +91,7 @@ export async function provideRawImage(
         isNice: project !== undefined,
         reserve: (space) => queues.space.reserve(attempt, space, options),
       }));
-    return logPublished(deps, attempt.ref, rawImage, begunMs);
+    return logPublished(deps, attempt.ref, rawImage, startedMs);
   });
 }
 
@@ -101,7 +101,7 @@ async function findOrShare(
   { signal }: Abortable,
 ): Promise<Manifest | Inspected | undefined> {
   const { cache, catalog, clock } = deps;
-  const begunMs = clock.now();
+  const startedMs = clock.now();
   const record = await findOwn(deps, ref);
   if (record?.manifest !== source) return undefined;
   const key = imageKeyOf(record);
@@ -120,10 +120,10 @@ async function findOrShare(
   if (!isAllPresent(cache, manifest, rangeOf(manifest.imageBytes))) {
     if (isKept) throw new ImageError('IMAGE_CHUNKS_ABSENT', `chunks of image ${ref} are no longer in the cache`);
     const adopted = await adopt(deps, file, false, { signal });
-    if (adopted || !mayFetch) return adopted && logPublished(deps, ref, adopted, begunMs);
+    if (adopted || !mayFetch) return adopted && logPublished(deps, ref, adopted, startedMs);
   }
   const shared = await shareChunks(deps, { ...file, declared: image.format }, { signal });
-  return shared.rawImage ? logPublished(deps, ref, shared.rawImage, begunMs) : { key, format: shared.format };
+  return shared.rawImage ? logPublished(deps, ref, shared.rawImage, startedMs) : { key, format: shared.format };
 }
 
 function sourceOf(deps: ProvideRawImageDeps, key: ImageKey, manifest: Manifest, options: Abortable): RawImageSource {
@@ -146,8 +146,8 @@ function logPublished(
   { logger, clock }: ProvideRawImageDeps,
   image: ImageRef,
   rawImage: Manifest,
-  begunMs: number,
+  startedMs: number,
 ): Manifest {
-  logger.info('raw image published', { image, bytes: rawImage.imageBytes, durationMs: clock.now() - begunMs });
+  logger.info('raw image published', { image, bytes: rawImage.imageBytes, durationMs: clock.now() - startedMs });
   return rawImage;
 }

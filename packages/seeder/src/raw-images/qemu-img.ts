@@ -14,7 +14,7 @@ export interface InspectedFile {
 }
 
 /** Raises the warning that qemu-img is unusable, or clears it if `message` is undefined. */
-export type WarnOfQemuImg = (message: string | undefined) => void;
+export type SetQemuImgWarning = (message: string | undefined) => void;
 
 /** The same limits that Nova applies to `qemu-img info`. */
 const INFO_LIMITS: Limits = { cpuSeconds: 30, addressBytes: 2 ** 30 };
@@ -33,7 +33,7 @@ const BLOCK_BYTES = 512;
  * Checks that qemu-img can run, and raises or clears the corresponding warning.
  * @throws SeederError SEEDER_NO_QEMU_IMG; the signal's reason
  */
-export async function requireQemuImg(warn: WarnOfQemuImg, options: RunOptions): Promise<void> {
+export async function requireQemuImg(warn: SetQemuImgWarning, options: RunOptions): Promise<void> {
   try {
     await runQemuImg(['--version'], INFO_LIMITS, options);
     warn(undefined);
@@ -92,7 +92,7 @@ export async function convertImage(
 ): Promise<void> {
   const cpuSeconds = INFO_LIMITS.cpuSeconds + Math.ceil(dataBytes / BYTES_PER_CPU_SECOND);
   const limits = { cpuSeconds, addressBytes: CONVERT_ADDRESS_BYTES, input: path, output: destination };
-  const words = ['convert', '-f', format, '-O', 'raw', path, destination];
+  const args = ['convert', '-f', format, '-O', 'raw', path, destination];
   await using file = await open(destination, 'wx', 0o600);
   // The kernel can limit only the apparent size of a sparse file, so the allocated space has to be polled.
   const checkAllocation = async (): Promise<void> => {
@@ -110,7 +110,7 @@ export async function convertImage(
   };
   const watching = watch().catch((error: unknown) => ending.abort(error));
   try {
-    await runQemuImg(words, limits, { signal: running, isNice });
+    await runQemuImg(args, limits, { signal: running, isNice });
   } finally {
     ending.abort();
     await watching;

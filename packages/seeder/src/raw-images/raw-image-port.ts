@@ -9,7 +9,7 @@ export interface RawImageObstacle {
   readonly obstacle?: SeederObstacle;
 }
 
-export interface RawImageMaker {
+export interface RawImageBuilder {
   /**
    * Retains the raw image of a seeded image until the reference is released. A missing raw image is built as soon as a
    * caller supplies `image`, which carries the declared format and the owner. Until then, a community image is
@@ -21,7 +21,7 @@ export interface RawImageMaker {
    * record and manifest are retained, but its chunks can be evicted. With `mayFetch`, source chunks that are missing
    * from the cache are fetched from hosts.
    */
-  make(image: OriginImage, options: { readonly mayFetch: boolean }): Promise<void>;
+  build(image: OriginImage, options: { readonly mayFetch: boolean }): Promise<void>;
   /** Whether the first attempt for this image is still in progress and depends on chunks that only hosts have. */
   needsHosts(ref: ImageRef): boolean;
   /** Resolves when the current attempt for this image has finished. */
@@ -33,7 +33,7 @@ export interface RawImageMaker {
    */
   awaitBaseImage(image: OriginImage, options: AbortOptions): Promise<void>;
   /** Whether an attempt to build this image's raw image is queued or running. False while waiting to retry. */
-  isMaking(ref: ImageRef): boolean;
+  isBuilding(ref: ImageRef): boolean;
   /** Returns why the last attempt for this image produced no raw image, or undefined if no attempt has failed. */
   findObstacle(ref: ImageRef): RawImageObstacle | undefined;
   /**

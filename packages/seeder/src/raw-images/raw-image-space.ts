@@ -39,7 +39,7 @@ export interface RawImageSpace {
    * @throws SeederError SEEDER_NO_SPACE; the signal's reason
    */
   reserve(reserver: Reserver, space: NeededSpace, options: Abortable): Promise<void>;
-  /** See `RawImageMaker.makeSpace`. */
+  /** See `RawImageBuilder.makeSpace`. */
   makeSpace(imageBytes: number, project: Project): Promise<number>;
 }
 
@@ -80,8 +80,8 @@ export function createRawImageSpace(
     missingBytes -= evictedBytes;
     // Do not evict images while another operator conversion is running, because releasing its temporary files may free
     // enough space.
-    const isAlone = !reservers().some((other) => other.project === undefined && other.reserved);
-    if (missingBytes > 0 && project === undefined && isAlone) await evictImages(missingBytes);
+    const isOnlyOperatorConversion = !reservers().some((other) => other.project === undefined && other.reserved);
+    if (missingBytes > 0 && project === undefined && isOnlyOperatorConversion) await evictImages(missingBytes);
     await evict(findEvicted(), () => missingForRawImage(space));
     if ((await missingForRawImage(space)) <= 0) return;
     const message = `not enough cache space for ${formatBytes(space.temporaryBytes)}. Raise cache.maxBytes, or free disk space`;

@@ -25,7 +25,7 @@ export interface TaskOwner {
   onEnd(task: RawImageTask): void;
 }
 
-interface Making {
+interface RunningAttempt {
   readonly attempt: Attempt;
   readonly stopping: AbortController;
   readonly ended: Promise<void>;
@@ -52,7 +52,7 @@ export class RawImageTask {
   /** Undefined while the raw image is missing or incomplete. */
   rawImage: Outline | undefined;
   /** The attempt that is currently queued or running. */
-  making: Making | undefined;
+  building: RunningAttempt | undefined;
   /** Why the last attempt failed. */
   obstacle: RawImageObstacle | undefined;
   readonly #deps: ProvideRawImageDeps;
@@ -66,7 +66,7 @@ export class RawImageTask {
   /** Held even after some chunks are lost, so that the remaining ones are not evicted. */
   #rawImageReference: PackReference | undefined;
   /** Number of failed attempts and losses of the raw image, which determines the retry delay. */
-  #setbacks = 0;
+  #retries = 0;
   #cancelRetry: (() => void) | undefined;
 
   constructor(deps: ProvideRawImageDeps, owner: TaskOwner, ref: ImageRef, source: Manifest) {
@@ -77,7 +77,7 @@ export class RawImageTask {
     this.#wasComplete = isAllPresent(deps.cache, source, rangeOf(source.imageBytes));
   }
 
-  /** See `RawImageMaker.keep`. */
+  /** See `RawImageBuilder.keep`. */
   keep(image: OriginImage | undefined): PackReference {
     const hasNewMetadata = image !== undefined && this.#image === undefined;
     const isDue = this.#keepers === 0 || this.#cancelRetry !== undefined || hasNewMetadata;
@@ -92,18 +92,18 @@ export class RawImageTask {
     };
   }
 
-  /** See `RawImageMaker.build`. */
-  make(image: OriginImage, mayFetch: boolean): void {
-    const attempt = this.making?.attempt;
+  /** See `RawImageBuilder.build`. */
+  build(image: OriginImage, mayFetch: boolean): void {
+    const attempt = this.building?.attempt;
     this.#image = image;
     this.#wanted = { mayFetch: mayFetch || this.#wanted?.mayFetch === true };
     const isEnough = attempt && (attempt.isKept || attempt.isConverting || attempt.mayFetch || !mayFetch);
     if (!isEnough) this.#begin();
   }
 
-  /** See `RawImageMaker.needsHosts`. */
+  /** See `RawImageBuilder.needsHosts`. */
   needsHosts(): boolean {
-    return this.making !== undefined && this.#setbacks === 0 && !this.#wasComplete;
+    return this.building !== undefined && this.#retries === 0 && !this.#wasComplete;
   }
 
   /**
@@ -113,9 +113,9 @@ export class RawImageTask {
     if (isDeleted) this.#retain(undefined);
     this.rawImage = undefined;
     this.#cancelRetry?.();
-    const delayMs = Math.min(MAX_RETRY_MS, FIRST_RETRY_MS * 4 ** this.#setbacks);
+    const delayMs = Math.min(MAX_RETRY_MS, FIRST_RETRY_MS * 4 ** this.#retries);
     this.#cancelRetry = this.#deps.clock.after(delayMs, () => this.#begin());
-    this.#setbacks += 1;
+    this.#retries += 1;
   }
 
   /** Cancels the request made by `build`. */
@@ -133,11 +133,11 @@ export class RawImageTask {
 
   /** A raw image is accounted at the uncompressed size of the packs that it does not share with its source image. */
   holder(): Holder {
-    const { source, rawImage, making } = this;
+    const { source, rawImage, building } = this;
     const { cache } = this.#deps;
     const sets = rawImage?.packs.flatMap((pack) => (source.packs.includes(pack) ? [] : (cache.present(pack) ?? [])));
     const ownBytes = (sets ?? []).reduce((sum, set) => sum + countChunks(set) * limits.fixedChunkBytes, 0);
-    const { temporaryBytes = 0, cachedBytes = 0 } = making?.attempt.reserved ?? {};
+    const { temporaryBytes = 0, cachedBytes = 0 } = building?.attempt.reserved ?? {};
     const rawImageBytes = (ownBytes > NEGLIGIBLE_BYTES ? ownBytes : 0) + temporaryBytes + cachedBytes;
     return { project: this.#project(), imageBytes: source.imageBytes, rawImageBytes, evict: () => this.#evict() };
   }
@@ -165,11 +165,11 @@ export class RawImageTask {
     const ended = this.#run(attempt)
       .catch((error: unknown) => this.#deps.logger.error('failed to retain a raw image', { image: this.ref, error }))
       .then(() => {
-        if (this.making?.attempt !== attempt) return;
-        this.making = undefined;
-        if (!this.#cancelRetry || this.#setbacks > MAX_UNKEPT_RETRIES) this.withdraw();
+        if (this.building?.attempt !== attempt) return;
+        this.building = undefined;
+        if (!this.#cancelRetry || this.#retries > MAX_UNKEPT_RETRIES) this.withdraw();
       });
-    this.making = { attempt, stopping, ended };
+    this.building = { attempt, stopping, ended };
     this.#owner.onAttempt(this, ended);
   }
 
@@ -198,7 +198,7 @@ export class RawImageTask {
       return this.#owner.onRefused(this);
     }
     this.obstacle = obstacleOf(code);
-    if (this.#setbacks === 0 && code !== 'SEEDER_NO_QEMU_IMG')
+    if (this.#retries === 0 && code !== 'SEEDER_NO_QEMU_IMG')
       logger.warn('failed to build a raw image; will retry later', { image: this.ref, error });
     this.retry();
   }
@@ -216,8 +216,8 @@ export class RawImageTask {
 
   async #evict(): Promise<void> {
     const deps = this.#deps;
-    this.making?.stopping.abort(new SeederError('SEEDER_NO_SPACE', 'another image needs the cache space'));
-    await this.making?.ended;
+    this.building?.stopping.abort(new SeederError('SEEDER_NO_SPACE', 'another image needs the cache space'));
+    await this.building?.ended;
     if (!this.rawImage) return;
     deps.logger.warn('evicting a raw image because the cache is full', { image: this.ref });
     this.retry({ isDeleted: true });

@@ -36,11 +36,11 @@ const FILE_UNIT_BYTES = 512;
  * Resolves to qemu-img's stdout. Settles only after the process has exited, so it cannot write to any file afterward.
  * @throws SeederError SEEDER_NO_QEMU_IMG, SEEDER_IMAGE_REFUSED, SEEDER_NO_SPACE; the signal's reason
  */
-export async function runQemuImg(words: readonly string[], limits: Limits, options: RunOptions): Promise<string> {
+export async function runQemuImg(args: readonly string[], limits: Limits, options: RunOptions): Promise<string> {
   const { signal, isNice } = options;
   const program = await findProgram();
   signal.throwIfAborted();
-  const command = sandboxCommand(['/bin/sh', '-c', limitingScript(limits), program, ...words], {
+  const command = sandboxCommand(['/bin/sh', '-c', limitingScript(limits), program, ...args], {
     readable: limits.input === undefined ? [program] : [program, limits.input],
     writable: limits.output === undefined ? [] : [limits.output],
     environment: { LC_ALL: 'C', MALLOC_ARENA_MAX: '1' },
@@ -62,7 +62,7 @@ export async function runQemuImg(words: readonly string[], limits: Limits, optio
   const detail = output.stderr.trim().slice(-MAX_REASON_CHARACTERS) || `terminated by ${endedBy}`;
   // A compromised qemu-img can exit with any code, so trust this exit code only if there was no input image.
   if (code === NO_SANDBOX_EXIT_CODE && limits.input === undefined) throw noSandbox(detail);
-  const reason = `qemu-img ${words[0]} failed: ${detail}`;
+  const reason = `qemu-img ${args[0]} failed: ${detail}`;
   if (/(No space left on device|Disk quota exceeded)$/.test(reason)) throw new SeederError('SEEDER_NO_SPACE', reason);
   throw refusal(reason);
 }

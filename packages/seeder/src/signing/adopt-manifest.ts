@@ -4,11 +4,11 @@
 import { chunkNeeds, isOfImage, minus, plainBytesOf, signImageRecord } from '@quarry/content';
 import type { DedupScope, ImageKey, ImageRecord, Manifest, PackDescriptor, PackId } from '@quarry/content';
 import { addPacks, fillFromSwarm, fits, getDescriptors, usableRecords, type DescribedManifest } from '@quarry/download';
-import { isAllPresent, keepShared, nextPublishTime } from '@quarry/image';
+import { isAllPresent, restoreSharedPacks, nextPublishTime } from '@quarry/image';
 import { errorCode, type Abortable } from '@quarry/runtime';
 import { manifestParts } from './manifest-parts.ts';
 import type { AdoptDeps } from './signing-port.ts';
-import { createSlack, unlessNoSource, withinSlack, type PacedOptions, type Slack } from './slack.ts';
+import { createWaitBudget, unlessNoSource, withinBudget, type PacedOptions, type WaitBudget } from './wait-budget.ts';
 
 /** The fields that the record of an image or raw image must match. */
 export type WantedImage = Pick<ImageRecord, 'ref' | 'imageBytes' | 'hash' | 'dedupScope'>;
@@ -92,12 +92,12 @@ export async function takeFromHosts(
   deps: AdoptDeps,
   { ref }: WantedImage,
   manifest: Manifest,
-  { slack, ...options }: Pick<PacedOptions, 'signal' | 'onBytes'> & { readonly slack: Slack },
+  { budget, ...options }: Pick<PacedOptions, 'signal' | 'onBytes'> & { readonly budget: WaitBudget },
 ): Promise<boolean> {
   if (isComplete(deps, manifest)) return true;
   try {
     for await (const part of describedParts(deps, manifest, options))
-      await withinSlack(deps.clock, slack, options, (paced) =>
+      await withinBudget(deps.clock, budget, options, (paced) =>
         unlessNoSource(paced, (sourced) => fillFromSwarm(deps, part, { ...paced, ...sourced, ref })),
       );
     return true;
@@ -130,7 +130,7 @@ export async function signManifest(
   );
   await catalog.putManifest(manifest, { signal });
   await catalog.putRecord(record, { signal });
-  await keepShared(cache, manifest);
+  await restoreSharedPacks(cache, manifest);
 }
 
 /**
@@ -142,9 +142,9 @@ export async function adoptRawImage(
   rawImage: ImageKey & { readonly dedupScope: DedupScope },
   { signal, needsChunks }: Abortable & { readonly needsChunks: boolean },
 ): Promise<Manifest | undefined> {
-  const slack = createSlack(rawImage.dedupScope);
+  const budget = createWaitBudget(rawImage.dedupScope);
   for await (const manifest of signedManifests(deps, rawImage, { signal })) {
-    if (needsChunks && !(await takeFromHosts(deps, rawImage, manifest, { signal, slack, onBytes() {} }))) continue;
+    if (needsChunks && !(await takeFromHosts(deps, rawImage, manifest, { signal, budget, onBytes() {} }))) continue;
     await signManifest(deps, rawImage, manifest, { signal });
     return manifest;
   }

@@ -18,12 +18,12 @@ import {
 } from '@quarry/content';
 import type { DedupScope, ImageKey, Manifest, PackDescriptor, PackId } from '@quarry/content';
 import { addPacks, type DescribedManifest } from '@quarry/download';
-import { withoutThoseInUse } from '@quarry/image';
+import { filterUnusedPacks } from '@quarry/image';
 import type { Abortable } from '@quarry/runtime';
 import { SeederError } from '../seeder-error.ts';
 import { manifestParts } from './manifest-parts.ts';
 import type { AdoptDeps, Offer } from './signing-port.ts';
-import type { PacedOptions } from './slack.ts';
+import type { PacedOptions } from './wait-budget.ts';
 
 type CheckDeps = Pick<AdoptDeps, 'cache' | 'catalog' | 'swarm'>;
 
@@ -69,7 +69,7 @@ export async function addOfferedPacks(
   if (manifest.secrets.size > maxOwnPacks(manifest))
     throw badOffer('the offer references more new packs than the image can fill');
   const knownPacks = [...ownPacks].filter((pack) => cache.access(pack) !== undefined);
-  const unusedPacks = await withoutThoseInUse(catalog, knownPacks, { signal });
+  const unusedPacks = await filterUnusedPacks(catalog, knownPacks, { signal });
   if (unusedPacks.length < knownPacks.length) throw badOffer('the offer references a pack of another private image');
   const isPublic = manifest.dedupScope === publicScope;
   if (!isPublic && ownPacks.values().some((pack) => !manifest.secrets.has(pack))) return false;

@@ -40,7 +40,7 @@ const BATCH_MEMORY_BYTES = 2 * 2 ** 20;
  * Number of batches queued on the hashing thread while the next one is prepared, so that the thread never idles waiting
  * for a message.
  */
-const BATCHES_UNDER_WAY = 2;
+const MAX_BATCHES_IN_FLIGHT = 2;
 
 /** A unit of input for the hashing thread, and the location of the chunk that it represents. */
 interface Entry {
@@ -61,7 +61,7 @@ export async function hashManifest(deps: HashDeps, manifest: Manifest, options: 
   const { freshPacks, onBytes, head, signal } = options;
   const steps = imageSteps(manifest, createDescriptorCache(deps, manifest, { signal }));
   const uses = new Set<PromiseWithResolvers<void>>();
-  const underWay: (() => Promise<void>)[] = [];
+  const inFlight: (() => Promise<void>)[] = [];
   try {
     for await (const batch of batchesOf(steps, locator.needsMemory)) {
       signal.throwIfAborted();
@@ -71,18 +71,18 @@ export async function hashManifest(deps: HashDeps, manifest: Manifest, options: 
       const entries = entriesOf(batch, await locator.locate(parts, use.promise), freshPacks);
       if (head && batch[0]) await copyStart(entries, head.subarray(batch[0].offset));
       const { damaged } = await hasher.updateWithoutCopy(entries.map(({ part }) => part));
-      const giveBack = (): void => {
+      const releaseBatch = (): void => {
         use.resolve();
         uses.delete(use);
       };
-      damaged.then(giveBack, giveBack);
-      underWay.push(async () => {
+      damaged.then(releaseBatch, releaseBatch);
+      inFlight.push(async () => {
         await rejectDamaged(deps, entries, await damaged, { signal });
         onBytes(batch.reduce((sum, { length }) => sum + length, 0));
       });
-      if (underWay.length > BATCHES_UNDER_WAY) await underWay.shift()?.();
+      if (inFlight.length > MAX_BATCHES_IN_FLIGHT) await inFlight.shift()?.();
     }
-    for (const finishBatch of underWay) await finishBatch();
+    for (const finishBatch of inFlight) await finishBatch();
     return await hasher.finish();
   } finally {
     await hasher.discard(); // the thread must stop reading before the files are closed

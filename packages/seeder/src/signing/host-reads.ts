@@ -5,14 +5,14 @@ import { chunksOfPiece } from '@quarry/download';
 import { hasRun, type CachedImageDeps } from '@quarry/image';
 import { CodedError, copyBytes, type Abortable } from '@quarry/runtime';
 import type { AdoptDeps } from './signing-port.ts';
-import { createSlack, unlessNoSource, withinSlack, type PacedOptions, type Slack } from './slack.ts';
+import { createWaitBudget, unlessNoSource, withinBudget, type PacedOptions, type WaitBudget } from './wait-budget.ts';
 
 interface HostReadDeps extends Pick<AdoptDeps, 'swarm' | 'clock'> {
   readonly cache: Pick<PackCache, 'findPack'>;
 }
 
 interface HostReadOptions extends Pick<PacedOptions, 'signal' | 'onBytes'> {
-  readonly slack: Slack;
+  readonly budget: WaitBudget;
   /** Whether a read keeps waiting, within the wait budget, when the tracker does not know of a source yet. */
   readonly awaitsSource: boolean;
 }
@@ -34,7 +34,7 @@ export function createHostFetch(
   { swarm, clock }: Omit<HostReadDeps, 'cache'>,
   options: HostReadOptions,
 ): FetchFromHosts {
-  const { slack, awaitsSource } = options;
+  const { budget, awaitsSource } = options;
   return async (wants, { onChunk, returned }) => {
     const onUncached = (piece: VerifiedPiece): Promise<void> | undefined => {
       for (const [chunk, bytes] of chunksOfPiece(piece)) onChunk(piece.descriptor.id, chunk, bytes);
@@ -42,11 +42,11 @@ export function createHostFetch(
     };
     // Reads for the same block run concurrently. Each works on its own copy of the wait budget, so that time spent
     // waiting in parallel is charged only once.
-    const own = { ...slack };
-    await withinSlack(clock, own, options, (paced) => {
+    const own = { ...budget };
+    await withinBudget(clock, own, options, (paced) => {
       const fetch = (more: Abortable) => swarm.fetch(wants, { ...paced, ...more, priority: 'urgent', onUncached });
       return awaitsSource ? fetch(paced) : unlessNoSource(paced, fetch);
-    }).finally(() => (slack.leftMs = own.leftMs));
+    }).finally(() => (budget.leftMs = own.leftMs));
   };
 }
 
@@ -89,12 +89,12 @@ export function readThrough(cache: PackCache, readAbsent: ReadChunks): CachedIma
   };
 }
 
-/** See `RawImageMakerDeps.withHosts`. */
+/** See `RawImageBuilderDeps.withHosts`. */
 export function withHosts(
   deps: Pick<AdoptDeps, 'cache' | 'swarm' | 'clock'>,
   dedupScope: DedupScope,
   { signal }: Abortable,
 ): CachedImageDeps['cache'] {
-  const options = { signal, slack: createSlack(dedupScope), awaitsSource: false, onBytes() {} };
+  const options = { signal, budget: createWaitBudget(dedupScope), awaitsSource: false, onBytes() {} };
   return readThrough(deps.cache, createHostReader(deps, options));
 }

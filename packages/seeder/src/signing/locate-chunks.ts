@@ -52,15 +52,15 @@ interface Use extends Abortable {
 
 export function createChunkLocator(deps: LocatorDeps, { signal }: Abortable): ChunkLocator {
   const { cache, chunkFiles } = deps;
-  const wayOf = ({ descriptor: { id }, firstChunk, count }: StepPart): 'hosts' | 'read' | 'file' => {
+  const accessMethodOf = ({ descriptor: { id }, firstChunk, count }: StepPart): 'hosts' | 'read' | 'file' => {
     if (!hasRun(cache.readable(id), firstChunk, count)) return 'hosts';
     return chunkFiles ? 'file' : 'read';
   };
   return {
-    needsMemory: (part) => wayOf(part) !== 'file',
+    needsMemory: (part) => accessMethodOf(part) !== 'file',
     async locate(parts, returned) {
       const use = { located: new LocatedChunks(), returned, signal };
-      const { hosts = [], read = [], file = [] } = Object.groupBy(parts, wayOf);
+      const { hosts = [], read = [], file = [] } = Object.groupBy(parts, accessMethodOf);
       // Fetching from hosts can be slow, and the cache cannot close while its files are in use, so open the files last.
       await takeFromHosts(deps, hosts, use);
       await readIntoMemory(deps, read, use);

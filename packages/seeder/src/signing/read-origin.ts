@@ -22,7 +22,7 @@ export async function chunkFromOrigin(deps: SigningDeps, job: Job): Promise<Sign
     await job.pace?.(bytes);
     await followChunking?.({ readBytes: progress.storeBytes, newBytes });
   };
-  const onProgress = (cut: IngestProgress): void => void (newBytes = cut.newBytes);
+  const onProgress = (ingest: IngestProgress): void => void (newBytes = ingest.newBytes);
   const options = { signal, discardOnFailure, onProgress, ...(confirm && { confirm }) };
   const { manifest, report } = await readOrigin(deps, { ...job, pace }, async (source, pool) => {
     followChunking = await reserveForChunking(job, progress.leftBytes);
@@ -50,7 +50,7 @@ type UseSource<T> = (source: SparseSource, pool: BufferPool) => Promise<T>;
 
 async function readOrigin<T>(deps: SigningDeps, job: Job, use: UseSource<T>): Promise<T> {
   job.progress.leftBytes = 0; // an image waiting in the read queue does not delay any download
-  return await job.inTurn(async () => {
+  return await job.runQueued(async () => {
     checkDemand(job);
     return await readNow(deps, job, use);
   });
@@ -71,7 +71,7 @@ async function readNow<T>(
   const caller = isAwaited?.() ? undefined : 'background';
   const onQueued = (isQueued: boolean): void => {
     progress.isQueued = isQueued;
-    progress.askedStoreAtMs = isQueued ? undefined : clock.now();
+    progress.storeRequestAtMs = isQueued ? undefined : clock.now();
   };
   const onSkip = async (count: number): Promise<void> => await pace?.(count);
   const { bytes, skipped } = await openSparse(resuming(origin, clock, onSkip), image, {
@@ -84,9 +84,9 @@ async function readNow<T>(
   const read = { image: image.ref, doneBytes: holeBytes, totalBytes: image.imageBytes };
   progress.leftBytes = image.imageBytes - holeBytes;
   async function* paced(): AsyncGenerator<Uint8Array, void, undefined> {
-    progress.askedStoreAtMs = clock.now();
+    progress.storeRequestAtMs = clock.now();
     for await (const buffer of bytes) {
-      progress.askedStoreAtMs = undefined;
+      progress.storeRequestAtMs = undefined;
       progress.storeBytes += buffer.length;
       await pace?.(buffer.length);
       checkDemand({ demand });
@@ -94,9 +94,9 @@ async function readNow<T>(
       onBytes(buffer.length);
       onProgress?.(read.doneBytes);
       yield buffer;
-      progress.askedStoreAtMs = clock.now();
+      progress.storeRequestAtMs = clock.now();
     }
-    progress.askedStoreAtMs = undefined;
+    progress.storeRequestAtMs = undefined;
   }
   originReads.add(read);
   try {

@@ -10,7 +10,7 @@ import type { CachedImageDeps } from '@quarry/image';
 import { SeederError } from '../seeder-error.ts';
 import { createHostReader, readThrough } from './host-reads.ts';
 import type { Job, Offer, SignedImage, SigningDeps } from './signing-port.ts';
-import { createSlack, withinSlack, type PacedOptions } from './slack.ts';
+import { createWaitBudget, withinBudget, type PacedOptions } from './wait-budget.ts';
 
 /** Maximum size of each buffer yielded for a run of zeros. */
 const ZERO_BYTES = 2 ** 20;
@@ -23,7 +23,7 @@ const ZERO_BYTES = 2 ** 20;
 export async function rechunkOffer(deps: SigningDeps, job: Job, offer: Offer, offered: Manifest): Promise<SignedImage> {
   const { ref, dedupScope, imageBytes, hash: expectedHash } = job.image;
   await job.space?.reserve(dataBytesOf(offered), { mayEvict: true });
-  const { manifest, report } = await withinSlack(deps.clock, job.slack, job, (paced) => {
+  const { manifest, report } = await withinBudget(deps.clock, job.budget, job, (paced) => {
     const { signal } = paced;
     const cache = openOfferedPacks(deps, { ...job, signal }, offer, offered);
     const bytes = readBytes({ cache, logger: deps.logger, compute: deps.compute }, offered, paced);
@@ -56,7 +56,7 @@ function openOfferedPacks(deps: SigningDeps, job: Job, { peer }: Offer, offered:
     throw new SeederError('SEEDER_OFFER_TIMEOUT', `the host did not send pack ${pack}`);
   };
   const findPack = createDescriptorCache({ cache: { findPack: requestPack } }, offered, { signal });
-  const reading = { signal, slack: createSlack(offered.dedupScope), awaitsSource: true, onBytes() {} };
+  const reading = { signal, budget: createWaitBudget(offered.dedupScope), awaitsSource: true, onBytes() {} };
   const fromHosts = createHostReader({ cache: { findPack }, swarm, clock }, reading);
   const through = readThrough(cache, fromHosts);
   const byDigest = createDigestReader({ cache, findPack, fromCache: through.readChunks, fromHosts });

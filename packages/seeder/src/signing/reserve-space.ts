@@ -7,7 +7,7 @@ import type { Job, Reservation } from './signing-port.ts';
 /** During chunking, new chunks count toward cache usage only once their pack is full. */
 const PACK_BYTES = limits.maxChunksPerPack * limits.fixedChunkBytes;
 /** An incremental reservation grows by `minBytes` or by this fraction of the new data, whichever is larger. */
-const GROWTH = { minBytes: 4 * 2 ** 20, part: 1 / 8 };
+const GROWTH = { minBytes: 4 * 2 ** 20, fraction: 1 / 8 };
 
 /**
  * Reserves space, evicting chunks if necessary. Resolves to false, without evicting anything, if `bytes` cannot fit.
@@ -34,7 +34,7 @@ export function usingSpace(job: Job, bytes: number): Job {
 }
 
 /** Adjusts the reservation as chunking progresses, given the bytes read so far and how many of them were new. */
-export type FollowChunking = (cut: { readonly readBytes: number; readonly newBytes: number }) => Promise<void>;
+export type FollowChunking = (ingest: { readonly readBytes: number; readonly newBytes: number }) => Promise<void>;
 
 /**
  * Reserves space for chunking `dataBytes` of an image. A read that runs out of space is wasted, so the full amount must
@@ -58,7 +58,7 @@ export async function reserveForChunking(job: Job, dataBytes: number): Promise<F
   await space.reserve(reservedUntil, { mayEvict: true });
   return async ({ newBytes }) => {
     if (newBytes < reservedUntil) return;
-    const moreBytes = Math.max(GROWTH.minBytes, newBytes * GROWTH.part);
+    const moreBytes = Math.max(GROWTH.minBytes, newBytes * GROWTH.fraction);
     reservedUntil = newBytes + moreBytes;
     await space.reserve((newBytes % PACK_BYTES) + moreBytes, { mayEvict: true }).catch((error: unknown) => {
       if (!isCodedError(error) || error.code !== 'SEEDER_NO_SPACE') throw error;

@@ -41,7 +41,7 @@ export function openRestorer(deps: AdoptDeps, lifecycle: Lifecycle): Restorer {
   const { cache, catalog, clock, logger } = deps;
   const { signal } = lifecycle;
   const pending = new Map<PeerId, Map<ManifestId, Promise<void>>>();
-  const inTurn = createKeyedSemaphore(1);
+  const runQueued = createKeyedSemaphore(1);
   const handled = createExpiringMap<string, true>(clock, { keepMs: RETRY_MS, maxWeight: MAX_REMEMBERED });
   const kept = new Map<ManifestId, FoundManifest & { readonly release: () => void }>();
   const lock = createKeyedSemaphore(1);
@@ -68,7 +68,7 @@ export function openRestorer(deps: AdoptDeps, lifecycle: Lifecycle): Restorer {
   });
 
   const restore = async (record: ImageRecord, peer: PeerId): Promise<void> => {
-    const source = await findOwnCopy(deps, record);
+    const source = await findOwnManifest(deps, record);
     const manifest = source && (await requestManifest(deps, record, peer, { signal }));
     if (!source || !manifest) return;
     // The packs can already be cached for other images, but hosts still need the seeder to know the manifest and retain
@@ -103,7 +103,7 @@ export function openRestorer(deps: AdoptDeps, lifecycle: Lifecycle): Restorer {
       reports.delete(record.manifest);
       if (reports.size === 0) pending.delete(peer);
     };
-    const restoring = inTurn(peer, () => restore(record, peer), { signal });
+    const restoring = runQueued(peer, () => restore(record, peer), { signal });
     pending.set(peer, reports.set(record.manifest, restoring.catch(logFailure).finally(finish)));
   };
   return { onNoSource, restored: () => [...kept.values()] };
@@ -113,7 +113,7 @@ export function openRestorer(deps: AdoptDeps, lifecycle: Lifecycle): Restorer {
  * Finds this seeder's own manifest for the same image name, if it differs from the record's. For a private image the
  * content must also match, because private chunks are never copied between images.
  */
-async function findOwnCopy({ catalog, signer }: AdoptDeps, record: ImageRecord): Promise<Manifest | undefined> {
+async function findOwnManifest({ catalog, signer }: AdoptDeps, record: ImageRecord): Promise<Manifest | undefined> {
   const records = await catalog.findRecords(record.ref);
   const own = records.find((one) => isOwnRecord(signer, one));
   if (!own || own.manifest === record.manifest || own.dedupScope !== record.dedupScope) return undefined;

@@ -35,7 +35,7 @@ interface SeedProgress {
   readonly totalBytes: number;
 }
 
-interface SeedDeps extends Pick<SigningDeps, 'cache' | 'catalog' | 'metrics' | 'logger' | 'clock' | 'rawImageMaker'> {
+interface SeedDeps extends Pick<SigningDeps, 'cache' | 'catalog' | 'metrics' | 'logger' | 'clock' | 'rawImageBuilder'> {
   readonly signing: Signing;
   readonly labels: { note(ref: ImageRef, image: OriginImage): void };
 }
@@ -85,8 +85,8 @@ export function createSeeding(deps: SeedDeps): Seeding {
     const { origin, ref } = source;
     const image = await origin.describe(imageRef(ref), { signal });
     deps.labels.note(image.ref, image);
-    if (!(await catalog.findRecords(image.ref)).length) await deps.rawImageMaker?.makeSpace(image.imageBytes, image);
-    const begunMs = clock.now();
+    if (!(await catalog.findRecords(image.ref)).length) await deps.rawImageBuilder?.makeSpace(image.imageBytes, image);
+    const startedMs = clock.now();
     const { manifest, newBytes } = await signing.signImage(origin, image, {
       signal,
       discardOnFailure: again !== undefined,
@@ -113,7 +113,7 @@ export function createSeeding(deps: SeedDeps): Seeding {
       name: image.name,
       imageBytes: image.imageBytes,
       newBytes,
-      durationMs: clock.now() - begunMs,
+      durationMs: clock.now() - startedMs,
     };
   };
 

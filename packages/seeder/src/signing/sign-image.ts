@@ -4,19 +4,19 @@ import { codesOf, createKeyedSemaphore, errorCode, messageOf, setRecent } from '
 import { SeederError } from '../seeder-error.ts';
 import { countMissingBytes, isComplete, signedManifests, signManifest, takeFromHosts } from './adopt-manifest.ts';
 import { chunkFromOrigin, mapOntoOrigin } from './read-origin.ts';
-import { createReadTurns } from './read-turns.ts';
+import { createReadQueue } from './read-queue.ts';
 import { usingSpace } from './reserve-space.ts';
 import { signOffer } from './sign-offer.ts';
 import type { Job, Offer, SignedImage, Signing, SigningDeps, SignProgress } from './signing-port.ts';
-import { createSlack } from './slack.ts';
+import { createWaitBudget } from './wait-budget.ts';
 
 /** Maximum number of images in `lastStoreBytes`. */
 const MAX_REMEMBERED = 1024;
 
 export function createSigning(deps: SigningDeps): Signing {
-  const { cache, rawImageMaker, metrics } = deps;
+  const { cache, rawImageBuilder, metrics } = deps;
   const lock = createKeyedSemaphore(1);
-  const turns = createReadTurns(deps.clock);
+  const queue = createReadQueue(deps.clock);
   /** Includes calls that are waiting for the lock, because their downloads depend on the call that holds it. */
   const jobs = new Set<Job>();
   const hasDownload = (ref: ImageRef): boolean =>
@@ -31,16 +31,16 @@ export function createSigning(deps: SigningDeps): Signing {
     async signImage(origin, image, { signal = new AbortController().signal, ...options }) {
       const { ref, imageBytes, dedupScope = publicScope } = image;
       refuseRawImageName(ref);
-      const progress = { leftBytes: imageBytes, storeBytes: 0, askedStoreAtMs: undefined, isQueued: false };
+      const progress = { leftBytes: imageBytes, storeBytes: 0, storeRequestAtMs: undefined, isQueued: false };
       const job: Job = {
         ...options,
         origin,
         image: { ...image, dedupScope },
         demand: options.demand ?? (() => 'kept'),
-        slack: createSlack(dedupScope, options.isAwaited),
+        budget: createWaitBudget(dedupScope, options.isAwaited),
         progress,
         signal,
-        inTurn: (read) => turns(read, { kind: origin.kind, hasDownload: () => hasDownload(ref), signal }),
+        runQueued: (read) => queue(read, { kind: origin.kind, hasDownload: () => hasDownload(ref), signal }),
         onBytes(bytes) {
           workedBytes += bytes;
           progress.leftBytes = Math.max(0, progress.leftBytes - bytes);
@@ -58,7 +58,7 @@ export function createSigning(deps: SigningDeps): Signing {
       return signed;
     },
     retain(ref, manifest, image) {
-      const references = [cache.reference(manifest.packs), rawImageMaker?.keep(ref, manifest, image)];
+      const references = [cache.reference(manifest.packs), rawImageBuilder?.keep(ref, manifest, image)];
       return {
         release() {
           for (const reference of references.splice(0)) reference?.release();
@@ -75,9 +75,9 @@ async function sign(deps: SigningDeps, job: Job): Promise<SignedImage> {
     if (signed) return signed;
   }
   job.progress.isQueued = true;
-  await deps.rawImageMaker?.awaitBaseImage(job.image, job);
+  await deps.rawImageBuilder?.awaitBaseImage(job.image, job);
   job.progress.isQueued = false;
-  let lateError: unknown;
+  let timeoutError: unknown;
   for (const offer of job.offers ?? []) {
     try {
       const signed = await signOffer(deps, job, offer);
@@ -85,11 +85,11 @@ async function sign(deps: SigningDeps, job: Job): Promise<SignedImage> {
     } catch (error) {
       rejectOffer(deps, job, offer, error);
       if (codesOf(error).some((code) => code === 'SEEDER_OFFER_TIMEOUT' || code === 'SWARM_NO_SOURCE'))
-        lateError = error;
+        timeoutError = error;
     }
   }
-  if (lateError && job.mayRetryOffers && ['speculative', 'none'].includes(job.demand()))
-    throw new SeederError('SEEDER_OFFER_TIMEOUT', messageOf(lateError));
+  if (timeoutError && job.mayRetryOffers && ['speculative', 'none'].includes(job.demand()))
+    throw new SeederError('SEEDER_OFFER_TIMEOUT', messageOf(timeoutError));
   return await chunkFromOrigin(deps, job);
 }
 

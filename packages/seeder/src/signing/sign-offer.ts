@@ -2,7 +2,7 @@
 import { imageKeyOf, isEmpty, limits } from '@quarry/content';
 import type { ImageHash, Manifest, PackId } from '@quarry/content';
 import { fillFromSwarm } from '@quarry/download';
-import { createImageHasher, ImageError, withoutThoseInUse } from '@quarry/image';
+import { createImageHasher, ImageError, filterUnusedPacks } from '@quarry/image';
 import { countMissingBytes, describedParts, signManifest } from './adopt-manifest.ts';
 import { addOfferedPacks, checkChunker, requestOffered } from './check-offer.ts';
 import { rechunkOffer } from './rechunk-offer.ts';
@@ -11,7 +11,7 @@ import { createHostFetch } from './host-reads.ts';
 import { createChunkLocator } from './locate-chunks.ts';
 import { tryReserve, usingSpace } from './reserve-space.ts';
 import type { Job, Offer, SignedImage, SigningDeps } from './signing-port.ts';
-import { withinSlack } from './slack.ts';
+import { withinBudget } from './wait-budget.ts';
 
 /**
  * Hashes the offered chunks, and signs the manifest if the result matches the origin's hash. On error, any packs added
@@ -21,19 +21,19 @@ import { withinSlack } from './slack.ts';
  */
 export async function signOffer(deps: SigningDeps, job: Job, offer: Offer): Promise<SignedImage | undefined> {
   const { cache, catalog, clock } = deps;
-  const { image, slack } = job;
+  const { image, budget } = job;
   const key = imageKeyOf(image);
   if (!key) return undefined;
   const wanted = { ...key, dedupScope: image.dedupScope };
-  const manifest = await withinSlack(clock, slack, job, (paced) => requestOffered(deps, offer, wanted, paced));
+  const manifest = await withinBudget(clock, budget, job, (paced) => requestOffered(deps, offer, wanted, paced));
   const newPacks = manifest.packs.filter((pack) => cache.access(pack) === undefined);
   const reference = cache.reference(manifest.packs);
   const removeNewPacks = async (): Promise<void> => {
     reference.release();
-    await cache.evict(0, { only: new Set(await withoutThoseInUse(catalog, newPacks)) });
+    await cache.evict(0, { only: new Set(await filterUnusedPacks(catalog, newPacks)) });
   };
   try {
-    if (!(await withinSlack(clock, slack, job, (paced) => addOfferedPacks(deps, offer, manifest, paced)))) {
+    if (!(await withinBudget(clock, budget, job, (paced) => addOfferedPacks(deps, offer, manifest, paced)))) {
       await removeNewPacks();
       return await rechunkOffer(deps, job, offer, manifest);
     }
@@ -65,7 +65,7 @@ async function cacheIfFitting(deps: SigningDeps, job: Job, manifest: Manifest, n
   const filling = usingSpace(job, newBytes);
   const { ref } = job.image;
   for await (const part of describedParts(deps, manifest, job))
-    await withinSlack(deps.clock, job.slack, filling, (paced) => fillFromSwarm(deps, part, { ...paced, ref }));
+    await withinBudget(deps.clock, job.budget, filling, (paced) => fillFromSwarm(deps, part, { ...paced, ref }));
 }
 
 function findEmptyPacks({ cache }: SigningDeps, { packs }: Manifest): ReadonlySet<PackId> {
@@ -91,9 +91,9 @@ async function compareHash(
   { expected, freshPacks, head }: Comparison,
 ): Promise<void> {
   const { cache, logger, compute } = deps;
-  const { signal, onBytes, slack } = job;
+  const { signal, onBytes, budget } = job;
   const { algorithm } = expected;
-  const fetchAbsent = createHostFetch(deps, { signal, onBytes, slack, awaitsSource: true });
+  const fetchAbsent = createHostFetch(deps, { signal, onBytes, budget, awaitsSource: true });
   job.space?.shrink(0);
   const hasher = createImageHasher(algorithm, manifest.imageBytes);
   const chunkFiles = hasher.isThreaded ? cache.chunkFiles : undefined;

@@ -4,8 +4,8 @@ import type { SeederCalls, Trust } from '@quarry/download';
 import type { Downloads } from '@quarry/download/records';
 import type { Compute, IngestDeps } from '@quarry/image';
 import type { Abortable, AbortOptions, Random } from '@quarry/runtime';
-import type { RawImageMaker } from '../raw-images/raw-image-port.ts';
-import type { Slack } from './slack.ts';
+import type { RawImageBuilder } from '../raw-images/raw-image-port.ts';
+import type { WaitBudget } from './wait-budget.ts';
 
 /**
  * Signs images. Guarantees:
@@ -48,7 +48,7 @@ export interface SignProgress {
    * The `Clock.now` time at which the seeder started waiting for the next data from the origin. Undefined if it is not
    * waiting.
    */
-  askedStoreAtMs: number | undefined;
+  storeRequestAtMs: number | undefined;
   /** Whether the job is waiting for the origin limit or for a raw image. */
   isQueued: boolean;
 }
@@ -83,7 +83,7 @@ export interface SignOptions extends AbortOptions {
   readonly mayRetryOffers?: boolean | undefined;
   /** Whether a download or a prefetch is currently waiting for the image. */
   readonly isAwaited?: (() => boolean) | undefined;
-  /** Whether a download is waiting for the image, in which case its read bypasses the `ReadTurns`. */
+  /** Whether a download is waiting for the image, in which case its read bypasses the `ReadQueue`. */
   readonly hasDownload?: (() => boolean) | undefined;
   /** Returns the current demand, which can change during signing. Default: `kept`. */
   readonly demand?: (() => Demand) | undefined;
@@ -106,12 +106,12 @@ export interface Job extends Omit<SignOptions, 'signal'>, Abortable {
   readonly origin: Origin;
   readonly image: OriginImage & { readonly dedupScope: DedupScope };
   readonly demand: () => Demand;
-  readonly slack: Slack;
+  readonly budget: WaitBudget;
   readonly progress: SignProgress;
   /** Adds bytes to `workedBytes`. */
   readonly onBytes: (bytes: number) => void;
-  /** Runs an origin read through the `ReadTurns`. */
-  readonly inTurn: <T>(read: () => Promise<T>) => Promise<T>;
+  /** Runs an origin read through the `ReadQueue`. */
+  readonly runQueued: <T>(read: () => Promise<T>) => Promise<T>;
 }
 
 /**
@@ -150,7 +150,7 @@ export interface AdoptDeps extends IngestDeps {
 
 export interface SigningDeps extends AdoptDeps {
   readonly originReads: RunningOriginReads;
-  readonly rawImageMaker?: RawImageMaker | undefined;
+  readonly rawImageBuilder?: RawImageBuilder | undefined;
   readonly metrics: IngestMetrics;
 }
 

@@ -6,25 +6,32 @@ export interface DemandFacts {
   readonly image: Pick<WatchedImage, 'dedupScope' | 'isRequested' | 'isAwaited'>;
   readonly wait: Wait;
   /** Whether the Glance store has already sent part of the image. */
-  readonly hasBegun: boolean;
+  readonly hasStarted: boolean;
   /** Whether `watch.hours` allows a read now, and no seeder has already read the image in the background. */
   readonly mayRead: boolean;
   /** Whether the image has offers, and the current attempt will try all of them before reading the Glance store. */
   readonly triesAllOffers: boolean;
   /** Whether the image is read in the background only once a host has capacity for a replica. */
-  readonly needsPlace: boolean;
+  readonly needsReplicaHost: boolean;
 }
 
 /**
  * Decides how much a read from the Glance store is currently allowed to cost. A private image is read either for a
  * waiting host, or once in the background.
  */
-export function decideDemand({ image, wait, hasBegun, mayRead, triesAllOffers, needsPlace }: DemandFacts): Demand {
+export function decideDemand({
+  image,
+  wait,
+  hasStarted,
+  mayRead,
+  triesAllOffers,
+  needsReplicaHost,
+}: DemandFacts): Demand {
   if (!isPrivate(image) || wait === 'chunks') return 'kept';
   // Finish a started read even if the waiting host has disappeared without sending `leave`. That host is not reading
   // the store itself, and its user will retry.
-  if (wait === 'signature' || (hasBegun && image.isAwaited)) return 'awaited';
-  if (wait === 'ended' || !(mayRead || hasBegun)) return 'none';
+  if (wait === 'signature' || (hasStarted && image.isAwaited)) return 'awaited';
+  if (wait === 'ended' || !(mayRead || hasStarted)) return 'none';
   if (wait === 'replica') return 'kept';
-  return needsPlace || (image.isRequested && !triesAllOffers) ? 'none' : 'speculative';
+  return needsReplicaHost || (image.isRequested && !triesAllOffers) ? 'none' : 'speculative';
 }

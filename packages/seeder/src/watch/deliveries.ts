@@ -7,7 +7,7 @@ import type { ImageRef, Manifest, OriginImage, PackReference } from '@quarry/con
 import { within, type Abortable } from '@quarry/runtime';
 import type { Signing, SigningDeps } from '../signing/signing-port.ts';
 
-export interface DeliveriesDeps extends Pick<SigningDeps, 'clock' | 'logger' | 'rawImageMaker'> {
+export interface DeliveriesDeps extends Pick<SigningDeps, 'clock' | 'logger' | 'rawImageBuilder'> {
   readonly signing: Signing;
   /** Whether compute hosts have all private chunks of this signed image or raw image. */
   readonly isOnHosts: (ref: ImageRef, options: Abortable) => Promise<boolean>;
@@ -31,10 +31,10 @@ export interface Deliveries {
  * A host can fail, or store none of the chunks, so a delivery expires after `ms` plus the time to transfer the image at
  * this rate.
  */
-const LONGEST = { ms: 600_000, bytesPerSecond: 2 ** 20 };
+const MAX_DELIVERY_TIME = { ms: 600_000, bytesPerSecond: 2 ** 20 };
 const TRACKER_TIMEOUT_MS = 5000;
 
-export function createDeliveries({ signing, rawImageMaker, isOnHosts, clock, logger }: DeliveriesDeps): Deliveries {
+export function createDeliveries({ signing, rawImageBuilder, isOnHosts, clock, logger }: DeliveriesDeps): Deliveries {
   const running = new Map<ImageRef, PackReference & { readonly imageBytes: number; readonly isReplica: boolean }>();
   const end = (ref: ImageRef): void => {
     running.get(ref)?.release();
@@ -42,7 +42,7 @@ export function createDeliveries({ signing, rawImageMaker, isOnHosts, clock, log
   };
   const endFinished = async (options: Abortable): Promise<void> => {
     for (const [ref, { isReplica }] of running) {
-      const rawImage = rawImageMaker && !rawImageMaker.findObstacle(ref) ? possibleRawImageRef(ref) : undefined;
+      const rawImage = rawImageBuilder && !rawImageBuilder.findObstacle(ref) ? possibleRawImageRef(ref) : undefined;
       const arrived = await Promise.all([ref, rawImage ?? []].flat().map((form) => isOnHosts(form, options)));
       if (isReplica ? !arrived.includes(false) : arrived.includes(true)) end(ref);
     }
@@ -52,7 +52,9 @@ export function createDeliveries({ signing, rawImageMaker, isOnHosts, clock, log
       const { ref, imageBytes } = image;
       const reference = signing.retain(ref, manifest, image);
       end(ref);
-      const cancel = clock.after(LONGEST.ms + (1000 * imageBytes) / LONGEST.bytesPerSecond, () => end(ref));
+      const cancel = clock.after(MAX_DELIVERY_TIME.ms + (1000 * imageBytes) / MAX_DELIVERY_TIME.bytesPerSecond, () =>
+        end(ref),
+      );
       const release = (): void => {
         cancel();
         reference.release();

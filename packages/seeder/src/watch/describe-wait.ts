@@ -21,7 +21,8 @@ export function describeWait(
   image: WatchedImage,
   { queued, running, nowMs }: QueueFacts,
 ): Pick<SignAnswer, 'aheadBytes' | 'storeBytes' | 'awaitsStore'> {
-  const isSilent = ({ askedStoreAtMs = nowMs }: SignProgress): boolean => nowMs - askedStoreAtMs >= STORE_SILENCE_MS;
+  const isSilent = ({ storeRequestAtMs = nowMs }: SignProgress): boolean =>
+    nowMs - storeRequestAtMs >= STORE_SILENCE_MS;
   const runningBytes = (maxBytes: number): number =>
     running.values().reduce((sum, { leftBytes }) => sum + Math.min(leftBytes, maxBytes), 0);
   const own = running.get(image.ref);

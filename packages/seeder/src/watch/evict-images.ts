@@ -5,7 +5,7 @@ import type { SeedService } from './seed-service.ts';
 interface EvictDeps {
   readonly cache: Pick<PackCache, 'evict'>;
   readonly table: Pick<WatchTable, 'evict'>;
-  readonly seedService: Pick<SeedService, 'letGo'>;
+  readonly seedService: Pick<SeedService, 'releaseImage'>;
 }
 
 const REASON = 'the cache is full, and the raw image of a public image needs the space. Raise cache.maxBytes';
@@ -19,6 +19,6 @@ export async function evictImages({ cache, table, seedService }: EvictDeps, miss
   const ofUsersBytes = missingBytes - (keptBytes - protectedBytes);
   const evicted = table.evict(ofUsersBytes, REASON);
   if (ofUsersBytes > 0 && evicted.length === 0) return;
-  for (const ref of evicted) seedService.letGo(ref);
+  for (const ref of evicted) seedService.releaseImage(ref);
   await cache.evict(Math.max(0, keptBytes - missingBytes));
 }

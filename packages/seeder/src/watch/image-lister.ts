@@ -17,7 +17,7 @@ export interface ListedEntry {
 
 export interface ImageLister {
   /** Whether the lister supports `changedSinceMs`. If not, every listing is a full one. */
-  readonly knowsChanges: boolean;
+  readonly supportsIncremental: boolean;
   /** Throws if the listing is incomplete. */
   list(options: {
     readonly signal: AbortSignal;
@@ -33,7 +33,7 @@ export function listGlance(glance: Pick<GlanceOrigin, 'listRecords'>, skipped: S
   // Remember unusable images between listings, because an incremental listing omits those that have not changed.
   const unusable = new Map<ImageRef, SkippedItem>();
   return {
-    knowsChanges: true,
+    supportsIncremental: true,
     list({ signal, changedSinceMs }) {
       return skipped.during('glance', async function* list(onSkipped): AsyncGenerator<ListedEntry, void, undefined> {
         if (changedSinceMs === undefined) unusable.clear();
@@ -54,7 +54,7 @@ export function listOrigin(origin: Origin, skipped: SkippedItems): ImageLister {
   const visibility = 'public';
   const unknown = { visibility, owner: undefined, properties: {}, createdAtMs: undefined, updatedAtMs: undefined };
   return {
-    knowsChanges: false,
+    supportsIncremental: false,
     async *list({ signal }) {
       const unreadable: SkippedItem[] = [];
       const images = skipped.during(origin.kind, (onSkipped) => {

@@ -8,11 +8,11 @@
  * (`deliveries.ts`).
  *
  * Hosts retain a private image only as long as a seeder renews its lease, and the seeder refuses renewal only if Glance
- * confirms that the image was deleted (`lease-answers.ts`). Deletion therefore needs no state on other hosts, and
+ * confirms that the image was deleted (`lease-handler.ts`). Deletion therefore needs no state on other hosts, and
  * tombstones merely speed it up.
  */
 export { listGlance, listOrigin } from './image-lister.ts';
-export type { AnswerLease, LeaseVerdict } from './lease-answers.ts';
+export type { LeaseHandler, LeaseVerdict } from './lease-handler.ts';
 export { createSeedService } from './seed-service.ts';
 export type { SeedServiceDeps } from './seed-service.ts';
 export { createWatcher } from './watcher.ts';

@@ -26,12 +26,12 @@ const FRESH_MS = 30_000;
 /** Delay after each lookup, which limits the load on Glance to five requests per second. */
 const PAUSE_MS = 200;
 /** If more images than this need a lookup within `MEMORY.keepMs`, the seeder lists all images instead. */
-const MAX_QUESTIONS = 100;
+const MAX_LOOKUPS = 100;
 
 export class PresenceCache {
   readonly #deps: PresenceDeps;
   readonly #options: Abortable;
-  readonly #answers;
+  readonly #responses;
   readonly #lists;
   readonly #queue = new Map<ImageLocator, ImageKey>();
   #isWorking = false;
@@ -40,9 +40,9 @@ export class PresenceCache {
   constructor(deps: PresenceDeps, { signal }: Abortable) {
     this.#deps = deps;
     this.#options = { signal };
-    this.#answers = createExpiringMap<ImageLocator, Presence & { readonly atMs: number }>(deps.clock, MEMORY);
+    this.#responses = createExpiringMap<ImageLocator, Presence & { readonly atMs: number }>(deps.clock, MEMORY);
     this.#lists = createExpiringMap<'last', ReadonlyMap<ImageRef, ImageHash | undefined>>(deps.clock, MEMORY);
-    signal.addEventListener('abort', this.#answers.clear);
+    signal.addEventListener('abort', this.#responses.clear);
     signal.addEventListener('abort', this.#lists.clear);
   }
 
@@ -58,7 +58,7 @@ export class PresenceCache {
   #findKnown(key: ImageKey): Presence | undefined {
     const hash = this.#lists.get('last')?.get(key.ref);
     if (hash?.value === key.hash.value) return { kind: 'present', hash };
-    const answer = this.#answers.get(imageLocator(key));
+    const answer = this.#responses.get(imageLocator(key));
     if (answer?.kind !== 'present' && answer?.kind !== 'failed') return answer;
     return this.#deps.clock.now() - answer.atMs < FRESH_MS ? answer : undefined;
   }
@@ -72,7 +72,7 @@ export class PresenceCache {
         if (this.#needsList()) this.#lists.set('last', await this.#list());
         if (!this.#findKnown(key)) {
           const presence = await this.#request(key.ref);
-          this.#answers.set(locator, { ...presence, atMs: clock.now() });
+          this.#responses.set(locator, { ...presence, atMs: clock.now() });
           if (presence.kind === 'deleted') onDeleted(key);
           await clock.sleep(PAUSE_MS, this.#options);
         }
@@ -86,7 +86,7 @@ export class PresenceCache {
   }
 
   #needsList(): boolean {
-    return !this.#lists.get('last') && this.#answers.values().length + this.#queue.size > MAX_QUESTIONS;
+    return !this.#lists.get('last') && this.#responses.values().length + this.#queue.size > MAX_LOOKUPS;
   }
 
   /** An incomplete listing is safe, because each image that is missing from it is looked up individually. */

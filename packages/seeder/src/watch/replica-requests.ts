@@ -5,7 +5,7 @@
 import { isOfImage } from '@quarry/content';
 import type { ImageKey, ImageRef, OriginImage } from '@quarry/content';
 import { createExpiringMap, type Abortable } from '@quarry/runtime';
-import type { RawImageMaker } from '../raw-images/raw-image-port.ts';
+import type { RawImageBuilder } from '../raw-images/raw-image-port.ts';
 import { wasReadInBackground, type WatchedImage } from '../watch-state.ts';
 import type { SeedQueue } from './seed-queue.ts';
 import type { ShowDeps, Verdict } from './show-image.ts';
@@ -13,7 +13,7 @@ import type { ShowDeps, Verdict } from './show-image.ts';
 interface ReplicaRequestsDeps extends Pick<ShowDeps, 'table' | 'seedService' | 'clock'> {
   readonly queue: SeedQueue;
   readonly listed: ReadonlyMap<ImageRef, OriginImage>;
-  readonly rawImageMaker?: Pick<RawImageMaker, 'isMaking'> | undefined;
+  readonly rawImageBuilder?: Pick<RawImageBuilder, 'isBuilding'> | undefined;
 }
 
 const WORKING: Verdict = { state: 'working', reason: '' };
@@ -29,7 +29,7 @@ export function createReplicaRequests(
   deps: ReplicaRequestsDeps,
   { signal }: Abortable,
 ): (key: ImageKey) => Promise<Verdict> {
-  const { table, queue, seedService, listed, rawImageMaker, clock } = deps;
+  const { table, queue, seedService, listed, rawImageBuilder, clock } = deps;
   /** An entry is true until the requester has been told the outcome of its attempt. */
   const attempts = createExpiringMap<ImageRef, boolean>(clock, ATTEMPTS);
   signal.addEventListener('abort', attempts.clear);
@@ -38,15 +38,15 @@ export function createReplicaRequests(
     const { ref } = key;
     if (table.find(ref)?.stage === 'seeded' && (await seedService.keep(ref, listed.get(ref), 'replica'))) {
       attempts.set(ref, false);
-      return rawImageMaker?.isMaking(ref) ? WORKING : { state: 'signed', reason: '' };
+      return rawImageBuilder?.isBuilding(ref) ? WORKING : { state: 'signed', reason: '' };
     }
     const image = table.find(ref);
     if (!image || !isOfImage(key)(image)) return WORKING; // Glance is queried again in a few seconds
-    if (image.stage === 'queued') return answerQueued(image);
+    if (image.stage === 'queued') return queuedVerdict(image);
     const refusal = findRefusal(image, attempts.get(ref) === true);
-    const mayBegin = !refusal && queue.mayRead() && queue.reads().length === 0;
-    attempts.set(ref, mayBegin);
-    if (!mayBegin) return refusal ?? WORKING;
+    const canStart = !refusal && queue.mayRead() && queue.reads().length === 0;
+    attempts.set(ref, canStart);
+    if (!canStart) return refusal ?? WORKING;
     table.lost(ref, clock.wallMs());
     table.resume(ref, clock.wallMs());
     queue.waiters.noteReplica(ref);
@@ -59,7 +59,7 @@ export function createReplicaRequests(
  * Refuses after a failed read, because the backoff grows to an hour and must not block the replication of other
  * snapshots.
  */
-function answerQueued({ attempts, reason }: WatchedImage): Verdict {
+function queuedVerdict({ attempts, reason }: WatchedImage): Verdict {
   return attempts > 0 ? { state: 'refused', reason } : WORKING;
 }
 

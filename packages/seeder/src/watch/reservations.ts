@@ -6,7 +6,7 @@ import type { Reservation, SigningDeps } from '../signing/signing-port.ts';
 import { isPrivate } from '../watch-state.ts';
 import type { Deliveries } from './deliveries.ts';
 
-export interface SpaceDeps extends Pick<SigningDeps, 'cache' | 'rawImageMaker'> {
+export interface SpaceDeps extends Pick<SigningDeps, 'cache' | 'rawImageBuilder'> {
   /** Bytes that the cache can accept without eviction. Negative if the cache is over its limit. */
   readonly freeBytes: () => Promise<number>;
 }
@@ -15,7 +15,7 @@ export interface SpaceDeps extends Pick<SigningDeps, 'cache' | 'rawImageMaker'> 
  * Fraction of the cache that community images must leave for snapshots, because any user can create them and they are
  * protected from eviction.
  */
-const SNAPSHOT_PART = 1 / 4;
+const SNAPSHOT_FRACTION = 1 / 4;
 
 /**
  * The returned function opens a reservation for one image. Dispose of the reservation when signing succeeds or fails.
@@ -59,29 +59,29 @@ async function makeSpace(
   neededBytes: number,
 ): Promise<void> {
   const isKept = !isPrivate(image);
-  const sparedPart = isKept && image.isOfUser ? SNAPSHOT_PART : 0;
-  if (sparedPart === 0 && neededBytes <= (await deps.freeBytes())) return;
-  if (await evictFor(deps, neededBytes, sparedPart)) return;
+  const reservedFraction = isKept && image.isOfUser ? SNAPSHOT_FRACTION : 0;
+  if (reservedFraction === 0 && neededBytes <= (await deps.freeBytes())) return;
+  if (await evictFor(deps, neededBytes, reservedFraction)) return;
   await deliveries.endFinished();
-  const rawImageBytes = isKept ? ((await deps.rawImageMaker?.makeSpace(neededBytes, image)) ?? 0) : 0;
-  if (await evictFor(deps, neededBytes, sparedPart)) return;
-  const { missingBytes } = await measure(deps, neededBytes, sparedPart);
+  const rawImageBytes = isKept ? ((await deps.rawImageBuilder?.makeSpace(neededBytes, image)) ?? 0) : 0;
+  if (await evictFor(deps, neededBytes, reservedFraction)) return;
+  const { missingBytes } = await measure(deps, neededBytes, reservedFraction);
   // Tenant data must never keep an operator image out of the cache, so cancel pending deliveries. The affected hosts
   // read the rest of their images from the Glance store.
   if (isKept && !image.isOfUser && missingBytes <= deliveries.bytes()) deliveries.endAll();
-  if (await evictFor(deps, neededBytes, sparedPart)) return;
+  if (await evictFor(deps, neededBytes, reservedFraction)) return;
   const message = 'the cache is too full or too small for the image. Raise cache.maxBytes, or free disk space';
   throw new SeederError('SEEDER_NO_SPACE', message, { details: { missingBytes: missingBytes - rawImageBytes } });
 }
 
-async function evictFor(deps: SpaceDeps, neededBytes: number, sparedPart: number): Promise<boolean> {
-  const { maxBytes, missingBytes } = await measure(deps, neededBytes, sparedPart);
+async function evictFor(deps: SpaceDeps, neededBytes: number, reservedFraction: number): Promise<boolean> {
+  const { maxBytes, missingBytes } = await measure(deps, neededBytes, reservedFraction);
   return missingBytes <= 0 && (await deps.cache.evict(maxBytes - neededBytes)).keptBytes <= maxBytes - neededBytes;
 }
 
 /** Returns the maximum cache size, and the space that would still be missing after evicting everything possible. */
-async function measure({ cache, freeBytes }: SpaceDeps, neededBytes: number, sparedPart: number) {
+async function measure({ cache, freeBytes }: SpaceDeps, neededBytes: number, reservedFraction: number) {
   const { keptBytes, protectedBytes } = await cache.evict(Infinity); // only reports usage
   const maxBytes = keptBytes + (await freeBytes());
-  return { maxBytes, missingBytes: protectedBytes + neededBytes - maxBytes * (1 - sparedPart) };
+  return { maxBytes, missingBytes: protectedBytes + neededBytes - maxBytes * (1 - reservedFraction) };
 }

@@ -3,7 +3,7 @@ import { imageKeyOf } from '@quarry/content';
 import type { ImageKey, ImageRef, OriginImage } from '@quarry/content';
 import { codesOf, errorCode, isCodedError, messageOf } from '@quarry/runtime';
 import type { Abortable, Clock, CodedError, Logger } from '@quarry/runtime';
-import { MAX_LATE_OFFERS } from '../image-stage.ts';
+import { MAX_OFFER_TIMEOUTS } from '../image-stage.ts';
 import { isPrivate, type WatchedImage } from '../watch-state.ts';
 import type { WatchTable } from '../watch-table.ts';
 import type { SeedOptions, SeedService } from './seed-service.ts';
@@ -15,7 +15,10 @@ export interface AttemptDeps {
   /** Returns the image from the latest listing, if that entry is sufficient to read it. */
   readonly findListed: (ref: ImageRef) => OriginImage | undefined;
   /** Whether another seeder is about to sign the image, so that this one can adopt its manifest later. */
-  readonly isComing: (key: ImageKey, options: Abortable & { readonly isAwaited: boolean }) => Promise<boolean>;
+  readonly isSigningElsewhere: (
+    key: ImageKey,
+    options: Abortable & { readonly isAwaited: boolean },
+  ) => Promise<boolean>;
   /**
    * Called for a private image that other seeders do not need to read, because this seeder has signed it or a host is
    * reading it from the origin.
@@ -37,8 +40,9 @@ export interface SeedAttempt extends Omit<SeedOptions, 'minSpaceBytes' | 'mayRet
 }
 
 /** Errors caused by the Glance store, this host or the cluster rather than by a particular image. */
-const NOT_ITS_OWN = /^(ORIGIN_(UNAVAILABLE|UNAUTHORIZED|STALLED|CLOSED|BAD_CREDENTIALS)|CACHE_|SEEDER_WITHDRAWN)/;
-const NO_ANSWER = /^ORIGIN_(UNAVAILABLE|STALLED)/;
+const INFRASTRUCTURE_ERROR =
+  /^(ORIGIN_(UNAVAILABLE|UNAUTHORIZED|STALLED|CLOSED|BAD_CREDENTIALS)|CACHE_|SEEDER_WITHDRAWN)/;
+const NO_RESPONSE = /^ORIGIN_(UNAVAILABLE|STALLED)/;
 /** Minimum interval between warnings about a full cache. */
 const FULL_WARNING_MS = 60_000;
 
@@ -53,7 +57,7 @@ export function createSeedAttempts(deps: AttemptDeps): (attempt: SeedAttempt) =>
     if (error.code === 'SEEDER_NOT_NEEDED' && table.find(ref) !== image) return false;
     const { missingBytes, minSpaceBytes } = error.details as Partial<Record<string, number>>;
     const why = { reason: error.message, missingBytes, minSpaceBytes, wallMs: clock.wallMs() };
-    for (const evicted of table.postponed(ref, why)) seedService.letGo(evicted);
+    for (const evicted of table.postponed(ref, why)) seedService.releaseImage(evicted);
     if (error.code === 'SEEDER_NO_SPACE' && clock.now() - warnedAtMs >= FULL_WARNING_MS) {
       warnedAtMs = clock.now();
       logger.warn('image not seeded', { image: ref, name, error });
@@ -68,17 +72,23 @@ export function createSeedAttempts(deps: AttemptDeps): (attempt: SeedAttempt) =>
     } catch (error) {
       if (signal.aborted) return false;
       if (errorCode(error) === 'SEEDER_OFFER_TIMEOUT') {
-        table.late(image.ref, clock.wallMs());
+        table.offerTimedOut(image.ref, clock.wallMs());
         return false;
       }
       if (isCodedError(error) && ['SEEDER_NO_SPACE', 'SEEDER_NOT_NEEDED'].includes(error.code))
         return postpone(image, error);
       metrics.count('quarry_ingested_images_total', 1, { result: 'failed' });
       const codes = codesOf(error);
-      const isItsOwn = !codes.some((code) => NOT_ITS_OWN.test(code));
-      const awaitsStore = attempt.awaitsStore() && codes.some((code) => NO_ANSWER.test(code));
+      const isCausedByImage = !codes.some((code) => INFRASTRUCTURE_ERROR.test(code));
+      const awaitsStore = attempt.awaitsStore() && codes.some((code) => NO_RESPONSE.test(code));
       const isForbidden = codes.includes('ORIGIN_FORBIDDEN');
-      table.failed(image, { message: messageOf(error), isItsOwn, awaitsStore, isForbidden, wallMs: clock.wallMs() });
+      table.failed(image, {
+        message: messageOf(error),
+        isCausedByImage,
+        awaitsStore,
+        isForbidden,
+        wallMs: clock.wallMs(),
+      });
       logger.warn('image not seeded', { image: image.ref, name: image.name, error });
       return true;
     }
@@ -88,18 +98,18 @@ export function createSeedAttempts(deps: AttemptDeps): (attempt: SeedAttempt) =>
 /** Resolves to false if the image was deferred to another seeder. */
 async function seed(deps: AttemptDeps, attempt: SeedAttempt): Promise<boolean> {
   const { image, signal, demand, offers, onRead, isForReplica, hasDownload } = attempt;
-  const { table, seedService, findListed, isComing, onHandled, metrics, clock, logger } = deps;
+  const { table, seedService, findListed, isSigningElsewhere, onHandled, metrics, clock, logger } = deps;
   const { ref, name, reason, imageBytes, minSpaceBytes } = image;
   const described = findListed(ref) ?? (await seedService.describe(ref, { signal }));
   if (!(await seedService.keepSame(described, demand() === 'kept' ? 'chunks' : 'descriptors'))) {
     const key = imageKeyOf(described);
     const mayDefer = !image.isRequested && !isForReplica();
-    if (key && mayDefer && (await isComing(key, { signal, isAwaited: image.isAwaited === true }))) {
+    if (key && mayDefer && (await isSigningElsewhere(key, { signal, isAwaited: image.isAwaited === true }))) {
       table.deferred(ref, clock.wallMs());
       return false;
     }
     const isAwaited = (): boolean => table.find(ref)?.isAwaited === true;
-    const earlier = { minSpaceBytes, mayRetryOffers: (image.lateOffers ?? 0) < MAX_LATE_OFFERS };
+    const earlier = { minSpaceBytes, mayRetryOffers: (image.lateOffers ?? 0) < MAX_OFFER_TIMEOUTS };
     const reading = { onRead, isAwaited, hasDownload, demand };
     const method = await seedService.seed(described, { signal, offers, ...reading, ...earlier });
     // Holes are skipped, so a complete read can transfer less than the image size. Record the full size.

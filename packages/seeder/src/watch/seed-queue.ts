@@ -12,12 +12,12 @@ interface SeedQueueDeps extends AttemptDeps {
   readonly save: () => Promise<void>;
   readonly signing: Pick<Signing, 'running'>;
   /** See `DemandFacts`. */
-  readonly needsPlace: (image: WatchedImage) => boolean;
+  readonly needsReplicaHost: (image: WatchedImage) => boolean;
 }
 
 interface Read {
   readonly image: WatchedImage;
-  readonly begunMs: number;
+  readonly startedMs: number;
   doneBytes: number;
   /** The portion of `doneBytes` that was read speculatively or for a replica. */
   backgroundBytes: number;
@@ -53,10 +53,10 @@ export interface SeedQueue {
  */
 export function createSeedQueue(
   deps: SeedQueueDeps,
-  options: { readonly maxAtOnce: number; readonly hours: readonly HourSpan[]; readonly signal: AbortSignal },
+  options: { readonly maxConcurrent: number; readonly hours: readonly HourSpan[]; readonly signal: AbortSignal },
 ): SeedQueue {
   const { table, save, signing, metrics, clock, logger } = deps;
-  const { maxAtOnce, hours, signal } = options;
+  const { maxConcurrent, hours, signal } = options;
   const reads = new Map<ImageRef, Read & { readonly done: Promise<void> }>();
   const isRestart = table.state().listedAtMs !== undefined || table.size() > 0;
   const offers = createOfferTable(clock, { isRestart, signal });
@@ -80,10 +80,10 @@ export function createSeedQueue(
       decideDemand({
         image: table.find(ref) ?? image,
         wait: waiters.find(ref),
-        hasBegun: (signing.running.get(ref)?.storeBytes ?? 0) > 0,
+        hasStarted: (signing.running.get(ref)?.storeBytes ?? 0) > 0,
         mayRead: mayRead() && !wasReadInBackground(image),
         triesAllOffers: tried.length > 0 && tried === offers.find(ref),
-        needsPlace: deps.needsPlace(image),
+        needsReplicaHost: deps.needsReplicaHost(image),
       });
     const onRead = (bytes: number): void => {
       read.doneBytes += bytes;
@@ -116,11 +116,11 @@ export function createSeedQueue(
     for (const image of table.queued.values())
       if (image.isAwaited && !isPrivate(image) && waiters.find(image.ref) === 'ended') table.left(image.ref);
     const busy = new Set(reads.keys());
-    const slots = { busy, maxAtOnce, isOnlyUrgent: !mayRead(), expectsOffer: offers.isExpected };
+    const slots = { busy, maxConcurrent, isOnlyUrgent: !mayRead(), expectsOffer: offers.isExpected };
     for (let image = table.next(clock.wallMs(), slots); image; image = table.next(clock.wallMs(), slots)) {
       const { ref } = image;
       busy.add(ref);
-      const read: Read = { image, begunMs: clock.now(), doneBytes: 0, backgroundBytes: 0 };
+      const read: Read = { image, startedMs: clock.now(), doneBytes: 0, backgroundBytes: 0 };
       const done = readOne(read)
         .catch((error: unknown) => logger.error('failed to record the result of an origin read', { error }))
         .finally(() => {
@@ -143,16 +143,16 @@ export function createSeedQueue(
     mayRead,
     isReading: (ref: ImageRef): boolean => reads.has(ref),
     reads: (): WatchSummary['reads'] =>
-      [...reads.values()].map(({ image, begunMs, doneBytes }) => ({
+      [...reads.values()].map(({ image, startedMs, doneBytes }) => ({
         image: image.ref,
         name: image.name,
         doneBytes,
         totalBytes: image.imageBytes,
-        tookMs: clock.now() - begunMs,
+        tookMs: clock.now() - startedMs,
       })),
     readBytes: (): number => readBytes,
     backgroundReads() {
-      const speedOf = (read: Read): number => (1000 * read.backgroundBytes) / Math.max(1, clock.now() - read.begunMs);
+      const speedOf = (read: Read): number => (1000 * read.backgroundBytes) / Math.max(1, clock.now() - read.startedMs);
       return { bytes: backgroundBytes, bytesPerSecond: reads.values().reduce((sum, read) => sum + speedOf(read), 0) };
     },
     async close(): Promise<void> {

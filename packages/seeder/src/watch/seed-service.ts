@@ -34,7 +34,7 @@ export interface SeedOptions extends Abortable, Pick<SignOptions, 'minSpaceBytes
   readonly onRead: (bytes: number) => void;
 }
 
-export interface SeedService extends Pick<ServedImages, 'keep' | 'letGo' | 'close'> {
+export interface SeedService extends Pick<ServedImages, 'keep' | 'releaseImage' | 'close'> {
   /** Like `keep`, but succeeds only if this seeder has signed the same content. */
   keepSame(image: OriginImage, need: Need): Promise<boolean>;
   /**
@@ -64,7 +64,7 @@ export function createSeedService(deps: SeedServiceDeps): SeedService {
   const { origin, images, rate, signing } = deps;
   const deliveries = createDeliveries(deps);
   const served = createServedImages(deps, deliveries);
-  const { keep, letGo, close } = served;
+  const { keep, releaseImage, close } = served;
   const openReservation = createReservations(deps, deliveries);
   const isSame = (record: ImageRecord, image: OriginImage): boolean =>
     image.hash !== undefined &&
@@ -79,7 +79,7 @@ export function createSeedService(deps: SeedServiceDeps): SeedService {
   const dropOther = async (image: OriginImage): Promise<void> => {
     const record = await served.ownRecord(image.ref);
     if (!record || isSame(record, image)) return;
-    letGo(image.ref);
+    releaseImage(image.ref);
     const { value } = record.hash ?? {};
     // Identical content has the same key, so a tombstone would delete the new image too.
     if (value !== image.hash?.value || record.imageBytes !== image.imageBytes) await images.publishTombstone(record);
@@ -88,14 +88,14 @@ export function createSeedService(deps: SeedServiceDeps): SeedService {
 
   return {
     keep,
-    letGo,
+    releaseImage,
     close,
     async keepSame(image, need) {
       const record = await served.ownRecord(image.ref);
       return record !== undefined && isSame(record, image) && (await keep(image.ref, image, need));
     },
     async seed(image, { onRead, ...options }) {
-      const confirm = (): Promise<void> => confirmReturn(deps, image, options);
+      const confirm = (): Promise<void> => confirmStillExists(deps, image, options);
       await confirm();
       await dropOther(image);
       using space = openReservation(image);
@@ -119,7 +119,7 @@ export function createSeedService(deps: SeedServiceDeps): SeedService {
     isDeleted: (image, options) => isDeleted(deps, image, options),
     async drop(image) {
       const { ref } = image;
-      letGo(ref);
+      releaseImage(ref);
       const record = await served.ownRecord(ref);
       // Other nodes may have cached an image that this seeder never read.
       if (!record) return await images.publishTombstone({ ...image, hash: image.hash });
@@ -157,7 +157,7 @@ async function isDeleted(
  * tombstone overrides it.
  * @throws the errors of `Origin.describe`; SeederError SEEDER_WITHDRAWN
  */
-async function confirmReturn({ swarm, origin }: SeedServiceDeps, image: OriginImage, { signal }: Abortable) {
+async function confirmStillExists({ swarm, origin }: SeedServiceDeps, image: OriginImage, { signal }: Abortable) {
   const key = imageKeyOf(image);
   if (!key || !swarm.hasTombstone(key) || isOfImage(key)(await origin.describe(image.ref, { signal }))) return;
   throw new SeederError('SEEDER_WITHDRAWN', 'Glance now has a different image with this ID', {

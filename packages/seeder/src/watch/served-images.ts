@@ -9,7 +9,7 @@ import type { Signing, SigningDeps } from '../signing/signing-port.ts';
 import { isPrivate } from '../watch-state.ts';
 import type { Deliveries } from './deliveries.ts';
 
-export interface ServedDeps extends Pick<SigningDeps, 'cache' | 'catalog' | 'signer' | 'rawImageMaker'> {
+export interface ServedDeps extends Pick<SigningDeps, 'cache' | 'catalog' | 'signer' | 'rawImageBuilder'> {
   readonly signing: Signing;
 }
 
@@ -33,7 +33,7 @@ export interface ServedImages {
    */
   readonly keep: (ref: ImageRef, listed?: OriginImage, need?: Need) => Promise<boolean>;
   /** Releases the image, so that all of its data can be evicted. */
-  readonly letGo: (ref: ImageRef) => void;
+  readonly releaseImage: (ref: ImageRef) => void;
   readonly close: () => void;
 }
 
@@ -53,7 +53,7 @@ function needsChunks(need: Need): boolean {
 }
 
 export function createServedImages(deps: ServedDeps, deliveries: Deliveries): ServedImages {
-  const { cache, catalog, signer, signing, rawImageMaker } = deps;
+  const { cache, catalog, signer, signing, rawImageBuilder } = deps;
   const ofPublic = new Map<ImageRef, ServedPublic>();
   const ofPrivate = new Map<ImageRef, Served>();
 
@@ -62,7 +62,7 @@ export function createServedImages(deps: ServedDeps, deliveries: Deliveries): Se
     ofPublic.delete(ref);
     ofPrivate.delete(ref);
   };
-  const letGo = (ref: ImageRef): void => {
+  const releaseImage = (ref: ImageRef): void => {
     remove(ref);
     deliveries.end(ref);
   };
@@ -80,7 +80,7 @@ export function createServedImages(deps: ServedDeps, deliveries: Deliveries): Se
   const addPrivate = async (ref: ImageRef, manifest: ManifestId, image: OriginImage | undefined, need: Need) => {
     remove(ref);
     ofPrivate.set(ref, { manifest, isDescribed: !!image });
-    if (image) await rawImageMaker?.make(image, { mayFetch: need === 'rawImage' || needsChunks(need) });
+    if (image) await rawImageBuilder?.build(image, { mayFetch: need === 'rawImage' || needsChunks(need) });
   };
   const add = async (ref: ImageRef, manifest: Manifest, image: OriginImage | undefined, need: Need): Promise<void> => {
     if (!isPrivate(manifest)) return addPublic(ref, manifest, image);
@@ -105,7 +105,7 @@ export function createServedImages(deps: ServedDeps, deliveries: Deliveries): Se
   // Release a purged image immediately, to free its disk space.
   const stopWatching = catalog.onChange((ref, records) => {
     const image = ofPublic.get(ref) ?? ofPrivate.get(ref);
-    if (image && !records.some(({ manifest }) => manifest === image.manifest)) letGo(ref);
+    if (image && !records.some(({ manifest }) => manifest === image.manifest)) releaseImage(ref);
   });
 
   return {
@@ -124,11 +124,11 @@ export function createServedImages(deps: ServedDeps, deliveries: Deliveries): Se
       await add(ref, manifest, listed, need);
       return true;
     },
-    letGo,
+    releaseImage,
     close() {
       stopListening();
       stopWatching();
-      for (const ref of [...ofPublic.keys(), ...ofPrivate.keys()]) letGo(ref);
+      for (const ref of [...ofPublic.keys(), ...ofPrivate.keys()]) releaseImage(ref);
     },
   };
 }

@@ -28,10 +28,10 @@ export type Verdict = Omit<SignAnswer, 'workedBytes'> & { readonly obstacle?: Se
 export type Sender = Abortable & { readonly peer: PeerId };
 
 /** How long Glance's response for an image is cached for all hosts. */
-const ANSWER_MS = 5000;
-const MAX_ANSWERS = 4096;
+const RESPONSE_TTL_MS = 5000;
+const MAX_RESPONSES = 4096;
 /** Maximum concurrent Glance lookups. Each host can have at most one in progress. */
-const MAX_QUESTIONS = 4;
+const MAX_LOOKUPS = 4;
 /** Delay before the single retry of a failed lookup. */
 const RETRY_MS = 500;
 
@@ -44,33 +44,33 @@ export const NOT_IN_GLANCE: Verdict = {
  * The returned function resolves to a verdict for the host, or to undefined if the watch table can now provide one.
  * `signal` cancels the requests to Glance.
  */
-export function createImageQuestions(
+export function createImageLookup(
   deps: ShowDeps,
   { signal }: Abortable,
 ): (request: SignRequest, from: Sender) => Promise<Verdict | undefined> {
   const { clock } = deps;
-  const answers = createExpiringMap<string, Promise<Verdict | undefined>>(clock, {
-    keepMs: ANSWER_MS,
-    maxWeight: MAX_ANSWERS,
+  const responses = createExpiringMap<string, Promise<Verdict | undefined>>(clock, {
+    keepMs: RESPONSE_TTL_MS,
+    maxWeight: MAX_RESPONSES,
   });
-  signal.addEventListener('abort', answers.clear);
+  signal.addEventListener('abort', responses.clear);
   /**
    * Lookups in progress. A lookup can outlast both the host's call and the response cache's TTL, in which case the next
    * call receives its result.
    */
   const running = new Map<string, Promise<Verdict | undefined>>();
   const ofHost = createKeyedSemaphore(1);
-  const ofAll = createSemaphore(MAX_QUESTIONS);
+  const ofAll = createSemaphore(MAX_LOOKUPS);
 
   return async (request, from) => {
     const name = `${request.kind} ${imageLocator(request.key)}`;
-    const find = () => running.get(name) ?? answers.get(name);
+    const find = () => running.get(name) ?? responses.get(name);
     const begin = (): Promise<Verdict | undefined> => {
       const asking = ofAll.run(() => showImage(deps, request, { signal }));
       running.set(name, asking);
       return asking.finally(() => {
         running.delete(name);
-        if (!signal.aborted) void answers.set(name, asking);
+        if (!signal.aborted) void responses.set(name, asking);
       });
     };
     return await unlessAborted(find() ?? ofHost(from.peer, () => find() ?? begin(), from), from);

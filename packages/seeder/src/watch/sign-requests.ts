@@ -11,23 +11,25 @@ import { createExpiringMap, type Abortable } from '@quarry/runtime';
 import { followsBase } from '../fair-share.ts';
 import { AWAITED_ATTEMPTS } from '../image-stage.ts';
 import type { Signing } from '../signing/signing-port.ts';
-import type { RawImageMaker, RawImageObstacle } from '../raw-images/raw-image-port.ts';
+import type { RawImageBuilder, RawImageObstacle } from '../raw-images/raw-image-port.ts';
 import { isPrivate, type WatchedImage } from '../watch-state.ts';
 import { createReplicaRequests } from './replica-requests.ts';
 import { describeWait } from './describe-wait.ts';
 import type { AttemptDeps } from './seed-attempt.ts';
 import type { SeedQueue } from './seed-queue.ts';
 import type { Need } from './served-images.ts';
-import { createImageQuestions, NOT_IN_GLANCE, type Sender, type ShowDeps, type Verdict } from './show-image.ts';
+import { createImageLookup, NOT_IN_GLANCE, type Sender, type ShowDeps, type Verdict } from './show-image.ts';
 
 export interface SignRequestsDeps extends ShowDeps, Pick<AttemptDeps, 'onHandled'> {
   readonly queue: SeedQueue;
   readonly listed: ReadonlyMap<ImageRef, OriginImage>;
   readonly signing: Pick<Signing, 'workedBytes' | 'running' | 'lastStoreBytes'>;
-  readonly rawImageMaker?: Pick<RawImageMaker, 'isMaking' | 'needsHosts' | 'attempted' | 'findObstacle'> | undefined;
+  readonly rawImageBuilder?:
+    | Pick<RawImageBuilder, 'isBuilding' | 'needsHosts' | 'attempted' | 'findObstacle'>
+    | undefined;
 }
 
-export type AnswerRequest = (request: SignRequest, from: Sender) => Promise<SignAnswer>;
+export type SignRequestHandler = (request: SignRequest, from: Sender) => Promise<SignAnswer>;
 
 const WORKING: Verdict = { state: 'working', reason: '' };
 const RAW_IMAGES_OFF: RawImageObstacle = { obstacle: 'no-raw-images', reason: 'seeder.rawImages is off' };
@@ -53,10 +55,10 @@ const NEEDS: Readonly<Record<Exclude<SignRequest['kind'], 'replica'>, Need>> = {
 const REFILLS = { keepMs: 600_000, maxWeight: 65_536 };
 
 /** `signal` cancels the requests to Glance. */
-export function createSignRequests(deps: SignRequestsDeps, { signal }: Abortable): AnswerRequest {
+export function createSignRequests(deps: SignRequestsDeps, { signal }: Abortable): SignRequestHandler {
   const { table, queue, seedService, listed, clock } = deps;
-  const ask = createImageQuestions(deps, { signal });
-  const answerReplica = createReplicaRequests(deps, { signal });
+  const ask = createImageLookup(deps, { signal });
+  const handleReplicaRequest = createReplicaRequests(deps, { signal });
   const refilled = createExpiringMap<ImageRef, true>(clock, REFILLS);
   signal.addEventListener('abort', refilled.clear);
 
@@ -79,19 +81,19 @@ export function createSignRequests(deps: SignRequestsDeps, { signal }: Abortable
     const refusal = wasQueued ? undefined : await ask(request, from);
     if (refusal) return refusal;
     if (request.wasReadInBackground) table.readInBackground(ref, key.imageBytes);
-    if (kind === 'replica') return await answerReplica(key);
+    if (kind === 'replica') return await handleReplicaRequest(key);
     if (table.find(ref)?.stage === 'seeded') await checkSeeded(kind, ref);
 
     const known = table.find(ref);
     // A host deletes its chunks when it receives `gone`, so that verdict must come from Glance, which is queried again
     // in a few seconds.
     if (!known || !isOfImage(key)(known)) return WORKING;
-    if (known.stage === 'seeded') return awaitsRawImage(deps, request) ? QUEUED : answerSigned(deps, request);
+    if (known.stage === 'seeded') return awaitsRawImage(deps, request) ? QUEUED : signedVerdict(deps, request);
     const hasChanged = noteRequest(deps, request, known, from.peer);
     const image = table.queued.get(ref);
     if (!image) return { state: 'refused', reason: known.reason, obstacle: listed.has(ref) ? undefined : 'image' };
     if (hasChanged || !wasQueued) queue.start();
-    return answerQueued(deps, image, from.peer);
+    return queuedVerdict(deps, image, from.peer);
   };
 
   return async (request, from) => {
@@ -111,15 +113,15 @@ export function createSignRequests(deps: SignRequestsDeps, { signal }: Abortable
  * Whether to delay the `signed` response for the raw image. A host retains the chunks of its offer only until the offer
  * is signed, and building the raw image may still need the qcow2 tables in those chunks.
  */
-function awaitsRawImage({ rawImageMaker }: SignRequestsDeps, { kind, key }: SignRequest): boolean {
-  if (kind === 'offer') return rawImageMaker?.needsHosts(key.ref) === true;
-  return kind === 'follow' && rawImageMaker?.isMaking(key.ref) === true;
+function awaitsRawImage({ rawImageBuilder }: SignRequestsDeps, { kind, key }: SignRequest): boolean {
+  if (kind === 'offer') return rawImageBuilder?.needsHosts(key.ref) === true;
+  return kind === 'follow' && rawImageBuilder?.isBuilding(key.ref) === true;
 }
 
-function answerSigned({ signing, rawImageMaker }: SignRequestsDeps, { kind, key: { ref } }: SignRequest): Verdict {
+function signedVerdict({ signing, rawImageBuilder }: SignRequestsDeps, { kind, key: { ref } }: SignRequest): Verdict {
   const signed: Verdict = { state: 'signed', reason: '', storeBytes: signing.lastStoreBytes.get(ref) };
   if (kind !== 'follow') return signed;
-  return { ...signed, ...(rawImageMaker ? rawImageMaker.findObstacle(ref) : RAW_IMAGES_OFF) };
+  return { ...signed, ...(rawImageBuilder ? rawImageBuilder.findObstacle(ref) : RAW_IMAGES_OFF) };
 }
 
 /** Returns whether the queue may have changed. */
@@ -147,7 +149,7 @@ function noteRequest(deps: SignRequestsDeps, request: SignRequest, image: Watche
   return true;
 }
 
-function answerQueued({ table, queue, signing, clock }: SignRequestsDeps, image: WatchedImage, peer: PeerId): Verdict {
+function queuedVerdict({ table, queue, signing, clock }: SignRequestsDeps, image: WatchedImage, peer: PeerId): Verdict {
   const { ref, attempts, awaitsStore, reason } = image;
   const isReading = queue.isReading(ref);
   if (!isReading && attempts >= AWAITED_ATTEMPTS && !awaitsStore) {

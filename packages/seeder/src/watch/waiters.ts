@@ -36,11 +36,11 @@ interface Polls {
 
 export function createWaiters(clock: Pick<Clock, 'now'>): Waiters {
   const images = new Map<ImageRef, Polls>();
-  const copies = new Set<ImageRef>();
+  const replicas = new Set<ImageRef>();
   const hasLivePoll = (times: Map<PeerId, number>): boolean =>
     times.values().some((atMs) => clock.now() - atMs < POLL_LASTS_MS);
   return {
-    noteReplica: (ref) => void copies.add(ref),
+    noteReplica: (ref) => void replicas.add(ref),
     downloads: () => [...images].flatMap(([ref, { downloadsAtMs }]) => (hasLivePoll(downloadsAtMs) ? ref : [])),
     poll(ref, peer, { needsChunks, isPrefetch }) {
       const image = images.get(ref) ?? { polledAtMs: new Map(), downloadsAtMs: new Map(), needsChunks };
@@ -55,13 +55,13 @@ export function createWaiters(clock: Pick<Clock, 'now'>): Waiters {
     },
     find(ref) {
       const image = images.get(ref);
-      if (!image) return copies.has(ref) ? 'replica' : 'never';
+      if (!image) return replicas.has(ref) ? 'replica' : 'never';
       if (!hasLivePoll(image.polledAtMs)) return 'ended';
       return image.needsChunks ? 'chunks' : 'signature';
     },
     remove(which) {
       for (const ref of images.keys()) if (which(ref)) images.delete(ref);
-      for (const ref of copies) if (which(ref)) copies.delete(ref);
+      for (const ref of replicas) if (which(ref)) replicas.delete(ref);
     },
   };
 }

@@ -12,7 +12,7 @@ export interface WatchSummary {
   readonly seededBytes: number;
   /** Bytes read from the origin since the daemon started. */
   readonly readBytes: number;
-  readonly lastPass: PassSummary | undefined;
+  readonly lastPass: PollSummary | undefined;
   /** Time until the next listing. Undefined while a listing is in progress. */
   readonly nextPassMs: number | undefined;
   /**
@@ -26,7 +26,7 @@ export interface WatchSummary {
   readonly images: readonly WatchedImage[];
 }
 
-export interface PassSummary {
+export interface PollSummary {
   readonly isWhole: boolean;
   /** Unix time in milliseconds. */
   readonly atMs: number;

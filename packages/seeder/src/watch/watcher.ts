@@ -11,18 +11,18 @@ import type { HourSpan } from '../reading-hours.ts';
 import { wasReadInBackground, type WatchedImage, type WatchStage } from '../watch-state.ts';
 import type { WatchTable } from '../watch-table.ts';
 import type { ListedEntry } from './image-lister.ts';
-import { createLeaseAnswers, type AnswerLease } from './lease-answers.ts';
+import { createLeaseHandler, type LeaseHandler } from './lease-handler.ts';
 import { isSignedEarlier, requestAdoption, type SeedersDeps } from './other-seeders.ts';
 import type { PresenceDeps } from './presence-cache.ts';
 import { createSeedQueue, type SeedQueue } from './seed-queue.ts';
-import { createSignRequests, type AnswerRequest, type SignRequestsDeps } from './sign-requests.ts';
-import { background, noteListed, pass, retainSelected, type PassDeps, type Watch } from './watch-pass.ts';
+import { createSignRequests, type SignRequestHandler, type SignRequestsDeps } from './sign-requests.ts';
+import { background, noteListed, poll, retainSelected, type PollDeps, type Watch } from './watch-poll.ts';
 import type { WatchSummary } from './watch-summary.ts';
 
 export interface WatcherDeps
-  extends PassDeps,
+  extends PollDeps,
     SeedersDeps,
-    Pick<SignRequestsDeps, 'signing' | 'rawImageMaker' | 'onHidden'> {
+    Pick<SignRequestsDeps, 'signing' | 'rawImageBuilder' | 'onHidden'> {
   /** Undefined if the origin is not Glance, in which case hosts cannot request its images. */
   readonly glance: (SignRequestsDeps['glance'] & PresenceDeps['glance']) | undefined;
   /** See `AdoptDeps`. */
@@ -30,7 +30,7 @@ export interface WatcherDeps
   /** Whether `quarry pause` is in effect. */
   readonly isPaused: () => boolean;
   /** See `DemandFacts`. */
-  readonly needsPlace: (image: WatchedImage) => boolean;
+  readonly needsReplicaHost: (image: WatchedImage) => boolean;
 }
 
 interface WatcherOptions {
@@ -40,7 +40,7 @@ interface WatcherOptions {
    */
   readonly everyMs: number;
   /** See `mayStart`. */
-  readonly maxAtOnce: number;
+  readonly maxConcurrent: number;
   readonly hours: readonly HourSpan[];
 }
 
@@ -51,11 +51,11 @@ export interface Watcher {
    * Runs a full listing immediately. With `areDeletionsConfirmed`, all missing images are dropped, no matter how many
    * there are.
    */
-  passNow(options?: { readonly areDeletionsConfirmed?: boolean; readonly retriesFailed?: boolean }): Promise<void>;
+  pollNow(options?: { readonly areDeletionsConfirmed?: boolean; readonly retriesFailed?: boolean }): Promise<void>;
   /** Undefined if the origin is not Glance. */
-  readonly answer: AnswerRequest | undefined;
+  readonly answer: SignRequestHandler | undefined;
   /** Undefined if the origin is not Glance. */
-  readonly answerLease: AnswerLease | undefined;
+  readonly handleLease: LeaseHandler | undefined;
   /** Reports that a host is chunking this image, so that the seeder waits for its offer. See `mayAwaitOffer`. */
   readonly noteUpload: (ref: ImageRef) => void;
   readonly backgroundReads: SeedQueue['backgroundReads'];
@@ -69,7 +69,7 @@ export interface Watcher {
 const MAX_REASONS = 20;
 
 export function createWatcher(deps: WatcherDeps, options: WatcherOptions): Watcher {
-  const { table, file, seedService, glance, rawImageMaker, metrics, clock, logger } = deps;
+  const { table, file, seedService, glance, rawImageBuilder, metrics, clock, logger } = deps;
   const closing = new AbortController();
   const { signal } = closing;
   const save = (): Promise<void> => file.save(() => table.state());
@@ -77,15 +77,15 @@ export function createWatcher(deps: WatcherDeps, options: WatcherOptions): Watch
   const running = new Set<Promise<void>>();
   const retained = Promise.withResolvers<void>();
   const findListed = (ref: ImageRef): OriginImage | undefined => listed.get(ref);
-  const isComing: Parameters<typeof createSeedQueue>[0]['isComing'] = async (key, abortOptions) =>
+  const isSigningElsewhere: Parameters<typeof createSeedQueue>[0]['isSigningElsewhere'] = async (key, abortOptions) =>
     (await deps.hasPeers(abortOptions)) && isSignedEarlier(deps, key, abortOptions);
   const handOver = async (key: ImageKey): Promise<void> => {
-    if (rawImageMaker) await unlessAborted(rawImageMaker.attempted(key.ref), { signal });
+    if (rawImageBuilder) await unlessAborted(rawImageBuilder.attempted(key.ref), { signal });
     const image = table.find(key.ref);
     await requestAdoption(deps, { key, wasReadInBackground: image && wasReadInBackground(image) }, { signal });
   };
   const onHandled = (key: ImageKey): void => background(watch, handOver(key));
-  const queue = createSeedQueue({ ...deps, save, findListed, isComing, onHandled }, { ...options, signal });
+  const queue = createSeedQueue({ ...deps, save, findListed, isSigningElsewhere, onHandled }, { ...options, signal });
   const onShown = (entry: ListedEntry): void => {
     watch.shown?.set(entry.listed.ref, entry);
     noteListed(watch, entry);
@@ -101,13 +101,13 @@ export function createWatcher(deps: WatcherDeps, options: WatcherOptions): Watch
     running,
     listed,
     shown: undefined,
-    wholeAtMs: -Infinity,
-    wholeTookMs: 0,
-    nextPassAtMs: undefined,
+    fullListingAtMs: -Infinity,
+    fullListingTookMs: 0,
+    nextPollAtMs: undefined,
     lastPass: undefined,
     suspended: undefined,
-    cancelPass() {},
-    passthrough: Promise.resolve(),
+    cancelPoll() {},
+    pollChain: Promise.resolve(),
   };
   metrics.onScrape(() => {
     for (const [stage, images] of Object.entries(table.counts())) metrics.set('quarry_watch_images', images, { stage });
@@ -123,24 +123,24 @@ export function createWatcher(deps: WatcherDeps, options: WatcherOptions): Watch
       if (isListing)
         background(
           watch,
-          retaining.then(() => pass(watch, true)),
+          retaining.then(() => poll(watch, true)),
         );
       return retaining;
     },
-    async passNow({ areDeletionsConfirmed = false, retriesFailed = false } = {}) {
+    async pollNow({ areDeletionsConfirmed = false, retriesFailed = false } = {}) {
       if (retriesFailed) table.retryFailed(clock.wallMs());
-      await pass(watch, true, areDeletionsConfirmed);
+      await poll(watch, true, areDeletionsConfirmed);
     },
     // Hold requests until previously seeded images are protected, because a read that started earlier could evict them.
     answer: answer && ((request, from) => unlessAborted(retained.promise, from).then(() => answer(request, from))),
-    answerLease: glance && createLeaseAnswers(watch, { glance, onHidden: deps.onHidden }),
+    handleLease: glance && createLeaseHandler(watch, { glance, onHidden: deps.onHidden }),
     noteUpload: queue.offers.noteUpload,
     backgroundReads: () => queue.backgroundReads(),
     table,
     summary: (what) => ({ store: options.store, isPaused: deps.isPaused(), ...summaryOf(watch, what) }),
     async close() {
       closing.abort(new Error('the daemon is stopping'));
-      watch.cancelPass();
+      watch.cancelPoll();
       await Promise.all([...running, watch.queue.close()]);
       await save();
       seedService.close();
@@ -149,7 +149,7 @@ export function createWatcher(deps: WatcherDeps, options: WatcherOptions): Watch
 }
 
 function summaryOf(
-  { deps: { table, clock }, queue, lastPass, nextPassAtMs, suspended }: Watch,
+  { deps: { table, clock }, queue, lastPass, nextPollAtMs, suspended }: Watch,
   { stage, limit = 0 }: { readonly stage?: WatchStage | undefined; readonly limit?: number } = {},
 ): Omit<WatchSummary, 'store' | 'isPaused'> {
   const all = table.images();
@@ -165,7 +165,7 @@ function summaryOf(
     seededBytes: bytesOf('seeded'),
     readBytes: queue.readBytes(),
     lastPass,
-    nextPassMs: nextPassAtMs === undefined ? undefined : Math.max(0, nextPassAtMs - clock.now()),
+    nextPassMs: nextPollAtMs === undefined ? undefined : Math.max(0, nextPollAtMs - clock.now()),
     suspended,
     reads: queue.reads(),
     skipped: [...reasons]

@@ -91,7 +91,7 @@ describeWith(['Landlock'], 'raw image scheduling while qemu-img hangs', () => {
     const waits = async (baseName: string | undefined, isOfUser: boolean): Promise<boolean> => {
       const baseImage = baseName === undefined ? undefined : imageRef(baseName);
       const image = { ref: imageRef('s'), name: 'vm-shelved', baseImage, isOfUser, owner: 'alice' } as OriginImage;
-      const waiting = seeder.maker().awaitBaseImage(image, {});
+      const waiting = seeder.builder().awaitBaseImage(image, {});
       return await Promise.race([waiting.then(() => false), new Promise<boolean>((end) => setImmediate(end, true))]);
     };
     const baseImages = [undefined, 'unknown', 'operator-3', 'eve-1', 'eve-2'];
@@ -114,8 +114,8 @@ describe('raw image eviction in a full cache', () => {
     for (const seed of [3, 4]) await seedAndConvert(`of-eve-${seed}`, seed, 'eve');
     seeder.limits.maxBytes = seeder.cache.usage().cachedBytes;
     const eve = { isOfUser: true, owner: 'eve' };
-    expect(await seeder.maker().makeSpace(3 * BYTES, eve)).toBe(2 * BYTES);
-    expect(await seeder.maker().makeSpace(2 * BYTES, eve)).toBe(0);
+    expect(await seeder.builder().makeSpace(3 * BYTES, eve)).toBe(2 * BYTES);
+    expect(await seeder.builder().makeSpace(2 * BYTES, eve)).toBe(0);
     expect(await withRawImages('of-operator', 'of-alice', 'of-eve-3', 'of-eve-4')).toEqual(['of-operator', 'of-alice']);
   });
 
@@ -126,8 +126,8 @@ describe('raw image eviction in a full cache', () => {
     const listed = listedImage('of-eve', { owner: 'eve', visibility: 'community', imageBytes: BYTES });
     table.list([listed], { isWhole: true, wallMs: 1 });
     table.seeded(table.find(listed.ref) as WatchedImage, 1);
-    const seedService = { letGo: () => image.release() };
-    seeder.maker().onNoSpace((bytes) => evictImages({ cache: seeder.cache, table, seedService }, bytes));
+    const seedService = { releaseImage: () => image.release() };
+    seeder.builder().onNoSpace((bytes) => evictImages({ cache: seeder.cache, table, seedService }, bytes));
     seeder.limits.maxBytes = 3 * BYTES;
     await seedAndConvert('first', 2);
     expect([await withRawImages('of-eve', 'first'), table.find(listed.ref)?.stage]).toEqual([['first'], 'seeded']);

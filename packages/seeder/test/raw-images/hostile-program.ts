@@ -23,7 +23,7 @@ export function callNumber(name: keyof typeof CALLS): number {
 }
 
 /** Perl's `syscall` accepts only writable strings, so string constants must be assigned to a variable. */
-const call = (name: keyof typeof CALLS, words: string): string => `syscall(${callNumber(name)}, ${words}) >= 0`;
+const call = (name: keyof typeof CALLS, args: string): string => `syscall(${callNumber(name)}, ${args}) >= 0`;
 const reads = (path: string): string => `open(F, '<', "${path}")`;
 const connects = (family: number, type: number, address: string): string =>
   `socket(S, ${family}, ${type}, 0) && connect(S, ${address})`;
@@ -72,7 +72,7 @@ export const ATTACKS: Readonly<Record<string, string>> = {
 };
 
 /** Attacks that some kernels, containers and file systems block even without the sandbox. */
-export const ATTACKS_OF_SOME_MACHINES: Readonly<Record<string, string>> = {
+export const HOST_DEPENDENT_ATTACKS: Readonly<Record<string, string>> = {
   'set an extended attribute on the cluster key': call(
     'setxattr',
     '"$root/cluster.key", my $name = "user.a", "$root", 1, 0',
@@ -102,7 +102,7 @@ export interface Victim {
  * output, recording whether each attack succeeded.
  */
 export function hostileProgram({ root, port, fd }: Victim): string {
-  const attacks = { 'read its input': reads('$input'), ...ATTACKS, ...ATTACKS_OF_SOME_MACHINES };
+  const attacks = { 'read its input': reads('$input'), ...ATTACKS, ...HOST_DEPENDENT_ATTACKS };
   return [
     '#!/usr/bin/perl',
     `my ($root, $port, $fd, $daemon) = ('${root}', ${port}, ${fd}, ${process.pid});`,

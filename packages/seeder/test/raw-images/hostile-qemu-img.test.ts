@@ -14,7 +14,7 @@ import { afterAll, afterEach, beforeAll, expect, onTestFinished, test, vi } from
 import { describeWith } from '../../../../test/setup/describe-with.ts';
 import { convertImage, measureImage, requireQemuImg } from '../../src/raw-images/qemu-img.ts';
 import { fakeQemuImg } from './fake-qemu-img.ts';
-import { ATTACKS, ATTACKS_OF_SOME_MACHINES, callNumber, hostileProgram } from './hostile-program.ts';
+import { ATTACKS, HOST_DEPENDENT_ATTACKS, callNumber, hostileProgram } from './hostile-program.ts';
 
 const MIB = 2 ** 20;
 const F_DUPFD = 0;
@@ -69,14 +69,11 @@ describeWith(['Landlock', 'perl-base'], 'sandboxed hostile qemu-img', () => {
     expect(confined['read its input']).toBe(true);
   });
 
-  test.for(Object.keys({ ...ATTACKS, ...ATTACKS_OF_SOME_MACHINES }))(
+  test.for(Object.keys({ ...ATTACKS, ...HOST_DEPENDENT_ATTACKS }))(
     'blocks an attempt by qemu-img to %s',
     (name, { skip }) => {
       expect(confined[name]).toBe(false);
-      skip(
-        name in ATTACKS_OF_SOME_MACHINES && !unconfined[name],
-        'this host blocks the attack even without the sandbox',
-      );
+      skip(name in HOST_DEPENDENT_ATTACKS && !unconfined[name], 'this host blocks the attack even without the sandbox');
       expect(unconfined[name]).toBe(true);
     },
   );

@@ -66,7 +66,7 @@ test('builds a 16 TiB raw image at no more cost than its qcow2 tables, and rejec
   expect(await seeder.outcome('a')).toBe(PUBLISHED);
   expect(await seeder.rawImageOf('a')).toMatchObject({ imageBytes: 2 ** 44, extents: { count: 5 } });
   expect(await seeder.outcome('b')).toContain('larger than 16 TiB');
-  expect(seeder.maker().isMaking(imageRef('b'))).toBe(false);
+  expect(seeder.builder().isBuilding(imageRef('b'))).toBe(false);
 });
 
 test.each([

@@ -7,8 +7,8 @@ import { createDirectoryOrigin } from '@quarry/origin';
 import { createLifecycle, createSeededRandom, createVirtualClock, silentLogger } from '@quarry/runtime';
 import type { Lifecycle, LogFields, VirtualClock } from '@quarry/runtime';
 import { streamOf } from '../../../image/test/support/streams.ts';
-import { openRawImageMaker } from '../../src/raw-images/index.ts';
-import type { RawImageMaker, RawImageMakerDeps } from '../../src/raw-images/index.ts';
+import { openRawImageBuilder } from '../../src/raw-images/index.ts';
+import type { RawImageBuilder, RawImageBuilderDeps } from '../../src/raw-images/index.ts';
 import { createSigner } from '../../../daemon/test/support/signer.ts';
 
 const clusterKey = createSigner();
@@ -32,7 +32,7 @@ export interface SeederWithRawImages {
   readonly logger: typeof silentLogger;
   readonly lines: readonly (readonly [message: string, fields: LogFields | undefined])[];
   readonly limits: { maxBytes: number; arrivingBytes: number };
-  maker(): RawImageMaker;
+  builder(): RawImageBuilder;
   seed(
     name: string,
     bytes: Uint8Array,
@@ -47,7 +47,7 @@ export interface SeederWithRawImages {
 
 export function createSeederWithRawImages(
   directory: string,
-  more: Partial<RawImageMakerDeps> = {},
+  more: Partial<RawImageBuilderDeps> = {},
 ): SeederWithRawImages {
   const [cache, catalog, clock] = [createMemoryPackCache(), createMemoryImageCatalog(), createVirtualClock()];
   const lines: [string, LogFields | undefined][] = [];
@@ -71,7 +71,7 @@ export function createSeederWithRawImages(
     random: createSeededRandom(1),
     compute: createCompute({ maxThreads: 0 }),
     openDirectory: (path: string) => createDirectoryOrigin({ clock }, { directory: path }),
-    warnOfQemuImg(message: string | undefined) {
+    setQemuImgWarning(message: string | undefined) {
       if (message && message !== warning) log(message);
       warning = message;
     },
@@ -80,9 +80,9 @@ export function createSeederWithRawImages(
     maxConversions: 2,
     ...more,
   };
-  const forget: RawImageMakerDeps['forget'] = (ref, which) => removeImage(deps, ref, { which });
+  const forget: RawImageBuilderDeps['forget'] = (ref, which) => removeImage(deps, ref, { which });
   let lifecycle: Lifecycle = createLifecycle();
-  let maker = openRawImageMaker({ ...deps, forget }, lifecycle);
+  let builder = openRawImageBuilder({ ...deps, forget }, lifecycle);
   const seen = new Set<unknown>();
   return {
     cache,
@@ -91,7 +91,7 @@ export function createSeederWithRawImages(
     logger,
     lines,
     limits,
-    maker: () => maker,
+    builder: () => builder,
     async seed(name, bytes, { format, dedupScope = publicScope, hasHash = true, owner } = {}) {
       const [ref, imageBytes] = [imageRef(name), bytes.length];
       const hash = hasHash
@@ -114,7 +114,7 @@ export function createSeederWithRawImages(
         owner,
         isOfUser: owner !== undefined,
       };
-      const references = [cache.reference(manifest.packs), maker.keep(ref, manifest, image)];
+      const references = [cache.reference(manifest.packs), builder.keep(ref, manifest, image)];
       const release = (): void => {
         for (const reference of references) reference.release();
       };
@@ -139,7 +139,7 @@ export function createSeederWithRawImages(
     async restart() {
       await lifecycle.close();
       lifecycle = createLifecycle();
-      maker = openRawImageMaker({ ...deps, forget }, lifecycle);
+      builder = openRawImageBuilder({ ...deps, forget }, lifecycle);
     },
     close: () => lifecycle.close(),
   };

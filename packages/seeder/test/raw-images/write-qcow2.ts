@@ -25,8 +25,9 @@ export function writeQcow2(layout: Qcow2Layout): Buffer {
   const file = Buffer.alloc((FIRST_FREE_CLUSTER + tables.length + clusters.size) * clusterBytes);
   file.write('QFI\xfb', 'latin1');
   const l1Entries = Math.ceil(virtualBytes / entries / clusterBytes);
-  const words = { 4: 3, 20: Math.log2(clusterBytes), 36: l1Entries, 44: 2 * clusterBytes, 52: clusterBytes };
-  for (const [at, value] of Object.entries({ ...words, 56: 1, 96: 4, 100: 104 })) file.writeUInt32BE(value, Number(at));
+  const headerFields = { 4: 3, 20: Math.log2(clusterBytes), 36: l1Entries, 44: 2 * clusterBytes, 52: clusterBytes };
+  for (const [at, value] of Object.entries({ ...headerFields, 56: 1, 96: 4, 100: 104 }))
+    file.writeUInt32BE(value, Number(at));
   file.writeBigUInt64BE(BigInt(virtualBytes), 24);
   const tableAt = (table: number): number => (FIRST_FREE_CLUSTER + tablesAfter + tables.indexOf(table)) * clusterBytes;
   const entryAt = (cluster: number): number =>

@@ -10,7 +10,7 @@ import { streamOf } from '../../../image/test/support/streams.ts';
 import { hashManifest } from '../../src/signing/hash-manifest.ts';
 import { createHostFetch } from '../../src/signing/host-reads.ts';
 import { createChunkLocator } from '../../src/signing/locate-chunks.ts';
-import { createSlack } from '../../src/signing/slack.ts';
+import { createWaitBudget } from '../../src/signing/wait-budget.ts';
 import { openDiskSeeder, type DiskSeeder } from '../test-seeder.ts';
 import { CHUNK_BYTES, diskChunks } from './offering.ts';
 
@@ -30,7 +30,7 @@ beforeEach(async () => {
 afterEach(() => seeder.close());
 
 /** Chunks an image on both the seeder and its host. */
-async function cut(bytes: Uint8Array): Promise<Manifest> {
+async function ingest(bytes: Uint8Array): Promise<Manifest> {
   images += 1;
   const source = { ref: imageRef(`image-${images}`), dedupScope: publicScope };
   for (const host of seeder.hosts) await ingestImage(host, { ...source, bytes: streamOf(bytes) });
@@ -44,8 +44,8 @@ describe.for([
   async function hash(manifest: Manifest, { onBytes = () => {}, files = seeder.cache.chunkFiles }: Options = {}) {
     const { cache, logger, compute } = seeder;
     const { signal } = new AbortController();
-    const slack = createSlack(publicScope);
-    const fetchAbsent = createHostFetch(seeder, { signal, slack, awaitsSource: true, onBytes() {} });
+    const budget = createWaitBudget(publicScope);
+    const fetchAbsent = createHostFetch(seeder, { signal, budget, awaitsSource: true, onBytes() {} });
     const sources = { cache, fetchAbsent, readForeign: () => expect.fail('no pack is in the origin') };
     const chunkFiles = isThreaded ? files : undefined;
     const locator = createChunkLocator({ ...sources, chunkFiles, pool: compute.blocks.openPool() }, { signal });
@@ -56,7 +56,7 @@ describe.for([
   const sha256 = (bytes: Uint8Array): string => createHash('sha256').update(bytes).digest('hex');
 
   test("returns the image's hash for any mix of zero, cached and remote chunks", async () => {
-    const [pack] = (await cut(Buffer.concat(chunks))).packs as [PackId];
+    const [pack] = (await ingest(Buffer.concat(chunks))).packs as [PackId];
     const anyRun = fc.record({ first: fc.nat(199), count: fc.nat(150), isZeros: fc.boolean() });
     await fc.assert(
       fc.asyncProperty(fc.array(anyRun, { maxLength: 5 }), fc.array(fc.nat(199)), async (runs, absent) => {
@@ -65,7 +65,7 @@ describe.for([
           isZeros ? [Buffer.alloc(count * CHUNK_BYTES)] : chunks.slice(first, first + count),
         );
         const image = Buffer.concat([...chunks.slice(0, 1), ...parts]);
-        const manifest = await cut(image);
+        const manifest = await ingest(image);
         const dropped = createChunkSet(chunks.length);
         for (const chunk of absent) addChunk(dropped, chunk);
         await seeder.cache.dropChunks(pack, dropped);
@@ -80,12 +80,12 @@ describe.for([
   test('returns the same hash if the cache cannot provide direct file access', async () => {
     const image = Buffer.concat(chunks);
     const files = { ...seeder.cache.chunkFiles, read: async () => false } as PackCache['chunkFiles'];
-    expect(await hash(await cut(image), { files })).toBe(sha256(image));
+    expect(await hash(await ingest(image), { files })).toBe(sha256(image));
   });
 
   test('fails on a corrupt cached chunk, and fetches that chunk from a host on the next attempt', async () => {
     const image = Buffer.concat(chunks);
-    const manifest = await cut(image);
+    const manifest = await ingest(image);
     const [pack] = manifest.packs as [PackId];
     const directory = join(dirname(seeder.directory), 'cache');
     const names = await readdir(directory, { recursive: true });

@@ -55,7 +55,7 @@ export async function putImage(seeder: DiskSeeder, name: string, bytes: Uint8Arr
 }
 
 /** Chunks an image on a host, as its gateway would, and returns the resulting offer. */
-export async function trueOffer(
+export async function validOffer(
   host: Host,
   { ref, hash, dedupScope: whose }: Pick<HashedImage, 'ref' | 'hash' | 'dedupScope'>,
   bytes: Uint8Array,

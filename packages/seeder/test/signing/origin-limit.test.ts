@@ -7,7 +7,7 @@ import { createSeededRandom } from '@quarry/runtime';
 import { expect, test } from 'vitest';
 import { createReadOpener } from '../../../tracker/src/quota/origin-reads.ts';
 import type { Demand, Read } from '../../../tracker/src/quota/quota-requests.ts';
-import type { RawImageMaker } from '../../src/raw-images/index.ts';
+import type { RawImageBuilder } from '../../src/raw-images/index.ts';
 import { createTestSeeder } from '../test-seeder.ts';
 
 function putImage(origin: ReturnType<typeof createMemoryOrigin>, name: string) {
@@ -25,8 +25,10 @@ test.for(['an origin slot', 'bandwidth', 'the raw image of its base image', 'an 
       reached.resolve();
       await gate.promise;
     };
-    const rawImageMaker: Partial<RawImageMaker> = { awaitBaseImage: () => waitFor('the raw image of its base image') };
-    const { signing } = createTestSeeder({ rawImageMaker: rawImageMaker as RawImageMaker });
+    const rawImageBuilder: Partial<RawImageBuilder> = {
+      awaitBaseImage: () => waitFor('the raw image of its base image'),
+    };
+    const { signing } = createTestSeeder({ rawImageBuilder: rawImageBuilder as RawImageBuilder });
     const files = createMemoryOrigin();
     const open: typeof files.open = async function* open(image, options) {
       await waitFor('an unresponsive origin');

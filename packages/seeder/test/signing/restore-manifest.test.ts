@@ -1,6 +1,6 @@
 // A host reads a signed manifest whose seeder was lost, and this seeder has the same image under a different manifest.
 import { imageRef, type DedupScope, type ImageRecord } from '@quarry/content';
-import { ingestImage, removeImage, removeUnnamedPacks, type IngestDeps } from '@quarry/image';
+import { ingestImage, removeImage, removeOrphanedPacks, type IngestDeps } from '@quarry/image';
 import { createLifecycle } from '@quarry/runtime';
 import { expect, onTestFinished, test } from 'vitest';
 import { readImage } from '../../../image/test/support/read-image.ts';
@@ -15,12 +15,12 @@ const ref = imageRef('snapshot');
 const chunks = diskChunks(5, 1);
 const bytes = Buffer.concat(chunks);
 
-const cut = (node: IngestDeps, content: Uint8Array, dedupScope: DedupScope, name = ref) =>
+const ingest = (node: IngestDeps, content: Uint8Array, dedupScope: DedupScope, name = ref) =>
   ingestImage(node, { ref: name, dedupScope, hash: 'sha256', bytes: streamOf(new Uint8Array(content)) });
 
 async function start() {
   const seeder = createTestSeeder();
-  const own = await cut(seeder, bytes, RED);
+  const own = await ingest(seeder, bytes, RED);
   const host = seeder.addHost({ stallsAt: 'chunks' });
   const lifecycle = createLifecycle();
   onTestFinished(() => lifecycle.close());
@@ -37,7 +37,7 @@ async function start() {
 /** Reports the alternate manifest, and waits until the seeder serves it. */
 async function startServing() {
   const started = await start();
-  const other = await cut(started.host, bytes, RED);
+  const other = await ingest(started.host, bytes, RED);
   for (let i = 0; i < 100; i += 1) started.report(other.record);
   await expect.poll(() => started.seeder.logged(SERVED), { interval: 1 }).toHaveLength(1);
   return { ...started, other };
@@ -48,11 +48,11 @@ test("serves an alternate manifest from the seeder's own chunks for an hour, wit
   expect(other.manifest.packs).not.toEqual(own.manifest.packs);
   expect(requests).toHaveLength(1);
   await seeder.clock.advance(HOUR_MS - 1);
-  await removeUnnamedPacks(seeder);
+  await removeOrphanedPacks(seeder);
   expect((await readImage(seeder, other.manifest)).equals(bytes)).toBe(true);
   expect(await seeder.catalog.findRecords(ref)).toEqual([own.record]);
   await seeder.clock.advance(1);
-  await removeUnnamedPacks(seeder);
+  await removeOrphanedPacks(seeder);
   expect(await strayPacks(seeder)).toEqual([]);
   expect((await seeder.read(ref)).equals(bytes)).toBe(true);
 });
@@ -62,8 +62,8 @@ test('serves all alternate manifests that a host reports at the same time', asyn
   const records = [];
   for (let image = 2; image < 10; image += 1) {
     const content = Buffer.concat(diskChunks(3, image));
-    await cut(seeder, content, RED, imageRef(`snapshot-${image}`));
-    records.push((await cut(host, content, RED, imageRef(`snapshot-${image}`))).record);
+    await ingest(seeder, content, RED, imageRef(`snapshot-${image}`));
+    records.push((await ingest(host, content, RED, imageRef(`snapshot-${image}`))).record);
   }
   for (const record of records) report(record);
   await expect.poll(() => seeder.logged(SERVED), { interval: 1 }).toHaveLength(records.length);
@@ -72,7 +72,7 @@ test('serves all alternate manifests that a host reports at the same time', asyn
 test('releases the chunks copied for an alternate manifest when the image is deleted', async () => {
   const { seeder } = await startServing();
   await removeImage(seeder, ref);
-  await removeUnnamedPacks(seeder);
+  await removeOrphanedPacks(seeder);
   expect([...seeder.cache.inventory()]).toEqual([]);
 });
 
@@ -82,9 +82,9 @@ test.for([
   ['with a different name', bytes, RED, imageRef('other')],
 ] as const)('does not copy private chunks into the manifest of an image %s', async ([, content, dedupScope, name]) => {
   const { seeder, host, report, requests } = await start();
-  report((await cut(host, content, dedupScope, name)).record);
+  report((await ingest(host, content, dedupScope, name)).record);
   // Reports from one host are processed in order, so once this one is handled, the first one has finished.
-  const same = await cut(seeder.addHost(), bytes, RED);
+  const same = await ingest(seeder.addHost(), bytes, RED);
   report(same.record);
   await expect.poll(() => requests, { interval: 1 }).not.toEqual([]);
   expect(requests).toEqual([same.record]);

@@ -9,7 +9,7 @@ import { anyImage } from '../../../image/test/support/any-image.ts';
 import { streamOf } from '../../../image/test/support/streams.ts';
 import { SeederError } from '../../src/index.ts';
 import { openDiskSeeder, type DiskSeeder, type Host } from '../test-seeder.ts';
-import { CHUNK_BYTES, describeFile, diskChunks, FULL, putImage, RED, strayPacks, trueOffer } from './offering.ts';
+import { CHUNK_BYTES, describeFile, diskChunks, FULL, putImage, RED, strayPacks, validOffer } from './offering.ts';
 import type { HashedImage } from './offering.ts';
 
 const MIB = 2 ** 20;
@@ -40,7 +40,7 @@ describe('signImage', () => {
     const property = fc.asyncProperty(images, fc.constantFrom(RED, publicScope), async (bytes, whose) => {
       const seeder = await start();
       const image = await putImage(seeder, 'snapshot', bytes, whose);
-      const offer = await trueOffer(seeder.addHost(), image, bytes);
+      const offer = await validOffer(seeder.addHost(), image, bytes);
       const signed = await seeder.signing.signImage(seeder.origin, image, { offers: [offer] });
       expect(signed).toMatchObject({ method: 'offered', manifest: { id: offer.record.manifest } });
       expect((await seeder.read(image.ref)).equals(bytes)).toBe(true);
@@ -60,10 +60,10 @@ describe('signImage', () => {
     const base = await putImage(seeder, 'base', disk, publicScope);
     const { packs } = (await seeder.signing.signImage(seeder.origin, base, {})).manifest;
     for (const seed of [2, 3]) {
-      await trueOffer(host, base, disk);
+      await validOffer(host, base, disk);
       const bytes = Buffer.concat([disk, ...diskChunks(2, seed)]);
       const image = await putImage(seeder, `snapshot-${seed}`, bytes);
-      const offers = [await trueOffer(host, image, bytes)];
+      const offers = [await validOffer(host, image, bytes)];
       if (!isBaseOnHost) await host.cache.discard(packs);
       const signed = await seeder.signing.signImage(seeder.origin, image, { offers, ...(!hasSpace && FULL) });
       expect(signed).toMatchObject({ method: 'offered', newBytes: 2 * CHUNK_BYTES });
@@ -79,7 +79,7 @@ describe('signImage', () => {
       async (bytes) => {
         const seeder = await start();
         const image = await putImage(seeder, 'snapshot', bytes);
-        const offer = await trueOffer(seeder.addHost(), image, bytes);
+        const offer = await validOffer(seeder.addHost(), image, bytes);
         const { manifest } = await seeder.signing.signImage(seeder.origin, image, { offers: [offer], ...FULL });
         expect(manifest.id).toBe(offer.record.manifest);
         expect(seeder.cache.usage()).toMatchObject({ presentBytes: 0, packs: manifest.packs.length });
@@ -119,7 +119,7 @@ describe('signImage', () => {
       await file.write(data, { position });
     }
     const image = await describeFile(seeder, 'sparse', bytes, RED);
-    const offers = [await trueOffer(seeder.addHost(), image, bytes)];
+    const offers = [await validOffer(seeder.addHost(), image, bytes)];
     expect(await seeder.signing.signImage(seeder.origin, image, { offers })).toMatchObject({ method: 'offered' });
     expect((await seeder.read(image.ref)).equals(bytes)).toBe(true);
     expect(seeder.originUse.readBytes).toBeLessThan(bytes.length / 2);
@@ -165,7 +165,7 @@ describe('signImage', () => {
   test('does not sign an offer for an image that was withdrawn during verification', async () => {
     const seeder = await start();
     const image = await putImage(seeder, 'image', disk);
-    const offers = [await trueOffer(seeder.addHost(), image, disk)];
+    const offers = [await validOffer(seeder.addHost(), image, disk)];
     const confirm = () => Promise.reject(new SeederError('SEEDER_WITHDRAWN', 'it was deleted'));
     await expect(seeder.signing.signImage(seeder.origin, image, { offers, confirm })).rejects.toThrow('deleted');
     expect(await seeder.catalog.findRecords(image.ref)).toEqual([]);

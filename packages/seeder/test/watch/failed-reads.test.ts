@@ -2,7 +2,7 @@
 import { publicScope } from '@quarry/content';
 import { CodedError, createSeededRandom } from '@quarry/runtime';
 import { expect, test } from 'vitest';
-import { CHUNK_BYTES, diskChunks, RED, trueOffer } from '../signing/offering.ts';
+import { CHUNK_BYTES, diskChunks, RED, validOffer } from '../signing/offering.ts';
 import { idle, startGlanceSeeder } from './watching-seeder.ts';
 
 const IMAGE_BYTES = 256 * 1024;
@@ -18,7 +18,7 @@ test.for([0, 2])(
     glance.faults.read = UNAVAILABLE;
     for (let i = 0; i < failures; i += 1) {
       await clock.advance(10_000);
-      await watcher.passNow();
+      await watcher.pollNow();
       await idle(watcher);
     }
     expect(glance.use.opened).toHaveLength(failures);
@@ -91,7 +91,7 @@ test('still uses an offer after evicting other images to make space for it', asy
   await ask({ kind: 'await', key: ofUser });
   await idle(watcher);
   const key = glance.add(bytesOf(2), PUBLIC);
-  const { peer, record } = await trueOffer(addHost(), { ...key, dedupScope: publicScope }, bytesOf(2));
+  const { peer, record } = await validOffer(addHost(), { ...key, dedupScope: publicScope }, bytesOf(2));
   await ask({ kind: 'offer', key, offer: record }, peer);
   await idle(watcher);
   expect(watcher.summary({ stage: 'seeded', limit: 9 }).images).toMatchObject([{ ref: ofUser.ref }, { ref: key.ref }]);
@@ -102,7 +102,7 @@ test('does not shorten the backoff after a failure when a host resends its offer
   const { glance, watcher, ask, addHost } = await startGlanceSeeder();
   const key = glance.add(bytesOf(1));
   glance.faults.read = UNAVAILABLE;
-  const { peer, record } = await trueOffer(addHost(), { ...key, dedupScope: RED }, bytesOf(2));
+  const { peer, record } = await validOffer(addHost(), { ...key, dedupScope: RED }, bytesOf(2));
   for (let i = 0; i < 5; i += 1) {
     await ask({ kind: 'offer', key, offer: { ...record, hash: key.hash } }, peer);
     await idle(watcher);
@@ -116,7 +116,7 @@ test('does not overfill the cache with concurrent reads', async () => {
   glance.faults.readWaitsFor = gate.promise;
   await ask({ kind: 'await', key: glance.add(bytesOf(1), PUBLIC) });
   glance.add(bytesOf(2), { image_type: 'snapshot' });
-  await watcher.passNow();
+  await watcher.pollNow();
   await expect.poll(() => glance.use.opened.length + watcher.summary().counts.skipped).toBe(2);
   gate.resolve();
   await idle(watcher);
@@ -128,12 +128,12 @@ test('reserves space only for the new chunks of an offer', async () => {
   const host = addHost();
   const disk = Buffer.concat(diskChunks(6, 1));
   const baseImage = glance.add(disk, PUBLIC);
-  await trueOffer(host, { ...baseImage, dedupScope: publicScope }, disk);
+  await validOffer(host, { ...baseImage, dedupScope: publicScope }, disk);
   await ask({ kind: 'await', key: baseImage });
   await idle(watcher);
   const changed = Buffer.concat([disk, ...diskChunks(1, 2)]);
   const key = glance.add(changed);
-  const { peer, record } = await trueOffer(host, { ...key, dedupScope: RED }, changed);
+  const { peer, record } = await validOffer(host, { ...key, dedupScope: RED }, changed);
   await ask({ kind: 'offer', key, offer: record }, peer);
   await idle(watcher);
   expect(await ask({ kind: 'offer', key, offer: record }, peer)).toMatchObject({ state: 'signed' });

@@ -3,7 +3,7 @@
 import type { ImageKey } from '@quarry/content';
 import { CodedError } from '@quarry/runtime';
 import { expect, onTestFinished, test } from 'vitest';
-import { CHUNK_BYTES, diskChunks, RED, trueOffer } from '../signing/offering.ts';
+import { CHUNK_BYTES, diskChunks, RED, validOffer } from '../signing/offering.ts';
 import { openDiskSeeder } from '../test-seeder.ts';
 import { idle, startGlanceSeeder } from './watching-seeder.ts';
 
@@ -24,7 +24,7 @@ async function start(cacheMaxBytes: number) {
     /** Lists Glance twice, an hour apart. */
     list: async (): Promise<void> => {
       for (const _ of [1, 2]) {
-        await watcher.passNow();
+        await watcher.pollNow();
         await idle(watcher);
         await clock.advance(DAY_MS / 24);
       }
@@ -35,7 +35,7 @@ async function start(cacheMaxBytes: number) {
         const { state } = await ask({ kind: 'await', key });
         if (state !== 'working') return state;
         const progress = seeder.signing.running.get(key.ref);
-        const isPausing = watcher.summary().reads.length === 0 || progress?.askedStoreAtMs !== undefined;
+        const isPausing = watcher.summary().reads.length === 0 || progress?.storeRequestAtMs !== undefined;
         await clock.advance(isPausing ? 50 : 0);
       }
     },
@@ -50,7 +50,7 @@ test.for([0, 0.5, 1, 2.5])(
     const keys = [];
     for (const seed of [1, 2, 3, 4, 5]) {
       const key = glance.add(diskOf(seed), shelved());
-      const { record } = await trueOffer(host, { ...key, dedupScope: RED }, diskOf(seed));
+      const { record } = await validOffer(host, { ...key, dedupScope: RED }, diskOf(seed));
       await ask({ kind: 'offer', key, offer: record }, host.peer);
       await idle(watcher);
       keys.push(key);
@@ -66,7 +66,7 @@ test('does not read the Glance store when a host stalls for minutes after its of
   const { glance, watcher, ask, addHost, clock, shelved } = await start(Infinity);
   const host = addHost({ stallsAt: 'chunks' });
   const key = glance.add(diskOf(1), shelved());
-  const { record } = await trueOffer(host, { ...key, dedupScope: RED }, diskOf(1));
+  const { record } = await validOffer(host, { ...key, dedupScope: RED }, diskOf(1));
   await ask({ kind: 'offer', key, offer: record }, host.peer);
   for (await idle(watcher); watcher.summary().counts.queued > 0; await idle(watcher)) {
     if (clock.now() > 300_000) delete host.stallsAt;
@@ -78,7 +78,7 @@ test('does not read the Glance store when a host stalls for minutes after its of
 test('checks a forged offer only once when the cache is full, no matter how often the host resends it', async () => {
   const { glance, watcher, ask, addHost, clock, logged, shelved } = await start(0);
   const key = glance.add(diskOf(1), shelved());
-  const { peer, record } = await trueOffer(addHost(), { ...key, dedupScope: RED }, diskOf(2));
+  const { peer, record } = await validOffer(addHost(), { ...key, dedupScope: RED }, diskOf(2));
   for (const state of ['working', 'refused', 'refused']) {
     expect(await ask({ kind: 'offer', key, offer: { ...record, hash: key.hash } }, peer)).toMatchObject({ state });
     await idle(watcher);

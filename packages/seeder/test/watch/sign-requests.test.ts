@@ -5,10 +5,10 @@ import { CodedError, createSeededRandom } from '@quarry/runtime';
 import { expect, test } from 'vitest';
 import { glanceId } from '../../../origin/test/support/glance-like.ts';
 import { emptyState, parsePolicy } from '../../src/index.ts';
-import { RED, trueOffer } from '../signing/offering.ts';
+import { RED, validOffer } from '../signing/offering.ts';
 import { idle, minuteOfDay, startGlanceSeeder } from './watching-seeder.ts';
 
-const ANSWER_MS = 5000;
+const RESPONSE_TTL_MS = 5000;
 const RETRY_MS = 3000;
 const KINDS = [
   'await',
@@ -37,7 +37,7 @@ test('queries Glance once and reads the image once for 300 waiting hosts', async
   gate.resolve();
   await idle(watcher);
   expect(await askAll()).toEqual(new Set(['signed']));
-  expect(glance.use).toEqual({ questions: 1, presences: 0, lists: 0, opened: [key.ref] });
+  expect(glance.use).toEqual({ lookups: 1, presences: 0, lists: 0, opened: [key.ref] });
   expect((await ask(awaiting(key))).workedBytes).toBe(key.imageBytes);
   expect((await read(key.ref)).equals(bytesOf(1))).toBe(true);
 });
@@ -50,8 +50,8 @@ test.for([PUBLIC, SNAPSHOT])(
     const key = glance.add(bytesOf(5));
     const gate = Promise.withResolvers<void>();
     glance.faults.readWaitsFor = gate.promise;
-    await watcher.passNow();
-    await clock.advance(ANSWER_MS);
+    await watcher.pollNow();
+    await clock.advance(RESPONSE_TTL_MS);
     await ask(awaiting(key));
     expect(watcher.summary().reads.map(({ image }) => image)).toEqual([others[0]?.ref, key.ref]);
     gate.resolve();
@@ -67,8 +67,8 @@ test('outside watch.hours, signs offers but reads only images that a host is wai
   glance.add(bytesOf(1), PUBLIC);
   const offered = glance.add(bytesOf(2));
   const awaited = glance.add(bytesOf(3), PUBLIC);
-  await watcher.passNow();
-  const { peer, record } = await trueOffer(addHost(), { ...offered, dedupScope: RED }, bytesOf(2));
+  await watcher.pollNow();
+  const { peer, record } = await validOffer(addHost(), { ...offered, dedupScope: RED }, bytesOf(2));
   await ask({ kind: 'offer', key: offered, offer: record }, peer);
   await ask(awaiting(awaited));
   await idle(watcher);
@@ -82,11 +82,11 @@ test("waits for a snapshot's offer while a host reports its upload, and reads it
   const orphan = glance.add(bytesOf(2), SNAPSHOT);
   for (let round = 0; round < 20; round += 1) {
     for (const { ref } of [offered, orphan]) watcher.noteUpload(ref);
-    await watcher.passNow();
+    await watcher.pollNow();
     await clock.advance(5000);
     await idle(watcher);
   }
-  const { peer, record } = await trueOffer(addHost(), { ...offered, dedupScope: RED }, bytesOf(1));
+  const { peer, record } = await validOffer(addHost(), { ...offered, dedupScope: RED }, bytesOf(1));
   await ask({ kind: 'offer', key: offered, offer: record }, peer);
   await idle(watcher);
   expect((await manifestOf(offered.ref)).id).toBe(record.manifest);
@@ -106,10 +106,10 @@ test('gives hosts time to resend offers after a restart, except for public image
   const awaited = glance.add(bytesOf(2), SNAPSHOT);
   const offered = glance.add(bytesOf(3), SNAPSHOT);
   const orphan = glance.add(bytesOf(4), SNAPSHOT);
-  await watcher.passNow();
+  await watcher.pollNow();
   await clock.advance(10_000);
   await idle(watcher);
-  const { peer, record } = await trueOffer(addHost(), { ...offered, dedupScope: RED }, bytesOf(3));
+  const { peer, record } = await validOffer(addHost(), { ...offered, dedupScope: RED }, bytesOf(3));
   await ask({ kind: 'offer', key: offered, offer: record }, peer);
   await ask(awaiting(awaited));
   await idle(watcher);
@@ -130,7 +130,7 @@ test('limits the delay from an offer that never arrives: none for public images,
     await idle(watcher);
   };
   await promise();
-  await watcher.passNow();
+  await watcher.pollNow();
   await idle(watcher);
   await ask(awaiting(awaited));
   await idle(watcher);
@@ -149,7 +149,7 @@ test('tries only three of many forged offers for an image', async () => {
   await ask(awaiting(glance.add(bytesOf(1)))); // occupies the only read slot
   const key = glance.add(bytesOf(2));
   for (let i = 0; i < 10; i += 1) {
-    const { peer, record } = await trueOffer(addHost(), { ...key, dedupScope: RED }, bytesOf(3));
+    const { peer, record } = await validOffer(addHost(), { ...key, dedupScope: RED }, bytesOf(3));
     for (const _ of [1, 2]) await ask({ kind: 'offer', key, offer: { ...record, hash: key.hash } }, peer);
   }
   gate.resolve();
@@ -164,7 +164,7 @@ test.for(['unlisted', 'skipped', 'queued', 'seeded'])(
     const { glance, watcher, ask, tombstoned } = await startGlanceSeeder();
     const key = glance.add(bytesOf(1), stage === 'queued' ? SNAPSHOT : {});
     if (stage === 'queued') watcher.noteUpload(key.ref);
-    if (stage !== 'unlisted') await watcher.passNow();
+    if (stage !== 'unlisted') await watcher.pollNow();
     if (stage === 'seeded') await ask(awaiting(key));
     await idle(watcher);
     const before = watcher.summary().counts;
@@ -210,7 +210,7 @@ test('includes the reason when it refuses a request', async () => {
   await idle(watcher);
   expect(glance.use.opened).toEqual([broken.ref, broken.ref, broken.ref]);
 
-  glance.faults.question = new CodedError('ORIGIN_UNAUTHORIZED', 'HTTP 401');
+  glance.faults.lookup = new CodedError('ORIGIN_UNAUTHORIZED', 'HTTP 401');
   await expectRefusal(glance.add(bytesOf(5)), 'the seeder cannot query Glance: HTTP 401');
 });
 
@@ -225,7 +225,7 @@ test.for([
   await ask(awaiting(key));
   await idle(watcher);
   if (answer === 'hides the image') glance.hidden.add(key.ref);
-  if (answer === 'fails') glance.faults.question = new CodedError('ORIGIN_UNAUTHORIZED', 'HTTP 401');
+  if (answer === 'fails') glance.faults.lookup = new CodedError('ORIGIN_UNAUTHORIZED', 'HTTP 401');
   if (answer === 'has deleted the image') glance.remove(key.ref);
   await ask({ kind: 'deleted', key });
   expect(tombstoned).toEqual(isGone ? [key.ref] : []);
@@ -253,10 +253,10 @@ test('withdraws a deactivated private image, but keeps a deactivated public one'
   for (const key of keys) await ask(awaiting(key));
   await idle(watcher);
   for (const { ref } of keys) glance.change(ref, { status: 'deactivated' });
-  await watcher.passNow();
+  await watcher.pollNow();
   expect(tombstoned).toEqual([keys[0].ref]);
   expect(await Array.fromAsync(catalog.listRecords(), ({ ref }) => ref)).toEqual([keys[1].ref]);
-  await clock.advance(ANSWER_MS);
+  await clock.advance(RESPONSE_TTL_MS);
   expect(await ask(awaiting(keys[0]))).toMatchObject({ state: 'refused' });
 });
 
@@ -265,7 +265,7 @@ test.for(['active', 'deactivated'])(
   async (status) => {
     const { glance, watcher, ask, tombstoned, catalog } = await startGlanceSeeder();
     const key = glance.add(bytesOf(1));
-    await watcher.passNow();
+    await watcher.pollNow();
     tombstoned.push(key.ref);
     const asking = await ask(awaiting(key));
     glance.change(key.ref, { status });
@@ -301,14 +301,14 @@ test("keeps a snapshot's offer when a concurrent listing returns older metadata"
   glance.faults.readWaitsFor = gate.promise;
   await ask(awaiting(glance.add(bytesOf(1)))); // occupies the only read slot
   const key = glance.add(bytesOf(2), SNAPSHOT);
-  const { peer, record } = await trueOffer(addHost(), { ...key, dedupScope: RED }, bytesOf(2));
+  const { peer, record } = await validOffer(addHost(), { ...key, dedupScope: RED }, bytesOf(2));
   const offer = () => ask({ kind: 'offer', key, offer: record }, peer);
   glance.change(key.ref, { status: 'saving', size: null });
   glance.faults.duringList = () => {
     glance.change(key.ref, { status: 'active', size: key.imageBytes });
     return offer();
   };
-  await watcher.passNow();
+  await watcher.pollNow();
   gate.resolve();
   await idle(watcher);
   expect(await offer()).toMatchObject({ state: 'signed' });
@@ -327,8 +327,8 @@ test.for(LAGGING)('keeps an image signed if a lagging Glance database returns %j
   await ask(awaiting(key));
   await idle(watcher);
   glance.change(key.ref, older);
-  await watcher.passNow();
-  await clock.advance(ANSWER_MS);
+  await watcher.pollNow();
+  await clock.advance(RESPONSE_TTL_MS);
   expect(await ask(awaiting(key))).toMatchObject({ state: 'signed' });
   expect(glance.use.opened).toEqual([key.ref]);
 });
@@ -342,10 +342,10 @@ test.for(LAGGING)(
     const other = glance.add(bytesOf(1));
     await ask(awaiting(other)); // occupies the only read slot
     const key = glance.add(bytesOf(2), SNAPSHOT);
-    const { peer, record } = await trueOffer(addHost(), { ...key, dedupScope: RED }, bytesOf(2));
+    const { peer, record } = await validOffer(addHost(), { ...key, dedupScope: RED }, bytesOf(2));
     await ask({ kind: 'offer', key, offer: record }, peer);
     glance.change(key.ref, older);
-    await watcher.passNow();
+    await watcher.pollNow();
     gate.resolve();
     await idle(watcher);
     expect((await manifestOf(key.ref)).id).toBe(record.manifest);
@@ -363,7 +363,7 @@ test("reuses the result of a Glance lookup that took a minute for the host's nex
   await clock.advance(60_000);
   await first;
   await ask({ kind: 'follow', key });
-  expect(glance.use.questions).toBe(1);
+  expect(glance.use.lookups).toBe(1);
 });
 
 test('ignores a deletion report if the image reappears after a transient 404', async () => {

@@ -22,18 +22,18 @@ function seeder(spaceForImages: number, hoursOf: (minuteOfDay: number) => readon
   const deps = createTestSeeder();
   const { clock, cache } = deps;
   const origin = createMemoryOrigin();
-  const bornMs = new Map<string, number>();
+  const createdMs = new Map<string, number>();
   const unlisted = new Set<string>();
   let failure: Error | undefined;
   const { seedService, tombstoned } = seedServiceOf(deps, origin, spaceForImages * IMAGE_BYTES);
   const lister: ImageLister = {
-    knowsChanges: false,
+    supportsIncremental: false,
     async *list({ signal }) {
       if (failure) throw failure;
       for await (const image of origin.list({ signal })) {
         const { ref, name, imageBytes, hash, version: content } = image;
         if (unlisted.has(ref)) continue;
-        const createdAtMs = bornMs.get(ref);
+        const createdAtMs = createdMs.get(ref);
         const known = { ref, name, imageBytes, hash, content };
         const facts = { ...known, createdAtMs, status: 'active', dedupScope: publicScope };
         yield {
@@ -58,7 +58,7 @@ function seeder(spaceForImages: number, hoursOf: (minuteOfDay: number) => readon
     watcher,
     put: (name: string, seed: number, bytes = IMAGE_BYTES): void => {
       origin.put(imageRef(name), createSeededRandom(seed).bytes(bytes));
-      bornMs.set(name, clock.wallMs());
+      createdMs.set(name, clock.wallMs());
     },
     origin,
     tombstoned,
@@ -68,8 +68,8 @@ function seeder(spaceForImages: number, hoursOf: (minuteOfDay: number) => readon
 }
 
 /** Polls the origin, waits for the resulting reads, and returns the stage of each image. */
-async function pass(watcher: Watcher): Promise<Record<string, string>> {
-  await watcher.passNow();
+async function poll(watcher: Watcher): Promise<Record<string, string>> {
+  await watcher.pollNow();
   await idle(watcher);
   const stages = (['queued', 'seeded', 'skipped'] as const).flatMap(
     (stage) => watcher.summary({ stage, limit: 9 }).images,
@@ -80,14 +80,14 @@ async function pass(watcher: Watcher): Promise<Record<string, string>> {
 test('evicts an image that no rule selects anymore to make space for a selected one', async () => {
   const { clock, watcher, put, cache } = seeder(2);
   put('old', 1);
-  expect(await pass(watcher)).toEqual({ old: 'seeded' });
+  expect(await poll(watcher)).toEqual({ old: 'seeded' });
   await clock.advance(20 * DAY_MS);
   put('middle', 2);
-  expect(await pass(watcher)).toEqual({ old: 'seeded', middle: 'seeded' });
+  expect(await poll(watcher)).toEqual({ old: 'seeded', middle: 'seeded' });
   put('young', 3);
-  expect(await pass(watcher)).toEqual({ old: 'seeded', middle: 'seeded', young: 'skipped' });
+  expect(await poll(watcher)).toEqual({ old: 'seeded', middle: 'seeded', young: 'skipped' });
   await clock.advance(11 * DAY_MS);
-  expect(await pass(watcher)).toEqual({ old: 'skipped', middle: 'seeded', young: 'seeded' });
+  expect(await poll(watcher)).toEqual({ old: 'skipped', middle: 'seeded', young: 'seeded' });
   expect(cache.usage().presentBytes).toBe(2 * IMAGE_BYTES);
   await watcher.close();
 });
@@ -95,10 +95,10 @@ test('evicts an image that no rule selects anymore to make space for a selected 
 test('evicts nothing for an image that could never fit', async () => {
   const { clock, watcher, put, cache } = seeder(2);
   put('old', 1);
-  await pass(watcher);
+  await poll(watcher);
   await clock.advance(31 * DAY_MS);
   put('huge', 2, 3 * IMAGE_BYTES);
-  expect(await pass(watcher)).toEqual({ old: 'skipped', huge: 'skipped' });
+  expect(await poll(watcher)).toEqual({ old: 'skipped', huge: 'skipped' });
   expect(cache.usage().presentBytes).toBe(IMAGE_BYTES);
   await watcher.close();
 });
@@ -106,12 +106,12 @@ test('evicts nothing for an image that could never fit', async () => {
 test('rereads an evicted image when a rule selects it again', async () => {
   const { clock, watcher, put, cache } = seeder(2);
   put('old', 1);
-  await pass(watcher);
+  await poll(watcher);
   await clock.advance(31 * DAY_MS);
-  expect(await pass(watcher)).toEqual({ old: 'skipped' });
+  expect(await poll(watcher)).toEqual({ old: 'skipped' });
   await cache.evict(0);
   put('old', 1);
-  expect(await pass(watcher)).toEqual({ old: 'seeded' });
+  expect(await poll(watcher)).toEqual({ old: 'seeded' });
   expect(cache.usage().presentBytes).toBe(IMAGE_BYTES);
   await watcher.close();
 });
@@ -119,12 +119,12 @@ test('rereads an evicted image when a rule selects it again', async () => {
 test('reports a failed listing and keeps all images', async () => {
   const { watcher, put, failWith } = seeder(2);
   put('old', 1);
-  await pass(watcher);
+  await poll(watcher);
   failWith(new Error('HTTP 503'));
-  expect(await pass(watcher)).toEqual({ old: 'seeded' });
+  expect(await poll(watcher)).toEqual({ old: 'seeded' });
   expect(watcher.summary().lastPass).toMatchObject({ error: 'HTTP 503' });
   failWith(undefined);
-  await pass(watcher);
+  await poll(watcher);
   expect(watcher.summary().lastPass?.error).toBeUndefined();
   await watcher.close();
 });
@@ -135,9 +135,9 @@ test('publishes tombstones for images deleted from the origin, including those t
   await clock.advance(31 * DAY_MS);
   put('seeded', 2);
   put('kept', 3);
-  expect(await pass(watcher)).toEqual({ skipped: 'skipped', seeded: 'seeded', kept: 'seeded' });
+  expect(await poll(watcher)).toEqual({ skipped: 'skipped', seeded: 'seeded', kept: 'seeded' });
   for (const name of ['skipped', 'seeded']) origin.remove(imageRef(name));
-  expect(await pass(watcher)).toEqual({ kept: 'seeded' });
+  expect(await poll(watcher)).toEqual({ kept: 'seeded' });
   expect(tombstoned).toEqual(['skipped', 'seeded']);
   await watcher.close();
 });
@@ -146,11 +146,11 @@ test('does not tombstone an image that is missing from a listing but still exist
   const { watcher, put, unlisted, tombstoned } = seeder(2);
   put('one', 1);
   put('two', 2);
-  await pass(watcher);
+  await poll(watcher);
   unlisted.add('two');
-  await pass(watcher);
+  await poll(watcher);
   unlisted.clear();
-  expect(await pass(watcher)).toEqual({ one: 'seeded', two: 'seeded' });
+  expect(await poll(watcher)).toEqual({ one: 'seeded', two: 'seeded' });
   expect(tombstoned).toEqual([]);
   await watcher.close();
 });
@@ -158,7 +158,7 @@ test('does not tombstone an image that is missing from a listing but still exist
 test('lists but does not read images outside watch.hours, and starts reading automatically when the window opens', async () => {
   const { clock, watcher, put } = seeder(2, (now) => [{ from: (now + 120) % 1440, to: (now + 180) % 1440 }]);
   put('image', 1);
-  expect(await pass(watcher)).toEqual({ image: 'queued' });
+  expect(await poll(watcher)).toEqual({ image: 'queued' });
   await clock.advance(119 * 60_000);
   expect(watcher.summary()).toMatchObject({ mayRead: false, counts: { queued: 1 } });
   await clock.advance(60_000);

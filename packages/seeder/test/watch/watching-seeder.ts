@@ -20,7 +20,7 @@ interface WatchSettings {
   readonly saved?: WatchState;
   readonly cacheMaxBytes?: number;
   readonly everyMs?: number;
-  readonly needsPlace?: boolean;
+  readonly needsReplicaHost?: boolean;
 }
 
 export function seedServiceOf(
@@ -58,14 +58,14 @@ export function watcherOf(
     hours = [],
     saved = emptyState,
     everyMs = 0,
-    needsPlace = false,
+    needsReplicaHost = false,
   }: WatchSettings,
 ): Watcher {
   const peer = 'seeder' as PeerId;
   return createWatcher(
     {
       onHidden() {},
-      needsPlace: () => needsPlace,
+      needsReplicaHost: () => needsReplicaHost,
       ...deps,
       table: createWatchTable(saved, policy),
       file: { async save() {} },
@@ -74,7 +74,7 @@ export function watcherOf(
       labels: { note() {} },
       isPaused: () => false,
     },
-    { store: 'memory', everyMs, maxAtOnce: 1, hours },
+    { store: 'memory', everyMs, maxConcurrent: 1, hours },
   );
 }
 
@@ -93,10 +93,10 @@ function createGlance() {
   const files = createMemoryOrigin();
   const records = new Map<ImageRef, Record<string, unknown>>();
   const hidden = new Set<ImageRef>();
-  const use = { questions: 0, presences: 0, lists: 0, opened: [] as ImageRef[] };
+  const use = { lookups: 0, presences: 0, lists: 0, opened: [] as ImageRef[] };
   /** Each entry of `breaksAfter` truncates one response after that many bytes. */
   const link = { sentBytes: 0, breaksAfter: [] as number[], hasRanges: true };
-  const faults: { question?: Error; read?: Error; readWaitsFor?: Promise<void>; duringList?: () => Promise<unknown> } =
+  const faults: { lookup?: Error; read?: Error; readWaitsFor?: Promise<void>; duringList?: () => Promise<unknown> } =
     {};
   const isShown = (ref: ImageRef): boolean => records.has(ref) && !hidden.has(ref);
   const listingOf = async (ref: ImageRef): Promise<GlanceListing> => {
@@ -132,8 +132,8 @@ function createGlance() {
     },
     canRange: () => link.hasRanges,
     async showMetadata(ref) {
-      use.questions += 1;
-      if (faults.question) throw faults.question;
+      use.lookups += 1;
+      if (faults.lookup) throw faults.lookup;
       return await listingOf(ref);
     },
     async presenceOf(ref) {
@@ -148,7 +148,7 @@ function createGlance() {
       await faults.duringList?.();
     },
   };
-  let made = 0;
+  let imageCount = 0;
   return {
     api,
     use,
@@ -157,8 +157,8 @@ function createGlance() {
     hidden,
     /** Adds an image, which is private and owned by project `red` unless `fields` overrides that. */
     add(bytes: Uint8Array, fields: Record<string, unknown> = {}): ImageKey {
-      made += 1;
-      const ref = imageRef(glanceId(made));
+      imageCount += 1;
+      const ref = imageRef(glanceId(imageCount));
       const record = { ...glanceMetadata(ref, bytes), name: 'disk', visibility: 'private', owner: 'red', ...fields };
       files.put(ref, bytes);
       records.set(ref, record);

@@ -35,7 +35,7 @@ export interface ChaosSummary {
 }
 
 /** A run is reported as crashed if virtual time has not advanced for more than this many `onProgress` calls. */
-const MAX_STANDSTILLS = 20;
+const MAX_STUCK_CALLS = 20;
 
 /**
  * Simulates the random scenario of one seed. An error thrown by the simulation is reported in `crash`.
@@ -45,11 +45,11 @@ export async function runSeed(simulate: Simulate, seed: number, signal?: AbortSi
   const storm = randomStorm(seed);
   const outcome = { seed, unshelves: storm.unshelves.length };
   let lastMs = -1;
-  let standstills = 0;
+  let stuckCalls = 0;
   const onProgress = (virtualMs: number): void => {
-    standstills = virtualMs === lastMs ? standstills + 1 : 0;
+    stuckCalls = virtualMs === lastMs ? stuckCalls + 1 : 0;
     lastMs = virtualMs;
-    if (standstills > MAX_STANDSTILLS) throw new Error(`virtual time is stuck at ${virtualMs} ms`);
+    if (stuckCalls > MAX_STUCK_CALLS) throw new Error(`virtual time is stuck at ${virtualMs} ms`);
   };
   try {
     const { report, events, broken } = await simulate(storm, { signal, onProgress });

@@ -23,8 +23,8 @@ export class AssignedStream {
   constructor(request: AssignedRequest) {
     const { reader, segment, assignment, target, onEnd } = request;
     const { world } = reader;
-    const copy = reader.cache.copyOf(segment);
-    const chunks = [...target.keys()].filter((chunk) => target[chunk] === 1 && !copy.has(chunk));
+    const cached = reader.cache.segmentOf(segment);
+    const chunks = [...target.keys()].filter((chunk) => target[chunk] === 1 && !cached.has(chunk));
     const source = assignment.source === undefined ? undefined : world.hostOf(assignment.source);
     const bytes = chunks.length * CHUNK_BYTES;
     this.assignment = assignment;
@@ -72,8 +72,8 @@ export class AssignedStream {
     if (!(this.#stream instanceof OriginRead)) return;
     this.#countRead();
     for (const chunk of this.#chunks.slice(0, this.#received)) {
-      invariants.leftOrigin(segment, chunk, 'origin');
-      reader.cache.copyOf(segment).add(chunk, queue.nowMs);
+      invariants.readFromOrigin(segment, chunk, 'origin');
+      reader.cache.segmentOf(segment).add(chunk, queue.nowMs);
     }
   }
 

@@ -22,7 +22,7 @@ export function createWorld(storm: Storm, trace?: TraceSink, defects: Defects = 
   const hosts: Host[] = [];
   const candidates: Host[] = [];
   const byPeer = new Map<PeerId, Host>();
-  const liars = new Set(storm.faults.flatMap((fault) => (fault.kind === 'lie' ? [fault.host] : [])));
+  const maliciousHosts = new Set(storm.faults.flatMap((fault) => (fault.kind === 'malicious' ? [fault.host] : [])));
   const { names } = tracePlaces(storm);
   const { budgetBytesPerSecond: bytesPerSecond, budgetReads: reads } = storm.origin;
   const world: World = {
@@ -39,7 +39,7 @@ export function createWorld(storm: Storm, trace?: TraceSink, defects: Defects = 
     timeOfDayMs: Math.floor(86_400_000 * random.next()),
     glance: { fails: undefined },
     counts: { streams: 0, replaced: 0, connections: 0, takeovers: 0, directReads: 0, wastedBytes: 0, finished: 0 },
-    unshelves: storm.unshelves.map((one) => ({ ...one, isHonest: !liars.has(one.host), endedMs: undefined })),
+    unshelves: storm.unshelves.map((one) => ({ ...one, isHonest: !maliciousHosts.has(one.host), endedMs: undefined })),
     invariants: createInvariants(storm, topology, () => queue.nowMs),
     defects,
     trace,
@@ -68,6 +68,6 @@ export function createWorld(storm: Storm, trace?: TraceSink, defects: Defects = 
   );
   for (const host of hosts) if (host.isSeeder) host.cache.add(everything, -Infinity);
   for (const { host, run } of storm.holdings) hosts[host]?.cache.add(packs.chunksOfRuns([run]), -Infinity);
-  for (const host of candidates) host.client.connectAtOnce();
+  for (const host of candidates) host.client.connectImmediately();
   return world;
 }

@@ -50,13 +50,13 @@ function findDescriptor(host: Host, pack: SimPack, bytes: number, onDone: () => 
   if (running) return void running.push(onDone);
   const callers = [onDone];
   host.descriptorSearches.set(pack, callers);
-  const { life } = host;
+  const { generation } = host;
   let isDone = false;
   const arrive = (): void => {
-    if (isDone || host.life !== life) return;
+    if (isDone || host.generation !== generation) return;
     isDone = true;
     host.cache.descriptors.add(pack);
-    for (const answer of waiting.get(host)?.splice(0) ?? []) answer();
+    for (const respond of waiting.get(host)?.splice(0) ?? []) respond();
     host.descriptorSearches.delete(pack);
     for (const caller of callers) caller();
   };
@@ -66,12 +66,12 @@ function findDescriptor(host: Host, pack: SimPack, bytes: number, onDone: () => 
     const source = parent ?? candidates.find((other) => isUsable(other) && other.cache.descriptors.has(pack));
     // The model assumes that a host can always obtain a signed manifest from some source.
     if (!source || host.cache.descriptors.has(pack)) return arrive();
-    const answer = (): void => {
+    const respond = (): void => {
       if (source.isAlive) wire.send(source.endpoint, host.endpoint, bytes, arrive);
     };
     wire.send(host.endpoint, source.endpoint, LOOKUP_BYTES, () => {
-      if (source.cache.descriptors.has(pack)) answer();
-      else waiting.set(source, [...(waiting.get(source) ?? []), answer]);
+      if (source.cache.descriptors.has(pack)) respond();
+      else waiting.set(source, [...(waiting.get(source) ?? []), respond]);
     });
     host.after(timeoutMs, () => request(undefined, 2 * timeoutMs));
   };

@@ -52,7 +52,7 @@ function begin(world: World, fault: StormFault): (() => void) | undefined {
     case 'seedersLeave':
       for (const seeder of hosts.filter((host) => host.isSeeder).slice(0, fault.count)) {
         if (fault.isSilent === true) wire.stall(seeder.endpoint);
-        if (fault.isOrderly) leaveInOrder(seeder, world.queue.nowMs + MAX_LEAVE_MS);
+        if (fault.isOrderly) leaveGracefully(seeder, world.queue.nowMs + MAX_LEAVE_MS);
         else kill(seeder);
       }
       return undefined;
@@ -83,8 +83,8 @@ function beginOnHost(host: Host, fault: Extract<StormFault, { readonly host: num
     case 'slowCpu':
       wire.setSlowness(host.endpoint, 1 / fault.factor);
       return () => wire.setSlowness(host.endpoint, 1);
-    case 'lie':
-      host.lie = fault.lie;
+    case 'malicious':
+      host.maliciousBehavior = fault.behavior;
       if (host.isAlive && host.claimsEverything) host.fetcher.onConnect();
       return undefined;
   }
@@ -120,12 +120,12 @@ function kill(host: Host): void {
 /**
  * Shuts a seeder down gracefully: it stays up until enough other hosts have every segment that is still needed from it.
  */
-function leaveInOrder(seeder: Host, untilMs: number): void {
+function leaveGracefully(seeder: Host, untilMs: number): void {
   const { queue, trace: sink } = seeder.world;
   seeder.after(LEAVE_POLL_MS, () => {
     const tracker = seeder.client.session?.tracker;
     const isSafe = tracker?.isSettling === false && tracker.scheduler.atRisk(seeder.peer, LEAVE_HOLDERS).segments === 0;
-    if (!isSafe && queue.nowMs < untilMs) return leaveInOrder(seeder, untilMs);
+    if (!isSafe && queue.nowMs < untilMs) return leaveGracefully(seeder, untilMs);
     sink?.mark(queue.nowMs, seeder.endpoint, 'decision', 'leaves');
     kill(seeder);
   });

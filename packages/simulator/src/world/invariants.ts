@@ -17,7 +17,7 @@ export interface Invariants {
    * Records that a chunk was read from the Glance store: through a seeder, in an assigned stream from Glance, or in a
    * direct download.
    */
-  leftOrigin(segment: Segment, chunk: number, way: 'seeder' | 'origin' | 'direct'): void;
+  readFromOrigin(segment: Segment, chunk: number, way: 'seeder' | 'origin' | 'direct'): void;
   /** Records that a read from Glance has started (1), or has ended or paused (-1). */
   readsChanged(step: 1 | -1): void;
   /** Records that a host has accepted a corrupt chunk into its cache. */
@@ -46,12 +46,12 @@ const KEPT_PER_NAME = 20;
 /** Grace period for the concurrent read limit: a reassigned slot counts twice until both hosts have been notified. */
 const HANDOVER_MS = 250;
 /** Maximum read amplification in a fault-free run, averaged over the segments read from the Glance store. */
-const MAX_CALM_COPIES = 2;
+const MAX_FAULT_FREE_AMPLIFICATION = 2;
 /**
  * Read amplification is computed against at least this many chunks, because hosts that need only a few chunks each read
  * them from a seeder.
  */
-const MIN_CALM_CHUNKS = 64;
+const MIN_AMPLIFICATION_CHUNKS = 64;
 
 export function createInvariants(storm: Storm, topology: Topology, now: () => number): Invariants {
   const demanded = expectedToFinish(storm);
@@ -83,7 +83,7 @@ export function createInvariants(storm: Storm, topology: Topology, now: () => nu
       withinSinceMs = now();
       fail('tooManyReads', `${reads} concurrent reads from Glance exceed the limit of ${budgetReads}`);
     },
-    leftOrigin(segment, chunk, way) {
+    readFromOrigin(segment, chunk, way) {
       const { of, first } = segment;
       const chunks = left[of.index] as Uint8Array;
       if (chunks[first + chunk] === 1) regives[way] = (regives[way] ?? 0) + 1;
@@ -108,19 +108,19 @@ export function createInvariants(storm: Storm, topology: Topology, now: () => nu
     finish() {
       measure();
       const chunks = [...leftSegments].reduce((sum, { count }) => sum + count, 0);
-      const copies = topology.origin.flowBytes / (Math.max(MIN_CALM_CHUNKS, chunks) * CHUNK_BYTES);
+      const amplification = topology.origin.flowBytes / (Math.max(MIN_AMPLIFICATION_CHUNKS, chunks) * CHUNK_BYTES);
       const isShared = storm.origin.seeders > 0 || storm.images.every(({ isUnread }) => isUnread !== true);
-      if (storm.faults.length === 0 && isShared && copies > MAX_CALM_COPIES)
+      if (storm.faults.length === 0 && isShared && amplification > MAX_FAULT_FREE_AMPLIFICATION)
         fail(
-          'tooManyCopies',
-          `read amplification at the Glance store was ${copies.toFixed(2)}x in a run without faults`,
+          'amplificationExceeded',
+          `read amplification at the Glance store was ${amplification.toFixed(2)}x in a run without faults`,
         );
       // On the minority side of a partition, a read waits five minutes for each read queued ahead of it.
       const mayWaitForSlot = storm.origin.isReadable && budgetReads < storm.hosts.length + storm.origin.seeders;
       for (const [unshelve, { host, atMs }] of storm.unshelves.entries()) {
         if (endedWith.has(unshelve) || atMs >= storm.limitMs) continue;
         if (demanded.has(unshelve)) fail('unfinished', `${nameOf(unshelve)}, was expected to finish but did not`);
-        else if (isAwake(storm, host, atMs) && !mayWaitForSlot)
+        else if (staysRunning(storm, host, atMs) && !mayWaitForSlot)
           fail('hung', `${nameOf(unshelve)}, neither finished nor failed`);
       }
       for (const [name, count] of counts)
@@ -177,7 +177,7 @@ function createMeter(storm: Storm, { names, origin }: Topology, now: () => numbe
  * Whether the host stays alive from `sinceMs` onward and is not stalled indefinitely. If so, each of its unshelves must
  * either finish or fail.
  */
-function isAwake(storm: Storm, host: number, sinceMs: number): boolean {
+function staysRunning(storm: Storm, host: number, sinceMs: number): boolean {
   const own = storm.faults.filter((fault) => 'host' in fault && fault.host === host);
   if (own.some((fault) => fault.kind === 'stall' && fault.untilMs >= storm.limitMs)) return false;
   if (own.some((fault) => fault.kind === 'kill' && fault.atMs >= sinceMs)) return false;

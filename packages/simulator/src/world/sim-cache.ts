@@ -3,7 +3,7 @@ import type { FlowEntry } from '../engine/flow-network.ts';
 import type { Segment, SegmentChunks, SimPack } from './sim-packs.ts';
 
 /** The chunks of one segment that a host has cached. */
-export class Copy {
+export class CachedSegment {
   /** For each chunk, the time from which the host can serve it, or Infinity if the chunk is missing. */
   readonly readyAtMs: Float32Array;
   missing: number;
@@ -35,28 +35,28 @@ export class Copy {
 export class SimCache {
   /** The packs whose descriptors the host has. */
   readonly descriptors: Set<SimPack> = new Set();
-  readonly #copies = new Map<Segment, Copy>();
+  readonly #segments = new Map<Segment, CachedSegment>();
 
-  copyOf(segment: Segment): Copy {
-    let copy = this.#copies.get(segment);
-    if (!copy) this.#copies.set(segment, (copy = new Copy(segment.count)));
-    return copy;
+  segmentOf(segment: Segment): CachedSegment {
+    let cached = this.#segments.get(segment);
+    if (!cached) this.#segments.set(segment, (cached = new CachedSegment(segment.count)));
+    return cached;
   }
 
   add(chunks: SegmentChunks, atMs: number): void {
     for (const [segment, set] of chunks) {
-      const copy = this.copyOf(segment);
+      const cached = this.segmentOf(segment);
       this.descriptors.add(segment.of);
-      for (let chunk = 0; chunk < set.length; chunk += 1) if (set[chunk] === 1) copy.add(chunk, atMs);
+      for (let chunk = 0; chunk < set.length; chunk += 1) if (set[chunk] === 1) cached.add(chunk, atMs);
     }
   }
 
   /** Counts the chunks in `set` that are not cached. */
   missingOf(segment: Segment, set: Uint8Array): number {
-    const copy = this.copyOf(segment);
+    const cached = this.segmentOf(segment);
     let missing = 0;
-    if (copy.missing > 0)
-      for (let chunk = 0; chunk < set.length; chunk += 1) if (set[chunk] === 1 && !copy.has(chunk)) missing += 1;
+    if (cached.missing > 0)
+      for (let chunk = 0; chunk < set.length; chunk += 1) if (set[chunk] === 1 && !cached.has(chunk)) missing += 1;
     return missing;
   }
 
@@ -64,7 +64,7 @@ export class SimCache {
     const whole: number[] = [];
     const partial: number[] = [];
     for (const segment of pack.segments) {
-      const missing = this.#copies.get(segment)?.missing ?? segment.count;
+      const missing = this.#segments.get(segment)?.missing ?? segment.count;
       if (missing < segment.count) (missing === 0 ? whole : partial).push(segment.segment);
     }
     return { pack: pack.id, whole, partial };
@@ -72,12 +72,12 @@ export class SimCache {
 
   /** Simulates a crash by discarding the most recently written chunks. */
   tear(chunks: number): void {
-    const present = [...this.#copies.values()].flatMap((copy) =>
-      Array.from(copy.readyAtMs, (atMs, chunk) => ({ copy, chunk, atMs })).filter(({ atMs }) => atMs < Infinity),
+    const present = [...this.#segments.values()].flatMap((cached) =>
+      Array.from(cached.readyAtMs, (atMs, chunk) => ({ cached, chunk, atMs })).filter(({ atMs }) => atMs < Infinity),
     );
-    for (const { copy, chunk } of present.sort((a, b) => b.atMs - a.atMs).slice(0, chunks)) {
-      copy.readyAtMs[chunk] = Infinity;
-      copy.missing += 1;
+    for (const { cached, chunk } of present.sort((a, b) => b.atMs - a.atMs).slice(0, chunks)) {
+      cached.readyAtMs[chunk] = Infinity;
+      cached.missing += 1;
     }
   }
 }

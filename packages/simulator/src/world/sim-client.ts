@@ -37,7 +37,7 @@ export class SimClient implements Client {
   }
 
   /** Connects instantly, to model a connection that was established before the simulation starts. */
-  connectAtOnce(): void {
+  connectImmediately(): void {
     const session = this.#sessionWith(this.#best());
     session.tracker.join(session);
     this.#use(session);

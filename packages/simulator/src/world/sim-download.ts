@@ -165,7 +165,7 @@ export class SimDownload implements Download {
     const chunks = (this.#chunks ??= [...this.#wants].flatMap(([segment, set]) =>
       [...set.keys()].flatMap((chunk) => (set[chunk] === 1 ? [[segment, chunk] as const] : [])),
     ));
-    const isPresent = (at: number): boolean => reader.cache.copyOf(chunks[at]![0]).has(chunks[at]![1]);
+    const isPresent = (at: number): boolean => reader.cache.segmentOf(chunks[at]![0]).has(chunks[at]![1]);
     const before = this.#position;
     while (this.#position < chunks.length && isPresent(this.#position)) this.#position += 1;
     if (this.#position === chunks.length) return this.#end();
@@ -201,7 +201,7 @@ export class SimDownload implements Download {
     if (!this.#direct) return;
     const until = this.#direct.from + Math.floor(this.#direct.read.receivedBytes / CHUNK_BYTES);
     for (; this.#position < until; this.#position += 1)
-      this.#host.world.invariants.leftOrigin(...this.#chunks![this.#position]!, 'direct');
+      this.#host.world.invariants.readFromOrigin(...this.#chunks![this.#position]!, 'direct');
   }
 
   #closeDirect(): void {

@@ -129,11 +129,11 @@ export class SimFetcher implements Fetcher {
     const source = this.#running.get(segment)?.assignment.source;
     this.#stop(segment, outcome ?? 'cancelled');
     let result: StreamEnd['outcome'] | undefined = outcome === 'complete' ? 'partial' : outcome;
-    if (cache.copyOf(segment).missing === 0) result = 'whole';
+    if (cache.segmentOf(segment).missing === 0) result = 'whole';
     else if (!wasNeeded) result = 'dropped';
     else if (cache.missingOf(segment, this.#wanted(segment)) === 0) result = 'partial';
     if (result) this.#send({ ended: [{ pack: segment.pack, segment: segment.segment, source, outcome: result }] });
-    if (result !== 'whole' && cache.copyOf(segment).missing < segment.count && !this.#host.claimsEverything)
+    if (result !== 'whole' && cache.segmentOf(segment).missing < segment.count && !this.#host.claimsEverything)
       this.#send({ holdings: [cache.holding(segment.of)] });
     this.#settle([segment]);
     // A fetch that started while the stream was running needs additional chunks of the segment.
@@ -180,7 +180,7 @@ export class SimFetcher implements Fetcher {
     return packs.map((pack) => {
       const segments = open.filter((segment) => segment.of === pack);
       const shares = segments.map((segment) => {
-        const left = cache.copyOf(segment).missing - cache.missingOf(segment, this.#wanted(segment));
+        const left = cache.segmentOf(segment).missing - cache.missingOf(segment, this.#wanted(segment));
         return Math.max(1, Math.floor(WHOLE_SHARE * (1 - left / segment.count)));
       });
       return {

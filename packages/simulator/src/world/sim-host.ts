@@ -27,16 +27,16 @@ export class SimHost implements Host {
   quota: SimQuota;
   /** Used only by seeders, which never restart in the simulation. */
   readonly seeding: SimSeeding = new SimSeeding(this);
-  lie: Extract<StormFault, { readonly kind: 'lie' }>['lie'] | undefined;
+  maliciousBehavior: Extract<StormFault, { readonly kind: 'malicious' }>['behavior'] | undefined;
   isAlive = true;
   /** Incremented each time the process dies. */
-  life = 0;
+  generation = 0;
   /** Undefined until some host has chosen this one as its tracker. */
   runningTracker: SimTracker | undefined;
   /** Idle data connections by source, each recorded as the source's `generation` so that stale ones can be detected. */
   readonly #connections = new Map<Host, number[]>();
   /** Timers that expired during a stall. */
-  #late: (() => void)[] = [];
+  #deferredTimers: (() => void)[] = [];
 
   constructor(world: World, endpoint: number) {
     this.world = world;
@@ -50,7 +50,7 @@ export class SimHost implements Host {
 
   /** Whether the host falsely reports to the tracker that it has all segments. */
   get claimsEverything(): boolean {
-    return this.lie !== undefined && this.lie !== 'badChunks';
+    return this.maliciousBehavior !== undefined && this.maliciousBehavior !== 'badChunks';
   }
 
   tracker(): SimTracker {
@@ -64,31 +64,31 @@ export class SimHost implements Host {
    */
   after(ms: number, run: () => void): void {
     const { queue, wire } = this.world;
-    const { life } = this;
+    const { generation } = this;
     queue.at(queue.nowMs + ms, () => {
-      if (this.life !== life || !this.isAlive) return;
-      if (wire.isStalled(this.endpoint)) this.#late.push(run);
+      if (this.generation !== generation || !this.isAlive) return;
+      if (wire.isStalled(this.endpoint)) this.#deferredTimers.push(run);
       else run();
     });
   }
 
   /** Runs the deferred timers when a stall ends. */
   resume(): void {
-    for (const run of this.#late.splice(0)) this.after(0, run);
+    for (const run of this.#deferredTimers.splice(0)) this.after(0, run);
   }
 
   /** Takes an idle data connection to the source from the pool. Returns false if there is no usable one. */
   takeConnection(source: Host): boolean {
-    return this.#connections.get(source)?.pop() === source.life;
+    return this.#connections.get(source)?.pop() === source.generation;
   }
 
   keepConnection(source: Host): void {
-    this.#connections.set(source, [...(this.#connections.get(source) ?? []), source.life]);
+    this.#connections.set(source, [...(this.#connections.get(source) ?? []), source.generation]);
   }
 
   die(): void {
     this.isAlive = false;
-    this.life += 1;
+    this.generation += 1;
     for (const download of this.downloads) download.pause();
     this.fetcher.close();
     this.client.session = undefined;
@@ -96,7 +96,7 @@ export class SimHost implements Host {
     this.runningTracker = undefined;
     this.descriptorSearches.clear();
     this.#connections.clear();
-    this.#late = [];
+    this.#deferredTimers = [];
   }
 
   /** Starts a new process. Each unfinished download restarts, as if its client had retried. */

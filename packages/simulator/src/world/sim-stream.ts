@@ -2,7 +2,7 @@ import type { SegmentResult } from '@quarry/content';
 import type { Flow, FlowEntry, Link } from '../engine/flow-network.ts';
 import { CHUNK_BYTES } from './sim-packs.ts';
 import type { Segment } from './sim-packs.ts';
-import type { Copy } from './sim-cache.ts';
+import type { CachedSegment } from './sim-cache.ts';
 import type { Host } from './world.ts';
 
 /**
@@ -29,7 +29,7 @@ const ABSENT_AFTER_MS = 2000;
  */
 const RECHECK_MS = 20;
 /** A malicious peer with the `slow` behavior sends each stream at this fraction of its link rate. */
-const SLOW_LIAR_PART = 0.02;
+const SLOW_PEER_FRACTION = 0.02;
 
 export type StreamOutcome = Exclude<SegmentResult['outcome'], 'aborted'>;
 
@@ -52,17 +52,17 @@ export interface StreamRequest {
 export class SimStream implements Flow {
   readonly links: readonly Link[];
   readonly #request: StreamRequest;
-  readonly #from: Copy;
-  readonly #to: Copy;
+  readonly #from: CachedSegment;
+  readonly #to: CachedSegment;
   readonly #entry: FlowEntry;
-  readonly #sourceLife: number;
+  readonly #sourceGeneration: number;
   #chunks: readonly number[];
   /** How many leading chunks the source has sent or can send, and how many the reader has verified. */
   #offered = 0;
   #verified = 0;
   #verifiedAtMs = 0;
   #bytes = 0;
-  #lacksSinceMs = Infinity;
+  #missingSinceMs = Infinity;
   #hasSkipped = false;
   #isStopped = false;
 
@@ -73,9 +73,9 @@ export class SimStream implements Flow {
     this.links = [...topology.path(source.endpoint, reader.endpoint), ...others.filter((link) => link !== undefined)];
     this.#request = request;
     this.#chunks = chunks;
-    this.#from = source.cache.copyOf(segment);
-    this.#to = reader.cache.copyOf(segment);
-    this.#sourceLife = source.isAlive ? source.life : -1;
+    this.#from = source.cache.segmentOf(segment);
+    this.#to = reader.cache.segmentOf(segment);
+    this.#sourceGeneration = source.isAlive ? source.generation : -1;
     const isNew = !reader.takeConnection(source);
     const roundTripMs = wire.hopMs(source.endpoint) + wire.hopMs(reader.endpoint);
     const setUpMs = isNew ? 2 * roundTripMs + HANDSHAKE_MS * wire.slowness(reader.endpoint) : 0;
@@ -90,20 +90,23 @@ export class SimStream implements Flow {
     const { reader, source } = this.#request;
     const { wire, storm } = reader.world;
     if (wire.isBlocked(source.endpoint, reader.endpoint)) return 0;
-    if (source.life !== this.#sourceLife) return this.#end('failed');
-    if (source.lie === 'silent') return 0;
-    if (source.lie === 'falseHaves') return this.#end('absent');
+    if (source.generation !== this.#sourceGeneration) return this.#end('failed');
+    if (source.maliciousBehavior === 'silent') return 0;
+    if (source.maliciousBehavior === 'falseHaves') return this.#end('absent');
     const chunks = this.#chunks;
     const readyAtMs = this.#from.readyAtMs;
-    const sentMs = source.lie === 'slow' ? Infinity : atMs - wire.hopMs(reader.endpoint);
+    const sentMs = source.maliciousBehavior === 'slow' ? Infinity : atMs - wire.hopMs(reader.endpoint);
     let offered = this.#offered;
     while (offered < chunks.length && readyAtMs[chunks[offered]!]! <= sentMs) offered += 1;
     this.#offered = offered;
     const bytes = offered * CHUNK_BYTES - this.#bytes;
     if (bytes <= 0) return this.#wait(atMs);
-    this.#lacksSinceMs = Infinity;
-    if (source.lie !== 'slow') return bytes;
-    return Math.min(bytes, ((storm.hosts[source.endpoint]?.upBytesPerSecond ?? 0) * SLOW_LIAR_PART * stepMs) / 1000);
+    this.#missingSinceMs = Infinity;
+    if (source.maliciousBehavior !== 'slow') return bytes;
+    return Math.min(
+      bytes,
+      ((storm.hosts[source.endpoint]?.upBytesPerSecond ?? 0) * SLOW_PEER_FRACTION * stepMs) / 1000,
+    );
   }
 
   move(bytes: number, atMs: number): void {
@@ -129,12 +132,12 @@ export class SimStream implements Flow {
     const readyMs = atMs + (world.storm.control.verifyMs * world.wire.slowness(reader.endpoint)) / BLOCK_CHUNKS;
     for (; this.#verified < count; this.#verified += 1) {
       const chunk = this.#chunks[this.#verified]!;
-      if (source.lie === 'badChunks' || this.#from.bad?.has(chunk)) {
+      if (source.maliciousBehavior === 'badChunks' || this.#from.bad?.has(chunk)) {
         if (world.defects.skipsVerification !== true) return void this.#end('corrupt');
         (this.#to.bad ??= new Set()).add(chunk);
         world.invariants.badChunkAccepted(reader.endpoint, segment, chunk);
       }
-      if (source.isSeeder) world.invariants.leftOrigin(segment, chunk, 'seeder');
+      if (source.isSeeder) world.invariants.readFromOrigin(segment, chunk, 'seeder');
       if (this.#to.add(chunk, readyMs)) onChunk(chunk);
       else world.counts.wastedBytes += CHUNK_BYTES;
     }
@@ -152,10 +155,10 @@ export class SimStream implements Flow {
     if (this.#from.has(next)) return 0;
     this.#entry.idleUntilMs = atMs + RECHECK_MS;
     if (!this.#from.waiting.includes(this.#entry)) this.#from.waiting.push(this.#entry);
-    this.#lacksSinceMs = Math.min(this.#lacksSinceMs, atMs);
-    if (atMs - this.#lacksSinceMs < RECHECK_MS) return 0;
-    if (source.fetcher.expects(segment, next)) this.#lacksSinceMs = atMs;
-    if (atMs - this.#lacksSinceMs < ABSENT_AFTER_MS && source.cache.descriptors.has(segment.of)) return 0;
+    this.#missingSinceMs = Math.min(this.#missingSinceMs, atMs);
+    if (atMs - this.#missingSinceMs < RECHECK_MS) return 0;
+    if (source.fetcher.expects(segment, next)) this.#missingSinceMs = atMs;
+    if (atMs - this.#missingSinceMs < ABSENT_AFTER_MS && source.cache.descriptors.has(segment.of)) return 0;
     this.#entry.idleUntilMs = atMs;
     this.#hasSkipped = true;
     this.#chunks = this.#chunks.filter(

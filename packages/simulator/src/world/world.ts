@@ -78,10 +78,10 @@ export interface Host {
   readonly fetcher: Fetcher;
   readonly quota: Quota;
   readonly seeding: { request(image: number): void };
-  lie: Extract<StormFault, { readonly kind: 'lie' }>['lie'] | undefined;
+  maliciousBehavior: Extract<StormFault, { readonly kind: 'malicious' }>['behavior'] | undefined;
   readonly claimsEverything: boolean;
   readonly isAlive: boolean;
-  readonly life: number;
+  readonly generation: number;
   readonly runningTracker: Tracker | undefined;
   tracker(): Tracker;
   after(ms: number, run: () => void): void;
@@ -108,7 +108,7 @@ export interface Session {
 export interface Client {
   readonly session: Session | undefined;
   send(bytes: number, handle: (session: Session) => void): void;
-  connectAtOnce(): void;
+  connectImmediately(): void;
   check(): void;
   lose(): void;
 }

@@ -69,7 +69,17 @@ describe('randomStorm', () => {
   test('generates every kind of fault, while leaving most unshelves able to finish', () => {
     const kinds = new Set(many.flatMap((storm) => storm.faults.map(({ kind }) => kind)));
     expect([...kinds].toSorted()).toEqual(
-      ['kill', 'lie', 'originFails', 'partition', 'restart', 'seedersLeave', 'slowCpu', 'slowLink', 'stall'].toSorted(),
+      [
+        'kill',
+        'malicious',
+        'originFails',
+        'partition',
+        'restart',
+        'seedersLeave',
+        'slowCpu',
+        'slowLink',
+        'stall',
+      ].toSorted(),
     );
     const all = many.reduce((sum, storm) => sum + storm.unshelves.length, 0);
     const expected = many.reduce((sum, storm) => sum + expectedToFinish(storm).size, 0);

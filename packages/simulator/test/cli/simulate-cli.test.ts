@@ -5,26 +5,26 @@ import { systemClock } from '@quarry/runtime';
 import { exitCodes, scenarioNames } from '@quarry/scenario';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { simulateCli } from '../../src/main.ts';
-import { promisedFields } from '../../src/reports.ts';
+import { stableFields } from '../../src/reports.ts';
 import type { Simulate, SimulationResult } from '../../src/simulation.ts';
 import { simulate } from '../../src/world/simulate.ts';
 
-interface Said {
+interface Output {
   readonly code: number;
   readonly out: string;
   readonly err: string;
 }
 
-async function cli(words: readonly string[], run: Simulate = simulate, stop = new AbortController()): Promise<Said> {
-  const said = { out: '', err: '' };
-  const code = await simulateCli(words, {
-    out: { write: (text) => (said.out += text) },
-    err: { write: (text) => (said.err += text) },
+async function cli(args: readonly string[], run: Simulate = simulate, stop = new AbortController()): Promise<Output> {
+  const output = { out: '', err: '' };
+  const code = await simulateCli(args, {
+    out: { write: (text) => (output.out += text) },
+    err: { write: (text) => (output.err += text) },
     clock: systemClock,
     signal: stop.signal,
     simulate: run,
   });
-  return { code, ...said };
+  return { code, ...output };
 }
 
 /** Wraps the real simulator to alter its result. */
@@ -85,11 +85,11 @@ describe('npm run simulate', () => {
     expect(code).toBe(0);
     expect(out.trimEnd()).not.toContain('\n');
     const report = JSON.parse(out) as Record<string, unknown>;
-    expect(Object.keys(report).slice(0, promisedFields.length)).toEqual(promisedFields);
-    expect(promisedFields.join(' ')).toBe(
+    expect(Object.keys(report).slice(0, stableFields.length)).toEqual(stableFields);
+    expect(stableFields.join(' ')).toBe(
       'scenario seed nodes finished expectedToFinish makespanSeconds boundSeconds ratio p50Seconds p99Seconds originBytes uniqueBytes originAmplification duplicateBytes crossZoneBytes badChunksAccepted invariantsBroken realSeconds',
     );
-    for (const field of promisedFields) expect(typeof report[field]).toBe(field === 'scenario' ? 'string' : 'number');
+    for (const field of stableFields) expect(typeof report[field]).toBe(field === 'scenario' ? 'string' : 'number');
     expect(report).toMatchObject({
       scenario: 'small-image',
       seed: 1,
@@ -165,8 +165,8 @@ describe('npm run simulate', () => {
     [[...small, '--trace', '/nowhere/at/all.json'], 'cannot write the trace to /nowhere/at/all.json (ENOENT)'],
     [[...small, '--loud'], "unknown option '--loud'"],
     [['same-image'], 'too many arguments'],
-  ] as const)('rejects the arguments %j with exit code 2 and the message "%s"', async ([words, message]) => {
-    const { code, out, err } = await cli(words);
+  ] as const)('rejects the arguments %j with exit code 2 and the message "%s"', async ([args, message]) => {
+    const { code, out, err } = await cli(args);
     expect({ code, out }).toEqual({ code: exitCodes.usage.code, out: '' });
     expect(err).toContain(message);
   });

@@ -73,8 +73,8 @@ describe('SimStream', () => {
     runUntil(world, SEGMENT_MS / 2);
     world.hosts[9]?.die();
     runUntil(world, 1000);
-    const copy = world.hosts[0]?.cache.copyOf(world.packs.all[0]?.segments[0] as Segment);
-    expect([seen.outcome, copy?.missing]).toEqual(['failed', 256 - seen.chunksAtMs.length]);
+    const cached = world.hosts[0]?.cache.segmentOf(world.packs.all[0]?.segments[0] as Segment);
+    expect([seen.outcome, cached?.missing]).toEqual(['failed', 256 - seen.chunksAtMs.length]);
     expect(seen.chunksAtMs.length).toBeGreaterThan(100);
   });
 
@@ -94,11 +94,11 @@ describe('SimStream', () => {
     ['slow', undefined, expect.toSatisfy((chunks: number) => chunks > 10 && chunks < 60)],
   ] as const)(
     'a stream from a malicious peer with behavior %s has the outcome %s after one second',
-    (lie, outcome, chunks) => {
+    (behavior, outcome, chunks) => {
       const world = idleWorld();
-      const liar = world.hosts[1] as Host;
-      liar.cache.add(world.packs.chunksOfImage(0), 0);
-      liar.lie = lie;
+      const maliciousHost = world.hosts[1] as Host;
+      maliciousHost.cache.add(world.packs.chunksOfImage(0), 0);
+      maliciousHost.maliciousBehavior = behavior;
       const seen = read(world, 0, 1);
       runUntil(world, 1000);
       expect([seen.outcome, seen.chunksAtMs.length]).toEqual([outcome, chunks]);

@@ -140,7 +140,9 @@ describe('seeder shutdown', () => {
       evenStorm(1, { faults: [{ kind: 'stall', host: 0, atMs: 200, untilMs: 2800 }, leave(true)] }),
     );
     expect(held.report.finished).toBe(1);
-    const cut: StormFault = { kind: 'partition', hosts: [0], atMs: 200, untilMs: Infinity };
-    expect((await run(evenStorm(1, { faults: [cut, leave(true)] }))).marks('leaves')[0]?.atMs).toBeLessThan(15_000);
+    const partition: StormFault = { kind: 'partition', hosts: [0], atMs: 200, untilMs: Infinity };
+    expect((await run(evenStorm(1, { faults: [partition, leave(true)] }))).marks('leaves')[0]?.atMs).toBeLessThan(
+      15_000,
+    );
   });
 });

@@ -15,7 +15,7 @@ interface DemoFlags {
 }
 
 /** Implements `npm run demo`. `script` is the path of the `quarry` program. */
-export async function demoCli(words: readonly string[], script: string): Promise<void> {
+export async function demoCli(args: readonly string[], script: string): Promise<void> {
   const terminal = createTerminal({ out: process.stdout, err: process.stderr }, systemClock, { isJson: false });
   const program = new Command('npm run demo --')
     .description(
@@ -28,7 +28,7 @@ export async function demoCli(words: readonly string[], script: string): Promise
     .exitOverride();
   await runProgram(async (signal) => {
     try {
-      const { size, link, json } = program.parse(words, { from: 'user' }).opts<DemoFlags>();
+      const { size, link, json } = program.parse(args, { from: 'user' }).opts<DemoFlags>();
       const report = await runDemo(createDemoDisplay(terminal), {
         script,
         baseBytes: between('--size', size, parseBytes(size), 2 ** 20, 2 ** 30),

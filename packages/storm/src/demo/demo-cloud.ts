@@ -7,9 +7,9 @@ import { showStatus } from '@quarry/daemon';
 import { systemClock as clock } from '@quarry/runtime';
 import type { Lifecycle } from '@quarry/runtime';
 import { createEmbeddedGlance } from '../glance/embedded-glance.ts';
-import { glanceSeederWords } from '../quarry/glance-seeder.ts';
+import { glanceSeederArgs } from '../quarry/glance-seeder.ts';
 import { findFreePort } from '../toolkit/free-port.ts';
-import type { MadeImage } from '../toolkit/images.ts';
+import type { GeneratedImage } from '../toolkit/images.ts';
 import { nodeCommand, runToEnd } from '../toolkit/processes.ts';
 import { createShapedLink } from '../toolkit/shaped-link.ts';
 import { startDaemon } from '../toolkit/start-daemon.ts';
@@ -38,13 +38,13 @@ interface CloudPlan {
   /** Path of the `quarry` program. */
   readonly script: string;
   readonly directory: string;
-  readonly baseImage: MadeImage;
+  readonly baseImage: GeneratedImage;
   readonly hosts: number;
   readonly linkBytesPerSecond: number;
   readonly signal: AbortSignal;
 }
 
-const MEETING = { everyMs: 50, limitMs: 120_000 };
+const DISCOVERY = { everyMs: 50, limitMs: 120_000 };
 
 const addressOf = (port: number | undefined): string => `/ip4/127.0.0.1/tcp/${port}`;
 const urlOf = (port: number | undefined): string => `http://127.0.0.1:${port}`;
@@ -71,17 +71,17 @@ export async function startDemoCloud(plan: CloudPlan, lifecycle: Lifecycle): Pro
   lifecycle.onClose('the link', () => link.close());
   const [linkedGlance, linkedControl, linkedData] = link.ports;
 
-  const start = (name: string, words: readonly string[]): Promise<RunningDaemon> => {
+  const start = (name: string, args: readonly string[]): Promise<RunningDaemon> => {
     const own = [`--data=${join(directory, name)}`, `--cluster-key-file=${keyFile}`];
     const common = ['--log-level=warn', '--json', '--cache-size=100GiB', '--min-free=0'];
-    return startDaemon(name, nodeCommand(script, ...words, ...own, ...common), {
+    return startDaemon(name, nodeCommand(script, ...args, ...own, ...common), {
       signal,
       onStart: (daemon) => lifecycle.onClose(name, () => daemon.kill()),
     });
   };
   const seeder = await start('seeder', [
     'seed',
-    ...glanceSeederWords(urlOf(glancePort), tokenFile),
+    ...glanceSeederArgs(urlOf(glancePort), tokenFile),
     // With so few hosts, the second replica would often be placed on the host that unshelves the instance.
     '--shelved-replicas=1',
     `--link-rate=${linkBytesPerSecond * 8}bit/s`,
@@ -102,7 +102,7 @@ export async function startDemoCloud(plan: CloudPlan, lifecycle: Lifecycle): Pro
     return { node, gateway: createImageClient(urlOf(port), token) };
   };
   const hosts = await Promise.all(Array.from({ length: plan.hosts }, (_, index) => startHost(index + 1)));
-  await pollUntilSolved({ clock, signal }, MEETING, async () => {
+  await pollUntilSolved({ clock, signal }, DISCOVERY, async () => {
     const statuses = await Promise.all(hosts.map(({ node }) => node.client.call(showStatus, {}, { signal })));
     return statuses.every(({ members }) => members > hosts.length)
       ? undefined

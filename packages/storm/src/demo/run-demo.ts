@@ -5,7 +5,7 @@ import { listFetches, showStatus } from '@quarry/daemon';
 import { createLifecycle, formatBytes, systemClock as clock } from '@quarry/runtime';
 import { LoadTestError } from '../load-test-error.ts';
 import { countWrongBytes, makeImages } from '../toolkit/images.ts';
-import type { MadeImage } from '../toolkit/images.ts';
+import type { GeneratedImage } from '../toolkit/images.ts';
 import { pollUntilSolved } from '../toolkit/timeouts.ts';
 import { startDemoCloud } from './demo-cloud.ts';
 import type { DemoCloud, DemoHost } from './demo-cloud.ts';
@@ -20,11 +20,11 @@ interface DemoOptions {
   readonly signal: AbortSignal;
 }
 
-interface Stage extends DemoDisplay, DemoCloud {
+interface RunContext extends DemoDisplay, DemoCloud {
   readonly signal: AbortSignal;
 }
 
-interface Snapshot extends MadeImage {
+interface Snapshot extends GeneratedImage {
   readonly id: string;
   /** The host that unshelves the snapshot, which is never the host that shelved it. */
   readonly target: DemoHost;
@@ -42,7 +42,7 @@ const REDRAW_MS = 200;
  * Disk space for the snapshots, their copies in Glance and on the hosts, and the caches, as a multiple of the image
  * size.
  */
-const ROOM = 40;
+const SPACE_FACTOR = 40;
 const NOTHING: HostSummary = { disk: 0, peers: 0, store: 0 };
 
 /**
@@ -53,7 +53,7 @@ const NOTHING: HostSummary = { disk: 0, peers: 0, store: 0 };
 export async function runDemo(display: DemoDisplay, options: DemoOptions): Promise<DemoReport> {
   const { note } = display;
   const { script, baseBytes, linkBytesPerSecond, signal } = options;
-  const directory = await makeDirectory(baseBytes * ROOM);
+  const directory = await makeDirectory(baseBytes * SPACE_FACTOR);
   const lifecycle = createLifecycle();
   lifecycle.onClose('the temporary directory', () => rm(directory, { recursive: true, force: true, maxRetries: 3 }));
   try {
@@ -61,19 +61,21 @@ export async function runDemo(display: DemoDisplay, options: DemoOptions): Promi
       note('This machine is busy, so the demo will be slower than a real cluster.');
     note(`Starting a minimal Glance, a seeder and ${HOSTS} compute hosts …`);
     const count = HOSTS * INSTANCES_PER_HOST;
-    const made = await makeImages({ dir: join(directory, 'disks'), seed: 1, baseBytes, snapshots: count, signal });
-    const [baseImage, ...disks] = made as [MadeImage, ...MadeImage[]];
+    const images = await makeImages({ dir: join(directory, 'disks'), seed: 1, baseBytes, snapshots: count, signal });
+    const [baseImage, ...disks] = images as [GeneratedImage, ...GeneratedImage[]];
     const plan = { script, directory, baseImage, hosts: HOSTS, linkBytesPerSecond, signal };
-    const stage: Stage = { ...display, ...(await startDemoCloud(plan, lifecycle)), signal };
+    const context: RunContext = { ...display, ...(await startDemoCloud(plan, lifecycle)), signal };
 
     note(`Each host boots ${INSTANCES_PER_HOST} instances from the same public image and shelves them …`);
-    await Promise.all(stage.hosts.map(({ gateway }) => gateway.download(stage.baseImageId, '/dev/null', { signal })));
-    const bytesBefore = stage.storeBytes();
-    const snapshots = await shelveAll(stage, disks);
-    const shelveBytes = stage.storeBytes() - bytesBefore;
+    await Promise.all(
+      context.hosts.map(({ gateway }) => gateway.download(context.baseImageId, '/dev/null', { signal })),
+    );
+    const bytesBefore = context.storeBytes();
+    const snapshots = await shelveAll(context, disks);
+    const shelveBytes = context.storeBytes() - bytesBefore;
     note(`Unshelving all ${count} instances, each on a different host from the one that shelved it.`);
-    const withoutQuarry = await unshelveAll(stage, snapshots, 'Without Quarry', directDownload(stage));
-    const withQuarry = await unshelveAll(stage, snapshots, 'With Quarry', quarryDownload(stage));
+    const withoutQuarry = await unshelveAll(context, snapshots, 'Without Quarry', directDownload(context));
+    const withQuarry = await unshelveAll(context, snapshots, 'With Quarry', quarryDownload(context));
     return {
       hosts: HOSTS,
       images: count,
@@ -92,8 +94,8 @@ export async function runDemo(display: DemoDisplay, options: DemoOptions): Promi
  * Shelves all instances and waits until the seeder has signed every snapshot. In a real cloud, signing finishes long
  * before the unshelve.
  */
-async function shelveAll(stage: Stage, disks: readonly MadeImage[]): Promise<readonly Snapshot[]> {
-  const { hosts, seeder, baseImageId, signal } = stage;
+async function shelveAll(context: RunContext, disks: readonly GeneratedImage[]): Promise<readonly Snapshot[]> {
+  const { hosts, seeder, baseImageId, signal } = context;
   const snapshots: Snapshot[] = [];
   const shelveOn = async ({ gateway }: DemoHost, index: number): Promise<void> => {
     const target = hosts[(index + 1) % HOSTS] as DemoHost;
@@ -112,12 +114,12 @@ async function shelveAll(stage: Stage, disks: readonly MadeImage[]): Promise<rea
 
 /** Downloads on all hosts concurrently while showing progress, then compares each file with its source. */
 async function unshelveAll(
-  { hosts, storeBytes, show, signal }: Stage,
+  { hosts, storeBytes, show, signal }: RunContext,
   snapshots: readonly Snapshot[],
   title: string,
   download: Download,
 ): Promise<DemoResult> {
-  const copyOf = ({ path }: Snapshot): string => `${path}.unshelved`;
+  const outputPathOf = ({ path }: Snapshot): string => `${path}.unshelved`;
   const byHost = hosts.map((host) => snapshots.filter(({ target }) => target === host));
   const received = new Map<Snapshot, HostSummary>();
   const bytesBefore = storeBytes();
@@ -131,7 +133,7 @@ async function unshelveAll(
     hostBytes: sizeOf(snapshots) / HOSTS,
   });
   const downloadEach = async (own: readonly Snapshot[]): Promise<void> => {
-    for (const snapshot of own) await download(snapshot, copyOf(snapshot), (now) => received.set(snapshot, now));
+    for (const snapshot of own) await download(snapshot, outputPathOf(snapshot), (now) => received.set(snapshot, now));
   };
   const all = Promise.all(byHost.map(downloadEach)).then(() => (isComplete = true));
   while (!isComplete) {
@@ -147,18 +149,18 @@ async function unshelveAll(
     wrongBytes: 0,
   };
   for (const snapshot of snapshots) {
-    result.wrongBytes += await countWrongBytes(snapshot.path, copyOf(snapshot), { signal });
-    await rm(copyOf(snapshot));
+    result.wrongBytes += await countWrongBytes(snapshot.path, outputPathOf(snapshot), { signal });
+    await rm(outputPathOf(snapshot));
   }
   return result;
 }
 
-function directDownload({ glance, signal }: Stage): Download {
+function directDownload({ glance, signal }: RunContext): Download {
   return ({ id }, file, onReceived) =>
     glance.download(id, file, { signal, onProgress: (store) => onReceived({ ...NOTHING, store }) });
 }
 
-function quarryDownload({ signal }: Stage): Download {
+function quarryDownload({ signal }: RunContext): Download {
   return async ({ id, target }, file, onReceived) => {
     await target.gateway.download(id, file, { signal });
     // A download appears in the node's list shortly after its last byte is sent, so poll for it.
@@ -172,7 +174,7 @@ function quarryDownload({ signal }: Stage): Download {
   };
 }
 
-function sizeOf(images: readonly MadeImage[]): number {
+function sizeOf(images: readonly GeneratedImage[]): number {
   return images.reduce((sum, { sizeBytes }) => sum + sizeBytes, 0);
 }
 

@@ -64,7 +64,7 @@ export interface EmbeddedGlance {
   failing: GlanceFailure;
 }
 
-const TOKEN_LIFE_MS = 86_400_000;
+const TOKEN_TTL_MS = 86_400_000;
 
 /**
  * By default, every instance is reported as being unshelved from its latest snapshot. A flavor with a disk size of 0
@@ -99,14 +99,14 @@ export function createEmbeddedGlance(
   const send = async ({ headers }: IncomingMessage, response: ServerResponse, record: ImageJson): Promise<void> => {
     const size = record.size ?? 0;
     const { failing } = glance;
-    if (failing === 'errors') return answer(response, 503, 'The image data is not available.');
+    if (failing === 'errors') return sendJson(response, 503, 'The image data is not available.');
     if (failing === 'hangs') return;
     const [, from, to] = /^bytes=(\d+)-(\d*)$/.exec(headers.range ?? '') ?? [];
     const first = Number(from ?? 0);
     const last = Math.min(size - 1, to ? Number(to) : Infinity);
-    if (first > last) return answer(response, 416, 'The byte range is not satisfiable.');
+    if (first > last) return sendJson(response, 416, 'The byte range is not satisfiable.');
     if (from !== undefined) {
-      if (!hasRanges) return answer(response, 400, 'The store does not support range requests.');
+      if (!hasRanges) return sendJson(response, 400, 'The store does not support range requests.');
       await clock.sleep(readDelayMs);
       response.setHeader('Content-Range', `bytes ${first}-${last}/${size}`);
     }
@@ -123,7 +123,7 @@ export function createEmbeddedGlance(
     else response.end();
   };
   const receive = async (request: IncomingMessage, response: ServerResponse, record: ImageJson): Promise<void> => {
-    if (record['status'] !== 'queued') return answer(response, 409, `Image ${record.id} already has data.`);
+    if (record['status'] !== 'queued') return sendJson(response, 409, `Image ${record.id} already has data.`);
     record['status'] = 'saving';
     const hash = createHash('sha512');
     const md5 = createHash('md5');
@@ -149,34 +149,34 @@ export function createEmbeddedGlance(
   const respond = async (request: IncomingMessage, response: ServerResponse): Promise<void> => {
     const path = (request.url ?? '').split('?')[0] ?? '';
     response.setHeader('Date', new Date(clock.wallMs()).toUTCString());
-    if (path === '/v2.1/') return answer(response, 200, { version: { id: 'v2.1' } });
+    if (path === '/v2.1/') return sendJson(response, 200, { version: { id: 'v2.1' } });
     if (request.headers['x-auth-token'] !== token) {
       response.setHeader('WWW-Authenticate', `Keystone uri="http://${request.headers.host}"`);
-      return answer(response, 401, 'The token is not valid.');
+      return sendJson(response, 401, 'The token is not valid.');
     }
     // Report the token's expiry. A gateway that cannot determine it opens an extra fallback download, which fills the
     // socket buffers.
     if (path === '/v3/auth/tokens')
-      return answer(response, 200, { token: { expires_at: new Date(clock.wallMs() + TOKEN_LIFE_MS).toISOString() } });
+      return sendJson(response, 200, { token: { expires_at: new Date(clock.wallMs() + TOKEN_TTL_MS).toISOString() } });
     if (path === '/v2/schemas/image')
-      return answer(response, 200, { name: 'image', properties: {}, additionalProperties: { type: 'string' } });
+      return sendJson(response, 200, { name: 'image', properties: {}, additionalProperties: { type: 'string' } });
     const server = findServer(path, records, stateOf);
-    if (server) return answer(response, 200, { server });
+    if (server) return sendJson(response, 200, { server });
     if (path === '/v2/images') {
-      if (request.method === 'GET') return answerList(request, response, [...records.values()], deleted);
+      if (request.method === 'GET') return sendList(request, response, [...records.values()], deleted);
       const { id = randomUUID(), ...properties } = (await json(request)) as { id?: string };
-      return answer(response, 201, add(id, properties));
+      return sendJson(response, 201, add(id, properties));
     }
     const [, id = '', data = ''] = /^\/v2\/images\/([^/]+)(\/file)?$/.exec(path) ?? [];
     const record = records.get(id);
-    if (!record) return answer(response, 404, `No image found with ID ${id}`);
+    if (!record) return sendJson(response, 404, `No image found with ID ${id}`);
     switch (`${request.method} ${data}`) {
       case 'GET ':
-        return answer(response, 200, record);
+        return sendJson(response, 200, record);
       case 'PATCH ':
         for (const { path: name, value } of (await json(request)) as readonly { path: string; value: unknown }[])
           record[name.slice(1)] = value;
-        return answer(response, 200, record);
+        return sendJson(response, 200, record);
       case 'DELETE ':
         records.delete(id);
         deleted.add(id);
@@ -187,7 +187,7 @@ export function createEmbeddedGlance(
       case 'PUT /file':
         return await receive(request, response, record);
       default:
-        return answer(response, 405, 'The method is not allowed for this resource.');
+        return sendJson(response, 405, 'The method is not allowed for this resource.');
     }
   };
   glance.server.on('request', withWorkers(clock, workers, respond));
@@ -207,7 +207,7 @@ function findServer(
 }
 
 /** Lists images. `os_hidden` is the only filter that is implemented. */
-function answerList(
+function sendList(
   { url = '' }: IncomingMessage,
   response: ServerResponse,
   records: readonly ImageJson[],
@@ -216,15 +216,19 @@ function answerList(
   const query = new URLSearchParams(url.split('?')[1]);
   const marker = query.get('marker');
   if (marker !== null && !deleted.has(marker) && !records.some(({ id }) => id === marker))
-    return answer(response, 400, 'The marker does not refer to a known image.');
+    return sendJson(response, 400, 'The marker does not refer to a known image.');
   const listed = records.filter((record) => record['os_hidden'] === (query.get('os_hidden') === 'true'));
   const first = listed.findIndex(({ id }) => id === marker) + 1;
   const end = first + Number(query.get('limit') ?? Infinity);
   const images = listed.slice(first, end);
-  answer(response, 200, end < listed.length ? { images, next: `/v2/images?marker=${images.at(-1)?.id}` } : { images });
+  sendJson(
+    response,
+    200,
+    end < listed.length ? { images, next: `/v2/images?marker=${images.at(-1)?.id}` } : { images },
+  );
 }
 
-function answer(response: ServerResponse, status: number, body: object | string): void {
+function sendJson(response: ServerResponse, status: number, body: object | string): void {
   const text = JSON.stringify(typeof body === 'string' ? { message: body } : body);
   response.writeHead(status, { 'Content-Type': 'application/json', 'Content-Length': Buffer.byteLength(text) });
   response.end(text);

@@ -9,7 +9,7 @@ import type { Abortable } from '@quarry/runtime';
 import { createImageRequest, deleteRequest, shelveRequests, unshelveRequests } from './nova-requests.ts';
 import type { NovaRequest } from './nova-requests.ts';
 import { LoadTestError } from '../load-test-error.ts';
-import type { MadeImage } from '../toolkit/images.ts';
+import type { GeneratedImage } from '../toolkit/images.ts';
 
 /**
  * Sends Nova's image requests to Glance or a gateway without using curl. Rejects with STORM_PART_FAILED on an HTTP
@@ -24,7 +24,7 @@ export interface ImageClient {
   delete(id: string, options: Abortable): Promise<void>;
 }
 
-type ImageFile = Pick<MadeImage, 'name' | 'path'>;
+type ImageFile = Pick<GeneratedImage, 'name' | 'path'>;
 
 interface UploadOptions extends Abortable {
   /** Additional image metadata. */

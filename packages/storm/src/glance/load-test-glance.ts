@@ -40,10 +40,10 @@ const READY_WITHIN_MS = 60_000;
  * keeps its files under `glance/` in the site's directory and is stopped by the site's lifecycle.
  * @throws LoadTestError STORM_PART_FAILED with the process's last output
  */
-export async function startLoadTestGlance(stage: Site): Promise<LoadTestGlance> {
-  const { storm, images, network, lifecycle, signal } = stage;
+export async function startLoadTestGlance(context: Site): Promise<LoadTestGlance> {
+  const { storm, images, network, lifecycle, signal } = context;
   const { address, prefix } = network.origin;
-  const directory = join(stage.directory, 'glance');
+  const directory = join(context.directory, 'glance');
   const storeDirectory = join(directory, 'images');
   await mkdir(storeDirectory, { recursive: true });
   const shelvedLater = new Set(storm.shelves.map(({ image }) => image));
@@ -71,8 +71,8 @@ export async function startLoadTestGlance(stage: Site): Promise<LoadTestGlance> 
   const script = fileURLToPath(new URL('embedded-glance.ts', import.meta.url));
   const glance = startProcess('Glance', nodeCommand(script, planFile), { signal, prefix });
   lifecycle.onClose('Glance', () => glance.stop());
-  await within(READY_WITHIN_MS, 'Glance was not ready', stage, (late) =>
-    glance.findLine((line) => line === 'ready', late),
+  await within(READY_WITHIN_MS, 'Glance was not ready', context, (timeout) =>
+    glance.findLine((line) => line === 'ready', timeout),
   );
   let commands = 0;
   const run = (command: GlanceCommand, abortOptions: Abortable): Promise<string> => {

@@ -130,7 +130,7 @@ export function curlArguments(requests: readonly NovaRequest[], options: CurlOpt
  * @throws LoadTestError STORM_PART_FAILED
  */
 export async function shelveSnapshot(
-  curl: (words: readonly string[]) => Promise<string>,
+  curl: (args: readonly string[]) => Promise<string>,
   snapshot: {
     readonly name: string;
     readonly file: string;
@@ -166,12 +166,12 @@ const QUIET = ['--silent', '--show-error', '--fail-early'];
  * Runs curl on a host and returns its output.
  * @throws LoadTestError STORM_PART_FAILED on any HTTP error
  */
-export async function curl(place: Place, words: readonly string[], { signal }: Abortable): Promise<string> {
-  return (await runToEnd(['curl', ...QUIET, ...words], { prefix: place.prefix, signal })).stdout;
+export async function curl(place: Place, args: readonly string[], { signal }: Abortable): Promise<string> {
+  return (await runToEnd(['curl', ...QUIET, ...args], { prefix: place.prefix, signal })).stdout;
 }
 
 /** A pre-started curl process. It behaves like `curl()`, but can be called only once. */
-export type ReadyCurl = (words: readonly string[], abortOptions: Abortable) => Promise<string>;
+export type ReadyCurl = (args: readonly string[], abortOptions: Abortable) => Promise<string>;
 
 /**
  * Starts a curl process that waits for its arguments on standard input. Nova is already running when an unshelve
@@ -186,9 +186,9 @@ export function startCurl(place: Place, { signal }: Abortable): ReadyCurl {
     input: config.promise,
   });
   run.catch(() => {}); // the client may never be used
-  return async (words, abortOptions) => {
+  return async (args, abortOptions) => {
     abortOptions.signal.throwIfAborted();
-    config.resolve(curlConfig([...QUIET, ...words]));
+    config.resolve(curlConfig([...QUIET, ...args]));
     try {
       return (await unlessAborted(run, abortOptions)).stdout;
     } finally {
@@ -201,13 +201,13 @@ export function startCurl(place: Place, { signal }: Abortable): ReadyCurl {
 const FLAGS = new Set(['--fail', '--fail-early', '--next', '--show-error', '--silent']);
 
 /** Converts curl arguments to the config file format (see `--config` in curl(1)). */
-function curlConfig(words: readonly string[]): string {
+function curlConfig(args: readonly string[]): string {
   const lines: string[] = [];
-  for (let at = 0; at < words.length; at += 1) {
-    const word = words[at] ?? '';
-    if (FLAGS.has(word)) lines.push(word);
-    else if (!word.startsWith('--')) lines.push(`--url ${quoted(word)}`);
-    else lines.push(`${word} ${quoted(words[(at += 1)] ?? '')}`);
+  for (let at = 0; at < args.length; at += 1) {
+    const arg = args[at] ?? '';
+    if (FLAGS.has(arg)) lines.push(arg);
+    else if (!arg.startsWith('--')) lines.push(`--url ${quoted(arg)}`);
+    else lines.push(`${arg} ${quoted(args[(at += 1)] ?? '')}`);
   }
   return `${lines.join('\n')}\n`;
 }

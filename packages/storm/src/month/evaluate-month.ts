@@ -10,15 +10,15 @@ export interface Row {
 }
 
 const WEEK_DAYS = 7;
-const MIN_PREPARED_PART = 0.99;
-const MAX_STORE_PART = 0.02;
+const MIN_PREPARED_FRACTION = 0.99;
+const MAX_STORE_FRACTION = 0.02;
 const MAX_FORECAST_ERROR = 0.1;
 const MAX_CPU_GROWTH = 1.3;
 /**
  * Fill level at which a cache counts as full. Pins can use 80% of a cache, and at this level another snapshot no longer
  * fits under that limit.
  */
-export const FULL_PART = 0.7;
+export const FULL_FRACTION = 0.7;
 
 /** Evaluates every day but the first. The CPU time check is omitted for runs of two weeks or less. */
 export function evaluateMonth({ days: [, ...days], privateBytes }: MonthResult): readonly Row[] {
@@ -27,7 +27,7 @@ export function evaluateMonth({ days: [, ...days], privateBytes }: MonthResult):
   const right = unshelves.filter(({ isRight }) => isRight).length;
   const prepared = fresh.filter(({ isPrepared }) => isPrepared).length;
   const freshBytes = sumOf(fresh, ({ shelveBytes, unshelveBytes }) => shelveBytes + unshelveBytes);
-  const freshPart = freshBytes / sizeOf(fresh);
+  const freshFraction = freshBytes / sizeOf(fresh);
   const freshError = forecastErrorOf(fresh);
   const allError = forecastErrorOf(unshelves);
   const { atEnd, afterDeletingAll } = privateBytes;
@@ -42,15 +42,15 @@ export function evaluateMonth({ days: [, ...days], privateBytes }: MonthResult):
       what: 'prepared disks for snapshots from the last 24 hours',
       measured: `${percent(prepared / fresh.length)} (${prepared} of ${fresh.length})`,
       wanted: 'at least 99%',
-      isMet: prepared / fresh.length >= MIN_PREPARED_PART,
+      isMet: prepared / fresh.length >= MIN_PREPARED_FRACTION,
     },
     {
       what: 'store reads for those snapshots, relative to stock Nova',
-      measured: `${percent(freshPart)} (${formatBytes(freshBytes)} of ${formatBytes(sizeOf(fresh))})`,
+      measured: `${percent(freshFraction)} (${formatBytes(freshBytes)} of ${formatBytes(sizeOf(fresh))})`,
       wanted: 'at most 2%',
-      isMet: freshPart <= MAX_STORE_PART,
+      isMet: freshFraction <= MAX_STORE_FRACTION,
     },
-    judgeWorstDay(days),
+    checkWorstDay(days),
     {
       what: 'forecast error, relative to store reads by stock Nova',
       measured: `${percent(freshError)} (all unshelves: ${percent(allError)})`,
@@ -63,7 +63,7 @@ export function evaluateMonth({ days: [, ...days], privateBytes }: MonthResult):
       wanted: 'none',
       isMet: atEnd.leftBytes + afterDeletingAll.leftBytes === 0 && atEnd.livingBytes > 0,
     },
-    ...(days.length >= 2 * WEEK_DAYS ? [judgeCpuTime(days)] : []),
+    ...(days.length >= 2 * WEEK_DAYS ? [checkCpuTime(days)] : []),
   ];
 }
 
@@ -79,22 +79,22 @@ export function totalsOf({ days: [first, ...later] }: MonthResult): Readonly<Rec
 
 /** Whether every check passed and the first day's disks are correct as well. */
 export function isGoodMonth(result: MonthResult): boolean {
-  const areDisksRight = result.days.every(({ unshelves }) => unshelves.every(({ isRight }) => isRight));
-  return areDisksRight && evaluateMonth(result).every(({ isMet }) => isMet);
+  const areDisksCorrect = result.days.every(({ unshelves }) => unshelves.every(({ isRight }) => isRight));
+  return areDisksCorrect && evaluateMonth(result).every(({ isMet }) => isMet);
 }
 
-function judgeWorstDay(days: readonly DayResult[]): Row {
-  const partOf = ({ storeBytes, aloneBytes }: DayResult): number => storeBytes / Math.max(1, aloneBytes);
-  const worst = days.reduce((a, b) => (partOf(b) > partOf(a) ? b : a));
+function checkWorstDay(days: readonly DayResult[]): Row {
+  const fractionOf = ({ storeBytes, aloneBytes }: DayResult): number => storeBytes / Math.max(1, aloneBytes);
+  const worst = days.reduce((a, b) => (fractionOf(b) > fractionOf(a) ? b : a));
   return {
     what: 'total store reads on the worst day, relative to stock Nova',
-    measured: `${percent(partOf(worst))} (day ${worst.day})`,
+    measured: `${percent(fractionOf(worst))} (day ${worst.day})`,
     wanted: 'below 100%',
-    isMet: partOf(worst) < 1,
+    isMet: fractionOf(worst) < 1,
   };
 }
 
-function judgeCpuTime(days: readonly DayResult[]): Row {
+function checkCpuTime(days: readonly DayResult[]): Row {
   const meanOf = (week: readonly DayResult[]): number =>
     sumOf(week, ({ cpuSeconds }) => cpuSeconds) / sumOf(week, ({ unshelves }) => unshelves.length);
   const first = meanOf(days.slice(0, WEEK_DAYS));
@@ -121,6 +121,6 @@ function sizeOf(unshelves: readonly UnshelveResult[]): number {
   return sumOf(unshelves, ({ imageBytes }) => imageBytes);
 }
 
-export function percent(part: number): string {
-  return `${(100 * part).toFixed(1)}%`;
+export function percent(fraction: number): string {
+  return `${(100 * fraction).toFixed(1)}%`;
 }

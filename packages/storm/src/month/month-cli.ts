@@ -9,7 +9,7 @@ import { monthPage } from './month-page.ts';
 import type { DayResult } from './month-result.ts';
 import { dayText, monthText } from './month-text.ts';
 import { planMonth, type MonthOptions } from './plan-month.ts';
-import { playMonth } from './play-month.ts';
+import { runMonth } from './run-month.ts';
 
 interface MonthFlags extends MonthOptions {
   readonly json?: boolean | string;
@@ -26,7 +26,7 @@ Examples:
   npm run storm -- month --days 4 --hosts 4`;
 
 /** Runs `npm run storm -- month` with the given arguments and returns the exit code. */
-export async function monthCli(words: readonly string[], context: CommandContext): Promise<number> {
+export async function monthCli(args: readonly string[], context: CommandContext): Promise<number> {
   const { out, err } = context;
   const program = new Command('storm month')
     .description(
@@ -47,7 +47,7 @@ export async function monthCli(words: readonly string[], context: CommandContext
       writeErr: (written) => void err.write(written),
     });
   try {
-    return await run(program.parse(words, { from: 'user' }).opts<MonthFlags>(), context);
+    return await run(program.parse(args, { from: 'user' }).opts<MonthFlags>(), context);
   } catch (error) {
     return reportError('storm', error, context, ['STORM_PART_FAILED']);
   }
@@ -58,12 +58,12 @@ async function run(flags: MonthFlags, { out, err, signal }: CommandContext): Pro
   if (logs !== undefined) await mkdir(logs, { recursive: true }).catch(cannotWrite(logs));
   err.write('Creating the pre-existing snapshots and installing Quarry …\n');
   const onDay = (day: DayResult): void => void err.write(`${dayText(day)}\n`);
-  const result = await playMonth(planMonth({ seed, hosts, days }), { logs, onDay, signal });
-  const judged = { isGood: isGoodMonth(result), rows: evaluateMonth(result), ...totalsOf(result), ...result };
-  out.write(`${json === true ? JSON.stringify(judged) : monthText(result)}\n`);
+  const result = await runMonth(planMonth({ seed, hosts, days }), { logs, onDay, signal });
+  const evaluated = { isGood: isGoodMonth(result), rows: evaluateMonth(result), ...totalsOf(result), ...result };
+  out.write(`${json === true ? JSON.stringify(evaluated) : monthText(result)}\n`);
   if (typeof json === 'string')
-    await writeFile(json, `${JSON.stringify(judged, undefined, 2)}\n`).catch(cannotWrite(json));
+    await writeFile(json, `${JSON.stringify(evaluated, undefined, 2)}\n`).catch(cannotWrite(json));
   await writeFile(report, monthPage(result)).catch(cannotWrite(report));
   err.write(`Report written to ${resolve(report)}\n`);
-  return (judged.isGood ? exitCodes.ok : exitCodes.broken).code;
+  return (evaluated.isGood ? exitCodes.ok : exitCodes.broken).code;
 }

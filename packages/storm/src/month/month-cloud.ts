@@ -148,13 +148,13 @@ export class MonthCloud {
   }
 
   /** Whether a running instance's disk contains exactly its base image plus everything that the guest wrote. */
-  async isDiskRight(instance: Instance): Promise<boolean> {
+  async isDiskCorrect(instance: Instance): Promise<boolean> {
     const disk = found(this.#running, instance).diskOf(nameOf(instance));
     const expected = `${disk}.expected`;
     await writeFile(expected, diskContent(instance, found(this.#shelveCounts, instance)));
     const command = ['qemu-img', 'compare', '-f', 'qcow2', '-F', 'raw', disk, expected];
     // The non-zero exit codes mean that the disks differ or that one of them cannot be read.
-    const { stdout } = await runToEnd(command, { signal: this.#site.signal, fine: [0, 1, 2, 3, 4] });
+    const { stdout } = await runToEnd(command, { signal: this.#site.signal, okExitCodes: [0, 1, 2, 3, 4] });
     await rm(expected);
     return stdout.trim() === 'Images are identical.';
   }

@@ -15,7 +15,7 @@ import { daemonEnvironment, daemonFlags, startDaemon } from '../toolkit/start-da
 import type { RunningDaemon } from '../toolkit/start-daemon.ts';
 import { pollUntilSolved } from '../toolkit/timeouts.ts';
 import type { Calendar } from './calendar.ts';
-import type { Mishap, MonthPlan } from './plan-month.ts';
+import type { MachineFault, MonthPlan } from './plan-month.ts';
 
 export interface ClusterSite extends Abortable {
   /** Path of the `quarry` program. */
@@ -33,7 +33,7 @@ const CONNECTING = { everyMs: 200, limitMs: 120_000 };
 /** A compute host or a seeder. It keeps its name and ports across a reinstall. */
 export class Machine {
   readonly name: string;
-  readonly role: Mishap['role'];
+  readonly role: MachineFault['role'];
   /** Holds all of the machine's files. */
   readonly directory: string;
   readonly instancesPath: string;
@@ -43,7 +43,13 @@ export class Machine {
   #daemon: RunningDaemon | undefined;
   #writer: RunningProcess | undefined;
 
-  constructor(site: ClusterSite, role: Mishap['role'], number: number, cacheBytes: number, ports: readonly number[]) {
+  constructor(
+    site: ClusterSite,
+    role: MachineFault['role'],
+    number: number,
+    cacheBytes: number,
+    ports: readonly number[],
+  ) {
     const [control = 0, data = 0, gateway = 0] = ports;
     this.name = `${role === 'host' ? 'compute' : 'seeder'}-${number + 1}`;
     this.role = role;
@@ -68,8 +74,8 @@ export class Machine {
   }
 
   /** Runs a `quarry` command on this machine and resolves to its output. */
-  async run(...words: readonly string[]): Promise<string> {
-    const { stdout } = await runToEnd(this.#commandOf(...words, ...this.#ownFlags()), { signal: this.#site.signal });
+  async run(...args: readonly string[]): Promise<string> {
+    const { stdout } = await runToEnd(this.#commandOf(...args, ...this.#ownFlags()), { signal: this.#site.signal });
     return stdout;
   }
 
@@ -92,8 +98,8 @@ export class Machine {
   /** Starts the daemon and resolves once it is using a seeder's tracker. */
   async start(): Promise<void> {
     const { logs, lifecycle, signal } = this.#site;
-    const words = [
-      ...(this.role === 'host' ? this.#nodeWords() : this.#seederWords()),
+    const args = [
+      ...(this.role === 'host' ? this.#nodeArgs() : this.#seederArgs()),
       ...this.#ownFlags(),
       `--listen=/ip4/127.0.0.1/tcp/${this.#ports.control}`,
       `--bulk-listen=/ip4/127.0.0.1/tcp/${this.#ports.data}`,
@@ -101,7 +107,7 @@ export class Machine {
       '--min-free=0',
       '--json',
     ];
-    this.#daemon = await startDaemon(this.name, this.#commandOf(...words), {
+    this.#daemon = await startDaemon(this.name, this.#commandOf(...args), {
       logFile: join(logs, `${this.name}.log`),
       onStart: (daemon) => lifecycle.onClose(this.name, () => daemon.kill()),
     });
@@ -119,19 +125,19 @@ export class Machine {
 
   #startWriter(): void {
     const { glanceUrl, logs, lifecycle } = this.#site;
-    const words = [
+    const args = [
       `--listen=${this.#writerSocket()}`,
       `--unshelve-nova=${glanceUrl}/v2.1`,
       `--nova-set=instances_path=${this.instancesPath}`,
     ];
     const name = `the disk writer on ${this.name}`;
     const logFile = join(logs, `${this.name}-writer.log`);
-    const writer = startProcess(name, this.#commandOf('writer', ...words), { logFile });
+    const writer = startProcess(name, this.#commandOf('writer', ...args), { logFile });
     lifecycle.onClose(name, () => writer.kill());
     this.#writer = writer;
   }
 
-  #nodeWords(): readonly string[] {
+  #nodeArgs(): readonly string[] {
     const nova = [`--unshelve-instances=${this.instancesPath}`, `--unshelve-writer=${this.#writerSocket()}`];
     return ['node', `--gateway=127.0.0.1:${this.#ports.gateway}`, ...nova];
   }
@@ -140,7 +146,7 @@ export class Machine {
    * Mirrors deploy/seeder.toml, for a seeder without access to Glance's files. A token is used instead of a Keystone
    * account.
    */
-  #seederWords(): readonly string[] {
+  #seederArgs(): readonly string[] {
     const account = `--origin-token-file=${join(this.directory, 'token')}`;
     return ['seed', '--origin=glance', `--origin-url=${this.#site.glanceUrl}`, account, '--watch=1m'];
   }
@@ -153,10 +159,10 @@ export class Machine {
     return [`--config=${join(this.directory, 'quarry.toml')}`, `--data=${join(this.directory, 'data')}`];
   }
 
-  #commandOf(...words: readonly string[]): readonly string[] {
+  #commandOf(...args: readonly string[]): readonly string[] {
     const { flags, env } = this.#site.calendar.forMachine(this.name);
     const variables = Object.entries({ ...daemonEnvironment, ...env }).map((variable) => variable.join('='));
-    return ['env', ...variables, process.execPath, ...daemonFlags, ...flags, this.#site.script, ...words];
+    return ['env', ...variables, process.execPath, ...daemonFlags, ...flags, this.#site.script, ...args];
   }
 }
 
@@ -166,7 +172,7 @@ export interface MonthCluster {
   readonly machines: readonly Machine[];
   install(): Promise<void>;
   /** Injects the fault and resolves to the affected machine once it is running again. */
-  suffer(mishap: Mishap): Promise<Machine>;
+  injectFault(fault: MachineFault): Promise<Machine>;
 }
 
 /**
@@ -178,7 +184,7 @@ export async function createMonthCluster(site: ClusterSite, plan: MonthPlan): Pr
   const found = new Set<number>();
   while (found.size < PORTS_PER_MACHINE * (plan.hosts + plan.seeders)) found.add(await findFreePort());
   const ports = [...found];
-  const create = (role: Mishap['role'], number: number, cacheBytes: number): Machine =>
+  const create = (role: MachineFault['role'], number: number, cacheBytes: number): Machine =>
     new Machine(site, role, number, cacheBytes, ports.splice(0, PORTS_PER_MACHINE));
   const first = create('seeder', 0, plan.seederCacheBytes);
   const others = Array.from({ length: plan.seeders - 1 }, (_, at) => create('seeder', at + 1, plan.seederCacheBytes));
@@ -194,7 +200,7 @@ export async function createMonthCluster(site: ClusterSite, plan: MonthPlan): Pr
       await Promise.all(hosts.map((host) => host.install(first)));
       await first.run('hosts', 'approve', '--all', '--yes');
     },
-    async suffer({ kind, role, machine: number }) {
+    async injectFault({ kind, role, machine: number }) {
       const machine = (role === 'host' ? hosts : seeders)[number] as Machine;
       if (kind === 'reinstall') {
         await machine.erase();

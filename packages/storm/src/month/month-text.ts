@@ -1,5 +1,5 @@
 import { counted, formatBytes } from '@quarry/runtime';
-import { FULL_PART, isGoodMonth, evaluateMonth } from './evaluate-month.ts';
+import { FULL_FRACTION, isGoodMonth, evaluateMonth } from './evaluate-month.ts';
 import { sumOf, type DayResult, type MonthResult } from './month-result.ts';
 
 /** Formats the one-line summary of a completed day. */
@@ -29,7 +29,7 @@ export function monthNotes(result: MonthResult): readonly string[] {
   const { atEnd, afterDeletingAll } = result.privateBytes;
   const machines = Object.keys(days[0]?.cacheParts ?? {});
   const fullness = machines.map((name) => {
-    const full = days.filter(({ cacheParts }) => (cacheParts[name] ?? 0) >= FULL_PART);
+    const full = days.filter(({ cacheParts }) => (cacheParts[name] ?? 0) >= FULL_FRACTION);
     return full[0] ? `${name} ${full.length} (first on day ${full[0].day})` : `${name} NEVER`;
   });
   return [

@@ -23,7 +23,7 @@ export interface Placement {
   readonly host: number;
 }
 
-export interface Mishap {
+export interface MachineFault {
   /** `restart` stops the daemon with SIGTERM, and `crash` with SIGKILL. */
   readonly kind: 'restart' | 'crash' | 'reinstall';
   readonly role: 'host' | 'seeder';
@@ -39,7 +39,7 @@ export interface PlannedDay {
   readonly boots: readonly Placement[];
   /** Every running instance is shelved. */
   readonly shelves: readonly Placement[];
-  readonly mishaps: readonly Mishap[];
+  readonly faults: readonly MachineFault[];
   readonly unshelves: readonly Placement[];
   /** Running or shelved instances that their users delete. */
   readonly deletions: readonly Instance[];
@@ -60,38 +60,38 @@ export const FIRST_BASES: readonly number[] = [0, 1, 2];
 const SEEDERS = 2;
 const PROJECTS = 3;
 const SHELVES_PER_HOST = 11 / 6;
-const COPIES = 2;
+const REPLICAS = 2;
 const NIGHTS_OF_CAPACITY = 3;
 /** Fraction of `cache.maxBytes` that pins can use. */
-const PINNED_PART = 0.8;
+const PINNED_FRACTION = 0.8;
 /** Probabilities of what happens to a shelved instance. The remainder stay shelved indefinitely. */
-const FATES = { nextMorning: 0.7, later: 0.2, deleted: 0.04 };
+const OUTCOME_PROBABILITIES = { nextMorning: 0.7, later: 0.2, deleted: 0.04 };
 const MAX_LATER_DAYS = 10;
-const OLD_RETURNING_PART = 0.3;
+const OLD_RETURNING_FRACTION = 0.3;
 /** Fraction of unshelved instances that their users delete on the same day. */
-const DELETED_PART = 0.15;
+const DELETED_FRACTION = 0.15;
 const REPLACE_EVERY_DAYS = 10;
 
 /** Deterministic: the same options always produce the same plan. */
 export function planMonth(options: MonthOptions): MonthPlan {
   const { seed, hosts, days } = options;
-  const dice = createDice(createSeededRandom(seed));
+  const rng = createRng(createSeededRandom(seed));
   const shelvesPerNight = Math.round(hosts * SHELVES_PER_HOST);
-  const nightsBytes = (NIGHTS_OF_CAPACITY * shelvesPerNight * COPIES * CHANGED_BYTES) / hosts;
+  const nightsBytes = (NIGHTS_OF_CAPACITY * shelvesPerNight * REPLICAS * CHANGED_BYTES) / hosts;
   const basesBytes = (FIRST_BASES.length + Math.ceil((days - 1) / REPLACE_EVERY_DAYS)) * BASE_BYTES;
   let instances = 0;
-  const place = (instance: Instance): Placement => ({ instance, host: dice.below(hosts) });
-  const create = (base: number): Placement => place({ number: instances++, project: dice.below(PROJECTS), base });
-  const fates: { readonly instance: Instance; readonly day: number; readonly isDeleted: boolean }[] = [];
+  const place = (instance: Instance): Placement => ({ instance, host: rng.below(hosts) });
+  const create = (base: number): Placement => place({ number: instances++, project: rng.below(PROJECTS), base });
+  const outcomes: { readonly instance: Instance; readonly day: number; readonly isDeleted: boolean }[] = [];
 
   // Create enough recent snapshots to fill the caches on their own.
-  const recent = Math.ceil((hosts * (nightsBytes + basesBytes - BASE_BYTES)) / (COPIES * CHANGED_BYTES));
+  const recent = Math.ceil((hosts * (nightsBytes + basesBytes - BASE_BYTES)) / (REPLICAS * CHANGED_BYTES));
   const past = Array.from({ length: recent + shelvesPerNight }, (_, index) => ({
-    ...create(index % 10 === 0 ? 0 : 1 + dice.below(2)),
-    ageDays: index < recent ? 1 + dice.below(28) : 31 + dice.below(300),
+    ...create(index % 10 === 0 ? 0 : 1 + rng.below(2)),
+    ageDays: index < recent ? 1 + rng.below(28) : 31 + rng.below(300),
   }));
   for (const { instance } of past)
-    if (dice.next() < OLD_RETURNING_PART) fates.push({ instance, day: 1 + dice.below(30), isDeleted: false });
+    if (rng.next() < OLD_RETURNING_FRACTION) outcomes.push({ instance, day: 1 + rng.below(30), isDeleted: false });
 
   const schedule: PlannedDay[] = [];
   let bases = FIRST_BASES.slice(1);
@@ -106,17 +106,17 @@ export function planMonth(options: MonthOptions): MonthPlan {
     );
     const shelves = [...running, ...boots];
     for (const { instance } of shelves) {
-      const { afterDays, isDeleted } = drawFate(dice);
-      fates.push({ instance, day: day + afterDays, isDeleted });
+      const { afterDays, isDeleted } = pickOutcome(rng);
+      outcomes.push({ instance, day: day + afterDays, isDeleted });
     }
-    const due = fates.filter((fate) => fate.day === day);
+    const due = outcomes.filter((outcome) => outcome.day === day);
     const unshelves = due.filter(({ isDeleted }) => !isDeleted).map(({ instance }) => place(instance));
-    const staying = unshelves.filter(() => dice.next() >= DELETED_PART).slice(0, shelvesPerNight - 1);
+    const staying = unshelves.filter(() => rng.next() >= DELETED_FRACTION).slice(0, shelvesPerNight - 1);
     const deletions = [
       ...due.filter(({ isDeleted }) => isDeleted),
       ...unshelves.filter((each) => !staying.includes(each)),
     ].map(({ instance }) => instance);
-    schedule.push({ day, replacement, boots, shelves, mishaps: drawMishaps(day, hosts, dice), unshelves, deletions });
+    schedule.push({ day, replacement, boots, shelves, faults: pickFaults(day, hosts, rng), unshelves, deletions });
     running = staying;
   }
   return {
@@ -125,33 +125,33 @@ export function planMonth(options: MonthOptions): MonthPlan {
     projects: PROJECTS,
     past,
     schedule,
-    hostCacheBytes: Math.ceil((nightsBytes + basesBytes) / PINNED_PART),
+    hostCacheBytes: Math.ceil((nightsBytes + basesBytes) / PINNED_FRACTION),
     // Enough for the public images plus less than one night's worth of changed blocks.
     seederCacheBytes: (FIRST_BASES.length + 1) * BASE_BYTES + 4 * CHANGED_BYTES,
   };
 }
 
-interface Dice extends Pick<Random, 'next'> {
+interface Rng extends Pick<Random, 'next'> {
   /** Returns a random integer from 0 up to, but not including, `end`. */
   below(end: number): number;
 }
 
-function createDice(random: Random): Dice {
+function createRng(random: Random): Rng {
   return { next: () => random.next(), below: (end) => Math.floor(random.next() * end) };
 }
 
-function drawFate(dice: Dice): { readonly afterDays: number; readonly isDeleted: boolean } {
-  const { nextMorning, later, deleted } = FATES;
-  const drawn = dice.next();
+function pickOutcome(rng: Rng): { readonly afterDays: number; readonly isDeleted: boolean } {
+  const { nextMorning, later, deleted } = OUTCOME_PROBABILITIES;
+  const drawn = rng.next();
   if (drawn < nextMorning) return { afterDays: 0, isDeleted: false };
   if (drawn >= nextMorning + later + deleted) return { afterDays: Infinity, isDeleted: false };
-  return { afterDays: 1 + dice.below(MAX_LATER_DAYS), isDeleted: drawn >= nextMorning + later };
+  return { afterDays: 1 + rng.below(MAX_LATER_DAYS), isDeleted: drawn >= nextMorning + later };
 }
 
 /** Rotates through the fault types so that the first four nights cover all of them. */
-function drawMishaps(day: number, hosts: number, dice: Dice): readonly Mishap[] {
-  const kind = dice.next() < 0.5 ? 'restart' : 'crash';
-  const host = { role: 'host', machine: dice.below(hosts) } as const;
+function pickFaults(day: number, hosts: number, rng: Rng): readonly MachineFault[] {
+  const kind = rng.next() < 0.5 ? 'restart' : 'crash';
+  const host = { role: 'host', machine: rng.below(hosts) } as const;
   const seeder = { role: 'seeder', machine: Math.floor(day / 4) % SEEDERS } as const;
   if (day % 4 === 2) return [{ kind, ...seeder }];
   if (day % 4 === 3) return [{ kind: 'reinstall', ...host }];

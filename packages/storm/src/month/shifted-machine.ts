@@ -34,16 +34,16 @@ syncBuiltinESMExports();
 Date.now = () => real.wallMs() + (steps.at(-1)?.wallAheadMs ?? 0);
 performance.now = () => real.uptimeMs() + (steps.at(-1)?.uptimeAheadMs ?? 0);
 
-const timers = new Map<unknown, { readonly setAtMs: number; readonly dueMs: number; readonly ring: () => void }>();
+const timers = new Map<unknown, { readonly setAtMs: number; readonly dueMs: number; readonly fire: () => void }>();
 
 function setShiftedTimeout(callback: (...args: unknown[]) => void, ms = 0, ...args: unknown[]): NodeJS.Timeout {
   if (ms < MIN_SHIFTED_TIMER_MS) return real.setTimeout(callback, ms, ...args);
-  const ring = (): void => {
+  const fire = (): void => {
     clearTimeout(timer);
     callback(...args);
   };
-  const timer = real.setTimeout(ring, ms);
-  timers.set(timer, { setAtMs: real.uptimeMs(), dueMs: performance.now() + ms, ring });
+  const timer = real.setTimeout(fire, ms);
+  timers.set(timer, { setAtMs: real.uptimeMs(), dueMs: performance.now() + ms, fire });
   return timer;
 }
 
@@ -55,8 +55,8 @@ globalThis.clearTimeout = (timer) => {
 
 watch(dirname(file), { persistent: false }, () => {
   steps = readSteps();
-  for (const { setAtMs, dueMs, ring } of timers.values())
-    if (dueMs <= performance.now() && real.uptimeMs() - setAtMs >= MIN_TIMER_AGE_MS) ring();
+  for (const { setAtMs, dueMs, fire } of timers.values())
+    if (dueMs <= performance.now() && real.uptimeMs() - setAtMs >= MIN_TIMER_AGE_MS) fire();
 });
 
 /**

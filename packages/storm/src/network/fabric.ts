@@ -10,7 +10,7 @@ import {
   shapeFor,
   SPINE,
   SUBNET,
-  tbfWords,
+  tbfArgs,
   UNLIMITED,
 } from './network-plan.ts';
 import type { Machine, NetworkPlan } from './network-plan.ts';
@@ -55,7 +55,7 @@ export async function buildNetwork(plan: NetworkPlan, runBytes: number, options:
   await inFabric(plan, 'bridge', entries, options);
   const unlimited: Speeds = { isShaped: false, runBytes, factor: () => 1 };
   await inFabric(plan, 'tc', switchSpeeds(plan, unlimited), options);
-  await forEachFew(machines, (machine) => {
+  await forEachConcurrently(machines, (machine) => {
     const script = settingScript(machineSettings(runBytes), `tc ${ownSpeed(machine, unlimited)} && exec ip -batch -`);
     const input = batchText(machineLinks(machine, plan, runBytes));
     return runToEnd(['nsenter', netOption(machine.namespace), 'sh', '-c', script], { ...options, input });
@@ -95,7 +95,7 @@ export async function setOwnSpeeds(machines: readonly Machine[], speeds: Speeds,
   const shells = Array.from({ length: SHELLS }, (_, shell) =>
     machines.filter((_machine, index) => index % SHELLS === shell),
   );
-  await forEachFew(
+  await forEachConcurrently(
     shells.filter((shell) => shell.length > 0),
     (shell) => {
       const lines = shell.map((machine) => `nsenter ${netOption(machine.namespace)} tc ${ownSpeed(machine, speeds)}`);
@@ -128,7 +128,7 @@ function ownSpeed(machine: Machine, speeds: Speeds): string {
 }
 
 function tbf(bytesPerSecond: number, { isShaped, runBytes }: Speeds, shape = shapeFor): string {
-  return tbfWords(isShaped ? shape(bytesPerSecond, runBytes) : UNLIMITED);
+  return tbfArgs(isShaped ? shape(bytesPerSecond, runBytes) : UNLIMITED);
 }
 
 /**
@@ -230,13 +230,13 @@ const FABRIC_SETTINGS: Readonly<Record<string, string>> = {
 };
 
 /** Number of `tc`, `ip` and similar commands that two cores can usefully run concurrently. */
-const AT_ONCE = 4;
+const CONCURRENCY = 4;
 
 /**
  * Runs `work` for each item, four at a time. After a failure it starts no new items, waits for the running ones, and
  * rejects with that failure.
  */
-async function forEachFew<T>(items: readonly T[], work: (item: T) => Promise<unknown>): Promise<void> {
+async function forEachConcurrently<T>(items: readonly T[], work: (item: T) => Promise<unknown>): Promise<void> {
   const left = items.values();
   let failure: { readonly error: unknown } | undefined;
   const worker = async (): Promise<void> => {
@@ -245,6 +245,6 @@ async function forEachFew<T>(items: readonly T[], work: (item: T) => Promise<unk
       await work(item).catch((error: unknown) => (failure ??= { error }));
     }
   };
-  await Promise.all(Array.from({ length: AT_ONCE }, worker));
+  await Promise.all(Array.from({ length: CONCURRENCY }, worker));
   if (failure) throw failure.error;
 }

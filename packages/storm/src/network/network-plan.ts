@@ -170,6 +170,6 @@ export function ownShapeFor(rateBytesPerSecond: number, runBytes: number): LinkS
 }
 
 /** Formats the arguments for `tc qdisc replace dev NAME root`. */
-export function tbfWords(shape: LinkShape): string {
+export function tbfArgs(shape: LinkShape): string {
   return `handle 1: tbf rate ${shape.rateBytesPerSecond}bps burst ${shape.burstBytes}b limit ${shape.queueBytes}b`;
 }

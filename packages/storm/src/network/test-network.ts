@@ -21,7 +21,7 @@ import type { Machine, NetworkNeeds, NetworkPlan } from './network-plan.ts';
  * With more hosts than this, CPU contention makes the daemons slow to respond. With 200 hosts, requests to seeders
  * timed out, and downloads were abandoned and restarted before they made any progress.
  */
-export const MAX_PROMPT_HOSTS = 20;
+export const MAX_RESPONSIVE_HOSTS = 20;
 
 /**
  * The load test's network. Each host is a network namespace with a rate-limited link, and each rack (zone) has a switch
@@ -143,14 +143,14 @@ function operateNetwork(plan: NetworkPlan, runBytes: number): TestNetwork {
     setPartitioned: (indexes, isPartitioned, abortOptions) =>
       lock.run(async () => {
         for (const index of indexes) hostAt(index);
-        await recable(isPartitioned ? islands.cutOff(indexes) : islands.heal(indexes), abortOptions);
+        await recable(isPartitioned ? islands.partition(indexes) : islands.heal(indexes), abortOptions);
       }, abortOptions),
     /**
      * A qdisc counts every segment on the wire with its headers, even if TCP handed over many segments in one batch.
      */
     async originOutBytes({ signal }) {
-      const words = ['nsenter', netOption(plan.origin.namespace), 'tc', '-s', '-j', 'qdisc', 'show', 'dev', 'eth0'];
-      const [counted] = JSON.parse((await runToEnd(words, { signal })).stdout) as [{ bytes: number; packets: number }];
+      const args = ['nsenter', netOption(plan.origin.namespace), 'tc', '-s', '-j', 'qdisc', 'show', 'dev', 'eth0'];
+      const [counted] = JSON.parse((await runToEnd(args, { signal })).stdout) as [{ bytes: number; packets: number }];
       return Math.max(0, counted.bytes - counted.packets * FRAME_HEADER_BYTES);
     },
   };
@@ -167,7 +167,7 @@ function toPlace({ name, address, namespace }: Machine): Place {
  * that they could fetch from each other.
  */
 function withPriority({ hosts }: NetworkPlan, place: Place, niceness: number): Place {
-  return hosts.length > MAX_PROMPT_HOSTS ? { ...place, prefix: [...place.prefix, 'nice', `-n${niceness}`] } : place;
+  return hosts.length > MAX_RESPONSIVE_HOSTS ? { ...place, prefix: [...place.prefix, 'nice', `-n${niceness}`] } : place;
 }
 
 /** Commands that reconfigure the switches. `links` must be applied first. */
@@ -185,7 +185,7 @@ interface Islands {
   /**
    * Adds a partition and keeps the existing ones. A host in two partitions can reach only hosts that are also in both.
    */
-  cutOff(hosts: readonly number[]): Recabling;
+  partition(hosts: readonly number[]): Recabling;
   /** Heals the partition that consists of exactly these hosts. */
   heal(hosts: readonly number[]): Recabling;
   healAll(): Recabling;
@@ -193,7 +193,7 @@ interface Islands {
 
 function createIslands(plan: NetworkPlan): Islands {
   /** Keyed by the sorted, comma-separated host indexes. */
-  const cuts = new Map<string, ReadonlySet<number>>();
+  const partitions = new Map<string, ReadonlySet<number>>();
   /** Each partitioned host's island. Hosts attached to their rack switch have no entry. */
   const islandOf = new Map<number, string>();
   const switches = new Map<string, string>();
@@ -201,7 +201,7 @@ function createIslands(plan: NetworkPlan): Islands {
     const links: string[] = [];
     const forwarding: string[] = [];
     for (const [host, machine] of plan.hosts.entries()) {
-      const island = [...cuts].flatMap(([key, hosts]) => (hosts.has(host) ? [key] : [])).join('/');
+      const island = [...partitions].flatMap(([key, hosts]) => (hosts.has(host) ? [key] : [])).join('/');
       if (island === (islandOf.get(host) ?? '')) continue;
       if (island === '') {
         islandOf.delete(host);
@@ -229,16 +229,16 @@ function createIslands(plan: NetworkPlan): Islands {
   };
   const keyOf = (hosts: readonly number[]): string => [...new Set(hosts)].sort((a, b) => a - b).join();
   return {
-    cutOff(hosts) {
-      cuts.set(keyOf(hosts), new Set(hosts));
+    partition(hosts) {
+      partitions.set(keyOf(hosts), new Set(hosts));
       return recable();
     },
     heal(hosts) {
-      cuts.delete(keyOf(hosts));
+      partitions.delete(keyOf(hosts));
       return recable();
     },
     healAll() {
-      cuts.clear();
+      partitions.clear();
       return recable();
     },
   };

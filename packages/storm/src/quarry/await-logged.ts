@@ -1,6 +1,6 @@
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import type { Stage } from '../contestant.ts';
+import type { RunContext } from '../download-method.ts';
 import { LoadTestError } from '../load-test-error.ts';
 import { pollUntilSolved } from '../toolkit/timeouts.ts';
 import type { ClusterDaemon } from './start-cluster.ts';
@@ -13,13 +13,13 @@ const LOGGED_WITHIN_MS = 600_000;
  * @throws LoadTestError STORM_PART_FAILED after ten minutes, or if the daemon logs `refusal`
  */
 export async function awaitLogged(
-  stage: Pick<Stage, 'clock' | 'signal'>,
+  context: Pick<RunContext, 'clock' | 'signal'>,
   { name, directory }: ClusterDaemon,
   { message, refusal, ids }: { readonly message: string; readonly refusal?: string; readonly ids: readonly string[] },
 ): Promise<void> {
   if (ids.length === 0) return;
-  await pollUntilSolved(stage, { everyMs: POLL_MS, limitMs: LOGGED_WITHIN_MS }, async () => {
-    const log = await readFile(join(directory, 'daemon.log'), { encoding: 'utf8', signal: stage.signal });
+  await pollUntilSolved(context, { everyMs: POLL_MS, limitMs: LOGGED_WITHIN_MS }, async () => {
+    const log = await readFile(join(directory, 'daemon.log'), { encoding: 'utf8', signal: context.signal });
     const lines = log.split('\n');
     const refused = refusal !== undefined && lines.find((line) => line.includes(refusal));
     if (refused) throw new LoadTestError('STORM_PART_FAILED', `${name}: ${refused}`);

@@ -1,4 +1,4 @@
-import type { WatchedProcess } from '../contestant.ts';
+import type { WatchedProcess } from '../download-method.ts';
 import { memoryOf, usageOfTree } from '../toolkit/process-usage.ts';
 
 /**

@@ -1,5 +1,5 @@
 import type { Abortable } from '@quarry/runtime';
-import type { Stage } from '../contestant.ts';
+import type { RunContext } from '../download-method.ts';
 import { placeOf } from '../network/test-network.ts';
 import { LoadTestError } from '../load-test-error.ts';
 import { peakRssMiBOf } from '../toolkit/process-usage.ts';
@@ -14,7 +14,7 @@ const SAMPLE_MS = 100;
  * @throws LoadTestError STORM_PART_FAILED
  */
 export async function runFetch(
-  { network, clock }: Pick<Stage, 'network' | 'clock'>,
+  { network, clock }: Pick<RunContext, 'network' | 'clock'>,
   { nodes, bundle }: Pick<LoadTestCluster, 'nodes' | 'bundle'>,
   { host, id, file }: { readonly host: number; readonly id: string; readonly file: string },
   { signal }: Abortable,

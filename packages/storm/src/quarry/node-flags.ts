@@ -1,6 +1,6 @@
 import type { Storm } from '@quarry/scenario';
-import { MAX_PROMPT_HOSTS } from '../network/test-network.ts';
-import { glanceSeederWords } from './glance-seeder.ts';
+import { MAX_RESPONSIVE_HOSTS } from '../network/test-network.ts';
+import { glanceSeederArgs } from './glance-seeder.ts';
 
 /** The gateway's address on every host, as set in Nova's `[glance] endpoint_override`. */
 const gatewayAddress = '127.0.0.1:9292';
@@ -43,11 +43,11 @@ const PORTS_PER_SEEDER = 10;
  * Returns undefined if the defaults suffice.
  */
 export function stallSecondsFor({ hosts }: Storm): number | undefined {
-  return hosts.length > MAX_PROMPT_HOSTS ? 4 * hosts.length : undefined;
+  return hosts.length > MAX_RESPONSIVE_HOSTS ? 4 * hosts.length : undefined;
 }
 
 /** Returns the command-line arguments of a host's node daemon. */
-export function nodeWords(
+export function nodeArgs(
   cluster: ClusterPlan,
   { host, ...plan }: DaemonPlan & { readonly host: number },
 ): readonly string[] {
@@ -56,7 +56,7 @@ export function nodeWords(
   const { zone, upBytesPerSecond, downBytesPerSecond } = storm.hosts[host] ?? missing(host);
   return [
     ['node'],
-    commonWords(cluster, plan, PORT),
+    commonArgs(cluster, plan, PORT),
     ['--gateway', gatewayAddress, '--glance', glanceUrl],
     cluster.hasOrigin
       ? ['--origin', 'glance', '--origin-url', glanceUrl, '--origin-token-file', cluster.tokenFile]
@@ -68,22 +68,22 @@ export function nodeWords(
 }
 
 /** Returns the command-line arguments of a seeder. `images` lists the IDs of the images to read from Glance. */
-export function seederWords(
+export function seederArgs(
   cluster: ClusterPlan,
   { index, images, ...plan }: DaemonPlan & { readonly index: number; readonly images: readonly string[] },
 ): readonly string[] {
   const { storm, policyFile } = cluster;
   return [
     ['seed', ...images],
-    commonWords(cluster, plan, PORT + index * PORTS_PER_SEEDER),
-    glanceSeederWords(cluster.glanceUrl, cluster.tokenFile),
+    commonArgs(cluster, plan, PORT + index * PORTS_PER_SEEDER),
+    glanceSeederArgs(cluster.glanceUrl, cluster.tokenFile),
     policyFile === undefined ? [] : ['--watch-policy', policyFile],
     ['--link-rate', rateText(storm.origin.bytesPerSecond), '--drain', DRAIN],
     storm.zones.length > 1 ? ['--zone', 'store'] : [],
   ].flat();
 }
 
-function commonWords(
+function commonArgs(
   { storm, keyFile }: ClusterPlan,
   { directory, address, bootstrap }: DaemonPlan,
   port: number,

@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { showStatus } from '@quarry/daemon';
 import type { DaemonStatus } from '@quarry/daemon';
 import { createSemaphore, type Abortable } from '@quarry/runtime';
-import type { Stage, WatchedProcess } from '../contestant.ts';
+import type { RunContext, WatchedProcess } from '../download-method.ts';
 import { placeOf } from '../network/test-network.ts';
 import type { Place } from '../network/test-network.ts';
 import { LoadTestError } from '../load-test-error.ts';
@@ -12,7 +12,7 @@ import type { RunningProcess } from '../toolkit/processes.ts';
 import { daemonEnvironment, daemonFlags, makeDaemonBundle, startDaemon } from '../toolkit/start-daemon.ts';
 import type { RunningDaemon } from '../toolkit/start-daemon.ts';
 import { pollUntilSolved } from '../toolkit/timeouts.ts';
-import { nodeWords, seederWords } from './node-flags.ts';
+import { nodeArgs, seederArgs } from './node-flags.ts';
 import type { ClusterPlan } from './node-flags.ts';
 
 export interface ClusterDaemon extends RunningDaemon {
@@ -45,28 +45,31 @@ export interface ClusterOptions {
 }
 
 /** Starting a daemon takes half a second of CPU time. */
-const STARTING_AT_ONCE = 4;
+const CONCURRENT_STARTS = 4;
 /** Number of hosts that act as bootstrap peers if there are no seeders. */
-const MEETING_POINTS = 2;
+const BOOTSTRAP_HOSTS = 2;
 
 /**
  * Starts the seeders, and a node on every host. Resolves once the daemons have discovered each other and the seeders
  * have read their images. The context's lifecycle stops them.
  * @throws LoadTestError STORM_PART_FAILED
  */
-export async function startCluster(stage: Stage, options: ClusterOptions): Promise<LoadTestCluster> {
-  const { storm, network, glance, directory, signal, note } = stage;
-  const lies = new Map(
-    storm.faults.flatMap((fault) => (fault.kind === 'lie' ? [[fault.host, fault.lie] as const] : [])),
+export async function startCluster(context: RunContext, options: ClusterOptions): Promise<LoadTestCluster> {
+  const { storm, network, glance, directory, signal, note } = context;
+  const misbehaviors = new Map(
+    storm.faults.flatMap((fault) => (fault.kind === 'malicious' ? [[fault.host, fault.behavior] as const] : [])),
   );
   const bundle = options.bundle ?? (await makeDaemonBundle(join(directory, 'bundle'), { signal }));
-  const liar = lies.size === 0 ? bundle : await makeDaemonBundle(join(directory, 'liar'), { isLiar: true, signal });
+  const maliciousBundle =
+    misbehaviors.size === 0
+      ? bundle
+      : await makeDaemonBundle(join(directory, 'malicious'), { isMalicious: true, signal });
   const plan: ClusterPlan = {
     storm,
     glanceUrl: glance.url,
     keyFile: join(directory, 'cluster.key'),
     tokenFile: join(directory, 'token'),
-    policyFile: await writePolicy(stage),
+    policyFile: await writePolicy(context),
     hasOrigin: options.hasOrigin,
   };
   await writeFile(plan.tokenFile, glance.token, { mode: 0o600 });
@@ -75,23 +78,27 @@ export async function startCluster(stage: Stage, options: ClusterOptions): Promi
   const nodes: (ClusterDaemon | undefined)[] = storm.hosts.map(() => undefined);
   const seeders: ClusterDaemon[] = [];
   const running = new Map<RunningProcess, WatchedProcess>();
-  stage.lifecycle.onClose('the daemons', async () => {
+  context.lifecycle.onClose('the daemons', async () => {
     await Promise.all([...running.keys()].map((daemon) => daemon.kill()));
   });
   const start = async (
     { name, place, host }: { readonly name: string; readonly place: Place; readonly host: number | undefined },
-    wordsIn: (place: { readonly directory: string; readonly address: string }) => readonly string[],
+    argsFor: (place: { readonly directory: string; readonly address: string }) => readonly string[],
     { signal }: Abortable,
-    lie?: string,
+    misbehavior?: string,
   ): Promise<ClusterDaemon> => {
     const own = join(directory, name);
     await mkdir(own, { recursive: true, mode: 0o700 });
-    const script = lie === undefined ? bundle : liar;
-    const words = wordsIn({ directory: own, address: place.address });
-    const daemon = await startDaemon(name, [process.execPath, ...daemonFlags, script, ...words], {
+    const script = misbehavior === undefined ? bundle : maliciousBundle;
+    const args = argsFor({ directory: own, address: place.address });
+    const daemon = await startDaemon(name, [process.execPath, ...daemonFlags, script, ...args], {
       signal,
       prefix: [...place.prefix, ...withHostName(host === undefined ? name : place.name)],
-      env: { PATH: process.env.PATH, ...daemonEnvironment, ...(lie === undefined ? {} : { QUARRY_LIE: lie }) },
+      env: {
+        PATH: process.env.PATH,
+        ...daemonEnvironment,
+        ...(misbehavior === undefined ? {} : { QUARRY_MISBEHAVIOR: misbehavior }),
+      },
       logFile: join(own, 'daemon.log'),
       onStart(started) {
         running.set(started, { pid: started.pid, host });
@@ -104,7 +111,7 @@ export async function startCluster(stage: Stage, options: ClusterOptions): Promi
   const bootstrap = (): readonly string[] => {
     // Every node stays connected to its bootstrap peers, so use nodes as bootstrap peers only if there is no seeder.
     const isSeederEnough = seeders.length > 0 && !isComplete;
-    const hosts = isSeederEnough ? [] : nodes.filter((node) => node !== undefined).slice(0, MEETING_POINTS);
+    const hosts = isSeederEnough ? [] : nodes.filter((node) => node !== undefined).slice(0, BOOTSTRAP_HOSTS);
     return [...seeders, ...hosts].map(({ address }) => address);
   };
   const startNode: LoadTestCluster['startNode'] = async (host, abortOptions) => {
@@ -112,9 +119,9 @@ export async function startCluster(stage: Stage, options: ClusterOptions): Promi
     const known = { bootstrap: bootstrap() };
     const node = await start(
       { name: `n${host}`, place, host },
-      (at) => [...nodeWords(plan, { host, ...at, ...known }), ...(stage.nodeFlags?.(host, bundle) ?? [])],
+      (at) => [...nodeArgs(plan, { host, ...at, ...known }), ...(context.nodeFlags?.(host, bundle) ?? [])],
       abortOptions,
-      lies.get(host),
+      misbehaviors.get(host),
     );
     nodes[host] = node;
     return node;
@@ -126,26 +133,26 @@ export async function startCluster(stage: Stage, options: ClusterOptions): Promi
   for (let index = 0; index < options.seeders; index += 1) {
     const seeder = await start(
       { name: `s${index}`, place: network.origin, host: undefined },
-      (at) => [...seederWords(plan, { index, images: options.seeded, bootstrap: bootstrap(), ...at }), ...cacheSize],
-      stage,
+      (at) => [...seederArgs(plan, { index, images: options.seeded, bootstrap: bootstrap(), ...at }), ...cacheSize],
+      context,
     );
     seeders.push(seeder);
   }
-  const seeding = Promise.all(seeders.map((seeder) => hasSeeded(seeder, stage)));
+  const seeding = Promise.all(seeders.map((seeder) => hasSeeded(seeder, context)));
   seeding.catch(() => {}); // awaited below
   const hosts = [...nodes.keys()];
-  for (const host of hosts.splice(0, seeders.length > 0 ? 0 : MEETING_POINTS)) await startNode(host, stage);
-  const slots = createSemaphore(STARTING_AT_ONCE);
+  for (const host of hosts.splice(0, seeders.length > 0 ? 0 : BOOTSTRAP_HOSTS)) await startNode(host, context);
+  const slots = createSemaphore(CONCURRENT_STARTS);
   await Promise.all(
     hosts.map(async (host) => {
-      await slots.run(() => startNode(host, stage), stage);
+      await slots.run(() => startNode(host, context), context);
       const started = nodes.filter((node) => node !== undefined).length;
-      (started === nodes.length ? note : stage.progress)(`${started} of ${nodes.length} nodes have started`);
+      (started === nodes.length ? note : context.progress)(`${started} of ${nodes.length} nodes have started`);
     }),
   );
   await seeding;
   isComplete = true;
-  await awaitCluster(stage, [...seeders, ...nodes.filter((node) => node !== undefined)]);
+  await awaitCluster(context, [...seeders, ...nodes.filter((node) => node !== undefined)]);
   return { nodes, seeders, bundle, startNode, processes: () => [...running.values()] };
 }
 
@@ -153,7 +160,7 @@ export async function startCluster(stage: Stage, options: ClusterOptions): Promi
  * Writes a policy that stops the seeders from reading images in advance, for scenarios in which images must still be
  * unread when the storm starts. Resolves to the policy file's path, or to undefined if the scenario has no such image.
  */
-async function writePolicy({ storm, directory }: Pick<Stage, 'storm' | 'directory'>): Promise<string | undefined> {
+async function writePolicy({ storm, directory }: Pick<RunContext, 'storm' | 'directory'>): Promise<string | undefined> {
   if (!storm.images.some(({ isUnread }) => isUnread)) return undefined;
   const file = join(directory, 'policy.toml');
   await writeFile(file, '[[rule]]\nname = "all"\naction = "on-request"\n');
@@ -177,7 +184,7 @@ async function hasSeeded(seeder: ClusterDaemon, options: Abortable): Promise<voi
     );
 }
 
-const POLLS_AT_ONCE = 4;
+const CONCURRENT_POLLS = 4;
 /** A new tracker waits this long for hosts to connect before it directs any of them to the origin. */
 const SETTLED_AFTER_MS = 3000;
 
@@ -190,10 +197,10 @@ export function hasJoined({ members, uptimeMs }: Pick<DaemonStatus, 'members' | 
  * Resolves once all daemons have joined the cluster.
  * @throws LoadTestError STORM_PART_FAILED
  */
-async function awaitCluster(stage: Stage, daemons: readonly RunningDaemon[]): Promise<void> {
-  const { signal, note } = stage;
+async function awaitCluster(context: RunContext, daemons: readonly RunningDaemon[]): Promise<void> {
+  const { signal, note } = context;
   const joined = new Set<RunningDaemon>();
-  const slots = createSemaphore(POLLS_AT_ONCE);
+  const slots = createSemaphore(CONCURRENT_POLLS);
   const poll = async (daemon: RunningDaemon): Promise<string | undefined> => {
     const status = await slots.run(() => daemon.client.call(showStatus, {}, { signal }));
     if (hasJoined(status, daemons.length)) return void joined.add(daemon);
@@ -201,9 +208,11 @@ async function awaitCluster(stage: Stage, daemons: readonly RunningDaemon[]): Pr
   };
   // Polling hundreds of daemons every second would leave them no CPU time to talk to each other.
   const times = { everyMs: Math.max(1000, 50 * daemons.length), limitMs: 180_000 + 3000 * daemons.length };
-  await pollUntilSolved(stage, times, async () => {
-    const late = (await Promise.all(daemons.filter((daemon) => !joined.has(daemon)).map(poll))).filter(Boolean);
-    return late[0] && `${late.length} of ${daemons.length} daemons did not join the cluster in time; ${late[0]}`;
+  await pollUntilSolved(context, times, async () => {
+    const pending = (await Promise.all(daemons.filter((daemon) => !joined.has(daemon)).map(poll))).filter(Boolean);
+    return (
+      pending[0] && `${pending.length} of ${daemons.length} daemons did not join the cluster in time; ${pending[0]}`
+    );
   });
   note(`all ${daemons.length} daemons have joined the cluster`);
 }

@@ -2,12 +2,12 @@ import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { evictPacks, showStatus } from '@quarry/daemon';
 import type { Storm } from '@quarry/scenario';
-import type { Stage } from '../contestant.ts';
+import type { RunContext } from '../download-method.ts';
 import { curl, curlArguments, deleteRequest, unshelveRequests, type NovaRequest } from '../glance/nova-requests.ts';
-import { MAX_PROMPT_HOSTS, type Place } from '../network/test-network.ts';
+import { MAX_RESPONSIVE_HOSTS, type Place } from '../network/test-network.ts';
 import { chunksOf, writeRuns } from '../source-images.ts';
 import { pollUntilSolved } from '../toolkit/timeouts.ts';
-import type { Via } from './account-of.ts';
+import type { Via } from './collect-stats.ts';
 import { runFetch } from './fetch-command.ts';
 import { gatewayUrl } from './node-flags.ts';
 import type { LoadTestCluster } from './start-cluster.ts';
@@ -16,7 +16,7 @@ import type { LoadTestCluster } from './start-cluster.ts';
  * Number of warm-up images. With many hosts the warm-up is skipped, because each image would take ten minutes and the
  * result mostly depends on this machine anyway.
  */
-const imagesFor = ({ hosts }: Storm): number => (hosts.length > MAX_PROMPT_HOSTS ? 0 : 2);
+const imagesFor = ({ hosts }: Storm): number => (hosts.length > MAX_RESPONSIVE_HOSTS ? 0 : 2);
 const MAX_CHUNKS = 128;
 /** Far above the pack numbers that scenarios use. */
 const FIRST_PACK = 1 << 30;
@@ -35,9 +35,9 @@ function chunksFor({ images }: Storm): number {
  * Uploads the images for `warmUp` and resolves to their IDs.
  * @throws LoadTestError STORM_PART_FAILED
  */
-export async function uploadWarmUpImages(stage: Stage): Promise<readonly string[]> {
+export async function uploadWarmUpImages(context: RunContext): Promise<readonly string[]> {
   const ids: string[] = [];
-  while (ids.length < imagesFor(stage.storm)) ids.push(await uploadSmallImage(stage, ids.length));
+  while (ids.length < imagesFor(context.storm)) ids.push(await uploadSmallImage(context, ids.length));
   return ids;
 }
 
@@ -45,8 +45,8 @@ export async function uploadWarmUpImages(stage: Stage): Promise<readonly string[
  * Uploads the nth small public image to Glance and returns its ID.
  * @throws LoadTestError STORM_PART_FAILED
  */
-async function uploadSmallImage(stage: Stage, image: number): Promise<string> {
-  const { storm, network, glance, directory, signal } = stage;
+async function uploadSmallImage(context: RunContext, image: number): Promise<string> {
+  const { storm, network, glance, directory, signal } = context;
   const file = join(directory, `warm-up-${image}.img`);
   const run = { pack: FIRST_PACK + image, firstChunk: 0, chunkCount: chunksFor(storm) };
   await writeRuns(file, [run], { seed: 0, signal });
@@ -69,16 +69,21 @@ async function uploadSmallImage(stage: Stage, image: number): Promise<string> {
  * Resolves once no host holds any chunks of these images.
  * @throws LoadTestError STORM_PART_FAILED
  */
-export async function warmUp(stage: Stage, cluster: LoadTestCluster, ids: readonly string[], via: Via): Promise<void> {
-  const { network, glance, clock, signal } = stage;
+export async function warmUp(
+  context: RunContext,
+  cluster: LoadTestCluster,
+  ids: readonly string[],
+  via: Via,
+): Promise<void> {
+  const { network, glance, clock, signal } = context;
   const options = { url: gatewayUrl, token: glance.token, file: '/dev/null' };
   await network.shape({ signal });
   for (const id of ids) {
-    const words = curlArguments(unshelveRequests(id), options);
+    const args = curlArguments(unshelveRequests(id), options);
     const download = async (place: Place, host: number): Promise<void> => {
-      if (via === 'gateway') return void (await curl(place, words, { signal }));
-      const file = join(stage.directory, `warm-up-of-${host}.img`);
-      await runFetch(stage, cluster, { host, id, file }, { signal });
+      if (via === 'gateway') return void (await curl(place, args, { signal }));
+      const file = join(context.directory, `warm-up-of-${host}.img`);
+      await runFetch(context, cluster, { host, id, file }, { signal });
       await rm(file);
     };
     await Promise.all(network.hosts.map(download));
@@ -89,7 +94,7 @@ export async function warmUp(stage: Stage, cluster: LoadTestCluster, ids: readon
   for (const id of ids) await curl(first, curlArguments([deleteRequest(id)], options), { signal });
   // A node that was still writing when the image was deleted may have retained some chunks.
   const holders = new Set(cluster.nodes.filter((node) => node !== undefined));
-  await pollUntilSolved(stage, { everyMs: POLL_MS, limitMs: emptyWithinMs(holders.size) }, async () => {
+  await pollUntilSolved(context, { everyMs: POLL_MS, limitMs: emptyWithinMs(holders.size) }, async () => {
     for (const node of holders) {
       if ((await node.client.call(showStatus, {}, { signal })).cache.presentBytes === 0) holders.delete(node);
       else await node.client.call(evictPacks, { maxBytes: 0 }, { signal });

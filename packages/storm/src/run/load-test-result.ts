@@ -1,6 +1,6 @@
 import type { ShelvedBytes } from '@quarry/scenario';
 import type { Bottleneck } from '@quarry/summaries';
-import type { HostSources } from '../contestant.ts';
+import type { HostSources } from '../download-method.ts';
 
 /** The results of `npm run storm`, as printed by `--json`. The output may contain additional fields. */
 export interface LoadTestResult {
@@ -23,7 +23,7 @@ export interface LoadTestResult {
   readonly boundBy: string;
   /** The simulator's results for the same scenario. */
   readonly simulated: LoadTestStats;
-  readonly contestants: readonly (ContestantResult | SkippedContestant)[];
+  readonly contestants: readonly (MethodResult | SkippedMethod)[];
 }
 
 export interface LoadTestStats {
@@ -35,12 +35,12 @@ export interface LoadTestStats {
   readonly originBytes: number;
 }
 
-export interface SkippedContestant {
+export interface SkippedMethod {
   readonly name: string;
   readonly whyNot: string;
 }
 
-export interface ContestantResult extends LoadTestStats {
+export interface MethodResult extends LoadTestStats {
   readonly name: string;
   /** One-line description of the programs and settings used. */
   readonly about: string;

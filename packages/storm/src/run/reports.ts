@@ -1,6 +1,6 @@
 import { formatBytes } from '@quarry/runtime';
 import { describeShelved } from '@quarry/scenario';
-import type { ContestantResult, LoadTestResult } from './load-test-result.ts';
+import type { MethodResult, LoadTestResult } from './load-test-result.ts';
 
 /** Below this percentage of idle CPU time, the bottleneck may have been the CPUs rather than the network. */
 export const IDLE_LIMIT_PERCENT = 15;
@@ -23,19 +23,19 @@ function factLines(result: LoadTestResult): readonly string[] {
 
 /** Returns the header row, the simulator's row, and one row per download method that ran. */
 function tableRows(result: LoadTestResult): readonly (readonly string[])[] {
-  const ran = result.contestants.filter((contestant) => 'finished' in contestant);
+  const ran = result.contestants.filter((method) => 'finished' in method);
   return [headings, simulatedRow(result), ...ran.map(row)];
 }
 
 /** Returns the notes below the table. Each line starts with the name of a download method. */
 function remarkLines(result: LoadTestResult): readonly string[] {
   const { contestants } = result;
-  const ran = contestants.filter((contestant) => 'finished' in contestant);
-  const skipped = contestants.filter((contestant) => 'whyNot' in contestant);
+  const ran = contestants.filter((method) => 'finished' in method);
+  const skipped = contestants.filter((method) => 'whyNot' in method);
   return [
     "(simulated): Quarry in the simulator, which does not model compression, CPU time or Nova's work",
-    ...ran.flatMap((contestant) =>
-      [...summary(contestant, result), ...remarks(contestant)].map((text) => `${contestant.name}: ${text}`),
+    ...ran.flatMap((method) =>
+      [...summary(method, result), ...remarks(method)].map((text) => `${method.name}: ${text}`),
     ),
     ...skipped.map(({ name, whyNot }) => `${name} did not run: ${whyNot}`),
   ];
@@ -56,21 +56,21 @@ const headings = [
   'idle',
 ];
 
-function row(contestant: ContestantResult): string[] {
-  const { finished, expectedToFinish } = contestant;
+function row(method: MethodResult): string[] {
+  const { finished, expectedToFinish } = method;
   return [
-    contestant.name,
+    method.name,
     finished === expectedToFinish ? String(finished) : `${finished} of ${expectedToFinish}`,
-    seconds(contestant.makespanSeconds),
-    ratioText(contestant.ratio),
-    seconds(contestant.p50Seconds),
-    seconds(contestant.p99Seconds),
-    formatBytes(contestant.originBytes),
-    contestant.originAmplification > 0 ? contestant.originAmplification.toFixed(2) : '–',
-    String(contestant.wrongBytes),
-    contestant.cpuSecondsPerGb.toFixed(1),
-    contestant.peakRssMiB > 0 ? `${contestant.peakRssMiB.toFixed(0)} MiB` : '–',
-    `${contestant.cpuIdlePercent.toFixed(0)}%`,
+    seconds(method.makespanSeconds),
+    ratioText(method.ratio),
+    seconds(method.p50Seconds),
+    seconds(method.p99Seconds),
+    formatBytes(method.originBytes),
+    method.originAmplification > 0 ? method.originAmplification.toFixed(2) : '–',
+    String(method.wrongBytes),
+    method.cpuSecondsPerGb.toFixed(1),
+    method.peakRssMiB > 0 ? `${method.peakRssMiB.toFixed(0)} MiB` : '–',
+    `${method.cpuIdlePercent.toFixed(0)}%`,
   ];
 }
 
@@ -92,28 +92,28 @@ function ratioText(ratio: number): string {
 }
 
 /** Explains a download method's row in the table. */
-function summary(contestant: ContestantResult, { boundSeconds, shelved }: LoadTestResult): string[] {
-  const { right, finished, expectedToFinish, originBytes, originPlainBytes, dayStoreBytes } = contestant;
+function summary(method: MethodResult, { boundSeconds, shelved }: LoadTestResult): string[] {
+  const { right, finished, expectedToFinish, originBytes, originPlainBytes, dayStoreBytes } = method;
   const wire = formatBytes(originBytes);
   const plain = formatBytes(originPlainBytes);
   return [
     `${right} of ${Math.max(finished, expectedToFinish)} unshelves delivered the correct data`,
     `${formatBytes(dayStoreBytes)} was read from the Glance store over the whole cycle, including the shelves`,
-    ...(shelved && contestant.name === 'quarry' ? [describeShelved(shelved, originPlainBytes)] : []),
+    ...(shelved && method.name === 'quarry' ? [describeShelved(shelved, originPlainBytes)] : []),
     ...(wire === plain
       ? []
       : [`the store sent ${wire}, or ${plain} before compression; the "x unique" column uses the uncompressed size`]),
-    ...(contestant.boundSeconds === boundSeconds
+    ...(method.boundSeconds === boundSeconds
       ? []
-      : [`its T* is ${seconds(contestant.boundSeconds)}, because it can use the store's full bandwidth for all data`]),
+      : [`its T* is ${seconds(method.boundSeconds)}, because it can use the store's full bandwidth for all data`]),
   ];
 }
 
-function remarks({ about, failures, cpuIdlePercent, sources, explanation, notes }: ContestantResult): string[] {
+function remarks({ about, failures, cpuIdlePercent, sources, explanation, notes }: MethodResult): string[] {
   const expected = failures.filter(({ isExpected }) => isExpected);
   const [first] = expected;
   const total = Object.values(sources ?? {}).reduce((sum, bytes) => sum + bytes, 0);
-  const part = (bytes: number): string => `${((100 * bytes) / total).toFixed(1)}%`;
+  const percentOf = (bytes: number): string => `${((100 * bytes) / total).toFixed(1)}%`;
   return [
     about,
     ...(first
@@ -126,7 +126,7 @@ function remarks({ about, failures, cpuIdlePercent, sources, explanation, notes 
       : []),
     ...(sources && total > 0
       ? [
-          `data sources: local disk ${part(sources.local)}, peers ${part(sources.peer)}, seeders ${part(sources.seeder)}, Glance ${part(sources.origin)}`,
+          `data sources: local disk ${percentOf(sources.local)}, peers ${percentOf(sources.peer)}, seeders ${percentOf(sources.seeder)}, Glance ${percentOf(sources.origin)}`,
         ]
       : []),
     ...explanation,

@@ -4,18 +4,18 @@ import { createLifecycle, createSemaphore, errorCode, messageOf } from '@quarry/
 import { awaitedUnshelves, bindingPart, shelvedBytesOf } from '@quarry/scenario';
 import type { Storm } from '@quarry/scenario';
 import { expectedToFinish, simulate } from '@quarry/simulator';
-import type { AttemptAccount, Contestant, Stage } from '../contestant.ts';
+import type { RunStats, DownloadMethod, RunContext } from '../download-method.ts';
 import { startLoadTestGlance } from '../glance/load-test-glance.ts';
 import { FRAME_BYTES, FRAME_PAYLOAD_BYTES } from '../network/network-plan.ts';
-import { boundFor, describePlayed, downloadsOf, neededStorm, plainShareOf } from '../played-storm.ts';
+import { boundFor, describeWorkload, downloadsOf, neededStorm, plainShareOf } from '../workload.ts';
 import { cleanUp } from '../site.ts';
 import type { Site } from '../site.ts';
 import { cpuSecondsOfChildren, readMachineTime } from '../toolkit/process-usage.ts';
 import { findCommand } from '../toolkit/processes.ts';
 import { measureHostMemory } from './host-memory.ts';
-import { playStorm } from './play-storm.ts';
-import type { PlayedUnshelve } from './play-storm.ts';
-import type { ContestantResult, LoadTestResult, UnshelveResult } from './load-test-result.ts';
+import { runStorm } from './run-storm.ts';
+import type { UnshelveOutcome } from './run-storm.ts';
+import type { MethodResult, LoadTestResult, UnshelveResult } from './load-test-result.ts';
 
 /**
  * Runs the scenario with each download method in turn, on the same network and with the same images.
@@ -23,25 +23,25 @@ import type { ContestantResult, LoadTestResult, UnshelveResult } from './load-te
  */
 export async function runLoadTest(
   site: Site,
-  { methods, logs }: { readonly methods: readonly Contestant[]; readonly logs: string | undefined },
+  { methods, logs }: { readonly methods: readonly DownloadMethod[]; readonly logs: string | undefined },
 ): Promise<LoadTestResult> {
   const { storm, signal, note } = site;
   const bound = boundFor(site, 'quarry');
   note('running the scenario in the simulator');
   const { report } = await simulate(onPayloadLinks(neededStorm(site)), { signal });
   const results: LoadTestResult['contestants'][number][] = [];
-  for (const contestant of methods) {
-    const { name } = contestant;
-    const missing = contestant.needs.find((command) => findCommand(command) === undefined);
+  for (const method of methods) {
+    const { name } = method;
+    const missing = method.needs.find((command) => findCommand(command) === undefined);
     const whyNot = missing && `${missing} is not installed; install it with benchmarks/install-peers.sh`;
     if (whyNot === undefined) note(`${name}: preparing`);
-    results.push(whyNot === undefined ? await runContestant(contestant, site, logs) : { name, whyNot });
+    results.push(whyNot === undefined ? await runMethod(method, site, logs) : { name, whyNot });
   }
   const sizes = site.images.files.map(({ sizeBytes }) => sizeBytes);
   return {
     scenario: storm.name,
     about: storm.about,
-    played: describePlayed(site),
+    played: describeWorkload(site),
     uniqueBytes: bound.uniqueBytes,
     shelved: shelvedBytesOf(neededStorm(site)),
     seed: storm.seed,
@@ -84,7 +84,7 @@ export function onPayloadLinks(storm: Storm): Storm {
  * Prepares a download method, runs the storm, and verifies the downloaded images. Rejects only if the preparation
  * fails. `logs` is the directory that receives the logs of all processes.
  */
-async function runContestant(contestant: Contestant, site: Site, logs: string | undefined): Promise<ContestantResult> {
+async function runMethod(method: DownloadMethod, site: Site, logs: string | undefined): Promise<MethodResult> {
   const { storm, images, clock, network, signal, note } = site;
   const lifecycle = createLifecycle();
   const directory = join(site.directory, 'c');
@@ -94,51 +94,49 @@ async function runContestant(contestant: Contestant, site: Site, logs: string | 
   try {
     await network.unshape({ signal });
     const bare = { ...site, directory, lifecycle };
-    const stage: Stage = { ...bare, glance: await startLoadTestGlance(bare) };
-    const attempt = await contestant.prepare(stage);
+    const context: RunContext = { ...bare, glance: await startLoadTestGlance(bare) };
+    const methodRun = await method.prepare(context);
     await network.shape({ signal });
     const before = {
       machine: await readMachineTime(),
       cpuSeconds: await cpuSecondsOfChildren(process.pid),
       originBytes: await network.originOutBytes({ signal }),
     };
-    note(`${contestant.name}: starting the storm`);
+    note(`${method.name}: starting the storm`);
     const onEnded = (count: number): void =>
-      site.progress(`${contestant.name}: ${count} of ${storm.unshelves.length} unshelves are done`);
+      site.progress(`${method.name}: ${count} of ${storm.unshelves.length} unshelves are done`);
     onEnded(0);
-    const outcome = await playStorm(
+    const outcome = await runStorm(
       storm,
-      { clock, network, glance: stage.glance, attempt },
+      { clock, network, glance: context.glance, methodRun },
       { fileOf, limitMs: limitOf(site), signal, onEnded },
     );
     const machine = await readMachineTime();
     const cpuSeconds = (await cpuSecondsOfChildren(process.pid)) - before.cpuSeconds;
     const originBytes = (await network.originOutBytes({ signal })) - before.originBytes;
-    const peakRssMiB = await measureHostMemory(attempt.processes());
-    const account = await attempt.account({ signal }).catch((error: unknown): AttemptAccount => {
+    const peakRssMiB = await measureHostMemory(methodRun.processes());
+    const stats = await methodRun.stats({ signal }).catch((error: unknown): RunStats => {
       signal.throwIfAborted();
       return { explanation: [`No explanation is available: ${messageOf(error)}`] };
     });
     await cleanUp(lifecycle, () => {}); // failures are reported by the second call below
-    note(`${contestant.name}: comparing the images with their sources, byte by byte`);
+    note(`${method.name}: comparing the images with their sources, byte by byte`);
     const done = outcome.unshelves.filter(({ endedMs }) => endedMs !== undefined);
     const wrong = await countWrongBytes(site, outcome.unshelves, fileOf);
-    const bound = boundFor(site, contestant.name);
+    const bound = boundFor(site, method.name);
     const isComplete = awaitedUnshelves(storm).every((is, at) => !is || outcome.unshelves[at]?.endedMs !== undefined);
     const originPlainBytes = Math.round(
-      account.originSavedBytes === undefined
-        ? originBytes * plainShareOf(site)
-        : originBytes + account.originSavedBytes,
+      stats.originSavedBytes === undefined ? originBytes * plainShareOf(site) : originBytes + stats.originSavedBytes,
     );
     const seconds = done.map(({ atMs, endedMs = 0 }) => (endedMs - atMs) / 1000).toSorted((a, b) => a - b);
     const makespanSeconds = Math.max(0, ...done.map(({ endedMs = 0 }) => endedMs / 1000));
     const gb = done.reduce((sum, { image }) => sum + (images.files[image]?.sizeBytes ?? 0), 0) / 1e9;
     const busySeconds = machine.busySeconds - before.machine.busySeconds;
     const idleSeconds = machine.idleSeconds - before.machine.idleSeconds;
-    const expected = expectedOf(storm, contestant.name);
+    const expected = expectedOf(storm, method.name);
     return {
-      name: contestant.name,
-      about: contestant.about,
+      name: method.name,
+      about: method.about,
       finished: done.length,
       expectedToFinish: expected.size,
       makespanSeconds,
@@ -148,32 +146,32 @@ async function runContestant(contestant: Contestant, site: Site, logs: string | 
       p50Seconds: quantile(seconds, 0.5),
       p99Seconds: quantile(seconds, 0.99),
       originBytes,
-      dayStoreBytes: account.dayStoreBytes ?? originBytes,
+      dayStoreBytes: stats.dayStoreBytes ?? originBytes,
       originPlainBytes,
       originAmplification: bound.uniqueBytes > 0 ? originPlainBytes / bound.uniqueBytes : 0,
       wrongBytes: wrong.reduce((sum, bytes) => sum + bytes, 0),
       cpuSecondsPerGb: gb > 0 ? cpuSeconds / gb : 0,
       peakRssMiB,
       cpuIdlePercent: (100 * idleSeconds) / (busySeconds + idleSeconds),
-      unshelves: outcome.unshelves.map((unshelve) => unshelveResult(storm, unshelve, account)),
+      unshelves: outcome.unshelves.map((unshelve) => unshelveResult(storm, unshelve, stats)),
       failures: outcome.unshelves.flatMap(({ host, failure }, index) =>
         failure === undefined ? [] : [{ host, failure, isExpected: expected.has(index) }],
       ),
-      sources: account.sources,
-      explanation: account.explanation ?? [],
+      sources: stats.sources,
+      explanation: stats.explanation ?? [],
       notes: outcome.notes,
     };
   } finally {
     await cleanUp(lifecycle, note);
-    if (logs !== undefined) await copyLogs(directory, join(logs, contestant.name));
+    if (logs !== undefined) await copyLogs(directory, join(logs, method.name));
     await Promise.all([directory, received].map((path) => rm(path, { recursive: true, force: true, maxRetries: 3 })));
   }
 }
 
 function unshelveResult(
   storm: Storm,
-  { host, image, atMs, endedMs }: PlayedUnshelve,
-  { causes = [] }: AttemptAccount,
+  { host, image, atMs, endedMs }: UnshelveOutcome,
+  { causes = [] }: RunStats,
 ): UnshelveResult {
   const name = storm.images[image]?.name ?? '';
   const explained = causes.find((each) => each.host === host && each.image === name);
@@ -211,22 +209,22 @@ function limitOf(site: Site): number {
  * methods, they are the unshelves on hosts that are not killed, or none if the scenario has a network partition or a
  * Glance failure.
  */
-function expectedOf(storm: Storm, contestant: string): ReadonlySet<number> {
-  if (contestant === 'quarry') return expectedToFinish(storm);
+function expectedOf(storm: Storm, method: string): ReadonlySet<number> {
+  if (method === 'quarry') return expectedToFinish(storm);
   const isDisturbed = storm.faults.some((fault) => fault.kind === 'originFails' || fault.kind === 'partition');
   const killed = new Set(storm.faults.flatMap((fault) => (fault.kind === 'kill' ? [fault.host] : [])));
   return new Set(storm.unshelves.flatMap(({ host }, index) => (isDisturbed || killed.has(host) ? [] : [index])));
 }
 
-const COMPARED_AT_ONCE = 4;
+const CONCURRENT_COMPARISONS = 4;
 
 /** Returns the number of corrupt bytes in each finished unshelve. */
 async function countWrongBytes(
   { images, signal, progress }: Site,
-  unshelves: readonly PlayedUnshelve[],
+  unshelves: readonly UnshelveOutcome[],
   fileOf: (index: number) => string,
 ): Promise<readonly number[]> {
-  const slots = createSemaphore(COMPARED_AT_ONCE);
+  const slots = createSemaphore(CONCURRENT_COMPARISONS);
   const compare = async (image: number, index: number): Promise<number> => {
     progress(`comparing ${index + 1} of ${unshelves.length}`);
     const wrong = await images.countWrongBytes(image, fileOf(index), { signal }).catch((error: unknown) => {
@@ -255,6 +253,6 @@ async function copyLogs(from: string, to: string): Promise<void> {
 }
 
 /** Returns the smallest value that at least `fraction` of the values do not exceed, or 0 if there are no values. */
-function quantile(sorted: readonly number[], part: number): number {
-  return sorted[Math.max(0, Math.ceil(part * sorted.length) - 1)] ?? 0;
+function quantile(sorted: readonly number[], fraction: number): number {
+  return sorted[Math.max(0, Math.ceil(fraction * sorted.length) - 1)] ?? 0;
 }

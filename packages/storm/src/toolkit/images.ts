@@ -17,7 +17,7 @@ export interface MakeImagesOptions {
   readonly signal?: AbortSignal | undefined;
 }
 
-export interface MadeImage {
+export interface GeneratedImage {
   /** The file name, such as `base.qcow2` or `vm-01.qcow2`. */
   readonly name: string;
   readonly path: string;
@@ -35,18 +35,18 @@ const WRITE_BYTES = 16 * CLUSTER_BYTES;
 /**
  * Fraction of a snapshot's data that is unique to it. Half of that stands for modified files, and half for new ones.
  */
-const OWN_PART = 0.05;
+const UNIQUE_FRACTION = 0.05;
 
 /**
  * Generates disk images like those that Nova shelves: a base image, and snapshots that differ from it in a few
  * clusters.
  * @throws RangeError if a qcow2 image would contain more than 2 GiB of data
  */
-export async function makeImages(options: MakeImagesOptions): Promise<MadeImage[]> {
+export async function makeImages(options: MakeImagesOptions): Promise<GeneratedImage[]> {
   const { dir, seed, baseBytes, snapshots, format = 'qcow2', signal } = options;
   await mkdir(dir, { recursive: true });
   const base = baseDisk(Math.ceil(baseBytes / CLUSTER_BYTES));
-  const images: MadeImage[] = [];
+  const images: GeneratedImage[] = [];
   for (let number = 0; number <= snapshots; number += 1) {
     const name = `${number === 0 ? 'base' : `vm-${String(number).padStart(2, '0')}`}.${format}`;
     const path = join(dir, name);
@@ -66,7 +66,7 @@ function baseDisk(dataClusters: number): Disk {
 function snapshotOf(base: Disk, number: number, seed: number): Disk {
   const disk = base.slice();
   const random = createSeededRandom(seed + number);
-  for (let left = Math.ceil((disk.length / 2) * OWN_PART); left > 0; left -= 1) {
+  for (let left = Math.ceil((disk.length / 2) * UNIQUE_FRACTION); left > 0; left -= 1) {
     const at = Math.floor(random.next() * disk.length);
     disk[at] = number * disk.length + at + 1;
   }

@@ -102,8 +102,8 @@ export function startProcess(
     if (!hasEnded) child.kill(by);
     const cancel = systemClock.after(KILL_AFTER_MS, () => child.kill('SIGKILL'));
     try {
-      await within(END_WITHIN_MS, `${name} (PID ${child.pid}) did not exit`, new AbortController(), (late) =>
-        unlessAborted(closed, late),
+      await within(END_WITHIN_MS, `${name} (PID ${child.pid}) did not exit`, new AbortController(), (timeout) =>
+        unlessAborted(closed, timeout),
       );
     } finally {
       cancel();
@@ -139,7 +139,7 @@ export interface RunProgramOptions {
   /** Aborting this signal kills the command with SIGKILL. */
   readonly signal?: AbortSignal | undefined;
   /** Exit codes that count as success. Defaults to 0 only. */
-  readonly fine?: readonly number[];
+  readonly okExitCodes?: readonly number[];
   /** Prepended to the command, for example `ip netns exec NAME`. */
   readonly prefix?: readonly string[];
   readonly onStart?: (pid: number) => void;
@@ -154,7 +154,7 @@ export interface RunProgramOptions {
  */
 export function runToEnd(
   command: readonly string[],
-  { signal, fine = [0], prefix = [], onStart = () => {}, input }: RunProgramOptions = {},
+  { signal, okExitCodes = [0], prefix = [], onStart = () => {}, input }: RunProgramOptions = {},
 ): Promise<{ readonly stdout: string; readonly stderr: string }> {
   return new Promise((resolve, reject) => {
     signal?.throwIfAborted();
@@ -170,7 +170,7 @@ export function runToEnd(
     let failure: Error | undefined;
     child.on('error', (error) => (failure = error));
     child.on('close', (code, killedBy) => {
-      if (code !== null && fine.includes(code)) return resolve({ stdout, stderr });
+      if (code !== null && okExitCodes.includes(code)) return resolve({ stdout, stderr });
       const how = failure === undefined ? `exited with ${code ?? killedBy}` : `failed (${failure.message})`;
       const output = stderr.trim() || stdout.trim().slice(-2000) || 'no output';
       reject(

@@ -43,8 +43,8 @@ export async function startDaemon(
   const report: RunningDaemon['report'] = async (key, given = abortOptions) =>
     JSON.parse(await daemon.findLine((line) => line.startsWith('{') && key in JSON.parse(line), given));
   try {
-    const ready = await within(READY_WITHIN_MS, `${name} was not ready`, abortOptions, (late) =>
-      report('nodeId', late),
+    const ready = await within(READY_WITHIN_MS, `${name} was not ready`, abortOptions, (timeout) =>
+      report('nodeId', timeout),
     );
     const { nodeId, socket, addresses = [] } = ready;
     return {
@@ -77,13 +77,13 @@ export const daemonEnvironment: Readonly<Record<string, string>> = {
 };
 
 const root = join(import.meta.dirname, '../../../..');
-const liar = 'packages/storm/src/quarry/liar';
+const maliciousDirectory = 'packages/storm/src/quarry/malicious';
 
 /** The Quarry modules that are replaced in a malicious daemon, as `original=replacement` pairs. */
-const lies: readonly string[] = [
-  `packages/transfer/src/thread/read-record.ts=${liar}/read-record.ts`,
-  `packages/transfer/src/thread/send-answer.ts=${liar}/send-answer.ts`,
-  `packages/tracker/src/segments/segment-sets.ts=${liar}/segment-sets.ts`,
+const replacements: readonly string[] = [
+  `packages/transfer/src/thread/read-record.ts=${maliciousDirectory}/read-record.ts`,
+  `packages/transfer/src/thread/send-response.ts=${maliciousDirectory}/send-response.ts`,
+  `packages/tracker/src/segments/segment-sets.ts=${maliciousDirectory}/segment-sets.ts`,
 ];
 
 /**
@@ -93,9 +93,11 @@ const lies: readonly string[] = [
  */
 export async function makeDaemonBundle(
   directory: string,
-  { isLiar = false, signal }: Abortable & { readonly isLiar?: boolean },
+  { isMalicious = false, signal }: Abortable & { readonly isMalicious?: boolean },
 ): Promise<string> {
-  await runToEnd(nodeCommand(join(root, 'tools/bundle.ts'), directory, ...(isLiar ? lies : [])), { signal });
+  await runToEnd(nodeCommand(join(root, 'tools/bundle.ts'), directory, ...(isMalicious ? replacements : [])), {
+    signal,
+  });
   // The bundle resolves native modules from this directory.
   await symlink(join(root, 'node_modules'), join(dirname(directory), 'node_modules')).catch((error: unknown) => {
     if (errorCode(error) !== 'EEXIST') throw error;

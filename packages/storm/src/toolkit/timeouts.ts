@@ -12,14 +12,14 @@ export async function within<T>(
   { signal }: Abortable,
   work: (options: Abortable) => Promise<T>,
 ): Promise<T> {
-  const late = new AbortController();
+  const timeout = new AbortController();
   const cancel = systemClock.after(limitMs, () =>
-    late.abort(new LoadTestError('STORM_PART_FAILED', `${failure} within ${limitMs / 1000} s`)),
+    timeout.abort(new LoadTestError('STORM_PART_FAILED', `${failure} within ${limitMs / 1000} s`)),
   );
   try {
-    return await work({ signal: AbortSignal.any([signal, late.signal]) });
+    return await work({ signal: AbortSignal.any([signal, timeout.signal]) });
   } catch (error) {
-    throw late.signal.aborted && !signal.aborted ? late.signal.reason : error;
+    throw timeout.signal.aborted && !signal.aborted ? timeout.signal.reason : error;
   } finally {
     cancel();
   }

@@ -29,11 +29,11 @@ export async function forwardConsole(socketPath: string, lifecycle: Lifecycle): 
       return void response.writeHead(403, { 'content-type': 'application/json' }).end(JSON.stringify({ error }));
     }
     const headers = Object.fromEntries(Object.entries(all).filter(([name]) => SITE_HEADERS.includes(name)));
-    const forwarded = send({ socketPath, path, headers, agent: false }, (answer) => {
-      if (path !== summaryPaths.session || answer.statusCode !== 200)
-        return void pipeline(answer, response.writeHead(answer.statusCode ?? 502, answer.headers), () => {});
+    const forwarded = send({ socketPath, path, headers, agent: false }, (upstream) => {
+      if (path !== summaryPaths.session || upstream.statusCode !== 200)
+        return void pipeline(upstream, response.writeHead(upstream.statusCode ?? 502, upstream.headers), () => {});
       response.setHeader('content-type', 'application/json');
-      json(answer).then(
+      json(upstream).then(
         (session) =>
           response.end(JSON.stringify({ ...(session as SessionSummary), caller: 'storm', mayControl: false })),
         () => response.destroy(),

@@ -1,10 +1,10 @@
 /** Builds the data for `--report` from a load test's results and recordings. */
 import type { HostProgress, Savings } from '@quarry/summaries';
-import type { Problem, StormOutcome, LoadTestReport } from '@quarry/console/build-page';
+import type { Problem, LoadTestOutcome, LoadTestReport } from '@quarry/console/build-page';
 import { counted, moveToFront } from '@quarry/runtime';
 import { IDLE_LIMIT_PERCENT, textReport } from '../run/reports.ts';
-import type { ContestantResult, LoadTestResult } from '../run/load-test-result.ts';
-import type { Course } from './record-course.ts';
+import type { MethodResult, LoadTestResult } from '../run/load-test-result.ts';
+import type { Timeline } from './record-timeline.ts';
 import type { Recording } from './watch-storm.ts';
 
 /** Maximum number of samples per series in the store throughput chart. */
@@ -17,12 +17,13 @@ export function loadTestReport(
   recordings: ReadonlyMap<string, Recording>,
 ): LoadTestReport {
   const ran = result.contestants.filter((each) => 'finished' in each);
-  const [quarry, alone] = ['quarry', 'direct'].map((wanted) => ran.find(({ name }) => name === wanted));
+  const [quarry, baseline] = ['quarry', 'direct'].map((wanted) => ran.find(({ name }) => name === wanted));
   const recording = recordings.get('quarry');
-  const durationOf = (each: ContestantResult | undefined): number =>
+  const durationOf = (each: MethodResult | undefined): number =>
     Math.max(1000 * (each?.makespanSeconds ?? 0), recordings.get(each?.name ?? '')?.points.at(-1)?.atMs ?? 0);
-  const everyMs = 1000 * Math.max(1, Math.ceil(Math.max(durationOf(quarry), durationOf(alone)) / 1000 / MAX_SAMPLES));
-  const samplesOf = (each: ContestantResult | undefined): readonly number[] =>
+  const everyMs =
+    1000 * Math.max(1, Math.ceil(Math.max(durationOf(quarry), durationOf(baseline)) / 1000 / MAX_SAMPLES));
+  const samplesOf = (each: MethodResult | undefined): readonly number[] =>
     resample(recordings.get(each?.name ?? '')?.points ?? [], everyMs);
   const frames = (recording?.frames ?? []).filter(({ hosts }) => hosts.some(({ downloads }) => downloads.running > 0));
   // The first frame can include downloads from before the storm.
@@ -33,7 +34,7 @@ export function loadTestReport(
     title: `Load test "${result.scenario}": ${counted(quarry?.unshelves.length ?? 0, 'unshelve')} on ${counted(result.hosts, 'host')}`,
     about: result.about,
     quarry: outcomeOf(quarry),
-    alone: alone ? { ...outcomeOf(alone), sentBytes: samplesOf(alone) } : null,
+    baseline: baseline ? { ...outcomeOf(baseline), sentBytes: samplesOf(baseline) } : null,
     store: {
       everyMs,
       sentBytes: samplesOf(quarry),
@@ -41,7 +42,7 @@ export function loadTestReport(
       limitBytesPerSecond: finite(budgetBytesPerSecond),
       linkBytesPerSecond: finite(result.originBytesPerSecond),
     },
-    saved: savingsOf(quarry, alone),
+    saved: savingsOf(quarry, baseline),
     frames: [...frames, { atMs: durationOf(quarry), hosts: hostsAtEnd(quarry, recording, durationOf(quarry)) }],
     problems: result.contestants.flatMap((each): readonly Problem[] =>
       'whyNot' in each ? [{ level: 'warning', text: `${each.name} did not run: ${each.whyNot}.` }] : problemsOf(each),
@@ -58,7 +59,7 @@ const arrivedBytes = ({ bytesBySource }: Pick<HostProgress, 'bytesBySource'>): n
  * Returns the bytes transferred in each full interval since the start of the storm, interpolating linearly between
  * points.
  */
-function resample(points: Course['points'], everyMs: number): readonly number[] {
+function resample(points: Timeline['points'], everyMs: number): readonly number[] {
   const countAt = (ms: number): number => {
     const index = points.findIndex(({ atMs }) => atMs >= ms);
     const from = points[index - 1] ?? { atMs: 0, bytes: 0 };
@@ -75,12 +76,12 @@ function resample(points: Course['points'], everyMs: number): readonly number[] 
  * The bytes that hosts report would overstate the baseline, because they count the raw size of images that Glance
  * stores compressed.
  */
-function savingsOf(quarry: ContestantResult | undefined, alone: ContestantResult | undefined): Savings | null {
-  if (!quarry?.sources || alone?.finished !== quarry.finished) return null;
-  return { bytesBySource: quarry.sources, sentBytes: quarry.originBytes, baselineBytes: alone.originBytes };
+function savingsOf(quarry: MethodResult | undefined, baseline: MethodResult | undefined): Savings | null {
+  if (!quarry?.sources || baseline?.finished !== quarry.finished) return null;
+  return { bytesBySource: quarry.sources, sentBytes: quarry.originBytes, baselineBytes: baseline.originBytes };
 }
 
-function outcomeOf(result: ContestantResult | undefined): StormOutcome {
+function outcomeOf(result: MethodResult | undefined): LoadTestOutcome {
   const { makespanSeconds = 0, originBytes = 0, finished = 0, unshelves = [], wrongBytes = 0 } = result ?? {};
   const durationMs = 1000 * makespanSeconds;
   return { durationMs, storeBytes: originBytes, unshelves: unshelves.length, finished, wrongBytes };
@@ -91,7 +92,7 @@ function outcomeOf(result: ContestantResult | undefined): StormOutcome {
  * of the host's longest unshelve.
  */
 function hostsAtEnd(
-  result: ContestantResult | undefined,
+  result: MethodResult | undefined,
   recording: Recording | undefined,
   stormMs: number,
 ): readonly HostProgress[] {
@@ -117,7 +118,7 @@ function hostsAtEnd(
   });
 }
 
-function problemsOf({ name, failures, wrongBytes, cpuIdlePercent, notes }: ContestantResult): readonly Problem[] {
+function problemsOf({ name, failures, wrongBytes, cpuIdlePercent, notes }: MethodResult): readonly Problem[] {
   const who = { quarry: 'With Quarry', direct: 'Without Quarry' }[name] ?? `With ${name}`;
   const [first] = moveToFront(failures, ({ isExpected }) => isExpected);
   const problems: Problem[] = notes.map((note) => ({ level: 'warning', text: `${who}: ${note}.` }));

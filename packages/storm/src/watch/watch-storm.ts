@@ -1,29 +1,29 @@
 import { summaryPaths } from '@quarry/summaries';
 import type { Overview } from '@quarry/summaries';
 import type { Abortable } from '@quarry/runtime';
-import type { AttemptAccount, Contestant } from '../contestant.ts';
+import type { RunStats, DownloadMethod } from '../download-method.ts';
 import { forwardConsole } from './forward-console.ts';
-import { recordCourse } from './record-course.ts';
-import type { Course } from './record-course.ts';
+import { recordTimeline } from './record-timeline.ts';
+import type { Timeline } from './record-timeline.ts';
 
 const showOverview = { method: 'GET', path: summaryPaths.overview, role: 'read', isWork: false } as const;
 
 /** Measurements that the report needs in addition to a download method's results. */
-export type Recording = Course & Pick<AttemptAccount, 'sourcesByHost'>;
+export type Recording = Timeline & Pick<RunStats, 'sourcesByHost'>;
 
 /**
  * Wraps a download method so that it prints the URL of its seeder's console. If `recordings` is given, it also records
  * the storm from the first unshelve and stores the recording under the method's name.
  */
-export function watched(contestant: Contestant, recordings: Map<string, Recording> | undefined): Contestant {
+export function watched(method: DownloadMethod, recordings: Map<string, Recording> | undefined): DownloadMethod {
   return {
-    ...contestant,
-    async prepare(stage) {
-      const { clock, network, lifecycle, note } = stage;
-      const attempt = await contestant.prepare(stage);
-      const { seeder } = attempt;
+    ...method,
+    async prepare(context) {
+      const { clock, network, lifecycle, note } = context;
+      const methodRun = await method.prepare(context);
+      const { seeder } = methodRun;
       if (seeder) note(`watch the storm at ${await forwardConsole(seeder.socket, lifecycle)}`);
-      if (!recordings) return attempt;
+      if (!recordings) return methodRun;
       const over = new AbortController();
       lifecycle.onClose('the recording', () => over.abort());
       const sources = {
@@ -32,20 +32,20 @@ export function watched(contestant: Contestant, recordings: Map<string, Recordin
         readOverview:
           seeder && ((options: Abortable) => seeder.client.call<Overview, object>(showOverview, {}, options)),
       };
-      let recording: Promise<Course> | undefined;
+      let recording: Promise<Timeline> | undefined;
       return {
-        ...attempt,
+        ...methodRun,
         unshelve(unshelve, file, options) {
-          recording ??= recordCourse(sources, clock.now() - unshelve.atMs, over);
-          return attempt.unshelve(unshelve, file, options);
+          recording ??= recordTimeline(sources, clock.now() - unshelve.atMs, over);
+          return methodRun.unshelve(unshelve, file, options);
         },
-        async account(options) {
+        async stats(options) {
           over.abort();
-          const course = { points: [], frames: [], ...(await recording) };
-          recordings.set(contestant.name, course); // kept even if collecting stats fails
-          const account = await attempt.account(options);
-          recordings.set(contestant.name, { ...course, sourcesByHost: account.sourcesByHost });
-          return account;
+          const timeline = { points: [], frames: [], ...(await recording) };
+          recordings.set(method.name, timeline); // kept even if collecting stats fails
+          const stats = await methodRun.stats(options);
+          recordings.set(method.name, { ...timeline, sourcesByHost: stats.sourcesByHost });
+          return stats;
         },
       };
     },

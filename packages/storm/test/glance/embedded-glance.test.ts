@@ -33,10 +33,10 @@ test.for([
   ['bytes=299990-', 206, 299_990, 299_999],
   ['bytes=5-9999999', 206, 5, 299_999],
 ] as const)('serves image data for the Range header %s', async ([range, status, first, last]) => {
-  const answer = await dataOf(range);
-  expect(answer.status).toBe(status);
-  if (range !== undefined) expect(answer.headers.get('content-range')).toBe(`bytes ${first}-${last}/300000`);
-  expect(new Uint8Array(await answer.arrayBuffer())).toEqual(BYTES.slice(first, last + 1));
+  const response = await dataOf(range);
+  expect(response.status).toBe(status);
+  if (range !== undefined) expect(response.headers.get('content-range')).toBe(`bytes ${first}-${last}/300000`);
+  expect(new Uint8Array(await response.arrayBuffer())).toEqual(BYTES.slice(first, last + 1));
 });
 
 test('rejects a range that starts past the end of the image', async () => {
@@ -45,19 +45,19 @@ test('rejects a range that starts past the end of the image', async () => {
 
 test('interrupts the download partway through in the "truncates" failure mode', async () => {
   served.glance.failing = 'truncates';
-  const answer = await dataOf();
-  expect(answer.headers.get('content-length')).toBe('300000');
-  await expect(answer.arrayBuffer()).rejects.toThrow();
+  const response = await dataOf();
+  expect(response.headers.get('content-length')).toBe('300000');
+  await expect(response.arrayBuffer()).rejects.toThrow();
 });
 
 test('accepts an image upload once and rejects a second upload', async () => {
-  const made = await served.request('/v2/images', { method: 'POST', body: '{"name":"vm-shelved"}' });
-  const { id } = (await made.json()) as { readonly id: string };
+  const created = await served.request('/v2/images', { method: 'POST', body: '{"name":"vm-shelved"}' });
+  const { id } = (await created.json()) as { readonly id: string };
   const upload = (): Promise<Response> => served.request(`/v2/images/${id}/file`, { method: 'PUT', body: BYTES });
   expect((await upload()).status).toBe(204);
   expect((await upload()).status).toBe(409);
-  const answer = await served.request(`/v2/images/${id}/file`);
-  expect(new Uint8Array(await answer.arrayBuffer())).toEqual(BYTES);
+  const response = await served.request(`/v2/images/${id}/file`);
+  expect(new Uint8Array(await response.arrayBuffer())).toEqual(BYTES);
 });
 
 test('advertises itself as Keystone and reports a token expiry that outlasts a load test', async () => {

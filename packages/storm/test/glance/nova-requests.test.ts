@@ -33,7 +33,7 @@ afterEach(async () => {
   await rm(scratch, { recursive: true });
 });
 
-const run = async (words: readonly string[]): Promise<string> => (await promisify(execFile)('curl', [...words])).stdout;
+const run = async (args: readonly string[]): Promise<string> => (await promisify(execFile)('curl', [...args])).stdout;
 const requested = (): string[] => seen.map(({ method, url }) => `${method} ${url?.replace(/[0-9a-f-]{36}/, 'ID')}`);
 
 test("sends Nova's unshelve requests and the following deletion over one connection", async () => {
@@ -98,10 +98,10 @@ test('accepts an upload that waits for "100 Continue"', async () => {
   const { id } = (await (
     await served.request('/v2/images', { method: 'POST', body: '{"disk_format":"raw","container_format":"bare"}' })
   ).json()) as { id: string };
-  const words = ['-sv', '--fail', '-T', file, '-H', `X-Auth-Token: ${TOKEN}`, '-H', 'Expect: 100-continue'];
+  const args = ['-sv', '--fail', '-T', file, '-H', `X-Auth-Token: ${TOKEN}`, '-H', 'Expect: 100-continue'];
   const continued = once(served.glance.server, 'request');
   const { stderr } = await promisify(execFile)('curl', [
-    ...words,
+    ...args,
     '-H',
     'Content-Type: application/octet-stream',
     `${served.url}/v2/images/${id}/file`,

@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { createLifecycle, systemClock } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, test } from 'vitest';
-import type { Stage } from '../../src/contestant.ts';
+import type { RunContext } from '../../src/download-method.ts';
 import { curlArguments, deleteRequest, unshelveRequests } from '../../src/glance/nova-requests.ts';
 import type { NovaRequest } from '../../src/glance/nova-requests.ts';
 import { startLoadTestGlance } from '../../src/glance/load-test-glance.ts';
@@ -19,7 +19,7 @@ describeWithNetwork('load test Glance', () => {
   const lifecycle = createLifecycle();
   const bytes = [100_000, 200_000].map((size) => Uint8Array.from({ length: size }, (_, i) => (i * size) % 249));
   let directory: string;
-  let stage: Omit<Stage, 'glance'>;
+  let context: Omit<RunContext, 'glance'>;
   let glance: LoadTestGlance;
 
   beforeAll(async () => {
@@ -39,8 +39,8 @@ describeWithNetwork('load test Glance', () => {
     );
     const images = { files, countWrongBytes: async () => 0 };
     const tools = { clock: systemClock, note: () => {}, progress: () => {} };
-    stage = { ...tools, ...options, storm, network, images, directory, lifecycle };
-    glance = await startLoadTestGlance(stage);
+    context = { ...tools, ...options, storm, network, images, directory, lifecycle };
+    glance = await startLoadTestGlance(context);
   });
   afterAll(async () => {
     await lifecycle.close();
@@ -49,15 +49,15 @@ describeWithNetwork('load test Glance', () => {
 
   const read = async (...more: readonly NovaRequest[]): Promise<Uint8Array> => {
     const file = join(directory, 'received');
-    const words = curlArguments([...unshelveRequests(glance.id(0) ?? ''), ...more], { ...glance, file });
-    await runToEnd(['curl', ...words], { ...options, prefix: stage.network.hosts[0]?.prefix ?? [] });
+    const args = curlArguments([...unshelveRequests(glance.id(0) ?? ''), ...more], { ...glance, file });
+    await runToEnd(['curl', ...args], { ...options, prefix: context.network.hosts[0]?.prefix ?? [] });
     return new Uint8Array(await readFile(file));
   };
 
   test('serves an image to a host and counts the bytes sent', async () => {
-    expect(glance.url).toBe(`http://${stage.network.origin.address}:9292`);
+    expect(glance.url).toBe(`http://${context.network.origin.address}:9292`);
     expect(await read()).toEqual(bytes[0]);
-    expect(await stage.network.originOutBytes(options)).toBeGreaterThan(100_000);
+    expect(await context.network.originOutBytes(options)).toBeGreaterThan(100_000);
     expect(await glance.sentBytes(options)).toBe(100_000);
   });
 
@@ -81,13 +81,13 @@ describeWithNetwork('load test Glance', () => {
     expect(new Uint8Array(await readFile(stored))).toEqual(bytes[0]);
     await read(deleteRequest(glance.id(0) ?? ''));
     await expect(readFile(stored)).rejects.toThrow('ENOENT');
-    expect(new Uint8Array(await readFile(stage.images.files[0]?.path ?? ''))).toEqual(bytes[0]);
+    expect(new Uint8Array(await readFile(context.images.files[0]?.path ?? ''))).toEqual(bytes[0]);
   });
 
   test('reports the underlying error if Glance fails to start', async () => {
     const other = await startLoadTestGlance({
-      ...stage,
-      network: { ...stage.network, origin: { ...stage.network.origin, address: '10.255.255.254' } },
+      ...context,
+      network: { ...context.network, origin: { ...context.network.origin, address: '10.255.255.254' } },
     }).catch((error: unknown) => error);
     expect(other).toMatchObject({ code: 'STORM_PART_FAILED', message: expect.stringContaining('EADDRNOTAVAIL') });
   });

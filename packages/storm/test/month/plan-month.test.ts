@@ -39,7 +39,7 @@ test('plans at least 300 shelves, pre-existing snapshots both under and over 30 
       const { past, schedule } = monthOf(seed);
       expect(schedule.flatMap(({ shelves }) => shelves).length).toBeGreaterThanOrEqual(300);
       expect(new Set(past.map(({ ageDays }) => ageDays > 30)).size).toBe(2);
-      const counts = schedule.map(({ mishaps }) => mishaps.filter(({ kind }) => kind === 'reinstall').length);
+      const counts = schedule.map(({ faults }) => faults.filter(({ kind }) => kind === 'reinstall').length);
       expect(Math.max(...counts)).toBe(1);
     }),
     { numRuns: 20 },

@@ -15,11 +15,11 @@ export function startScript(
 }
 
 /** Resolves with the child's standard output once it exits. */
-export async function wordsOf(child: ChildProcessByStdio<null, Readable, null>): Promise<string> {
-  let words = '';
-  child.stdout.on('data', (data: Buffer) => (words += data.toString()));
+export async function outputOf(child: ChildProcessByStdio<null, Readable, null>): Promise<string> {
+  let output = '';
+  child.stdout.on('data', (data: Buffer) => (output += data.toString()));
   await once(child, 'close');
-  return words.trim();
+  return output.trim();
 }
 
 /**
@@ -32,9 +32,9 @@ export async function canReach(from: Place, to: Place): Promise<boolean> {
     socket.on('error', (error) => { console.log(error.code); process.exit(); });
     // On a busy machine, the timer can fire before Node.js has read the response, so defer with setImmediate.
     setTimeout(() => setImmediate(() => { console.log('silence'); process.exit(); }), 1500);`;
-  const word = await wordsOf(startScript(from, script, to.address));
-  if (word !== 'ECONNREFUSED' && word !== 'silence') throw new Error(`${from.name} → ${to.name}: ${word}`);
-  return word === 'ECONNREFUSED';
+  const output = await outputOf(startScript(from, script, to.address));
+  if (output !== 'ECONNREFUSED' && output !== 'silence') throw new Error(`${from.name} → ${to.name}: ${output}`);
+  return output === 'ECONNREFUSED';
 }
 
 /** Sends `bytes` bytes over one connection and resolves with the number of bytes received. */
@@ -47,7 +47,7 @@ export async function transfer(from: Place, to: Place, bytes: number): Promise<n
        socket.on('end', () => { console.log(came); process.exit(); });
      }).listen(4712, () => console.log('ready'));`,
   );
-  const words = wordsOf(receiver);
+  const output = outputOf(receiver);
   await once(receiver.stdout, 'data');
   const sender = startScript(
     from,
@@ -55,7 +55,7 @@ export async function transfer(from: Place, to: Place, bytes: number): Promise<n
     to.address,
     String(bytes),
   );
-  const [found] = await Promise.all([words, wordsOf(sender)]);
+  const [found] = await Promise.all([output, outputOf(sender)]);
   return Number(found.split('\n').at(-1));
 }
 
@@ -63,7 +63,7 @@ export async function transfer(from: Place, to: Place, bytes: number): Promise<n
  * Sends data continuously over four connections to each machine. Resolves with a stop function once every machine has
  * received data.
  */
-export async function sendWithoutEnd(from: Place, to: readonly Place[]): Promise<() => Promise<void>> {
+export async function sendContinuously(from: Place, to: readonly Place[]): Promise<() => Promise<void>> {
   const receivers = to.map((place) =>
     startScript(
       place,

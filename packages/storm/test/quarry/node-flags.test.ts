@@ -2,15 +2,15 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expandScenario, loadScenario } from '@quarry/scenario';
 import { expect, test } from 'vitest';
-import { nodeWords, seederWords, defaultReads } from '../../src/quarry/node-flags.ts';
+import { nodeArgs, seederArgs, defaultReads } from '../../src/quarry/node-flags.ts';
 
 const root = join(import.meta.dirname, '../../../..');
 const of = { glanceUrl: 'http://10.0.0.1:9292', keyFile: '/r/key', tokenFile: '/r/token' };
 const at = { directory: '/r/n3', address: '10.0.1.4', bootstrap: ['/ip4/10.0.0.1/tcp/4747/p2p/A'] };
 
 /** Returns the `--flag value` pairs in order. */
-const pairs = (words: readonly string[]): string[] =>
-  words.flatMap((word, i) => (word.startsWith('--') ? [`${word} ${words[i + 1]}`] : []));
+const pairs = (args: readonly string[]): string[] =>
+  args.flatMap((arg, i) => (arg.startsWith('--') ? [`${arg} ${args[i + 1]}`] : []));
 
 test('defaults to the Glance read limit from deploy/examples/seeder.toml', () => {
   expect(readFileSync(join(root, 'deploy/examples/seeder.toml'), 'utf8')).toContain(
@@ -21,16 +21,16 @@ test('defaults to the Glance read limit from deploy/examples/seeder.toml', () =>
 test('starts seeders with the settings from the README', () => {
   const settings = readFileSync(join(root, 'deploy/seeder.toml'), 'utf8');
   const storm = expandScenario(loadScenario('budget'), { seed: 1, nodes: 4, link: 2.5e6 });
-  const flags = pairs(seederWords({ ...of, storm }, { ...at, index: 0, images: [] }));
+  const flags = pairs(seederArgs({ ...of, storm }, { ...at, index: 0, images: [] }));
   for (const [key, flag] of Object.entries({ kind: '--origin', everyMs: '--watch' }))
     expect(flags).toContain(`${flag} ${new RegExp(`^# ${key} = "?([\\w-]+)`, 'm').exec(settings)?.[1]}`);
 });
 
 test("starts nodes with a gateway to the load test's Glance and with the seeders as bootstrap peers", () => {
   const storm = expandScenario(loadScenario('budget'), { seed: 1, nodes: 4, link: 2.5e6 });
-  const words = nodeWords({ ...of, storm }, { ...at, host: 3 });
-  expect(words[0]).toBe('node');
-  expect(pairs(words)).toEqual(
+  const args = nodeArgs({ ...of, storm }, { ...at, host: 3 });
+  expect(args[0]).toBe('node');
+  expect(pairs(args)).toEqual(
     expect.arrayContaining([
       '--data /r/n3',
       '--listen /ip4/10.0.1.4/tcp/4747',
@@ -43,14 +43,14 @@ test("starts nodes with a gateway to the load test's Glance and with the seeders
       '--origin-reads 8',
     ]),
   );
-  expect(words).not.toContain('--zone');
-  expect(words).not.toContain('--origin');
+  expect(args).not.toContain('--zone');
+  expect(args).not.toContain('--origin');
 });
 
 test('passes --zone if there are several zones, and the default read limit if the scenario sets none', () => {
   const storm = expandScenario(loadScenario('rack-aware'), { seed: 1, nodes: 40, link: 2.5e6 });
-  expect(pairs(nodeWords({ ...of, storm }, { ...at, host: 25 }))).toContain('--zone z1');
-  const seeder = seederWords({ ...of, storm }, { ...at, index: 1, images: ['a', 'b'] });
+  expect(pairs(nodeArgs({ ...of, storm }, { ...at, host: 25 }))).toContain('--zone z1');
+  const seeder = seederArgs({ ...of, storm }, { ...at, index: 1, images: ['a', 'b'] });
   expect(seeder.slice(0, 3)).toEqual(['seed', 'a', 'b']);
   expect(pairs(seeder)).toEqual(
     expect.arrayContaining(['--zone store', '--listen /ip4/10.0.1.4/tcp/4757', '--origin-url http://10.0.0.1:9292']),
@@ -60,10 +60,10 @@ test('passes --zone if there are several zones, and the default read limit if th
 });
 
 test("raises the gateway's stall timeout when many hosts share the CPUs", () => {
-  const wordsOf = (nodes: number): readonly string[] => {
+  const argsOf = (nodes: number): readonly string[] => {
     const storm = expandScenario(loadScenario('same-image'), { seed: 1, nodes, link: 2.5e6 });
-    return pairs(nodeWords({ ...of, storm }, { ...at, host: 0 }));
+    return pairs(nodeArgs({ ...of, storm }, { ...at, host: 0 }));
   };
-  expect(wordsOf(20).join()).not.toContain('--gateway-stall');
-  expect(wordsOf(200)).toContain('--gateway-stall 800s');
+  expect(argsOf(20).join()).not.toContain('--gateway-stall');
+  expect(argsOf(200)).toContain('--gateway-stall 800s');
 });

@@ -1,6 +1,6 @@
-import type { ContestantResult, LoadTestResult } from '../../src/run/load-test-result.ts';
+import type { MethodResult, LoadTestResult } from '../../src/run/load-test-result.ts';
 
-export function made(more: Partial<ContestantResult> = {}): ContestantResult {
+export function methodResult(more: Partial<MethodResult> = {}): MethodResult {
   return {
     name: 'quarry',
     about: 'daemons',

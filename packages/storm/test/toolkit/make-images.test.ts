@@ -31,11 +31,11 @@ async function clustersOf(path: string): Promise<Set<string>> {
 test.for(['qcow2', 'raw'] as const)(
   'generates %s snapshots that share most, but not all, of their data with the base image',
   async (format) => {
-    const made = await makeImages({ dir: join(root, format), seed: 3, baseBytes: 16 * MIB, snapshots: 3, format });
-    expect(made.map(({ name }) => name)).toEqual(
+    const images = await makeImages({ dir: join(root, format), seed: 3, baseBytes: 16 * MIB, snapshots: 3, format });
+    expect(images.map(({ name }) => name)).toEqual(
       ['base', 'vm-01', 'vm-02', 'vm-03'].map((name) => `${name}.${format}`),
     );
-    const [base, ...snapshots] = await Promise.all(made.map(({ path }) => clustersOf(path)));
+    const [base, ...snapshots] = await Promise.all(images.map(({ path }) => clustersOf(path)));
     for (const snapshot of snapshots) {
       const own = [...snapshot].filter((cluster) => !base?.has(cluster));
       expect(own.length).toBeGreaterThan(0);

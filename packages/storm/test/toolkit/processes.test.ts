@@ -11,7 +11,7 @@ it('runs a command to completion, with or without a command prefix', async ({ si
 it("rejects with a failed command's output unless its exit code is allowed", async ({ signal }) => {
   const command = ['sh', '-c', 'echo no luck >&2; exit 3'];
   await expect(runToEnd(command, { signal })).rejects.toThrow(/exited with 3: no luck/);
-  expect((await runToEnd(command, { signal, fine: [3] })).stderr).toBe('no luck\n');
+  expect((await runToEnd(command, { signal, okExitCodes: [3] })).stderr).toBe('no luck\n');
   await expect(runToEnd(['/no/such/command'], { signal })).rejects.toThrow(/ENOENT/);
 });
 

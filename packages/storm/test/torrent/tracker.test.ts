@@ -4,7 +4,7 @@ import type { IncomingMessage, Server } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { text } from 'node:stream/consumers';
 import { afterEach, beforeEach, expect, it } from 'vitest';
-import { createTracker } from '../../src/contestants/torrent.ts';
+import { createTracker } from '../../src/methods/torrent.ts';
 
 let completed: number;
 let tracker: Server;
@@ -24,7 +24,7 @@ async function announce(
   const { port } = tracker.address() as AddressInfo;
   const url = `http://127.0.0.1:${port}/announce?${query.map(([name, value]) => `${name}=${value}`).join('&')}`;
   const response = await new Promise<IncomingMessage>((resolve, reject) => {
-    request(url, { localAddress: from, agent: false }, (answer) => resolve(answer.setEncoding('latin1')))
+    request(url, { localAddress: from, agent: false }, (incoming) => resolve(incoming.setEncoding('latin1')))
       .on('error', reject)
       .end();
   });

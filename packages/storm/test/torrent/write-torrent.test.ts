@@ -3,7 +3,7 @@ import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
-import { bencode, pieceBytesOf, writeTorrent } from '../../src/contestants/torrent.ts';
+import { bencode, pieceBytesOf, writeTorrent } from '../../src/methods/torrent.ts';
 
 it('writes a torrent with the SHA-1 of each 64 KiB piece, including a shorter last piece', async () => {
   const directory = await mkdtemp(join(tmpdir(), 'quarry-torrent-'));

@@ -26,9 +26,11 @@ test("forwards only the console's read-only requests, and survives the daemon ex
     expect((await request(path)).status).toBe(403);
   expect((await request('/v1/images', 'POST')).status).toBe(403);
   // Node.js refuses to send a "trailer" header without a body.
-  const stranger = connect(Number(new URL(url).port), '127.0.0.1');
-  stranger.write('GET /v1/summary/session HTTP/1.0\r\nhost: a\r\norigin: b\r\nsec-fetch-site: c\r\ntrailer: d\r\n\r\n');
-  expect(JSON.parse((await text(stranger)).split('\r\n\r\n')[1] ?? '')).toMatchObject({
+  const rawClient = connect(Number(new URL(url).port), '127.0.0.1');
+  rawClient.write(
+    'GET /v1/summary/session HTTP/1.0\r\nhost: a\r\norigin: b\r\nsec-fetch-site: c\r\ntrailer: d\r\n\r\n',
+  );
+  expect(JSON.parse((await text(rawClient)).split('\r\n\r\n')[1] ?? '')).toMatchObject({
     mayControl: false,
     headers: { host: 'a', origin: 'b', 'sec-fetch-site': 'c' },
   });

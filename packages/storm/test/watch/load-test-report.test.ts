@@ -2,17 +2,20 @@ import { expect, test } from 'vitest';
 import { savedBytes } from '../../../console/src/page/host-progress.ts';
 import { loadTestReport } from '../../src/watch/load-test-report.ts';
 import { recorded, unshelved } from '../support/recordings.ts';
-import { made, resultOf } from '../support/storm-results.ts';
+import { methodResult, resultOf } from '../support/storm-results.ts';
 
 test('includes the measured store traffic with and without Quarry, and the progress of each host', () => {
-  const result = resultOf(made({ unshelves: unshelved(14, 10) }), made({ name: 'direct', makespanSeconds: 30 }));
+  const result = resultOf(
+    methodResult({ unshelves: unshelved(14, 10) }),
+    methodResult({ name: 'direct', makespanSeconds: 30 }),
+  );
   const recordings = new Map([
     ['quarry', recorded(15, 100)],
     ['direct', { ...recorded(30, 700), frames: [] }],
   ]);
-  const { store, alone, frames } = loadTestReport(result, Infinity, recordings);
+  const { store, baseline, frames } = loadTestReport(result, Infinity, recordings);
   expect(store).toMatchObject({ sentBytes: Array(15).fill(100), limitBytesPerSecond: null, linkBytesPerSecond: 2.5e6 });
-  expect(alone).toMatchObject({ durationMs: 30_000, sentBytes: Array(30).fill(700) });
+  expect(baseline).toMatchObject({ durationMs: 30_000, sentBytes: Array(30).fill(700) });
   expect(frames[0]?.hosts).toMatchObject([{ host: 'h0', cause: 'slow host h1' }]);
   expect(frames.at(-1)?.hosts).toMatchObject([
     { host: 'h0', elapsedMs: 14_000, bytesBySource: { peer: 90 } },
@@ -22,7 +25,7 @@ test('includes the measured store traffic with and without Quarry, and the progr
 
 test('includes the final host states without any seeder samples, and lists the failures', () => {
   const failures = [{ host: 1, failure: 'the host was killed', isExpected: true }];
-  const quarry = made({ unshelves: unshelved(14, undefined), finished: 1, wrongBytes: 1, failures });
+  const quarry = methodResult({ unshelves: unshelved(14, undefined), finished: 1, wrongBytes: 1, failures });
   const report = loadTestReport(resultOf(quarry, { name: 'aria2', whyNot: 'it is missing' }), Infinity, new Map());
   expect(report.frames).toMatchObject([{ hosts: [{ downloads: { done: 1 } }, { downloads: { failed: 1 } }] }]);
   expect(report.problems).toEqual([
@@ -37,15 +40,15 @@ const sources = { local: 2500, peer: 700, seeder: 100, origin: 0 };
 test.for([1000, 3300, 5000])(
   'calculates the savings relative to the %i bytes that Glance sent without Quarry',
   (originBytes) => {
-    const result = resultOf(made({ sources, originBytes: 60 }), made({ name: 'direct', originBytes }));
+    const result = resultOf(methodResult({ sources, originBytes: 60 }), methodResult({ name: 'direct', originBytes }));
     const { saved } = loadTestReport(result, Infinity, new Map());
     expect(saved && savedBytes(saved)).toEqual({ sharing: originBytes - 100, compression: 40 });
   },
 );
 
 test('omits the savings unless the run without Quarry did the same work', () => {
-  for (const others of [[], [made({ name: 'direct', finished: 1 })]])
-    expect(loadTestReport(resultOf(made({ sources }), ...others), Infinity, new Map()).saved).toBeNull();
+  for (const others of [[], [methodResult({ name: 'direct', finished: 1 })]])
+    expect(loadTestReport(resultOf(methodResult({ sources }), ...others), Infinity, new Map()).saved).toBeNull();
 });
 
 test('contains no NaN or Infinity values if no download method ran', () => {

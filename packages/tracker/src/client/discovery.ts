@@ -8,13 +8,13 @@ import { DESCRIBE_CALL, descriptionMessage } from '../stream-messages.ts';
 const FIRST_PAUSE_MS = 1000;
 const MAX_PAUSE_MS = 16_000;
 const MAX_RUNNING = 8;
-const MAX_ANSWER_BYTES = 16_384;
+const MAX_RESPONSE_BYTES = 16_384;
 /** Hosts that know the seeder's address reconnect on their own within this time. */
-const CALL_EVERY_MS = 5000;
-const MAX_CALLED = 32;
+const DIAL_EVERY_MS = 5000;
+const MAX_DIALED = 32;
 
 /** What a connected peer last reported about itself and its tracker. */
-interface Neighbour {
+interface Neighbor {
   found: readonly Member[];
   queryAtMs: number;
   pauseMs: number;
@@ -40,43 +40,46 @@ export function createDiscovery(deps: {
   readonly onFound: () => void;
 }): Discovery {
   const { network, isSeeder, clock, signal } = deps;
-  const neighbours = new Map<PeerId, Neighbour>();
+  const neighbors = new Map<PeerId, Neighbor>();
   let running = 0;
 
-  const describe = async (peer: PeerId, neighbour: Neighbour): Promise<void> => {
-    neighbour.queryAtMs = Infinity;
+  const describe = async (peer: PeerId, neighbor: Neighbor): Promise<void> => {
+    neighbor.queryAtMs = Infinity;
     running += 1;
     try {
-      const answer = await network.call(peer, DESCRIBE_CALL, new Uint8Array(), { signal, maxBytes: MAX_ANSWER_BYTES });
+      const answer = await network.call(peer, DESCRIBE_CALL, new Uint8Array(), {
+        signal,
+        maxBytes: MAX_RESPONSE_BYTES,
+      });
       const { member, tracker } = descriptionMessage.decode(answer);
-      neighbour.found = [...(tracker ? [tracker] : []), { ...member, peer }];
+      neighbor.found = [...(tracker ? [tracker] : []), { ...member, peer }];
       // Connect to the reported seeder, because only its certificate proves its role.
       if (tracker?.role === 'seeder' && !isSeeder(tracker.peer)) dialQuietly(network, tracker, signal);
-      neighbour.pauseMs = Math.min(MAX_PAUSE_MS, 2 * neighbour.pauseMs);
+      neighbor.pauseMs = Math.min(MAX_PAUSE_MS, 2 * neighbor.pauseMs);
       deps.onFound();
     } catch {
       // The peer is starting up or has left. The query is retried for as long as the peer is connected.
     } finally {
       running -= 1;
-      neighbour.queryAtMs = clock.now() + neighbour.pauseMs;
+      neighbor.queryAtMs = clock.now() + neighbor.pauseMs;
     }
   };
   return {
     sendQuery(members) {
       const connected = new Set(network.peers());
-      for (const peer of neighbours.keys()) if (!connected.has(peer)) neighbours.delete(peer);
+      for (const peer of neighbors.keys()) if (!connected.has(peer)) neighbors.delete(peer);
       for (const peer of connected) {
         if (members.has(peer) && !isSeeder(peer)) continue;
-        const neighbour = neighbours.get(peer) ?? { found: [], queryAtMs: 0, pauseMs: FIRST_PAUSE_MS / 4 };
-        neighbours.set(peer, neighbour);
+        const neighbor = neighbors.get(peer) ?? { found: [], queryAtMs: 0, pauseMs: FIRST_PAUSE_MS / 4 };
+        neighbors.set(peer, neighbor);
         // Query seeders even if they are listed as members, because a malicious tracker can list a seeder that does not
         // use it. Seeders are also exempt from the concurrency limit, which other peers could exhaust by not
         // responding.
-        const mayRequest = isSeeder(peer) ? !members.has(peer) || neighbour.found.length === 0 : running < MAX_RUNNING;
-        if (mayRequest && clock.now() >= neighbour.queryAtMs) void describe(peer, neighbour);
+        const mayRequest = isSeeder(peer) ? !members.has(peer) || neighbor.found.length === 0 : running < MAX_RUNNING;
+        if (mayRequest && clock.now() >= neighbor.queryAtMs) void describe(peer, neighbor);
       }
     },
-    found: () => [...neighbours.values()].flatMap(({ found }) => found),
+    found: () => [...neighbors.values()].flatMap(({ found }) => found),
   };
 }
 
@@ -84,7 +87,7 @@ export function createDiscovery(deps: {
  * Returns a function, to be called on each tick, that dials saved members that are not connected, a batch at a time.
  * They may not know this seeder's new address. Once connected, they query it as they would any other peer.
  */
-export function createMissingCaller(deps: {
+export function createAbsentMemberDialer(deps: {
   readonly network: Pick<Network, 'dial'>;
   readonly roster: Roster;
   readonly clock: Clock;
@@ -94,11 +97,11 @@ export function createMissingCaller(deps: {
   let waiting: Member[] = [];
   let dueAtMs: number | undefined;
   return (present) => {
-    dueAtMs ??= clock.now() + CALL_EVERY_MS;
+    dueAtMs ??= clock.now() + DIAL_EVERY_MS;
     if (clock.now() < dueAtMs) return;
     dueAtMs = undefined;
     waiting = (waiting.length > 0 ? waiting : [...roster.members.values()]).filter(({ peer }) => !present.has(peer));
-    for (const member of waiting.splice(0, MAX_CALLED)) dialQuietly(network, member, signal);
+    for (const member of waiting.splice(0, MAX_DIALED)) dialQuietly(network, member, signal);
   };
 }
 

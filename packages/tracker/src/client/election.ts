@@ -31,8 +31,8 @@ export interface ElectionState {
   readonly ranked: readonly Candidate[];
   readonly attempts: ReadonlyMap<PeerId, Attempt>;
   /** The earliest and the latest time at which a host without a tracker falls back to its own. */
-  readonly aloneNotBeforeMs: number;
-  readonly aloneAtLatestMs: number;
+  readonly standaloneNotBeforeMs: number;
+  readonly standaloneAtLatestMs: number;
 }
 
 /** If a candidate has not responded within this time, the next candidate is tried in parallel. */
@@ -44,7 +44,7 @@ export function nextCandidate(state: ElectionState, nowMs: number): Candidate | 
   const { self, current, ranked, attempts } = state;
   const own = ranked.find(({ peer }) => peer === self);
   const isOwnRunning = attempts.has(self) && attempts.get(self)?.retryAtMs === undefined;
-  if (current === undefined && nowMs >= state.aloneAtLatestMs && !isOwnRunning) return own;
+  if (current === undefined && nowMs >= state.standaloneAtLatestMs && !isOwnRunning) return own;
   let running = 0;
   for (const candidate of ranked) {
     if (candidate.peer === current || running >= MAX_RUNNING) return undefined;
@@ -54,7 +54,7 @@ export function nextCandidate(state: ElectionState, nowMs: number): Candidate | 
       if (nowMs - attempt.beganAtMs < STAGGER_MS) return undefined;
       running += 1;
     } else if (candidate === own) {
-      return current !== undefined || (running === 0 && nowMs >= state.aloneNotBeforeMs) ? own : undefined;
+      return current !== undefined || (running === 0 && nowMs >= state.standaloneNotBeforeMs) ? own : undefined;
     } else if (nowMs >= (attempt?.retryAtMs ?? 0)) return candidate;
   }
   return undefined;

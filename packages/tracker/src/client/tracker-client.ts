@@ -12,7 +12,7 @@ import { memberChannel, streamLimits, TICK_MS, TRACKER_PROTOCOL } from '../strea
 import type { Description } from '../stream-messages.ts';
 import { openConnection } from './connection.ts';
 import type { Connection } from './connection.ts';
-import { createDiscovery, createMissingCaller } from './discovery.ts';
+import { createDiscovery, createAbsentMemberDialer } from './discovery.ts';
 import { compareCandidates, nextCandidate, retryAfterMs } from './election.ts';
 import type { Attempt, Candidate } from './election.ts';
 
@@ -21,7 +21,7 @@ const JOIN_MS = 3000;
 /**
  * After losing its tracker, a host falls back to its own if it finds no other within this time. The search continues.
  */
-const ALONE_AFTER_MS = 3000;
+const STANDALONE_AFTER_MS = 3000;
 const ATTEMPT_MS = 10_000;
 
 export interface ClientDeps {
@@ -50,13 +50,13 @@ export class Client implements TrackerClient {
   readonly #closing = new AbortController();
   readonly #discovery;
   readonly #credit;
-  readonly #callMissing;
+  readonly #dialAbsentMembers;
   #current: { readonly connection: Connection; readonly candidate: Candidate } | undefined;
   #members: ReadonlyMap<PeerId, Member> = new Map();
   /** This host as a candidate. It omits the addresses, which are slow to list and not needed for the election. */
   #own: Pick<Member, 'peer' | 'role' | 'addresses'>;
-  #aloneNotBeforeMs = 0;
-  #aloneAtLatestMs = Infinity;
+  #standaloneNotBeforeMs = 0;
+  #standaloneAtLatestMs = Infinity;
   #stop: (() => void)[] = [];
   #cancelTick = (): void => {};
 
@@ -65,7 +65,7 @@ export class Client implements TrackerClient {
     this.#deps = deps;
     this.#own = { peer: this.self, role: 'node', addresses: [] };
     this.#credit = createCredit(deps.clock);
-    this.#callMissing = createMissingCaller({ ...deps, signal: this.#closing.signal });
+    this.#dialAbsentMembers = createAbsentMemberDialer({ ...deps, signal: this.#closing.signal });
     this.#discovery = createDiscovery({
       ...deps,
       isSeeder: (peer) => this.isSeeder(peer),
@@ -119,9 +119,9 @@ export class Client implements TrackerClient {
 
   start(): void {
     const { network, clock, expectsPeers, self } = this.#deps;
-    this.#aloneAtLatestMs = clock.now() + JOIN_MS;
+    this.#standaloneAtLatestMs = clock.now() + JOIN_MS;
     this.#own = { ...this.#own, role: self().role };
-    if (expectsPeers && this.#own.role === 'node') this.#aloneNotBeforeMs = this.#aloneAtLatestMs;
+    if (expectsPeers && this.#own.role === 'node') this.#standaloneNotBeforeMs = this.#standaloneAtLatestMs;
     // A host that is the tracker does not need to query a new peer, because its members contact it on their own.
     const peerConnected = (): void => {
       if (this.current()?.peer !== this.self) this.#discovery.sendQuery(this.#members);
@@ -141,7 +141,7 @@ export class Client implements TrackerClient {
     this.#cancelTick = this.#deps.clock.after(TICK_MS, () => this.#tick());
     for (const connection of this.#connections) connection.tick();
     this.#deps.updateRoster();
-    if (this.#own.role === 'seeder' && this.current()?.peer === this.self) this.#callMissing(this.#members);
+    if (this.#own.role === 'seeder' && this.current()?.peer === this.self) this.#dialAbsentMembers(this.#members);
     this.#discovery.sendQuery(this.#members);
     this.#elect();
   }
@@ -189,8 +189,8 @@ export class Client implements TrackerClient {
       current: current?.peer,
       ranked: [...known.values()].sort(compareCandidates),
       attempts: this.#attempts,
-      aloneNotBeforeMs: this.#aloneNotBeforeMs,
-      aloneAtLatestMs: this.#aloneAtLatestMs,
+      standaloneNotBeforeMs: this.#standaloneNotBeforeMs,
+      standaloneAtLatestMs: this.#standaloneAtLatestMs,
     };
     const next = nextCandidate(state, clock.now());
     if (next) void this.#attempt(next);
@@ -246,13 +246,13 @@ export class Client implements TrackerClient {
       server.accept(peer, { role, name, zone }, theirs);
       return ours;
     }
-    const late = new AbortController();
+    const timeout = new AbortController();
     const cancel = clock.after(ATTEMPT_MS, () => {
-      late.abort(new Error('timed out connecting to the tracker candidate'));
+      timeout.abort(new Error('timed out connecting to the tracker candidate'));
       network.hangUp(peer); // the connection may have died silently
     });
     try {
-      const signal = AbortSignal.any([late.signal, this.#closing.signal]);
+      const signal = AbortSignal.any([timeout.signal, this.#closing.signal]);
       // A neighbor can report false addresses, so every other attempt uses only the saved ones.
       const saved = failures % 2 === 0 ? this.roster().get(peer)?.addresses : undefined;
       await network.dial(peer, saved ?? addresses, { signal });
@@ -281,8 +281,8 @@ export class Client implements TrackerClient {
 
   #lose(): void {
     this.#current = undefined;
-    this.#aloneNotBeforeMs = 0;
-    this.#aloneAtLatestMs = this.#deps.clock.now() + ALONE_AFTER_MS;
+    this.#standaloneNotBeforeMs = 0;
+    this.#standaloneAtLatestMs = this.#deps.clock.now() + STANDALONE_AFTER_MS;
     for (const listener of this.#listeners.values()) listener.onDisconnect?.();
   }
 

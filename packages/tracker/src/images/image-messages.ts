@@ -7,7 +7,7 @@ import type { Channel } from '../service.ts';
 /** Maximum number of items in each list of an update or notice. */
 export const MAX_IMAGE_ITEMS = 1024;
 /** Maximum number of hosts in each list of a lookup response, and of tombstones in it. */
-export const MAX_ANSWERED = 128;
+export const MAX_LOOKUP_RESULTS = 128;
 
 export interface Announcement {
   readonly topic: string;
@@ -57,7 +57,7 @@ export interface ImageNotice {
 }
 
 const signed = pb.bytes(256);
-const hosts = pb.repeated(pb.peerId, MAX_ANSWERED);
+const hosts = pb.repeated(pb.peerId, MAX_LOOKUP_RESULTS);
 const tombstone = pb.message<RelayedTombstone>('RelayedTombstone', { locator: [1, pb.id()], signed: [2, signed] });
 const announcement = pb.message<Announcement>('Announcement', {
   topic: [1, pb.id()],
@@ -73,7 +73,7 @@ const answer = pb.message<LookupAnswer>('LookupAnswer', {
   seeders: [2, hosts],
   holders: [3, hosts],
   parent: [4, pb.optional(pb.peerId)],
-  tombstones: [5, pb.repeated(signed, MAX_ANSWERED)],
+  tombstones: [5, pb.repeated(signed, MAX_LOOKUP_RESULTS)],
   hasMore: [6, pb.bool],
   isIncomplete: [7, pb.bool],
 });

@@ -3,7 +3,7 @@ import { createTokenBucket, shuffled } from '@quarry/runtime';
 import type { TokenBucket } from '@quarry/runtime';
 import type { Session, Tracker, TrackerContext, TrackerService } from '../service.ts';
 import { createRequesterTrees, createTombstoneTable } from './image-tables.ts';
-import { imageChannel, MAX_ANSWERED } from './image-messages.ts';
+import { imageChannel, MAX_LOOKUP_RESULTS } from './image-messages.ts';
 import type { Announcement, ImageNotice, ImageUpdate, Lookup, LookupAnswer } from './image-messages.ts';
 
 /**
@@ -48,12 +48,12 @@ function createImageService(context: TrackerContext<ImageNotice>): TrackerServic
     const others = [...(known ?? [])].filter((peer) => peer !== requester.peer);
     const kindOf = (peer: PeerId) => (sessions.get(peer)?.role === 'seeder' ? 'seeders' : 'nodes');
     const { seeders = [], nodes = [] } = Object.groupBy(others, kindOf);
-    const size = wants === 'many' ? MAX_ANSWERED : FEW;
+    const size = wants === 'many' ? MAX_LOOKUP_RESULTS : FEW;
     const sample = (peers: PeerId[], most = size): PeerId[] => shuffled(peers, context.random).slice(0, most);
     const joins = wants === 'parent' ? isAllowed : wants === 'few' && others.length > 0;
     return {
       id,
-      seeders: sample(seeders, MAX_ANSWERED),
+      seeders: sample(seeders, MAX_LOOKUP_RESULTS),
       holders: sample(nodes),
       parent: joins ? trees.join(topic, requester, clock.now()) : undefined,
       tombstones: isAllowed ? tombstones.find(topic) : [],

@@ -2,7 +2,7 @@ import { TOMBSTONE_MS } from '@quarry/content';
 import type { PeerId } from '@quarry/content';
 import { moveToFront } from '@quarry/runtime';
 import type { Session } from '../service.ts';
-import { MAX_ANSWERED } from './image-messages.ts';
+import { MAX_LOOKUP_RESULTS } from './image-messages.ts';
 import type { RelayedTombstone } from './image-messages.ts';
 
 /** When a sender exceeds one of its limits, its own oldest tombstone is dropped. Only `perImage` applies to seeders. */
@@ -47,7 +47,9 @@ export function createTombstoneTable(): TombstoneTable {
     },
     find(locator) {
       const sorted = moveToFront([...(byLocator.get(locator) ?? [])], ({ isTrusted }) => isTrusted);
-      return [...new Set(sorted.map(({ hex }) => hex))].slice(0, MAX_ANSWERED).map((hex) => Buffer.from(hex, 'hex'));
+      return [...new Set(sorted.map(({ hex }) => hex))]
+        .slice(0, MAX_LOOKUP_RESULTS)
+        .map((hex) => Buffer.from(hex, 'hex'));
     },
     expire(nowMs) {
       for (const entry of entries) {

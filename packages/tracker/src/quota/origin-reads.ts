@@ -11,7 +11,7 @@ import type { Demand, Read } from './quota-requests.ts';
  */
 const MAX_LAG_MS = 3000;
 const MIN_BYTES_PER_MS = 2000;
-const LOOK_MS = 500;
+const CHECK_MS = 500;
 /**
  * The rate at which a read that lost its slot continues until it gets a new one. It cannot stop entirely, because
  * Glance and its proxies close connections that are not being read.
@@ -59,10 +59,10 @@ export function createReadOpener(clock: Clock, demand: Demand, requests: Request
       if (released.signal.aborted) leave(read);
       wake();
     };
-    const look = (): void => {
+    const checkLag = (): void => {
       const isWanted = demand.reads.values().some((other) => !other.hasSlot && callers.get(other) !== caller);
       if (isWanted && read.hasSlot) leave(read);
-      cancel = clock.after(LOOK_MS, look);
+      cancel = clock.after(CHECK_MS, checkLag);
     };
     return {
       async take(bytes, options = {}) {
@@ -79,7 +79,7 @@ export function createReadOpener(clock: Clock, demand: Demand, requests: Request
       },
       awaitConsumer(bytes) {
         const dueMs = clock.now() + bytes / MIN_BYTES_PER_MS - lagMs;
-        cancel = clock.after(Math.max(0, dueMs + MAX_LAG_MS - clock.now()), look);
+        cancel = clock.after(Math.max(0, dueMs + MAX_LAG_MS - clock.now()), checkLag);
         return () => {
           cancel();
           lagMs = Math.min(MAX_LAG_MS, Math.max(0, clock.now() - dueMs));

@@ -43,7 +43,7 @@ const MAX_EVEN_TAKERS = 48;
 const STARVED_MS = 10_000;
 const FALLBACK_MS = 300_000;
 /** A tracker that grants at least this fraction of a fair share is not considered to be withholding it. */
-const MIN_PART = 0.25;
+const MIN_FRACTION = 0.25;
 
 export function createQuotaRequests(
   client: TrackerClient,
@@ -143,7 +143,7 @@ export function createQuotaRequests(
     onNotice({ bytes, slots }) {
       advance();
       const grantedMs = (1000 * credit.add(bytes, true) * hostCount()) / limits.current().bytesPerSecond;
-      if (!lacksSlot) starvedMs -= grantedMs / MIN_PART;
+      if (!lacksSlot) starvedMs -= grantedMs / MIN_FRACTION;
       const ids = new Set(slots.slice(0, limits.current().reads).map(({ id }) => id));
       for (const read of demand.reads) read.hasSlot = ids.has(read.id);
       refresh();

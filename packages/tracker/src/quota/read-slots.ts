@@ -56,15 +56,15 @@ export function createReadSlots(): ReadSlots {
     }
     // Only one side of a network partition can have the majority, so only one tracker rounds up.
     const slots = share > 0.5 ? Math.ceil(limit.reads * share - 1e-9) : Math.floor(limit.reads * share + 1e-9);
-    const newestOfRichest = (): Read => [...running].reduce((a, b) => (countOf(b) >= countOf(a) ? b : a));
+    const newestOfBusiestHost = (): Read => [...running].reduce((a, b) => (countOf(b) >= countOf(a) ? b : a));
     while (running.size > (running.has(exception as Read) ? Math.max(1, slots) : slots))
-      move(newestOfRichest(), waiting);
+      move(newestOfBusiestHost(), waiting);
     if (running.size + waiting.size <= slots) for (const read of waiting) move(read, running);
     while (waiting.size > 0) {
       const next = [...waiting].reduce((a, b) => (countOf(b) < countOf(a) ? b : a));
       const waitedMs = nowMs - next.sinceMs;
       if (running.size >= slots && running.size > 0) {
-        const last = newestOfRichest();
+        const last = newestOfBusiestHost();
         const isUnfair = countOf(last) - countOf(next) >= 2 && waitedMs >= UNFAIR_MS;
         const isOver = slots <= 1 && countOf(next) === 0 && Math.min(waitedMs, nowMs - last.sinceMs) >= ONLY_SLOT_MS;
         if (!isUnfair && !isOver) break;

@@ -29,7 +29,7 @@ const STARVED_SLOTS = 2 * STREAMS;
 /** A host keeps waiting for a failed source if it is allowed to retry the source within this time. */
 const SOON_MS = 1000;
 
-const isGood = (host: Host): boolean => host.leafUntilMs === 0 && !host.isSetAside && host.slots > STREAMS / 2;
+const isGood = (host: Host): boolean => host.leafUntilMs === 0 && !host.isSuspended && host.slots > STREAMS / 2;
 
 /**
  * Ensures that each segment is read from a root (a seeder or the origin) once and enters each zone once. Beyond that,
@@ -205,7 +205,7 @@ function isComing(need: Need): boolean {
   // Do not wait for an origin stream if a seeder has the segment, because a malicious host can fake a slow origin
   // stream.
   const reader = fromRoot?.from === undefined && hasSeeder(need) ? undefined : fromRoot?.need.host;
-  return reader !== undefined && reader !== need.host && !reader.isSetAside && trusts(need, reader);
+  return reader !== undefined && reader !== need.host && !reader.isSuspended && trusts(need, reader);
 }
 
 export function freeSeeder(need: Need): Host | undefined {
@@ -229,7 +229,7 @@ export function lastHolder(need: Need): Host | undefined {
   let busy: Host | undefined;
   for (const holder of need.tried.length < (hasRoot ? PARTIAL_TRIES : MAX_TRIED) ? pack.holders : []) {
     const isPartial = holds(holder, pack.id, index, PARTIAL) && !need.tried.includes(holder.peer);
-    const has = holder.isSetAside ? !hasRoot && (isPartial || holds(holder, pack.id, index)) : isPartial;
+    const has = holder.isSuspended ? !hasRoot && (isPartial || holds(holder, pack.id, index)) : isPartial;
     if (!has || !trusts(need, holder) || holder === need.host || need.segment.streams.has(holder.peer)) continue;
     if (isFree(holder)) return holder;
     busy = holder;

@@ -53,7 +53,7 @@ export function dispatch(table: StreamTable, isSettling: boolean, nowMs: number)
    * Assigns a new source to a broken stream so that its downstream readers can continue. If there is none, they are
    * reassigned too.
    */
-  function repair(need: Need): void {
+  function reassign(need: Need): void {
     const source = nextSource(need);
     if (source === undefined) table.cancel(need);
     else start(table, { need, source }, nowMs);
@@ -64,7 +64,7 @@ export function dispatch(table: StreamTable, isSettling: boolean, nowMs: number)
     refill(table, host);
     const lacksUrgentSource = !dispatchUrgent(table, host, isSettling, nowMs);
     // A host that relays little is given fewer streams, so that the other hosts' uplinks can meet their own demand.
-    const maxStreams = host.isSetAside ? 1 : STREAMS - (host.leafUntilMs === 0 ? 0 : 1);
+    const maxStreams = host.isSuspended ? 1 : STREAMS - (host.leafUntilMs === 0 ? 0 : 1);
     const streams = host.receiving.size - Math.min(URGENT_STREAMS, countUrgentStreams(host));
     const hasSpace = host.queue.length > 0 && streams < maxStreams;
     const choice = hasSpace ? choose(host, origin) : undefined;
@@ -89,12 +89,12 @@ export function dispatch(table: StreamTable, isSettling: boolean, nowMs: number)
     }
   }
 
-  for (const { need } of broken) repair(need);
+  for (const { need } of broken) reassign(need);
   // A root's freed slot goes to the host that has waited longest.
   for (const root of freedRoots) for (const host of blocked.values().take(64)) if (isFree(root)) serve(host);
   freedRoots.clear();
   while (broken.size + changed.size + opened.size > 0) {
-    for (const { need } of broken) repair(need);
+    for (const { need } of broken) reassign(need);
     for (const pool of opened) if (opened.delete(pool)) offer(pool);
     for (const host of changed) if (changed.delete(host)) serve(host);
   }

@@ -13,7 +13,7 @@ import { rateOf } from './speeds.ts';
  * A trial replaces first readers that advance by less than `fraction` of the segment in `STALL.ms` and are below
  * `maxPermille`.
  */
-const TRIAL = { part: 0.3, maxPermille: 500, everyMs: 60_000 };
+const TRIAL = { fraction: 0.3, maxPermille: 500, everyMs: 60_000 };
 const STALLED_MS = 1.5 * STALL.ms;
 
 export class FirstReaders {
@@ -49,7 +49,7 @@ export class FirstReaders {
    * Scenario: "prevents a slow reader from monopolizing the only holder".
    */
   #takesTrial({ need, total }: Stream, nowMs: number): boolean {
-    const minBytes = (TRIAL.part * need.bytes * need.share * total.ms) / STALL.ms;
+    const minBytes = (TRIAL.fraction * need.bytes * need.share * total.ms) / STALL.ms;
     const isSlow = total.ms >= STALL.ms && total.bytes < minBytes && need.permille < TRIAL.maxPermille;
     const isDue = nowMs === this.#trialAtMs || nowMs > this.#trialAtMs + TRIAL.everyMs;
     if (isSlow && isDue) this.#trialAtMs = nowMs;

@@ -9,9 +9,9 @@ import type { StreamTable } from './stream-table.ts';
 
 const LEAF_MS = 3000;
 /** A host remains a leaf while it receives at less than this fraction of the other hosts' current rate. */
-const SLOW_PART = 0.5;
+const SLOW_FRACTION = 0.5;
 /** A leaf is promoted early once it reaches `fraction` of the typical rate and has not been slow for `afterMs`. */
-const RECOVERED = { part: 0.7, afterMs: 1000 };
+const RECOVERED = { fraction: 0.7, afterMs: 1000 };
 /** If this many different sources lag for the same reader, the reader is considered the cause. */
 const MIN_LAGGING_SOURCES = 3;
 
@@ -44,10 +44,10 @@ export class Leaves {
   review(host: Host, { current, usual }: Speeds, nowMs: number): void {
     if (host.leafUntilMs === 0) return;
     // Scenario: "treats a reader as a leaf for as long as it is slow".
-    if (host.receiving.size > 0 && host.receiveRate < SLOW_PART * current) host.leafUntilMs = nowMs + LEAF_MS;
+    if (host.receiving.size > 0 && host.receiveRate < SLOW_FRACTION * current) host.leafUntilMs = nowMs + LEAF_MS;
     // Scenario: "lets a reader relay segments again soon after its source recovers".
     const wasSlowAtMs = host.leafUntilMs - LEAF_MS;
-    const hasRecovered = host.receiveRate > RECOVERED.part * usual && nowMs - wasSlowAtMs > RECOVERED.afterMs;
+    const hasRecovered = host.receiveRate > RECOVERED.fraction * usual && nowMs - wasSlowAtMs > RECOVERED.afterMs;
     if (hasRecovered || host.leafUntilMs <= nowMs) this.#set(host, 0);
   }
 

@@ -47,7 +47,7 @@ export class Host {
   readonly complaints: Map<string, number> = new Map();
   /** Until when the host is a leaf: a slow receiver that serves only complete segments. 0 if it is not a leaf. */
   leafUntilMs = 0;
-  isSetAside = false;
+  isSuspended = false;
   /** Bytes that seeders have sent in place of this node, as probes to compare speeds. */
   probedBytes = 0;
   /** For a root, the last stream that it completed. */

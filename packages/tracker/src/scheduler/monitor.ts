@@ -26,7 +26,7 @@ const OVERLOAD = { minReaders: 4, lastsMs: 15_000, timeoutMs: 30_000 };
 /** A node is credited with a good transfer if it reached this fraction of the typical stream rate. */
 const GOOD_FACTOR = 0.75;
 /** Background downloads tolerate an unusably slow source for this long, because their own host is often the cause. */
-const BACKGROUND_PATIENCE_MS = 15_000;
+const BACKGROUND_GRACE_MS = 15_000;
 const COMPLETE_PERMILLE = 1000;
 
 export class Monitor {
@@ -80,8 +80,8 @@ export class Monitor {
     // Time during which the tracker itself was not running does not count as silence from the host.
     // Scenario: "lets a new tracker adopt the running streams".
     for (const stream of host.receiving) stream.silentMs += Math.min(elapsedMs, LATE_MS);
-    const mayBlame = this.#clusterSlowAtMs < nowMs && this.#overloadedUntilMs <= nowMs;
-    if (mayBlame && host.leafUntilMs === 0 && isSlowReader(host, this.#moveMs)) this.#leaves.add(host, nowMs);
+    const canPenalize = this.#clusterSlowAtMs < nowMs && this.#overloadedUntilMs <= nowMs;
+    if (canPenalize && host.leafUntilMs === 0 && isSlowReader(host, this.#moveMs)) this.#leaves.add(host, nowMs);
   }
 
   /** Applies the first matching rule. */
@@ -104,11 +104,11 @@ export class Monitor {
   #checkSource(stream: Stream, nowMs: number): void {
     const { need, source, lag } = stream;
     // Scenario: "keeps the source of a background download that stalls".
-    const isHopeless = this.#isHopeless(stream, nowMs) && !mayWait(stream);
+    const isUnusable = this.#isUnusable(stream, nowMs) && !mayWait(stream);
     // Scenario: "replaces a slow source with other nodes".
     const isLagging = lag.ms >= this.#moveMs && this.#clusterSlowAtMs < nowMs;
-    const other = isHopeless || isLagging ? otherSource(need) : undefined;
-    if (other === undefined && !(isHopeless && hasFallback(need))) return this.#probes.consider(stream, nowMs);
+    const other = isUnusable || isLagging ? otherSource(need) : undefined;
+    if (other === undefined && !(isUnusable && hasFallback(need))) return this.#probes.consider(stream, nowMs);
     // Count the failure first, because starting the new stream determines whether the host can still relay.
     need.failures += 1;
     // Scenario: "reassigns the downstream readers of a relay that stops in the middle of a tree".
@@ -116,13 +116,13 @@ export class Monitor {
     if (other === undefined) this.#table.break(stream);
     else this.#move(need, other, nowMs);
     if (source === undefined) return;
-    if (isHopeless) return this.#giveUp(source, need.host, nowMs);
+    if (isUnusable) return this.#giveUp(source, need.host, nowMs);
     // Scenario: "barely delays the other hosts if two hosts have slow links".
     source.slots = Math.max(1, source.slots - 1);
   }
 
   /** Whether the source is so slow that it should be replaced even by a root (a seeder or the origin). */
-  #isHopeless({ need, lag, stall }: Stream, nowMs: number): boolean {
+  #isUnusable({ need, lag, stall }: Stream, nowMs: number): boolean {
     // Scenario: "lets a single host fall back to the origin despite a malicious host".
     if (stall.ms >= STALL.ms) return true;
     // Ignore lag accumulated while most sources were slow.
@@ -191,7 +191,7 @@ export class Monitor {
  * Whether a slow stream can be tolerated: only background fetches need its segment, and it has not been slow for long.
  */
 function mayWait({ need: { segment }, lag, stall }: Stream): boolean {
-  if (Math.max(lag.ms, stall.ms) >= BACKGROUND_PATIENCE_MS) return false;
+  if (Math.max(lag.ms, stall.ms) >= BACKGROUND_GRACE_MS) return false;
   const readers = [...segment.streams.values()].map(({ need }) => need);
   return [...readers, ...segment.all.waiting].every(({ isBackground }) => isBackground);
 }

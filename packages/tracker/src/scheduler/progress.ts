@@ -19,7 +19,7 @@ export const GIVE_UP_MS = 2500;
  * A stream that advances by less than `fraction` of its segment within `ms` has stalled, regardless of other streams'
  * speeds.
  */
-export const STALL = { ms: 5000, part: 0.02 } as const;
+export const STALL = { ms: 5000, fraction: 0.02 } as const;
 /** A progress report is considered late after this long. */
 export const LATE_MS: number = 2 * REPORT_MS;
 /** A stream has fallen behind its relay if the relay has received this much more of the segment. */
@@ -67,10 +67,10 @@ export function recordProgress(stream: Stream, { permille, usualRate, nowMs }: R
   // Scenario: "limits the cost of slow sources to 12 s or 4x the ideal time".
   const followsRelay = parent !== undefined && parent.need.permille - permille <= BEHIND_PERMILLE;
   if (followsRelay || rateOf(lag) >= LAG_FACTOR * usualRate) reset(lag);
-  if (followsRelay || stall.bytes >= STALL.part * streamBytes) reset(stall);
+  if (followsRelay || stall.bytes >= STALL.fraction * streamBytes) reset(stall);
   // Until the need is urgent, the host reports only complete chunks, so its progress is too coarse to detect an urgent
   // stall.
-  const hasAdvanced = urgentStall.bytes >= Math.min(URGENT_STALL.bytes, URGENT_STALL.part * streamBytes);
+  const hasAdvanced = urgentStall.bytes >= Math.min(URGENT_STALL.bytes, URGENT_STALL.fraction * streamBytes);
   if (hasAdvanced || need.urgentPosition === undefined) reset(urgentStall);
 }
 

@@ -5,7 +5,7 @@ import type { StreamTable } from './stream-table.ts';
 /** How long a reader avoids a failed source, and how long a complaint remains valid. */
 export const AVOID_MS = 30_000;
 /** How long a source is suspended. Each repeat offense doubles the time, up to 16x. */
-const SET_ASIDE_MS = 15_000;
+const SUSPENSION_MS = 15_000;
 const MAX_AVOIDED = 64;
 
 /** Tracks the sources that each reader avoids, and those that are suspended cluster-wide. All penalties expire. */
@@ -14,7 +14,7 @@ export class Reputation {
    * Keyed by peer ID, so reconnecting does not lift a suspension. Entries outlive the suspension to count repeat
    * offenses.
    */
-  readonly offenders: Map<string, { reason: string; untilMs: number; offences: number }> = new Map();
+  readonly offenders: Map<string, { reason: string; untilMs: number; offenses: number }> = new Map();
   readonly #table: StreamTable;
 
   constructor(table: StreamTable) {
@@ -33,11 +33,11 @@ export class Reputation {
    */
   complain(source: Host, reader: Host, reason: string, nowMs: number): void {
     const unconfirmed = [...reader.avoided.keys()].filter((peer) => !this.offenders.has(peer));
-    if (source.isRoot || source.isSetAside || reader.isSetAside || unconfirmed.length > STREAMS) return;
-    const offences = this.offenders.get(source.peer)?.offences ?? 0;
+    if (source.isRoot || source.isSuspended || reader.isSuspended || unconfirmed.length > STREAMS) return;
+    const offenses = this.offenders.get(source.peer)?.offenses ?? 0;
     if (source.complaints.set(reader.peer, nowMs + AVOID_MS).size < 2) return;
-    const untilMs = nowMs + SET_ASIDE_MS * 2 ** Math.min(offences, 4);
-    this.offenders.set(source.peer, { reason, untilMs, offences: offences + 1 });
+    const untilMs = nowMs + SUSPENSION_MS * 2 ** Math.min(offenses, 4);
+    this.offenders.set(source.peer, { reason, untilMs, offenses: offenses + 1 });
     source.complaints.clear();
     this.apply(source, nowMs);
   }
@@ -54,10 +54,10 @@ export class Reputation {
   /** Suspends or reinstates the host according to its entry in `offenders`. */
   apply(host: Host, nowMs: number): void {
     const offender = this.offenders.get(host.peer);
-    const isSetAside = !host.isRoot && offender !== undefined && offender.untilMs > nowMs;
-    if (isSetAside === host.isSetAside) return;
-    host.isSetAside = isSetAside;
-    if (isSetAside) for (const stream of host.sending) this.#table.break(stream);
+    const isSuspended = !host.isRoot && offender !== undefined && offender.untilMs > nowMs;
+    if (isSuspended === host.isSuspended) return;
+    host.isSuspended = isSuspended;
+    if (isSuspended) for (const stream of host.sending) this.#table.break(stream);
     for (const { holders, segments } of this.#table.packs.values())
       if (holders.has(host)) for (const segment of segments.values()) this.#table.refresh(host, segment);
     for (const { need } of host.receiving) this.#table.refresh(host, need.segment);

@@ -52,5 +52,5 @@ export interface SchedulerStats {
   readonly originStreams: number;
   readonly repeatedOriginStreams: number;
   /** The hosts that are temporarily suspended as sources, with the reason. */
-  readonly setAside: readonly { readonly peer: PeerId; readonly reason: string }[];
+  readonly suspended: readonly { readonly peer: PeerId; readonly reason: string }[];
 }

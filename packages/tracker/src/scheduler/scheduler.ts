@@ -118,10 +118,10 @@ export function createScheduler(table: StreamTable = new StreamTable()): Schedul
         streams += receiving.size;
         waitingSegments += backlog.values().reduce((sum, { segments }) => sum + segments.length, queue.length);
       }
-      const setAside = [...hosts.values()]
-        .filter((host) => host.isSetAside)
+      const suspended = [...hosts.values()]
+        .filter((host) => host.isSuspended)
         .map(({ peer }) => ({ peer, reason: reputation.offenders.get(peer)?.reason ?? '' }));
-      return { streams, waitingSegments, ...counts, setAside };
+      return { streams, waitingSegments, ...counts, suspended };
     },
   };
 }
@@ -148,7 +148,7 @@ function atRisk(hosts: Host[], seeder: Host | undefined, minHolders: number): Re
   function isAtRisk(pack: PackId, segment: number): boolean {
     if (seeder === undefined || !holds(seeder, pack, segment)) return false;
     if (!risks.has(pack)) {
-      const holders = hosts.filter((host) => host !== seeder && !host.isSetAside && host.holdings.has(pack));
+      const holders = hosts.filter((host) => host !== seeder && !host.isSuspended && host.holdings.has(pack));
       const having = (index: number): Host[] => holders.filter((h) => holds(h, pack, index, h.isRoot ? WHOLE : SEEN));
       const rare = allSegments.filter((index) => having(index).length < minHolders);
       risks.set(pack, { rare: new Set(rare), needed: new Set() });

@@ -18,7 +18,7 @@ import type { PackHolding, SegmentNotice, SegmentUpdate } from '../segments/segm
 
 const MAX_QUERY_BYTES = 4096;
 
-type Answerer = (request: { readonly peer: PeerId; readonly bytes: Uint8Array }) => Uint8Array;
+type QueryHandler = (request: { readonly peer: PeerId; readonly bytes: Uint8Array }) => Uint8Array;
 
 export interface SegmentService {
   /** All counts are zero unless this host is acting as a tracker. */
@@ -31,18 +31,18 @@ export function serveSegments(
   { network }: { readonly network: Pick<Network, 'handle'> },
 ): SegmentService {
   const scheduler = createScheduler();
-  const holdings: Answerer = ({ bytes }) => {
+  const holdings: QueryHandler = ({ bytes }) => {
     const byHost = new Map<PeerId, PackHolding[]>();
     for (const pack of new Set(holdingsQuery.decode(bytes).packs))
       for (const [peer, holding] of scheduler.holdings(pack)) byHost.set(peer, [...(byHost.get(peer) ?? []), holding]);
     return holdingsAnswer.encode({ hosts: [...byHost].map(([peer, cached]) => ({ peer, holdings: cached })) });
   };
-  const atRisk: Answerer = ({ peer, bytes }) =>
+  const atRisk: QueryHandler = ({ peer, bytes }) =>
     atRiskAnswer.encode(scheduler.atRisk(peer, atRiskQuery.decode(bytes).minHolders));
 
   return tracker.serve(segmentChannel, (context: TrackerContext<SegmentNotice>) => {
     const { clock, credit } = context;
-    const handle = (name: string, answer: Answerer, mayRequest: (session: Session) => boolean): void =>
+    const handle = (name: string, answer: QueryHandler, mayRequest: (session: Session) => boolean): void =>
       void network.handle(name, { maxRequestBytes: MAX_QUERY_BYTES }, async (request) => {
         const session = context.sessions.get(request.peer);
         if (!session || !mayRequest(session))

@@ -215,7 +215,7 @@ export class StreamTable {
     if (host.isRoot) return setMembership(segment.seeders, host, isWhole);
     const stream = segment.streams.get(host.peer);
     const isRelay = stream?.isWhole === true && host.leafUntilMs === 0 && stream.need.failures < MAX_FAILURES;
-    const isSource = !host.isSetAside && (isWhole || isRelay);
+    const isSource = !host.isSuspended && (isWhole || isRelay);
     if (isSource === segment.all.sources.has(host)) return;
     for (const pool of [segment.poolOf(host), segment.all]) {
       setMembership(pool.sources, host, isSource);

@@ -28,8 +28,8 @@ export function urgentSource(need: Need, origin: Host | undefined): Host | undef
 export function readySource(need: Need): Host | undefined {
   const { host, segment, zonePool, tried } = need;
   const isReady = (node: Host): boolean => !isBehind(node, need) && !tried.includes(node.peer);
-  const isQuick = (source: Host): boolean => !host.stalledPeers.has(source.peer);
-  const isGoodNode = (node: Host): boolean => isQuick(node) && node.urgentSending < URGENT_STREAMS;
+  const isResponsive = (source: Host): boolean => !host.stalledPeers.has(source.peer);
+  const isGoodNode = (node: Host): boolean => isResponsive(node) && node.urgentSending < URGENT_STREAMS;
   const isGoodAndReady = (node: Host): boolean => isGoodNode(node) && isReady(node);
   // Guess at most once, because a wrong guess costs a round trip. Never guess for an entire segment, which can be
   // relayed if it comes from a seeder.
@@ -39,7 +39,7 @@ export function readySource(need: Need): Host | undefined {
     best(need, segment.all.sources, isGoodAndReady) ??
     (mayGuess ? best(need, readersOfSameChunks(need), isGoodNode) : undefined) ??
     (mayGuess ? best(need, holdersOfParts(need), isGoodNode) : undefined) ??
-    best(need, segment.seeders, isQuick) ??
+    best(need, segment.seeders, isResponsive) ??
     best(need, segment.all.sources, isReady) ??
     best(need, segment.seeders, () => true)
   );
@@ -62,7 +62,7 @@ function best(need: Need, hosts: Iterable<Host>, isSuitable: (host: Host) => boo
   let foundCost = Infinity;
   for (const host of Iterator.from(hosts).take(CANDIDATES)) {
     const cost = LOAD_COST * host.sending.size + (need.segment.streams.get(host.peer)?.depth ?? 0);
-    const isUsable = host !== need.stream?.source && !host.isSetAside && trusts(need, host);
+    const isUsable = host !== need.stream?.source && !host.isSuspended && trusts(need, host);
     if (cost >= foundCost || !isUsable || !isSuitable(host) || !canFeed(host, need)) continue;
     if (cost === 0) return host;
     found = host;

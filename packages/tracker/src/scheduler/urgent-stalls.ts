@@ -10,7 +10,7 @@ import { readySource } from './urgent-sources.ts';
  * An urgent stream has stalled if it advances by neither `bytes` nor `fraction` of its size within `ms`. The timeout
  * doubles with each failure. `bytes` is slightly less than one TLS record.
  */
-export const URGENT_STALL = { ms: 450, bytes: 12_288, part: 0.2 } as const;
+export const URGENT_STALL = { ms: 450, bytes: 12_288, fraction: 0.2 } as const;
 const MAX_DOUBLINGS = 6;
 const TLS_RECORD_BYTES = 16_384;
 /** The timeout is longer if the source is itself waiting for an urgent stream, or if there is no other source. */

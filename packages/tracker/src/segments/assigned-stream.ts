@@ -70,7 +70,7 @@ export class AssignedStream {
    * priority.
    */
   setAwaited(isAwaited: boolean, nowMs: number): void {
-    if (isAwaited && this.waitedAtMs === undefined) this.transfer?.prioritise?.();
+    if (isAwaited && this.waitedAtMs === undefined) this.transfer?.prioritize?.();
     if (isAwaited || this.isAwaited) this.waitedAtMs = nowMs;
     this.isAwaited = isAwaited;
   }

@@ -4,7 +4,7 @@ import type { ChunkSet, FetchPriority, PackDescriptor, PackId, PieceWant, Verifi
 import type { Clock } from '@quarry/runtime';
 import { setMembership } from '../set-membership.ts';
 import { PRIORITIES } from './priority-gate.ts';
-import type { SegmentLack } from './stream-request.ts';
+import type { MissingInSegment } from './stream-request.ts';
 import { LOCAL, type Provenance, type RunningFetch } from './running-fetch.ts';
 import type { SegmentId } from './segment-messages.ts';
 import { chunksIn } from './segment-sets.ts';
@@ -12,9 +12,9 @@ import { chunksIn } from './segment-sets.ts';
 /** A fetch that has received nothing for this long no longer pauses other fetches. Its source may itself be paused. */
 const IDLE_MS = 5000;
 
-export interface PackLack {
+export interface MissingInPack {
   readonly descriptor: PackDescriptor;
-  inSegment(segment: number): SegmentLack;
+  inSegment(segment: number): MissingInSegment;
 }
 
 export class FetchTable {
@@ -36,8 +36,8 @@ export class FetchTable {
   }
 
   /** The chunks of the pack that fetches are missing. Undefined if no fetch wants the pack. */
-  lackOf(pack: PackId): PackLack | undefined {
-    const sets: Partial<Record<keyof SegmentLack, ChunkSet>> = {};
+  missingOf(pack: PackId): MissingInPack | undefined {
+    const sets: Partial<Record<keyof MissingInSegment, ChunkSet>> = {};
     let descriptor: PackDescriptor | undefined;
     for (const fetch of this.all) {
       const entry = fetch.packs.get(pack);
@@ -46,7 +46,7 @@ export class FetchTable {
       const kind = fetch.isUncached ? 'uncached' : fetch.priority;
       addAll((sets[kind] ??= createChunkSet(descriptor.chunkCount)), entry.missing);
     }
-    const inSegment = (segment: number): SegmentLack => ({
+    const inSegment = (segment: number): MissingInSegment => ({
       uncached: chunksIn(sets.uncached, segment),
       urgent: chunksIn(sets.urgent, segment),
       normal: chunksIn(sets.normal, segment),

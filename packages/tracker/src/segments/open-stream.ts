@@ -38,8 +38,8 @@ export function createStreamOpener(
       const chunks = missing && intersect(missing, asked);
       if (!origin || !fetch.hasOrigin || !chunks || isEmpty(chunks)) continue;
       const onError = (error: unknown): void => {
-        const mayPass = !isCodedError(error) || error.canRetry;
-        fetch.originFailure = { error, untilMs: mayPass ? clock.now() + ORIGIN_RETRY_MS : Infinity };
+        const isTransient = !isCodedError(error) || error.canRetry;
+        fetch.originFailure = { error, untilMs: isTransient ? clock.now() + ORIGIN_RETRY_MS : Infinity };
         fetch.hasOriginFailed = true;
         logger.warn('cannot read a segment from Glance', { image: label, error });
         onOriginFailure(fetch);

@@ -4,7 +4,7 @@ import type { PackId, PackCache } from '@quarry/content';
 import type { Clock } from '@quarry/runtime';
 import type { TrackerClient } from '../service.ts';
 import { decideRequest, RETURN_MS } from './stream-request.ts';
-import type { StreamRequest, SegmentLack } from './stream-request.ts';
+import type { StreamRequest, MissingInSegment } from './stream-request.ts';
 import type { AssignedStream, StreamPlan } from './assigned-stream.ts';
 import type { FetchTable } from './fetch-table.ts';
 import { NO_NEEDS, positionOf, segmentBytesOf, sharesOf } from './pack-needs.ts';
@@ -15,7 +15,7 @@ import { chunksIn, isWholeIn } from './segment-sets.ts';
 import type { Streams } from './streams.ts';
 import { firstGate, mayRun, nextGate } from './priority-gate.ts';
 
-const NO_LACK: SegmentLack = { uncached: [], urgent: [], normal: [], readAhead: [], background: [] };
+const NONE_MISSING: MissingInSegment = { uncached: [], urgent: [], normal: [], readAhead: [], background: [] };
 
 interface PlannerDeps {
   readonly client: Pick<TrackerClient, 'isSeeder'>;
@@ -59,7 +59,7 @@ export class Planner {
     for (const stream of this.#streams.current()) {
       const { assignment } = stream.plan;
       const request = decideRequest(
-        this.#lackOf(assignment),
+        this.#missingOf(assignment),
         stream.state(cache.present(assignment.pack), nowMs),
         gate,
       );
@@ -76,18 +76,18 @@ export class Planner {
 
   /** Returns the request that a new stream for the segment would make. */
   requestOf(id: SegmentId): StreamRequest {
-    return decideRequest(this.#lackOf(id), undefined, this.#gate);
+    return decideRequest(this.#missingOf(id), undefined, this.#gate);
   }
 
   /** Returns undefined if this host is not requesting any chunks of the segment. */
   planOf(assignment: Assignment): StreamPlan | undefined {
     const { client, cache } = this.#deps;
     const { pack, segment, source: from, isWhole } = assignment;
-    const packLack = this.#fetches.lackOf(pack);
-    if (!packLack) return undefined;
-    const { descriptor } = packLack;
-    const lack = packLack.inSegment(segment);
-    const { urgent, isInMemory, chunks: requested } = decideRequest(lack, undefined, this.#gate);
+    const missingInPack = this.#fetches.missingOf(pack);
+    if (!missingInPack) return undefined;
+    const { descriptor } = missingInPack;
+    const missing = missingInPack.inSegment(segment);
+    const { urgent, isInMemory, chunks: requested } = decideRequest(missing, undefined, this.#gate);
     const present = cache.present(pack);
     if (requested.length === 0 || (isInMemory && from === undefined)) return undefined;
     const takesAll = isWhole && from !== undefined && urgent.length === 0 && present !== undefined;
@@ -99,15 +99,15 @@ export class Planner {
 
   /** Lists the pack's segments that have a stream or need one. */
   needsOf(pack: PackId): PackNeeds {
-    const lack = this.#fetches.lackOf(pack);
+    const missing = this.#fetches.missingOf(pack);
     const streamed = this.#streams.current().find(({ plan }) => plan.assignment.pack === pack);
-    const descriptor = lack?.descriptor ?? streamed?.plan.descriptor;
+    const descriptor = missing?.descriptor ?? streamed?.plan.descriptor;
     if (!descriptor) return NO_NEEDS;
     const present = this.#deps.cache.present(pack);
     const segments: SegmentNeed[] = [];
     const requested: number[] = [];
     for (let segment = 0; segment < segmentCount(descriptor.chunkCount); segment += 1) {
-      const request = decideRequest(lack?.inSegment(segment) ?? NO_LACK, undefined, this.#gate);
+      const request = decideRequest(missing?.inSegment(segment) ?? NONE_MISSING, undefined, this.#gate);
       const stream = this.#streams.get({ pack, segment });
       requested.push(...request.chunks);
       if (stream) {
@@ -131,7 +131,7 @@ export class Planner {
     };
   }
 
-  #lackOf({ pack, segment }: SegmentId): SegmentLack {
-    return this.#fetches.lackOf(pack)?.inSegment(segment) ?? NO_LACK;
+  #missingOf({ pack, segment }: SegmentId): MissingInSegment {
+    return this.#fetches.missingOf(pack)?.inSegment(segment) ?? NONE_MISSING;
   }
 }

@@ -9,7 +9,7 @@ import type { PackHolding } from './segment-messages.ts';
 export const HOLDINGS_CALL = 'segments.holdings';
 export const AT_RISK_CALL = 'segments.atRisk';
 export const MAX_QUERY_PACKS = 32;
-export const MAX_ANSWER_BYTES: number = 2 ** 24;
+export const MAX_RESPONSE_BYTES: number = 2 ** 24;
 
 export interface HoldingsQuery {
   readonly packs: readonly PackId[];

@@ -19,7 +19,7 @@ export function createSegmentQueries(deps: {
     for (;;) {
       const tracker = client.current();
       if (tracker)
-        return await network.call(tracker.peer, name, request, { signal, maxBytes: messages.MAX_ANSWER_BYTES });
+        return await network.call(tracker.peer, name, request, { signal, maxBytes: messages.MAX_RESPONSE_BYTES });
       await clock.sleep(POLL_MS, { signal });
     }
   };

@@ -13,7 +13,7 @@ import type { PriorityGate } from './priority-gate.ts';
 export const RETURN_MS = 50;
 
 /** The missing chunks of one segment, grouped by fetch priority. */
-export interface SegmentLack extends Readonly<Record<FetchPriority, readonly number[]>> {
+export interface MissingInSegment extends Readonly<Record<FetchPriority, readonly number[]>> {
   /** Urgent chunks that cannot be stored in the cache. */
   readonly uncached: readonly number[];
 }
@@ -47,24 +47,24 @@ export interface StreamRequest {
 
 type Moment = Pick<PriorityGate, 'lowest' | 'isUrgentWaiting' | 'nowMs'>;
 
-export function decideRequest(lack: SegmentLack, stream: StreamState | undefined, gate: Moment): StreamRequest {
-  const isInMemory = lack.uncached.length > 0;
-  const urgent = isInMemory ? lack.uncached : lack.urgent;
+export function decideRequest(missing: MissingInSegment, stream: StreamState | undefined, gate: Moment): StreamRequest {
+  const isInMemory = missing.uncached.length > 0;
+  const urgent = isInMemory ? missing.uncached : missing.urgent;
   const last = urgent.at(-1);
   if (last !== undefined) {
-    const ahead = isInMemory ? [] : lack.readAhead.filter((chunk) => chunk > last);
-    const keepsStream = stream?.isInMemory === isInMemory && bringsNext(stream, urgent);
+    const ahead = isInMemory ? [] : missing.readAhead.filter((chunk) => chunk > last);
+    const keepsStream = stream?.isInMemory === isInMemory && deliversNext(stream, urgent);
     return { chunks: [...urgent, ...ahead], urgent, isInMemory, keepsStream };
   }
-  const chunks = union(PRIORITIES.filter((priority) => mayRun(priority, gate)).map((priority) => lack[priority]));
-  return { chunks, urgent, isInMemory, keepsStream: stream !== undefined && goesOn(stream, lack, gate) };
+  const chunks = union(PRIORITIES.filter((priority) => mayRun(priority, gate)).map((priority) => missing[priority]));
+  return { chunks, urgent, isInMemory, keepsStream: stream !== undefined && shouldContinue(stream, missing, gate) };
 }
 
 /**
  * Whether to keep the stream, because a new one would not deliver these urgent chunks sooner or would only delay
  * earlier ones.
  */
-function bringsNext({ left, soonCount, urgent: opened }: StreamState, urgent: readonly number[]): boolean {
+function deliversNext({ left, soonCount, urgent: opened }: StreamState, urgent: readonly number[]): boolean {
   const isUrgent = new Set(urgent);
   const coming = left.filter((chunk) => isUrgent.has(chunk));
   if (coming.length === left.length || overlap(coming, opened)) return true;
@@ -73,12 +73,16 @@ function bringsNext({ left, soonCount, urgent: opened }: StreamState, urgent: re
 }
 
 /** Whether a stream should continue even though no reader is blocked on its segment. */
-function goesOn({ left, waitedAtMs, isInMemory, relayedFor }: StreamState, lack: SegmentLack, gate: Moment): boolean {
+function shouldContinue(
+  { left, waitedAtMs, isInMemory, relayedFor }: StreamState,
+  missing: MissingInSegment,
+  gate: Moment,
+): boolean {
   if (isInMemory) return false;
   if (left.length === 0 || relayedFor.some((priority) => mayRun(priority, gate))) return true;
   // A sequential reader will need this stream again, so keep it even while its priority is paused.
   const isFollowed = waitedAtMs !== undefined && (!gate.isUrgentWaiting || gate.nowMs < waitedAtMs + RETURN_MS);
-  return PRIORITIES.some((priority) => (isFollowed || mayRun(priority, gate)) && overlap(left, lack[priority]));
+  return PRIORITIES.some((priority) => (isFollowed || mayRun(priority, gate)) && overlap(left, missing[priority]));
 }
 
 function overlap(chunks: readonly number[], others: readonly number[]): boolean {

@@ -80,7 +80,7 @@ export class Server implements TrackerServer {
   /** The nodes whose updates the next scheduling round handles. They are charged for its processing time. */
   readonly #undecided = new Set<PeerId>();
   /** The node whose message is being processed. It is charged for everything that the tracker sends in the meantime. */
-  #payer: PeerId | undefined;
+  #chargedPeer: PeerId | undefined;
   #share: number | undefined;
   #settledAtMs = 0;
   #cancelTick: (() => void) | undefined;
@@ -147,19 +147,19 @@ export class Server implements TrackerServer {
    * Seeders are not charged because they hold the cluster key, and this host is not because it would reconnect
    * immediately.
    */
-  #pays({ peer, certificate }: Link): boolean {
+  #isCharged({ peer, certificate }: Link): boolean {
     return certificate.role === 'node' && peer !== this.#deps.self;
   }
 
   /** Runs the work and charges the node for its processing time and for the notices that it triggers. */
   #workFor(link: Link, work: () => void): void {
-    if (!this.#pays(link) || this.#payer !== undefined) return work();
-    this.#payer = link.peer;
+    if (!this.#isCharged(link) || this.#chargedPeer !== undefined) return work();
+    this.#chargedPeer = link.peer;
     this.#undecided.add(link.peer);
     try {
       this.#credit.timed([link.peer], work);
     } finally {
-      this.#payer = undefined;
+      this.#chargedPeer = undefined;
     }
   }
 
@@ -167,7 +167,7 @@ export class Server implements TrackerServer {
     if (this.#links.get(link.peer) !== link) return;
     link.silentTicks = 0;
     try {
-      if (this.#pays(link) && !this.#credit.take(link.peer, bytes.length)) return this.#end(link);
+      if (this.#isCharged(link) && !this.#credit.take(link.peer, bytes.length)) return this.#end(link);
       for (const { channel, body } of batchMessage.decode(bytes).parts) {
         if (this.#links.get(link.peer) !== link) return;
         if (this.#credit.isSpent(link.peer)) return this.#end(link);
@@ -196,7 +196,7 @@ export class Server implements TrackerServer {
     const { self, roster, clock } = this.#deps;
     const { peer } = link;
     const { role, name: host, zone } = link.certificate;
-    if (this.#pays(link) && !this.#credit.take(peer, HELLO_COST)) return this.#end(link);
+    if (this.#isCharged(link) && !this.#credit.take(peer, HELLO_COST)) return this.#end(link);
     const known = this.sessions.get(peer);
     const clockAheadMs = Math.min(wallMs - clock.wallMs(), 2 ** 48);
     const member: Member = { ...claimed, peer, role, host, zone, clockAheadMs };
@@ -240,13 +240,13 @@ export class Server implements TrackerServer {
   }
 
   #add(link: Link, part: Part): void {
-    if (this.#payer) this.#credit.chargeBytes(this.#payer, part.body.length);
+    if (this.#chargedPeer) this.#credit.chargeBytes(this.#chargedPeer, part.body.length);
     link.outbox.add(part);
   }
 
   /** Queues a change to be sent to every host. */
   #addChange(change: Part): void {
-    if (this.#payer) this.#credit.chargeBytes(this.#payer, change.body.length * this.sessions.size);
+    if (this.#chargedPeer) this.#credit.chargeBytes(this.#chargedPeer, change.body.length * this.sessions.size);
     this.#changes.push(change);
   }
 

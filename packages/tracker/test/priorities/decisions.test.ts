@@ -2,7 +2,7 @@ import type { FetchPriority } from '@quarry/content';
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { decideRequest, RETURN_MS } from '../../src/segments/stream-request.ts';
-import type { SegmentLack, StreamState } from '../../src/segments/stream-request.ts';
+import type { MissingInSegment, StreamState } from '../../src/segments/stream-request.ts';
 import {
   firstGate,
   MAX_YIELD_MS,
@@ -15,7 +15,7 @@ import {
 
 const chunks = fc.subarray([0, 1, 2, 3, 4, 5, 6, 7]);
 const rarely = fc.oneof(fc.constant([]), chunks);
-const lacks: fc.Arbitrary<SegmentLack> = fc.record({
+const missingSets: fc.Arbitrary<MissingInSegment> = fc.record({
   uncached: fc.oneof(fc.constant([]), rarely),
   urgent: rarely,
   normal: rarely,
@@ -23,7 +23,7 @@ const lacks: fc.Arbitrary<SegmentLack> = fc.record({
   background: chunks,
 });
 const NOW_MS = 1000;
-const turns = fc.record({
+const gates = fc.record({
   lowest: fc.constantFrom('normal', 'readAhead', 'background'),
   isUrgentWaiting: fc.boolean(),
   nowMs: fc.constant(NOW_MS),
@@ -43,25 +43,25 @@ const ordinary = (left: readonly number[]): StreamState => {
 
 describe('chunk requests within a segment', () => {
   test('requests exactly the chunks that unpaused fetches are missing, if none is urgent', () => {
-    const check = (any: SegmentLack, gate: Parameters<typeof decideRequest>[2]): void => {
-      const lack = { ...any, urgent: [], uncached: [] };
+    const check = (any: MissingInSegment, gate: Parameters<typeof decideRequest>[2]): void => {
+      const missing = { ...any, urgent: [], uncached: [] };
       const isRunning = (chunk: number) =>
-        PRIORITIES.some((each) => mayRun(each, gate) && (lack[each] as number[]).includes(chunk));
-      expect(decideRequest(lack, undefined, gate).chunks).toEqual([0, 1, 2, 3, 4, 5, 6, 7].filter(isRunning));
+        PRIORITIES.some((each) => mayRun(each, gate) && (missing[each] as number[]).includes(chunk));
+      expect(decideRequest(missing, undefined, gate).chunks).toEqual([0, 1, 2, 3, 4, 5, 6, 7].filter(isRunning));
     };
-    fc.assert(fc.property(lacks, turns, check), RUNS);
+    fc.assert(fc.property(missingSets, gates, check), RUNS);
   });
 
   test('requests all urgent chunks first, followed only by read-ahead chunks', () => {
     fc.assert(
-      fc.property(lacks, turns, (lack, gate) => {
-        const urgent = lack.uncached.length > 0 ? lack.uncached : lack.urgent;
+      fc.property(missingSets, gates, (missing, gate) => {
+        const urgent = missing.uncached.length > 0 ? missing.uncached : missing.urgent;
         fc.pre(urgent.length > 0);
-        const request = decideRequest(lack, undefined, gate);
+        const request = decideRequest(missing, undefined, gate);
         expect(request.chunks).toEqual(request.chunks.toSorted((a, b) => a - b));
         expect(request.chunks.slice(0, urgent.length)).toEqual(urgent);
         for (const chunk of request.chunks.slice(urgent.length))
-          expect(request.isInMemory ? [] : lack.readAhead).toContain(chunk);
+          expect(request.isInMemory ? [] : missing.readAhead).toContain(chunk);
       }),
       RUNS,
     );
@@ -69,9 +69,9 @@ describe('chunk requests within a segment', () => {
 
   test('never stops a stream that was just requested', () => {
     fc.assert(
-      fc.property(lacks, turns, (lack, gate) => {
-        const { chunks: left, urgent, isInMemory } = decideRequest(lack, undefined, gate);
-        return decideRequest(lack, { ...ordinary(left), urgent, isInMemory }, gate).keepsStream;
+      fc.property(missingSets, gates, (missing, gate) => {
+        const { chunks: left, urgent, isInMemory } = decideRequest(missing, undefined, gate);
+        return decideRequest(missing, { ...ordinary(left), urgent, isInMemory }, gate).keepsStream;
       }),
       RUNS,
     );
@@ -81,8 +81,9 @@ describe('chunk requests within a segment', () => {
 describe('a running stream', () => {
   test('keeps a stream whose next chunks are the urgent ones', () => {
     fc.assert(
-      fc.property(lacks, chunks, fc.integer({ min: 1, max: 8 }), turns, (lack, left, count, gate) => {
-        return decideRequest({ ...lack, uncached: [], urgent: left.slice(0, count) }, ordinary(left), gate).keepsStream;
+      fc.property(missingSets, chunks, fc.integer({ min: 1, max: 8 }), gates, (missing, left, count, gate) => {
+        return decideRequest({ ...missing, uncached: [], urgent: left.slice(0, count) }, ordinary(left), gate)
+          .keepsStream;
       }),
       RUNS,
     );
@@ -90,9 +91,9 @@ describe('a running stream', () => {
 
   test('keeps a stream that has delivered its own urgent chunks only if it delays new urgent chunks briefly', () => {
     fc.assert(
-      fc.property(lacks, streams, turns, (lack, any, gate) => {
+      fc.property(missingSets, streams, gates, (missing, any, gate) => {
         const stream = { ...any, urgent: [] };
-        const { urgent, keepsStream } = decideRequest(lack, stream, gate);
+        const { urgent, keepsStream } = decideRequest(missing, stream, gate);
         for (const chunk of keepsStream ? urgent : []) {
           const before = stream.left.includes(chunk) ? stream.left.filter((each) => each < chunk) : stream.left;
           expect(before.filter((each) => !urgent.includes(each)).length).toBeLessThanOrEqual(stream.soonCount);
@@ -105,12 +106,13 @@ describe('a running stream', () => {
   test("stops a stream for another segment's urgent chunk, unless it serves a normal fetch or a sequential reader", () => {
     const gate = { lowest: 'normal', isUrgentWaiting: true, nowMs: NOW_MS } as const;
     fc.assert(
-      fc.property(lacks, streams, (any, stream) => {
+      fc.property(missingSets, streams, (any, stream) => {
         fc.pre(stream.left.length > 0 && !stream.isInMemory);
-        const lack = { ...any, urgent: [], uncached: [] };
-        const isNormal = stream.relayedFor.includes('normal') || stream.left.some((each) => lack.normal.includes(each));
+        const missing = { ...any, urgent: [], uncached: [] };
+        const isNormal =
+          stream.relayedFor.includes('normal') || stream.left.some((each) => missing.normal.includes(each));
         const mayReturn = (stream.waitedAtMs ?? -Infinity) > NOW_MS - RETURN_MS;
-        if (isNormal || !mayReturn) expect(decideRequest(lack, stream, gate).keepsStream).toBe(isNormal);
+        if (isNormal || !mayReturn) expect(decideRequest(missing, stream, gate).keepsStream).toBe(isNormal);
       }),
       RUNS,
     );

@@ -189,7 +189,7 @@ function receive(clock: Clock, host: LinkHost, source: LinkHost, request: Segmen
   const stream: SegmentStream = {
     receivedBytes: () => counts.plainBytes,
     soFar: () => ({ ...counts, outcome: 'aborted' }),
-    prioritise: () => void (isUrgent = true),
+    prioritize: () => void (isUrgent = true),
     done: run().then((outcome) => ({ ...counts, outcome })),
   };
   return stream;
@@ -202,7 +202,7 @@ export interface LinkCluster {
   /** The first node. */
   readonly host: LinkHost;
   /** The hosts that the tracker has suspended as sources. */
-  readonly setAside: () => readonly unknown[];
+  readonly suspended: () => readonly unknown[];
   /** Advances the clock until the work finishes and returns the elapsed milliseconds. Rejects if the work rejects. */
   readonly time: (work: Promise<unknown>) => Promise<number>;
 }
@@ -244,8 +244,8 @@ export async function startLinkCluster(
     await work;
     return endedAtMs - beganAtMs;
   };
-  const setAside = () => seeder.service.stats().setAside;
-  return { clock, seeder: seeder.host, nodes, host: nodes[0] as LinkHost, setAside, time };
+  const suspended = () => seeder.service.stats().suspended;
+  return { clock, seeder: seeder.host, nodes, host: nodes[0] as LinkHost, suspended, time };
 }
 
 /** Starts a background fetch of the entire pack. */

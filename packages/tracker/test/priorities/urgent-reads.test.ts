@@ -138,11 +138,11 @@ describe('source selection for urgent chunks', () => {
   });
 
   test('replaces a stalled urgent source within a second, and does not try it first for the next read', async () => {
-    const { host, nodes, time, setAside } = await startLinkCluster([{}, { has: CHUNKS }]);
+    const { host, nodes, time, suspended } = await startLinkCluster([{}, { has: CHUNKS }]);
     (nodes[1] as LinkHost).isStalled = true;
     expect(await time(host.fetch(7, 1, urgent))).toBeLessThan(1000);
     expect(await time(host.fetch(700, 1, urgent))).toBeLessThan(10);
-    expect(setAside()).toEqual([]);
+    expect(suspended()).toEqual([]);
   });
 
   test.each([30, 1000])(
@@ -258,7 +258,7 @@ describe('background work', () => {
   });
 
   test('does not penalize a host whose background fetch pauses, or block the hosts that read from it', async () => {
-    const { host, nodes, clock, time, setAside } = await startLinkCluster(
+    const { host, nodes, clock, time, suspended } = await startLinkCluster(
       Array(4).fill({ bytesPerSecond: 100 * MBIT }),
     );
     const others = nodes.slice(1);
@@ -269,14 +269,14 @@ describe('background work', () => {
     expect(others.some(({ requests }) => requests[0]?.source.peer === host.peer)).toBe(true);
     void host.fetch(8 * SEGMENT, 4 * SEGMENT);
     expect(await time(fills)).toBeLessThan(2.2 * linkMs(SEGMENT, 100));
-    expect(setAside()).toEqual([]);
+    expect(suspended()).toEqual([]);
   });
 });
 
 test.each(['full', 'failing', 'lost', 'hanging'] as const)(
   'receives urgent chunks into memory if the cache is %s',
   async (fault) => {
-    const { host, time, setAside } = await startLinkCluster([{}, { has: CHUNKS }]);
+    const { host, time, suspended } = await startLinkCluster([{}, { has: CHUNKS }]);
     host.cache = fault;
     const pieces: VerifiedPiece[] = [];
     const fetch = host.fetch(SEGMENT - 2, 5, { ...urgent, onUncached: (piece) => void pieces.push(piece) });
@@ -286,7 +286,7 @@ test.each(['full', 'failing', 'lost', 'hanging'] as const)(
       [16, 0b111, 3],
     ]);
     expect((await fetch).fetchedBytes).toBe(5 * CHUNK_BYTES);
-    expect(setAside()).toEqual([]);
+    expect(suspended()).toEqual([]);
     if (fault !== 'hanging') await expect(time(host.fetch(0, 1, urgent))).rejects.toThrow();
   },
 );
@@ -317,7 +317,7 @@ test('finishes arbitrary fetches on several hosts, with random aborts, and leaks
   });
   await fc.assert(
     fc.asyncProperty(fc.array(anyFetch, { minLength: 8, maxLength: 24 }), async (all) => {
-      const { nodes, clock, time, setAside } = await startLinkCluster([{}, {}, {}]);
+      const { nodes, clock, time, suspended } = await startLinkCluster([{}, {}, {}]);
       const fetches = all.map(async ({ host: at, first, count, priority, atMs, abortMs }) => {
         const host = nodes[at] as LinkHost;
         const abort = new AbortController();
@@ -335,7 +335,7 @@ test('finishes arbitrary fetches on several hosts, with random aborts, and leaks
       expect(await time(Promise.all(fetches))).toBeLessThan(8000);
       await clock.advance(3000);
       for (const { fetcher, arriving } of nodes) expect([fetcher.stats().streams, arriving.size]).toEqual([0, 0]);
-      expect(setAside()).toEqual([]);
+      expect(suspended()).toEqual([]);
     }),
     { numRuns: 12, endOnFailure: true },
   );

@@ -67,9 +67,9 @@ test('enforces the rate limit in every second during a silent network partition 
   startReading(50_000);
   await measure(1);
   const half = ['S2', 'Nc', 'Nd'];
-  networks.isCut = (a, b) => half.includes(a) !== half.includes(b);
+  networks.isPartitioned = (a, b) => half.includes(a) !== half.includes(b);
   const split = await measure(25);
-  networks.isCut = () => false;
+  networks.isPartitioned = () => false;
   const bytes = [...split, ...(await measure(20))];
   expect(bytes.filter((each) => each > 1.1 * 6 * MB)).toEqual([]);
   expect(Math.min(split.at(-1) ?? 0, bytes.at(-1) ?? 0)).toBeGreaterThan(0.9 * 6 * MB);

@@ -35,7 +35,7 @@ export interface HostOptions {
   /** A frozen host transfers no data and handles no messages. */
   readonly isFrozen?: (nowMs: number) => boolean;
   /** Falsifies the host's reports. */
-  readonly lie?: (update: SegmentUpdate) => SegmentUpdate;
+  readonly falsify?: (update: SegmentUpdate) => SegmentUpdate;
 }
 
 export interface ModelHost extends HostOptions {
@@ -56,7 +56,7 @@ export class ModelCluster {
   scheduler: Scheduler = createScheduler(this.table);
   readonly hosts: Map<PeerId, ModelHost> = new Map();
   readonly origin: { up: number; sentBytes: number } = { up: GBIT, sentBytes: 0 };
-  readonly everSetAside: Set<PeerId> = new Set();
+  readonly everSuspended: Set<PeerId> = new Set();
   nowMs = 0;
   assignments = 0;
   readonly segmentBytes: number;
@@ -125,7 +125,7 @@ export class ModelCluster {
     for (const [peer, notice] of this.scheduler.decide(this.nowMs, { isSettling: false }))
       this.hosts.get(peer)?.inbox.push(notice);
     if (this.nowMs % REPORT_MS === 0)
-      for (const { peer } of this.scheduler.stats().setAside) this.everSetAside.add(peer);
+      for (const { peer } of this.scheduler.stats().suspended) this.everSuspended.add(peer);
     this.nowMs += STEP_MS;
     const running = [...this.hosts.values()].filter((host) => host.isFrozen?.(this.nowMs) !== true);
     for (const host of running) for (const notice of host.inbox.splice(0)) this.#handle(host, notice);
@@ -174,6 +174,6 @@ export class ModelCluster {
 
   #send(host: ModelHost, lists: Partial<SegmentUpdate>): void {
     const update = { ...emptyUpdate, ...lists };
-    this.scheduler.update(host.peer, host.lie?.(update) ?? update, this.nowMs);
+    this.scheduler.update(host.peer, host.falsify?.(update) ?? update, this.nowMs);
   }
 }

@@ -59,8 +59,8 @@ describe('the tracker', () => {
   it('does not reassign streams when slow links make progress coarse-grained', () => {
     const cluster = new ModelCluster(MIB, 600e3);
     cluster.add({ isSeeder: true, has: image });
-    const lie = reporting((permille) => permille - (permille % 250));
-    cluster.run(cluster.addMany(4, () => ({ needs: image, lie })));
+    const falsify = reporting((permille) => permille - (permille % 250));
+    cluster.run(cluster.addMany(4, () => ({ needs: image, falsify })));
     expect(cluster.assignments).toBe(4 * image.length);
   });
 });
@@ -86,13 +86,13 @@ describe('slow readers', () => {
   });
 
   it('demotes a reader to a leaf if all of its sources appear to lag', () => {
-    const { cluster, hosts } = storm(12, times(4, { up: 0, lie: reporting(() => 0) }));
+    const { cluster, hosts } = storm(12, times(4, { up: 0, falsify: reporting(() => 0) }));
     expect(cluster.run(hosts)).toBeLessThan(21_000);
   });
 
   it('restores the upload slots that honest sources lost to a slow reader', () => {
     const cluster = new ModelCluster();
-    cluster.addMany(4, () => ({ needs: image, hasOrigin: true, down: 0, lie: reporting(() => 990) }));
+    cluster.addMany(4, () => ({ needs: image, hasOrigin: true, down: 0, falsify: reporting(() => 990) }));
     expect(cluster.run(cluster.addMany(12, () => ({ needs: image, hasOrigin: true })))).toBeLessThan(14_000);
   });
 

@@ -13,16 +13,22 @@ function storm(count: number, first: readonly HostOptions[] = [], cluster = new 
   const seeder = cluster.add({ isSeeder: true, has: image });
   const others = first.map((options) => cluster.add(options));
   const hosts = cluster.addMany(count, () => ({ needs: image }));
-  return { cluster, seeder, others, hosts, copies: () => seeder.sentBytes / (image.length * cluster.segmentBytes) };
+  return {
+    cluster,
+    seeder,
+    others,
+    hosts,
+    readAmplification: () => seeder.sentBytes / (image.length * cluster.segmentBytes),
+  };
 }
 
 describe('a cluster of honest hosts', () => {
   it.each([1, 4, 30])(
     'distributes an image to %i hosts at nearly link speed, reading it from the seeder once',
     (count) => {
-      const { cluster, hosts, copies } = storm(count);
+      const { cluster, hosts, readAmplification } = storm(count);
       expect(cluster.run(hosts)).toBeLessThan(1.25 * BOUND_MS);
-      expect(copies()).toBeCloseTo(1);
+      expect(readAmplification()).toBeCloseTo(1);
       for (const { finished } of hosts) expect(Math.max(...finished.map((n, at) => n - at))).toBeLessThan(16);
     },
   );
@@ -59,9 +65,9 @@ describe('a cluster of honest hosts', () => {
   });
 
   it('prefers a node over a seeder as the source', () => {
-    const { cluster, hosts, copies } = storm(3, [{ has: image }]);
+    const { cluster, hosts, readAmplification } = storm(3, [{ has: image }]);
     cluster.run(hosts);
-    expect(copies()).toBe(0);
+    expect(readAmplification()).toBe(0);
   });
 
   it.each([1, 0.5, 0.3].flatMap((speed) => [1, 6].map((readers) => ({ speed, readers }))))(
@@ -98,9 +104,9 @@ describe('a cluster of honest hosts', () => {
   it.each([2.5e6, 200e3])(
     'suspends no host and resends nothing from the seeder if all links carry %i bytes per second',
     (link) => {
-      const { cluster, hosts, copies } = storm(6, [], new ModelCluster(MIB / 2, link));
+      const { cluster, hosts, readAmplification } = storm(6, [], new ModelCluster(MIB / 2, link));
       cluster.run(hosts);
-      expect([copies().toFixed(2), cluster.everSetAside.size]).toEqual(['1.00', 0]);
+      expect([readAmplification().toFixed(2), cluster.everSuspended.size]).toEqual(['1.00', 0]);
     },
   );
 
@@ -116,7 +122,7 @@ describe('a cluster of honest hosts', () => {
       const seeder = cluster.add({ isSeeder: true, has: image, isFrozen: stutter() });
       const hosts = cluster.addMany(12, () => ({ needs: image, isFrozen: stutter() }));
       expect(cluster.run(hosts)).toBeLessThan(25_000);
-      expect(cluster.everSetAside.size).toBe(0);
+      expect(cluster.everSuspended.size).toBe(0);
       expect(seeder.sentBytes / (64 * MIB)).toBeLessThan(1.03);
     },
   );
@@ -124,7 +130,7 @@ describe('a cluster of honest hosts', () => {
   it.each([2500, 3500, 4500].flatMap((busyMs) => [250, 750].map((laterMs) => ({ busyMs, laterMs }))))(
     'avoids resending segments from the seeder if all nodes are busy for $busyMs ms and recover $laterMs ms apart',
     ({ busyMs, laterMs }) => {
-      const { cluster, hosts, copies } = storm(4);
+      const { cluster, hosts, readAmplification } = storm(4);
       cluster.run(hosts, 1500);
       for (const host of hosts) host.up = GBIT / 50;
       cluster.run(hosts, busyMs);
@@ -133,7 +139,7 @@ describe('a cluster of honest hosts', () => {
         cluster.run(hosts, laterMs);
       }
       cluster.run(hosts);
-      expect(copies()).toBeLessThan(1.03);
+      expect(readAmplification()).toBeLessThan(1.03);
     },
   );
 
@@ -147,7 +153,7 @@ describe('a cluster of honest hosts', () => {
     for (const host of hosts) expect(cluster.nowMs - host.spreadAtMs).toBeLessThan(1500);
     seeder.up = GBIT;
     expect(cluster.run(hosts)).toBeLessThan(1.3 * BOUND_MS);
-    expect([cluster.origin.sentBytes, cluster.everSetAside.size]).toEqual([0, 0]);
+    expect([cluster.origin.sentBytes, cluster.everSuspended.size]).toEqual([0, 0]);
     expect(seeder.sentBytes / IMAGE_BYTES).toBeLessThan(1.03);
   });
 
@@ -155,14 +161,14 @@ describe('a cluster of honest hosts', () => {
     'barely delays the other hosts if two hosts have slow links: %o',
     (links) => {
       const slow = { ...links, needs: image };
-      const { cluster, hosts, copies } = storm(14, [slow, slow]);
+      const { cluster, hosts, readAmplification } = storm(14, [slow, slow]);
       expect(cluster.run(hosts)).toBeLessThan(BOUND_MS + 5000);
-      expect(copies()).toBeLessThan(1.2);
+      expect(readAmplification()).toBeLessThan(1.2);
     },
   );
 
   it('lets a new tracker adopt the running streams, regardless of the order in which hosts connect', () => {
-    const { cluster, hosts, copies } = storm(12);
+    const { cluster, hosts, readAmplification } = storm(12);
     cluster.run(hosts, 1800);
     const before = hosts.map(({ streams }) => [...streams.values()]);
     cluster.replaceTracker();
@@ -170,7 +176,7 @@ describe('a cluster of honest hosts', () => {
     expect(cluster.scheduler.stats().streams).toBe(before.flat().length);
     cluster.run(hosts);
     expect(cluster.assignments).toBe(12 * image.length);
-    expect(copies()).toBeCloseTo(1);
+    expect(readAmplification()).toBeCloseTo(1);
   });
 });
 
@@ -190,20 +196,20 @@ describe('slow sources', () => {
   });
 
   it.each([4e6, 8e6, GBIT / 10])('keeps a slow source for a background download (%i bytes per second)', (up) => {
-    const { cluster, copies } = storm(0, [{ has: image, up }]);
+    const { cluster, readAmplification } = storm(0, [{ has: image, up }]);
     expect(cluster.run([cluster.add({ needs: image, isBackground: true })])).toBeLessThan((1100 * IMAGE_BYTES) / up);
-    expect(copies()).toBe(0);
+    expect(readAmplification()).toBe(0);
   });
 
   it.each([1500, 2500, 6000, 8000])('keeps the source of a background download that stalls for %i ms', (ms) => {
-    const { cluster, copies } = storm(0, [{ has: image, up: 8e6 }]);
+    const { cluster, readAmplification } = storm(0, [{ has: image, up: 8e6 }]);
     const host = cluster.add({ needs: image, isBackground: true });
     cluster.run([host], 3000);
     host.down = 1000;
     cluster.run([host], ms);
     host.down = GBIT;
     expect(cluster.run([host])).toBeLessThan((1100 * IMAGE_BYTES) / 8e6);
-    expect(copies()).toBe(0);
+    expect(readAmplification()).toBe(0);
   });
 
   it.each([
@@ -247,9 +253,9 @@ describe('slow sources', () => {
   );
 
   it.each([30e3, 600e3, GBIT / 10])('replaces a slow source with other nodes (%i bytes per second)', (up) => {
-    const { cluster, hosts, copies } = storm(1, [{ has: image, up }, { has: image }, { has: image }]);
+    const { cluster, hosts, readAmplification } = storm(1, [{ has: image, up }, { has: image }, { has: image }]);
     expect(cluster.run(hosts)).toBeLessThan(BOUND_MS + 3000);
-    expect(copies()).toBe(0);
+    expect(readAmplification()).toBe(0);
   });
 
   it.each([1, 3, 6].flatMap((slow) => [1, 5].map((readers) => ({ slow, readers }))))(
@@ -296,32 +302,38 @@ describe('malicious hosts', () => {
     ...update,
     ended: update.progress.map((each) => ({ ...each, outcome: 'corrupt' })),
   });
-  const liars: Record<string, HostOptions> = {
+  const attackers: Record<string, HostOptions> = {
     'advertises all segments but sends nothing': { has: image, up: 0 },
     'fetches segments but relays nothing': { needs: image, up: 0 },
-    'reports progress but receives nothing': { needs: image, down: 0, lie: withProgress(990) },
-    'hides its progress': { needs: image, up: 0, lie: withProgress(0) },
+    'reports progress but receives nothing': { needs: image, down: 0, falsify: withProgress(990) },
+    'hides its progress': { needs: image, up: 0, falsify: withProgress(0) },
     'receives nothing': { needs: image, down: 0 },
     'receives a trickle': { needs: image, down: 1e6 },
     'never reports': { needs: image, isFrozen: () => true },
-    'falsely reports its sources as corrupt': { needs: image, lie: accuse },
+    'falsely reports its sources as corrupt': { needs: image, falsify: accuse },
   };
 
   describe.each([1, 3])('an attacker with %i certificates', (count) => {
-    it.each(Object.keys(liars))('delays other hosts by at most about ten seconds if a malicious host %s', (kind) => {
-      const { cluster, hosts } = storm(
-        10,
-        range(count).map(() => liars[kind] ?? {}),
-      );
-      expect(cluster.run(hosts)).toBeLessThan(BOUND_MS + 11_000);
-    });
+    it.each(Object.keys(attackers))(
+      'delays other hosts by at most about ten seconds if a malicious host %s',
+      (kind) => {
+        const { cluster, hosts } = storm(
+          10,
+          range(count).map(() => attackers[kind] ?? {}),
+        );
+        expect(cluster.run(hosts)).toBeLessThan(BOUND_MS + 11_000);
+      },
+    );
   });
 
-  it.each(Object.keys(liars))('lets a single host fall back to the origin despite a malicious host that %s', (kind) => {
-    const cluster = new ModelCluster();
-    cluster.add({ ...liars[kind], hasOrigin: true });
-    expect(cluster.run([cluster.add({ needs: image, hasOrigin: true })])).toBeLessThan(BOUND_MS + 11_000);
-  });
+  it.each(Object.keys(attackers))(
+    'lets a single host fall back to the origin despite a malicious host that %s',
+    (kind) => {
+      const cluster = new ModelCluster();
+      cluster.add({ ...attackers[kind], hasOrigin: true });
+      expect(cluster.run([cluster.add({ needs: image, hasOrigin: true })])).toBeLessThan(BOUND_MS + 11_000);
+    },
+  );
 
   it.each([0, GBIT])(
     'keeps the seeder available when one host requests many segments and reads %i bytes per second',
@@ -345,17 +357,17 @@ describe('malicious hosts', () => {
   it('keeps using the only holder even if two hosts falsely report it as corrupt', () => {
     const cluster = new ModelCluster();
     cluster.add({ has: image });
-    cluster.addMany(2, () => ({ needs: image, lie: accuse }));
+    cluster.addMany(2, () => ({ needs: image, falsify: accuse }));
     expect(cluster.run([cluster.add({ needs: image })])).toBeLessThan(BOUND_MS + 11_000);
   });
 
   it('keeps a malicious host suspended when it reconnects, but not indefinitely', () => {
     const { cluster, hosts, others } = storm(6, [{ has: image, up: 0 }]);
-    const setAside = () => cluster.scheduler.stats().setAside.map(({ peer }) => peer);
+    const suspended = () => cluster.scheduler.stats().suspended.map(({ peer }) => peer);
     cluster.run(hosts);
-    for (const liar of others) cluster.connect(liar);
-    expect(setAside()).toEqual(others.map(({ peer }) => peer));
+    for (const attacker of others) cluster.connect(attacker);
+    expect(suspended()).toEqual(others.map(({ peer }) => peer));
     cluster.run([cluster.add({ needs: [9000] })], 20_000);
-    expect(setAside()).toEqual([]);
+    expect(suspended()).toEqual([]);
   });
 });

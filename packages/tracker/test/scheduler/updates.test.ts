@@ -207,7 +207,7 @@ it('suspends a node after two hosts receive corrupt data from it, but never a se
       decide();
       end(name, source, 'corrupt');
       send(name, { needs: [needOf([])] });
-      return scheduler.stats().setAside.length;
+      return scheduler.stats().suspended.length;
     });
     expect(counts).toEqual([0, source === 'malicious' ? 1 : 0]);
   }

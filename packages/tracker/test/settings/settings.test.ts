@@ -298,7 +298,7 @@ describe('the origin limit of the seeder acting as the tracker', () => {
   test('signs the limit once per change, and delivers it to a host that was offline, even without a seeder', async () => {
     const { add, clock } = createWorld();
     let rate = 1000.5;
-    const [seeder, a, away] = [
+    const [seeder, a, offline] = [
       add(
         'S',
         ownLimitOf(() => rate),
@@ -307,7 +307,7 @@ describe('the origin limit of the seeder acting as the tracker', () => {
       add('b'),
     ];
     await clock.advance(5000);
-    away.kill();
+    offline.kill();
     rate = 2000;
     for (let i = 0; i < 3; i += 1) seeder.signLimit();
     await clock.advance(1000);

@@ -24,7 +24,7 @@ interface Host {
 export interface MemoryNetworks {
   add(peer: PeerId, certificate?: CertifiedFacts): Network;
   /** If this returns true for two hosts, all data between them is silently dropped. */
-  isCut: (a: PeerId, b: PeerId) => boolean;
+  isPartitioned: (a: PeerId, b: PeerId) => boolean;
   /** Called with everything that a host sends. */
   onSend: (from: PeerId, to: PeerId, bytes: Uint8Array) => void;
   dials: number;
@@ -35,7 +35,7 @@ export function createMemoryNetworks(clock: Clock): MemoryNetworks {
   const unreachable = (peer: PeerId): Error => new SwarmError('SWARM_UNREACHABLE', `cannot reach ${peer}`);
   const travel = async (from: Host, to: PeerId, signal: AbortSignal | undefined): Promise<Host> => {
     await clock.sleep(LATENCY_MS, { signal });
-    if (networks.isCut(from.peer, to)) {
+    if (networks.isPartitioned(from.peer, to)) {
       await clock.sleep(STALL_MS, { signal });
       throw new SwarmError('SWARM_STALLED', `${to} is not responding`);
     }
@@ -63,7 +63,9 @@ export function createMemoryNetworks(clock: Clock): MemoryNetworks {
     const [first, second] = ends.map((own, at) => {
       const other = ends[1 - at] as typeof own;
       const later = (act: (events: Events) => void): void =>
-        void (networks.isCut(a.peer, b.peer) || clock.after(LATENCY_MS, () => void other.events.promise.then(act)));
+        void (
+          networks.isPartitioned(a.peer, b.peer) || clock.after(LATENCY_MS, () => void other.events.promise.then(act))
+        );
       const end = (side: typeof own): void => {
         if (side.isOpen) void side.events.promise.then((events) => events.onClose());
         side.isOpen = false;
@@ -149,7 +151,7 @@ export function createMemoryNetworks(clock: Clock): MemoryNetworks {
       hosts.set(peer, host);
       return networkOf(host);
     },
-    isCut: () => false,
+    isPartitioned: () => false,
     onSend() {},
     dials: 0,
   };

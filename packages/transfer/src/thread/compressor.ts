@@ -34,7 +34,7 @@ export interface Compressor {
   noteLimits(sample: Pace): void;
   urgentRecordBytes(link: Link): number;
   /** Returns the record unchanged, or compressed into the same buffer. Blocks the thread for about a millisecond. */
-  compress(link: Link, record: OutgoingRecord, sendingAnswers: number): OutgoingRecord;
+  compress(link: Link, record: OutgoingRecord, sendingResponses: number): OutgoingRecord;
 }
 
 /**
@@ -66,10 +66,10 @@ export function createCompressor(clock: Pick<Clock, 'now'>, host: SendingHost): 
   let compression = typicalPace(TYPICAL_BYTES);
 
   // Use the bottleneck rather than the sum, because the client's measurement can already include the other delays.
-  const waitOf = (link: Link, sendingAnswers: number): number =>
+  const waitOf = (link: Link, sendingResponses: number): number =>
     Math.max(
       1000 / (link.bytesPerSecond || usualBytesPerSecond),
-      (1000 * sendingAnswers) / host.linkBytesPerSecond,
+      (1000 * sendingResponses) / host.linkBytesPerSecond,
       msPerByte(limits),
     );
 
@@ -82,11 +82,11 @@ export function createCompressor(clock: Pick<Clock, 'now'>, host: SendingHost): 
       limits = addSample(limits, sample);
     },
     urgentRecordBytes: (link) => urgentRecordBytes({ waitMsPerByte: waitOf(link, 1) }),
-    compress(link, record, sendingAnswers) {
+    compress(link, record, sendingResponses) {
       const { buffer, plainBytes } = record;
       if (plainBytes === 0) return record;
       const compressMsPerByte = msPerByte(compression);
-      const conditions = { waitMsPerByte: waitOf(link, sendingAnswers), compressMsPerByte, sendingAnswers };
+      const conditions = { waitMsPerByte: waitOf(link, sendingResponses), compressMsPerByte, sendingResponses };
       if (!isWorthCompressing(conditions, TYPICAL_SAVED_SHARE)) {
         compression = addSample(compression, typicalPace(UNMEASURED_WEIGHT * plainBytes));
         return record;

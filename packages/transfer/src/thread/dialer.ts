@@ -44,7 +44,7 @@ const MAX_PAUSE_MS = 300_000;
 const IDLE_MS = 30_000;
 /** Limits on idle connections. The first thread keeps more, because it receives all urgent streams. */
 const IDLE_OF_FIRST_THREAD = { maxPerPeer: 8, maxTotal: 256 };
-const IDLE_OF_FURTHER_THREAD = { maxPerPeer: 2, maxTotal: 64 };
+const IDLE_OF_EXTRA_THREAD = { maxPerPeer: 2, maxTotal: 64 };
 /**
  * Connections are retired after this many bytes, because an AES-GCM key is only safe for 2^24.5 records (RFC 8446,
  * 5.5).
@@ -62,7 +62,7 @@ interface History {
 
 export function createDialer(deps: DialerDeps): Dialer {
   const { keys, counters, clock } = deps;
-  const { maxPerPeer, maxTotal } = deps.isFirstThread ? IDLE_OF_FIRST_THREAD : IDLE_OF_FURTHER_THREAD;
+  const { maxPerPeer, maxTotal } = deps.isFirstThread ? IDLE_OF_FIRST_THREAD : IDLE_OF_EXTRA_THREAD;
   /** Ordered oldest first. */
   const idle = new Map<Connection, { readonly peer: PeerId; readonly cancelTimer: () => void }>();
   const histories = new Map<PeerId, History>();
@@ -95,22 +95,22 @@ export function createDialer(deps: DialerDeps): Dialer {
     if (!psk) return Promise.resolve(undefined);
     const ordered = moveToFront(endpoints, ({ host }) => host === last?.host);
     return new Promise((resolve) => {
-      let isLate = false;
+      let hasTimedOut = false;
       const giveUp = (): void => {
         const pauseMs = Math.min(MAX_PAUSE_MS, 2 * (last?.pauseMs ?? 0) || FIRST_PAUSE_MS);
         setRecent(histories, peer, { endpoints: names, pauseMs, pausedUntilMs: clock.now() + pauseMs }, MAX_PEERS);
-        isLate = true;
+        hasTimedOut = true;
         resolve(undefined);
       };
       const cancelWait = clock.after(probeMs ?? MAX_WAIT_MS, giveUp);
       connectToAny(clock, ordered, { identity: keys.identity, psk }, (winner) => {
         cancelWait();
-        if (!winner) return isLate ? undefined : giveUp();
+        if (!winner) return hasTimedOut ? undefined : giveUp();
         const { connection, host } = winner;
         setRecent(histories, peer, { endpoints: names, host, pauseMs: 0, pausedUntilMs: -Infinity }, MAX_PEERS);
         increase(counters, CONNECTIONS, 1);
         connection.stream.once('close', () => increase(counters, CONNECTIONS, -1));
-        if (isLate) release(peer, connection);
+        if (hasTimedOut) release(peer, connection);
         else resolve(connection);
       });
     });

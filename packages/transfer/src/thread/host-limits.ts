@@ -31,11 +31,11 @@ export interface OwnLimits extends HostLimits {
 
 type Direction = 'upload' | 'download';
 type Turn = { readonly isUrgent: boolean | undefined; readonly owner: string | undefined };
-type Question =
+type LimitRequest =
   | { readonly kind: 'take'; readonly direction: Direction; readonly bytes: number; readonly turn: Turn }
   | { readonly kind: 'probe'; readonly peer: PeerId };
 type Call =
-  | (Question & { readonly id: number })
+  | (LimitRequest & { readonly id: number })
   | { readonly kind: 'cancel'; readonly id: number }
   | { readonly kind: 'certified'; readonly address: string; readonly peer: PeerId };
 /**
@@ -61,10 +61,10 @@ export function createOwnLimits(
   const admitsProbe = createRequestLimit(clock, PROBES);
   const ports = new Set<MessagePort>();
 
-  const answer = async (question: Question, signal: AbortSignal): Promise<number> => {
-    if (question.kind === 'probe') return Number(admitsProbe(question.peer));
-    const limit = limits[question.direction];
-    await limit.take(question.bytes, { ...question.turn, signal });
+  const serveCall = async (request: LimitRequest, signal: AbortSignal): Promise<number> => {
+    if (request.kind === 'probe') return Number(admitsProbe(request.peer));
+    const limit = limits[request.direction];
+    await limit.take(request.bytes, { ...request.turn, signal });
     // No extra bytes are available while any stream is waiting for the limit, so every stream then has to queue.
     const spareBytes = limit.slice(MAX_SPARE_BYTES);
     return limit.bytesPerSecond < Infinity && limit.tryTake(spareBytes) ? spareBytes : 0;
@@ -78,7 +78,7 @@ export function createOwnLimits(
       const { id } = call;
       const cancelled = new AbortController();
       waiting.set(id, cancelled);
-      void answer(call, cancelled.signal)
+      void serveCall(call, cancelled.signal)
         .then((value) => port.postMessage({ id, value } satisfies Reply))
         .catch(() => {}) // the caller canceled the call
         .finally(() => waiting.delete(id));
@@ -112,11 +112,11 @@ export function createRemoteLimits(clock: Clock, rates: TransferRates, port: Mes
     waiting.get(id)?.(value);
     waiting.delete(id);
   });
-  const ask = (question: Question, signal?: AbortSignal): Promise<number> =>
+  const callFirstThread = (request: LimitRequest, signal?: AbortSignal): Promise<number> =>
     abortable<number>(signal, (resolve) => {
       const id = (lastId += 1);
       waiting.set(id, resolve);
-      post({ ...question, id });
+      post({ ...request, id });
       return () => {
         waiting.delete(id);
         post({ kind: 'cancel', id });
@@ -130,7 +130,7 @@ export function createRemoteLimits(clock: Clock, rates: TransferRates, port: Mes
         spareBytes[direction] -= bytes;
         return undefined;
       }
-      return ask({ kind: 'take', direction, bytes, turn: { isUrgent, owner } }, signal).then((spare) => {
+      return callFirstThread({ kind: 'take', direction, bytes, turn: { isUrgent, owner } }, signal).then((spare) => {
         spareBytes[direction] += spare;
       });
     },
@@ -147,7 +147,7 @@ export function createRemoteLimits(clock: Clock, rates: TransferRates, port: Mes
       spareBytes.upload = 0;
       spareBytes.download = 0;
     },
-    admitsProbe: async (peer) => (await ask({ kind: 'probe', peer })) > 0,
+    admitsProbe: async (peer) => (await callFirstThread({ kind: 'probe', peer })) > 0,
     noteCertified: (address, peer) => post({ kind: 'certified', address, peer }),
   };
 }

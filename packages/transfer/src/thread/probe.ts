@@ -1,4 +1,4 @@
-import { PROBE_UNITS, probeAnswerBytes, withLength } from '../records.ts';
+import { PROBE_UNITS, probeResponseBytes, withLength } from '../records.ts';
 import type { JobResult, ProbeJob } from '../thread-protocol.ts';
 import { connectPort } from './connection.ts';
 import type { ReceiverDeps } from './receiver.ts';
@@ -29,7 +29,7 @@ export async function probe(
       };
       connection.onBytes = (_, length) => {
         bytes += length;
-        if (bytes >= probeAnswerBytes(units)) end('complete');
+        if (bytes >= probeResponseBytes(units)) end('complete');
       };
       connection.onClose = () => end('failed');
       connection.stream.write(withLength(Uint8Array.of(units)));

@@ -1,10 +1,10 @@
 import { errorCode, messageOf } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
 import { increase, LIMIT_MS } from '../counters.ts';
-import { BLOCK_BYTES, PRIORITISE, withLength } from '../records.ts';
+import { BLOCK_BYTES, PRIORITIZE, withLength } from '../records.ts';
 import type { FromThread, JobResult, ReceiveJob } from '../thread-protocol.ts';
-import { createAnswerReader } from './answer-reader.ts';
-import type { AnswerEnd } from './answer-reader.ts';
+import { createResponseReader } from './response-reader.ts';
+import type { ResponseEnd } from './response-reader.ts';
 import { connectPort } from './connection.ts';
 import type { Connection } from './connection.ts';
 import type { Dialer } from './dialer.ts';
@@ -17,12 +17,12 @@ export interface Receiver {
   receive(job: ReceiveJob): void;
   abort(id: number): void;
   /** Raises a job to urgent priority, both locally and at its source. */
-  prioritise(id: number): void;
+  prioritize(id: number): void;
 }
 
 interface RunningJob {
   abort(): void;
-  prioritise(): void;
+  prioritize(): void;
 }
 
 export interface ReceiverDeps {
@@ -48,7 +48,7 @@ export function createReceiver(deps: ReceiverDeps): Receiver {
       jobs.set(job.id, running);
     },
     abort: (id) => jobs.get(id)?.abort(),
-    prioritise: (id) => jobs.get(id)?.prioritise(),
+    prioritize: (id) => jobs.get(id)?.prioritize(),
   };
 }
 
@@ -57,16 +57,16 @@ function runJob(deps: ReceiverDeps, job: ReceiveJob, onEnd: (result: JobResult) 
   const { dialer, download, clock } = deps;
   const { peer, route } = job;
   const writer = createTargetWriter(job, clock);
-  const reader = createAnswerReader(job, writer, clock);
+  const reader = createResponseReader(job, writer, clock);
   const noteRead = createLinkMeter(job.counters, deps.idleMs);
   const startedMs = clock.now();
   let connection: Connection | undefined;
   let firstByteMs: number | undefined;
   let writeError: JobResult['writeError'];
-  let answerEnd: AnswerEnd | 'failed' | undefined;
+  let responseEnd: ResponseEnd | 'failed' | undefined;
   /** Bytes that were received but not yet charged to the download limit. */
   let owedBytes = 0;
-  let isPaying = false;
+  let isCharging = false;
   let isOpen = true;
   let { isUrgent } = job;
   const ended = new AbortController();
@@ -92,9 +92,9 @@ function runJob(deps: ReceiverDeps, job: ReceiveJob, onEnd: (result: JobResult) 
   /**
    * Pauses reading until the download limit has admitted all received bytes, including the last bytes of a response.
    */
-  const payLimit = async ({ stream }: Connection): Promise<void> => {
+  const chargeLimit = async ({ stream }: Connection): Promise<void> => {
     const pausedMs = clock.now();
-    isPaying = true;
+    isCharging = true;
     while (owedBytes > 0 && isOpen) {
       const bytes = download.slice(owedBytes);
       const admitted = download.take(bytes, { signal: ended.signal, isUrgent });
@@ -104,33 +104,33 @@ function runJob(deps: ReceiverDeps, job: ReceiveJob, onEnd: (result: JobResult) 
       }
       owedBytes -= bytes;
     }
-    isPaying = false;
+    isCharging = false;
     if (!isOpen) return;
     increase(job.counters, LIMIT_MS, clock.now() - pausedMs);
     stream.resume();
-    if (answerEnd || stream.closed) finish(answerEnd ?? 'failed');
+    if (responseEnd || stream.closed) finish(responseEnd ?? 'failed');
   };
-  const request = (used: Connection, onUnanswered: () => void): void => {
+  const request = (used: Connection, onNoResponse: () => void): void => {
     connection = used;
     used.onBytes = (bytes, length) => {
-      if (answerEnd || !isOpen) return void used.stream.destroy();
+      if (responseEnd || !isOpen) return void used.stream.destroy();
       firstByteMs ??= clock.now() - startedMs;
       used.receivedBytes += length;
       noteRead(length, reader.isWithinRecord());
-      answerEnd = writing(() => reader.read(bytes, length));
-      if (isPaying || download.bytesPerSecond < Infinity) owedBytes += length;
-      if (isPaying) return;
+      responseEnd = writing(() => reader.read(bytes, length));
+      if (isCharging || download.bytesPerSecond < Infinity) owedBytes += length;
+      if (isCharging) return;
       // Charge the limit in batches of up to one record. Charging each read would cost an additional thread too many
       // messages.
-      if (owedBytes >= download.slice(BLOCK_BYTES) || (answerEnd && owedBytes > 0)) void payLimit(used);
-      else if (answerEnd) finish(answerEnd);
+      if (owedBytes >= download.slice(BLOCK_BYTES) || (responseEnd && owedBytes > 0)) void chargeLimit(used);
+      else if (responseEnd) finish(responseEnd);
     };
     used.onClose = () => {
-      if (firstByteMs === undefined) onUnanswered();
-      else if (!isPaying) finish('failed');
+      if (firstByteMs === undefined) onNoResponse();
+      else if (!isCharging) finish('failed');
     };
     used.stream.write(withLength(job.request));
-    if (isUrgent !== job.isUrgent) used.stream.write(PRIORITISE);
+    if (isUrgent !== job.isUrgent) used.stream.write(PRIORITIZE);
   };
   const fail = (): void => finish('failed');
 
@@ -149,10 +149,10 @@ function runJob(deps: ReceiverDeps, job: ReceiveJob, onEnd: (result: JobResult) 
   }
   return {
     abort: () => finish('aborted'),
-    prioritise() {
-      if (!isUrgent) connection?.stream.write(PRIORITISE);
+    prioritize() {
+      if (!isUrgent) connection?.stream.write(PRIORITIZE);
       isUrgent = true;
-      writer.prioritise();
+      writer.prioritize();
     },
   };
 }

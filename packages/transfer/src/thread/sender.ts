@@ -1,11 +1,11 @@
 import type { Duplex } from 'node:stream';
 import type { PeerId } from '@quarry/content';
-import { LENGTH_BYTES, MAX_REQUEST_BYTES, probeAnswerBytes } from '../records.ts';
+import { LENGTH_BYTES, MAX_REQUEST_BYTES, probeResponseBytes } from '../records.ts';
 import { MAX_THREADS } from '../thread-choice.ts';
 import type { ToThread } from '../thread-protocol.ts';
 import { createLink } from './compressor.ts';
-import { sendAnswer } from './send-answer.ts';
-import type { Answer, AnswerDeps } from './send-answer.ts';
+import { sendResponse } from './send-response.ts';
+import type { SegmentResponse, ResponseDeps } from './send-response.ts';
 
 /** Reads requests from authenticated connections and serves them sequentially. */
 export interface Sender {
@@ -29,9 +29,9 @@ const IDLE_MS = 60_000;
 const MAX_PIECES_PER_REQUEST = 16;
 
 /** Connection and response IDs are derived from `threadIndex`, so they are unique across running threads. */
-export function createSender(threadIndex: number, deps: AnswerDeps): Sender {
+export function createSender(threadIndex: number, deps: ResponseDeps): Sender {
   const connections = new Map<number, { readonly peer: PeerId; readonly stream: Duplex }>();
-  const answers = new Map<number, Answer>();
+  const responses = new Map<number, SegmentResponse>();
   let lastId = threadIndex;
   const nextId = (): number => (lastId += MAX_THREADS);
 
@@ -44,22 +44,22 @@ export function createSender(threadIndex: number, deps: AnswerDeps): Sender {
         connections.delete(connection);
         deps.post({ kind: 'closed', connection });
       });
-      readRequests(deps, { answers, nextId }, { connection, peer: client.peer, stream });
+      readRequests(deps, { responses, nextId }, { connection, peer: client.peer, stream });
     },
     handle(message) {
-      const answer = answers.get(message.id);
-      if (!answer) return;
+      const response = responses.get(message.id);
+      if (!response) return;
       if (message.kind === 'grant') {
-        answer.grant = message.grant;
-        answer.isGrantRequested = false;
-        deps.compressor.noteSpeed(answer.link, message.grant.linkBytesPerSecond);
-      } else if (message.kind === 'quota') answer.quotaBytes = message.bytes;
-      else if (message.kind === 'urgent') answer.isUrgent = true;
-      else if (answer.grant) {
-        answer.grant = undefined;
+        response.grant = message.grant;
+        response.isGrantRequested = false;
+        deps.compressor.noteSpeed(response.link, message.grant.linkBytesPerSecond);
+      } else if (message.kind === 'quota') response.quotaBytes = message.bytes;
+      else if (message.kind === 'urgent') response.isUrgent = true;
+      else if (response.grant) {
+        response.grant = undefined;
         deps.post({ kind: 'returned', id: message.id });
       }
-      answer.wake();
+      response.wake();
     },
     close: (connection) => void connections.get(connection)?.stream.destroy(),
     disconnect(peer) {
@@ -70,8 +70,8 @@ export function createSender(threadIndex: number, deps: AnswerDeps): Sender {
 
 /** Serves one connection until it closes. Each response is registered in `responses` while it is in progress. */
 function readRequests(
-  deps: AnswerDeps,
-  { answers, nextId }: { readonly answers: Map<number, Answer>; readonly nextId: () => number },
+  deps: ResponseDeps,
+  { responses, nextId }: { readonly responses: Map<number, SegmentResponse>; readonly nextId: () => number },
   { connection, peer, stream }: { readonly connection: number; readonly peer: PeerId; readonly stream: Duplex },
 ): void {
   const { clock, limits, post } = deps;
@@ -80,41 +80,41 @@ function readRequests(
   const link = createLink();
   let unread = Buffer.alloc(0);
   let pieces = 0;
-  let isAnswering = false;
-  let answer: Answer | undefined;
-  let prioritised: Answer | undefined;
+  let isServing = false;
+  let response: SegmentResponse | undefined;
+  let prioritized: SegmentResponse | undefined;
   let cancelIdle = clock.after(IDLE_MS, close);
 
   /** Consumes empty requests at the start of the unread bytes. See `PRIORITIZE`. */
-  const takePrioritise = (): void => {
+  const takePrioritize = (): void => {
     while (unread.length >= LENGTH_BYTES && unread.readUInt16BE() === 0) {
       unread = unread.subarray(LENGTH_BYTES);
-      if (answer && answer !== prioritised) post({ kind: 'prioritised', id: answer.request.id });
-      prioritised = answer;
+      if (response && response !== prioritized) post({ kind: 'prioritized', id: response.request.id });
+      prioritized = response;
     }
   };
-  const answerProbe = async (units: number): Promise<void> => {
+  const serveProbe = async (units: number): Promise<void> => {
     if (stream.writableNeedDrain || !(await limits.admitsProbe(peer))) return close();
-    stream.write(Buffer.alloc(probeAnswerBytes(units)));
-    takePrioritise();
+    stream.write(Buffer.alloc(probeResponseBytes(units)));
+    takePrioritize();
   };
-  const answerRequest = async (bytes: Uint8Array): Promise<void> => {
+  const serveRequest = async (bytes: Uint8Array): Promise<void> => {
     const id = nextId();
     const request = { kind: 'request', id, connection, request: bytes } as const;
     const state = { grant: undefined, isGrantRequested: false, isUrgent: false, quotaBytes: 0 };
-    answer = { request, peer, stream, signal: closed.signal, link, ...state, wake: () => {} };
-    answers.set(id, answer);
+    response = { request, peer, stream, signal: closed.signal, link, ...state, wake: () => {} };
+    responses.set(id, response);
     cancelIdle();
     // This call posts the request, which must reach the main thread before any message that raises its priority.
-    const sending = sendAnswer(deps, answer);
-    takePrioritise();
+    const sending = sendResponse(deps, response);
+    takePrioritize();
     await sending;
-    answers.delete(id);
-    answer = undefined;
+    responses.delete(id);
+    response = undefined;
     post({ kind: 'served', id });
     if (!stream.destroyed) cancelIdle = clock.after(IDLE_MS, close);
   };
-  const answerAll = async (): Promise<void> => {
+  const serveAll = async (): Promise<void> => {
     while (unread.length >= LENGTH_BYTES && !stream.destroyed) {
       const end = LENGTH_BYTES + unread.readUInt16BE();
       if (end > LENGTH_BYTES + MAX_REQUEST_BYTES) return close();
@@ -122,9 +122,9 @@ function readRequests(
       const bytes = new Uint8Array(unread.subarray(LENGTH_BYTES, end));
       unread = unread.subarray(end);
       pieces = 0;
-      isAnswering = true;
-      await (bytes.length === 1 ? answerProbe(bytes[0] ?? 0) : answerRequest(bytes));
-      isAnswering = false;
+      isServing = true;
+      await (bytes.length === 1 ? serveProbe(bytes[0] ?? 0) : serveRequest(bytes));
+      isServing = false;
     }
   };
 
@@ -133,13 +133,13 @@ function readRequests(
     if (pieces > MAX_PIECES_PER_REQUEST) return close();
     if (unread.length + bytes.length > LENGTH_BYTES + MAX_REQUEST_BYTES) return close();
     unread = Buffer.concat([unread, bytes]);
-    takePrioritise();
-    if (!isAnswering) void answerAll();
+    takePrioritize();
+    if (!isServing) void serveAll();
   });
   stream.on('error', () => {}).once('end', close); // errors are handled through 'close'
   stream.once('close', () => {
     cancelIdle();
     closed.abort();
-    answer?.wake();
+    response?.wake();
   });
 }

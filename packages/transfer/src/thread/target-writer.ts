@@ -23,7 +23,7 @@ export interface TargetWriter {
    * Called when a reader starts waiting. Announces the written chunks immediately, and later ones at a shorter
    * interval.
    */
-  prioritise(): void;
+  prioritize(): void;
 }
 
 export function createTargetWriter(job: ReceiveJob, clock: Clock): TargetWriter {
@@ -79,7 +79,7 @@ export function createTargetWriter(job: ReceiveJob, clock: Clock): TargetWriter 
     increase(counters, VERIFY_MS, clock.now() - startMs);
     return plain;
   };
-  return { verify, write, decode, prioritise: announcer.prioritise };
+  return { verify, write, decode, prioritize: announcer.prioritize };
 }
 
 /**
@@ -104,7 +104,7 @@ function createAnnouncer({ target, isUrgent }: ReceiveJob, clock: Clock) {
       if (waitMs > 0) clock.after(waitMs, announceIfDue);
       else announceIfDue();
     },
-    prioritise: (): void => {
+    prioritize: (): void => {
       gapMs = URGENT_ANNOUNCE_GAP_MS;
       announceIfDue();
     },

@@ -101,7 +101,7 @@ export interface RawServer {
 /** `claimed` is the peer ID that the server pretends to have. `tls` replaces the PSK handshake options. */
 export async function serveRaw(
   own: Credentials,
-  answer: (request: ChunkRequest, socket: Duplex) => unknown,
+  response: (request: ChunkRequest, socket: Duplex) => unknown,
   { claimed = own.identity.peerId, tls }: { readonly claimed?: PeerId; readonly tls?: TlsOptions } = {},
 ): Promise<RawServer> {
   const requests: ChunkRequest[] = [];
@@ -118,7 +118,7 @@ export async function serveRaw(
       if (bytes.readUInt16BE() === 0) return; // `PRIORITIZE` has no response
       const request = chunkRequest.decode(bytes.subarray(2));
       requests.push(request);
-      answer(request, socket);
+      response(request, socket);
     });
   });
   server.on('connection', (socket: Socket) => sockets.add(socket));

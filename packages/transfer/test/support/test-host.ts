@@ -39,7 +39,7 @@ export async function startHost(options: Partial<TransferOptions> & { readonly q
   const directory = await mkdtemp(join(existsSync('/dev/shm') ? '/dev/shm' : tmpdir(), 'quarry-transfer-'));
   const credentials = await newCredentials();
   const real = { clock: systemClock, logger: silentLogger };
-  const disk = await createDiskCache(real, { directory, reserveBytes: 0, reservePart: 0 });
+  const disk = await createDiskCache(real, { directory, reserveBytes: 0, reserveFraction: 0 });
   const listen = ['/ip4/127.0.0.1/tcp/0'];
   const network = await createLibp2pNetwork({ ...credentials, ...real, random: systemRandom }, { listen });
   const [cache, clock] = [disk.packs, createVirtualClock()];

@@ -28,13 +28,13 @@ export interface PackCacheHarness {
   };
 }
 
-export interface Laws {
+export interface SuiteContext {
   /** Returns a new cache for this test, and disposes of it after the test. */
   readonly subject: () => Promise<PackCacheSubject>;
   readonly open: () => Promise<PackCache>;
 }
 
-export function lawsOf(harness: PackCacheHarness): Laws {
+export function createSuiteContext(harness: PackCacheHarness): SuiteContext {
   const subjects: PackCacheSubject[] = [];
   afterEach(async () => {
     for (const subject of subjects.splice(0)) await subject.dispose();

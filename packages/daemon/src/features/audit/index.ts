@@ -96,11 +96,11 @@ function eventLine(entry: AuditEntry): string | undefined {
 }
 
 function line({ at, phase, action, who, what, before, after, error }: AuditEntry, names: Names): string {
-  const words = [at, phase.padEnd(6), action, whoText(who, names), JSON.stringify(what)];
-  if (before !== undefined) words.push(JSON.stringify(before));
-  if (after !== undefined) words.push('→', JSON.stringify(after));
-  if (error) words.push(`${error.code}: ${error.message}`);
-  return words.join(' ');
+  const fields = [at, phase.padEnd(6), action, whoText(who, names), JSON.stringify(what)];
+  if (before !== undefined) fields.push(JSON.stringify(before));
+  if (after !== undefined) fields.push('→', JSON.stringify(after));
+  if (error) fields.push(`${error.code}: ${error.message}`);
+  return fields.join(' ');
 }
 
 function whoText(who: AuditEntry['who'], names: Names): string {

@@ -33,14 +33,14 @@ function addCommands(cli: Cli): void {
 }
 
 async function runCompact(
-  { terminal, clock, signal, stopLater }: Session,
+  { terminal, clock, signal, extendShutdownTimeout }: Session,
   flags: { readonly rate: string; readonly dryRun?: boolean },
   [given = '']: readonly string[],
 ): Promise<void> {
   const bytesPerSecond = rateOption('--rate', flags.rate);
   await checkIsDirectory(given);
   const { compactDirectory } = await import('@quarry/dedup');
-  stopLater(SAVE_MS);
+  extendShutdownTimeout(SAVE_MS);
   const report = await compactDirectory(clock, resolve(given), {
     bytesPerSecond,
     isDryRun: flags.dryRun === true,

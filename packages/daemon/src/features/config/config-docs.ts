@@ -1,9 +1,9 @@
 import type { SettingCatalog } from '../../config/config.ts';
 
 /** Generates docs/reference/settings.md, which is also the output of `quarry config docs`. */
-export function configDocs(catalogue: SettingCatalog): string {
+export function configDocs(catalog: SettingCatalog): string {
   const sections = new Map<string, string[]>();
-  for (const [key, setting] of catalogue) {
+  for (const [key, setting] of catalog) {
     const [section = '', name = ''] = key.split('.');
     const displayed = setting.defaultText ?? setting.kind.show(setting.default);
     const row = `| \`${name}\` | \`--${setting.flag}\` | ${setting.kind.description} | \`${displayed}\` | ${setting.doc} |`;

@@ -41,7 +41,7 @@ function addConfig(cli: Cli): void {
       'after',
       examples('quarry config show -c /etc/quarry/quarry.toml', 'quarry config show --set cache.maxBytes=50GiB'),
     );
-  cli.run(show, (session) => printValues(session, cli.catalogue), { hasAllSettings: true });
+  cli.run(show, (session) => printValues(session, cli.catalog), { hasAllSettings: true });
   const check = parent
     .command('check')
     .description('Validate the settings; exit non-zero if the daemon would reject them')
@@ -57,12 +57,12 @@ function addConfig(cli: Cli): void {
     .command('docs')
     .description('Print the reference for all settings, including their defaults')
     .addHelpText('after', examples('quarry config docs', 'quarry config docs | grep -i rate'));
-  cli.run(docs, (session) => printDocs(session, cli.catalogue), { hasNoDaemon: true });
+  cli.run(docs, (session) => printDocs(session, cli.catalog), { hasNoDaemon: true });
 }
 
-async function printValues(session: Session, catalogue: SettingCatalog): Promise<void> {
+async function printValues(session: Session, catalog: SettingCatalog): Promise<void> {
   const values = session.config();
-  const lines = [...catalogue].map(([key, { kind }]) => {
+  const lines = [...catalog].map(([key, { kind }]) => {
     const [section = '', name = ''] = key.split('.');
     const table = values[section as keyof Config] as Readonly<Record<string, unknown>>;
     return `${key} = ${kind.show(table[name])}`;
@@ -77,7 +77,7 @@ async function printVerdict(session: Session): Promise<void> {
   session.terminal.result({ warnings }, () => lines.join('\n'));
 }
 
-async function printDocs({ terminal }: Session, catalogue: SettingCatalog): Promise<void> {
-  const markdown = configDocs(catalogue);
+async function printDocs({ terminal }: Session, catalog: SettingCatalog): Promise<void> {
+  const markdown = configDocs(catalog);
   terminal.result({ markdown }, () => markdown.trimEnd());
 }

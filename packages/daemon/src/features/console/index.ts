@@ -25,7 +25,7 @@ async function open(node: Node): Promise<void> {
   const { summaryWithHosts } = await import('@quarry/download/records');
   const { openReports } = await import('./open-reports.ts');
   const { createClusterSummaries } = await import('./cluster-summaries.ts');
-  const { createClusterSummary, loadPage, pageRoutes, rightsOf } = await import('./summaries.ts');
+  const { createClusterSummary, loadPage, pageRoutes, permissionsOf } = await import('./summaries.ts');
   const { SLOW_HOSTS_CHECK } = await import('./make-overview.ts');
   const startedAtMs = clock.wallMs();
   const lifecycle = createLifecycle();
@@ -53,7 +53,7 @@ async function open(node: Node): Promise<void> {
     });
   node.addRoutes(pageRoutes(loadPage));
   node.serve(query<SessionSummary>(summaryPaths.session), ({ caller }) => ({
-    ...rightsOf(caller),
+    ...permissionsOf(caller),
     self: self.peer,
     host: self.host,
     role: self.role,
@@ -94,13 +94,13 @@ function addCommands(cli: Cli): void {
     // The token is in the URL fragment, which browsers do not send to the server.
     const address = `${url}#token=${token}`;
     const tunnel = `ssh -L ${port}:127.0.0.1:${port} -N ${hostname()}`;
-    const rights = role === 'read' ? 'view the console' : 'view the console and change settings';
+    const permissions = role === 'read' ? 'view the console' : 'view the console and change settings';
     terminal.result({ url, name, role, address, tunnel, expiresAtMs }, () =>
       [
         address,
         '',
         `To connect from another machine, first run: ${tunnel}`,
-        `Anyone with this URL can ${rights} for ${SESSION_HOURS} hours, or until the daemon restarts.`,
+        `Anyone with this URL can ${permissions} for ${SESSION_HOURS} hours, or until the daemon restarts.`,
       ].join('\n'),
     );
   });

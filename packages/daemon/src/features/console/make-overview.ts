@@ -118,10 +118,10 @@ function findProblems(facts: OverviewFacts): Finding[] {
     const text = different.length > 0 ? `for example, ${message}` : message;
     add('host-warnings', hostsOf(same), text, 'Run "quarry status" on each affected host.');
   }
-  const mute = others.filter(({ report, seenAtMs }) => !report && wallMs - seenAtMs > FIRST_REPORT_MS);
+  const unreported = others.filter(({ report, seenAtMs }) => !report && wallMs - seenAtMs > FIRST_REPORT_MS);
   add(
     'no-reports',
-    mute,
+    unreported,
     'no reports received, so downloads are missing from this page',
     'Run "quarry status" on each affected host.',
   );

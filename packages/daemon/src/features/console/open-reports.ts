@@ -42,13 +42,13 @@ export async function openReports(
 
   // With a directory origin, reads are local to the seeder. Data counts as store traffic only when the seeder sends it.
   const isSeeder = self.role === 'seeder';
-  const isBesideOrigin = isSeeder && config.origin.kind === 'directory';
+  const hasLocalOrigin = isSeeder && config.origin.kind === 'directory';
   const meter = createDownloadMeter({
     clock,
     downloads,
     originBytes() {
       const { originBytes, sentBytes, sentPlainBytes } = swarm.plainCounters();
-      const read = isBesideOrigin ? 0 : originBytes;
+      const read = hasLocalOrigin ? 0 : originBytes;
       if (!isSeeder) return { sentBytes: read, plainSentBytes: read };
       return { sentBytes: read + sentBytes, plainSentBytes: read + sentPlainBytes };
     },

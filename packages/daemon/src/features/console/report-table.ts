@@ -80,8 +80,8 @@ export function createReportTable(clock: Clock, saved: readonly SavedHost[]): Re
       const spentUntilMs = Math.max(known?.spentUntilMs ?? -Infinity, nowMs - BURST_MS);
       const costMs =
         report.traffic.reduce((sum, one) => sum + one.sentBytes + one.deliveredBytes, 0) / MAX_BYTES_PER_MS;
-      const isTrustedHost = costMs <= nowMs - spentUntilMs;
-      if (isTrustedHost) report.traffic.forEach(addTraffic);
+      const isPlausible = costMs <= nowMs - spentUntilMs;
+      if (isPlausible) report.traffic.forEach(addTraffic);
       const today = dayOf(seenAtMs);
       const days = new Map([...(known?.days ?? []), ...report.days.filter(isPossible)].map((one) => [one.day, one]));
       hosts.set(peer, {
@@ -91,7 +91,7 @@ export function createReportTable(clock: Clock, saved: readonly SavedHost[]): Re
         role,
         seenAtMs,
         report,
-        spentUntilMs: spentUntilMs + (isTrustedHost ? costMs : 0),
+        spentUntilMs: spentUntilMs + (isPlausible ? costMs : 0),
         // A host in another time zone can be one day ahead.
         days: [...days.values()].filter(({ day }) => day > today - WEEK_DAYS && day <= today + 1),
         ended: report.ended.length > 0 ? report.ended : known?.ended,

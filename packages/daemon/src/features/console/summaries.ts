@@ -7,10 +7,10 @@ import type { Member } from '@quarry/tracker';
 import { hostNames } from '../../cluster/member-names.ts';
 import type { BannedPeer } from '../../common/call-types.ts';
 import { DaemonError } from '../../common/daemon-error.ts';
-import type { ControlAnswer, ControlRoute } from '../../control/control-call.ts';
+import type { ControlResponse, ControlRoute } from '../../control/control-call.ts';
 
 /** Returns the caller's name and whether the caller is allowed to make changes. */
-export function rightsOf(caller: Caller): Pick<SessionSummary, 'caller' | 'mayControl'> {
+export function permissionsOf(caller: Caller): Pick<SessionSummary, 'caller' | 'mayControl'> {
   switch (caller.via) {
     case 'console':
       return { caller: caller.name, mayControl: caller.role === 'control' };
@@ -47,7 +47,7 @@ export function pageRoutes(load: () => Promise<PageFiles>): readonly ControlRout
     method: 'GET',
     path,
     role: 'public',
-    async handle(): Promise<ControlAnswer> {
+    async handle(): Promise<ControlResponse> {
       const body = (await loaded()).get(name) ?? '';
       return { kind: 'bytes', headers: { 'content-type': type }, body };
     },
@@ -62,7 +62,7 @@ export function pageRoutes(load: () => Promise<PageFiles>): readonly ControlRout
 export async function loadPage(): Promise<PageFiles> {
   const folder = new URL('../page/', import.meta.url);
   try {
-    return import.meta.url.endsWith('.ts') ? await madePage() : await readPage(folder);
+    return import.meta.url.endsWith('.ts') ? await buildPageFromSource() : await readPage(folder);
   } catch (cause) {
     throw new DaemonError(
       'DAEMON_FILE_UNUSABLE',
@@ -77,7 +77,7 @@ async function readPage(folder: URL): Promise<PageFiles> {
   return new Map(await Promise.all(names.map(async (name) => [name, await readFile(new URL(name, folder))] as const)));
 }
 
-async function madePage(): Promise<PageFiles> {
+async function buildPageFromSource(): Promise<PageFiles> {
   const { buildPage } = await import('@quarry/console/build-page'); // needs esbuild, so only from source
   return new Map((await buildPage()).map(({ name, bytes }) => [name, bytes]));
 }

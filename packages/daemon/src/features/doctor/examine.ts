@@ -12,7 +12,7 @@ import type { ExaminedHost } from './host.ts';
 
 export { keyReader } from '../../cluster/open-network.ts';
 
-type Check = (host: ExaminedHost, looking: Abortable) => Promise<readonly Finding[]>;
+type Check = (host: ExaminedHost, options: Abortable) => Promise<readonly Finding[]>;
 
 /** Fast checks, which the console runs repeatedly. At most, they write a few small files. */
 const quickChecks: Readonly<Record<string, Check>> = {
@@ -45,9 +45,11 @@ export async function examine(
   { signal, isThorough }: { readonly signal?: AbortSignal | undefined; readonly isThorough: boolean },
 ): Promise<HealthSummary> {
   signal?.throwIfAborted();
-  const late = new AbortController();
-  const cancelLate = host.clock.after(WITHIN_MS, () => late.abort(new Error(`timed out after ${WITHIN_MS / 1000} s`)));
-  const ending = AbortSignal.any(signal ? [signal, late.signal] : [late.signal]);
+  const timeout = new AbortController();
+  const cancelTimeout = host.clock.after(WITHIN_MS, () =>
+    timeout.abort(new Error(`timed out after ${WITHIN_MS / 1000} s`)),
+  );
+  const ending = AbortSignal.any(signal ? [signal, timeout.signal] : [timeout.signal]);
   const run = async (name: string, check: () => Promise<readonly Finding[]>): Promise<readonly Finding[]> => {
     try {
       return await unlessAborted(check(), { signal: ending });
@@ -73,7 +75,7 @@ export async function examine(
     ]);
     return healthOf(found.flat());
   } finally {
-    cancelLate();
-    late.abort(new Error('done'));
+    cancelTimeout();
+    timeout.abort(new Error('done'));
   }
 }

@@ -49,7 +49,7 @@ export interface DaemonFacts {
    */
   readonly readToken?: (() => Promise<string>) | undefined;
   /** Checks registered by features, keyed by name. */
-  readonly checks: ReadonlyMap<string, (looking: Abortable) => Promise<readonly Finding[]>>;
+  readonly checks: ReadonlyMap<string, (options: Abortable) => Promise<readonly Finding[]>>;
 }
 
 export interface MemberFacts {

@@ -93,8 +93,8 @@ function factsOf({ base, disk, operator, cluster, images }: Core) {
     })),
     outages: outages(),
     tracker: trackerSummary(),
-    setAside: scheduler.setAside.map(({ peer, reason }) => ({ host: names.get(peer) || peer, reason })),
-    strangers: network.strangers(),
+    setAside: scheduler.suspended.map(({ peer, reason }) => ({ host: names.get(peer) || peer, reason })),
+    strangers: network.rejectedHosts(),
     unreachable: network.unreachable(),
     banned: operator.banned.all,
     dataFinding: swarm.dataFinding(),
@@ -134,7 +134,7 @@ function addCommands(cli: Cli): void {
       const isThorough = quick !== true;
       const passthrough = await findPassthrough(session);
       const findings = passthrough ? [passthrough.finding] : [];
-      if (!passthrough || passthrough.mayAskNode) {
+      if (!passthrough || passthrough.canQueryNode) {
         findings.push(...(await runChecks(session, isThorough)).findings, ...(await examineNova(session)));
         if (verify) findings.push(await examineChunks(session), ...(await examineBaseFiles(session)));
       }

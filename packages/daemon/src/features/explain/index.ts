@@ -116,10 +116,10 @@ const BAR = 40;
 
 function explanationText(download: DownloadExplanation): string {
   const { words, waits, timeline, durationMs } = download;
-  const whole = Math.max(1, durationMs);
+  const totalMs = Math.max(1, durationMs);
   const bar = (fromMs: number, toMs: number): string => {
-    const from = Math.min(BAR - 1, Math.max(0, Math.floor((BAR * fromMs) / whole)));
-    const length = Math.max(1, Math.min(BAR - from, Math.round((BAR * (toMs - fromMs)) / whole)));
+    const from = Math.min(BAR - 1, Math.max(0, Math.floor((BAR * fromMs) / totalMs)));
+    const length = Math.max(1, Math.min(BAR - from, Math.round((BAR * (toMs - fromMs)) / totalMs)));
     return `${' '.repeat(from)}${'█'.repeat(length)}${' '.repeat(BAR - from - length)}`;
   };
   return [
@@ -137,7 +137,7 @@ function explanationText(download: DownloadExplanation): string {
 
 function downloadsText(downloads: readonly DownloadSummary[], names: Names): string {
   if (downloads.length === 0) return 'No downloads yet.';
-  const remedies = downloads.flatMap(({ slowUnshelve: slow }) => (slow ? `Fix (${slow.cause}): ${slow.fix}` : []));
+  const fixes = downloads.flatMap(({ slowUnshelve: slow }) => (slow ? `Fix (${slow.cause}): ${slow.fix}` : []));
   const table = textTable(
     ['download', 'image', 'purpose', 'duration', 'size', 'from store', 'main cause'],
     downloads.map(({ fetch, image, durationMs, isOk, imageBytes, bytesBySource, cause, ...purpose }) => [
@@ -150,7 +150,7 @@ function downloadsText(downloads: readonly DownloadSummary[], names: Names): str
       isOk ? cause : `failed: ${cause}`,
     ]),
   );
-  return remedies.length === 0 ? table : [table, '', ...new Set(remedies)].join('\n');
+  return fixes.length === 0 ? table : [table, '', ...new Set(fixes)].join('\n');
 }
 
 function purposeText({

@@ -7,7 +7,7 @@ import { DaemonError } from '../../common/daemon-error.ts';
 import { endFetch, readFetch, startFetch } from '../../control/control-api.ts';
 import { routeOf, textOf, type ControlRoute, type WorkOptions } from '../../control/control-call.ts';
 import { ControlError } from '../../control/control-error.ts';
-import { meetPeer, withMissingPeers, type OpenFetchDeps } from './open-fetch.ts';
+import { waitForFirstPeer, withMissingPeers, type OpenFetchDeps } from './open-fetch.ts';
 import { RunningFetch } from './running-fetch.ts';
 
 export interface FetchRoutesDeps extends OpenFetchDeps {
@@ -75,7 +75,7 @@ async function runRecorded(
   const { signal } = options;
   const beganMs = clock.now();
   options.onProgress?.({ step: 'finding', image: text, doneBytes: 0, totalBytes: undefined });
-  await meetPeer(deps, { signal });
+  await waitForFirstPeer(deps, { signal });
   const image = await deps.findImage(text, { signal });
   const foundMs = clock.now();
   const download = downloads.begin({ image, via: 'file', beganMs });

@@ -41,8 +41,8 @@ export interface OpenedFetch {
 }
 
 /** How long a fetch waits for the first peer. Without a peer, it uses only the local cache and the origin. */
-const MEET_WITHIN_MS = 8_000;
-const MEET_EVERY_MS = 50;
+const PEER_WAIT_MS = 8_000;
+const PEER_POLL_MS = 50;
 /** How long to search peers for an image's record and chunks. */
 const SEARCH_MS = 5_000;
 /**
@@ -59,11 +59,11 @@ const NEEDS_PEERS = new Set<string | undefined>(['IMAGE_NOT_FOUND', 'IMAGE_UNKNO
  * @throws ImageError IMAGE_NOT_FOUND, IMAGE_UNTRUSTED, IMAGE_UNKNOWN_LAYOUT; any error from `Download.open`
  */
 export async function openFetch(deps: OpenFetchDeps, ref: ImageRef, options: OpenFetchOptions): Promise<OpenedFetch> {
-  const isAlone = deps.peers() === 0;
-  const isPartitioned = isAlone && deps.origin === undefined && deps.isRefused();
+  const isIsolated = deps.peers() === 0;
+  const isPartitioned = isIsolated && deps.origin === undefined && deps.isRefused();
   const swarm = isPartitioned ? withoutPeers(deps.swarm) : deps.swarm;
   const usable = { ...deps, swarm, origin: isRawImage(ref) ? undefined : deps.origin };
-  const search = { signal: options.signal, searchMs: isAlone ? 0 : SEARCH_MS };
+  const search = { signal: options.signal, searchMs: isIsolated ? 0 : SEARCH_MS };
   const { found, described, reason, rivals } = await findImage(usable, ref, search);
   const open = async (version: FoundManifest | undefined): Promise<OpenedFetch> => {
     const image = described ?? (version && imageOf(version));
@@ -96,9 +96,9 @@ async function openVersion(
     found ??= key && (await findManifest(deps, { ...key, dedupScope }, { ...abortOptions, searchMs: 0 }));
     return found;
   };
-  const patience = origin ? {} : { stallMs: NO_STALL_MS, spreadMs: NO_STALL_MS };
+  const timeouts = origin ? {} : { stallMs: NO_STALL_MS, spreadMs: NO_STALL_MS };
   // There is no queue timeout, because an operator can pause origin reads indefinitely.
-  const downloads = createDownload(deps, { ...patience, searchMs, queueMs: Infinity });
+  const downloads = createDownload(deps, { ...timeouts, searchMs, queueMs: Infinity });
   const options = { signal, origin, cacheLoss, find, follow };
 
   if (known) onFound({ imageBytes, dataBytes: dataBytesOf(known.manifest) });
@@ -129,10 +129,10 @@ function withoutPeers(swarm: Swarm): Swarm {
  * refusing this host, waits only if there is an origin, since the seeder may just have too many connections at the
  * moment.
  */
-export async function meetPeer(deps: OpenFetchDeps, { signal }: Abortable): Promise<void> {
-  const untilMs = deps.clock.now() + (deps.expectsPeers ? MEET_WITHIN_MS : 0);
-  const mayMeet = (): boolean => deps.clock.now() < untilMs && (deps.origin !== undefined || !deps.isRefused());
-  while (deps.peers() === 0 && mayMeet()) await deps.clock.sleep(MEET_EVERY_MS, { signal });
+export async function waitForFirstPeer(deps: OpenFetchDeps, { signal }: Abortable): Promise<void> {
+  const untilMs = deps.clock.now() + (deps.expectsPeers ? PEER_WAIT_MS : 0);
+  const shouldWait = (): boolean => deps.clock.now() < untilMs && (deps.origin !== undefined || !deps.isRefused());
+  while (deps.peers() === 0 && shouldWait()) await deps.clock.sleep(PEER_POLL_MS, { signal });
 }
 
 /**

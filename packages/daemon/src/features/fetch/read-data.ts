@@ -1,7 +1,7 @@
 /** Reads ranges of an active download from the daemon (`readFetch`), skipping blocks of zeros. */
 import { isZero, type ByteRange } from '@quarry/content';
-import { messageOf, readOverHttp, type Abortable, type DataAnswer } from '@quarry/runtime';
-import { controlSockets } from '../../common/spare-path.ts';
+import { messageOf, readOverHttp, type Abortable, type DataResponse } from '@quarry/runtime';
+import { controlSockets } from '../../common/fallback-path.ts';
 import { readFetch } from '../../control/control-api.ts';
 import { ControlError } from '../../control/control-error.ts';
 
@@ -47,14 +47,14 @@ export async function* readData(
   }
 }
 
-async function requestRange(address: FetchAddress, range: ByteRange, { signal }: Abortable): Promise<DataAnswer> {
+async function requestRange(address: FetchAddress, range: ByteRange, { signal }: Abortable): Promise<DataResponse> {
   const path = readFetch.path.replace('*', address.id);
   const wanted = `bytes=${range.offset}-${range.offset + range.length - 1}`;
   const headers = ['Host', 'quarry', 'Range', wanted];
   const requestAt = (socketPath: string) => readOverHttp({ socketPath, path, headers, signal });
-  const [usual, spare] = controlSockets(address.socketPath);
+  const [primary, fallback] = controlSockets(address.socketPath);
   // A daemon whose disk has failed listens on the fallback socket.
-  const answer = await requestAt(usual).catch(() => requestAt(spare));
+  const answer = await requestAt(primary).catch(() => requestAt(fallback));
   if (answer?.status === 206) return answer;
   answer?.body.destroy();
   throw new Error(`unexpected HTTP status ${answer?.status}`);

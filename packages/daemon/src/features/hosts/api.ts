@@ -4,12 +4,12 @@ import type { ListedHost } from '@quarry/summaries';
 import type { KnownHost } from '../../cluster/host-list.ts';
 import { query, work } from '../../control/control-call.ts';
 
-const onlyLooks = { isRecorded: false };
+const readOnly = { isRecorded: false };
 
 export const listHosts = query<readonly ListedHost[]>(summaryPaths.hostList);
 export const previewApproval = work<ApprovalPlan & { readonly digest: string }, ApprovalRequest>(
   '/v1/hosts/approve/preview',
-  onlyLooks,
+  readOnly,
 );
 /** If `digest` from a preview is given, the call rejects when the plan has changed since that preview. */
 export const approveHosts = work<ApprovalPlan, ApprovalRequest & { readonly digest?: string | undefined }>(
@@ -17,7 +17,7 @@ export const approveHosts = work<ApprovalPlan, ApprovalRequest & { readonly dige
 );
 export const previewRemoval = work<readonly PlannedRemoval[], { readonly hosts: readonly string[] }>(
   '/v1/hosts/remove/preview',
-  onlyLooks,
+  readOnly,
 );
 export const removeHost = work<Removal, { readonly host: string }>('/v1/hosts/remove');
 /** A seeder repeats this call to a host that is being removed until the host has deleted its private images. */

@@ -33,7 +33,7 @@ export interface Leaving {
 }
 
 /** Respond within this time, because a call between hosts times out after 10 seconds. */
-const ANSWER_AFTER_MS = 5000;
+const RESPOND_WITHIN_MS = 5000;
 const REMOVED: Finding = {
   check: 'removed',
   level: 'error',
@@ -55,7 +55,7 @@ export async function openLeaving(deps: LeavingDeps): Promise<Leaving> {
       const running = (deleting ??= deletePrivateImages(deps));
       const settled = Promise.allSettled([running]);
       try {
-        await within(clock, ANSWER_AFTER_MS, signal, (options) => unlessAborted(settled, options));
+        await within(clock, RESPOND_WITHIN_MS, signal, (options) => unlessAborted(settled, options));
       } catch (error) {
         if (isTimeout(error)) return { state: 'deleting' };
         throw error;

@@ -26,7 +26,8 @@ export function planApproval({ hosts: names, isAll, group }: ApprovalRequest, al
   for (const host of chosen) {
     const namesakes = namesakesOf(host, hosts);
     const predecessor = findPredecessor(host, all);
-    const reason = findObstacle(host, namesakes, chosen) ?? (isAll ? findDoubt(host, predecessor) : undefined);
+    const reason =
+      findApprovalBlocker(host, namesakes, chosen) ?? (isAll ? findAddressMismatch(host, predecessor) : undefined);
     if (reason === undefined) {
       const replaces = namesakes.filter((other) => !isInService(other));
       const own = host.approvedAtMs === undefined ? null : host.group;
@@ -93,13 +94,13 @@ function findPredecessor(host: KnownHost, all: readonly KnownHost[]): KnownHost 
  * Returns a reason to skip the host if its address differs from its predecessor's. A reinstalled host usually keeps its
  * address, so another machine may have claimed the name during a reboot.
  */
-function findDoubt(host: KnownHost, predecessor: KnownHost | undefined): string | undefined {
+function findAddressMismatch(host: KnownHost, predecessor: KnownHost | undefined): string | undefined {
   if (!predecessor || predecessor.address === host.address) return undefined;
   const addresses = `it joined from ${host.address}, but the previous host with this name joined from ${predecessor.address}`;
   return `${addresses}. If it replaces that host, approve it by name`;
 }
 
-function findObstacle(
+function findApprovalBlocker(
   host: KnownHost,
   namesakes: readonly KnownHost[],
   chosen: readonly KnownHost[],

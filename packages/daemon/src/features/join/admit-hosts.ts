@@ -50,8 +50,8 @@ export function admitHosts(
 
     const known = operator.hosts.entries.get(peer);
     if (known?.name !== name || known.zone !== zone) {
-      const isBeside = (seeder: KnownHost): boolean => addressesOf(seeder).includes(address);
-      const refusal = findJoinRefusal({ peer, name, isBeside }, hostList.all());
+      const isOnSeederMachine = (seeder: KnownHost): boolean => addressesOf(seeder).includes(address);
+      const refusal = findJoinRefusal({ peer, name, isOnSeederMachine }, hostList.all());
       if (refusal || !changes.tryTake(clock.now(), 1)) return { verdict: refusal ?? 'too-many' };
       const version = known?.version ?? '';
       await swarm.publishSetting({

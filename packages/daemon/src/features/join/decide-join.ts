@@ -13,19 +13,20 @@ export interface JoiningHost {
   readonly peer: string;
   readonly name: string;
   /** Whether the request originates from the given seeder's machine. */
-  readonly isBeside: (seeder: KnownHost) => boolean;
+  readonly isOnSeederMachine: (seeder: KnownHost) => boolean;
 }
 
 /** Returns the reason for rejecting the node, or undefined if it can be issued a certificate. */
 export function findJoinRefusal(
-  { peer, name, isBeside }: JoiningHost,
+  { peer, name, isOnSeederMachine }: JoiningHost,
   hosts: readonly KnownHost[],
 ): JoinRefusal | undefined {
   const own = hosts.find((host) => host.peer === peer);
   if (own?.name === name) return undefined;
   const rivals = hosts.filter((host) => host.isConnected && host !== own && isSameHostName(host.name, name));
   // Nodes that run on a seeder's machine share its host name.
-  if (rivals.length > 0 && !rivals.some((host) => host.role === 'seeder' && isBeside(host))) return 'name-taken';
+  if (rivals.length > 0 && !rivals.some((host) => host.role === 'seeder' && isOnSeederMachine(host)))
+    return 'name-taken';
   const waiting = hosts.filter(({ state }) => state === 'waiting').length;
   return !own && (waiting >= MAX_UNAPPROVED_HOSTS || hosts.length >= MAX_CERTIFICATES) ? 'too-many' : undefined;
 }

@@ -15,8 +15,8 @@ import type { JoinOptions } from './join-cluster.ts';
 
 const revokeJoinTokens = work<{ readonly isRevoked: true }>('/v1/join/revoke');
 
-const DEFAULT_LIFE = '24h';
-const MAX_LIFE_MS = 365 * 86_400_000;
+const DEFAULT_LIFETIME = '24h';
+const MAX_LIFETIME_MS = 365 * 86_400_000;
 
 export const join: Feature = { name: 'join', addCommands, open };
 
@@ -40,10 +40,10 @@ async function open(node: Node): Promise<void> {
   const tickets = createJoinTickets({ clusterKey, bans, clock, random }, keyFile);
   const admitDeps = { ...base, self: disk.self, operator, swarm: cluster.swarm, hostList: cluster.hostList };
   node.onStart(() => network.handleJoins(admitHosts(admitDeps, tickets.redeem)));
-  node.serve(showJoinToken, async ({ args: { expires = DEFAULT_LIFE, role: wanted } }) => {
+  node.serve(showJoinToken, async ({ args: { expires = DEFAULT_LIFETIME, role: wanted } }) => {
     const role: Role = wanted === 'seeder' ? 'seeder' : 'node';
     const lifeMs = parseDuration(String(expires)) ?? 0;
-    if (!(lifeMs > 0 && lifeMs <= MAX_LIFE_MS))
+    if (!(lifeMs > 0 && lifeMs <= MAX_LIFETIME_MS))
       throw new ControlError('CONTROL_BAD_REQUEST', '--expires must be a duration such as 10m or 7d, up to 365d');
     const expiresMs = Math.floor(clock.wallMs() + lifeMs);
     const ticket = await tickets.issue(role, expiresMs);
@@ -71,9 +71,11 @@ function addCommands(cli: Cli): void {
     .option('--token-file <file>', 'Read the token from a file, or from standard input with "-"')
     .option('--show', 'On a seeder: print a join token for other hosts')
     .addOption(
-      new Option('--expires <time>', `With --show: how long the token is valid (default: ${DEFAULT_LIFE})`).implies({
-        show: true,
-      }),
+      new Option('--expires <time>', `With --show: how long the token is valid (default: ${DEFAULT_LIFETIME})`).implies(
+        {
+          show: true,
+        },
+      ),
     )
     .addOption(new Option('--seeder', 'With --show: issue a token for an additional seeder').implies({ show: true }))
     .addOption(
@@ -104,7 +106,7 @@ function addCommands(cli: Cli): void {
     command,
     async (session, options: JoinOptions & SeederOptions, [token]) => {
       const { terminal, send } = session;
-      const { show, expires = DEFAULT_LIFE, seeder, revoke } = options;
+      const { show, expires = DEFAULT_LIFETIME, seeder, revoke } = options;
       if (revoke === true)
         return terminal.result(
           await send(revokeJoinTokens),

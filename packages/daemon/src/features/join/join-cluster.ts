@@ -35,9 +35,15 @@ const CONNECTED_WITHIN_MS = 15_000;
 const FIND_NOVA_MS = 10_000;
 
 /** Joins the cluster that issued the token. Changes nothing if this host cannot join. Rejects with CliError. */
-export async function joinCluster(session: Session, word: string | undefined, options: JoinOptions): Promise<void> {
+export async function joinCluster(
+  session: Session,
+  tokenArgument: string | undefined,
+  options: JoinOptions,
+): Promise<void> {
   const { terminal, signal } = session;
-  const token = parseJoinToken((await readToken(word, options.tokenFile, signal)).replace(/^\s*quarry join /, ''));
+  const token = parseJoinToken(
+    (await readToken(tokenArgument, options.tokenFile, signal)).replace(/^\s*quarry join /, ''),
+  );
   if (roleOfTicket(token.ticket) === 'seeder') return await joinAsSeeder(session, token, options);
   const file = options.config ?? packagedConfig.node;
   const before = session.config();
@@ -207,13 +213,17 @@ async function findStatus({ send }: Session): Promise<DaemonStatus | undefined> 
   });
 }
 
-async function readToken(word: string | undefined, file: string | undefined, signal: AbortSignal): Promise<string> {
+async function readToken(
+  tokenArgument: string | undefined,
+  file: string | undefined,
+  signal: AbortSignal,
+): Promise<string> {
   if (file === '-') return await text(process.stdin);
   if (file !== undefined)
     return await readFile(file, 'utf8').catch((cause: unknown) => {
       throw new CliError('CLI_BAD_ARGUMENT', `cannot read the token: ${String(cause)}`, { cause });
     });
-  const token = word ?? process.env.QUARRY_JOIN_TOKEN;
+  const token = tokenArgument ?? process.env.QUARRY_JOIN_TOKEN;
   if (token !== undefined) return token;
   if (process.stdin.isTTY) {
     process.stderr.write('Paste the token printed by "quarry join --show" on the seeder: ');

@@ -45,7 +45,7 @@ export async function obtainKey(
     signal.throwIfAborted();
     const failure = errorCode(error) === 'SWARM_BAD_IDENTITY' ? error : notConnected(token, error);
     const hasJoined = own !== undefined && config.network.bootstrap.some((one) => one.endsWith(`/p2p/${token.seeder}`));
-    if (!hasJoined || isAboutHost(error)) throw failure;
+    if (!hasJoined || isHostRejected(error)) throw failure;
     const { name, zone } = own.joined?.certificate ?? host;
     if (name !== host.name || zone !== host.zone)
       throw new CliError(
@@ -79,7 +79,7 @@ export async function obtainKey(
 }
 
 /** Whether the seeder rejected the host itself, rather than just its token. */
-function isAboutHost(error: unknown): boolean {
+function isHostRejected(error: unknown): boolean {
   const verdict = isCodedError(error) ? error.details.verdict : undefined;
   return verdict !== undefined && verdict !== 'expired' && verdict !== 'revoked';
 }

@@ -7,7 +7,7 @@ import type { PreparedDisks } from '@quarry/gateway';
 import { isAllPresent } from '@quarry/image';
 import { checkBaseFiles, checkClones, checkDisks, createLinkService, createPreparer } from '@quarry/nova';
 import { planMsFor, watchNovaUse, type NovaUse, type PreparerObserver } from '@quarry/nova';
-import { checkLastingCauses, createUnshelveNotes, findLastingCauses, type UnshelveNotes } from '@quarry/nova';
+import { checkPersistentCauses, createUnshelveNotes, findPersistentCauses, type UnshelveNotes } from '@quarry/nova';
 import { createDiskGuard, createNovaApi } from '@quarry/nova/host';
 import { unlessPartitioned } from '../../cluster/unless-partitioned.ts';
 import { writesNovaFiles } from '../../config/nova-section.ts';
@@ -72,10 +72,10 @@ async function openPreparer(
   if (nova) node.addCheck('unshelve', (options) => checkDisks({ writer, nova }, options));
   const directories = { cacheDirectory: disk.cacheDirectory, novaDirectory: novaLazyDirectory(instancesPath) };
   if (nova) node.addCheck('clones', (options) => checkClones(disk.fileNames, directories, options));
-  const findCauses = () => findLastingCauses(cluster.downloads.records(), base.clock.wallMs());
+  const findCauses = () => findPersistentCauses(cluster.downloads.records(), base.clock.wallMs());
   if (nova) {
     const warning = warnOfLastingCauses({ ...base, downloads: cluster.downloads }, (options) =>
-      checkLastingCauses({ writer, nova }, findCauses(), options),
+      checkPersistentCauses({ writer, nova }, findCauses(), options),
     );
     node.addCheck('slow unshelves', warning.check);
     node.onStart(warning.refresh);
@@ -95,7 +95,8 @@ async function openPreparer(
       { cache: disk.cache, cacheBudget: images.cacheBudget, stayWithinBudget: images.stayWithinBudget },
       { instancesPath, dataDirectory: base.config.node.dataDirectory, maxBytes: base.config.cache.maxBytes },
     ),
-    isBroughtWithoutRawImage: (image: ImageRef, rawImage: Manifest) => isBroughtWithoutRawImage(node, image, rawImage),
+    isPrefetchedWithoutRawImage: (image: ImageRef, rawImage: Manifest) =>
+      isPrefetchedWithoutRawImage(node, image, rawImage),
     observer: observerOf(node, use),
     settings: { instancesPath, isLazy, readTimeoutMs },
     originLimit: () => cluster.swarm.originLimit(),
@@ -108,7 +109,7 @@ async function openPreparer(
  * Whether an operator has pinned or prefetched the image on this host, but its raw image is not fully cached. The
  * operator's intent is that the first boot needs no network transfer.
  */
-async function isBroughtWithoutRawImage(node: NovaNode, ref: ImageRef, rawImage: Manifest): Promise<boolean> {
+async function isPrefetchedWithoutRawImage(node: NovaNode, ref: ImageRef, rawImage: Manifest): Promise<boolean> {
   const { disk, images } = node;
   const { cache, catalog } = disk;
   const { pins } = images;

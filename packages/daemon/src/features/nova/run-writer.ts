@@ -38,7 +38,7 @@ function novaApiOf(readConfig: Session['config']): WriterDeps['api'] {
 /** Runs the disk writer for this host's daemon until the signal aborts. */
 export async function runWriter(
   { listen, novaConfig: files, novaSet: overrides }: WriterOptions,
-  { clock, config, signal, stopLater }: Session,
+  { clock, config, signal, extendShutdownTimeout }: Session,
 ): Promise<void> {
   const logger = createLog({ level: 'info', format: 'auto' });
   const inherited = findInheritedSocket(parseListenFds(process.env, process.pid), SOCKET_NAME);
@@ -58,7 +58,7 @@ export async function runWriter(
   await untilAborted(signal);
   // Let active requests finish, because interrupting one can fail a Nova operation. With a systemd socket, new requests
   // wait for the next disk writer process.
-  stopLater(coreSettings['gateway.drainMs'].default);
+  extendShutdownTimeout(coreSettings['gateway.drainMs'].default);
   await new Promise((resolve) => server.close(resolve));
   await writer.close();
 }

@@ -29,7 +29,7 @@ export interface DrainDeps {
   readonly logger: Logger;
 }
 
-type CopyProgress = Pick<DrainSummary, 'movingReplicas' | 'stayingReplicas' | 'isSeederMissing'> & HostStates;
+type ReplicaProgress = Pick<DrainSummary, 'movingReplicas' | 'stayingReplicas' | 'isSeederMissing'> & HostStates;
 
 const images = v.array(textAs<ImageRef>());
 const movesSchema = v.object({
@@ -42,17 +42,17 @@ const UNKNOWN_HOSTS: HostStates = { drainedHosts: [], isAwaitingHosts: false };
 
 export async function readDrainProgress(deps: DrainDeps, options: Abortable): Promise<DrainSummary> {
   const isSeeder = deps.self.role === 'seeder';
-  const { drainedHosts, ...copies } = isSeeder
+  const { drainedHosts, ...replicas } = isSeeder
     ? { movingReplicas: [], stayingReplicas: [], isSeederMissing: false, ...UNKNOWN_HOSTS }
-    : await readCopyProgress(deps, options);
+    : await readReplicaProgress(deps, options);
   const lazyFiles = await deps.lazyFiles.list(options);
   const requesters = deps.pins.list().flatMap(({ owner, requester }) => (owner === 'lazy' ? requester : []));
-  const isWaiting = copies.movingReplicas.length > 0 || lazyFiles.length > 0;
+  const isWaiting = replicas.movingReplicas.length > 0 || lazyFiles.length > 0;
   const sole = isWaiting ? [] : (await findSoleImages(deps, { ...options, drainedHosts })).images;
-  const onlyInGlance = isWaiting ? [] : [...new Set([...copies.stayingReplicas, ...sole.map(({ image }) => image)])];
+  const onlyInGlance = isWaiting ? [] : [...new Set([...replicas.stayingReplicas, ...sole.map(({ image }) => image)])];
   return {
     isWaiting,
-    ...copies,
+    ...replicas,
     onlyInGlance: onlyInGlance.map((image) => ({ image, name: deps.labels.of(image as ImageRef).name })),
     lazyFiles,
     lazyReaders: await deps.lazyFiles.findReaders(),
@@ -85,9 +85,9 @@ export async function findSoleImages(
   return await affectedImages(deps, sole.keys(), { signal, among });
 }
 
-async function readCopyProgress(deps: DrainDeps, options: Abortable): Promise<CopyProgress> {
+async function readReplicaProgress(deps: DrainDeps, options: Abortable): Promise<ReplicaProgress> {
   // The order of these two calls matters: a seeder registers an upload as a snapshot before it closes the offer.
-  const uploads = await findUploadsInWork(deps, options);
+  const uploads = await findUploadsBeingSigned(deps, options);
   const moves = await requestMoves(deps, options);
   const pinned = deps.pins.imagesOf('shelve');
   if (!moves)
@@ -123,17 +123,17 @@ async function requestMoves(
 }
 
 /** Returns this host's private uploads that a seeder is still signing. These snapshots are not pinned yet. */
-async function findUploadsInWork(deps: DrainDeps, options: Abortable): Promise<ImageRef[]> {
+async function findUploadsBeingSigned(deps: DrainDeps, options: Abortable): Promise<ImageRef[]> {
   const { catalog, signer, trust } = deps;
   const refs: ImageRef[] = [];
   for (const record of await Array.fromAsync(catalog.listRecords(options))) {
     const isUpload = record.dedupScope !== publicScope && isOwnRecord(signer, record) && !isTrusted(trust, record);
-    if (isUpload && (await isOfferTaken(deps, record, options))) refs.push(asImage(record).ref);
+    if (isUpload && (await isOfferAccepted(deps, record, options))) refs.push(asImage(record).ref);
   }
   return refs;
 }
 
-async function isOfferTaken({ swarm, logger }: DrainDeps, offer: ImageRecord, options: Abortable): Promise<boolean> {
+async function isOfferAccepted({ swarm, logger }: DrainDeps, offer: ImageRecord, options: Abortable): Promise<boolean> {
   const key = imageKeyOf(offer);
   if (!key) return false;
   for (const seeder of swarm.seedersFor(key.ref)) {

@@ -40,7 +40,7 @@ function rowOf(group: readonly ListedPin[], names: Names): string[] {
   ];
   // Users choose their own instance names, so snapshots often have the same name. The ID prefix tells them apart.
   const title = owner === 'shelve' && name !== image ? `${name} (${image.slice(0, SHORT_ID_LENGTH)})` : name;
-  return [title, owner, hostsText(hosts), progressText(group), endText(group), remarks.filter(Boolean).join('; ')];
+  return [title, owner, hostsText(hosts), progressText(group), expiryText(group), remarks.filter(Boolean).join('; ')];
 }
 
 function hostsText(hosts: readonly string[]): string {
@@ -55,7 +55,7 @@ function progressText(group: readonly ListedPin[]): string {
 }
 
 /** The pins in one row can come from different requests and expire at different times. */
-function endText(group: readonly ListedPin[]): string {
+function expiryText(group: readonly ListedPin[]): string {
   const ends = group.map(({ untilMs }) => untilMs ?? Infinity);
   const first = timeText(Math.min(...ends));
   const last = timeText(Math.max(...ends));

@@ -32,7 +32,7 @@ export interface PrefetchRequest extends PrefetchTargets {
   readonly lifeMs?: number | undefined;
 }
 
-export const DEFAULT_LIFE_MS = 7 * 86_400_000;
+export const DEFAULT_LIFETIME_MS = 7 * 86_400_000;
 
 /** One image on one node. */
 export interface PrefetchedNode extends Pick<PinTask, 'state' | 'reason' | 'wantedBytes' | 'presentBytes'> {

@@ -63,7 +63,7 @@ export const prefetch: Feature<{}, typeof metrics> = {
     const popularDeps = { ...cluster.fileDeps, self: disk.self, origin: images.origin, demand: images.demand };
     node.serve(listPopular, ({ args, signal }) => findPopular(popularDeps, countOf(args), { signal }));
     node.serve(removePrefetch, ({ args, signal }) => prefetching.remove(requestOf(args), { signal }));
-    node.serve(showReplicas, ({ args, signal }) => prefetching.copiesOf(textOf(args, 'rest'), { signal }));
+    node.serve(showReplicas, ({ args, signal }) => prefetching.replicaCountOf(textOf(args, 'rest'), { signal }));
   },
 };
 
@@ -127,7 +127,7 @@ function addCommands(cli: Cli): void {
     const request = { ...(await readTargets(send, flags)), images };
     if (flags.remove) {
       const { unconfirmed } = await send(removePrefetch, request);
-      const absent = (await findAbsentHosts(send)).filter((host) => mayBeMeant(host, flags));
+      const absent = (await findAbsentHosts(send)).filter((host) => mayBeSelected(host, flags));
       await print({ unconfirmed, absent }, removalText);
       if (unconfirmed.length + absent.length > 0)
         throw new CliError('CLI_INCOMPLETE', 'some hosts may still hold their pins. Run the command again later');
@@ -194,7 +194,7 @@ function failIfIncomplete({ nodes }: PrefetchReport): void {
  * Whether the options could have selected this offline host. An explicitly named host must be connected, whereas a host
  * count could have selected any host.
  */
-function mayBeMeant({ role, zone }: AbsentHost, { hosts, zone: zones, allZones }: BatchFlags): boolean {
+function mayBeSelected({ role, zone }: AbsentHost, { hosts, zone: zones, allZones }: BatchFlags): boolean {
   if (role !== 'node') return false;
   if (zones && !allZones) return zones.includes(zone);
   return !hosts || allZones === true || hostCountOf(hosts) !== undefined;

@@ -13,7 +13,7 @@ import { DaemonError } from '../../common/daemon-error.ts';
 import type { WorkOptions } from '../../control/control-call.ts';
 import { findDescriptors } from '../../images/list-images.ts';
 import type { Shelved } from '../../node/connect-shelved.ts';
-import { DEFAULT_LIFE_MS } from './api.ts';
+import { DEFAULT_LIFETIME_MS } from './api.ts';
 import type { Coverage, PrefetchedNode, PrefetchReport, PrefetchRequest } from './api.ts';
 
 export interface PrefetchDeps extends Pick<Shelved, 'findObstacle'> {
@@ -35,7 +35,7 @@ export function createPrefetch(deps: PrefetchDeps) {
   const { swarm, logger } = deps;
   /** Replica counts run one at a time, because each requires a large response from the tracker. */
   const counting = createSemaphore(1);
-  const copiesOf = async (image: string, { signal }: Abortable): Promise<number | null> => {
+  const replicaCountOf = async (image: string, { signal }: Abortable): Promise<number | null> => {
     try {
       const { manifest } = await deps.find(image, { signal });
       return await counting.run(() => countNodesWith(deps, manifest, { signal }), { signal });
@@ -46,7 +46,7 @@ export function createPrefetch(deps: PrefetchDeps) {
     }
   };
   return {
-    copiesOf,
+    replicaCountOf,
     async start(
       request: PrefetchRequest,
       isWatched: boolean,
@@ -74,12 +74,14 @@ export function createPrefetch(deps: PrefetchDeps) {
       });
       const coverage: Coverage[] = [];
       for (const [image, own] of Map.groupBy(nodes, (node) => node.image)) {
-        const byZone = [...Map.groupBy(own, ({ zone }) => zone)].map(([zone, some]) => [zone, partOf(some)] as const);
-        const announced = isWatched ? await copiesOf(image, { signal }) : null;
+        const byZone = [...Map.groupBy(own, ({ zone }) => zone)].map(
+          ([zone, some]) => [zone, fractionOf(some)] as const,
+        );
+        const announced = isWatched ? await replicaCountOf(image, { signal }) : null;
         // A host's response can arrive before its latest update reaches the tracker.
         const completeHosts = own.filter(({ state }) => state === 'complete').length;
         const copies = announced === null ? null : Math.max(announced, completeHosts);
-        coverage.push({ image, all: partOf(own), zones: Object.fromEntries(byZone), copies });
+        coverage.push({ image, all: fractionOf(own), zones: Object.fromEntries(byZone), copies });
       }
       return { state: stateOf(tasks), nodes, coverage };
     },
@@ -129,7 +131,7 @@ async function findTasks(
   request: PrefetchRequest,
   options: Abortable,
 ): Promise<PinTask[]> {
-  const { lifeMs = DEFAULT_LIFE_MS, unnamed = [] } = request;
+  const { lifeMs = DEFAULT_LIFETIME_MS, unnamed = [] } = request;
   const found = new Map<string, FoundManifest['record']>();
   for (const image of request.images) {
     const { record } = await find(image, options);
@@ -190,7 +192,7 @@ function sum(all: readonly Bytes[], field: keyof Bytes): number {
   return all.reduce((total, one) => total + one[field], 0);
 }
 
-function partOf(all: readonly Bytes[]): number {
+function fractionOf(all: readonly Bytes[]): number {
   const wantedBytes = sum(all, 'wantedBytes');
   return wantedBytes === 0 ? 1 : sum(all, 'presentBytes') / wantedBytes;
 }

@@ -11,7 +11,7 @@ import type { Session } from '../../cli/feature-cli.ts';
 import type { DaemonStatus } from '../../common/call-types.ts';
 import { novaSectionOf } from '../../config/nova-section.ts';
 import { showStatus } from '../../control/control-api.ts';
-import { removeStateOfCache } from '../../node/data-version.ts';
+import { removeCacheDependentState } from '../../node/data-version.ts';
 import { readImageDirectories, readPinReasons } from '../../node/open-disk.ts';
 import { findNovaUse } from './find-nova-use.ts';
 
@@ -68,7 +68,7 @@ export async function removeImages(session: Session): Promise<void> {
   }
   if (await exists(join(cache, 'FORMAT')))
     await asOwnerOf(dataDirectory, async () => {
-      await removeStateOfCache(dataDirectory);
+      await removeCacheDependentState(dataDirectory);
       // The cache directory may be a mount point, so delete only its contents. Keep FORMAT so that the command can be
       // rerun after a crash.
       const names = (await readdir(cache)).filter((name) => name !== 'FORMAT' && name !== 'lost+found');

@@ -72,7 +72,7 @@ async function runScan(session: Session, flags: ScanFlags, what: readonly string
   const report = await withImages(config, paths, signal, skipped, async (sources, deps) => {
     if (sources.length === 0)
       throw new CliError('CLI_BAD_ARGUMENT', 'no images found to scan. Check the names or the origin settings');
-    session.stopLater(REPORT_MS);
+    session.extendShutdownTimeout(REPORT_MS);
     return scanImages(deps, sources, {
       ...options,
       signal,

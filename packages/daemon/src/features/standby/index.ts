@@ -16,7 +16,7 @@ function addCommands(cli: Cli): void {
     .addHelpText('after', examples('systemctl enable --now quarry-standby', 'quarry standby'));
   const run = async (session: Session, flags: { readonly hideDisks?: true }): Promise<void> => {
     const { runStandby } = await import('./run-standby.ts');
-    await runStandby(session, cli.catalogue, flags);
+    await runStandby(session, cli.catalog, flags);
   };
   cli.run(command, run, { hasNoDaemon: true, settings: [novaKeyOf('instancesPath')] });
 }

@@ -12,12 +12,11 @@ import { hideDisks, isBaseHidden } from '../../common/hide-disks.ts';
 
 export async function runStandby(
   session: Session,
-  catalogue: SettingCatalog,
+  catalog: SettingCatalog,
   flags: { readonly hideDisks?: true },
 ): Promise<void> {
   const logger = createLog({ level: 'info', format: 'auto' });
-  if (flags.hideDisks)
-    await hideDisks({ instancesPath: findInstancesPath(session, catalogue, logger) }, logger, session);
+  if (flags.hideDisks) await hideDisks({ instancesPath: findInstancesPath(session, catalog, logger) }, logger, session);
   await serveUntilOutdated(session, logger);
 }
 
@@ -25,12 +24,12 @@ export async function runStandby(
  * The standby receives all other settings from the node, but must not take this one from it. Falls back to the default,
  * because the standby has to start even with an invalid configuration file.
  */
-function findInstancesPath(session: Session, catalogue: SettingCatalog, logger: Logger): string {
+function findInstancesPath(session: Session, catalog: SettingCatalog, logger: Logger): string {
   try {
     return novaSectionOf(session.config()).instancesPath;
   } catch (error) {
     logger.warn('invalid configuration; the standby hides only the default instances directory', { error });
-    return String(catalogue.get(novaKeyOf('instancesPath'))?.default);
+    return String(catalog.get(novaKeyOf('instancesPath'))?.default);
   }
 }
 
@@ -38,7 +37,7 @@ function findInstancesPath(session: Session, catalogue: SettingCatalog, logger: 
  * Runs until the signal aborts, or until the standby is idle and due to be restarted by systemd. A restart after SIGHUP
  * picks up the installed version, and a restart after a node outage returns the process to its small memory footprint.
  */
-async function serveUntilOutdated({ clock, signal, stopLater }: Session, logger: Logger): Promise<void> {
+async function serveUntilOutdated({ clock, signal, extendShutdownTimeout }: Session, logger: Logger): Promise<void> {
   skipOutputCheck();
   let isOutdated = false;
   process.on('SIGHUP', () => (isOutdated = true));
@@ -49,7 +48,7 @@ async function serveUntilOutdated({ clock, signal, stopLater }: Session, logger:
   const standby = await startStandby({ clock, logger });
   const service = createServiceManager({ clock, logger, environment: process.env, isAlive: async () => {} });
   void service.ready('ready');
-  stopLater(coreSettings['gateway.drainMs'].default);
+  extendShutdownTimeout(coreSettings['gateway.drainMs'].default);
   let busyAtMs = Infinity;
   while (!signal.aborted) {
     // The stale-disk guard reads the disk writer's marker files in `_base`, so a restart is needed if that directory is

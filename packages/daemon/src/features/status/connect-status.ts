@@ -88,7 +88,7 @@ async function readStatus(node: Node, uptimeMs: number, { signal }: Abortable): 
     return { topic: 'incompatible', message };
   });
   const isolationReason = hosts.length === 0 ? images.isolationReason() : undefined;
-  const alone = isolationReason === undefined ? [] : [{ topic: ISOLATED_TOPIC, message: isolationReason }];
+  const isolated = isolationReason === undefined ? [] : [{ topic: ISOLATED_TOPIC, message: isolationReason }];
   return {
     version,
     versions: groupByVersion([{ host, version }, ...members]),
@@ -103,7 +103,7 @@ async function readStatus(node: Node, uptimeMs: number, { signal }: Abortable): 
     lazyHosts: [...new Set(lazyPins.map(({ requester }) => names.get(requester) || requester))],
     readiness: readiness && summarizeReadiness(readiness),
     today: cluster.dailyTotals.today(),
-    warnings: [...base.warnings.all, ...incompatible, ...alone],
+    warnings: [...base.warnings.all, ...incompatible, ...isolated],
     outages: outagesOf(node),
     addresses: network.addresses(),
     digest: `${digestBackend.kind}, ${digestBackend.name}`,
@@ -122,7 +122,7 @@ async function readStatus(node: Node, uptimeMs: number, { signal }: Abortable): 
     originBudget: originBudgetOf(stats.quota),
     offenders: [
       ...operator.banned.all.map(({ peer, reason }) => offender(peer, true, reason)),
-      ...stats.scheduler.setAside.map(({ peer, reason }) => offender(peer, false, reason)),
+      ...stats.scheduler.suspended.map(({ peer, reason }) => offender(peer, false, reason)),
     ],
     crossZone: { receivedBytes: transfer.crossZoneReceivedBytes, sentBytes: transfer.crossZoneSentBytes },
     network: {

@@ -67,12 +67,12 @@ function addCommands(cli: Cli): void {
  * Requests the daemon's status. If the node cannot respond, the error also explains how Nova's requests are being
  * handled.
  */
-async function askDaemon(session: Session): Promise<DaemonStatus> {
+async function requestStatus(session: Session): Promise<DaemonStatus> {
   const passthrough = await findPassthrough(session);
   if (!passthrough) return await session.send(api.showStatus);
   const { message, advice } = passthrough.finding;
   const explained = new ControlError('CONTROL_NO_DAEMON', message, { details: { lines: [advice] } });
-  if (!passthrough.mayAskNode) throw explained;
+  if (!passthrough.canQueryNode) throw explained;
   return await session.send(api.showStatus).catch((error: unknown) => {
     throw errorCode(error) === 'CONTROL_NO_DAEMON' ? explained : error;
   });
@@ -81,7 +81,7 @@ async function askDaemon(session: Session): Promise<DaemonStatus> {
 /** Reads the status and, for text output, the health check results. */
 async function readStatus(session: Session, healthMs: number): Promise<StatusReport> {
   const { send, terminal, clock, signal } = session;
-  const status = await askDaemon(session);
+  const status = await requestStatus(session);
   if (terminal.isJson) return { status, health: undefined };
   try {
     return {

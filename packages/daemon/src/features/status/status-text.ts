@@ -2,7 +2,7 @@ import type { HealthSummary } from '@quarry/summaries';
 import { counted, formatBytes, formatDuration, formatRate, moveToFront } from '@quarry/runtime';
 import { leavingLine } from '../../cli/leaving-line.ts';
 import { progressBar, shortened, textTable, wrap } from '../../cli/terminal.ts';
-import { brokenHostLines } from '../../cluster/data-problems.ts';
+import { dataProblemLines } from '../../cluster/data-problems.ts';
 import { outageChecks, outageFindings } from '../../cluster/host-outages.ts';
 import type { DaemonStatus } from '../../common/call-types.ts';
 import { groupByVersion, versionLines } from '../../common/host-versions.ts';
@@ -46,7 +46,7 @@ export function statusText(report: StatusReport, { isVerbose }: { readonly isVer
     ...section('Tracker', [trackerText(status)]),
     ...section('Versions', versionLines(groupByVersion([status, ...status.swarm.members]))),
     ...section('Problems', problemLines(problems, isVerbose)),
-    ...section('Cluster', brokenHostLines(status.swarm.members)),
+    ...section('Cluster', dataProblemLines(status.swarm.members)),
     ...section('Console', ['run "quarry console" to open it in a browser']),
     ...(isVerbose
       ? ['', ...detailLines(status)]

@@ -4,7 +4,7 @@
  */
 import type { Finding } from '@quarry/summaries';
 import { counted, formatBytes, formatDuration } from '@quarry/runtime';
-import type { PassSummary, WatchSummary } from '@quarry/seeder';
+import type { PollSummary, WatchSummary } from '@quarry/seeder';
 import type { Watcher } from '@quarry/seeder/watch';
 import { Argument } from 'commander';
 import { CliError } from '../../cli/cli-error.ts';
@@ -68,7 +68,7 @@ export const watch: Feature<{}, typeof metrics> = {
           signing,
           glance: images.glance,
           images: images.imageLifecycle,
-          rawImageMaker: images.rawImageMaker,
+          rawImageBuilder: images.rawImageBuilder,
           labels: images.labels,
           skipped: images.skipped,
           pinLimits: images.pinLimits,
@@ -126,11 +126,11 @@ export const watch: Feature<{}, typeof metrics> = {
       return watching().summary({ stage, limit: Math.min(limit, MAX_IMAGES) });
     });
     node.serve(listNow, async () => {
-      await watching().passNow({ retriesFailed: true });
+      await watching().pollNow({ retriesFailed: true });
       return watching().summary();
     });
     node.serve(confirmDeletions, async () => {
-      await watching().passNow({ areDeletionsConfirmed: true });
+      await watching().pollNow({ areDeletionsConfirmed: true });
       return watching().summary();
     });
   },
@@ -203,7 +203,7 @@ function watchText(summary: WatchSummary): string {
     `watching  ${summary.store}, ${state}`,
     `images    ${counts.seeded} seeded (${formatBytes(summary.seededBytes)}), ${counts.queued} queued (${formatBytes(summary.queuedBytes)}), ${counts.skipped} skipped`,
     `read      ${formatBytes(summary.readBytes)} since startup`,
-    `last poll ${lastPass ? passText(lastPass) : 'none yet'}${nextPassMs === undefined ? '' : `; next in ${formatDuration(nextPassMs)}`}`,
+    `last poll ${lastPass ? pollText(lastPass) : 'none yet'}${nextPassMs === undefined ? '' : `; next in ${formatDuration(nextPassMs)}`}`,
     ...(suspended
       ? [
           `SUSPENDED ${suspended.images} of ${suspended.ofKnown} images are missing from Glance, but this seeder is retaining them: ${suspended.reason}. To delete them, run "quarry watch confirm"`,
@@ -226,7 +226,7 @@ function watchText(summary: WatchSummary): string {
   ].join('\n');
 }
 
-function passText({ isWhole, atMs, tookMs, listed, added, changed, dropped, error }: PassSummary): string {
+function pollText({ isWhole, atMs, tookMs, listed, added, changed, dropped, error }: PollSummary): string {
   const when = `${new Date(atMs).toISOString()}, ${isWhole ? 'full' : 'incremental'}`;
   if (error !== undefined) return `${when}: failed, so nothing was changed: ${error}`;
   return `${when}: ${listed} listed in ${formatDuration(tookMs)}, ${added} new, ${changed} changed, ${dropped} dropped`;

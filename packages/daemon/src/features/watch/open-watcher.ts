@@ -26,7 +26,7 @@ import type { SkippedItems } from '../../images/skipped-items.ts';
  * Concurrency for images that hosts have offered or are waiting for: one per CPU core. The minimum of two lets one
  * image wait for data while another is being hashed.
  */
-const MAX_AT_ONCE = Math.max(2, availableParallelism());
+const MAX_CONCURRENT = Math.max(2, availableParallelism());
 
 /**
  * Opens the watcher with its policy and saved state, and starts serving lease renewals from hosts.
@@ -34,7 +34,7 @@ const MAX_AT_ONCE = Math.max(2, availableParallelism());
  */
 export async function openWatcher(
   deps: Omit<SeedServiceDeps, 'rate'> &
-    Omit<WatcherDeps, 'table' | 'file' | 'lister' | 'seedService' | 'needsPlace'> & {
+    Omit<WatcherDeps, 'table' | 'file' | 'lister' | 'seedService' | 'needsReplicaHost'> & {
       readonly pinLimits: PinLimits;
       /** Undefined if the origin is not Glance. */
       readonly glance: GlanceOrigin | undefined;
@@ -49,16 +49,17 @@ export async function openWatcher(
   const table = createWatchTable(await file.load(), policy);
   const rate = createRateLimit(clock, watch.bytesPerSecond);
   const seedService = createSeedService({ ...deps, rate });
-  deps.rawImageMaker?.onNoSpace((bytes) => evictImages({ cache: deps.cache, table, seedService }, bytes));
+  deps.rawImageBuilder?.onNoSpace((bytes) => evictImages({ cache: deps.cache, table, seedService }, bytes));
   const lister = glance ? listGlance(glance, deps.skipped) : listOrigin(origin, deps.skipped);
   // A shelved snapshot is read in the background only if a host has capacity for it. With replication disabled, that
   // does not apply, because this seeder's free space is the only place for the snapshot.
-  const needsPlace: WatcherDeps['needsPlace'] = ({ name }) => isShelvedName(name) && pinLimits.shelvedReplicas > 1;
+  const needsReplicaHost: WatcherDeps['needsReplicaHost'] = ({ name }) =>
+    isShelvedName(name) && pinLimits.shelvedReplicas > 1;
   const watcher = createWatcher(
-    { ...deps, table, file, lister, seedService, needsPlace },
-    { store: kind, everyMs: watch.everyMs, maxAtOnce: MAX_AT_ONCE, hours },
+    { ...deps, table, file, lister, seedService, needsReplicaHost },
+    { store: kind, everyMs: watch.everyMs, maxConcurrent: MAX_CONCURRENT, hours },
   );
-  if (watcher.answerLease) serveLeases(deps, watcher.answerLease);
+  if (watcher.handleLease) serveLeases(deps, watcher.handleLease);
   return watcher;
 }
 

@@ -1,7 +1,7 @@
 import type { MemberStats } from '@quarry/summaries';
 import { createVirtualClock } from '@quarry/runtime';
 import { describe, expect, test } from 'vitest';
-import { createClusterSummary, rightsOf } from '../../../src/features/console/summaries.ts';
+import { createClusterSummary, permissionsOf } from '../../../src/features/console/summaries.ts';
 
 const self = { peer: 'me', host: 'storage-1', zone: 'z', role: 'seeder' } as const;
 
@@ -63,9 +63,9 @@ describe('the cluster', () => {
 
 test('only a token with the role control may change anything in the console', () => {
   const mayControl = (role: 'read' | 'control' | 'public'): boolean =>
-    rightsOf({ via: 'console', name: 't', role }).mayControl;
+    permissionsOf({ via: 'console', name: 't', role }).mayControl;
   expect([mayControl('read'), mayControl('control'), mayControl('public')]).toEqual([false, true, false]);
-  expect(rightsOf({ via: 'socket', ownerUid: 0, claimedUser: undefined })).toEqual({
+  expect(permissionsOf({ via: 'socket', ownerUid: 0, claimedUser: undefined })).toEqual({
     caller: 'uid 0',
     mayControl: true,
   });

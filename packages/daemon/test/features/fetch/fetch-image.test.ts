@@ -12,7 +12,7 @@ import { propertyRuns } from '../../../../../test/setup/property-runs.ts';
 import { anyRef, createTestNode, ingestBytes, type TestNode } from '../../../../image/test/support/test-node.ts';
 import { exitCodeFor, exitCodes } from '../../../src/cli/exit-codes.ts';
 import { fetchImage, type FetchRequest } from '../../../src/features/fetch/fetch-image.ts';
-import { createRouteTable } from '../../../src/control/answer-control.ts';
+import { createRouteTable } from '../../../src/control/handle-control-request.ts';
 import { createControlClient } from '../../../src/control/control-client.ts';
 import { serveControl } from '../../../src/control/control-server.ts';
 import { fetchRoutes } from '../../../src/features/fetch/fetch-routes.ts';

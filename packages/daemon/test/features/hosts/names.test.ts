@@ -14,7 +14,11 @@ function hostOf(peer: string, facts: Partial<KnownHost> = {}): KnownHost {
 
 const old = hostOf('old', { state: 'approved', group: 'bank', approvedAtMs: 2 });
 const connected = (host: KnownHost): KnownHost => ({ ...host, isConnected: true });
-const joining = (name: string, isBeside = false) => ({ peer: 'new', name, isBeside: () => isBeside });
+const joining = (name: string, isOnSeederMachine = false) => ({
+  peer: 'new',
+  name,
+  isOnSeederMachine: () => isOnSeederMachine,
+});
 
 test('a token takes no form of the name of a connected host, but a reinstalled host gets its name', () => {
   for (const name of ['c1', 'C1', 'c1.example.org'])
@@ -25,7 +29,7 @@ test('a token takes no form of the name of a connected host, but a reinstalled h
 
 test('only a node on the machine of a seeder gets the name of that seeder', () => {
   const hosts = [connected({ ...old, role: 'seeder' })];
-  expect([true, false].map((isBeside) => findJoinRefusal(joining('c1', isBeside), hosts))).toEqual([
+  expect([true, false].map((isOnSeederMachine) => findJoinRefusal(joining('c1', isOnSeederMachine), hosts))).toEqual([
     undefined,
     'name-taken',
   ]);

@@ -29,7 +29,7 @@ async function createHost() {
 
   /** Resolves to the output. */
   const joinWith = async (...flags: string[]): Promise<string> => {
-    const program = createProgram({ clock, signal, stopLater: () => {}, terminal: () => terminal });
+    const program = createProgram({ clock, signal, extendShutdownTimeout: () => {}, terminal: () => terminal });
     await program.parseAsync(['join', token, '--no-start', '-c', file, ...flags], { from: 'user' });
     return text;
   };

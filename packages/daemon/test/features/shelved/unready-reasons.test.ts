@@ -41,7 +41,7 @@ test('each remedy names only commands, options and settings that exist', () => {
   const program = createProgram({
     clock: createVirtualClock(),
     signal: new AbortController().signal,
-    stopLater: () => {},
+    extendShutdownTimeout: () => {},
     terminal: () => expect.unreachable(),
   });
   const text = summarizeReasons(oneOfEach)

@@ -2,7 +2,7 @@ import { silentLogger, systemClock, type Clock } from '@quarry/runtime';
 import { createGateway, type Gateway, type GatewayObserver, type GatewayOptions } from '../../../src/index.ts';
 import { createIngestingImages, type IngestingImages } from './ingesting-images.ts';
 import { startUploadGlance, type UploadGlance } from './upload-glance.ts';
-import { uploadLikeNova, type RawAnswer } from './upload-like-nova.ts';
+import { uploadLikeNova, type RawResponse } from './upload-like-nova.ts';
 
 export type Uploaded = Parameters<GatewayObserver['uploaded']>[0];
 
@@ -14,7 +14,7 @@ export interface UploadGateway {
   readonly url: string;
   /** Resolves to the result of the first upload, including whether it was seeded. */
   readonly uploaded: () => Promise<Uploaded>;
-  readonly put: (id: string, bytes: number, headers?: Record<string, string>) => Promise<RawAnswer>;
+  readonly put: (id: string, bytes: number, headers?: Record<string, string>) => Promise<RawResponse>;
   readonly close: () => Promise<void>;
 }
 

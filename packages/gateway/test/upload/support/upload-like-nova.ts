@@ -1,6 +1,6 @@
 import { connect } from 'node:net';
 
-export interface RawAnswer {
+export interface RawResponse {
   readonly status: number;
   /** Headers keyed by lowercase name. */
   readonly headers: Readonly<Record<string, string>>;
@@ -18,7 +18,7 @@ export interface NovaUpload {
  * Uploads a file the way glanceclient does: with chunked encoding, without `Expect`, and without reading the response
  * until all data has been sent. Rejects if the connection breaks before then, which is when Nova would retry.
  */
-export async function uploadLikeNova({ url, path, headers = {}, bytes }: NovaUpload): Promise<RawAnswer> {
+export async function uploadLikeNova({ url, path, headers = {}, bytes }: NovaUpload): Promise<RawResponse> {
   const { hostname, port } = new URL(url);
   const socket = connect({ host: hostname, port: Number(port), noDelay: true });
   const ended = new Promise<Buffer>((resolve, reject) => {
@@ -67,7 +67,7 @@ function isWhole(text: Buffer): boolean {
   return text.length - head - 4 >= Number(length ?? 0);
 }
 
-function parse(text: Buffer): RawAnswer {
+function parse(text: Buffer): RawResponse {
   const [head = '', ...body] = text.toString('latin1').split('\r\n\r\n');
   const [line = '', ...lines] = head.split('\r\n');
   const headers = Object.fromEntries(

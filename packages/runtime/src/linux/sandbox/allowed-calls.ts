@@ -15,7 +15,7 @@ export interface AllowedCall {
   readonly only?: { readonly argument: number; readonly mask?: number; readonly values: readonly number[] };
 }
 
-const HARMLESS_CALLS: Readonly<Record<string, AllowedCall>> = {
+const BASE_CALLS: Readonly<Record<string, AllowedCall>> = {
   // I/O on descriptors that are already open
   read: { x64: 0, arm64: 63 },
   write: { x64: 1, arm64: 64 },
@@ -145,7 +145,7 @@ export function allowedCalls(
   { mayShareBlocks = false }: Pick<Sandbox, 'mayShareBlocks'> = {},
 ): Readonly<Record<string, AllowedCall>> {
   return {
-    ...HARMLESS_CALLS,
+    ...BASE_CALLS,
     // Filter the flags, because Landlock version 1 checks neither O_TRUNC nor access mode 3, which opens a file without
     // requiring any access right.
     openat: {

@@ -20,12 +20,14 @@ const DIRECTORY_RIGHTS = READ_FILE | REFER;
  */
 export async function denyReading(directory: string, exceptions: readonly string[]): Promise<void> {
   const denied = aliasesOf(await resolveLinks(directory), await readMounts());
-  const beside = await Promise.all([...new Set(denied.flatMap(parentsOf))].map(listRules));
+  const siblingRules = await Promise.all([...new Set(denied.flatMap(parentsOf))].map(listRules));
   const excepted = (await Promise.all(exceptions.map(resolveLinks))).map((path) => ({
     path,
     rights: DIRECTORY_RIGHTS,
   }));
-  const rules = [...beside.flat(), ...excepted].filter(({ path }) => !denied.some((each) => isWithin(each, path)));
+  const rules = [...siblingRules.flat(), ...excepted].filter(
+    ({ path }) => !denied.some((each) => isWithin(each, path)),
+  );
   restrictThread(DIRECTORY_RIGHTS, (grant) => {
     for (const { path, rights } of rules)
       try {

@@ -46,7 +46,7 @@ function limitThreads(): void {
   }
 }
 
-function endWithParent(parentPid: number): void {
+function exitWithParent(parentPid: number): void {
   callLibc(PRCTL, PR_SET_PDEATHSIG, constants.signals.SIGKILL, 0, 0, 0);
   if (process.ppid !== parentPid) throw new Error('the parent process has exited');
 }
@@ -80,7 +80,7 @@ const launch = JSON.parse(process.argv[2] ?? '') as Launch;
 step('priority', () => setPriority(Math.min(constants.priority.PRIORITY_LOW, getPriority() + launch.niceness)));
 step('privileges', dropPrivileges);
 step('threads', limitThreads);
-step('parent', () => endWithParent(launch.parentPid));
+step('parent', () => exitWithParent(launch.parentPid));
 step('Landlock', () => restrictFiles(launch.readable, launch.writable));
 step('descriptors', passOnlyStandardDescriptors);
 step('seccomp', () => restrictCalls(Object.values(allowedCalls(process.pid, launch))));

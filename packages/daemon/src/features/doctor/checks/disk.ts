@@ -7,10 +7,10 @@ import { findingsOf } from '../host.ts';
 import type { ExaminedHost } from '../host.ts';
 
 const MIN_FREE_BYTES = 2 ** 30;
-const MIN_FREE_PART = 0.03;
+const MIN_FREE_FRACTION = 0.03;
 
 /** A disk failure is only a warning on a running node with a gateway, because Nova still receives its images. */
-function levelOfFault({ config, role }: Pick<ExaminedHost, 'config' | 'role'>): 'warning' | 'error' {
+function severityOfDiskFailure({ config, role }: Pick<ExaminedHost, 'config' | 'role'>): 'warning' | 'error' {
   return role === 'node' && config.gateway.listen !== '' ? 'warning' : 'error';
 }
 
@@ -25,9 +25,9 @@ export async function checkDisk({ config, daemon, role }: ExaminedHost): Promise
   const wanted = config.cache.maxBytes;
   const cached = daemon?.cachedBytes ?? 0;
   const left = `${formatBytes(freeBytes)} of ${formatBytes(allBytes)} free at ${directory}`;
-  if (freeBytes < MIN_FREE_BYTES || freeBytes < MIN_FREE_PART * allBytes) {
+  if (freeBytes < MIN_FREE_BYTES || freeBytes < MIN_FREE_FRACTION * allBytes) {
     findings.push(
-      space[levelOfFault({ config, role })](
+      space[severityOfDiskFailure({ config, role })](
         `the disk is full: ${left}`,
         'Run "quarry gc --max SIZE" to evict the least recently used images. Then lower cache.maxBytes, or use a larger disk.',
       ),
@@ -87,7 +87,7 @@ const TYPES: ReadonlyMap<number, { readonly name: string; readonly why: string }
 
 /** Checks that the current user can write to the data directory and that its file system is suitable for a cache. */
 export async function checkFileSystem({ config, role }: ExaminedHost): Promise<readonly Finding[]> {
-  const { ok, warning, [levelOfFault({ config, role })]: fault } = findingsOf('file-system');
+  const { ok, warning, [severityOfDiskFailure({ config, role })]: fault } = findingsOf('file-system');
   const parent = await existing(config.node.dataDirectory);
   const { type } = await statfs(parent);
   const known = TYPES.get(type);

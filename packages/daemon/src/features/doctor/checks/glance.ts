@@ -22,11 +22,11 @@ import type { ExaminedHost } from '../host.ts';
 import { checkAccount, seesOtherProjects, type RequestGlance } from './signing.ts';
 
 /** Shorter than the overall check timeout, so that a busy Glance is reported with a specific finding. */
-const ANSWER_MS = 9000;
+const RESPONSE_TIMEOUT_MS = 9000;
 
 type Tls = { readonly secureContext: SecureContext } | undefined;
 
-interface FrontPage {
+interface RootResponse {
   readonly status: number;
   readonly date: string | undefined;
   /**
@@ -52,7 +52,7 @@ export type GlanceProbe =
       /** HTTP status of an image list request made with this host's own token. Undefined if the host has no token. */
       readonly listStatus: number | undefined;
       /** The reason that the token could not be read or obtained. */
-      readonly tokenTrouble: string | undefined;
+      readonly tokenError: string | undefined;
       /** The result of `seesOtherProjects`, which is checked only on a seeder. */
       readonly seesOthers?: boolean | undefined;
     };
@@ -65,7 +65,7 @@ export async function describeGlance(host: ExaminedHost, { signal }: Abortable):
   const url = host.config.gateway.glance || host.config.origin.url;
   if (url === '') return { kind: 'none' };
   try {
-    return await within(host.clock, ANSWER_MS, signal, (options) => probeGlance(host, url, options));
+    return await within(host.clock, RESPONSE_TIMEOUT_MS, signal, (options) => probeGlance(host, url, options));
   } catch (error) {
     if (signal.aborted || !isTimeout(error)) throw error;
     return { kind: 'slow', url };
@@ -99,7 +99,7 @@ export function checkGlance(seen: GlanceProbe): readonly Finding[] {
   if (seen.kind === 'slow')
     return [
       warning(
-        `Glance at ${seen.url} did not respond within ${ANSWER_MS / 1000} s`,
+        `Glance at ${seen.url} did not respond within ${RESPONSE_TIMEOUT_MS / 1000} s`,
         'Nova sees the same delay. All Glance workers may be busy. If this persists, check that the service is running and that its port is open.',
       ),
     ];
@@ -118,7 +118,7 @@ export function checkGlance(seen: GlanceProbe): readonly Finding[] {
       ),
     ];
   const findings: Finding[] = [];
-  const { status, tookMs, listStatus, tokenTrouble } = seen;
+  const { status, tookMs, listStatus, tokenError } = seen;
   if (status >= 500) findings.push(error(`Glance at ${seen.url} returns HTTP ${status}`, 'Check the Glance log.'));
   else if (status === 404)
     findings.push(
@@ -136,10 +136,10 @@ export function checkGlance(seen: GlanceProbe): readonly Finding[] {
     );
   else findings.push(ok(`Glance at ${seen.url} responds in ${Math.max(1, Math.round(tookMs))} ms`));
   const token = findingsOf('glance-token');
-  if (tokenTrouble !== undefined)
+  if (tokenError !== undefined)
     findings.push(
       token.error(
-        tokenTrouble,
+        tokenError,
         'Check the account in origin.credentialsFile, or the token in origin.tokenFile. The file must be readable by the Quarry user.',
       ),
     );
@@ -165,15 +165,15 @@ async function list(
   { config: { origin }, role, daemon }: ExaminedHost,
   tls: Tls,
   signal: AbortSignal,
-): Promise<Pick<Extract<GlanceProbe, { kind: 'answered' }>, 'listStatus' | 'tokenTrouble' | 'seesOthers'>> {
-  const none = { listStatus: undefined, tokenTrouble: undefined };
+): Promise<Pick<Extract<GlanceProbe, { kind: 'answered' }>, 'listStatus' | 'tokenError' | 'seesOthers'>> {
+  const none = { listStatus: undefined, tokenError: undefined };
   const readToken = daemon?.readToken ?? tokenFrom(origin);
   if (!readToken || origin.kind !== 'glance') return none;
   let token: string;
   try {
     token = await readToken();
   } catch (error) {
-    return { ...none, tokenTrouble: messageOf(error) };
+    return { ...none, tokenError: messageOf(error) };
   }
   const base = origin.url.replace(/\/$/, '');
   const headers = { 'x-auth-token': token };
@@ -191,7 +191,7 @@ async function list(
 async function queryGateway(
   { glance, listen }: ExaminedHost['config']['gateway'],
   signal: AbortSignal,
-): Promise<FrontPage | undefined> {
+): Promise<RootResponse | undefined> {
   const address = parseHostAndPort(listen);
   if (glance === '' || !address?.port) return undefined;
   const host = ANY_ADDRESS.has(address.host) ? 'localhost' : address.host;
@@ -214,7 +214,7 @@ async function query(
   headers: Readonly<Record<string, string>>,
   tls: Tls,
   signal: AbortSignal,
-): Promise<FrontPage> {
+): Promise<RootResponse> {
   const answer = await requestOverHttp(url, { headers, tls, signal });
   answer.body.destroy();
   return { status: answer.status, date: [answer.headers.date].flat()[0] };
@@ -257,7 +257,7 @@ export async function checkOrigin({ config, clock }: ExaminedHost): Promise<read
 /** At this rate, reading a single 1 GB image uses the whole cluster's limit for about 15 minutes. */
 const TINY_BYTES_PER_SECOND = 1e6;
 /** Time allowed for a newly started node to find a tracker. */
-const YOUNG_MS = 60_000;
+const STARTUP_GRACE_MS = 60_000;
 
 /**
  * Checks the limit on reads from the Glance store: whether one is set, whether it is plausible, and whether a host is
@@ -282,7 +282,7 @@ export async function checkBudget({ config, daemon }: ExaminedHost): Promise<rea
         'Check the unit of limits.originBytesPerSecond, for example "100MB/s" or "1Gbit/s". A number without a unit means bytes per second.',
       ),
     );
-  if (view && daemon && daemon.uptimeMs > YOUNG_MS)
+  if (view && daemon && daemon.uptimeMs > STARTUP_GRACE_MS)
     findings.push(...grantFindings(view, own.originBytesPerSecond ?? Infinity));
   return findings.length > 0 ? findings : [ok(`the cluster-wide limit on reads from Glance is ${formatRate(rate)}`)];
 }

@@ -1,7 +1,7 @@
 import type { Finding } from '@quarry/summaries';
 import { groupByPeer } from '@quarry/network';
 import { counted, formatDuration, shuffled, type Abortable } from '@quarry/runtime';
-import { brokenHostLines, explainDataFinding } from '../../../cluster/data-problems.ts';
+import { dataProblemLines, explainDataFinding } from '../../../cluster/data-problems.ts';
 import { explainConnection, probePort, tcpOf } from '../../../cluster/explain-connection.ts';
 import { ISOLATED_TOPIC, DATA_TOPIC } from '../../../common/warnings.ts';
 import { outageFindings } from '../../../cluster/host-outages.ts';
@@ -15,7 +15,7 @@ import type { DaemonFacts, ExaminedHost } from '../host.ts';
  */
 const RECENT_MS = 10 * 60_000;
 /** A node that started less than this long ago may not have discovered its peers yet. */
-const YOUNG_MS = 30_000;
+const STARTUP_GRACE_MS = 30_000;
 
 /**
  * Checks which hosts the daemon is connected to. If no daemon is running, the `reachability` check tests connectivity
@@ -33,7 +33,7 @@ export async function checkMembers({ config, role, daemon }: ExaminedHost): Prom
   const { members, banned, uptimeMs } = daemon;
   const findings: Finding[] = [...dataFindings(daemon), ...connectionFindings(daemon)];
   const expects = config.network.bootstrap.length > 0;
-  if (members.length === 0 && uptimeMs > YOUNG_MS && expects && daemon.unreachable.size === 0)
+  if (members.length === 0 && uptimeMs > STARTUP_GRACE_MS && expects && daemon.unreachable.size === 0)
     findings.push(
       error(
         'no other hosts are connected',
@@ -82,7 +82,10 @@ export async function checkMembers({ config, role, daemon }: ExaminedHost): Prom
 /** Reports data transfer problems. Problems on other hosts are listed too, but do not make this host unhealthy. */
 function dataFindings({ dataFinding, members }: DaemonFacts): readonly Finding[] {
   const { ok, warning, error } = findingsOf('data');
-  const others = brokenHostLines(members).map((line) => ({ ...ok(line), advice: 'Run "quarry doctor" on that host.' }));
+  const others = dataProblemLines(members).map((line) => ({
+    ...ok(line),
+    advice: 'Run "quarry doctor" on that host.',
+  }));
   if (!dataFinding) return others;
   const { message, advice } = explainDataFinding(dataFinding);
   const finding = (dataFinding.problem === 'receives-nothing' ? error : warning)(message, advice);
@@ -95,7 +98,7 @@ function trackerFindings({ tracker, members, setAside, uptimeMs }: DaemonFacts):
   if (!tracker || members.length === 0) return [];
   const name = tracker.host || tracker.peer;
   return [
-    tracker.isFallback && uptimeMs > YOUNG_MS
+    tracker.isFallback && uptimeMs > STARTUP_GRACE_MS
       ? warning(
           `node ${name} is acting as the tracker, because no seeder is reachable`,
           'Check that the seeder is running. Until it is reachable, new and private images are read from Glance, hosts cannot join, and settings cannot be changed.',
@@ -196,16 +199,16 @@ export async function checkReachability(host: ExaminedHost, { signal }: Abortabl
       // Skip addresses that this host also has, because connecting to one would reach this host rather than the peer.
       const foreign = all.filter((address) => !own.has(tcpOf(address)?.host));
       const addresses = foreign.length > 0 ? foreign : all;
-      const troubles = await Promise.all(
+      const probeErrors = await Promise.all(
         addresses.map(async (address) => {
           const tcp = tcpOf(address);
           return tcp ? await probePort(tcp, { clock, signal }) : 'not a TCP address';
         }),
       );
-      return troubles.includes(undefined) ? undefined : `${addresses[0]}: ${troubles[0]}`;
+      return probeErrors.includes(undefined) ? undefined : `${addresses[0]}: ${probeErrors[0]}`;
     }),
   );
-  const failures = silent.filter((trouble) => trouble !== undefined);
+  const failures = silent.filter((failure) => failure !== undefined);
   if (failures.length > 0)
     return [
       warning(

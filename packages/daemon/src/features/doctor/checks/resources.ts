@@ -51,7 +51,7 @@ const WARN_MS = 5000;
  * Larger clock skew is an error, because hosts compare an image's deletion time with its publication time on another
  * host.
  */
-const BREAK_MS = 25_000;
+const ERROR_MS = 25_000;
 const ADVICE =
   'Check time synchronization ("timedatectl", "chronyc tracking"). With clock skew, hosts can retain a public image that was deleted shortly after it was published.';
 
@@ -61,7 +61,7 @@ export function checkClock({ daemon }: ExaminedHost, glance: GlanceProbe): reado
   const evaluate = (aheadMs: number, than: string): Finding => {
     const seconds = Math.round(Math.abs(aheadMs) / 1000);
     const message = `this host's clock is ${seconds} s ${aheadMs > 0 ? 'ahead of' : 'behind'} ${than}`;
-    if (Math.abs(aheadMs) > BREAK_MS) return error(message, ADVICE);
+    if (Math.abs(aheadMs) > ERROR_MS) return error(message, ADVICE);
     return Math.abs(aheadMs) > WARN_MS ? warning(message, ADVICE) : ok(`this host's clock is in sync with ${than}`);
   };
   const findings: Finding[] = [];
@@ -93,18 +93,18 @@ export async function checkPorts(
   const findings: Finding[] = [];
   for (const { setting, host, port } of ports) {
     const at = `${showTcp({ host, port })} (${setting})`;
-    const trouble = daemon
+    const problem = daemon
       ? await probePort({ host: reachable(host), port }, { clock, signal })
       : await listenOnce(host, port);
-    if (trouble === undefined) continue;
+    if (problem === undefined) continue;
     if (daemon)
       findings.push(
         error(
-          `the daemon is running but is unreachable at ${at}: ${trouble}`,
+          `the daemon is running but is unreachable at ${at}: ${problem}`,
           "Check this host's firewall and the daemon's log.",
         ),
       );
-    else findings.push(error(`cannot listen on ${at}: ${trouble}`, adviceFor(trouble, port)));
+    else findings.push(error(`cannot listen on ${at}: ${problem}`, adviceFor(problem, port)));
   }
   if (findings.length > 0) return findings;
   const list = ports.map(({ port }) => port).join(', ');
@@ -147,8 +147,8 @@ function listenOnce(host: string, port: number): Promise<string | undefined> {
   });
 }
 
-function adviceFor(trouble: string, port: number): string {
-  switch (trouble) {
+function adviceFor(problem: string, port: number): string {
+  switch (problem) {
     case 'EADDRINUSE':
       return `Another program is using the port. To find it, run: ss -ltnp "sport = :${port}". Stop that program, or choose another port.`;
     case 'EADDRNOTAVAIL':

@@ -1,0 +1,48 @@
+/**
+ * Remembers the image metadata that Glance recently returned to Nova through this gateway. Nova fetches the metadata
+ * immediately before and after an upload, and before deleting a snapshot. Reusing it avoids an extra request, which
+ * would wait in Glance's queue again, and whose tokens could have expired by then.
+ *
+ * Invariant: a request only ever receives metadata that Glance returned for the same image, request ID and user token.
+ */
+import { createHash } from 'node:crypto';
+import { setRecent, type Clock } from '@quarry/runtime';
+import { downloadKey, type Exchange, type MetadataWatcher, type RecentMetadata } from './exchange.ts';
+import type { GlanceMetadata } from './glance/image-metadata.ts';
+
+/** Maximum number of metadata entries. The oldest entry is evicted first. */
+const MAX_RECORDS = 4096;
+
+export function createRecentMetadata(clock: Pick<Clock, 'now'>): RecentMetadata {
+  const records = new Map<string, { readonly record: GlanceMetadata | undefined; readonly atMs: number }>();
+  const watchers = new Map<Exchange, MetadataWatcher & { readonly key: string | undefined }>();
+  return {
+    note(show, record) {
+      const key = keyOf(show);
+      if (key === undefined) return;
+      setRecent(records, key, { record, atMs: clock.now() }, MAX_RECORDS);
+      for (const watcher of watchers.values())
+        if (watcher.key === key) watcher.onMetadata(record, show.request.rawHeaders);
+    },
+    noteDeletion(image) {
+      for (const [{ route }, watcher] of watchers) if (route.image === image) watcher.onDeleted();
+    },
+    take(exchange, maxAgeMs) {
+      const key = keyOf(exchange) ?? '';
+      const shown = records.get(key);
+      records.delete(key);
+      return shown && clock.now() - shown.atMs <= maxAgeMs ? shown.record : undefined;
+    },
+    watch(exchange, watcher) {
+      watchers.set(exchange, { ...watcher, key: keyOf(exchange) });
+      return { [Symbol.dispose]: () => void watchers.delete(exchange) };
+    },
+  };
+}
+
+/** The key excludes the service token, because Nova renews that token during an action. */
+function keyOf(exchange: Exchange): string | undefined {
+  const key = downloadKey(exchange);
+  const token = exchange.caller.headers['x-auth-token'] ?? '';
+  return key && createHash('sha256').update(`${key}\n${token}`).digest('base64');
+}

@@ -1,0 +1,94 @@
+/**
+ * Obtains an image's metadata after Glance has accepted its upload. A single request is not enough, because an
+ * overloaded Glance resets requests, a database replica can lag, and the tokens of a long upload can have expired.
+ */
+import type { ImageRef } from '@quarry/content';
+import { messageOf, type Abortable } from '@quarry/runtime';
+import type { Exchange, HandlerDeps } from '../exchange.ts';
+import { GatewayError } from '../gateway-error.ts';
+import { isBusy, showImage, type GlanceMetadata } from '../glance/image-metadata.ts';
+import type { RawHeaders } from '../headers.ts';
+
+export interface StoredMetadata extends Disposable {
+  /**
+   * Resolves to the first metadata that reflects the uploaded data, whether the uploading client or the gateway fetched
+   * it.
+   * @throws GatewayError GATEWAY_UPLOAD_REJECTED on timeout; the signal's abort reason
+   */
+  readonly find: (options: Abortable) => Promise<GlanceMetadata>;
+}
+
+/** Initial delay between metadata requests. It doubles after each request. */
+const FIRST_PAUSE_MS = 250;
+const MAX_PAUSE_MS = 30_000;
+
+/**
+ * Starts watching for the uploaded image's metadata. Must be called before the upload response is sent. `onDeleted` is
+ * called if a client of this gateway deletes the image.
+ */
+export function watchStoredMetadata(
+  deps: HandlerDeps,
+  exchange: Exchange,
+  { ref, onDeleted }: { readonly ref: ImageRef; readonly onDeleted: () => void },
+): StoredMetadata {
+  const { clock, tuning, records } = deps;
+  let rawHeaders: RawHeaders = exchange.request.rawHeaders;
+  let shown: GlanceMetadata | undefined;
+  const showing = Promise.withResolvers<GlanceMetadata>();
+  const watch = records.watch(exchange, {
+    onDeleted,
+    onMetadata(record, newerHeaders) {
+      rawHeaders = newerHeaders;
+      if (!record || predatesUpload(record)) return;
+      shown = record;
+      showing.resolve(record);
+    },
+  });
+
+  const poll = async ({ signal }: Abortable): Promise<GlanceMetadata> => {
+    const beganMs = clock.now();
+    for (let pauseMs = FIRST_PAUSE_MS; ; pauseMs = Math.min(MAX_PAUSE_MS, 2 * pauseMs)) {
+      let why: string;
+      // Use the longer timeout while Glance is overloaded, because a mass shelve lasts longer than database replication
+      // lag.
+      let limitMs = tuning.uploadResponseMs;
+      try {
+        const { status, record } = await showImage(deps, ref, rawHeaders, { signal });
+        if (record && !predatesUpload(record)) return record;
+        why = record ? `Glance reports it as ${record.status}, without a hash` : `Glance returned HTTP ${status}`;
+        if (!isBusy(status)) limitMs = tuning.responseMs;
+      } catch (error) {
+        signal.throwIfAborted();
+        why = messageOf(error);
+      }
+      if (clock.now() - beganMs >= limitMs) throw notShared(ref, why);
+      await clock.sleep(pauseMs, { signal });
+    }
+  };
+
+  return {
+    async find({ signal }) {
+      if (shown) return shown;
+      const found = new AbortController();
+      const polling = poll({ signal: AbortSignal.any([signal, found.signal]) });
+      return await Promise.race([showing.promise, polling]).finally(() =>
+        found.abort(new Error('the image metadata has been received')),
+      );
+    },
+    [Symbol.dispose]: () => watch[Symbol.dispose](),
+  };
+}
+
+/**
+ * Whether the metadata predates the end of the upload. An active image with only a checksum is up to date, but uses a
+ * hash that Quarry does not support.
+ */
+function predatesUpload({ status, hash, checksum }: GlanceMetadata): boolean {
+  return status === 'queued' || status === 'saving' || (status === 'active' && !hash && checksum === undefined);
+}
+
+export function notShared(ref: ImageRef, why: string): GatewayError {
+  return new GatewayError('GATEWAY_UPLOAD_REJECTED', `Quarry will not share image ${ref} with other hosts: ${why}`, {
+    details: { ref },
+  });
+}

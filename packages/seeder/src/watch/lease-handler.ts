@@ -1,0 +1,70 @@
+/**
+ * Decides whether to renew a host's lease on a private image. Renewal is refused only if Glance confirms that the image
+ * was deleted.
+ */
+import { isGlanceId, isOfImage } from '@quarry/content';
+import type { ImageKey, ImageRef } from '@quarry/content';
+import { PresenceCache, type Presence, type PresenceDeps } from './presence-cache.ts';
+import { background, findFreshlyListed, type Watch } from './watch-poll.ts';
+
+/**
+ * With `unknown`, the lease keeps its current expiry time. With `pending`, the seeder is still querying Glance and the
+ * host should retry.
+ */
+export type LeaseVerdict = 'unknown' | 'renewed' | 'refused' | 'pending';
+
+/**
+ * `isProven` means that the host has the image's secret. Without it the verdict is always `unknown`, so that a host
+ * cannot learn anything about images that it has no access to.
+ */
+export type LeaseHandler = (key: ImageKey, facts: { readonly isProven: boolean }) => LeaseVerdict;
+
+interface LeaseHandlerDeps extends Pick<PresenceDeps, 'glance'> {
+  readonly onHidden: (ref: ImageRef) => void;
+}
+
+export function createLeaseHandler(watch: Watch, { glance, onHidden }: LeaseHandlerDeps): LeaseHandler {
+  const { table, file, seedService, clock, logger } = watch.deps;
+  const isInTable = (key: ImageKey): boolean => {
+    const known = table.find(key.ref);
+    return known !== undefined && isOfImage(key)(known);
+  };
+  /** Drops a deleted image. Its tombstone also reaches hosts that have not tried to renew their lease yet. */
+  const drop = async (key: ImageKey): Promise<void> => {
+    if (!isInTable(key) && !(await seedService.hasSigned(key))) return;
+    await seedService.drop(key);
+    table.dropped(key.ref);
+    await file.save(() => table.state());
+  };
+  const onDeleted = (key: ImageKey): void => background(watch, drop(key));
+  const presences = new PresenceCache({ glance, onDeleted, clock, logger }, watch.closing);
+
+  const decide = (key: ImageKey): LeaseVerdict => {
+    // After a seeder restart, all hosts send their requests at the same time. Wait for the first listing, which covers
+    // nearly all images.
+    if (watch.everyMs > 0 && !watch.lastPass) return 'pending';
+    const listed = findFreshlyListed(watch, key.ref);
+    if (listed && isOfImage(key)(listed)) return 'renewed';
+    const presence = presences.find(key);
+    if (!presence) return 'pending';
+    if (presence.kind === 'hidden') onHidden(key.ref);
+    return verdictOf(key, presence);
+  };
+
+  return (key, { isProven }) => {
+    if (!isGlanceId(key.ref) || watch.closing.signal.aborted) return 'unknown';
+    if (isProven) return decide(key);
+    // A host that has only offered an image has no secret, but check for deletion anyway: the offer is withdrawn once
+    // the seeder drops the deleted image from its table.
+    if (isInTable(key)) decide(key);
+    return 'unknown';
+  };
+}
+
+function verdictOf({ hash }: ImageKey, presence: Presence): LeaseVerdict {
+  if (presence.kind === 'deleted') return 'refused';
+  if (presence.kind === 'hidden') return 'renewed'; // a hidden image still exists in Glance
+  if (presence.kind !== 'present' || presence.hash?.algorithm !== hash.algorithm) return 'unknown';
+  // An image's data never changes, but a new image can reuse the ID of a deleted one.
+  return presence.hash.value === hash.value ? 'renewed' : 'refused';
+}

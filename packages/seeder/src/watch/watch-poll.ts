@@ -1,0 +1,228 @@
+/** One poll of the origin: lists its images, drops the deleted ones, and starts the read queue. */
+import type { ImageRef, OriginImage } from '@quarry/content';
+import { messageOf } from '@quarry/runtime';
+import type { Clock, Logger } from '@quarry/runtime';
+import type { SuspendedDeletion } from '../absent-images.ts';
+import { isOutdated } from '../image-stage.ts';
+import type { ListedImage, WatchedImage, WatchState } from '../watch-state.ts';
+import type { WatchTable } from '../watch-table.ts';
+import type { ImageLister, ListedEntry } from './image-lister.ts';
+import type { SeedQueue } from './seed-queue.ts';
+import type { SeedService } from './seed-service.ts';
+import type { PollSummary, WatchMetrics } from './watch-summary.ts';
+
+export interface PollDeps {
+  readonly table: WatchTable;
+  /** `save` resolves once this state or a later one is durable, and never rejects. */
+  readonly file: { save(state: () => WatchState): Promise<void> };
+  readonly lister: ImageLister;
+  readonly seedService: SeedService;
+  readonly labels: { note(ref: ImageRef, image: ListedImage): void };
+  readonly metrics: WatchMetrics;
+  readonly clock: Clock;
+  readonly logger: Logger;
+}
+
+/**
+ * Each incremental listing overlaps the previous one by this much, to allow for clock skew and long Glance
+ * transactions.
+ */
+const OVERLAP_MS = 60_000;
+/** Minimum interval between listings, even if a file is due to be complete sooner. */
+const MIN_PAUSE_MS = 1000;
+/** Bounds on the interval between full listings, for an origin that also supports incremental ones. */
+const MIN_FULL_LISTING_MS = 30_000;
+const MAX_FULL_LISTING_MS = 600_000;
+/** Minimum interval between full listings, as a multiple of the last one's duration. */
+const FULL_LISTING_PAUSE_FACTOR = 20;
+
+/** The watcher's polling state and background tasks. */
+export interface Watch {
+  readonly deps: PollDeps;
+  /** Interval between listings. 0 disables periodic polling. */
+  readonly everyMs: number;
+  readonly queue: SeedQueue;
+  readonly closing: AbortController;
+  readonly running: Set<Promise<void>>;
+  readonly listed: Map<ImageRef, OriginImage>;
+  /**
+   * Metadata fetched for hosts during the current listing. It takes precedence over the listing's pages, which may be
+   * older.
+   */
+  shown: Map<ImageRef, ListedEntry> | undefined;
+  fullListingAtMs: number;
+  fullListingTookMs: number;
+  nextPollAtMs: number | undefined;
+  lastPass: PollSummary | undefined;
+  suspended: SuspendedDeletion | undefined;
+  cancelPoll: () => void;
+  pollChain: Promise<void>;
+}
+
+export function background({ running, closing, deps }: Watch, work: Promise<void>): void {
+  const done = work
+    .catch((error: unknown) => {
+      if (!closing.signal.aborted) deps.logger.error('failed to process changes in the origin', { error });
+    })
+    .finally(() => running.delete(done));
+  running.add(done);
+}
+
+/** Polls the origin. Polls run one at a time, and the next one is scheduled when the current one finishes. */
+export function poll(watch: Watch, isForced: boolean, areDeletionsConfirmed = false): Promise<void> {
+  const { closing, deps, everyMs } = watch;
+  const result = watch.pollChain.then(async () => {
+    if (closing.signal.aborted) return;
+    watch.cancelPoll();
+    watch.nextPollAtMs = undefined;
+    try {
+      await pollOnce(watch, isForced, areDeletionsConfirmed);
+    } finally {
+      if (!closing.signal.aborted && everyMs > 0) {
+        const listAgainAtMs = watch.lastPass?.error === undefined ? deps.table.listAgainAtMs() : undefined;
+        const settledInMs = (listAgainAtMs ?? Infinity) - deps.clock.wallMs();
+        const pauseMs = Math.min(everyMs, Math.max(MIN_PAUSE_MS, settledInMs));
+        watch.nextPollAtMs = deps.clock.now() + pauseMs;
+        watch.cancelPoll = deps.clock.after(pauseMs, () => background(watch, poll(watch, false)));
+      }
+    }
+  });
+  watch.pollChain = result.catch(() => {}); // a failed poll must not block the next one
+  return result;
+}
+
+async function pollOnce(watch: Watch, isForced: boolean, areDeletionsConfirmed: boolean): Promise<void> {
+  const { table, file, lister, metrics, clock, logger } = watch.deps;
+  const { signal } = watch.closing;
+  const startedMs = clock.now();
+  const atMs = clock.wallMs();
+  // Only a full listing reveals deletions. The faster Glance returns one, the more often it runs.
+  const fullListingEveryMs = Math.min(
+    MAX_FULL_LISTING_MS,
+    Math.max(MIN_FULL_LISTING_MS, watch.fullListingTookMs * FULL_LISTING_PAUSE_FACTOR),
+  );
+  const isDue = isForced || !lister.supportsIncremental || startedMs - watch.fullListingAtMs >= fullListingEveryMs;
+  const { markMs } = table.state();
+  const changedSinceMs = isDue || markMs === undefined ? undefined : markMs - OVERLAP_MS;
+  const isWhole = changedSinceMs === undefined;
+  const finish = (counts: Pick<PollSummary, 'listed' | 'added' | 'changed' | 'dropped'>, error?: string): void => {
+    watch.lastPass = { isWhole, atMs, tookMs: clock.now() - startedMs, ...counts, error };
+    metrics.count('quarry_watch_polls_total', 1, { result: error === undefined ? 'ok' : 'failed' });
+  };
+  let entries: readonly ListedEntry[];
+  const shown = new Map<ImageRef, ListedEntry>();
+  watch.shown = shown;
+  try {
+    const pages = await Array.fromAsync(lister.list({ signal, changedSinceMs }));
+    entries = pages.map((entry) => shown.get(entry.listed.ref) ?? entry);
+  } catch (error) {
+    if (signal.aborted) return;
+    finish({ listed: 0, added: 0, changed: 0, dropped: 0 }, messageOf(error));
+    logger.warn("failed to list the origin's images; keeping all images and retrying later", { error });
+    return;
+  } finally {
+    watch.shown = undefined;
+  }
+  const outdated = new Set(
+    entries.flatMap(({ listed }) => (isOutdated(listed, table.find(listed.ref)) ? listed.ref : [])),
+  );
+  if (isWhole) {
+    for (const ref of watch.listed.keys()) if (!outdated.has(ref)) watch.listed.delete(ref);
+    watch.fullListingAtMs = startedMs;
+    watch.fullListingTookMs = clock.now() - startedMs;
+  }
+  for (const entry of entries) if (!outdated.has(entry.listed.ref)) noteListed(watch, entry);
+  const all = entries.map(({ listed }) => listed);
+  const {
+    absent,
+    deactivated,
+    suspended: suspicion,
+    listed,
+    added,
+    changed,
+  } = table.list(all, { isWhole, wallMs: atMs, areDeletionsConfirmed });
+  if (isWhole || added + changed > 0) await file.save(() => table.state());
+  const before = watch.suspended;
+  if (isWhole) watch.suspended = suspicion;
+  const dropped = (await drop(watch, deactivated, false)) + (await drop(watch, absent, watch.suspended !== undefined));
+  if (isWhole) {
+    const suspended = absent.some(({ ref }) => table.find(ref)) ? suspicion : undefined;
+    if (suspended && !before)
+      logger.error(
+        'many images are missing from Glance, so this seeder has suspended their deletion. To delete them, run "quarry watch confirm"',
+        { ...suspended },
+      );
+    watch.suspended = suspended;
+  }
+  await retainSelected(watch);
+  if (dropped > 0) await file.save(() => table.state());
+  finish({ listed, added, changed, dropped });
+  watch.queue.start();
+}
+
+/**
+ * Returns the image from the latest listing. Returns undefined if listings are too infrequent or are failing, because
+ * the image may have been deleted since.
+ */
+export function findFreshlyListed(watch: Watch, ref: ImageRef): OriginImage | undefined {
+  const { everyMs, fullListingAtMs, fullListingTookMs, listed, deps } = watch;
+  const isFrequent = everyMs > 0 && everyMs <= MAX_FULL_LISTING_MS;
+  const isOnTime = deps.clock.now() - fullListingAtMs < MAX_FULL_LISTING_MS + everyMs + 2 * fullListingTookMs;
+  return isFrequent && isOnTime && watch.lastPass?.error === undefined ? listed.get(ref) : undefined;
+}
+
+export function noteListed({ listed, deps }: Watch, { listed: entry, image }: ListedEntry): void {
+  if (image) listed.set(entry.ref, image);
+  else listed.delete(entry.ref);
+  deps.labels.note(entry.ref, entry);
+}
+
+/**
+ * Protects the images selected by the policy from eviction, and requeues those that have lost data. Skipped images
+ * become evictable.
+ */
+export async function retainSelected({ deps: { table, seedService, clock }, closing, listed }: Watch): Promise<void> {
+  for (const { ref, stage } of table.images()) {
+    closing.signal.throwIfAborted();
+    if (stage === 'skipped') seedService.releaseImage(ref);
+    else if (stage === 'seeded' && !(await seedService.keep(ref, listed.get(ref)))) table.lost(ref, clock.wallMs());
+  }
+}
+
+/**
+ * Deletes images that no longer exist in the origin, and resolves to their number. With `needsProof`, it stops at the
+ * first image for which Glance has no record of a deletion. Real bulk deletions, such as a mass unshelve or a user's
+ * cleanup, therefore need no operator confirmation.
+ */
+async function drop(
+  { deps, closing: { signal }, queue }: Watch,
+  absent: readonly WatchedImage[],
+  needsProof: boolean,
+): Promise<number> {
+  const { table, seedService, metrics, logger } = deps;
+  let dropped = 0;
+  for (const image of absent) {
+    const { ref, name } = image;
+    signal.throwIfAborted();
+    if (queue.isReading(ref)) continue; // the next listing reports it as missing again
+    try {
+      if (!(await seedService.isDeleted(image, { signal, needsProof }))) {
+        if (needsProof) break;
+        logger.warn('keeping an image that was missing from a listing but still exists in Glance', {
+          image: ref,
+          name,
+        });
+        continue;
+      }
+      await seedService.drop(image);
+      table.dropped(ref);
+      dropped += 1;
+      metrics.count('quarry_watch_dropped_images_total', 1);
+      logger.info('removed an image from the cluster because it was deleted from Glance', { image: ref, name });
+    } catch (error) {
+      const message = 'failed to remove an image that was deleted from Glance; will retry after the next listing';
+      logger.warn(message, { image: ref, error });
+    }
+  }
+  return dropped;
+}

@@ -1,0 +1,68 @@
+// Checks the performance targets in docs/load-harness.md for shelved snapshots and for images that no seeder has read.
+import { expandScenario, loadScenario } from '@quarry/scenario';
+import type { ExpandOptions, StormFault } from '@quarry/scenario';
+import { describe, expect, test } from 'vitest';
+import type { SimulationResult } from '../../src/simulation.ts';
+import { simulate } from '../../src/world/simulate.ts';
+
+const MIB = 2 ** 20;
+/** The default link rate and image scale of `npm run storm`. */
+const small = { link: 2.5e6, scale: 1 / 32 };
+
+/** Simulates a built-in scenario, and asserts that all unshelves finish. */
+async function runScenario(
+  name: string,
+  options: Partial<ExpandOptions>,
+  more: StormFault[] = [],
+): Promise<SimulationResult> {
+  const storm = expandScenario(loadScenario(name), { seed: 1, ...options });
+  const result = await simulate({ ...storm, faults: [...storm.faults, ...more] }, {});
+  expect(result.broken).toEqual([]);
+  expect(result.report.finished).toBe(storm.unshelves.length);
+  return result;
+}
+
+describe('unshelving snapshots that other hosts have shelved', () => {
+  test('finishes within 1.1x the lower bound on 100 hosts, reading at most the base image plus 2% of the changed blocks from the Glance store', async () => {
+    const { report, shelved } = await runScenario('shelved', { nodes: 100 });
+    const changedBytes = 100 * (123 + 205 + 328) * MIB;
+    expect(shelved).toMatchObject({ baseImageBytes: 901 * MIB, changedBytes, lostBytes: 0 });
+    expect(report.originBytes).toBeLessThan(1.05 * 901 * MIB + 0.02 * changedBytes);
+    expect(report.ratio).toBeGreaterThan(1);
+    expect(report.ratio).toBeLessThan(1.1);
+  }, 600_000);
+
+  test.each([1, 2, 3])(
+    'reads additional data from the Glance store only for snapshots shelved on dead hosts (seed %i)',
+    async (seed) => {
+      for (const name of ['shelved', 'shelved-dead-hosts']) {
+        const { report, shelved } = await runScenario(name, { ...small, seed });
+        const { lostBytes = 0, changedBytes = 0, allowedBytes = 0 } = shelved ?? {};
+        expect(lostBytes / changedBytes).toBeCloseTo(name === 'shelved' ? 0 : 0.25, 1);
+        expect(report.originBytes).toBeLessThan(allowedBytes);
+      }
+    },
+  );
+});
+
+describe('an image that no seeder has read', () => {
+  test.each([{}, small])(
+    'transfers an unseeded image from the Glance store once, within 2.2x the lower bound (%o)',
+    async (options) => {
+      const { report } = await runScenario('unread-image', options);
+      expect(report.originAmplification).toBeLessThan(1.05);
+      expect(report.ratio).toBeGreaterThan(2);
+      expect(report.ratio).toBeLessThan(2.2);
+    },
+  );
+
+  test('falls back to Glance on every host if there is no seeder, or the seeder dies before signing the image', async () => {
+    const dies: StormFault = { kind: 'seedersLeave', atMs: 5000, isOrderly: false };
+    const options = { ...small, nodes: 5 };
+    for (const { report } of [
+      await runScenario('no-seeder', options),
+      await runScenario('unread-image', options, [dies]),
+    ])
+      expect(report.originAmplification).toBeCloseTo(5, 1);
+  });
+});

@@ -1,0 +1,111 @@
+import { showShelved } from '@quarry/daemon';
+import { systemClock as clock } from '@quarry/runtime';
+import type { Abortable } from '@quarry/runtime';
+import { awaitIdle, type IdleResult } from './await-idle.ts';
+import { HOUR_MS, type Calendar } from './calendar.ts';
+import type { MonthCloud, Traffic } from './month-cloud.ts';
+import type { Machine, MonthCluster } from './month-cluster.ts';
+import { sumOf, type DayResult, type UnshelveResult } from './month-result.ts';
+import type { MachineFault, Placement, PlannedDay } from './plan-month.ts';
+
+export interface MonthContext extends Abortable {
+  readonly calendar: Calendar;
+  readonly cloud: MonthCloud;
+  readonly cluster: MonthCluster;
+}
+
+const PAST_TENSE = { restart: 'restarted', crash: 'crashed', reinstall: 'reinstalled' };
+
+/** Runs one simulated day, from noon to noon. */
+export async function runDay(context: MonthContext, planned: PlannedDay): Promise<DayResult> {
+  const { calendar, cloud, cluster } = context;
+  const { day, replacement, boots, shelves, faults, deletions } = planned;
+  const beganMs = clock.now();
+  await cloud.beginDay(day);
+  if (replacement) await cloud.publish(replacement.published);
+  const idleResults = [await awaitIdle(cluster.machines, 'short', context)];
+  await calendar.advance(12 * HOUR_MS);
+  idleResults.push(await awaitIdle(cluster.machines, 'short', context));
+  await Promise.all(boots.map((boot) => cloud.boot(boot)));
+  if (replacement) await cloud.retire(replacement.retired);
+  await Promise.all(shelves.map(({ instance }) => cloud.shelve(instance)));
+  idleResults.push(await awaitIdle(cluster.machines, 'long', context));
+
+  const events = replacement ? ['base image replaced'] : [];
+  idleResults.push(await passHalfNight(context));
+  for (const fault of faults) events.push(await injectFault(context, fault));
+  idleResults.push(await passHalfNight(context));
+  const statuses = idleResults.at(-1)?.statuses ?? [];
+
+  const evening = cloud.takeTraffic();
+  const { unshelves, morning, cpuSeconds } = await runUnshelves(context, planned, evening);
+  for (const instance of deletions) await cloud.delete(instance);
+  return {
+    day,
+    events,
+    shelves: shelves.length,
+    unshelves,
+    storeBytes: sumOf([...evening.storeBytes, ...morning.storeBytes], ([, bytes]) => bytes),
+    aloneBytes: evening.aloneBytes + morning.aloneBytes,
+    cpuSeconds,
+    cacheParts: Object.fromEntries(statuses.map(({ host, cache }) => [host, cache.presentBytes / cache.maxBytes])),
+    isTruncated: idleResults.some(({ isReached }) => !isReached),
+    seconds: (clock.now() - beganMs) / 1000,
+  };
+}
+
+export async function passHalfNight(context: MonthContext): Promise<IdleResult> {
+  await context.calendar.advance(6 * HOUR_MS);
+  return await awaitIdle(context.cluster.machines, 'long', context);
+}
+
+/** Injects the fault and resolves to its description for the report. */
+async function injectFault(context: MonthContext, fault: MachineFault): Promise<string> {
+  const { cloud, cluster } = context;
+  const machine = await cluster.injectFault(fault);
+  if (fault.kind === 'reinstall') {
+    cloud.addHost(fault.machine, machine.instancesPath);
+    cloud.useGateway(fault.machine, machine.gatewayUrl);
+  }
+  await awaitIdle(cluster.machines, 'short', context);
+  return `${machine.name} ${PAST_TENSE[fault.kind]}`;
+}
+
+/** Runs the day's mass unshelve, with all unshelves running concurrently. */
+async function runUnshelves({ cloud, cluster, signal }: MonthContext, planned: PlannedDay, evening: Traffic) {
+  const { snapshots: forecasts } = await cluster.seeders[0].daemon.client.call(showShelved, {}, { signal });
+  const unshelve = async (placement: Placement) => {
+    const snapshot = cloud.snapshotOf(placement.instance);
+    return { ...placement, snapshot, isPrepared: await cloud.unshelve(placement) };
+  };
+  const cpuBefore = await cpuSecondsOf(cluster.machines);
+  const done = await Promise.all(planned.unshelves.map(unshelve));
+  const cpuSeconds = (await cpuSecondsOf(cluster.machines)) - cpuBefore;
+  const morning = cloud.takeTraffic();
+
+  const unshelves: UnshelveResult[] = [];
+  for (const { instance, host, snapshot, isPrepared } of done) {
+    const forecast = forecasts.find(({ image }) => image === snapshot.id);
+    const baseBytes = morning.storeBytes.get(cloud.baseOf(instance).id) ?? 0;
+    const baseUsers = done.filter((each) => each.instance.base === instance.base).length;
+    unshelves.push({
+      instance: instance.number,
+      snapshot: snapshot.id,
+      host: cluster.hosts[host]?.name ?? '',
+      isOfLastNight: planned.shelves.some((each) => each.instance === instance),
+      isRight: await cloud.isDiskCorrect(instance),
+      isPrepared,
+      imageBytes: snapshot.sizeBytes,
+      foretoldBytes: forecast?.storeBytes,
+      unready: forecast?.unready?.reason,
+      shelveBytes: evening.storeBytes.get(snapshot.id) ?? 0,
+      unshelveBytes: (morning.storeBytes.get(snapshot.id) ?? 0) + Math.round(baseBytes / baseUsers),
+    });
+  }
+  return { unshelves, morning, cpuSeconds };
+}
+
+async function cpuSecondsOf(machines: readonly Machine[]): Promise<number> {
+  const usages = await Promise.all(machines.flatMap(({ processes }) => processes).map((each) => each.usage()));
+  return sumOf(usages, ({ cpuSeconds }) => cpuSeconds);
+}

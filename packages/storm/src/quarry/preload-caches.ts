@@ -1,0 +1,163 @@
+import { limits } from '@quarry/content';
+import { showPins, showStatus, startPrefetch } from '@quarry/daemon';
+import { createSemaphore, type Abortable } from '@quarry/runtime';
+import type { RunContext } from '../download-method.ts';
+import { curl, curlArguments, shelveSnapshot } from '../glance/nova-requests.ts';
+import type { NovaRequest } from '../glance/nova-requests.ts';
+import { placeOf } from '../network/test-network.ts';
+import { baseOf } from '../source-images.ts';
+import { chunksOf } from '../source-images.ts';
+import { LoadTestError } from '../load-test-error.ts';
+import { pollUntilSolved } from '../toolkit/timeouts.ts';
+import { awaitLogged } from './await-logged.ts';
+import { gatewayUrl } from './node-flags.ts';
+import type { PreloadPlan, PlannedRead } from './plan-preload.ts';
+import type { LoadTestCluster, ClusterDaemon } from './start-cluster.ts';
+
+const CONCURRENT_HOSTS = 4;
+/** A prefetch request accepts at most 64 images. */
+const IMAGES_PER_PREFETCH = 32;
+const POLL_MS = 200;
+const PRESENT_WITHIN_MS = 30_000;
+/** Each poll queries every host, so poll infrequently. */
+const REPLICAS_POLL_MS = 2000;
+const REPLICAS_WITHIN_MS = 600_000;
+
+/**
+ * Preloads the hosts' caches with the scenario's initial data while links are unlimited, then verifies the result.
+ * @throws LoadTestError STORM_PART_FAILED if a host does not end up with the expected data
+ */
+export async function preloadCaches(context: RunContext, cluster: LoadTestCluster, plan: PreloadPlan): Promise<void> {
+  const { storm, glance, note, signal } = context;
+  const slots = createSemaphore(CONCURRENT_HOSTS);
+  if (plan.prefetches.length > 0) note(`prefetching ${plan.prefetches.length} images to all hosts`);
+  for (let from = 0; from < plan.prefetches.length; from += IMAGES_PER_PREFETCH) {
+    const images = plan.prefetches.slice(from, from + IMAGES_PER_PREFETCH).map((image) => glance.requireId(image));
+    await prefetch(seederOf(cluster), images, { signal });
+  }
+  if (plan.shelves.length > 0) note(`shelving ${plan.shelves.length} images`);
+  const shelving = plan.shelves.map((shelve) => slots.run(() => shelveImage(context, shelve, { signal }), { signal }));
+  const shelved = await Promise.all(shelving);
+  await Promise.all(
+    cluster.seeders.map((seeder) => awaitLogged(context, seeder, { message: 'image seeded', ids: shelved })),
+  );
+  if (shelved.length > 0) note(`the seeders have signed all ${shelved.length} snapshots`);
+  const shelvers = new Map(plan.shelves.map(({ host }, index) => [shelved[index] ?? '', nodeOf(cluster, host).nodeId]));
+  const replicaBytes = await awaitReplicas(context, cluster, shelvers);
+  if (plan.reads.length > 0) note('preloading partial images on hosts');
+  const reads = Map.groupBy(plan.reads, ({ host }) => host);
+  await Promise.all([...reads.values()].map((ofHost) => slots.run(() => readAll(context, ofHost), { signal })));
+  if (storm.holdings.length === 0) return;
+  await Promise.all(
+    storm.hosts.map((_, host) =>
+      slots.run(() => checkCached(context, nodeOf(cluster, host), host, replicaBytes), { signal }),
+    ),
+  );
+}
+
+/**
+ * Waits until every shelved snapshot has a second replica, which in a real cloud exists long before the unshelve.
+ * `shelvers` maps each image ID to the peer ID of the host that shelved it. Resolves to the total size of the second
+ * replicas by peer ID.
+ */
+async function awaitReplicas(
+  { storm, clock, signal, note }: RunContext,
+  cluster: LoadTestCluster,
+  shelvers: ReadonlyMap<string, string>,
+): Promise<ReadonlyMap<string, number>> {
+  const replicaBytes = new Map<string, number>();
+  if (shelvers.size === 0 || storm.hosts.length < 2) return replicaBytes;
+  await pollUntilSolved({ clock, signal }, { everyMs: REPLICAS_POLL_MS, limitMs: REPLICAS_WITHIN_MS }, async () => {
+    const { pins } = await seederOf(cluster).client.call(showPins, {}, { signal });
+    const complete = pins.filter(({ owner, state }) => owner === 'shelve' && state === 'complete');
+    const replicas = complete.filter(({ image, host }) => shelvers.get(image) !== host);
+    if (replicas.length < shelvers.size)
+      return `only ${replicas.length} of ${shelvers.size} snapshots have a second replica`;
+    for (const { host, presentBytes } of replicas) replicaBytes.set(host, (replicaBytes.get(host) ?? 0) + presentBytes);
+    return undefined;
+  });
+  note('every snapshot has a second replica');
+  return replicaBytes;
+}
+
+/** Uploads an image through the host's gateway, as Nova does, and returns its Glance ID. */
+export async function shelveImage(
+  context: Pick<RunContext, 'storm' | 'network' | 'glance' | 'images'>,
+  { host, image }: { readonly host: number; readonly image: number },
+  abortOptions: Abortable,
+): Promise<string> {
+  const { storm, network, glance, images } = context;
+  const place = placeOf(network, host);
+  const source = images.files[image];
+  if (!source) throw new TypeError(`the scenario has no image ${image}`);
+  const base = baseOf(storm, image);
+  const id = await shelveSnapshot((args) => curl(place, args, abortOptions), {
+    name: source.name,
+    file: source.path,
+    glanceUrl: glance.url,
+    uploadUrl: gatewayUrl,
+    token: glance.token,
+    baseId: base === undefined ? undefined : glance.id(base),
+  });
+  glance.setId(image, id);
+  return id;
+}
+
+/** Reads byte ranges of images through a host's gateway. */
+async function readAll({ network, glance, signal }: RunContext, reads: readonly PlannedRead[]): Promise<void> {
+  for (const { host, image, ranges } of reads) {
+    const request: NovaRequest = { method: 'GET', path: `/v2/images/${glance.requireId(image)}/file` };
+    const options = { url: gatewayUrl, token: glance.token };
+    const args = ranges.flatMap(({ offset, length }, i) => [
+      ...(i > 0 ? ['--next'] : []),
+      '--range',
+      `${offset}-${offset + length - 1}`,
+      ...curlArguments([request], options),
+    ]);
+    await curl(placeOf(network, host), args, { signal });
+  }
+}
+
+async function prefetch(at: ClusterDaemon, images: readonly string[], { signal }: Abortable): Promise<void> {
+  const report = await at.client.call(startPrefetch, { images, nodes: [], zones: [], percent: 100 }, { signal });
+  const failed = report.nodes.find(({ state }) => state !== 'complete');
+  if (failed)
+    throw new LoadTestError(
+      'STORM_PART_FAILED',
+      `could not prefetch image ${failed.image} to a node: ${failed.state} ${failed.reason ?? ''}`,
+    );
+}
+
+/** Verifies a node's cache size. It polls because a node caches chunks shortly after sending them to the client. */
+async function checkCached(
+  { storm, clock, signal }: RunContext,
+  node: ClusterDaemon,
+  host: number,
+  replicaBytes: ReadonlyMap<string, number>,
+): Promise<void> {
+  const chunks = storm.holdings.reduce((sum, stored) => (stored.host === host ? sum + stored.run.chunkCount : sum), 0);
+  const wantedBytes = chunks * limits.fixedChunkBytes + (replicaBytes.get(node.nodeId) ?? 0);
+  // The scenario counts all of a qcow2 file's tables, but a node does not cache empty or duplicate ones.
+  const hasShelved = storm.images.some(({ shelvedOn }) => shelvedOn === host);
+  // Replicating a snapshot also fetches any chunks of its base image that the host is missing.
+  const hasReplicas = hasShelved || replicaBytes.has(node.nodeId);
+  const bases = new Set(storm.images.map((_, image) => baseOf(storm, image)));
+  const baseChunks = storm.images.reduce((sum, { runs }, image) => sum + (bases.has(image) ? chunksOf(runs) : 0), 0);
+  const maxBytes = wantedBytes + (hasReplicas ? baseChunks * limits.fixedChunkBytes : 0);
+  await pollUntilSolved({ clock, signal }, { everyMs: POLL_MS, limitMs: PRESENT_WITHIN_MS }, async () => {
+    const { presentBytes } = (await node.client.call(showStatus, {}, { signal })).cache;
+    if (presentBytes <= maxBytes && (hasShelved || presentBytes >= wantedBytes)) return undefined;
+    return `${node.name} should have ${wantedBytes} bytes cached when the storm starts, but has ${presentBytes}`;
+  });
+}
+
+function nodeOf({ nodes }: LoadTestCluster, host: number): ClusterDaemon {
+  const node = nodes[host];
+  if (!node) throw new LoadTestError('STORM_PART_FAILED', `the node on host ${host} exited before the storm started`);
+  return node;
+}
+
+function seederOf({ seeders: [seeder] }: LoadTestCluster): ClusterDaemon {
+  if (!seeder) throw new LoadTestError('STORM_PART_FAILED', 'there is no seeder to preload images from');
+  return seeder;
+}
