@@ -5,7 +5,12 @@ const REMEMBER_MS = 60 * 60_000;
 const MAX_FAILURES = 1024;
 
 /** Tracks the images for which a preparation has recently failed. */
-export function createRecentFailures(clock: Clock): { has(image: string): boolean; add(image: string): void } {
+export interface RecentFailures {
+  has(image: string): boolean;
+  add(image: string): void;
+}
+
+export function createRecentFailures(clock: Clock): RecentFailures {
   const endTimes = new Map<string, number>();
   return {
     has(image) {

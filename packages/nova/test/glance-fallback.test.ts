@@ -19,9 +19,12 @@ import { writeQcow2 } from '../../seeder/test/raw-images/write-qcow2.ts';
 import { openDiskWriter } from '../src/writer/open-disk-writer.ts';
 import { openGlanceFallback } from '../src/prepare/glance-fallback.ts';
 import { createBaseImages } from '../src/prepare/base-images.ts';
+import type { Handover } from '../src/prepare/handover.ts';
 import { placeDisk } from '../src/prepare/place-disk.ts';
 import type { PreparerSpace } from '../src/prepare/preparer-deps.ts';
 import { provideBaseFile } from '../src/prepare/provide-base-file.ts';
+import { createUnshelveNotes } from '../src/slow/unshelve-notes.ts';
+import type { BaseFile, NewDisk } from '../src/writer/disk-writer.ts';
 import { createNovaHost, instance, writerDeps, snapshot } from './support/nova-host.ts';
 import { preparerDepsOf } from './support/preparer-deps.ts';
 
@@ -101,8 +104,14 @@ async function start({ isConverted = false, space = {} as Partial<PreparerSpace>
     counts,
     file,
     readBase: (name: string) => readFileSync(join(baseDirectory, 'quarry', name)),
-    prepare: (place: Parameters<typeof placeDisk>[2]) =>
-      placeDisk({ ...deps, baseImages: createBaseImages(deps) }, unshelve, place, { signal }),
+    prepare: (place: (file: BaseFile, disk: NewDisk) => Promise<void>) => {
+      const handover: Handover = async (baseFile, newDisk) => {
+        await place(baseFile, newDisk ?? expect.unreachable());
+        return { unconfirmed: undefined, isCloned: false };
+      };
+      const diskDeps = { ...deps, baseImages: createBaseImages(deps), notes: createUnshelveNotes(systemClock) };
+      return placeDisk(diskDeps, unshelve, handover, { signal });
+    },
   };
 }
 

@@ -31,7 +31,9 @@ import { WriterError } from '../src/writer/disk-writer.ts';
 import type { BaseDigests } from '../src/prepare/base-digests.ts';
 import { compareDisks, type DiskDigests } from '../src/prepare/compare-disks.ts';
 import { createBaseImages } from '../src/prepare/base-images.ts';
+import { createHandover } from '../src/prepare/handover.ts';
 import { placeDisk } from '../src/prepare/place-disk.ts';
+import { createUnshelveNotes } from '../src/slow/unshelve-notes.ts';
 import {
   createNovaHost,
   instance,
@@ -166,15 +168,15 @@ describeWith(['qemu-utils', 'python3'], 'disk preparation', () => {
     const space = hasSpace ? usual.space : { ...usual.space, reserveInCache: async () => undefined };
     const deps = { ...usual, space, baseDigests: { ...usual.baseDigests, read } };
     const plan = { image: imageOf(snapshot), rawImage, instance, baseImage: isGone ? undefined : imageOf(baseImageId) };
-    return await placeDisk(
-      { ...deps, baseImages: createBaseImages(deps) },
-      { ...plan, origin: undefined, lazyObstacle: isLazy ? undefined : 'FUSE is not available' },
-      async (file, newDisk) => {
-        if (error) throw error;
-        await writer.place({ ...file, request, disk: newDisk }, { onBuilt: () => void host.download() });
-      },
+    const novaDownload = { request, tokens: undefined, excludeOthers: () => new DisposableStack() };
+    const handover = createHandover(writer, novaDownload, { onBuilt: () => void host.download(), signal });
+    const { fetchedBytes } = await placeDisk(
+      { ...deps, baseImages: createBaseImages(deps), notes: createUnshelveNotes(deps.clock) },
+      { ...plan, origin: undefined, lazyObstacle: isLazy ? undefined : 'there is no FUSE' },
+      error ? () => Promise.reject(error) : handover,
       { signal },
     );
+    return fetchedBytes;
   }
 
   /**

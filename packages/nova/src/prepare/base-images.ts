@@ -111,15 +111,14 @@ async function add(deps: PreparerDeps, image: GlanceImage, options: FileOptions)
   const obstacle = findFormatObstacle(image);
   if (obstacle !== undefined) throw new Error(`Nova must download the base image itself, because ${obstacle}`);
   const wanted = { image, rawImage: await rawImageOf(deps, image, options), lazyObstacle: options.lazyObstacle };
-  let isAdded = false;
-  const place = async (file: BaseFile): Promise<void> => {
+  const place = async (file: BaseFile): Promise<boolean> => {
     const path = join(novaLazyDirectory(deps.settings.instancesPath), file.name);
     const findDigests = () => describeRawImage(deps, wanted.rawImage, options);
     if (!file.isLazy) await deps.baseDigests.learn(path, beganWallMs, findDigests);
-    isAdded = await writer.addBase(file, options);
+    return await writer.addBase(file, options);
   };
-  const provided = await provideBaseFile(deps, wanted, place, options);
-  if (isAdded) observer.placedBase(image, { ...provided, durationMs: clock.now() - startedAtMs });
+  const { placed: isAdded, isLazy, fetchedBytes } = await provideBaseFile(deps, wanted, place, options);
+  if (isAdded) observer.placedBase(image, { isLazy, fetchedBytes, durationMs: clock.now() - startedAtMs });
 }
 
 async function describeFile({ baseDigests }: PreparerDeps, path: string): Promise<BackingFile> {

@@ -34,31 +34,6 @@ const NOT_RUN = slowBecause(
 /** Tolerated clock skew between this host and the Nova controller. */
 const CLOCK_SKEW_MS = 1000;
 
-/** Wraps the Nova API and the disk writer so that their responses about this snapshot are also recorded in `trace`. */
-export function withTrace(deps: PreparerDeps, image: GlanceImage, trace: PlanTrace): PreparerDeps {
-  const { nova, writer } = deps;
-  const onWriterError = (error: unknown): never => {
-    trace.writerError = error;
-    throw error;
-  };
-  return {
-    ...deps,
-    nova: nova && {
-      ...nova,
-      show(instance, ...rest) {
-        const shown = nova.show(instance, ...rest);
-        if (instance === image.instance) trace.shown = shown;
-        return shown;
-      },
-    },
-    writer: {
-      ...writer,
-      inspectDisks: (...args) => writer.inspectDisks(...args).catch(onWriterError),
-      inspectBase: (...args) => writer.inspectBase(...args).catch(onWriterError),
-    },
-  };
-}
-
 /**
  * Wraps the swarm so that `notes` records each image that a seeder reads from the Glance store on this host's behalf.
  */

@@ -3,10 +3,11 @@ import { findRawImage, findManifest, findRawImageWhenSigned, type FoundManifest 
 import type { GlanceImage, PreparedDisks } from '@quarry/gateway';
 import type { Abortable } from '@quarry/runtime';
 import { tokensIn } from '../nova-api.ts';
-import type { BaseInspection, DiskInspection } from '../writer/disk-writer.ts';
+import type { DiskInspection } from '../writer/disk-writer.ts';
 import { ObstacleError, slowBecause, slowBySeeder } from '../slow/causes.ts';
 import { maxDiskBytesOf } from '../unshelve-obstacle.ts';
 import { downloadOf, findObstacle, isStale } from './decide.ts';
+import type { HostProbes } from './host-probes.ts';
 import type { PreparerDeps } from './preparer-deps.ts';
 import { searchInTime, STEPS_PER_STALL, type TimedSteps } from './run-preparation.ts';
 
@@ -16,6 +17,14 @@ const NO_ACCESS =
 
 /** The client that requested a download. */
 export type Requester = Omit<Parameters<PreparedDisks['plan']>[1], 'signal'>;
+
+/** The request that a disk is planned for, and the means to examine this host. */
+export interface DiskQuery extends Abortable {
+  readonly image: GlanceImage;
+  readonly requester: Requester;
+  readonly probes: HostProbes;
+  readonly steps: TimedSteps;
+}
 
 export interface DiskPlan {
   readonly image: GlanceImage;
@@ -31,24 +40,19 @@ export interface DiskPlan {
  * afterwards. Rejects if Nova might still boot such a disk instead of this snapshot.
  */
 export async function clearStaleDisks(
-  { writer, nova, logger }: PreparerDeps,
-  image: GlanceImage,
-  { caller }: Requester,
-  { step, novaStep }: TimedSteps,
+  { writer, logger }: Pick<PreparerDeps, 'writer' | 'logger'>,
+  { image, requester: { caller }, probes, steps: { step, novaStep } }: DiskQuery,
 ): Promise<DiskInspection> {
   const download = downloadOf(image);
-  const inspect = (): Promise<DiskInspection> => step((options) => writer.inspectDisks(download, options));
-  const inspection = await inspect();
+  const inspection = await step(probes.inspectDisks);
   const clearing = inspection.suspects.map(async (instance) => {
     const isNamed = instance === download.instance;
     // Without confirmation from Nova, only the disk of the instance that the snapshot refers to is treated as a risk.
     // Failed queries about other instances are ignored.
-    const details = await novaStep(async (options) => await nova?.show(instance, caller, options)).catch(
-      (error: unknown) => {
-        if (isNamed) throw error;
-        return undefined;
-      },
-    );
+    const details = await novaStep((options) => probes.showInstance(instance, options)).catch((error: unknown) => {
+      if (isNamed) throw error;
+      return undefined;
+    });
     const isLeftOver = isStale(instance, details, download);
     if (isLeftOver === undefined && isNamed)
       throw new Error('the instance that the snapshot refers to already has a disk on this host');
@@ -57,7 +61,7 @@ export async function clearStaleDisks(
     logger.warn('moved aside a stale disk left by a failed unshelve', { audit: true, instance });
     return true;
   });
-  return (await Promise.all(clearing)).includes(true) ? await inspect() : inspection;
+  return (await Promise.all(clearing)).includes(true) ? await step(probes.inspectDisks) : inspection;
 }
 
 /**
@@ -67,12 +71,11 @@ export async function clearStaleDisks(
  */
 export async function planDisk(
   deps: PreparerDeps,
-  image: GlanceImage,
-  { caller, client, findAllowed, host }: Requester & Pick<BaseInspection, 'host'>,
-  { signal, novaStep }: Abortable & Pick<TimedSteps, 'novaStep'>,
+  { image, requester: { client, findAllowed }, probes, steps: { novaStep }, signal }: DiskQuery,
+  host: string,
 ): Promise<DiskPlan> {
   const { instance = '', baseImage: named } = downloadOf(image);
-  const details = await novaStep(async (options) => await deps.nova?.show(instance, caller, options));
+  const details = await novaStep((options) => probes.showInstance(instance, options));
   const reason = findObstacle(image, details, host);
   if (reason !== undefined || !details) throw new ObstacleError(slowBecause('snapshot', reason ?? ''));
   const rawImage = await awaitRawImage(deps, image, { client, signal });

@@ -34,7 +34,9 @@ export interface WantedFile extends Pick<WholeFileOptions, 'prefill'> {
   readonly download?: RunningDownload;
 }
 
-export interface ProvidedFile {
+export interface ProvidedFile<T> {
+  /** The result of `place`. */
+  readonly placed: T;
   readonly isLazy: boolean;
   readonly fetchedBytes: number;
 }
@@ -44,73 +46,68 @@ export interface ProvidedFile {
  * requested and possible, and whole otherwise. A lazy file is closed automatically if no symlink to it appears.
  * @throws the same errors as `downloadBaseFile` and `place`
  */
-export async function provideBaseFile(
+export async function provideBaseFile<T>(
   deps: PreparerDeps,
   wanted: WantedFile,
-  place: (file: BaseFile) => Promise<unknown>,
+  place: (file: BaseFile) => Promise<T>,
   { signal }: Abortable,
-): Promise<ProvidedFile> {
+): Promise<ProvidedFile<T>> {
   const { image, origin, rawImage, idle } = wanted;
-  const file = { image: image.ref, rawBytes: rawImage.manifest.imageBytes };
-  if (deps.settings.isLazy || idle) {
-    const isPlaced = await placeLazyFile(deps, wanted, (name) => place({ ...file, name, isLazy: true }), { signal });
-    if (isPlaced) return { isLazy: true, fetchedBytes: 0 };
-  }
-  const provideWhole = async ({ follow, bytes }: RunningDownload, swarm = deps.swarm): Promise<ProvidedFile> => {
-    const placeName = (name: string) => place({ ...file, name, isLazy: false });
-    await placeWholeFile({ ...deps, swarm }, wanted, placeName, { follow, signal });
-    return { isLazy: false, fetchedBytes: receivedOf(bytes().bytesBySource) };
-  };
-  if (wanted.download) return await provideWhole(wanted.download);
+  const lazy = deps.settings.isLazy || idle ? await placeLazyFile(deps, wanted, place, { signal }) : undefined;
+  if (lazy) return lazy;
+  if (wanted.download) return await placeWholeFile(deps, wanted, place, { download: wanted.download, signal });
   const start = { image: image.ref, via: 'base', totalBytes: dataBytesOf(rawImage.manifest), signal } as const;
   return await deps.downloads.run(start, async (download) => {
     // Many hosts may need a public image at the same time, so they wait for a seeder and the Glance store sends the
     // image only once. The exception is the base image of an unshelve, which has no `origin` and does not wait for a
     // seeder that is offline.
-    if (image.dedupScope === publicScope && (origin || deps.hasSeeder(image.ref))) return await provideWhole(download);
+    if (image.dedupScope === publicScope && (origin || deps.hasSeeder(image.ref)))
+      return await placeWholeFile(deps, wanted, place, { download, signal });
     await using fallback = openGlanceFallback(deps, { image, origin, isShared: true }, { signal });
     download.follow(fallback);
-    return await provideWhole(download, fallback.swarm);
+    return await placeWholeFile({ ...deps, swarm: fallback.swarm }, wanted, place, { download, signal });
   });
 }
 
-async function placeWholeFile(
+async function placeWholeFile<T>(
   deps: PreparerDeps,
-  { rawImage, prefill }: WantedFile,
-  place: (name: string) => Promise<unknown>,
-  options: Abortable & Pick<WholeFileOptions, 'follow'>,
-): Promise<void> {
+  { image, rawImage, prefill }: WantedFile,
+  place: (file: BaseFile) => Promise<T>,
+  { download, signal }: Abortable & { readonly download: RunningDownload },
+): Promise<ProvidedFile<T>> {
   const directory = novaLazyDirectory(deps.settings.instancesPath);
-  const path = await downloadBaseFile(deps, rawImage, { ...options, directory, prefill });
+  const path = await downloadBaseFile(deps, rawImage, { directory, prefill, follow: download.follow, signal });
   try {
-    await place(basename(path));
+    const rawBytes = rawImage.manifest.imageBytes;
+    const placed = await place({ image: image.ref, rawBytes, name: basename(path), isLazy: false });
+    return { placed, isLazy: false, fetchedBytes: receivedOf(download.bytes().bytesBySource) };
   } catch (error) {
     await deps.fileNames.remove(path).catch(() => {}); // the cache removes unclaimed files
     throw error;
   }
 }
 
-/** Tries to place a lazy file. Logs the reason and resolves to false if the file has to be whole instead. */
-async function placeLazyFile(
+/** Logs the reason and returns undefined if the base file must be whole. */
+async function placeLazyFile<T>(
   { lazyFiles, logger, settings }: PreparerDeps,
   { image: { ref: image }, rawImage, lazyObstacle, idle }: WantedFile,
-  place: (name: string) => Promise<unknown>,
+  place: (file: BaseFile) => Promise<T>,
   { signal }: Abortable,
-): Promise<boolean> {
-  const decline = (reason: unknown): false => {
+): Promise<ProvidedFile<T> | undefined> {
+  const decline = (reason: unknown): undefined => {
     signal.throwIfAborted();
     logger.info('using a whole base file instead of a lazy one', { image, why: messageOf(reason) });
-    return false;
+    return undefined;
   };
   if (lazyObstacle !== undefined) return decline(lazyObstacle);
   const owner = { directory: novaLazyDirectory(settings.instancesPath), label: image };
   const opened = await lazyFiles
     .open(rawImage, { ...owner, timeoutMs: settings.readTimeoutMs, headBytes: HEAD_BYTES, idle, signal })
     .catch(decline);
-  if (!opened) return false;
+  if (!opened) return undefined;
   try {
-    await place(opened.name);
-    return true;
+    const placed = await place({ image, rawBytes: rawImage.manifest.imageBytes, name: opened.name, isLazy: true });
+    return { placed, isLazy: true, fetchedBytes: 0 };
   } catch (error) {
     if (errorCode(error) === 'WRITER_NO_LAZY_FILE') return decline(error);
     throw error;

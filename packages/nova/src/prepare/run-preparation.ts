@@ -32,9 +32,14 @@ const SLOW_SEARCH_MS = 5000;
 
 type RunDeps = Pick<PreparerDeps, 'clock' | 'cacheLoss' | 'planMs'>;
 
+export interface PlacingOptions extends Abortable {
+  /** Sends the response headers to Nova. After this call, the ordinary download is no longer possible. */
+  readonly onBuilt: () => void;
+}
+
 interface Work {
   /** Has the disk writer replace Nova's download. Nova opens its download file after `onBuilt` is called. */
-  place(options: Abortable & { readonly onBuilt: () => void }): Promise<void>;
+  place(options: PlacingOptions): Promise<void>;
   /** `cannotFallBack` is true if it is too late for the ordinary download, so that Nova's action fails. */
   onFailed(error: unknown, cannotFallBack: boolean): void;
 }

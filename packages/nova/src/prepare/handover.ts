@@ -1,0 +1,36 @@
+/** The last step of a preparation, in which the disk writer replaces Nova's download with the finished files. */
+import type { Tokens } from '../nova-api.ts';
+import type { BaseFile, DiskWriter, NewDisk, Unconfirmed } from '../writer/disk-writer.ts';
+import type { PlacingOptions, RunOptions } from './run-preparation.ts';
+
+export interface HandoverResult {
+  /** Set if the disk writer could not reach the Nova API. It placed only the base file, and Nova creates the disk. */
+  readonly unconfirmed: Unconfirmed | undefined;
+  /** Whether all of the disk's data was cloned rather than copied. */
+  readonly isCloned: boolean;
+}
+
+/** Places a base file and, for an unshelve, the disk. Rejects as `DiskWriter.place`. */
+export type Handover = (file: BaseFile, disk?: NewDisk) => Promise<HandoverResult>;
+
+interface NovaDownload extends Pick<RunOptions, 'excludeOthers'> {
+  /** Nova's request ID. */
+  readonly request: string;
+  /** The tokens with which the disk writer confirms an unshelve. Undefined if there is no disk. */
+  readonly tokens: Tokens | undefined;
+}
+
+export function createHandover(
+  writer: Pick<DiskWriter, 'place'>,
+  { request, tokens, excludeOthers }: NovaDownload,
+  options: PlacingOptions,
+): Handover {
+  return async (file, disk) => {
+    // While no other client downloads this image, a file that Nova opens must belong to this request.
+    using _exclusive = excludeOthers();
+    let isCloned = false;
+    const onCloned = (): void => void (isCloned = true);
+    const unconfirmed = await writer.place({ ...file, request, tokens, disk }, { ...options, onCloned });
+    return { unconfirmed, isCloned };
+  };
+}
