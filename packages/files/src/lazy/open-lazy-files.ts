@@ -1,7 +1,9 @@
 /**
  * The daemon's set of lazy files, which ties together the modules in `lazy/`:
  *   lazy-socket      receives reads from `quarry fuse`
- *   lazy-file        reads and fills an `ImageFile`, and hands the complete file to its owners
+ *   lazy-file        moves one file through its stages, from idle to delivered
+ *   lazy-content     pins, reads and downloads the file's data
+ *   lazy-owners      checks the owners' links, and replaces them with the complete file
  *   lazy-state       persists the state across restarts
  */
 import { imageOfRawImage } from '@quarry/content';
