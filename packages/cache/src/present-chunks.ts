@@ -82,7 +82,7 @@ function presenceOf(durable: ChunkSet, mark: Omit<PresenceMark, 'bits'>): Presen
   };
 }
 
-/** These fields must be changed only through this function, because the cache-wide totals depend on them. */
+/** Change `PackContent` fields only through this function, because the cache-wide totals depend on them. */
 export function setContent(presence: PresentChunks, content: Partial<PackContent>): void {
   const { presentBytes, source } = presence;
   Object.assign(presence, content);

@@ -72,9 +72,8 @@ export function createApiClient(deps: { readonly fetch: typeof fetch; readonly t
 
 async function messageOf(response: Response): Promise<string> {
   // If the body contains no error message, report the HTTP status instead.
-  return (
-    errorText(parsed(await response.text().catch(() => '')).error) || `the daemon returned HTTP ${response.status}`
-  );
+  const body = await response.text().catch(() => '');
+  return errorText(parsed(body).error) || `the daemon returned HTTP ${response.status}`;
 }
 
 function parsed(text: string): Readonly<Record<string, unknown>> {

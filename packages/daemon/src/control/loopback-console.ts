@@ -21,7 +21,7 @@ import { closeServer, http, listenOn, refuseCrossSiteRequest } from './sockets.t
 const DEFAULT_PORT = 9748;
 const ANY_PORT = 0;
 
-/** These timeouts bound how long a slow or idle client can hold a connection. */
+/** Timeouts that bound how long a slow or idle client can hold a connection. */
 const SERVER_LIMITS: ServerOptions = {
   headersTimeout: 10_000,
   requestTimeout: 30_000,

@@ -49,7 +49,7 @@ export function decideCause(facts: CauseFacts): SlowUnshelve | undefined {
   return findHostCause(facts) ?? (instance ? findInstanceCause(facts, instance) : findApiCause(facts));
 }
 
-/** These causes raise no warning of their own, because `quarry doctor` detects them without an unshelve. */
+/** Host-level causes raise no warning of their own, because `quarry doctor` detects them without an unshelve. */
 function findHostCause({ writerError, status, baseDirectory }: CauseFacts): SlowUnshelve | undefined {
   if (writerError !== undefined) return slowBecause('writer', `the disk writer failed: ${messageOf(writerError)}`);
   if (!status) return undefined;

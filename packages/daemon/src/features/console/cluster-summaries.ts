@@ -36,7 +36,7 @@ type ShowSummary = <Name extends keyof ClusterSummaries>(
   options: Abortable,
 ) => Promise<ClusterSummaries[Name]>;
 
-/** These limits keep a response to another seeder within the 1 MiB maximum. */
+/** Limits that keep a response to another seeder within the 1 MiB maximum. */
 const MAX_TRANSFERS = 1500;
 const MAX_FETCHES = 600;
 const REQUEST_TIMEOUT_MS = 3000;
