@@ -14,7 +14,7 @@ groups:
         annotations:
           summary: Glance store egress in {{ $labels.job }} exceeds the configured limit
           description: "Egress from the Glance store is {{ $value | humanize1024 }}B/s and has been over the limit for five minutes."
-          runbook_url: docs/troubleshooting.md#too-much-leaves-the-store
+          runbook_url: docs/troubleshooting.md#glance-store-traffic-is-too-high
           runbook: |
             1. Run `quarry status` on the seeder and on a few nodes, and check that they all report the same Glance read limit.
             2. If quarry_is_tracker is 1 on several hosts, the cluster is partitioned. See QuarryMultipleTrackers.
@@ -30,7 +30,7 @@ groups:
         annotations:
           summary: Seeders in {{ $labels.job }} are sending the same data more than once
           description: "Read amplification on the Glance store is {{ $value | humanize }}x. It should be close to 1x."
-          runbook_url: docs/troubleshooting.md#too-much-leaves-the-store
+          runbook_url: docs/troubleshooting.md#glance-store-traffic-is-too-high
           runbook: |
             1. Run `quarry status` on the tracker to see which hosts it has suspended as sources, and why.
             2. If quarry_received_streams_total{outcome="failed"} is increasing, nodes cannot reach each other or are restarting. Open TCP 4747 and 4748 between all hosts, and see QuarryNodeDown.
@@ -46,7 +46,7 @@ groups:
         annotations:
           summary: No node in {{ $labels.job }} is connected to a seeder
           description: A node has taken over as the tracker, and nodes are reading directly from Glance within the same limit.
-          runbook_url: docs/troubleshooting.md#no-seeder-answers
+          runbook_url: docs/troubleshooting.md#no-seeder-is-reachable
           runbook: |
             1. Run `systemctl status quarry-seeder` on the seeder host and check the seeder's log.
             2. Run `quarry doctor` on the seeder host and on one node.
@@ -58,7 +58,7 @@ groups:
         annotations:
           summary: Snapshot uploads to Glance are failing
           description: "{{ $value | humanize }} uploads failed in {{ $labels.job }} in the last 15 minutes. Nova does not retry them, so the instances remain on their hosts."
-          runbook_url: docs/troubleshooting.md#a-shelve-has-failed
+          runbook_url: docs/troubleshooting.md#a-shelve-failed
           runbook: |
             1. Find the "image uploaded" entry in the node's log and check its `status` and `reason` fields.
             2. For GATEWAY_GLANCE_UNREACHABLE, 502 or 503, check Glance and its load balancer. Status 413 or 507 means that the Glance store is full.
@@ -105,7 +105,7 @@ groups:
         annotations:
           summary: Quarry on {{ $labels.instance }} is not responding
           description: While the node is down, Nova on this host reads images directly from Glance (see "When Quarry is down" in docs/reference/openstack.md).
-          runbook_url: docs/troubleshooting.md#a-host-is-absent-or-only-passes-requests-on
+          runbook_url: docs/troubleshooting.md#a-host-is-offline-or-in-passthrough-mode
           runbook: |
             1. Run `systemctl status quarry-node`. The last log line reports the cause.
             2. If `quarry status` on the host shows a running node, only the metrics port is unreachable.
@@ -118,7 +118,7 @@ groups:
         annotations:
           summary: "{{ $labels.host }} is absent from {{ $labels.job }}"
           description: Quarry on this host is stopped, has failed, or cannot reach a seeder, so the host cannot download images from the cluster.
-          runbook_url: docs/troubleshooting.md#a-host-is-absent-or-only-passes-requests-on
+          runbook_url: docs/troubleshooting.md#a-host-is-offline-or-in-passthrough-mode
           runbook: |
             1. Run `quarry status` on the host. If many hosts are absent, review the most recent change to their configuration and see QuarryMultipleTrackers.
             2. If the host will not return, run `quarry hosts remove HOST` on a seeder.
@@ -131,7 +131,7 @@ groups:
         annotations:
           summary: "{{ $labels.host }} is in passthrough mode and only forwards Nova's requests to Glance"
           description: The node is connected, but Nova on this host reads images directly from Glance.
-          runbook_url: docs/troubleshooting.md#a-host-is-absent-or-only-passes-requests-on
+          runbook_url: docs/troubleshooting.md#a-host-is-offline-or-in-passthrough-mode
           runbook: |
             1. Run `quarry status` on the host to see the cause.
             2. If quarry_host_passthrough reports the reason `cache`, fix the disk that holds node.dataDirectory.
@@ -171,7 +171,7 @@ groups:
         annotations:
           summary: Many Nova downloads in {{ $labels.job }} are falling back to Glance
           description: "{{ $value | humanize }} images were served by Glance instead of Quarry in the last 15 minutes."
-          runbook_url: docs/troubleshooting.md#nova-gets-its-images-from-glance
+          runbook_url: docs/troubleshooting.md#nova-downloads-images-directly-from-glance
           runbook: |
             1. Check the `reason` label of quarry_gateway_read_problems_total{served="passed"} for the cause.
             2. SWARM_NOT_SIGNED: no seeder has signed the image. `quarry status` on the node shows why.
@@ -295,7 +295,7 @@ groups:
         annotations:
           summary: The seeder on {{ $labels.instance }} is out of sync with Glance
           description: The seeder cannot list Glance's images, or it is retaining many images that Glance no longer lists.
-          runbook_url: docs/troubleshooting.md#the-seeder-does-not-follow-glance
+          runbook_url: docs/troubleshooting.md#the-seeder-is-out-of-sync-with-glance
           runbook: |
             1. Run `quarry watch` on the seeder to see the error or the number of suspended deletions.
             2. If the images really were deleted from Glance, run `quarry watch confirm`.
@@ -331,7 +331,7 @@ groups:
         annotations:
           summary: The cache on {{ $labels.instance }} exceeds its size limit
           description: "The cache holds {{ $value | humanize1024 }}B. The remaining data cannot be evicted because it is pinned or in use."
-          runbook_url: docs/troubleshooting.md#the-disk-of-a-cache-is-full-or-fails
+          runbook_url: docs/troubleshooting.md#the-cache-disk-is-full-or-failing
           runbook: |
             1. `quarry pin` lists pinned images, and `quarry pin IMAGE --remove` unpins one. `quarry status` lists lazy files.
             2. Lower pins.maxBytes, or raise cache.maxBytes.
@@ -345,7 +345,7 @@ groups:
         annotations:
           summary: The cache disk on {{ $labels.instance }} is full
           description: "{{ $value | humanize1024 }}B are free. Instances on the same file system are at risk of running out of space."
-          runbook_url: docs/troubleshooting.md#the-disk-of-a-cache-is-full-or-fails
+          runbook_url: docs/troubleshooting.md#the-cache-disk-is-full-or-failing
           runbook: |
             1. Run `quarry gc --max 20GiB` to evict the least recently used images immediately.
             2. Then lower cache.maxBytes, or enlarge the file system.
@@ -356,7 +356,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot write received data to its cache"
           description: "{{ $value | humanize }} incoming streams could not be written in the last ten minutes."
-          runbook_url: docs/troubleshooting.md#the-disk-of-a-cache-is-full-or-fails
+          runbook_url: docs/troubleshooting.md#the-cache-disk-is-full-or-failing
           runbook: |
             1. Check the log for the system error, such as ENOSPC, EIO or EROFS, then run `dmesg` and `quarry doctor`.
             2. If the file system was temporarily read-only, restart the daemon.
@@ -368,7 +368,7 @@ groups:
         annotations:
           summary: The clock on {{ $labels.instance }} is out of sync
           description: The host's clock differs from the Prometheus server's by {{ $value | humanizeDuration }}.
-          runbook_url: docs/troubleshooting.md#the-clock-of-a-host-is-wrong
+          runbook_url: docs/troubleshooting.md#a-hosts-clock-is-out-of-sync
           runbook: |
             1. Start chrony or systemd-timesyncd. `chronyc tracking` shows the offset.
             2. Clock skew can cause a host to retain a public image that was deleted shortly after it was published.
@@ -381,7 +381,7 @@ groups:
         annotations:
           summary: Quarry's event loop on {{ $labels.instance }} is blocked
           description: The daemon was unresponsive for {{ $value | humanizeDuration }}. Other hosts may treat it as offline.
-          runbook_url: docs/troubleshooting.md#the-daemon-restarts-or-is-blocked
+          runbook_url: docs/troubleshooting.md#the-daemon-restarts-or-hangs
           runbook: |
             1. Run `quarry doctor`, and check whether the host is short of CPU or is swapping.
             2. If the CPUs are idle, report a bug and attach the log.
@@ -393,7 +393,7 @@ groups:
         annotations:
           summary: Quarry on {{ $labels.instance }} is running out of file descriptors
           description: "{{ $value }} file descriptors are open."
-          runbook_url: docs/troubleshooting.md#the-daemon-restarts-or-is-blocked
+          runbook_url: docs/troubleshooting.md#the-daemon-restarts-or-hangs
           runbook: |
             1. Set `LimitNOFILE=65536` in the systemd unit, as the units in deploy/systemd do, and restart the service.
 
@@ -403,7 +403,7 @@ groups:
         annotations:
           summary: Quarry on {{ $labels.instance }} is restarting repeatedly
           description: "The daemon restarted {{ $value }} times in the last hour."
-          runbook_url: docs/troubleshooting.md#the-daemon-restarts-or-is-blocked
+          runbook_url: docs/troubleshooting.md#the-daemon-restarts-or-hangs
           runbook: |
             1. Check the last log lines before each restart.
             2. Use `coredumpctl` and `dmesg` to check whether the daemon ran out of memory.
