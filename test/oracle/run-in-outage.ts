@@ -48,7 +48,7 @@ export async function runInOutage(
   await host.start();
   const { error } = await outcome.promise;
   await host.settle();
-  return { error, hasWaited, faultFired: error?.includes('a failed unshelve has left a disk') === true };
+  return { error, hasWaited, faultFired: error?.includes('a failed unshelve left a stale disk') === true };
 }
 
 const outages: Record<Outage, (context: Context) => Promise<unknown>> = {

@@ -1,6 +1,8 @@
-"""What systemd does for a service with Restart=always and a descriptor store: `descriptor-store.py command...`
+"""Emulates systemd for a service with Restart=always and a file descriptor store.
 
-It prints the pid of each process that reports READY=1. It ends with its standard input, or when the command fails.
+Usage: descriptor-store.py COMMAND...
+
+Prints the PID of each process that reports READY=1. Exits when standard input is closed or the command fails.
 """
 import fcntl
 import os

@@ -1,7 +1,9 @@
-"""Does all that the user of a compromised daemon may do to files. Answers each line of JSON with an empty line.
+"""Attempts every file operation that a compromised daemon's user could perform.
 
-    {"fill": PATH, "hex": BYTES, "keeps": true}   writes the file, and may keep it open
-    {"attack": DIRECTORY, "hex": BYTES}           writes to the kept files, and tries to change each name in the tree
+Reads one JSON command per line, and acknowledges each with an empty line:
+
+    {"fill": PATH, "hex": BYTES, "keeps": true}   writes the file, and keeps it open if "keeps" is true
+    {"attack": DIRECTORY, "hex": BYTES}           writes to the open files, and tries to modify every entry in the tree
 """
 import contextlib
 import json

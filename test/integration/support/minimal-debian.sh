@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Copies the essential and required packages of this machine, with their dependencies, into the empty directory $1.
+# Copies this machine's essential and required packages, with their dependencies, into the empty directory $1.
 # `debootstrap --variant=minbase` installs the same packages, but needs a mirror and a minute of CPU time.
 set -euo pipefail
 cd "$1"
@@ -24,7 +24,7 @@ for package in $(dpkg-query -W -f '${binary:Package}\n' $packages); do
   cp "/var/lib/dpkg/info/$package.list" var/lib/dpkg/info/
 done
 
-# What the installation scripts of these packages create.
+# Create the files that the packages' installation scripts would have created.
 cp -a /dev/{null,zero,random,urandom} dev/
 cp usr/share/base-passwd/passwd.master etc/passwd
 cp usr/share/base-passwd/group.master etc/group

@@ -1,4 +1,7 @@
-"""Uploads a file as Nova does, with a token that can be renewed and Nova's retries; prints how it ended. Arguments: URL, image."""
+"""Uploads image data as Nova does, with a renewable token and Nova's retries, and prints the outcome.
+
+Usage: upload-with-glanceclient.py URL IMAGE_ID
+"""
 import io
 import sys
 
@@ -25,13 +28,13 @@ class Service(User):
 auth = service_token.ServiceTokenAuthWrapper(User(), Service())
 glance = client.Client("2", session=session.Session(auth=auth), endpoint_override=sys.argv[1])
 data = io.BytesIO(b"x" * 3_000_000)
-end = "taken"
+end = "accepted"
 for attempt in range(4):
     try:
         glance.images.upload(sys.argv[2], data)
-        end = "taken"
+        end = "accepted"
         break
-    except (exc.HTTPServiceUnavailable, exc.CommunicationError) as error:  # those Nova tries again on
+    except (exc.HTTPServiceUnavailable, exc.CommunicationError) as error:  # the errors that Nova retries
         end = type(error).__name__
     except exc.HTTPException as error:
         end = type(error).__name__

@@ -86,8 +86,8 @@ function describeSharing(storm: Storm): readonly string[] {
 /** Bytes that compression saved on the seeders' transfers. */
 async function savedBytesOf({ seeders }: LoadTestCluster, abortOptions: Abortable): Promise<number> {
   const texts = await Promise.all(seeders.map(({ client }) => client.call(showMetrics, {}, abortOptions)));
-  const samples = texts.join('\n').matchAll(/^quarry_sent_(plain_)?bytes_total\S* (\S+)$/gm);
-  return samples.reduce((sum, [, isPlain, bytes]) => sum + (isPlain ? 1 : -1) * Number(bytes), 0);
+  const samples = texts.join('\n').matchAll(/^quarry_sent_(uncompressed_)?bytes_total\S* (\S+)$/gm);
+  return samples.reduce((sum, [, isUncompressed, bytes]) => sum + (isUncompressed ? 1 : -1) * Number(bytes), 0);
 }
 
 /**
