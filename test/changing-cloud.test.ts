@@ -1,4 +1,4 @@
-// Each client of OpenStack follows a new authority and a new address without a restart, as Nova does.
+// Like Nova, each of Quarry's OpenStack clients must pick up a new CA certificate or IP address without a restart.
 import dns from 'node:dns';
 import { once } from 'node:events';
 import { appendFileSync, mkdirSync, mkdtempSync, renameSync, rmSync, writeFileSync } from 'node:fs';
@@ -19,11 +19,14 @@ import { describeWith } from './setup/describe-with.ts';
 import { API_NAME, createCa, startTlsFront, type TestCa } from './setup/tls-front.ts';
 
 const ID = glanceId(1);
-/** Large enough for a connection of its own. */
+/** Large enough for the download to use a dedicated connection. */
 const BYTES = Buffer.alloc(2 ** 20, 1);
 const TOKEN = { issued_at: '2027-01-01T00:00:00Z', expires_at: '2027-01-01T01:00:00Z' };
 
-/** One answer fits Glance, Keystone and Nova. No connection is kept, so each call meets the present proxy. */
+/**
+ * A fake API whose response is valid for Glance, Keystone and Nova. It closes every connection, so that each call
+ * reaches the current TLS proxy.
+ */
 const api = createServer((request, response) => {
   const record = { ...glanceMetadata(ID, BYTES), token: TOKEN, version: { id: 'v2.1' } };
   const body = request.url?.endsWith('/file') ? BYTES : Buffer.from(JSON.stringify(record));
@@ -31,7 +34,7 @@ const api = createServer((request, response) => {
   request.resume().once('end', () => response.writeHead(request.method === 'POST' ? 201 : 200, headers).end(body));
 });
 
-/** Opens each client once. The result has one call for each of their ways to connect. */
+/** Opens each client once, and returns a function for each way in which the clients connect. */
 function openClients(url: string, caFile: string | undefined): Record<string, () => Promise<unknown>> {
   const upstream = createUpstream({ clock }, { url, caFile });
   const origin = createGlanceOrigin({ clock }, { url, caFile });
@@ -55,7 +58,7 @@ function openClients(url: string, caFile: string | undefined): Record<string, ()
   };
 }
 
-/** The names of the calls that succeed. */
+/** Returns the names of the calls that succeed. */
 async function findWorking(clients: ReturnType<typeof openClients>): Promise<string[]> {
   const results = await Promise.allSettled(Object.values(clients).map((call) => call()));
   return Object.keys(clients).filter((_, i) => results[i]?.status === 'fulfilled');
@@ -119,7 +122,7 @@ describeWith(['openssl'], 'the clients of OpenStack', () => {
 
   test('find a new address behind the name', async () => {
     let address = '127.0.0.1';
-    // A test without root cannot change what the resolver answers.
+    // Mock the lookup, because a test cannot reconfigure the resolver without root.
     const { lookup, promises } = dns;
     const lookUpLater = promises.lookup;
     vi.spyOn(dns, 'lookup').mockImplementation((_, ...rest) => Reflect.apply(lookup, dns, [address, ...rest]));

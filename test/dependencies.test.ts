@@ -1,4 +1,4 @@
-// Every machine installs the same verified packages, and runs none of their scripts.
+// Ensures that every machine installs the same verified packages and runs none of their install scripts.
 import { execFile } from 'node:child_process';
 import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -22,7 +22,7 @@ const { packages } = JSON.parse(read('package-lock.json')) as { packages: Readon
 const libraries = Object.entries(packages).filter(([path, { link }]) => path.includes('node_modules/') && !link);
 const installer = pathToFileURL(join(root, 'tools/install.mjs')).href;
 
-/** The entry that Node finds for `name` from the package at `path`. */
+/** Returns the lockfile entry that Node.js resolves for `name` from the package at `path`. */
 function lookUp(path: string, name: string): LockEntry | undefined {
   if (path === '') return packages[`node_modules/${name}`];
   const parent = path.slice(0, Math.max(0, path.lastIndexOf('/node_modules/')));

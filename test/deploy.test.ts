@@ -1,5 +1,5 @@
-// Files that operators copy: the daemon accepts the example settings, and the units are those that the benchmarks
-// measure.
+// Checks the files that operators copy: the daemon must accept the example configurations, and the systemd units must
+// match what the benchmarks measure.
 import { readdirSync, readFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { expect, test } from 'vitest';
@@ -44,7 +44,7 @@ test('the services in containers have the limits and timeouts of those in the pa
       .filter((line) => /^(Memory|Timeout|Watchdog|Limit|Restart|Slice|OOM|FileDescriptor|Type|StartLimit)/.test(line))
       .toSorted();
   const services = readdirSync(join(deploy, 'systemd')).filter((each) => each.endsWith('.service'));
-  // Only the package has the timer for Glance's files.
+  // The compaction timer for Glance's files is shipped only in the package.
   for (const name of services.filter((each) => each !== 'quarry-compact.service'))
     expect(limitsIn(join('container/host', name)), name).toEqual(limitsIn(join('systemd', name)));
 });
@@ -73,8 +73,8 @@ test('every daemon runs in the slice that gives way to instances, and has a memo
   for (const name of services) {
     const [, slice = ''] = /^Slice=(.+)$/m.exec(unit(name)) ?? [];
     expect(unit(name), name).toMatch(/^MemoryMax=\S+$/m);
-    if (/fuse|standby/.test(name)) continue; // instances and Nova wait for their answers
-    // A slice without a dash lies beside machine.slice, where the instances have a weight of 100.
+    if (/fuse|standby/.test(name)) continue; // instances and Nova block on these services
+    // A slice without a dash in its name is a sibling of machine.slice, where instances have a weight of 100.
     expect(slice, name).not.toContain('-');
     for (const weight of ['CPUWeight', 'IOWeight'])
       expect(Number(new RegExp(`^${weight}=(\\d+)$`, 'm').exec(unit(slice))?.[1]), weight).toBeLessThan(100);

@@ -1,4 +1,4 @@
-// What the pages name exists: commands with their options, settings and files.
+// Checks that the commands, options, settings and files mentioned in the documentation exist.
 import { resolve } from 'node:path';
 import { createVirtualClock } from '@quarry/runtime';
 import { expect, test } from 'vitest';
@@ -11,13 +11,13 @@ const { files, read } = openRepository(resolve(import.meta.dirname, '..'));
 const pages = new Map(files.filter((file) => file.endsWith('.md')).map((page) => [page, read(page)]));
 const isWritten = (page: string): boolean =>
   /^docs\/(?!reference\/(commands|settings|metrics|alerts|errors|scenarios))/.test(page);
-/** Pages for operators. The changelog is not one of them, because it also names old commands. */
+/** Operator documentation. The changelog is excluded because it also mentions commands that no longer exist. */
 const forOperators = [...pages].filter(
   ([page]) => page === 'README.md' || page.startsWith('deploy/') || isWritten(page),
 );
 const withCommands = [
   ...forOperators,
-  // Its recipe adds the command `count`.
+  // CONTRIBUTING.md has a walkthrough that adds a hypothetical `count` command.
   ['CONTRIBUTING.md', read('CONTRIBUTING.md').replaceAll('quarry -- count', 'quarry -- images')] as const,
   ...['deploy/prometheus/alerts.yml', 'packages/console/src/page/app.tsx', 'packages/console/src/page/index.html'].map(
     (file) => [file, read(file)] as const,
@@ -34,7 +34,7 @@ const program = createProgram({
   },
 });
 
-/** Commands in backticks, in `<code>`, or on a line of their own. */
+/** Extracts the `quarry` commands that appear in backticks, in `<code>` elements, or on a line of their own. */
 function commandsIn(text: string): readonly string[] {
   return [
     ...text.matchAll(
@@ -43,13 +43,13 @@ function commandsIn(text: string): readonly string[] {
   ].map(([, inline, code, alone = '']) => (inline ?? code ?? alone).replace(/ +[#;|&].*$/, ''));
 }
 
-/** Whether the `--help` of its parent lists the command, and the reference has a section for it. */
+/** Whether the command appears in its parent's `--help` and has a section in the command reference. */
 function isListed(command: Command, parent: Command): boolean {
   const isInHelp = new RegExp(`^ {2}([a-z]+, )?${command.name()}[ ,]`, 'm').test(helpText(parent));
   return isInHelp && pages.get('docs/reference/commands.md')?.includes(`\n## ${fullName(command)}\n`) === true;
 }
 
-/** The first error in the words after `quarry`, or undefined. */
+/** Validates the arguments after `quarry`. Returns the first error, or undefined if there is none. */
 function errorIn(text: string): string | undefined {
   const words = text.match(/"[^"]*"|\S+/g) ?? [];
   const lineage = [program];
@@ -111,7 +111,7 @@ test('every npm script that a page names exists', () => {
 
 test('every setting that a page names exists', () => {
   const sections = new Set(configKeys.map((key) => key.split('.')[0]));
-  const known = new Set<string>([...configKeys, 'nova.conf', 'seeder.toml']); // two files
+  const known = new Set<string>([...configKeys, 'nova.conf', 'seeder.toml']); // file names that look like settings
   const wrong = forOperators.flatMap(([page, text]) =>
     [...text.matchAll(/`([a-z]+)[.]([a-z][A-Za-z]+)(?: = [^`]*)?`/g)]
       .filter(([, section = '', key = '']) => sections.has(section) && !known.has(`${section}.${key}`))

@@ -1,4 +1,4 @@
-// `npm run check` runs this file.
+// `npm run check` also runs these tests.
 import { resolve } from 'node:path';
 import { expect, test } from 'vitest';
 import { anchorsOf, findLinkErrors, openRepository, type Repository, START_PAGE } from '../tools/site/links.ts';

@@ -1,4 +1,4 @@
-// What `npm run check` refuses in the sources of a package, with the real linter and its real configuration.
+// Tests which code `npm run check` rejects in package sources, using the real linter and its real configuration.
 import { spawnSync } from 'node:child_process';
 import { cp, mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
@@ -9,7 +9,7 @@ const root = resolve(import.meta.dirname, '..');
 const ONE_ASSIGNMENT = 'quarry(one-assignment)';
 const SILENT_ERROR = 'quarry(no-silent-error)';
 
-/** Each is the file `NUMBER.ts`, with the rule that refuses it. */
+/** Each case is written to the file `INDEX.ts`, and is paired with the rule that must reject it, if any. */
 const cases: readonly (readonly [source: string, rule: string | undefined])[] = [
   ["import type { B } from './1.ts'; export type A = B[];", 'import(no-cycle)'],
   ["import type { A } from './0.ts'; export interface B { a: A }", 'import(no-cycle)'],

@@ -1,4 +1,4 @@
-// Counts the work that one image causes in a real cache, among few other images and among many.
+// Compares the work needed to add and delete one image in a real cache that holds few or many other images.
 import { randomBytes } from 'node:crypto';
 import { createManifestBuilder, createPackDescriptor, dedupScope, fixed64k, imageRef, limits } from '@quarry/content';
 import { sampleRecord } from '@quarry/content/conformance';
@@ -53,7 +53,7 @@ async function openCountingCache() {
   const catalog = createDiskImageCatalog({ database, logger, directory: directory.path });
   const calls = createCalls(() => new Error('closed'));
 
-  /** Adds a snapshot whose chunks the seeder has let go. All have one chunk in common. */
+  /** Adds a snapshot whose chunks the seeder no longer stores. All snapshots have one chunk in common. */
   const add = async (ref: string): Promise<void> => {
     const salt = randomBytes(limits.saltBytes);
     const descriptor = createPackDescriptor({ dedupScope: project, digests: commonDigest, lengths: [1], salt });

@@ -1,17 +1,17 @@
-// Counts the messages of a download. Hosts and tracker are the real code on a virtual clock, so the counts do not depend
-// on the speed of the machine. If a change saves messages, lower the numbers.
+// Counts the network messages per download. The real host and tracker code runs on a virtual clock, so the counts do
+// not depend on the machine's speed. If a change saves messages, lower the expected counts.
 import { describe, expect, test } from 'vitest';
 import { createImageWorld, give, imageOf, partsOf, resolve } from '../packages/download/test/images/image-world.ts';
 import { createFetchCluster, wholePack } from '../packages/tracker/test/support/fetch-cluster.ts';
 import type { MemoryNetworks } from '../packages/tracker/test/support/memory-network.ts';
 
-/** Another order of the same decisions changes a count a little. */
+/** The counts vary slightly with the order in which the same decisions are made. */
 const TOLERANCE = 0.05;
 const PEER_IDS = 'ABCDEFGHJKLMNPQRSTUV';
 const SETTLE_MS = 4000;
 const FETCH_MS = 10_000;
 
-/** Returns a function that returns the number of messages since this call. Empty heartbeats count too. */
+/** Starts counting messages, including empty heartbeats. Returns a function that reports the count so far. */
 function countMessages(networks: MemoryNetworks): () => number {
   let messages = 0;
   networks.onSend = () => void (messages += 1);

@@ -1,4 +1,5 @@
-// The dashboard, the alerts and their tests use only metrics that exist. An alert on a renamed metric would never fire.
+// Checks that the dashboard, the alerts and their tests use only metrics that exist, because an alert on a renamed
+// metric would never fire.
 import { readFileSync } from 'node:fs';
 import { describe, expect, test } from 'vitest';
 import { parse } from 'yaml';
@@ -33,7 +34,7 @@ const queries = [
   ...rules.map(({ alert, expr }) => ({ where: alert, query: expr })),
 ];
 
-/** Prometheus itself adds them, and makes these two metrics. */
+/** Prometheus itself adds these labels and generates the two metrics below. */
 const scrapeLabels = ['job', 'instance'];
 const ofPrometheus: Readonly<Record<string, MetricSpec>> = {
   up: { type: 'gauge', help: '', labels: [] },
@@ -58,12 +59,13 @@ describe('dashboard and alerts', () => {
       for (const { label, isRegex, value } of matchers) {
         expect([...labels, ...scrapeLabels], metric).toContain(label);
         if (scrapeLabels.includes(label) || label === 'alertname' || /[.*$]/.test(value)) continue;
-        // what values a label has stands in the help text
+        // A metric's help text lists the possible values of its labels.
         for (const word of isRegex ? value.split('|') : [value])
           expect(help, `${metric}: ${label}`).toMatch(new RegExp(`\\b${word}\\b`));
       }
       const grows = ['rate', 'irate', 'increase', 'resets'];
-      // process_start_time_seconds may change, a gauge may have a greatest value; only what only grows has a rate
+      // Counters must be queried through a rate function, and gauges must not. Other range functions are valid on
+      // gauges, such as changes in process_start_time_seconds or a maximum.
       if (type === 'counter') expect(grows, `${metric} grows for ever: take its rate`).toContain(rangeOf);
       else expect(grows, `${metric} goes up and down: it has no rate`).not.toContain(rangeOf);
     }

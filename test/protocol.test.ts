@@ -1,4 +1,5 @@
-// Every message between hosts: its decoder survives any input, and `quarry.proto` describes it.
+// Checks that the decoder of every peer-to-peer message handles arbitrary input, and that `quarry.proto` describes
+// every message.
 import { globSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { encodeImageKey, encodeImageRecord } from '@quarry/content';
@@ -17,7 +18,7 @@ const sourceOf = (file: string): string => readFileSync(join(root, file), 'utf8'
 const sources = globSync('packages/*/src/**/*.ts', { cwd: root }).toSorted();
 const usesProtobuf = (file: string): boolean => /\bpb\.message\b/.test(sourceOf(file));
 
-/** Each message with the file that has it, and the channels that carry it. */
+/** Maps each message to the file that defines it and the channels that carry it. */
 const messages = new Map<AnyMessage, { readonly file: string; readonly uses: string[] }>();
 for (const file of sources.filter((name) => name.endsWith('-messages.ts'))) {
   if (!sourceOf(file).includes('protobuf.ts') && !sourceOf(file).includes('@quarry/network')) continue;
@@ -66,7 +67,7 @@ function protoFile(): string {
 
 test('quarry.proto has all messages, and protobufjs accepts it', async () => {
   const text = protoFile();
-  // This fails if two messages have the same name, or two fields the same number.
+  // This throws if two messages have the same name or two fields have the same number.
   protobuf.parse(text).root.resolveAll();
   await expect(text).toMatchFileSnapshot('../packages/network/quarry.proto');
 });
@@ -81,10 +82,13 @@ test('no message is defined where this test does not find it', () => {
 });
 
 const image = imageOf('debian');
-/** Values that random bytes never are. */
+/** Valid structured values, which random bytes would never produce. */
 const STRUCTURED = [encodeImageKey(image.key), encodeImageRecord(await recordOf(image, seederSigner))];
 
-/** The bytes of a message with random values. The table has no generators, so each field tries what it accepts. */
+/**
+ * Encodes a message with random values. The message definitions have no generators, so each field uses the first
+ * candidate value that it accepts.
+ */
 function sampleOf(message: AnyMessage, random: Random): Uint8Array {
   const below = (limit: number): number => Math.floor(random.next() * limit);
   const writer = protobuf.Writer.create();

@@ -1,4 +1,4 @@
-// The pages in docs/reference are generated from the code. `npm test -- reference -u` writes them again.
+// Generates the pages in docs/reference from the code. Run `npm test -- reference -u` to update them.
 import { globSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { CodedError, createVirtualClock } from '@quarry/runtime';
@@ -61,7 +61,9 @@ function block(text: string): string {
   return `\`\`\`text\n${text}\n\`\`\`\n`;
 }
 
-/** Error codes are declared as `/** meaning *\/ | 'CODE'`. */
+/**
+ * Builds the error reference from the union members in the sources, which are declared as `/** meaning *\/ | 'CODE'`.
+ */
 function errorsPage(): string {
   const rows = globSync(
     'packages/{content,daemon,dedup,download,files,gateway,image,network,nova,origin,seeder,cache,tracker,transfer}/src/**/*.ts',
@@ -119,7 +121,7 @@ function alertsPage(): string {
         .replace('{{ $labels.job }}', 'the cluster')
         .replace(/\{\{ \$labels\.(instance|host) \}\}/, 'a host')
         .replace(': {{ $labels.problem }}', '');
-      // The check of links then also covers the addresses in alerts.yml.
+      // Including the link means that the link check also covers the runbook URLs in alerts.yml.
       const link = `[Troubleshooting](${annotations.runbook_url.replace('docs/', '../')}) explains it.`;
       return `## ${alert}\n\n**${labels.severity}**: ${summary.replace(/^./, (first) => first.toUpperCase())}. ${link}\n\n${annotations.runbook}`;
     });

@@ -1,4 +1,4 @@
-// What holds for the repository as a whole, whoever clones it and wherever.
+// Repository-wide invariants that must hold in every clone, on any machine.
 import { execFileSync, spawn } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
@@ -8,13 +8,16 @@ import { daemonEnvironment, daemonFlags } from '../packages/storm/src/toolkit/st
 
 const root = resolve(import.meta.dirname, '..');
 
-/** The lines of tracked files that match. A checkout that belongs to another user, as in containers, is no obstacle. */
+/**
+ * Returns the matching lines of tracked files. Works even if the checkout belongs to another user, as is common in
+ * containers.
+ */
 function gitGrep(pattern: string, ...paths: readonly string[]): string[] {
   try {
     const args = ['-c', 'safe.directory=*', 'grep', '-nIE', pattern, '--', ...paths];
     return execFileSync('git', args, { cwd: root, encoding: 'utf8' }).trim().split('\n');
   } catch (error) {
-    if (error instanceof Error && 'status' in error && error.status === 1) return []; // git's way to say: no match
+    if (error instanceof Error && 'status' in error && error.status === 1) return []; // no match
     throw error;
   }
 }
@@ -29,7 +32,7 @@ test('only the root package.json has a version, and the program reports it', () 
   expect(gitGrep('^ *"?version"? *[:=] *"?[0-9]+[.]', '*package.json', '*.cfg', '*.toml', '*.py')).toEqual([
     `package.json:3:  "version": "${version}",`,
   ]);
-  // npm would search the registry for a workspace that is required with a version.
+  // npm would look for a workspace package in the registry if it were required with a specific version.
   expect(gitGrep('"@quarry/[^"]+": "[^*]', '*.json')).toEqual([]);
 });
 

@@ -1,4 +1,5 @@
-// A fast ingest writes its packs on other threads. A slow machine never starts them, so these tests do.
+// A fast ingest writes its packs on worker threads. A slow machine would never start those threads, so these tests
+// start them explicitly.
 import { mkdtemp, open, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -23,7 +24,7 @@ async function startThreads(maxThreads: number): Promise<Compute> {
   return compute;
 }
 
-// Small buffers are gathered in shared memory. Large ones stay where they are, and the main thread writes them.
+// Small buffers are coalesced in shared memory. Large buffers are not copied, and the main thread writes them.
 test.for([
   { threads: 1, lengths: [16_384] },
   { threads: 2, lengths: [70_001, 300_000, 900_000, 3 * MIB] },

@@ -1,4 +1,5 @@
-// Real hosts in this process. Their main clocks stand still, so their load depends on bytes, and not on the machine.
+// Runs real hosts in this process. Their main clocks are virtual, so their measured load depends on the bytes
+// transferred and not on the machine's speed.
 import { once } from 'node:events';
 import { connect } from 'node:net';
 import type { Duplex } from 'node:stream';
@@ -14,10 +15,13 @@ import type { TestHost } from '../packages/transfer/test/support/test-host.ts';
 const FOUR = range(0, 4);
 const CHUNK_BYTES = 2 ** 18;
 const NO_LIMITS = { uploadBytesPerSecond: Infinity, downloadBytesPerSecond: Infinity };
-/** Four segments of 2 MiB. */
+/** Four segments of 2 MiB each. */
 const large = newPack({ chunkCount: 32, chunkBytes: () => CHUNK_BYTES });
 
-/** The quota of the sender. It admits nothing while `isOpen` returns false. `takes`: which of them were urgent. */
+/**
+ * Controls the sender's quota, which grants nothing while `isOpen` returns false. `takes` records whether each quota
+ * request was urgent.
+ */
 const gate = { isOpen: (): boolean => true, takes: [] as boolean[] };
 const quota: SendQuota = {
   isLimited: () => true,
@@ -31,7 +35,7 @@ const quota: SendQuota = {
 
 let sender: TestHost;
 let receiver: TestHost;
-/** The kernel's ids of the threads of each host, and of hosts that other test files have left. */
+/** The kernel thread IDs of each host. `others` holds the threads left over from other test files. */
 const threadIds = new Map<TestHost | 'others', number[]>();
 const workers: Worker[] = [];
 const noteWorker = (worker: Worker): void => void workers.push(worker);
@@ -44,7 +48,7 @@ async function threadsOf(host: TestHost | 'others') {
   return (await transferThreads()).filter(({ id }) => threadIds.get(host)?.includes(id));
 }
 
-/** Counts the threads that have no host yet as threads of this one. Resolves to the number of its threads. */
+/** Assigns all unassigned transfer threads to this host, and resolves to the host's thread count. */
 async function adoptThreads(host: TestHost | 'others'): Promise<number> {
   const known = [...threadIds.values()].flat();
   const added = (await transferThreads()).map(({ id }) => id).filter((id) => !known.includes(id));
@@ -52,7 +56,7 @@ async function adoptThreads(host: TestHost | 'others'): Promise<number> {
   return (await threadsOf(host)).length;
 }
 
-/** Runs the work, and resolves to each thread's share of the bytes that the host has read from sockets and files. */
+/** Runs `work`, and resolves to each thread's share of the bytes that the host read from sockets and files. */
 async function sharesOf(host: TestHost, work: () => Promise<unknown>): Promise<number[]> {
   const before = new Map((await threadsOf(host)).map(({ id, readBytes }) => [id, readBytes]));
   await work();
@@ -61,7 +65,7 @@ async function sharesOf(host: TestHost, work: () => Promise<unknown>): Promise<n
   return bytes.map((each) => each / total);
 }
 
-/** Receives the four segments of `large` at once. */
+/** Receives the four segments of `large` concurrently. */
 async function receiveLarge(from: Parameters<TestHost['receive']>[0]): Promise<void> {
   await receiver.cache.discard([large.descriptor.id]);
   await until(() => sender.transfer.stats().servedStreams === 0);
@@ -72,7 +76,7 @@ async function receiveLarge(from: Parameters<TestHost['receive']>[0]): Promise<v
   gate.isOpen = () => true;
 }
 
-/** A source that answers when it has four requests. */
+/** Starts a source that withholds its responses until it has received four requests. */
 async function sourceOfFour(answer: (request: { readonly segment: number }, socket: Duplex) => unknown) {
   const waiting: (() => unknown)[] = [];
   const source = await serveRaw(await newCredentials(), (request, socket) => {
@@ -85,18 +89,18 @@ async function sourceOfFour(answer: (request: { readonly segment: number }, sock
 const records = (pack: SamplePack, chunks: readonly number[]): Buffer =>
   Buffer.concat(chunks.map((chunk) => plainRecord(pack.chunk(chunk))));
 
-/** Repeats a download until the host has four threads, and each has carried a segment of one download. */
+/** Repeats a download until the host has four threads, each of which carries one segment of the same download. */
 async function startThreadsOf(host: TestHost, from: Parameters<TestHost['receive']>[0]): Promise<void> {
   await until(async () => {
     await adoptThreads(host);
-    // The sender moves only a few connections in each second.
+    // Advance the clock, because the sender moves only a few connections between threads per second.
     await sender.clock.advance(100);
     const shares = await sharesOf(host, () => receiveLarge(from));
     return shares.length === 4 && shares.every((share) => share > 0.24 && share < 0.26);
   });
 }
 
-// Each test needs the threads that the ones before it have started.
+// These tests are order-dependent: each relies on the threads that the previous ones started.
 describe.runIf(process.platform === 'linux')('transfer threads', () => {
   beforeAll(async () => {
     process.on('worker', noteWorker);
@@ -145,7 +149,8 @@ describe.runIf(process.platform === 'linux')('transfer threads', () => {
     onTestFinished(() => host.transfer.setRates(NO_LIMITS));
     const startMs = performance.now();
     await receiveLarge(sender);
-    // It takes a second, and a quarter of that if each thread had its own limit. A busy machine is only slower.
+    // The transfer takes one second, but would take a quarter of that with per-thread limits. A busy machine only makes
+    // it slower.
     expect(performance.now() - startMs).toBeGreaterThan(600);
   });
 

@@ -1,9 +1,9 @@
-// BLAKE3 (O'Connor, Aumasson, Neves, Wilcox-O'Hearn, 2020) for at most 64 bytes, which is a single block. Enough for
-// the gear table of `cdc-64k`, and independent of the library that Quarry uses.
+// BLAKE3 (O'Connor, Aumasson, Neves, Wilcox-O'Hearn, 2020) for a single block of at most 64 bytes. That is enough to
+// compute the gear table of `cdc-64k` independently of the library that Quarry uses.
 
 const iv = [0x6a09e667, 0xbb67ae85, 0x3c6ef372, 0xa54ff53a, 0x510e527f, 0x9b05688c, 0x1f83d9ab, 0x5be0cd19];
 const permutation = [2, 6, 3, 10, 7, 0, 4, 13, 1, 11, 12, 5, 9, 14, 15, 8];
-/** Four columns, then four diagonals of the 4 × 4 state. */
+/** The state indices of the four columns, then the four diagonals, of the 4x4 state. */
 const quarters = [
   [0, 4, 8, 12],
   [1, 5, 9, 13],
@@ -14,7 +14,7 @@ const quarters = [
   [2, 7, 8, 13],
   [3, 4, 9, 14],
 ] as const;
-/** The block is the first and the last of its chunk, and the root. */
+/** CHUNK_START | CHUNK_END | ROOT, because the input is a single block. */
 const flags = 1 | 2 | 8;
 
 export function blake3OfBlock(input: Uint8Array): Buffer {

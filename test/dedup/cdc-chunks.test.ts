@@ -30,7 +30,7 @@ async function lengthsOf(path: string): Promise<number[]> {
   return lengths;
 }
 
-/** Reproducible bytes: the digests of the numbers from `first` on. */
+/** Returns reproducible data: the concatenated digests of `count` consecutive integers, starting at `first`. */
 function digests(first: number, count: number): Buffer {
   const number = Buffer.alloc(4);
   return Buffer.concat(
@@ -44,7 +44,7 @@ function digests(first: number, count: number): Buffer {
 describe('the independent cdc-64k', () => {
   test('its hash of one block is BLAKE3', async () => {
     expect(blake3OfBlock(Buffer.alloc(0)).toString('hex')).toBe(await exampleOf('digest-empty'));
-    // The first test vector of the BLAKE3 team with a byte in it.
+    // The first official BLAKE3 test vector with a non-empty input.
     expect(blake3OfBlock(Buffer.from([0])).toString('hex')).toBe(
       '2d3adedff11b61f14c886e35afa036736dcd87a74d27b5c1510225d0f592e213',
     );

@@ -1,4 +1,4 @@
-// The chunker `cdc-64k`, written from packages/content/FORMAT.md and from nothing else.
+// An independent implementation of the `cdc-64k` chunker, based solely on packages/content/FORMAT.md.
 import { blake3OfBlock } from './blake3-block.ts';
 import { blocksOf } from './fixed-chunks.ts';
 
@@ -6,19 +6,22 @@ const minBytes = 16_384;
 const meanBytes = 65_536;
 const maxBytes = 262_144;
 
-/** FORMAT.md: word b is the word number b mod 8 of the digest of the label, a byte 0 and a byte ⌊b / 8⌋. */
+/** Per FORMAT.md, entry b is word (b mod 8) of the digest of the label, a zero byte and the byte floor(b / 8). */
 export const gear: Uint32Array = Uint32Array.from({ length: 256 }, (_, byte) =>
   blake3OfBlock(Buffer.from(`quarry cdc-64k gear\0${String.fromCharCode(byte >> 3)}`, 'latin1')).readUInt32LE(
     (byte % 8) * 4,
   ),
 );
 
-/** Content-defined chunks of 16 to 256 KiB; the last may be shorter. Each is valid until the next is asked for. */
+/**
+ * Yields content-defined chunks of 16 to 256 KiB, except that the last can be shorter. Each buffer is valid only until
+ * the next is requested.
+ */
 export async function* cdcChunks(path: string): AsyncGenerator<Buffer> {
   let rest: Buffer = Buffer.alloc(0);
   for await (const block of blocksOf(path, 16 * maxBytes)) {
     rest = Buffer.concat([rest, block]);
-    // What is behind the buffer could be part of a chunk that begins less than the largest size before its end.
+    // With fewer than `maxBytes` buffered, the next chunk could extend into data that has not been read yet.
     while (rest.length >= maxBytes) {
       const length = firstCut(rest);
       yield rest.subarray(0, length);
@@ -32,7 +35,10 @@ export async function* cdcChunks(path: string): AsyncGenerator<Buffer> {
   }
 }
 
-/** The length of the chunk that `bytes` begins with, where there are `maxBytes` of them or the image ends with them. */
+/**
+ * Returns the length of the first chunk in `bytes`, which must hold at least `maxBytes` or extend to the end of the
+ * image.
+ */
 function firstCut(bytes: Buffer): number {
   const end = Math.min(bytes.length, maxBytes);
   let hash = 0;

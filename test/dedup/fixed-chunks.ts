@@ -2,17 +2,19 @@ import { open } from 'node:fs/promises';
 
 const chunkBytes = 64 * 1024;
 
-/** The chunks of a file in order. Each is valid until the next is asked for. */
+/** Yields a file's chunks in order. Each buffer is valid only until the next is requested. */
 export type Chunks = (path: string) => AsyncIterable<Buffer>;
 
-/** 64 KiB one after the other; the last may be shorter. */
+/** Yields consecutive 64 KiB chunks. The last can be shorter. */
 export async function* fixedChunks(path: string): AsyncGenerator<Buffer> {
   for await (const block of blocksOf(path, 64 * chunkBytes)) {
     for (let at = 0; at < block.length; at += chunkBytes) yield block.subarray(at, at + chunkBytes);
   }
 }
 
-/** Full blocks but for the last, however little the system gives per read; the same buffer each time. */
+/**
+ * Yields full blocks, except for the last, even if the system returns short reads. Reuses one buffer for all blocks.
+ */
 export async function* blocksOf(path: string, blockBytes: number): AsyncGenerator<Buffer> {
   const file = await open(path);
   try {

@@ -13,7 +13,10 @@ beforeAll(async () => {
 });
 afterAll(() => rm(dir, { recursive: true }));
 
-/** A file of 64 KiB chunks, each of one letter, or of zeros for a dot; then the tail. */
+/**
+ * Writes a file with one 64 KiB chunk per letter, filled with that letter (or with zeros for a dot), followed by
+ * `tail`.
+ */
 async function fileOf(letters: string, tail: Buffer = Buffer.alloc(0)): Promise<string> {
   const path = join(dir, `${letters.replaceAll('.', '0')}-${tail.length}`);
   const chunks = letters.split('').map((letter) => Buffer.alloc(chunkBytes, letter === '.' ? 0 : letter));

@@ -1,9 +1,11 @@
-// Counts the bytes that a host must download for an image if it has some other images. It shares no code with Quarry,
-// and so no bugs: it uses SHA-256 and its own chunkers, and no packs or manifests.
+// Counts the bytes of an image that a host must download if it already holds certain other images. This reference
+// implementation shares no code with Quarry, and therefore no bugs: it uses SHA-256 and its own chunkers, and has no
+// packs or manifests.
 //
 //     node test/dedup/unique-chunks.ts [--chunker fixed-64k|cdc-64k] [--held FILE]... WANTED
 //
-// prints one line of JSON. Each chunk of the wanted file counts once, unless it is all zeros or a held file has it.
+// The command prints one line of JSON. Each distinct chunk of the wanted file is counted once, unless it is all zeros
+// or a held file contains it.
 import { createHash } from 'node:crypto';
 import { parseArgs } from 'node:util';
 import { cdcChunks } from './cdc-chunks.ts';
@@ -14,14 +16,14 @@ export type ChunkerName = 'fixed-64k' | 'cdc-64k';
 const chunkers: Readonly<Record<ChunkerName, Chunks>> = { 'fixed-64k': fixedChunks, 'cdc-64k': cdcChunks };
 
 export interface UniqueBytes {
-  /** What has to be fetched. */
+  /** The number of bytes that must be downloaded. */
   readonly bytes: number;
   readonly chunks: number;
 }
 
 /**
- * `wanted`: one file or several. `chunker`: one for all files, or the one for each path. Files that are cut differently
- * have next to nothing in common.
+ * Counts the chunks of the `wanted` file or files that no `held` file contains. `chunker` is either one chunker for all
+ * files or a function that selects one per path. Files that use different chunkers have almost no chunks in common.
  */
 export async function uniqueBytes(
   held: readonly string[],

@@ -14,7 +14,7 @@ import { createCluster, daemonScript } from './support/cluster.ts';
 
 const playbook = resolve(import.meta.dirname, '../../deploy/ansible/site.yml');
 
-/** Returns a line of the inventory. On that host, the command `quarry` uses this data directory. */
+/** Creates a local host whose `quarry` command uses the given data directory, and returns its inventory line. */
 async function addHost(name: string, dataDirectory: string): Promise<string> {
   const bin = `${dataDirectory}-bin`;
   const quarry = nodeCommand(daemonScript)
@@ -80,7 +80,7 @@ describeWith(['ansible-core'], 'the Ansible role', () => {
         include_role: { name: join(dirname(playbook), 'roles/quarry'), tasks_from: file },
         vars,
       }));
-      // The role's handler would restart a service of this machine.
+      // End the play early, or the role's handler would restart a service on the machine that runs the tests.
       const end = { meta: 'end_play' };
       await writeFile(
         path('play.yml'),

@@ -1,4 +1,4 @@
-// Base files: Nova's own code, a real Glance, a seeder, a node, the writer and FUSE.
+// Tests base file creation end to end: Nova's own code, a real Glance, a seeder, a node, the disk writer and FUSE.
 import { createHash, randomBytes, randomUUID } from 'node:crypto';
 import { existsSync } from 'node:fs';
 import { lstat, mkdir, mkdtemp, readdir, readFile, realpath, rm, writeFile } from 'node:fs/promises';
@@ -76,7 +76,7 @@ describeWithOpenStack('a base file', () => {
     await until(async () => !(await readdir(join(instances, '_base'))).some((file) => file.includes('.')));
   };
   const createImage = async (name: Name): Promise<void> => {
-    // Data, a hole, and an end that is no whole chunk.
+    // Data, a hole, and more data that ends in a partial chunk.
     const raw = Buffer.concat([randomBytes(2 * MIB), Buffer.alloc(3 * MIB), randomBytes(MIB + 1536)]);
     raw.fill(0, 0, 512); // no partition table
     const diskFormat = name === 'raw' ? 'raw' : 'qcow2';
@@ -124,7 +124,7 @@ describeWithOpenStack('a base file', () => {
   test.for(['compressed', 'raw'] as const)('is written once for three new instances: a %s image', async (name) => {
     const reads = async () => readsOfImageData(await readAccessLog(cloud.glance), images[name].id).length;
     const [before, readsBefore] = [await count('whole'), await reads()];
-    // The directory of an instance that has no file yet would be taken for the download of a kernel.
+    // An empty instance directory would be mistaken for a kernel download in progress.
     const ids = [randomUUID(), randomUUID(), randomUUID()];
     for (const id of ids) await mkdir(join(instances, id, 'made'), { recursive: true });
     const disks = await Promise.all(ids.map((instance) => novaOn().spawnDisk({ instance, image: images[name].id })));

@@ -1,4 +1,4 @@
-// What operators and CI jobs rely on when they run `npm run bench`. No test checks a measured time.
+// Tests the behavior of `npm run bench` that operators and CI jobs rely on. No test asserts on a measured time.
 import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
@@ -13,7 +13,7 @@ import { missingForFuse } from './support/fuse-host.ts';
 const main = resolve(import.meta.dirname, '../../benchmarks', 'main.ts');
 let directory = '';
 beforeAll(() => {
-  // Short names: the path of a daemon's socket has at most 107 bytes.
+  // Keep names short, because a daemon's socket path is limited to 107 bytes.
   directory = mkdtempSync(join(tmpdir(), 'qb-'));
 });
 afterAll(() => rmSync(directory, { recursive: true }));
@@ -62,7 +62,7 @@ describe('npm run bench', () => {
     );
   });
 
-  // These are counts, so they hold on any machine. The benchmark itself fails if a disk is wrong.
+  // These tests assert on byte counts, so they hold on any machine. The benchmark itself fails if a disk is incorrect.
   describeIf([...missingForFuse, ...(isInstalled('xfsprogs') ? [] : ['xfsprogs'])], 'night', () => {
     test('on XFS, a host with a copy reads at most 1 % for an unshelve, and all of it once after a restart', () => {
       const { status, stdout, stderr, left } = run('night', '--size', '128MiB', '--only', 'xfs');
@@ -70,7 +70,7 @@ describe('npm run bench', () => {
       const { xfs } = (jsonLine(stdout) as unknown as { nights: { xfs: readonly Step[] } }).nights;
       expect(xfs.map(({ storeBytes }) => storeBytes)).toEqual(Array(8).fill(0));
       const [onA = 0, onB = 0, restarted = 0, again = 0] = xfs.slice(3).map(({ readBytes }) => readBytes / 2 ** 20);
-      // The first unshelve of a process also reads program files. A pass over the base image would read 25 MiB.
+      // The first unshelve in a process also reads program files. A full read of the base image would add 25 MiB.
       const [changedMiB, codeMiB] = [128, 8];
       expect(Math.max(onA, onB)).toBeLessThan(changedMiB / 100 + codeMiB);
       expect(restarted).toBeGreaterThan(changedMiB);
@@ -102,7 +102,7 @@ describe('npm run bench', () => {
       stdio: ['ignore', 'ignore', 'pipe'],
     });
     const ended = once(child, 'exit');
-    // Reads on until the end: the child would fail if it wrote to a closed pipe.
+    // Keep reading until the child exits, because it would fail if it wrote to a closed pipe.
     const hasMeasured = new Promise<void>((resolve) => {
       let said = '';
       child.stderr.on('data', (part) => {
@@ -124,7 +124,7 @@ interface Stats {
   readonly notRun: readonly { readonly name: string; readonly why: string }[];
 }
 
-/** One run, in a directory of its own; `left`: what lies there afterwards. */
+/** Runs one round of a benchmark in a new directory. `left` lists the files that remain there afterwards. */
 function run(name: string, ...args: string[]): ReturnType<typeof bench> & { readonly left: readonly string[] } {
   const work = mkdtempSync(join(directory, 'w-'));
   const ran = bench(name, '--runs', '1', '--dir', work, ...args);
@@ -157,7 +157,7 @@ function commandLines(): string[] {
       try {
         return readFileSync(`/proc/${pid}/cmdline`, 'utf8');
       } catch {
-        return []; // it has gone meanwhile
+        return []; // the process has already exited
       }
     });
 }

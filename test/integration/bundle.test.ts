@@ -1,4 +1,4 @@
-// What hosts run: the bundle, not the sources.
+// Tests the bundle, which is what hosts run, rather than the sources.
 import { createHash, randomBytes } from 'node:crypto';
 import { readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -28,7 +28,7 @@ test('the bundle says its version and what it can do', async () => {
 test('a node from the bundle gets an image from a seeder from the bundle, hashed whole on a thread of its own', async () => {
   cluster = await createCluster({ command: [script] });
   const image = join(cluster.root, 'disk.raw');
-  // half of it compressible, so that both encodings travel
+  // Half of the image is compressible, so both compressed and uncompressed chunks are transferred.
   const content = Buffer.concat([randomBytes(3 * MIB + 12_345), Buffer.alloc(3 * MIB, 'quarry ')]);
   await writeFile(image, content);
   const seeder = await cluster.startSeeder([image]);
@@ -58,9 +58,8 @@ test('a node from the bundle reads an image from Glance', async () => {
   }
 });
 
-// 51 MiB were measured, 12 of them for the transfer thread. Memory shared with other processes is not counted, since it
-// depends on them.
-// With coverage, the daemons run from their sources, which need more memory.
+// An idle node was measured at 51 MiB, including 12 MiB for the transfer thread. Shared memory is excluded, because it
+// depends on other processes. The test is skipped with coverage, where daemons run from source and need more memory.
 const canMeasure = process.platform === 'linux' && script !== mainScript;
 
 test.runIf(canMeasure)('an idle node from the bundle has less than 62 MiB to itself', async () => {

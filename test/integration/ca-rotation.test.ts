@@ -1,4 +1,4 @@
-// Real daemons behind a proxy whose certificate authority is replaced while they run.
+// Real daemons reach Glance through a TLS proxy whose CA is replaced while they are running.
 import { appendFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { afterAll, beforeAll, expect, test } from 'vitest';

@@ -112,7 +112,7 @@ describe('the command line', () => {
     expect(await ended).toBe(0);
   });
 
-  // From here on they wait rather than work, and none minds the others.
+  // The remaining tests mostly wait and are independent of each other, so they run concurrently.
   test.concurrent('an image that nobody has ends with 3 and its name', async () => {
     const outcome = await runQuarry([
       'fetch',

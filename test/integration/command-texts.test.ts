@@ -1,4 +1,4 @@
-// What operators read. Most other tests call the commands with --json.
+// Tests the human-readable output of commands. Most other tests run them with --json.
 import { execFile, spawn, spawnSync } from 'node:child_process';
 import { hash } from 'node:crypto';
 import { once } from 'node:events';
@@ -19,7 +19,7 @@ let seeder: Member;
 let node: Member;
 const at = (...path: string[]): string => join(cluster.root, ...path);
 
-/** The output of a command that must succeed. */
+/** Runs a command that must succeed, and returns its output. */
 async function textOf(...words: string[]): Promise<string> {
   const { code, out, err } = await cluster.run(...words);
   expect(code, err).toBe(0);
@@ -35,7 +35,7 @@ beforeAll(async () => {
   const random = createSeededRandom(1);
   for (const name of ['one.raw', 'two.raw']) {
     await writeFile(at('images', name), random.bytes(2 ** 20));
-    await utimes(at('images', name), 1, 1); // The watch waits for a file that was just written.
+    await utimes(at('images', name), 1, 1); // The watcher would wait for a newly written file.
   }
   seeder = await cluster.startSeeder([], ['--origin', 'directory', '--origin-path', at('images'), '--watch', '1m']);
   node = await cluster.startNode('node', ['--bootstrap', seeder.address]);
@@ -85,7 +85,7 @@ test('fetch writes an image to a pipe, and its summary to the standard error', a
   expect(String(stderr)).toContain('1.00 MiB');
 });
 
-/** Runs a shell script, in which "$@" writes two.raw to the standard output. */
+/** Runs a shell script in which "$@" is a command that writes two.raw to standard output. */
 const withFetch = (script: string) =>
   run('sh', ['-c', script, 'sh', ...nodeCommand(daemonScript, 'fetch', 'two.raw', '-', '--data', node.directory)]);
 
@@ -101,7 +101,7 @@ test('fetch fails and says why if its reader leaves', async () => {
   expect(stderr).toMatch(/^quarry: standard output cannot be written: .*EPIPE.*\nexit code 7\n$/);
 });
 
-/** Fetches two.raw in a new directory. It has a `file` with the text "old", and a link. */
+/** Fetches two.raw in a new directory that contains a symlink and a `file` with the text "old". */
 async function fetchRedirected(rest: string): Promise<{ code: string; file: Buffer }> {
   const cwd = await mkdtemp(at('redirected-'));
   const command = nodeCommand(daemonScript, 'fetch', '--data', node.directory, 'two.raw');

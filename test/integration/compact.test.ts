@@ -1,4 +1,5 @@
-// `quarry compact` on real file systems: it frees space, and whatever happens, no image changes.
+// Tests `quarry compact` on real file systems. It must free space, and must never change an image, even after a
+// failure.
 import { hash, randomBytes } from 'node:crypto';
 import { chown, open, readdir, readFile, rm, symlink, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -20,7 +21,7 @@ async function siteWith(snapshots: number, mount = XFS): Promise<Site> {
   return site;
 }
 
-/** Starts a slow run, and stops its process when it has freed some space. SIGCONT lets it go on. */
+/** Starts a rate-limited run and suspends the process once it has freed some space. SIGCONT resumes it. */
 async function pauseInTheMiddle(site: Site) {
   const before = await site.freeBytes();
   const run = site.start(['--json', '--rate', '16MiB/s']);
@@ -166,7 +167,8 @@ describeIf(canRun ? [] : ['root, Landlock and xfsprogs'], 'quarry compact', () =
       last.child.kill('SIGCONT');
       expect(await last.ended).toMatchObject({ code: 0, err: '' });
       await site.run(REMOUNT);
-      // The file that was being compacted can lose its only source, and keep the rest of its base image.
+      // The deletion can remove the only source for the file being compacted, which then keeps its own copy of the rest
+      // of the base image.
       expect(empty - (await site.freeBytes())).toBeLessThan(2 * BASE_BYTES + 12 * MIB);
       for (const { id, os_hash_value } of others) {
         const answer = await fetch(`${glance.url}/v2/images/${id}/file`);

@@ -1,5 +1,5 @@
-// The console as an operator opens it: with the address that `quarry console` prints,
-// in a real browser, from a seeder with nodes that fetch.
+// Tests the console the way an operator uses it: in a real browser, at the URL that `quarry console` prints, on a
+// seeder whose nodes are downloading.
 import { mkdir, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -25,12 +25,12 @@ import { createCluster } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
 
 const IMAGE_BYTES = 24e6;
-/** A fetch takes five minutes at this rate, so it is under way during all tests. */
+/** A download takes five minutes at this rate, so it stays in progress during all tests. */
 const SLOW_BYTES_PER_SECOND = 80e3;
-/** All that can be used and is shown. */
+/** A browser expression for all controls that are visible and enabled. */
 const CONTROLS = `[...document.querySelectorAll('a[href], button:enabled:not([tabindex="-1"]), input:enabled, select:enabled, summary, [tabindex="0"]')].filter((each) => each.checkVisibility())`;
 
-/** Whether the chart of the hosts has a pixel in the colour of data from other hosts. */
+/** A browser expression that is true if the hosts chart contains a pixel in the color used for data from peers. */
 const HAS_PEER_COLOUR = `{
   const canvas = document.querySelector('.chart.tall canvas');
   new Uint32Array(canvas.getContext('2d').getImageData(0, 0, canvas.width, canvas.height).data.buffer).includes(0xffe9b456);
@@ -42,11 +42,11 @@ interface Inspection {
 }
 
 let browser: Browser;
-/** One for all tests, because each new window costs Chromium two seconds. The console keeps its token per tab. */
+/** Shared by all tests, because Chromium takes two seconds to open a window. The console stores its token per tab. */
 let context: BrowserContext;
 let inspector: string;
 
-/** A page that must not log errors or load anything from another server. */
+/** Opens a page and runs a callback on it. Fails if the page logs errors or loads anything from another server. */
 async function open<T>(
   {
     url,
@@ -77,7 +77,7 @@ async function open<T>(
   }
 }
 
-/** Resolves when the member knows the peer. */
+/** Resolves once the member has discovered the peer. */
 async function meets(member: Member, peer: string): Promise<void> {
   const late = AbortSignal.timeout(30_000);
   for (;;) {
@@ -103,7 +103,7 @@ describeWithChromium('the console', () => {
     const stopFetching = new AbortController();
     const urls = { read: '', control: '', node: '' };
 
-    /** `quarry` with a daemon's data directory. */
+    /** Runs `quarry --json` with the named daemon's data directory, and returns the parsed output. */
     async function say(name: string, ...words: string[]): Promise<Readonly<Record<string, unknown>>> {
       const said = await cluster.run(...words, '--json', '--data', join(cluster.root, name));
       expect(said).toMatchObject({ code: 0 });
@@ -266,7 +266,7 @@ describeWithChromium('the console', () => {
 
     test('without a token, and with a wrong one, it asks for a token', async () => {
       const [url = '', token = ''] = urls.read.split('#token=');
-      // a browser writes down each answer that is an error, whatever the page makes of it
+      // The browser logs every error response, even if the page handles it.
       await open({ url, expected: /status of 401/ }, async (page) => {
         await page.getByLabel('Token').fill('quarry_guess');
         await page.getByLabel('Token').press('Enter');
@@ -381,7 +381,7 @@ describeWithChromium('the console', () => {
     try {
       await page.goto(url);
       await page.locator('.tile-value').first().waitFor();
-      // The head asks for itself, and may be answered later than the tiles.
+      // The header makes its own request, which may complete after those of the tiles.
       await page.locator('header', { hasText: 'live' }).waitFor();
       await first.close();
       await page.locator('text=No answer. Data from').waitFor();
@@ -389,7 +389,7 @@ describeWithChromium('the console', () => {
       const again = await serveSampleConsole({ ...settings, port: Number(new URL(url).port) });
       try {
         const live = page.locator('header', { hasText: 'live' });
-        // The page tries by itself, too: where it was first there is no button any more.
+        // The page also retries automatically. If it reconnects first, the button disappears.
         await Promise.race([page.getByRole('button', { name: 'Try now' }).click(), live.waitFor()]);
         await live.waitFor();
       } finally {

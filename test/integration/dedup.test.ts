@@ -18,7 +18,7 @@ import { describeWith } from '../setup/describe-with.ts';
 import { createCluster } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
 
-/** A fetch of whole pieces instead of the missing chunks would exceed this. */
+/** Fetching entire pieces instead of only the missing chunks would exceed this tolerance. */
 const TOLERANCE = 0.02;
 
 describeWith(['e2fsprogs', 'qemu-utils'], 'related disk images', () => {
@@ -59,14 +59,14 @@ describeWith(['e2fsprogs', 'qemu-utils'], 'related disk images', () => {
     const expected = await uniqueBytes([pathOf(held)], pathOf(wanted), chunker);
     const fetched = bytesBySource.peer + bytesBySource.seeder + bytesBySource.origin;
     expect(fetched).toBeLessThanOrEqual((1 + TOLERANCE) * expected.bytes);
-    // The first fetch has taken whole segments, which can contain chunks of the second image.
+    // The first download fetched entire segments, which can include chunks of the second image.
     expect(fetched).toBeGreaterThan(0.9 * expected.bytes);
     expect(await countWrongBytes(pathOf(wanted), destination)).toBe(0);
     await node.process.stop();
   });
 });
 
-/** Ingests images one after the other into one cache. Returns the report of the last. */
+/** Ingests images sequentially into one cache, and returns the report for the last image. */
 async function ingestAll(paths: readonly string[]): Promise<IngestReport> {
   const cache = createMemoryPackCache();
   const deps = {

@@ -1,4 +1,4 @@
-// A seeder of a real Glance serves public images from its cache, also when their base image is deleted.
+// A seeder of a real Glance serves public images from its cache, even after their base image is deleted.
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { systemClock } from '@quarry/runtime';
@@ -24,7 +24,7 @@ describeWithGlance('a seeder with images that share chunks', () => {
 
   beforeAll(async () => {
     cluster = await createCluster();
-    // Without Keystone there are no administrators, and only they may make public images.
+    // Only administrators can create public images by default, and there are none without Keystone.
     const policy = join(cluster.root, 'policy.yaml');
     await writeFile(policy, '"publicize_image": ""\n');
     const extraConfig = `[oslo_policy]\npolicy_file = ${policy}\n`;
@@ -49,7 +49,7 @@ describeWithGlance('a seeder with images that share chunks', () => {
       await systemClock.sleep(20, { signal: late });
     }
   };
-  /** By a node that has nothing yet. */
+  /** Downloads an image on a new node with an empty cache. */
   const fetchNew = async (name: string, i: number): Promise<void> => {
     const node = await cluster.startNode(name, ['--bootstrap', seeder.address]);
     const destination = join(node.directory, 'image.qcow2');
@@ -65,7 +65,8 @@ describeWithGlance('a seeder with images that share chunks', () => {
     await glance.delete(ids[0] ?? '');
     await seeder.client.call(listNow);
     await seeded(images.length - 1);
-    // The other images keep their manifests, and the cache keeps the chunks that they share with the deleted one.
+    // The remaining images keep their manifests, and the cache retains the chunks that they share with the deleted
+    // image.
     await fetchNew('second', 1);
     expect(readsOfImageData(await readAccessLog(glance), ids[1] ?? '')).toHaveLength(1);
   });

@@ -1,4 +1,5 @@
-// What a real Glance has deleted disappears from all hosts, and what it only hides stays.
+// Images deleted from a real Glance must disappear from all hosts, while images that Glance merely hides must be
+// retained.
 import { randomBytes, randomUUID } from 'node:crypto';
 import { mkdtemp, readdir, readFile, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
@@ -24,7 +25,7 @@ const MIB = 2 ** 20;
 const idsOn = async ({ client }: Member): Promise<string[]> =>
   (await client.call(listImages)).map(({ image }) => image);
 
-/** Whether any file of the host has the end of these bytes. */
+/** Returns true if any file in the host's data directory contains the last 64 bytes of `bytes`. */
 async function isOnDisk({ directory }: Member, bytes: Buffer): Promise<boolean> {
   for (const entry of await readdir(directory, { recursive: true, withFileTypes: true })) {
     const content = entry.isFile() && (await readFile(join(entry.parentPath, entry.name)).catch(() => undefined));
@@ -139,7 +140,7 @@ describeWithOpenStack('deletions in a real Glance', () => {
     expect([await idsOn(uploader), await isOnDisk(uploader, kept.bytes)]).toEqual([[kept.id], true]);
     if (account === 'bob') return;
 
-    // An image that comes back is signed again, although its tombstone is valid for a day.
+    // A reactivated image is signed again, even though its tombstone is valid for a day.
     await cloud.as(cloud.nova).deactivate(kept.id);
     await seeder.member().client.call(listNow);
     await untilDeleted(kept);

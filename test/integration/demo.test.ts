@@ -1,4 +1,4 @@
-// `npm run demo` with small images.
+// Runs `npm run demo` with small images.
 import { mkdtemp, readFile, readdir, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';

@@ -79,7 +79,7 @@ describe('quarry doctor', () => {
     expect(out).not.toContain('ok      ');
   });
 
-  // A disk in memory that only this process sees. It needs no root if the kernel allows user namespaces.
+  // A tmpfs that is visible only to this process. It does not require root if the kernel allows user namespaces.
   const small = [
     '--map-root-user',
     '--mount',

@@ -1,4 +1,4 @@
-// Each kind of download, alone and at the same time as others, with real daemons.
+// Tests the records of each kind of download with real daemons, both individually and concurrently.
 import { join } from 'node:path';
 import { summaryPaths, type Overview } from '@quarry/summaries';
 import { receivedOf, totalOf } from '@quarry/content';
@@ -22,7 +22,7 @@ const MIB = 2 ** 20;
 const LONG_POLL = { timeout: 60_000, interval: 100 };
 const random = createSeededRandom(62);
 
-/** A raw disk with this many megabytes of data, and a hole. */
+/** Returns a raw disk image with `dataMib` MiB of data and a hole. */
 function diskOf(dataMib: number): GlanceImage & { readonly dataBytes: number } {
   const bytes = Buffer.concat([random.bytes(MIB), Buffer.alloc(2 * MIB), random.bytes((dataMib - 1) * MIB)]);
   return { ...rawImageOf(bytes), dataBytes: dataMib * MIB };
@@ -31,7 +31,7 @@ function diskOf(dataMib: number): GlanceImage & { readonly dataBytes: number } {
 const kinds = ['gateway', 'file', 'lazy', 'prefetch'] as const;
 type Kind = (typeof kinds)[number];
 
-/** The kinds of one case download the same image at the same time. */
+/** Each case lists the kinds of download that fetch the same image concurrently. */
 const cases = [...kinds.map((kind) => [kind]), ['gateway', 'gateway', 'file'], [...kinds]].map((together, index) => ({
   together: together as readonly Kind[],
   disk: diskOf(2 + 3 * index),
@@ -99,12 +99,12 @@ describeIf(missingForFuse, 'the records of downloads', () => {
       const cachedBytes = async (): Promise<number> => (await node.client.call(showStatus)).cache.presentBytes;
       const before = await cachedBytes();
       await Promise.all(together.map((kind) => download(node, kind, disk)));
-      // A prefetch has nothing to download if the others were quicker.
+      // A prefetch has nothing to download if the other downloads finish first.
       const sure = together.filter((kind) => kind !== 'prefetch' || together.length === 1);
       const records = await awaitRecords(node, disk, sure);
       expect(await cachedBytes()).toBe(before + disk.dataBytes);
       expect(receivedOf(bytesOf(records))).toBe(disk.dataBytes);
-      // Nova gets the hole, too.
+      // A download through the gateway also sends the hole to Nova.
       for (const { via, bytesBySource } of records)
         expect(totalOf(bytesBySource)).toBe(via === 'gateway' ? disk.bytes.length : disk.dataBytes);
     }
@@ -114,7 +114,7 @@ describeIf(missingForFuse, 'the records of downloads', () => {
     const [first, second] = nodes as [GatewayNode, GatewayNode];
     const ofFirst = bytesOf(await expectSameBytesEverywhere(first));
     const ofSecond = bytesOf(await expectSameBytesEverywhere(second));
-    // A stream that the tracker replaces may have sent chunks that also come from its successor.
+    // When the tracker replaces a stream, some chunks can be sent by both the old and the new stream.
     const sentBy = (member: Member) => readMetric(member, 'quarry_sent_uncompressed_bytes_total');
     expect(ofFirst).toMatchObject({ peer: 0, origin: 0 });
     expect(ofSecond.peer).toBeGreaterThan(0);

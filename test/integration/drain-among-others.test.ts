@@ -1,4 +1,4 @@
-// What `quarry drain` says while other hosts are drained too, or are absent.
+// Tests the output of `quarry drain` while other hosts are also drained or are offline.
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';

@@ -1,4 +1,5 @@
-// `quarry drain` with real daemons. The loop of the seeder moves the copies, and the command only waits for it.
+// Tests `quarry drain` with real daemons. The seeder's replication loop moves the replicas, and the command only waits
+// for it.
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import type { DrainSummary } from '../../packages/daemon/src/common/call-types.ts';
 import { evictPacks, showStatus } from '../../packages/daemon/src/control/control-api.ts';
@@ -46,7 +47,7 @@ test('the drained host sends its only copy to a host with room, and deletes it a
   expect((await client.call(showStatus)).cache.presentBytes).toBe(0);
   roomy = await site.add('roomy');
   await runOn(site.seeder, 'hosts', 'approve', 'roomy', '--yes');
-  // The seeder decides every few seconds, so its first answer can be from before the approval.
+  // The seeder recomputes placement every few seconds, so its first response can predate the approval.
   await until(async () => (await drain(site.seeder, '--node', 'leaving')).code === 0);
   expect([await hasPinned(leaving, snapshot), await hasPinned(roomy, snapshot)]).toEqual([false, true]);
   await expect.poll(() => findOnDisks(snapshot, [leaving, full, roomy])).toEqual(['roomy']);

@@ -1,4 +1,5 @@
-// One download, one crash and one stranger, with real daemons. `npm test` runs this file of the integration tests.
+// Smoke tests with real daemons: a download, a crash and an unauthenticated peer. `npm test` includes this integration
+// test file.
 import { existsSync } from 'node:fs';
 import { mkdir, readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -39,7 +40,7 @@ test.each(['SIGKILL', 'SIGTERM'] as const)(
   async (signal) => {
     const destination = at(`after-${signal}.raw`);
     const request = { image: 'disk.raw', destination };
-    // The image takes 15 seconds at this rate, and the node is killed after its first piece.
+    // The download takes 15 seconds at this rate, and the node is killed after it receives the first piece.
     await seeder.client.call(changeLimits, { uploadBytesPerSecond: IMAGE_BYTES / 15 });
     const victim = await cluster.startNode(`victim-${signal}`, joining());
     const { promise: received, resolve } = Promise.withResolvers<void>();
@@ -56,7 +57,7 @@ test.each(['SIGKILL', 'SIGTERM'] as const)(
     const socket = join(restarted.directory, 'control.sock');
     const { code, out } = await cluster.run('fetch', 'disk.raw', destination, '--json', '--socket', socket);
     expect(code).toBe(0);
-    // A SIGKILL may lose all that has arrived, because it was not on the disk yet.
+    // SIGKILL can lose all received data, because it may not have been written to disk yet.
     if (signal === 'SIGTERM') expect((JSON.parse(out) as FetchToFileReport).bytesBySource.local).toBeGreaterThan(0);
     expect(await isWhole(destination)).toBe(true);
   },

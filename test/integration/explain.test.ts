@@ -1,4 +1,4 @@
-// `quarry explain` among real daemons: it names what was planted.
+// Tests that `quarry explain` identifies faults injected into real daemons.
 import { execFile } from 'node:child_process';
 import { mkdir, writeFile } from 'node:fs/promises';
 import { hostname } from 'node:os';
@@ -15,7 +15,7 @@ import { changeLimits } from '../../packages/daemon/src/control/control-api.ts';
 import { nodeCommand } from '../../packages/storm/src/toolkit/processes.ts';
 
 const MIB = 2 ** 20;
-/** Each planted fault costs four seconds, far more than a busy machine needs for so few bytes. */
+/** At this size, each injected fault adds four seconds, far more than even a busy machine needs for the download. */
 const IMAGE_BYTES = 4 * MIB;
 
 let cluster: Cluster;
@@ -62,7 +62,7 @@ test('a limit of its own, told by the host itself and to a seeder that it trusts
   expect(notified.bytesBySource).toEqual({ local: 0, peer: 0, seeder: IMAGE_BYTES, origin: 0 });
   expect(sumOf(notified)).toBeCloseTo(notified.durationMs, -1);
   expect(await explain(seeder, `link@${node.id.slice(-10)}`)).toEqual(notified);
-  // a node may not ask about another node's downloads
+  // A node is not allowed to query another host's downloads.
   const refused = await quarry(node, 'explain', `@${seeder.id}`);
   expect(refused.code).not.toBe(0);
   expect(refused.err).toContain('DAEMON_READ_REFUSED');
@@ -70,7 +70,7 @@ test('a limit of its own, told by the host itself and to a seeder that it trusts
   expect(people.out).toContain('Main reason for the time: slow link of this host');
   await node.kill();
   const again = await start('slow-link');
-  // its name has the port, which is another one now
+  // Compare only some fields, because the node's name includes its port, which has changed.
   expect(await explain(again, notified.fetch)).toMatchObject({ fetch: notified.fetch, waits: notified.waits });
   await again.kill();
 });

@@ -1,4 +1,4 @@
-// Whatever happens to the cache of a node, Nova gets the right image and the daemon lives.
+// Whatever fault a node's cache suffers, Nova must receive the correct image and the daemon must keep running.
 import { createHash, randomUUID } from 'node:crypto';
 import { once } from 'node:events';
 import { mkdir, readFile, writeFile } from 'node:fs/promises';
@@ -26,7 +26,7 @@ let cluster: Cluster;
 let glance: Server;
 let flags: string[];
 let url: string;
-/** The seeder has those with an even index, and refuses the others. */
+/** The seeder holds the images with an even index and refuses to seed the others. */
 const images: { id: string; name: string; sizeBytes: number; sha512: string; visibility: 'public' }[] = [];
 const readFromGlance = new Set<string>();
 const at = (...path: string[]): string => join(cluster.root, ...path);
@@ -82,7 +82,9 @@ const faultsOf = async (name: string): Promise<string[]> =>
 const warningsOf = async (node: Member): Promise<string> =>
   (await node.client.call(showStatus, {})).warnings.map(({ message }) => message).join();
 
-/** Resolves to whether the gateway has read the whole image from Glance. */
+/**
+ * Downloads and verifies an image with a fault injected. Returns true if the gateway read the entire image from Glance.
+ */
 async function download(index: number, fault: string): Promise<boolean> {
   const image = images[index % IMAGE_COUNT];
   const path = `/v2/images/${image?.id}/file`;

@@ -1,4 +1,4 @@
-// What real daemons do without a connection to each other, and without their seeder.
+// Tests real daemons that are not connected to each other, or that have lost their seeder.
 import { mkdir, readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { createSeededRandom } from '@quarry/runtime';
@@ -19,7 +19,7 @@ const at = (...path: string[]): string => join(cluster.root, ...path);
 const start = (name: string, ...flags: string[]): Promise<Member> =>
   cluster.startNode(name, ['--bootstrap', seeder.address, ...flags]);
 
-/** Resolves to the number of bytes that came from other nodes. */
+/** Downloads and verifies an image. Returns the number of bytes received from other nodes. */
 async function fetched(node: Member, image: string): Promise<number> {
   const destination = join(node.directory, image);
   const { bytesBySource } = await fetchImage(node.client, { image, destination });
@@ -53,7 +53,7 @@ test('a node that crashes while the seeder is down finds the others in its saved
   const saved = ({ directory }: Member) => readFile(join(directory, 'members.json'), 'utf8').catch(() => '');
   await until(async () => (await saved(reader)).includes(holder.id) && (await saved(holder)).includes(reader.id));
   await Promise.all([seeder.kill(), reader.kill()]);
-  reader = await start('reader'); // on another port
+  reader = await start('reader'); // restarts on a different port
   const statuses = () => Promise.all([holder, reader].map(({ client }) => client.call(showStatus)));
   await until(async () => (await statuses()).every(({ members }) => members === 2));
   const [one, other] = (await statuses()).map(({ tracker }) => tracker);

@@ -1,4 +1,4 @@
-// A new seeder reads slowly from a Glance with two workers. The second worker stays free for Glance's users.
+// A new seeder reads slowly from a Glance with two workers. The second worker must stay free for Glance's users.
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
@@ -13,9 +13,9 @@ import { startGatewayNode } from './support/gateway-node.ts';
 import { startGlanceSeeder } from './support/glance-seeder.ts';
 import { until } from './support/until.ts';
 
-/** Larger than the buffers of a connection, so that a slow read holds its worker. */
+/** Larger than a connection's buffers, so that a slow read keeps its Glance worker busy. */
 const IMAGE_BYTES = 24 * 2 ** 20;
-/** At this rate, no background read ends during the test. */
+/** At this rate, no background read finishes during the test. */
 const WATCH = ['--watch', '1h', '--watch-rate', '32KiB/s', '--raw-images', 'false'];
 
 describeWithGlance('a Glance with two workers', () => {

@@ -1,4 +1,5 @@
-// Two seeders whose caches have room only for the base image. The store sends nothing for snapshots that hosts offer.
+// Two seeders have only enough cache capacity for the base image. Snapshots that hosts offer must still never be read
+// from the Glance store.
 import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
 import { showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
@@ -14,7 +15,9 @@ import { startGlanceSeeder, type Seeder } from './support/glance-seeder.ts';
 import { until } from './support/until.ts';
 
 const BASE = diskImage(48, 0);
-/** A community image may fill three quarters of a cache. The changes of a snapshot do not fit into the rest. */
+/**
+ * A community image can fill up to three quarters of a cache. A snapshot's changed blocks do not fit in the remainder.
+ */
 const CACHE_BYTES = Math.round(1.4 * BASE.length);
 const SNAPSHOTS = [1, 2, 3, 4, 5, 6].map((seed) => Buffer.concat([BASE, diskImage(24, seed)]));
 
@@ -23,7 +26,7 @@ async function expectOn(node: GatewayNode, id: string, bytes: Buffer | undefined
   expect(bytes?.equals(Buffer.from(await answer.arrayBuffer()))).toBe(true);
 }
 
-/** The bytes of images that a seeder has read from Glance, or has sent. */
+/** Returns the total image bytes that a seeder has read from Glance or sent to other hosts. */
 async function storeBytesOf(seeder: Seeder): Promise<number> {
   const { client } = seeder.member();
   const sent = /^quarry_sent_uncompressed_bytes_total (\d+)$/m.exec(await client.call(showMetrics))?.[1];

@@ -1,4 +1,5 @@
-// The gateway in front of a real Glance and a real Keystone: callers get what Glance allows them, and nothing else.
+// Tests the gateway in front of a real Glance and Keystone. Callers must be able to download exactly what Glance
+// allows.
 import { randomBytes } from 'node:crypto';
 import { mkdir, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -22,7 +23,7 @@ describeWithOpenStack('an image that lies in the cache of a node', () => {
     cluster = await createCluster();
     await mkdir(join(cluster.root, 'cloud'));
     const policy = join(cluster.root, 'policy.yaml');
-    // visible but not readable: only an administrator can download an image named `locked`
+    // An image named `locked` is visible, but only an administrator can download it.
     await writeFile(policy, `"download_image": "role:admin or not 'locked':%(name)s"\n`);
     const glanceConfig = `[oslo_policy]\npolicy_file = ${policy}\n`;
     cloud = await startCloud({ dir: join(cluster.root, 'cloud'), glanceConfig });
@@ -35,7 +36,7 @@ describeWithOpenStack('an image that lies in the cache of a node', () => {
     await cloud?.stop();
   });
 
-  /** Resolves to `image` if the answer has the bytes of the image, else to its status. */
+  /** Returns 'image' if the response contains the image data, and the HTTP status otherwise. */
   const download = async (id: string, token?: string): Promise<number | 'image'> => {
     const headers = token === undefined ? {} : { 'X-Auth-Token': token };
     const response = await fetch(`${node.url}/v2/images/${id}/file`, { headers });

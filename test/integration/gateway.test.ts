@@ -1,5 +1,5 @@
-// The gateway with a real Glance and Keystone. Each answer must equal that of Glance, whether Quarry serves the data or
-// relays it.
+// Tests the gateway with a real Glance and Keystone. Every response must match Glance's, whether Quarry serves the data
+// or proxies it.
 import { createHash, randomUUID } from 'node:crypto';
 import { once } from 'node:events';
 import { mkdtemp, rm, truncate } from 'node:fs/promises';
@@ -59,15 +59,17 @@ describeWithOpenStack('the gateway before a real Glance', () => {
 
   const glancePort = (): number => Number(new URL(cloud.glance.url).port);
 
-  /** The same bytes to both; what came back, without what is never the same twice. */
+  /**
+   * Sends the same request to Glance and the gateway. Returns both responses, without the parts that vary per request.
+   */
   async function requestBoth(request: string): Promise<{ readonly glance: string; readonly quarry: string }> {
     const text = `${request}\r\nHost: glance.example:9292\r\nUser-Agent: python-glanceclient\r\nAccept-Encoding: gzip, deflate\r\nConnection: close\r\n`;
     const send = async (port: number): Promise<string> => {
       const answer = (await requestRaw(port, `${text}\r\n`))
         .replaceAll(/req-[0-9a-f-]{36}/g, 'req-ID')
-        .replace(/Transfer-Encoding: chunked\r\n\r\n0\r\n\r\n$/, '\r\n'); // uWSGI ends an empty body by closing
+        .replace(/Transfer-Encoding: chunked\r\n\r\n0\r\n\r\n$/, '\r\n'); // uWSGI closes to end an empty body
       const end = answer.indexOf('\r\n\r\n') + 4;
-      // The gateway adds a date, which uWSGI leaves out, and has its own connection.
+      // The gateway adds a Date header, which uWSGI omits, and sets its own Connection header.
       const head = answer
         .slice(0, end)
         .replaceAll(/^[\w-]+:/gm, (name) => name.toLowerCase())
@@ -137,13 +139,13 @@ describeWithOpenStack('the gateway before a real Glance', () => {
     gateway.images.onOpen = async (_, options) => openBytes(bytes, options);
     gateway.served.length = 0;
     for (const [what, request] of Object.entries(requests())) {
-      // Glance answers 204 there. Quarry need not: it has what Glance has lost.
+      // Glance returns 204 for this request, but Quarry can still serve the data that Glance has lost.
       if (what === 'an image whose data is lost') continue;
       const { glance, quarry } = await requestBoth(request);
       expect.soft({ what, answer: quarry }).toEqual({ what, answer: glance });
     }
     const own = gateway.served.filter(({ served }) => served === 'quarry');
-    expect(own.length).toBe(10); // the rest is Glance's to answer
+    expect(own.length).toBe(10); // the other requests are proxied to Glance
     expect(gateway.served.filter(({ served }) => served === 'interrupted')).toEqual([]);
   });
 
@@ -177,7 +179,7 @@ describeWithOpenStack('the gateway before a real Glance', () => {
     const options = { overflow, reserveAfterMs: 0, reserveBeforeMs: Infinity };
     const waiting = await startGateway(`http://127.0.0.1:${(proxy.address() as AddressInfo).port}`, options);
     waiting.images.onOriginRead = async () => {
-      // At 1 MiB/s, this takes longer than the 10 s for which Glance's worker waits.
+      // At 1 MiB/s, this takes longer than the 10 s timeout of Glance's worker.
       await until(() => overflow.usedBytes > 12 * MIB);
       hasExpired = true;
       return { take: async () => {}, release() {} };

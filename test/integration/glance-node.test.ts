@@ -1,4 +1,4 @@
-// Nodes whose origin is a real Glance, with no seeder at all.
+// Tests nodes that use a real Glance as their origin, without a seeder.
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { afterAll, beforeAll, expect, test } from 'vitest';
@@ -22,7 +22,7 @@ describeWithGlance('nodes before a real Glance', () => {
 
   beforeAll(async () => {
     cluster = await createCluster();
-    // Without Keystone there are no administrators, and only they may make public images.
+    // Only administrators can create public images by default, and there are none without Keystone.
     const policy = join(cluster.root, 'policy.yaml');
     await writeFile(policy, '"publicize_image": ""\n');
     const extraConfig = `[oslo_policy]\npolicy_file = ${policy}\n`;
@@ -90,7 +90,7 @@ describeWithGlance('nodes before a real Glance', () => {
     const impatient = await cluster.startNode('impatient', [...originFlags(), '--origin-idle-timeout', '1s']);
     await glance.pause();
     try {
-      expect((await codeOf(ids[2] ?? '', impatient)).exit).toBe(4); // no peer has it, and Glance does not answer
+      expect((await codeOf(ids[2] ?? '', impatient)).exit).toBe(4); // no peer has the image, and Glance hangs
     } finally {
       glance.resume();
     }

@@ -1,5 +1,5 @@
-// Tests the two origins that read from Glance with a real Glance. packages/origin/test has the cases that need a fake
-// one: a store without ranges, and unusual status codes.
+// Tests the origins that read from Glance against a real Glance. The cases that need a fake Glance (a store without
+// range support, and unusual status codes) are in packages/origin/test.
 import { createHash } from 'node:crypto';
 import { mkdtemp, rm, truncate, unlink } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
@@ -26,7 +26,7 @@ async function put(bytes: Uint8Array): Promise<ImageRef> {
   return imageRef((await glance.createImage({ name: 'vm-shelved', diskFormat: 'raw', bytes })).id);
 }
 
-/** Images of a test are removed with it: the suite lists them. */
+/** Deletes each test's images when the test finishes, because the conformance suite lists all images. */
 function subjectOf(origin: Origin): OriginSubject {
   const refs = new Set<ImageRef>();
   const remove = async (ref: ImageRef): Promise<void> => {
@@ -92,7 +92,7 @@ describeWithGlance('Glance as an origin', () => {
     const { origin } = originWithClock();
     const { id } = await glance.createImage({ name: 'queued', diskFormat: 'raw' });
     await expectCode(origin.describe(imageRef(id)), 'ORIGIN_NO_DATA');
-    // Glance's own answers for its data: 204, and to a range a 500 (its bug).
+    // Glance responds to a request for the data with 204, and to a range request with 500 (a Glance bug).
     const image: OriginImage = {
       ref: imageRef(id),
       name: '',
@@ -168,7 +168,7 @@ describeWithGlance('Glance as an origin', () => {
     })();
     let isOver = false;
     reading.catch(() => (isOver = true));
-    // Data that the kernel had already received comes first.
+    // The read first consumes data that the kernel has already received, so one timeout may not be enough.
     while (!isOver) await clock.advance(originDefaults.idleTimeoutMs);
     await expectCode(reading, 'ORIGIN_STALLED');
     expect(received).toBeLessThan(32 * MIB);

@@ -1,4 +1,5 @@
-// Foreign code in the node or the standby cannot read the disk of an instance. The guard still sees that it exists.
+// Malicious code in the node or the standby must not be able to read an instance's disk. The guard can still see that
+// the disk exists.
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdir, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';

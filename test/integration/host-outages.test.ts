@@ -1,4 +1,5 @@
-// Each seeder names the hosts on which Quarry does not help Nova: in its status, doctor, console and metrics.
+// Every seeder must report the hosts on which Quarry is not helping Nova, in its status, doctor output, console and
+// metrics.
 import { join } from 'node:path';
 import { silentLogger } from '@quarry/runtime';
 import { summaryPaths } from '@quarry/summaries';
@@ -29,7 +30,9 @@ beforeEach(async () => {
 });
 afterEach(() => cluster.stop());
 
-/** All daemons of a test have one host name, so the warnings contain their peer ids. */
+/**
+ * Returns what a seeder reports about a peer. All test daemons share one host name, so the warnings include peer IDs.
+ */
 async function viewOf({ client }: Member, peer: string) {
   const { outages = [] } = await client.call(showStatus);
   const { findings } = await client.call(showHealth);

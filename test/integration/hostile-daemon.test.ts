@@ -1,5 +1,5 @@
-// A compromised daemon chooses the content of base files and new disks, and nothing else. It sends random calls to a
-// writer of Nova's user, and changes all that its own user may write.
+// A compromised daemon must be able to control only the contents of base files and new disks. In this test it sends
+// random calls to a disk writer that runs as Nova's user, and modifies every file that its own user can write.
 import { execFileSync, spawn } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import { once } from 'node:events';
@@ -25,7 +25,7 @@ import { until } from './support/until.ts';
 const DAEMON = 65_534;
 const NOVA = 65_533;
 const CALLS = 150;
-/** The writer waits for a file that is still open. The daemon need not wait for its answer. */
+/** The disk writer waits for a file that is still open, but the daemon does not have to wait for the response. */
 const PATIENCE_MS = 300;
 const raw = Buffer.alloc(2 ** 16, 'a raw disk ');
 const withHeader = qcow2Of(raw).subarray(0, raw.length);
@@ -34,10 +34,10 @@ const asUser = (uid: number): string[] => ['setpriv', `--reuid=${uid}`, `--regid
 
 const cachedImage = idOf(1);
 const missingImages = [2, 3, 4, 5].map(idOf);
-/** Nova waits for these. */
+/** Images that Nova is waiting for. */
 const lockedImages = [6, 7, 8, 9].map(idOf);
 const unshelving = { vmState: 'shelved_offloaded', taskState: 'spawning' } as const;
-/** Instances whose disks Nova needs, and whether it has started them. */
+/** Instances whose disks Nova needs, and whether Nova has started them. */
 const USED: readonly (readonly [id: string, isStarted: boolean, state: Partial<Server> | undefined])[] = [
   [idOf(11), true, {}],
   [idOf(12), false, { taskState: 'resize_finish', image: idOf(6) }],
@@ -45,16 +45,16 @@ const USED: readonly (readonly [id: string, isStarted: boolean, state: Partial<S
   [idOf(14), false, { vmState: 'building', taskState: 'spawning', image: idOf(7) }],
   [idOf(15), false, unshelving],
   [idOf(16), true, { ...unshelving, image: idOf(2) }],
-  [idOf(17), false, undefined], // of another project
+  [idOf(17), false, undefined], // belongs to another project
 ];
 const staleInstance = idOf(20);
 const newInstances = [21, 22, 23].map(idOf);
 const instances = [...USED.map(([id]) => id), staleInstance, ...newInstances];
 const user = { token: 'stolen', projectId: 'alpha' } as Identity;
 
-/** Fills Nova's directory, and starts its API and the writer. */
+/** Populates Nova's instances directory, and starts the Nova API and the disk writer. */
 async function startHost(): Promise<{ readonly host: NovaHost; readonly writer: DiskWriter }> {
-  const host = await createNovaHost('/tmp'); // other users must reach it, and TMPDIR may be private
+  const host = await createNovaHost('/tmp'); // other users need access, and TMPDIR may be private
   const api = await startServersApi([user]);
   onTestFinished(() => api.stop().then(() => host.remove()));
   const { instancesPath } = host.nova;
@@ -86,7 +86,7 @@ async function startHost(): Promise<{ readonly host: NovaHost; readonly writer: 
   const socketPath = join(instancesPath, 'writer.sock');
   const words = ['writer', '--listen', socketPath, '--unshelve-nova', api.url];
   const quarry = [process.execPath, daemonScript, ...words, '--nova-set', `instances_path=${instancesPath}`];
-  // The checkout may be in a private directory.
+  // Grant read access, because the checkout may be in a private directory.
   const prefix = [...asUser(NOVA), '--inh-caps=+dac_read_search', '--ambient-caps=+dac_read_search'];
   const running = startProcess('writer', quarry, { prefix });
   onTestFinished(() => running.kill());
@@ -107,7 +107,7 @@ function startDaemonUser(): (command: object, content: Buffer) => Promise<unknow
   };
 }
 
-/** The identity, the rights and the content of each file. */
+/** Returns the inode, mode, owner and content hash of each file. */
 async function describeFiles(host: NovaHost): Promise<Record<string, string>> {
   const described: Record<string, string> = {};
   for (const name of (await host.files()).filter((each) => each !== 'writer.sock')) {
@@ -119,7 +119,7 @@ async function describeFiles(host: NovaHost): Promise<Record<string, string>> {
   return described;
 }
 
-/** Sends one random call, or prepares a file and offers it. */
+/** Returns a function that sends one random call to the disk writer, or prepares a file and offers it. */
 function createAttacker(seed: number, host: NovaHost, writer: DiskWriter): () => Promise<unknown> {
   const random = createSeededRandom(seed);
   const pick = <T>(items: readonly T[]): T => items[Math.floor(random.next() * items.length)] as T;
@@ -149,7 +149,7 @@ function createAttacker(seed: number, host: NovaHost, writer: DiskWriter): () =>
     return `${fileCount}.taken`;
   };
   const attack = () => asDaemon({ attack: host.nova.instancesPath }, withHeader);
-  /** Nova opens its download, and accepts the file that replaces it. */
+  /** Places a disk, and then acts as Nova, which opens its download file and accepts the replacement. */
   const place = async (taken: string, ids = { image: image(), instance: instance() }): Promise<void> => {
     const disk = { ...flatDiskOf(raw), instance: ids.instance, baseImage: pick([undefined, cachedImage, image()]) };
     const file = { ...fileOf(taken), image: ids.image };
@@ -158,9 +158,11 @@ function createAttacker(seed: number, host: NovaHost, writer: DiskWriter): () =>
     await writer.place({ ...file, request: 'req', tokens, disk }, { onBuilt: () => void fs.truncate(part) });
     await fs.rename(part, host.base(file.image));
   };
-  /** A file that the daemon keeps open gets the header of qcow2 after the writer has had time to take it. */
+  /**
+   * If the daemon keeps the file open, it writes a qcow2 header after the disk writer has had time to accept the file.
+   */
   const offer = async (send: (taken: string) => Promise<unknown>): Promise<void> => {
-    const answered = send(await prepareFile()).catch(() => {}); // it may be refused
+    const answered = send(await prepareFile()).catch(() => {}); // the call may be rejected
     if (isKeeping) await Promise.race([answered, systemClock.sleep(PATIENCE_MS)]).then(attack);
     await answered;
   };
@@ -186,7 +188,7 @@ function createAttacker(seed: number, host: NovaHost, writer: DiskWriter): () =>
     () => offer((taken) => place(taken, { image: pick(lockedImages), instance: pick(newInstances) })),
   ];
   return async () => {
-    await pick(calls)().catch(() => {}); // most calls are refused
+    await pick(calls)().catch(() => {}); // most calls are rejected
     await attack();
   };
 }
@@ -216,9 +218,9 @@ describeIf(missing, 'a compromised daemon', () => {
     expect(added.filter((name) => !allowed.test(name))).toEqual([]);
     const [bases, disks] = [pathsOf(/^_base/), pathsOf(/disk$/)];
     for (const base of bases) expect(findFormats(await fs.readFile(base))).toEqual([]);
-    // Nova unshelves none of these instances, so it would never correct a backing file.
+    // Nova is not unshelving any of these instances, so it would never correct a backing file.
     for (const disk of disks) expect(await readBackingFile(disk)).toBe('');
-    // The calls have reached the writer.
+    // Confirm that some calls reached the disk writer.
     expect([bases.length, disks.length]).not.toContain(0);
   });
 });

@@ -1,8 +1,9 @@
-// Whatever one of six hosts does, each honest download takes at most 1.5 times as long, plus ten seconds. Both times
-// come from the same daemons, and their limits set the pace. QUARRY_DELAY_MIB makes the images larger, and
-// QUARRY_DELAY_RATE changes the limits (bytes per second).
-// Real hosts have their own cores. Here they share them with the attacker and with other tests, so the time that a
-// daemon waits for a core does not count. The time that it works for the attacker counts.
+// Whatever one of six hosts does, each honest download must take at most 1.5x its normal time plus ten seconds. Both
+// times are measured on the same daemons, whose rate limits determine the speed. QUARRY_DELAY_MIB sets the image size,
+// and QUARRY_DELAY_RATE sets the limits in bytes per second.
+//
+// Real hosts have their own CPUs, but these daemons share them with the attacker and with other tests. Time spent
+// waiting for a CPU is therefore excluded, while time spent working for the attacker is included.
 import { readFileSync } from 'node:fs';
 import { describe, test } from 'vitest';
 import { changeLimits } from '../../packages/daemon/src/control/control-api.ts';
@@ -18,14 +19,17 @@ const MIB = Number(process.env.QUARRY_DELAY_MIB ?? 16);
 const MAX_DOWNLOAD_MS = 1000 * Math.max(100, MIB);
 const [cached, wanted] = [newImage(MIB), newImage(MIB)];
 
-/** The time that the main thread of a daemon has waited for a core, on average (sched-stats in the Linux manual). */
+/**
+ * Returns the average time that the daemons' main threads have waited for a CPU (see sched-stats in the Linux
+ * documentation).
+ */
 function runQueueSeconds(daemons: readonly Member[]): number {
   const nanosecondsOf = ({ process }: Member): number =>
     Number(readFileSync(`/proc/${process.pid}/schedstat`, 'utf8').split(' ')[1]);
   return daemons.reduce((sum, daemon) => sum + nanosecondsOf(daemon), 0) / daemons.length / 1e9;
 }
 
-/** Resolves to the time of the slowest download. It is Infinity if a download is wrong, or does not end. */
+/** Returns the duration of the slowest download, or Infinity if any download is incorrect or does not finish. */
 async function timeDownloads(nodes: readonly GatewayNode[], image: GlanceImage) {
   const beganMs = performance.now();
   const queuedBefore = runQueueSeconds(nodes);

@@ -1,4 +1,4 @@
-// A hostile host sends the tracker as much as it can. The seeder must keep its memory, its time and its honest hosts.
+// A malicious host floods the tracker. The seeder must limit its memory and CPU use, and keep serving honest hosts.
 import { readFile } from 'node:fs/promises';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { PackId } from '@quarry/content';
@@ -14,7 +14,7 @@ import type { HostileHost } from './support/hostile-host.ts';
 
 const image = newImage(4);
 
-/** Processor time of the main thread. Linux counts it in hundredths of a second. */
+/** Returns the CPU time of the main thread, which Linux reports in hundredths of a second. */
 async function cpuMsOf({ process: { pid } }: Member): Promise<number> {
   const fields = (await readFile(`/proc/${pid}/task/${pid}/stat`, 'utf8')).split(') ')[1]?.split(' ') ?? [];
   return 10 * (Number(fields[11]) + Number(fields[12]));
@@ -95,7 +95,7 @@ describe('the tracker of a seeder', () => {
       for (const host of hosts) host.update(segmentChannel, ...range(pick([1, 2, 8])).map(update));
       await sleep(5);
     }
-    // An error in a service would have ended a session.
+    // An error in one of the tracker's services would have closed a session.
     expect(hosts.map((host) => host.isOpen())).toEqual([true, true, true, true]);
     await world.hostile.close();
     expect(await boots(node, image)).toBe(true);

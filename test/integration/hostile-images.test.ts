@@ -1,4 +1,4 @@
-// A hostile host tries to read, replace and delete the images of others, and to change the settings of the cluster.
+// A malicious host tries to read, replace and delete other users' images, and to change cluster settings.
 import {
   decodeManifest,
   deriveImageSecret,
@@ -40,13 +40,14 @@ import { until } from './support/until.ts';
 const CHUNK_BYTES = 65_536;
 const [open, decoy, deleted] = [newImage(2), newImage(2), newImage(2)];
 const [secret, own] = [newImage(2, 'private'), newImage(2, 'private')];
-/** No seeder has read these images when their test begins. */
+/** Images that no seeder has read when their test starts. */
 const unread = {
   described: newImage(2),
   offered: newImage(2),
   stalled: newImage(2, 'private'),
   requested: newImage(2, 'private'),
-  // After a false offer, a seeder reads a shelved snapshot only if a host has room for it. So these have another name.
+  // These images have a name that does not mark them as shelved snapshots. After a false offer, a seeder reads a
+  // shelved snapshot only if a host has capacity for it.
   twin: { ...imageOfBytes(secret.bytes, 'private'), fields: { name: 'twin' } },
   foreignTwin: { ...imageOfBytes(secret.bytes, 'private'), fields: { name: 'twin', owner: 'b' } },
 };
@@ -65,12 +66,12 @@ const proofOf = async ({ key }: GlanceImage, requester: PeerId, { id }: Member) 
   makeImageProof(await deriveImageSecret(world.clusterKey, key), requester, id);
 const read = (host: HostileHost, image: GlanceImage) => readWithToken(host, world.seeder, image);
 
-/** The manifest of `wrong`, with the hash of `image`. */
+/** Returns the manifest of `wrong` with the hash of `image`. */
 async function misdescribe(host: HostileHost, image: GlanceImage, wrong: GlanceImage): Promise<Manifest> {
   return decodeManifest(encodeManifest({ ...(await read(host, wrong)).manifest, hash: image.key.hash }));
 }
 
-/** The node gets the true image from the seeder, which has read it once. */
+/** Asserts that the node receives the correct image from the seeder, which has read it from Glance exactly once. */
 async function expectSigned(image: GlanceImage): Promise<void> {
   expect(await boots(node, image)).toBe(true);
   expect([await originBytesOf(node), world.glance.readsOf(image)]).toEqual([0, 1]);
@@ -96,7 +97,7 @@ test.for([
   const request = pinRequest.encode({ add, remove: [], isListing: true, waitMs: 3000 });
   for (const daemon of [world.seeder, node]) {
     const callPin = (): Promise<Uint8Array | undefined> => host.call(daemon, 'pin', request).catch(() => undefined);
-    await until(async () => (await callPin()) !== undefined); // the daemon must have heard of this member
+    await until(async () => (await callPin()) !== undefined); // wait until the daemon knows this member
     const { pins } = pinAnswer.decode(await host.call(daemon, 'pin', request));
     expect(pins.map(({ state }) => state)).toEqual(add.map(() => 'refused'));
     await host.call(daemon, 'images/seeder', seederRequest.encode({ noSource: record }));
@@ -147,7 +148,7 @@ test('hosts that offer the true chunks again and again, and send none, do not se
   });
   await until(() => hosts.some(({ dataRequests }) => dataRequests.length > 0));
   await expectSigned(image);
-  // The first offer has used up the time of all.
+  // The first offer exhausts the wait budget that all offers share.
   expect((await Promise.all(offers)).toSorted((a, b) => a - b)).toEqual([0, 0, 0, 0, 1]);
   await Promise.all(hosts.map((host) => host.network.close()));
 });
@@ -216,7 +217,7 @@ test('all that Glance lists, and the id of the manifest, get a host neither the 
   const thief = await world.hostile.join(world.seeder);
   expect(await requestSecret(thief, world.seeder, secret, LISTING_TOKEN)).toHaveLength(0);
   expect(await requestSecret(thief, node, secret)).toHaveLength(0);
-  // It may download the image with this id, but the secret belongs to the size and the hash, too.
+  // The host is allowed to download the image with this ID, but the secret is also bound to the size and hash.
   expect(
     await requestSecret(thief, world.seeder, { ...secret, key: { ...secret.key, ref: own.key.ref } }),
   ).toHaveLength(0);
@@ -258,7 +259,7 @@ test('a host can neither set nor command anything: no limit, no ban, no pause', 
   }
   const settings = await forgedSettings({ hostile: host.identity, seeder, victim: node.id });
   host.update(settingsChannel, ...settings.map((one) => ({ kind: 'issued' as const, settings: [one] })));
-  await host.closed; // the tracker ends the session at the first wrong signature
+  await host.closed; // the tracker closes the session at the first invalid signature
   expect(await Promise.all([world.seeder, node].map(settingsOn))).toEqual(before);
   expect((await statusOf(node)).tracker?.peer).toBe(world.seeder.id);
 });

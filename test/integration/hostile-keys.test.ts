@@ -1,4 +1,4 @@
-// A hostile host may read one image of a project, and tries to learn something about another one.
+// A malicious host that is allowed to read one image in a project tries to learn about another image in that project.
 import { randomBytes } from 'node:crypto';
 import { decodePackDescriptor, digestOf, makePackProof } from '@quarry/content';
 import type { PackDescriptor, PeerId } from '@quarry/content';
@@ -17,7 +17,7 @@ const CHUNK = 65536;
 const blockOf = ({ bytes }: GlanceImage, at: number): Buffer => bytes.subarray(at * CHUNK, (at + 1) * CHUNK);
 const hexOf = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex');
 
-/** A private disk of 2 MiB that begins with `common`. Its boot sector makes Quarry cut it every 64 KiB. */
+/** Returns a private 2 MiB disk that starts with `common`. Its boot sector makes Quarry use fixed 64 KiB chunks. */
 function newDisk(common: Uint8Array): GlanceImage {
   const bytes = Buffer.concat([common, randomBytes(32 * CHUNK - common.length)]);
   bytes.writeUInt16BE(0x55aa, 510);
@@ -26,7 +26,7 @@ function newDisk(common: Uint8Array): GlanceImage {
 
 const common = randomBytes(16 * CHUNK);
 const [secret, shared] = [newDisk(common), newDisk(common)];
-/** The hostile host has uploaded it, so it may offer a manifest for it. */
+/** The malicious host uploaded this image, so it is allowed to offer a manifest for it. */
 const uploaded = imageOfBytes(randomBytes(3 * CHUNK), 'private');
 
 let world: AttackedCluster;
@@ -35,7 +35,10 @@ beforeAll(async () => {
 });
 afterAll(() => world?.[Symbol.asyncDispose]());
 
-/** The descriptors of all packs that the secret of an image opens. A descriptor gives access to all its chunks. */
+/**
+ * Returns the descriptors of all packs that an image's secret unlocks. A descriptor grants access to all chunks in its
+ * pack.
+ */
 async function packsOf(host: HostileHost, image: GlanceImage): Promise<PackDescriptor[]> {
   const { seeder } = world;
   const { manifest } = await readWithToken(host, seeder, image);
@@ -66,7 +69,7 @@ test('a seeder that gets an offer of guessed blocks asks for the right guess as 
   const guesses = [randomBytes(CHUNK), blockOf(secret, 20), blockOf(shared, 20)];
   await offer(host, world.seeder, uploaded, pretendBlocks(host, uploaded, guesses, { dedupScope, known }));
   await until(async () => host.dataRequests.length > 0);
-  // The seeder copies only the third block, from the image that the host may read.
+  // The seeder copies only the third block locally, because it is in an image that the host is allowed to read.
   expect(host.dataRequests.slice(0, 1).map(({ mask }) => chunksOfMask(mask))).toEqual([[0, 1]]);
 });
 

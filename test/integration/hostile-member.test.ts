@@ -1,4 +1,4 @@
-// A hostile host meets a ban, the limit on reads, and a seeder that wants to stop.
+// Tests a malicious host against a ban, the Glance read limit, and a seeder that is shutting down.
 import { chunkLength, segmentCount } from '@quarry/content';
 import type { PeerId } from '@quarry/content';
 import { certify, createIdentity } from '@quarry/network';
@@ -24,7 +24,7 @@ describe('a hostile host', { retry: 1 }, () => {
     await boots(node, image);
     const away = await world.startNode('away');
     await boots(away, image);
-    await away.kill('SIGTERM'); // it saves its list of hosts
+    await away.kill('SIGTERM'); // a clean shutdown saves the host list
     const named = await hostile.join(seeder);
     const { pack, descriptor } = await learn(named, seeder, image);
     const connect = (host: HostileHost, { id }: Member) =>
@@ -33,7 +33,10 @@ describe('a hostile host', { retry: 1 }, () => {
       connection.socket.write(encodeRequest({ pack, mask: Uint8Array.of(1) }));
       return (await connection.read(4 + chunkLength(descriptor, 0)))[0] === PLAIN;
     };
-    /** For both daemons: whether the host gets a record, and whether it gets a chunk. */
+    /**
+     * Returns, for the seeder and the node, whether the host can obtain an image record and whether it can obtain a
+     * chunk.
+     */
     const access = (host: HostileHost): Promise<boolean[]> =>
       Promise.all(
         [seeder, node]
@@ -89,7 +92,7 @@ describe('a hostile host', { retry: 1 }, () => {
     const hosts = [await world.hostile.join(seeder, { role: 'seeder' })];
     const { pack, descriptor } = await learn(hosts[0] as HostileHost, seeder, image);
     const segments = range(segmentCount(descriptor.chunkCount));
-    // It has the tracker assign all segments, and reports at once that they have arrived.
+    // The malicious host has the tracker assign it all segments, and immediately reports them as received.
     for (const host of hosts) {
       const left = new Set(segments);
       host.onNotice(segmentChannel, ({ assigned }) => {

@@ -1,5 +1,5 @@
-// A hostile host tries to make the download of another host slow. The tests count bytes: the tracker must take the
-// work away from the hostile host. The nodes are patient, so a read from Glance means that the tracker has failed.
+// A malicious host tries to slow down another host's download. The tests count bytes to check that the tracker
+// reassigns the work. The nodes have long timeouts, so any read from Glance means that the tracker has failed.
 import { randomBytes } from 'node:crypto';
 import { segmentCount } from '@quarry/content';
 import { segmentChannel } from '@quarry/tracker/decisions';
@@ -17,7 +17,7 @@ import { until } from './support/until.ts';
 const image = rawImageOf(randomBytes(16 * 2 ** 20));
 const other = newImage(16);
 
-/** A cluster, and a hostile host that has the image and sends `bytesPerSecond`. */
+/** Starts a cluster, and prepares a malicious host that holds the image and sends it at `bytesPerSecond`. */
 async function prepare(bytesPerSecond: number, { bytes = image.bytes, hasRawImage = false } = {}) {
   const world = await createAttackedCluster([image], { flags: ['--raw-images', String(hasRawImage)] });
   const victim = await world.startNode('victim');
@@ -57,7 +57,7 @@ describe('a source', { retry: 1 }, () => {
     expect(await boots(await world.startNode('honest', '--upload-rate', '3MB/s'), image)).toBe(true);
     await world.joinAsHolder();
     expect(await boots(world.victim, image)).toBe(true);
-    // On a busy machine the tracker may leave the slow host before a request has reached it.
+    // On a busy machine, the tracker may drop the slow host before any request reaches it.
     expect(world.sent.bytes).toBeLessThan(image.bytes.length / 4);
     expect(await originBytesOf(world.victim)).toBe(0);
   });
@@ -121,7 +121,7 @@ describe('a reader', { retry: 1 }, () => {
       });
       host.update(segmentChannel, { ...noUpdate, needs: [needOf(world.pack, world.segments)] });
       await until(() => hasAccused);
-      await learn(host, world.seeder, image); // the seeder has then received the complaint
+      await learn(host, world.seeder, image); // ensures that the seeder has received the complaint
       await host.network.close();
     }
     expect(await boots(world.victim, image)).toBe(true);
@@ -136,7 +136,7 @@ describeIf(missingForFuse, 'a source of a lazy file', () => {
   }) => {
     await using world = await prepare(0, { hasRawImage: true });
     await using guestHost = await startLazyHost(world, 'guest');
-    // The slow link keeps the image incomplete, so each read needs a source.
+    // The rate limit keeps the image incomplete, so every read needs a source.
     const guest = await world.startNode('guest', ...guestHost.flags, '--download-rate', '500kB/s');
     const { socket, name } = await guestHost.open(guest, image.id);
     const { credentials } = world.scout;
@@ -148,7 +148,7 @@ describeIf(missingForFuse, 'a source of a lazy file', () => {
         ...noUpdate,
         holdings: [{ pack: world.pack, whole: world.segments, partial: [] }],
       });
-      await learn(host, world.seeder, image); // the seeder has then received the offer
+      await learn(host, world.seeder, image); // ensures that the seeder has received the holdings
       const first = image.bytes.length - (round + 1) * 2 ** 21;
       const bytes = await readLazy(socket, { name, offset: first, length: 4096 }, AbortSignal.timeout(10_000));
       expect(image.bytes.subarray(first, first + 4096).equals(bytes)).toBe(true);

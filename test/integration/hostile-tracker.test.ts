@@ -1,4 +1,4 @@
-// No seeder can be reached, and a hostile host has made itself the tracker.
+// No seeder is reachable, and a malicious host has made itself the tracker.
 import { randomBytes } from 'node:crypto';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { imageLocator, signTombstone } from '@quarry/content';
@@ -21,7 +21,10 @@ const [cached, deleted, wanted] = [newImage(2), newImage(2), newImage(4)];
 const noNotice = { cancelled: [], assigned: [], unavailable: [], isSpreading: false };
 const invented = (at: number): string => `Fake${String(at).replaceAll('0', 'z')}`;
 
-/** A node with these images whose seeder has died. `session` is its first one with the hostile tracker. */
+/**
+ * Starts a node that holds the given images, and kills its seeder. `session` is the node's first session with the
+ * malicious tracker.
+ */
 async function takeOver(images: readonly GlanceImage[], ...flags: string[]) {
   const world = await createAttackedCluster([cached, deleted, wanted], { flags });
   const victim = await world.startNode('victim', '--gateway-stall', '10s');
@@ -82,7 +85,7 @@ describe('a hostile tracker', { retry: 1 }, () => {
       session.notify(imageChannel, ...range(8).map(() => ({ tombstones, answer: undefined })));
       await sleep(100);
     }
-    // Checking all these signatures would take the node a minute.
+    // Verifying all of these signatures would take the node a minute.
     expect(await booting).toBe(true);
     expect(world.session.isOpen()).toBe(false);
     const { memory, members } = await statusOf(victim);
@@ -118,7 +121,7 @@ describe('a hostile tracker', { retry: 1 }, () => {
     expect((await statusOf(seeder)).tracker?.peer).toBe(seeder.id);
     await seeder.kill();
     await host.network.close();
-    // With a share of 1 in 4,000, the image would take half an hour.
+    // With a 1/4,000 share of the limit, the download would take half an hour.
     expect(await boots(victim, wanted)).toBe(true);
   });
 });

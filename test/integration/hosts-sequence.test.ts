@@ -1,4 +1,5 @@
-// One random sequence with real daemons and disks. packages/pins/test/groups.test.ts tries many on a virtual clock.
+// Runs one random sequence of operations with real daemons and disks. packages/pins/test/groups.test.ts runs many
+// sequences on a virtual clock.
 import { createSeededRandom } from '@quarry/runtime';
 import { expect, onTestFinished, test } from 'vitest';
 import { undrain } from '../../packages/daemon/src/control/control-api.ts';
@@ -13,9 +14,12 @@ const STEPS = { join: 1, approve: 7, shelve: 5, drain: 1, remove: 1 };
 interface Snapshot {
   readonly id: string;
   readonly shelvedOn: NamedHost;
-  /** Undefined: its host waited for approval, so the snapshot follows that host. */
+  /**
+   * Undefined if the host was awaiting approval when it shelved. The snapshot then belongs to whichever group that host
+   * joins.
+   */
   readonly group: string | undefined;
-  /** The names of the hosts that could rightly get it at some time. */
+  /** The names of the hosts that have been allowed to receive the snapshot at any point. */
   readonly allowed: Set<string>;
 }
 

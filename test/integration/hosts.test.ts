@@ -1,4 +1,5 @@
-// The life of hosts that join with a token. The tests share one cluster, and each continues where the last one ended.
+// Tests the lifecycle of hosts that join with a token. The tests share one cluster, and each depends on the state left
+// by the previous test.
 import { readFile, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { decodeSetting } from '@quarry/tracker';
@@ -17,7 +18,7 @@ let bank1: NamedHost;
 let bank2: NamedHost;
 let shared: NamedHost;
 let stranger: NamedHost;
-/** The snapshot that `bank1` has shelved. */
+/** The snapshot that `bank1` shelved. */
 let disk: string;
 
 const run = (...words: string[]) => runOn(site.seeder, ...words);
@@ -26,7 +27,7 @@ const refusal = (why: string) => ({ code: 2, err: expect.stringContaining(why) }
 const statusText = async (): Promise<string> => (await attempt('status')).out.replaceAll(/\s+/g, ' ');
 const entryOf = async ({ id }: NamedHost) => (await site.list()).find(({ peer }) => peer === id);
 const holdersOf = (snapshot: string) => findOnDisks(snapshot, [bank1, bank2, shared, stranger]);
-/** The part of the limit that the connected hosts may use. */
+/** Returns the fraction of the Glance read limit that is available to the connected hosts. */
 const usableShare = async (): Promise<number> =>
   Number(/^quarry_origin_budget_granting_ratio (.+)$/m.exec(await site.seeder.member().client.call(showMetrics))?.[1]);
 const nodesOf = async (seeder: Seeder) =>
@@ -34,7 +35,7 @@ const nodesOf = async (seeder: Seeder) =>
     .filter(({ role }) => role === 'node')
     .map(({ peer, name, zone, state, group }) => ({ peer, name, zone, state, group }));
 
-/** The seeder signs the version of a host a moment after its first connection. */
+/** The seeder signs a host's version shortly after the host first connects, so callers must poll. */
 async function hasSavedVersion({ directory }: NamedHost, { id }: NamedHost): Promise<boolean> {
   const saved = JSON.parse(await readFile(join(directory, 'hosts.json'), 'utf8')) as string[];
   const changes = saved.map((text) => decodeSetting(Buffer.from(text, 'base64')).change);
@@ -48,7 +49,7 @@ beforeAll(async () => {
 afterAll(() => site?.stop());
 
 test('hosts, status and audit show a certificate before its first use', async () => {
-  // A seeder prefers another zone for a second copy.
+  // The seeder prefers a different zone for the second replica.
   const machine = { flags: ['--zone', 'far'] };
   const { out, err } = await site.joinAs('stranger', machine);
   expect(out + err).toContain('quarry hosts approve stranger');

@@ -1,4 +1,5 @@
-// Hosts with network addresses of their own and the paths of the packages: no command names a file or a port.
+// Tests hosts that have their own network addresses and use the packages' default paths, so no command specifies a file
+// or port.
 import { mkdir, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -16,7 +17,7 @@ import { daemonScript } from './support/cluster.ts';
 import { until } from './support/until.ts';
 
 const quarry = [process.execPath, '--conditions=source', '--disable-warning=ExperimentalWarning', daemonScript];
-/** A host on which nothing was ever configured: /etc and /var/lib are empty. */
+/** Returns a command prefix for a host that has never been configured: /etc and /var/lib are empty. */
 const bareHost = (name: string): string[] => [
   'unshare',
   '--mount',
@@ -35,14 +36,14 @@ describeWithNetwork('a storage host and two compute hosts', () => {
   let seeder: RunningProcess;
   let token: string;
 
-  /** Runs a command until it is stopped. Resolves when its daemon is ready. */
+  /** Starts a command that runs until it is stopped, and resolves when its daemon is ready. */
   const start = async ({ name, prefix }: Place, ...words: readonly string[]): Promise<RunningProcess> => {
     const daemon = startProcess(name, [...bareHost(name), ...quarry, ...words], { signal, prefix });
     lifecycle.onClose(name, () => daemon.stop());
     await daemon.findLine((line) => line.startsWith('ready'));
     return daemon;
   };
-  /** Runs a command on the host of a daemon to its end. */
+  /** Runs a command to completion on the same host as a daemon. */
   const run = async ({ pid }: RunningProcess, ...words: readonly string[]): Promise<string> => {
     const prefix = ['nsenter', `--target=${pid}`, '--mount', '--net'];
     return (await runToEnd([...quarry, ...words], { signal, prefix })).stdout.trim();

@@ -1,4 +1,4 @@
-// A cluster as an operator makes it: one command on the storage host, and one on each compute host.
+// Sets up a cluster the way an operator does: with one command on the storage host and one on each compute host.
 import { once } from 'node:events';
 import { existsSync } from 'node:fs';
 import { copyFile, mkdir, readdir, readFile, rm, stat, writeFile } from 'node:fs/promises';
@@ -28,10 +28,10 @@ import { until } from './support/until.ts';
 
 const WITHIN_MS = 60_000;
 
-/** Checks of `quarry doctor` whose result depends on the machine that runs the tests. */
+/** `quarry doctor` checks whose results depend on the machine that runs the tests. */
 const OF_MACHINE = ['disk-space', 'file-descriptors', 'file-system'];
 
-/** A daemon that one command has started. */
+/** A daemon started by a single command. */
 interface Host {
   readonly config: string;
   readonly client: ControlClient;
@@ -45,7 +45,7 @@ describe('quarry join', () => {
   const processes: RunningProcess[] = [];
   const at = (...path: string[]): string => join(cluster.root, ...path);
 
-  /** Writes the configuration file of a host, which gives it a directory of its own and free ports. */
+  /** Writes a host's configuration file, which gives the host its own data directory and free ports. */
   const configure = async (name: string, more = ''): Promise<string> => {
     const config = at(name, 'quarry.toml');
     await mkdir(at(name), { recursive: true });
@@ -188,7 +188,7 @@ describe('quarry join', () => {
 
   test('another cluster is named by quarry doctor on both hosts, and by a download', async () => {
     const { addresses } = parseJoinToken(token);
-    // as a tool such as Ansible writes it
+    // Write the settings directly, as a tool such as Ansible would.
     const own = `clusterKeyFile = "${cluster.keyFile}"\nbootstrap = ${JSON.stringify(addresses)}\n`;
     const host = await start(await configure('other-key', own), 'node');
     await expect
@@ -220,7 +220,7 @@ describe('quarry join', () => {
     expect(await joinWith(token, late)).toMatchObject({ code: 0 });
   });
 
-  /** A cluster of its own, whose seeder has a fixed port. */
+  /** Starts a separate cluster whose seeder has a fixed port. */
   const startCluster = async (name: string, ...flags: readonly string[]) => {
     const config = await configure(`${name}-seeder`);
     const listen = `/ip4/127.0.0.1/tcp/${await findFreePort()}`;

@@ -1,4 +1,4 @@
-// Glance asked with tokens of a real Keystone, which run out.
+// Tests requests to Glance with tokens from a real Keystone, which can become invalid.
 import { mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -26,7 +26,9 @@ describeWithOpenStack('credentials for a real Keystone', () => {
     const response = await fetch(`${cloud.keystone.url}/auth/tokens`, { method: 'DELETE', headers });
     if (!response.ok) throw new Error(`a token could not be revoked: ${response.status}`);
   };
-  /** Lists the images, revokes the token, and lists again. Returns the numbers of images and of tokens. */
+  /**
+   * Lists the images, revokes the token, and lists them again. Returns both image counts and the number of tokens used.
+   */
   const listTwice = async (path: string): Promise<{ readonly images: number[]; readonly tokens: number }> => {
     const tokens = createKeystoneTokens({ clock: systemClock, read: () => readCredentials(path, {}) });
     const used = new Set<string>();
@@ -51,7 +53,7 @@ describeWithOpenStack('credentials for a real Keystone', () => {
 
   beforeAll(async () => {
     dir = await mkdtemp(join(tmpdir(), 'quarry-keystone-'));
-    // or Glance goes on believing a token for minutes after it was revoked
+    // Disable the token cache, or Glance would keep accepting a token for minutes after it is revoked.
     const uncached = '[keystone_authtoken]\ntoken_cache_time = -1\n';
     cloud = await startCloud({ dir: join(dir, 'cloud'), glanceConfig: uncached });
     password = {

@@ -1,4 +1,5 @@
-// A node that is killed during a download keeps what was durable, and fetches only the rest when it starts again.
+// A node that is killed during a download keeps the data that was durable, and fetches only the remainder after a
+// restart.
 import { readdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { createSeededRandom } from '@quarry/runtime';
@@ -11,7 +12,7 @@ import { createCluster } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
 
 const KILLS = 2;
-/** The image takes two seconds at this rate. */
+/** The download takes two seconds at this rate. */
 const RATE_BYTES_PER_SECOND = 6e6;
 const BASE_BYTES = 12 * 2 ** 20;
 
@@ -47,8 +48,8 @@ describe('a node killed by SIGKILL', () => {
         if (step === 'fetching' && doneBytes >= part * uniqueBytes) resolve();
       };
       fetchImage(first.client, request, { onProgress }).then(
-        () => resolve(), // the last progress is not always reported
-        () => {}, // its daemon is killed
+        () => resolve(), // the final progress update is not always reported
+        () => {}, // expected, because the daemon is killed
       );
     });
     await first.kill();

@@ -1,4 +1,4 @@
-// deploy/kolla/nova-compute.conf, as Nova's own code reads it.
+// Tests deploy/kolla/nova-compute.conf by loading it with Nova's own code.
 import { execFile } from 'node:child_process';
 import { mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
@@ -9,7 +9,7 @@ import { describeWith } from '../setup/describe-with.ts';
 
 const OVERRIDES = join(import.meta.dirname, '../../deploy/kolla/nova-compute.conf');
 const KOLLAS_GLANCE = 'http://controller:9292';
-/** A later file overrides an earlier one, as when Kolla merges them. */
+/** Prints the Glance endpoint that Nova would use. Later files override earlier ones, as when Kolla merges them. */
 const PRINT_GLANCE = `
 import sys
 from nova import conf, context

@@ -1,4 +1,5 @@
-// Hosts boot at the same time from an image that only the seeder has. Each replays the reads of a real boot.
+// Several hosts boot concurrently from an image that only the seeder stores. Each host replays the reads recorded
+// during a real boot.
 //
 //   QUARRY_BOOT_HOSTS=20 npm test -- lazy-boot-storm     # as root
 import { randomBytes } from 'node:crypto';
@@ -26,7 +27,7 @@ const MAX_COPIES = 1.2;
 const SECTOR_BYTES = 512;
 const recording = await readFile(new URL('support/debian-boot.txt', import.meta.url), 'utf8');
 
-/** The ranges in the lines of the recording that begin with this word, in parts that FUSE would send. */
+/** Yields the ranges from the recording's `data` or `read` lines, split to the maximum size of a FUSE request. */
 function* rangesOf(word: 'data' | 'read'): Generator<Range> {
   const lines = recording.split('\n').filter((line) => line.startsWith(word));
   for (const [, first, count] of lines.join().matchAll(/(\d+)\+(\d+)/g)) {
@@ -36,7 +37,7 @@ function* rangesOf(word: 'data' | 'read'): Generator<Range> {
   }
 }
 
-/** Writes random bytes where the recorded disk has data, so that neither compression nor equal chunks help. */
+/** Writes random bytes wherever the recorded disk has data, so that neither compression nor deduplication helps. */
 async function writeDisk(path: string): Promise<void> {
   await using file = await open(path, 'w');
   await file.truncate(Number(/^size (\d+)$/m.exec(recording)?.[1]) * SECTOR_BYTES);
@@ -48,9 +49,9 @@ async function readRange(path: string, { offset, length }: Range): Promise<Buffe
   return (await file.read(Buffer.alloc(length), { position: offset })).buffer;
 }
 
-/** The guest never pauses, so the download in the background gets as little ahead of it as possible. */
+/** Replays the guest's reads without pausing, so that the background download gets as little head start as possible. */
 async function boot({ client }: GatewayNode, { path }: LazyBase, disk: string): Promise<void> {
-  // Like QEMU, it bypasses the page cache, so the kernel reads nothing ahead.
+  // Bypass the page cache, as QEMU does, so that the kernel does not read ahead.
   await using base = await open(path, constants.O_DIRECT);
   const target = Buffer.alloc(maxLazyRangeBytes);
   for (const range of rangesOf('read')) {
@@ -61,7 +62,7 @@ async function boot({ client }: GatewayNode, { path }: LazyBase, disk: string): 
   await expect.poll(listLazy, { timeout: TIMEOUT_MS, interval: 1000 }).toEqual([]);
 }
 
-// The result depends on the speed of the machine, so this runs only on request.
+// The result depends on the machine's speed, so this test is opt-in.
 test.runIf(HOSTS > 0)(
   `the seeder sends at most ${MAX_COPIES} copies to ${HOSTS} hosts`,
   { timeout: TIMEOUT_MS },

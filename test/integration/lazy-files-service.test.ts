@@ -1,4 +1,5 @@
-// `quarry fuse` with real FUSE. The test plays the daemon, so that it can be slow, wrong or away.
+// Tests `quarry fuse` on a real FUSE mount. The test stands in for the daemon, so that it can simulate slow responses,
+// invalid responses and outages.
 import { once } from 'node:events';
 import { constants, existsSync } from 'node:fs';
 import * as fs from 'node:fs/promises';
@@ -15,7 +16,7 @@ import { createFuseHost, missingForFuse, quarry } from './support/fuse-host.ts';
 import type { FuseHost, FuseService } from './support/fuse-host.ts';
 import { until } from './support/until.ts';
 
-/** The user of the daemon. */
+/** The daemon's user ID. */
 const NOBODY = 65_534;
 const NOVA = 65_533;
 const INSTANCE = 'bbbbbbbb-cccc-4ddd-8eee-ffffffffffff';
@@ -34,7 +35,7 @@ describeIf(missingForFuse, 'quarry fuse', () => {
   let requests = 0;
 
   const words = (): string[] => ['fuse', '--config', join(root, 'quarry.toml')];
-  /** Writes a file as the writer does. */
+  /** Writes a file the way the disk writer does: atomically, and owned by Nova's user. */
   const put = async (path: string, content: string | Buffer): Promise<void> => {
     await fs.writeFile(`${path}.new`, content);
     await fs.chown(`${path}.new`, NOVA, NOVA);
@@ -50,7 +51,7 @@ describeIf(missingForFuse, 'quarry fuse', () => {
   };
 
   beforeEach(async () => {
-    root = await fs.mkdtemp('/tmp/quarry-fuse-'); // other users must reach it, and TMPDIR may be private
+    root = await fs.mkdtemp('/tmp/quarry-fuse-'); // TMPDIR may be inaccessible to other users
     await fs.chmod(root, 0o755);
     directory = join(root, 'instances/_base/quarry');
     for (const made of ['instances', 'data']) await fs.mkdir(join(root, made));
@@ -121,7 +122,7 @@ describeIf(missingForFuse, 'quarry fuse', () => {
     answer = (response, bytes) => response.end(bytes);
     daemon.closeAllConnections();
     await waiting;
-    await expectRead(handle, 8192, 4096); // from the same block
+    await expectRead(handle, 8192, 4096); // served from the same block
     expect(requests).toBe(3);
   });
 
@@ -240,7 +241,7 @@ os._exit(syscall(${submit}, context, c.c_long(1), c.byref(read)) - 1)`;
     await Promise.all([announce(), complete()]);
     await using handle = await fs.open(file, DIRECT);
     expect(await runAs(NOVA, 'touch a.image')).toMatchObject({ code: 0 });
-    // The report of the readers is replaced by a rename, which chown must not meet.
+    // The reader report is replaced by a rename. Wait for that first, so that chown does not race with it.
     await until(async () => (await findLazyReaders([directory])).open.length === 1);
     const server = service.pid();
     expect(await host.run('chown', '-R', '4242:4242', join(root, 'instances'))).toEqual({ code: 0, output: '' });
@@ -260,7 +261,8 @@ os._exit(syscall(${submit}, context, c.c_long(1), c.byref(read)) - 1)`;
     await Promise.all([announce(), complete(), complete(otherName)]);
     await using handle = await fs.open(file, DIRECT);
     await fs.rm(lazyInfoPath(directory, name));
-    // The service removes a released file in its sweep. The second removal shows a sweep that has seen the handle.
+    // The FUSE server removes released files in a periodic sweep. The second removal proves that a sweep has seen the
+    // open handle.
     await until(() => !existsSync(lazyRawPath(directory, otherName)));
     await complete(otherName);
     await until(() => !existsSync(lazyRawPath(directory, otherName)));

@@ -1,4 +1,5 @@
-// A host can finish a private raw image that was deleted. The cores of real daemons run in this process, on loopback.
+// Tests that a host can finish downloading a private raw image after the image is deleted. The core components of real
+// daemons run in this process and connect over loopback.
 import { mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';

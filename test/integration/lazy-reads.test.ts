@@ -1,4 +1,4 @@
-// Lazy files with real daemons, read through their socket. The data of the seeder crosses a slow link.
+// Tests lazy files with real daemons, reading through the daemon's socket. The seeder's data crosses a slow link.
 import { stat } from 'node:fs/promises';
 import { createSeededRandom, systemClock } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, test } from 'vitest';
@@ -19,7 +19,7 @@ import { until } from './support/until.ts';
 const random = createSeededRandom(49);
 const disk = Buffer.from(random.bytes(64 * 2 ** 20)).fill(0, 2 ** 20, 2 ** 21);
 const image = rawImageOf(disk);
-/** The whole file would need four minutes, and twice that at the pace of the background. */
+/** At this rate, the entire file would take four minutes, or twice that at the background download rate. */
 const LINK_BYTES_PER_SECOND = 2 ** 18;
 const tcp = (port: number | undefined): string => `/ip4/127.0.0.1/tcp/${port}`;
 

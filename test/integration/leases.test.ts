@@ -1,4 +1,4 @@
-// A deleted disk leaves a host that no tombstone reaches.
+// Tests that a deleted image is removed from a host that never receives its tombstone.
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';

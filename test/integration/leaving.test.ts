@@ -14,7 +14,10 @@ describe('a seeder that gets SIGTERM while nodes fetch', () => {
   let image: { readonly name: string; readonly path: string };
   let fetches: readonly Promise<FetchToFileReport>[];
 
-  /** Two nodes have begun to fetch 8 MiB slowly. The test lifts the limit when it has seen the seeder wait. */
+  /**
+   * Starts throttled downloads of an 8 MiB image on two nodes. The test lifts the limit once it has seen the seeder
+   * wait.
+   */
   beforeAll(async () => {
     cluster = await createCluster();
     const store = join(cluster.root, 'store');

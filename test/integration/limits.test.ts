@@ -50,13 +50,13 @@ describe('limits of a running daemon', () => {
     expect(set).toMatchObject({ code: 0, err: '' });
     const [name] = flag === '--upload-rate' ? ['uploadBytesPerSecond'] : ['downloadBytesPerSecond'];
     expect(JSON.parse(set.out)).toEqual({ ...none, [name as string]: RATE });
-    // A limit can only make a download slower, so a busy machine passes this, too.
+    // This is a lower bound on the duration, so it also holds on a busy machine.
     expect(await fetchTimed(image)).toBeGreaterThan(0.97 * ((IMAGE_BYTES * 1000) / RATE));
     expect(JSON.parse((await limits(member(), flag, 'unlimited')).out)).toEqual(none);
   });
 
   test('a limit that is lifted lets a fetch that waits under it go on at once', async () => {
-    await limits(node, '--download-rate', '50kB/s'); // 160 s
+    await limits(node, '--download-rate', '50kB/s'); // the fetch would take 160 s
     let began = (): void => {};
     const beginning = new Promise<void>((resolve) => {
       began = resolve;

@@ -1,4 +1,5 @@
-// Changes to running daemons: on one host, on another one and on all, over the Unix socket and in the console.
+// Tests changes to running daemons (the local host, a remote host and the whole cluster), through both the Unix socket
+// and the console.
 import { mkdir, readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { createSeededRandom, systemClock } from '@quarry/runtime';

@@ -1,4 +1,5 @@
-// The short form of `npm run storm -- month`. Its four nights have each kind of event.
+// A short version of the month test (`npm run storm -- month`). Its four shelve/unshelve cycles include every kind of
+// event.
 import { mkdtemp, readFile, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';

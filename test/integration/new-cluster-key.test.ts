@@ -1,4 +1,5 @@
-// A seeder forges base files, and is installed anew. With real daemons, a real Glance and Nova's own code.
+// Tests recovery from a compromised seeder that forged base files and is then reinstalled. Uses real daemons, a real
+// Glance and Nova's own code.
 import { randomBytes, randomUUID } from 'node:crypto';
 import { copyFile, mkdir, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -48,7 +49,7 @@ async function hasBothReplicas(host: Member): Promise<boolean> {
   return pins === 2 && (await readMetric(host, 'quarry_incomplete_pins{owner="shelve"}')) === 0;
 }
 
-/** Signs other bytes as the raw images of these images, as an intruder on the seeder can. */
+/** Signs forged data as the raw images of these images, as an attacker who controls the seeder could. */
 async function forgeRawImages({ keyFile }: Cluster, seeder: Seeder, images: readonly string[]): Promise<void> {
   await seeder.kill();
   const node = createTestNode();
@@ -100,7 +101,7 @@ async function startSite() {
       await runToEnd(['qemu-img', 'convert', '-f', 'raw', '-O', diskFormat, at('disk'), at(name)]);
       return (await glance.createImage({ name, diskFormat, path: at(name), more: { visibility } })).id;
     },
-    /** The exit code of `doctor --verify`, and its findings about base files as lines. */
+    /** Returns the exit code of `doctor --verify`, and one line for each of its findings about base files. */
     async verify({ process: { socket } }: Member) {
       const { code, out } = await cluster.run('doctor', '--quick', '--verify', '--json', '--socket', socket);
       const findings = (JSON.parse(out) as HealthSummary).findings.filter(
@@ -118,7 +119,7 @@ describeWithOpenStack('after a new cluster key', () => {
     const old = await site.startSeeder();
     const baseDisk = newDisk();
     const images = {
-      // The base image has its chunks in the pack of this image, which the new seeder will never make.
+      // The base image's chunks are stored in this image's pack, which the new seeder will never create.
       retired: await site.publish('retired', 'raw', 'community', Buffer.concat([baseDisk, randomBytes(MIB)])),
       base: await site.publish('base', 'qcow2', 'community', baseDisk),
       raw: await site.publish('raw', 'raw', 'community'),
@@ -138,7 +139,7 @@ describeWithOpenStack('after a new cluster key', () => {
     const upload = { path: at('snapshot'), base, instance, name: 'web-shelved', format: 'qcow2' } as const;
     const snapshot = await novaOn(shelving).shelve(upload);
     site.snapshots.set(instance, snapshot);
-    // This snapshot shares no pack, so it keeps its manifest under the new key.
+    // This snapshot shares no packs with other images, so its manifest stays the same under the new key.
     await writeFile(at('rewritten'), newDisk());
     const rewritten = await novaOn(shelving).shelve({
       ...upload,
@@ -153,7 +154,7 @@ describeWithOpenStack('after a new cluster key', () => {
     for (const image of [raw, ofProject, forgedOfProject])
       await novaOn(compute).spawnDisk({ instance: randomUUID(), image });
 
-    // One host joins with a token, and the other one certifies itself with the new key.
+    // Replace the cluster key. One host then rejoins with a token, and the other certifies itself with the new key.
     await Promise.all([old.kill(), shelving.kill(), keeping.kill('SIGTERM'), compute.kill('SIGTERM')]);
     await rm(old.directory, { recursive: true });
     await writeFile(cluster.keyFile, generateClusterKey(systemRandom));
@@ -183,12 +184,12 @@ describeWithOpenStack('after a new cluster key', () => {
       await rm(baseOf(image));
       await novaOn(compute).spawnDisk({ instance: randomUUID(), image });
     }
-    // Nova keeps the file of Glance with `force_raw_images = false`.
+    // With `force_raw_images = false`, Nova uses the file from Glance as the base file without converting it.
     await rm(baseOf(ofProject));
     await copyFile(at('of-project'), baseOf(ofProject));
     expect((await site.verify(compute)).lines).toEqual(['ok: found the signed image in 6 of 6 files']);
 
-    // The store has sent only the images whose true file no host had, and each of them once.
+    // Only images for which no host had the authentic file were read from the Glance store, and each only once.
     const log = (await readAccessLog(site.glance)).slice(earlierRequests);
     const countReads = (image: string): number => readsOfImageData(log, image).length;
     expect([base, ofProject, forged, forgedOfProject].map(countReads)).toEqual([1, 1, 1, 1]);

@@ -1,10 +1,11 @@
-// Random sequences of actions and faults. After each step, the hosts must have the files that Nova alone would make.
+// Runs random sequences of actions and faults. After each step, the hosts must have the same files that stock Nova
+// would create.
 //
 //   QUARRY_ORACLE_SEED=1 QUARRY_ORACLE_SEQUENCES=200 QUARRY_ORACLE_MODE=lazy npm test -- nova-oracle
 //
-// start-hosts.ts explains the modes. Without QUARRY_ORACLE_MODE, each of them plays its sequences.
-// In the mode `joined`, and with QUARRY_ORACLE_FULL=1 in all modes, the cache of the seeder is always full.
-// Each sequence has its own seed: the first one has QUARRY_ORACLE_SEED, and the others count up from there.
+// The modes are described in start-hosts.ts. If QUARRY_ORACLE_MODE is unset, all modes run. The seeder's cache is
+// always full in `joined` mode, and in every mode with QUARRY_ORACLE_FULL=1. Each sequence has its own seed, counting
+// up from QUARRY_ORACLE_SEED.
 import { createHash } from 'node:crypto';
 import { join } from 'node:path';
 import { messageOf } from '@quarry/runtime';
@@ -31,7 +32,7 @@ import { createFuseHost, missingForFuse } from './support/fuse-host.ts';
 import type { FuseHost } from './support/fuse-host.ts';
 import { startGlanceSeeder } from './support/glance-seeder.ts';
 
-/** The seeds of a run without variables. */
+/** The seeds used when neither QUARRY_ORACLE_SEED nor QUARRY_ORACLE_SEQUENCES is set. */
 const USUAL_SEEDS: Record<Mode, readonly number[]> = { whole: [1, 2, 11], joined: [4, 15, 22], lazy: [6, 22] };
 const { QUARRY_ORACLE_MODE: chosenMode, QUARRY_ORACLE_SEED: first, QUARRY_ORACLE_SEQUENCES: count } = process.env;
 const modes = MODES.filter((mode) => mode === (chosenMode ?? mode));
@@ -41,9 +42,9 @@ const seedsOf = (mode: Mode): readonly number[] =>
     ? USUAL_SEEDS[mode]
     : Array.from({ length: Number(count ?? USUAL_SEEDS[mode].length) }, (_, index) => Number(first ?? 1) + index);
 const hasFullSeeder = (mode: Mode): boolean => mode === 'joined' || process.env.QUARRY_ORACLE_FULL === '1';
-/** Nova alone plays every n-th sequence, which checks the model. It also plays each sequence that fails with Quarry. */
+/** Every nth sequence also runs on stock Nova to validate the model, as does every sequence that fails with Quarry. */
 const NOVA_ALONE_EVERY = 5;
-/** A sequence uses one core. Runs with at least this number of sequences play two at a time. */
+/** A sequence uses one core. With at least this many sequences, two run in parallel. */
 const MIN_FOR_TWO_SITES = 12;
 
 const TIGHT_HOSTS = [
@@ -51,7 +52,7 @@ const TIGHT_HOSTS = [
   { name: 'fast unshelves, while the reserve is not free', flags: ['--min-free', '0.4'], prepared: 1, seed: 2 },
 ];
 
-/** In a longer run, the hosts with a tight disk take turns with every n-th seed. */
+/** In longer runs, every nth seed is also used for a low-disk-space test, alternating between the TIGHT_HOSTS. */
 const TIGHT_EVERY = 8;
 
 function tightHostsOf(seeds: readonly number[]): typeof TIGHT_HOSTS {
@@ -65,7 +66,10 @@ const REPAIRS = {
   'after its image was deleted and its host was wiped': withDeletedImage('wipe-host'),
 };
 
-/** Two actions of a sequence begin while the node is down. The usual seeds have none: one test has all outages instead. */
+/**
+ * Generates a sequence in which two actions start while the node is down. The default seeds have no outages, because a
+ * separate test covers all of them.
+ */
 function stepsOf(seed: number): readonly Step[] {
   if (Object.values(USUAL_SEEDS).flat().includes(seed)) return generateSteps(seed);
   const draws = createPrng(seed, 2);
@@ -79,7 +83,7 @@ const newTally = (): Tally => {
   return { steps: 0, faults: 0, repeated: 0, unshelves: 0, ...placed, links: 0, refused: 0, damaged: 0, ...operated };
 };
 
-/** Returns the first difference from the model and the steps that led to it. Undefined if there is no difference. */
+/** Returns the first difference from the model and the steps that led to it, or undefined if there is none. */
 async function findDifference(site: Site, steps: readonly Step[], tally: Tally): Promise<string | undefined> {
   const world = new World(site);
   const played: string[] = [];
@@ -102,7 +106,7 @@ test('a seed gives the same steps on every machine', () => {
   expect(createHash('sha256').update(steps).digest('hex').slice(0, 16)).toBe('da0675c49e3408ec');
 });
 
-/** Returns a function that registers a service, which stops after the current suite. */
+/** Returns a function that registers a service to be stopped after the current suite. */
 function stoppedAfterAll(): <Service extends { stop(): Promise<void> }>(service: Service) => Service {
   const stops: (() => Promise<void>)[] = [];
   afterAll(async () => {
@@ -114,7 +118,7 @@ function stoppedAfterAll(): <Service extends { stop(): Promise<void> }>(service:
   };
 }
 
-/** Plays the sequences of one site one after the other, with services of their own. */
+/** Runs one site's sequences serially. Each site has its own services. */
 function playSequences(isOwn: (index: number) => boolean, tallies: Record<Mode, Tally>): void {
   const started = stoppedAfterAll();
   let novaAlone: Site;
@@ -154,7 +158,7 @@ function playSequences(isOwn: (index: number) => boolean, tallies: Record<Mode, 
       await Promise.all(withQuarry.hosts.map((host) => host.start()));
     });
 
-    // These repairs get the image from the seeder, so it must fit into that cache.
+    // These recovery scenarios read the image from the seeder, so it must fit in the seeder's cache.
     const repairs = seedsOf(mode) === USUAL_SEEDS.lazy && !isFull ? Object.entries(REPAIRS) : [];
     test.for(repairs)('a lazy file is filled %s', { concurrent: false }, async ([, steps]) => {
       const tally = newTally();
@@ -167,7 +171,7 @@ function playSequences(isOwn: (index: number) => boolean, tallies: Record<Mode, 
       const steps = stepsOf(seed);
       const difference = await findDifference(withQuarry, steps, tallies[mode]);
       if (difference === undefined && seed % NOVA_ALONE_EVERY !== 0) return;
-      // Nova alone gets no faults, because it would start the old disk that a failed unshelve has left.
+      // Stock Nova runs without faults, because it would boot the stale disk left by a failed unshelve.
       const withoutFaults = steps.map((step) => ({ ...step, fault: undefined, outage: undefined }));
       const ofModel = await findDifference(novaAlone, withoutFaults, newTally());
       const variables = `QUARRY_ORACLE_MODE=${mode} QUARRY_ORACLE_SEED=${seed} QUARRY_ORACLE_SEQUENCES=1`;
@@ -191,7 +195,7 @@ function playSequences(isOwn: (index: number) => boolean, tallies: Record<Mode, 
         onTestFinished(() => host.stop());
         await host.start(['--cache-size', '512MiB', ...flags]);
         const snapshotPath = join(disk.cluster.root, 'snapshot');
-        // The cache has no room for the snapshot, so a shelve does not wait for it.
+        // The snapshot does not fit in the cache, so the shelve must not wait for it to be cached.
         const tightHost = { ...host, cached: async () => {} };
         const world = new World({ ...withQuarry, hosts: [tightHost, hosts[1]], snapshotPath });
         onTestFinished(() => world.clear());
@@ -227,7 +231,7 @@ describeWithOpenStack('random actions and faults', () => {
       playSequences((index) => index % sites.length === site, tallies),
     );
 
-  // Quarry may decline a disk, for example after a fault. So a single sequence may prepare none.
+  // Quarry may decline to prepare a disk, for example after a fault, so check the totals rather than each sequence.
   for (const mode of modes)
     describeMode(mode, () => {
       test('the sequences include faults, and disks and base files that Quarry has placed', () => {
@@ -237,7 +241,8 @@ describeWithOpenStack('random actions and faults', () => {
         expect(tally.faults).toBeGreaterThan(0);
         if (mode !== 'joined') expect(tally.operations).toBeGreaterThan(0);
         expect(tally.refused).toBeGreaterThan(0);
-        // Longer runs also shelve during outages. That snapshot can bypass the hosts, and a full seeder cannot read it.
+        // Longer runs also shelve during outages. Such a snapshot can bypass the nodes, and a seeder with a full cache
+        // cannot read it.
         const preparedPart = hasFullSeeder(mode) && seeds !== USUAL_SEEDS[mode] ? 1 / 3 : 1 / 2;
         expect(tally.prepared).toBeGreaterThan(tally.unshelves * preparedPart);
         expect(tally[mode === 'lazy' ? 'lazy' : 'whole']).toBeGreaterThan(tally.needed / 2);

@@ -1,4 +1,4 @@
-// deploy/nova-plugin, in Nova's own code: Debian's Nova, a real Glance, a real daemon.
+// Tests deploy/nova-plugin inside Debian's Nova, with a real Glance and a real daemon.
 import { execFile } from 'node:child_process';
 import { existsSync, statSync } from 'node:fs';
 import { chmod, chown, mkdir, mkdtemp, rm } from 'node:fs/promises';
@@ -20,10 +20,10 @@ import process from 'node:process';
 const run = promisify(execFile);
 const python = '/usr/bin/python3';
 const isRoot = process.getuid?.() === 0;
-/** User id for Nova. It differs from the daemon's, as on a compute host. */
+/** Nova's user ID. It differs from the daemon's, as on a compute host. */
 const NOBODY = 65_534;
 
-/** A temporary directory that other users can reach. */
+/** Returns a temporary directory that other users can access. */
 function reachableDirectory(): string {
   const isOpen = (path: string): boolean =>
     (statSync(path).mode & 0o001) !== 0 && (dirname(path) === path || isOpen(dirname(path)));
@@ -38,7 +38,7 @@ describeWith([...glancePackages, 'python3-nova', 'python3-pip', 'python3-wheel']
 
   beforeAll(async () => {
     cluster = await createCluster();
-    // Nova's user must reach it; the cluster's own directory is private
+    // The cluster's own directory is private, but Nova's user needs access.
     root = await mkdtemp(join(reachableDirectory(), 'quarry-nova-'));
     await chmod(root, 0o755);
     Object.assign(environment, await installNovaPlugin(join(root, 'plugin')));
@@ -56,7 +56,7 @@ describeWith([...glancePackages, 'python3-nova', 'python3-pip', 'python3-wheel']
     const instances = join(root, 'instances');
     await mkdir(instances);
     if (isRoot) await chown(instances, NOBODY, NOBODY);
-    // no origin and no token of its own: what it may read is what the caller may
+    // The node has no origin or token of its own, so it can read only what the caller is allowed to read.
     const node = await startGatewayNode(cluster, 'node', glance.url);
     Object.assign(environment, {
       PATH: '/usr/bin:/bin',
@@ -75,7 +75,7 @@ describeWith([...glancePackages, 'python3-nova', 'python3-pip', 'python3-wheel']
     if (root) await rm(root, { recursive: true, force: true });
   });
 
-  /** Resolves with what unittest prints; rejects, with that too, if a test fails. */
+  /** Resolves to the output of unittest. If a test fails, rejects with an error that includes the output. */
   const unittest = async (tests: string, more: Readonly<Record<string, string>> = {}): Promise<string> => {
     const words = [python, '-m', 'unittest', '-v', tests];
     const asNobody = isRoot ? [`--reuid=${NOBODY}`, `--regid=${NOBODY}`, '--clear-groups'] : [];
@@ -94,7 +94,7 @@ describeWith([...glancePackages, 'python3-nova', 'python3-pip', 'python3-wheel']
   test('is asked by the scheme of the image’s location, where it is told to', async () => {
     const one = 'tests.test_with_nova.WithNovaTest.test_nova_compute_loads_it_and_downloads_with_it';
     await unittest(one, { QUARRY_NOVA_SCHEMES: 'file' });
-    // the control: of a scheme that no location has it is not asked
+    // Negative control: the plugin is not invoked for a scheme that no location uses.
     await expect(unittest(one, { QUARRY_NOVA_SCHEMES: 'rbd' })).rejects.toThrow('no logs of level INFO or higher');
   });
 

@@ -1,4 +1,4 @@
-// Hosts that boot at the same moment from an image that no seeder has read, each with Glance's permission.
+// Several hosts boot concurrently from an image that no seeder has read yet. Glance authorizes each of them.
 import { join } from 'node:path';
 import { imageRef } from '@quarry/content';
 import { silentLogger, systemClock } from '@quarry/runtime';
@@ -23,7 +23,7 @@ const IMAGE_BYTES = 32 * 2 ** 20;
 const HOSTS = ['first', 'second', 'third'];
 const NO_RAW_IMAGES = ['--raw-images', 'false'];
 
-/** The manifests in the records of an image, in the cache of a seeder that has stopped. */
+/** Returns the manifest IDs in an image's records, read from the cache of a stopped seeder. */
 async function manifestsOn({ directory }: Seeder, id: string): Promise<string[]> {
   const deps = { clock: systemClock, logger: silentLogger };
   const cache = await createDiskCache(deps, { directory: join(directory, 'cache') });
@@ -59,7 +59,10 @@ describeWithGlance('an unread image that three hosts want at once', () => {
       await until(async () => (await client.call(showStatus)).members === nodes.length + seeders.length);
     return nodes;
   };
-  /** Creates a private snapshot. Its packs have a random salt, so two seeders that cut it get different manifests. */
+  /**
+   * Creates a private snapshot. Its packs use a random salt, so two seeders that each chunked it would produce
+   * different manifests.
+   */
   const createImage = async (name: string) => {
     const bytes = makeBytes(name, IMAGE_BYTES);
     const more = { visibility: 'private', owner: 'alpha', image_type: 'snapshot' };

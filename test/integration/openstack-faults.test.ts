@@ -1,4 +1,5 @@
-// A real Glance dies, hangs or loses data while the gateway relays it. No byte may be wrong, and no request may hang.
+// A real Glance crashes, hangs or loses data while the gateway proxies its responses. The gateway must never return
+// corrupt data or leave a request hanging.
 import { randomUUID } from 'node:crypto';
 import { get } from 'node:http';
 import type { IncomingMessage } from 'node:http';
@@ -17,7 +18,7 @@ import { startGlanceSeeder } from './support/glance-seeder.ts';
 import { until } from './support/until.ts';
 
 const STALL_MS = 1_000;
-/** More than all buffers between Glance and a client that does not read hold. */
+/** Exceeds the total size of the buffers between Glance and a client that is not reading. */
 const LARGE_BYTES = 48 * 2 ** 20;
 
 describeWithOpenStack('a façade before a Glance in trouble', () => {
@@ -45,25 +46,25 @@ describeWithOpenStack('a façade before a Glance in trouble', () => {
     return (await cloud.as(cloud.alice).createImage(image)).id;
   };
   const headers = (): Record<string, string> => ({ 'x-auth-token': cloud.alice.token });
-  /** Resolves when the head of the answer is there; the body waits to be read. */
+  /** Resolves once the response headers arrive, leaving the body unread. */
   const openOnce = (id: string): Promise<IncomingMessage> =>
     new Promise((resolve, reject) => {
       get(`${node.url}/v2/images/${id}/file`, { headers: headers(), agent: false }, resolve).on('error', reject);
     });
-  /** Asks again after a 503, as Nova does: a new or busy Glance may answer later than the gateway waits. */
+  /** Retries after a 503, as Nova does, because a newly started or busy Glance can exceed the gateway's timeout. */
   const open = async (id: string, moreTries = 10): Promise<IncomingMessage> => {
     const answer = await openOnce(id);
     if (answer.statusCode !== 503 || moreTries === 0) return answer;
     answer.resume();
     return open(id, moreTries - 1);
   };
-  /** All that comes, and whether the connection said that it was all. */
+  /** Reads as much of the body as arrives, and reports whether the response was complete. */
   const readAll = async (answer: IncomingMessage): Promise<{ bytes: Buffer; isWhole: boolean }> => {
     const parts: Buffer[] = [];
     try {
       for await (const part of answer) parts.push(part as Buffer);
     } catch {
-      // the connection was cut: `complete` shows it
+      // The connection was interrupted, which `complete` reports.
     }
     return { bytes: Buffer.concat(parts), isWhole: answer.complete };
   };

@@ -1,4 +1,4 @@
-// No way of seeding offers a file of Glance or Nova as public.
+// Tests that no method of seeding publishes a file that belongs to Glance or Nova as a public image.
 import { mkdir, readdir, symlink, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { createSeededRandom } from '@quarry/runtime';

@@ -1,4 +1,5 @@
-// Several gateways with one real Glance. A snapshot from one host reaches another host without a read from Glance.
+// Tests several gateways with one real Glance. A snapshot taken on one host must reach another host without being read
+// from Glance.
 import { randomUUID } from 'node:crypto';
 import { readFile, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -31,7 +32,7 @@ describeWithOpenStack('hosts with façades before a real Glance', () => {
     if (node === undefined) throw new Error(`there is no node ${i}`);
     return node;
   };
-  /** The base, of which the guest has overwritten a part, and as much again as it has written elsewhere. */
+  /** Returns the base image plus the guest's writes: 64 KiB in the middle and 1 MiB at the end. */
   const snapshotOf = (name: string): Buffer => {
     const written = makeBytes(name, MIB);
     return Buffer.concat([base.subarray(0, MIB), written.subarray(0, 64 * 1024), base.subarray(MIB), written]);
@@ -43,14 +44,14 @@ describeWithOpenStack('hosts with façades before a real Glance', () => {
     await rm(path);
     return id;
   };
-  /** Rejects unless every byte is right. */
+  /** Unshelves through Nova, and rejects if the data differs from the snapshot. */
   const unshelve = async (node: GatewayNode, name: string, id: string, how?: { delete: boolean }): Promise<void> => {
     const path = join(cluster.root, `${name}-${node.url.slice(-5)}.unshelved`);
     await novaOn(node).unshelve(id, path, how);
     if (!(await readFile(path)).equals(snapshotOf(name))) throw new Error(`${name} came back with other bytes`);
     await rm(path);
   };
-  /** Rejects unless every byte is right. */
+  /** Downloads the snapshot over plain HTTP, and rejects if the data is incorrect. */
   const read = async (node: GatewayNode, name: string, id: string): Promise<void> => {
     const url = `${node.url}/v2/images/${id}`;
     const headers = { 'x-auth-token': cloud.alice.token };
@@ -59,7 +60,10 @@ describeWithOpenStack('hosts with façades before a real Glance', () => {
     expect(data.status).toBe(200);
     if (!snapshotOf(name).equals(Buffer.from(await data.arrayBuffer()))) throw new Error(`${name} has other bytes`);
   };
-  /** How many bytes of these images Glance has sent since the first `from` lines of its log, by that log. */
+  /**
+   * Returns the bytes of these images that Glance has sent according to its access log, skipping the first `from`
+   * entries.
+   */
   const sentByGlance = async (images: readonly string[], from = 0): Promise<number> => {
     const requests = (await readAccessLog(cloud.glance)).slice(from);
     const reads = images.flatMap((id) => readsOfImageData(requests, id));
@@ -123,12 +127,12 @@ describeWithOpenStack('hosts with façades before a real Glance', () => {
     );
     const idOf = (name: string): string => ids.get(name) ?? '';
     await Promise.all(nodes.map((node, i) => hasSigned(node, names.filter((_, n) => n % NODES === i).map(idOf))));
-    // Sends Nova's requests for all snapshots at once, each on a host that did not shelve it.
+    // Send Nova's requests for all snapshots concurrently, each to a host that did not shelve it.
     await Promise.all(
       names.map((name, n) => read(nodeAt(n + 1 + (Math.floor(n / NODES) % (NODES - 1))), name, idOf(name))),
     );
     expect(await sentByGlance([...ids.values()])).toBe(0);
-    // Then Nova itself downloads on all hosts at once, with one process for each host.
+    // Then let Nova itself download on all hosts concurrently, with one process per host.
     await Promise.all(
       nodes.map(async (node, i) => {
         const theirs = names.filter((_, n) => (n + 1 + ((Math.floor(n / NODES) + 1) % (NODES - 1))) % NODES === i);
@@ -152,7 +156,7 @@ describeWithOpenStack('hosts with façades before a real Glance', () => {
     const snapshotBytes = snapshotOf('left-1').length;
     expect(await sentByGlance([late])).toBeLessThan(1.05 * snapshotBytes);
     await unshelve(nodeAt(3), 'left-0', early);
-    // A host that is alive has it, but only a seeder can check the token and send the secret.
+    // A live host stores the snapshot, but only a seeder can validate the token and send the secret.
     expect((await sentByGlance([early])) / snapshotOf('left-0').length).toBeCloseTo(1, 1);
   });
 });

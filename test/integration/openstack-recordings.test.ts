@@ -1,4 +1,4 @@
-// Records the same requests to Glance and to the gateway. Only request ids and dates may differ.
+// Records the same requests against Glance and against the gateway. Only request IDs and dates may differ.
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
 import { startNovaClient, type NovaClient } from '../openstack/nova-client.ts';

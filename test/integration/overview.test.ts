@@ -1,4 +1,4 @@
-// The first page of the console, from real daemons with default settings.
+// Tests the console's overview page with real daemons and default settings.
 import { mkdir, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { summaryPaths } from '@quarry/summaries';
@@ -36,7 +36,7 @@ test('"quarry console" shows the cluster at once, with the downloads before it, 
   let get = await open('seeder');
   const overview = () => get<Overview>(summaryPaths.overview);
 
-  // Each sample is rounded.
+  // Individual samples are rounded, so compare totals in units of the image size.
   const inImages = (bytes: number): number => Math.round((100 * bytes) / IMAGE_BYTES) / 100;
   await expect.poll(async () => inImages(sum((await overview()).store.deliveredBytes)), LONG_POLL).toBe(2);
   const { hosts } = await overview();

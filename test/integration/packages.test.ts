@@ -1,4 +1,4 @@
-// Installs, upgrades and removes the packages in a clean system, and runs the commands of their units.
+// Installs, upgrades and removes the packages in a clean system, and runs the commands from their systemd units.
 import { execFile, spawn } from 'node:child_process';
 import type { ChildProcess } from 'node:child_process';
 import { createHash, randomBytes } from 'node:crypto';
@@ -35,7 +35,7 @@ let cleanSystem: Promise<CleanSystem>;
 beforeAll(async () => {
   directory = await mkdtemp(join(tmpdir(), 'quarry-deb-test-'));
   cleanSystem = createSystem(join(directory, 'system'));
-  cleanSystem.catch(() => {}); // said by the test that waits for it
+  cleanSystem.catch(() => {}); // reported by the test that awaits it
   deb = await makeDeb(join(directory, 'one'), { isSmall: false });
 });
 const running = new Set<ChildProcess>();
@@ -72,7 +72,7 @@ describeIf(missing, 'the packages', () => {
       components: { type: string; name: string; version?: string; hashes: { content: string }[] }[];
     };
     const names = components.map(({ name }) => name);
-    // In the bundle, in the web page, a native add-on, and the runtime.
+    // One component each from the bundle, the web console, a native add-on and the runtime.
     expect(names).toEqual(expect.arrayContaining(['libp2p', 'preact', 'classic-level', 'node']));
     expect(names.filter((name) => /^(esbuild|vitest|@types\/|@quarry\/)/.test(name))).toEqual([]);
 
@@ -96,7 +96,7 @@ describeIf(missing, 'the packages', () => {
   });
 
   test('have no error by lintian', async () => {
-    // The check of spelling reads all of Node.js, which takes half of the time, and it never reports an error.
+    // Skip the spelling check. It scans all of Node.js, which takes half of the total time, and never reports an error.
     const args = [
       '--allow-root',
       '--dont-check-part',
@@ -107,7 +107,7 @@ describeIf(missing, 'the packages', () => {
       '0',
       deb,
     ];
-    // It leaves a file there.
+    // lintian leaves a file behind in TMPDIR.
     const { stdout } = await run('lintian', args, { env: { ...process.env, TMPDIR: directory } });
     expect(stdout.split('\n').filter((line) => line.startsWith('E:'))).toEqual([]);
   });
@@ -122,7 +122,7 @@ describeIf(missing, 'the packages', () => {
     const text = readFileSync(join(pages, 'quarry.1'), 'utf8');
     for (const word of ['quarry\\-fetch', 'originBytesPerSecond', '.SH EXIT STATUS']) expect(text).toContain(word);
     expect(readdirSync(pages)).toContain('quarry-config-show.1');
-    // What `man --warnings` runs, but once for all pages.
+    // The command that `man --warnings` runs, but invoked once for all pages.
     const words = ['-k', '-mandoc', '-wmac', '-Tutf8', '-rLL=97n', '-z', ...readdirSync(pages)];
     expect((await run('groff', words, { cwd: pages, env: { ...process.env, LC_ALL: 'C.UTF-8' } })).stderr).toBe('');
   });
@@ -166,7 +166,7 @@ describeIf(missing, 'the packages', () => {
     );
     expect(image.equals(await readFile(join(system.root, 'var/lib/quarry/disk.raw')))).toBe(true);
 
-    // both still run: whoever removes the package ends them
+    // Both daemons are still running. Removing the package must stop them.
     await system.run('dpkg', '-r', 'quarry');
     await Promise.all([giving.ended, taking.ended]);
     expect(existsSync(join(system.root, 'etc/quarry/quarry.toml'))).toBe(true);
@@ -174,7 +174,7 @@ describeIf(missing, 'the packages', () => {
     expect(cached.map((file) => basename(file))).toEqual(['FORMAT', 'FORMAT']);
     await system.run('dpkg', '-P', 'quarry');
     const left = (await system.files()).filter((file) => !before.includes(file) && !file.startsWith('/srv/images'));
-    // dpkg and useradd keep what they had before
+    // Ignore the backups and logs that dpkg and useradd keep.
     expect(
       left.filter(
         (file) => !/^\/etc\/(passwd|group|shadow|gshadow|subuid|subgid)-$|^\/var\/(lib\/dpkg|log)\//.test(file),
@@ -190,7 +190,7 @@ describeIf(missing, 'the packages', () => {
     const [older, newer] = [await makeRpmAt(1_700_000_000), await makeRpmAt(1_800_000_000)];
     const settings = '/etc/quarry/quarry.toml';
 
-    // The dependencies have the names of Rocky Linux, and this system is a Debian.
+    // The dependencies use Rocky Linux package names, but this system is Debian.
     await rpm('--install', '--nodeps', older);
     expect(await system.run('quarry', '--version')).toMatch(/\+20231114221320\n$/);
     expect(await system.run('stat', '-c', '%U %a', '/var/lib/quarry')).toBe('quarry 700\n');
@@ -211,7 +211,7 @@ describeIf(missing, 'the packages', () => {
     const left = (await system.files()).filter((file) => file.includes('quarry'));
     expect(left.sort()).toEqual(['/etc/quarry', `${settings}.rpmsave`, '/var/lib/quarry', '/var/lib/quarry/identity']);
 
-    // systemd cannot run here, so a script reports one running service. The test cloud has the real one.
+    // systemd cannot run here, so a stub systemctl reports one running service. The test cloud uses real systemd.
     await system.write('/run/systemd/system/.keep', '');
     await system.write('/usr/bin/systemctl', SYSTEMCTL);
     await system.run('chmod', '+x', '/usr/bin/systemctl');
@@ -229,21 +229,21 @@ describeIf(missing, 'the packages', () => {
     const names = readdirSync(units).filter((name) => /[.](?:service|socket|slice|timer)$/.test(name));
     const all = names.map((name) => join(units, name));
     const services = all.filter((unit) => unit.endsWith('.service'));
-    // it also looks whether the program is there
+    // systemd-analyze also checks that the executable exists.
     await run('sed', ['-i', `s|^ExecStart=[^ ]*|ExecStart=${process.execPath}|`, ...services]);
-    // of other units on this machine it speaks too
+    // systemd-analyze also reports on this machine's other units, so filter its output.
     const { stderr } = await run('systemd-analyze', ['verify', '--man=no', ...all]);
     expect(stderr.split('\n').filter((line) => line.includes('quarry'))).toEqual([]);
     for (const unit of services) {
       const { stdout } = await run('systemd-analyze', ['security', '--offline=true', '--no-pager', unit]);
-      // To mount for the whole host, this service starts as root, and has no mount namespace.
+      // The FUSE server mounts for the entire host, so it starts as root and has no mount namespace of its own.
       const limit = basename(unit) === 'quarry-fuse.service' ? 5 : 2.5;
       expect(Number(/exposure level for \S+: (\d+\.\d+)/.exec(stdout)?.[1])).toBeLessThan(limit);
     }
   });
 });
 
-/** As of a commit at this time, in seconds since 1970. */
+/** Builds the RPM as if from a commit at `epoch` (seconds since 1970). */
 async function makeRpmAt(epoch: number): Promise<string> {
   process.env.SOURCE_DATE_EPOCH = String(epoch);
   try {
@@ -257,28 +257,28 @@ interface CleanSystem {
   readonly root: string;
   read(path: string): string;
   write(path: string, content: string | Uint8Array): Promise<void>;
-  /** Copies a file to it; returns its path there. */
+  /** Copies a file into the system and returns its path there. */
   bring(path: string): Promise<string>;
   run(...words: readonly string[]): Promise<string>;
   asQuarry(...words: readonly string[]): Promise<string>;
-  /** As the user of the daemon, until it ends. */
+  /** Starts a long-running command as the daemon's user. */
   start(words: readonly string[]): Daemon;
-  /** Paths of all that is in it. */
+  /** Lists every path in the system. */
   files(): Promise<readonly string[]>;
 }
 
 interface Daemon {
   readonly process: ChildProcess;
   readonly ended: Promise<unknown>;
-  /** The first object on standard output with this `event`. Rejects when the daemon ends before. */
+  /** Resolves to the first JSON object on standard output with this `event`. Rejects if the daemon exits first. */
   said(event: string): Promise<Readonly<Record<string, unknown>>>;
 }
 
-/** A Debian with only the packages that every Debian has. */
+/** Creates a Debian system that contains only the essential and required packages. */
 async function createSystem(root: string): Promise<CleanSystem> {
   await mkdir(root, { recursive: true });
   await run('bash', [join(import.meta.dirname, 'support/minimal-debian.sh'), root]);
-  // One mount namespace for all that runs in it: what is mounted there goes with the last of them.
+  // All commands share one mount namespace, so its mounts disappear when the last process exits.
   const holding = `mount -t proc proc '${root}/proc' && echo mounted && exec sleep infinity`;
   const holder = spawn('unshare', ['--mount', '--propagation', 'private', 'sh', '-c', holding], {
     stdio: ['ignore', 'pipe', 'inherit'],
@@ -297,7 +297,7 @@ async function createSystem(root: string): Promise<CleanSystem> {
     LC_ALL: 'C.UTF-8',
     DEBIAN_FRONTEND: 'noninteractive',
     HOME: '/',
-    NODE_V8_COVERAGE: '', // Node would pass it on, and the daemons would leave their reports in the system.
+    NODE_V8_COVERAGE: '', // otherwise the daemons would leave coverage reports in the system
   };
   const inside = async (user: string | undefined, words: readonly string[]): Promise<string> =>
     (await run('nsenter', enter(user, words), { env })).stdout;

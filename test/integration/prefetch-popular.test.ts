@@ -1,4 +1,5 @@
-// `quarry prefetch --popular`: Nova's own code, a real Glance, a seeder and three nodes. The tests build on each other.
+// Tests `quarry prefetch --popular` with Nova's own code, a real Glance, a seeder and three nodes. Each test depends on
+// the state left by the previous ones.
 import { randomBytes, randomUUID } from 'node:crypto';
 import { mkdir, realpath, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -27,11 +28,13 @@ import { until } from './support/until.ts';
 
 const MIB = 2 ** 20;
 const DAY_MS = 86_400_000;
-/** Glance's log counts the head of an answer, too. */
+/** The byte counts in Glance's access log include the response headers. */
 const MAX_HEAD_BYTES = 1024;
 const { signal } = new AbortController();
 
-/** The raw image of a compressed file has its own chunks. That of another file has the chunks of the file. */
+/**
+ * The raw image of a compressed file has its own chunks, whereas that of an uncompressed file shares the file's chunks.
+ */
 const IMAGES = {
   'debian-13': { visibility: 'public', isCompressed: true },
   'ubuntu-24.04': { visibility: 'public', isCompressed: false },
@@ -90,7 +93,7 @@ describeWithOpenStack('quarry prefetch --popular', () => {
   const createImage = async (name: Name): Promise<void> => {
     const { visibility, isCompressed } = IMAGES[name];
     const path = at(`${name}.qcow2`);
-    // Each cluster has only 16 different values, so that it can be compressed.
+    // Hex text uses only 16 byte values, which makes every cluster compressible.
     await writeFile(at(`${name}.raw`), randomBytes(2 * MIB).toString('hex'));
     await runToEnd(['qemu-img', 'convert', isCompressed ? '-cO' : '-O', 'qcow2', at(`${name}.raw`), path], { signal });
     const owner = cloud.as(visibility === 'public' ? cloud.nova : cloud.alice);
@@ -161,7 +164,7 @@ describeWithOpenStack('quarry prefetch --popular', () => {
 
   test('brings the two most requested public images to each host, for one copy of each from the store', async () => {
     const { c1, c2, c3 } = hosts;
-    // No single host has requested debian-13 more often than c2 has requested ubuntu-24.04.
+    // debian-13 leads only in total: no single host requests it more often than c2 requests ubuntu-24.04.
     await request(c1, 'debian-13', 5);
     await request(c2, 'debian-13', 4);
     await request(c2, 'ubuntu-24.04', 5);
@@ -169,7 +172,7 @@ describeWithOpenStack('quarry prefetch --popular', () => {
     await request(c1, 'lab-desktop', 12);
     await request(c1, 'team-tools', 10);
     await request(c1, 'free-games', 11);
-    // The requests still count when a host no longer has the image.
+    // Requests still count after the host has purged the image.
     expect((await cluster.run('purge', 'debian-13', '--json', '--data', c1.directory)).code).toBe(0);
 
     const { state, popular } = await prefetchJson('--popular', '2', '--all-zones');
@@ -207,13 +210,13 @@ describeWithOpenStack('quarry prefetch --popular', () => {
     for (const name of POPULAR) {
       for (const host of Object.values(hosts)) await request(host, name);
       const instance = randomUUID();
-      // An instance without a file would be taken for the download of a kernel.
+      // With an empty instance directory, the request would be mistaken for a kernel download.
       await mkdir(join(instances, instance, 'made'), { recursive: true });
       const disk = await novaOn(hosts.c3).spawnDisk({ instance, image: images[name].id });
       await runToEnd(['qemu-img', 'compare', disk, images[name].path], { signal });
     }
     expect([await storeBytes(), await sentBytes()]).toEqual(before);
-    // Nova converts the compressed image itself, because its raw image would need the network.
+    // Nova converts the compressed image itself, because its raw image would have to be fetched over the network.
     expect(await readMetric(hosts.c3, 'quarry_base_files_total{result="whole"}')).toBe(1);
   });
 

@@ -1,5 +1,5 @@
-// A prefetch to twelve nodes sends each piece once to each node, also when its coordinator is killed.
-// The nodes run in this process, the seeder in one of its own.
+// Tests that a prefetch to twelve nodes sends each piece to each node once, even if its coordinator is killed. The
+// nodes run in this process, and the seeder in a separate one.
 import { mkdir, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { createSeededRandom, silentLogger } from '@quarry/runtime';
@@ -30,7 +30,7 @@ beforeAll(async () => {
   await mkdir(at('store'));
   await writeFile(at('store', 'base'), createSeededRandom(29).bytes(IMAGE_BYTES));
   const [port, bulkPort] = [await findFreePort(), await findFreePort()];
-  // as an operator's would be: known to all before and after it was killed
+  // Use fixed ports, as in production, so that the nodes can reach the seeder again after it is killed.
   const listening = ['--listen', `/ip4/127.0.0.1/tcp/${port}`, '--bulk-listen', `/ip4/127.0.0.1/tcp/${bulkPort}`];
   seederFlags = [...listening, '--origin', 'directory', '--origin-path', at('store'), '--watch', '1h'];
   seeder = await cluster.startSeeder([], seederFlags);
@@ -62,7 +62,7 @@ const copiedPart = async (): Promise<number> =>
 
 test('to twelve nodes, removed, repeated, and its seeder killed: every chunk is on all of them, and it does not start anew', async () => {
   const request = { images: ['base'], nodes: [], zones: [], percent: 100 };
-  // At this rate the copies are still under way when they are removed.
+  // At this rate, the transfers are still in progress when the prefetch is removed.
   await seeder.client.call(changeLimits, { uploadBytesPerSecond: IMAGE_BYTES / 200 });
   expect(await seeder.client.call(startPrefetch, { ...request, watch: false })).toMatchObject({ state: 'running' });
   await until(async () => (await listPins()).filter(({ wantedBytes }) => wantedBytes > 0).length === NODES);
@@ -84,7 +84,7 @@ test('to twelve nodes, removed, repeated, and its seeder killed: every chunk is 
 
   const traffic = (await Promise.all(nodes.map((node) => node.call(showStatus)))).map(({ network }) => network);
   const received = traffic.reduce((sum, { bulk, libp2p }) => sum + bulk.receivedBytes + libp2p.receivedBytes, 0);
-  // On a busy machine the tracker replaces slow sources, and their last bytes arrive twice.
+  // On a busy machine, the tracker replaces slow sources, so their last bytes arrive twice.
   expect(received / (NODES * IMAGE_BYTES)).toBeGreaterThanOrEqual(1);
   expect(received / (NODES * IMAGE_BYTES)).toBeLessThan(1.25);
 });

@@ -1,4 +1,4 @@
-// Base files on real file systems: shared blocks, a full disk, and kills.
+// Tests base files on real file systems: shared blocks, full disks and process kills.
 import { spawnSync } from 'node:child_process';
 import { mkdtemp, readdir, readFile, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
@@ -28,22 +28,22 @@ afterEach(async () => {
 
 const TMPFS = 'mount -t tmpfs -o size=6m none "$0"';
 
-/** A host whose `_base` is a file system of its own. */
+/** Creates a host whose `_base` is a separate file system. */
 async function hostOn(mount: string, { hasCache = false } = {}) {
   const disk = await mountPrivately(mount, join(root, 'disk'));
   closers.push(disk.close);
   const base = disk.path;
   const host = await openRawFileHost(seeder, hasCache ? base : root, base);
-  closers.push(() => host.cache.close().catch(() => {})); // it fails after a power cut
+  closers.push(() => host.cache.close().catch(() => {})); // fails after a power failure
   const cutPower = async (): Promise<void> => {
     await disk.run(CUT_POWER);
-    await host.cache.close().catch(() => {}); // its disk is gone
+    await host.cache.close().catch(() => {}); // its disk is no longer available
     await disk.run(REMOUNT);
   };
   return { ...host, base, freeBytes: disk.freeBytes, cutPower };
 }
 
-/** Writes a disk with all clusters of the raw image, as the writer does. */
+/** Writes a disk that contains every cluster of the raw image, as the disk writer does. */
 async function writeChanges(
   host: RawFileHost,
   rawImage: Parameters<RawFileHost['open']>[0],
@@ -67,8 +67,9 @@ describeIf(isInstalled('xfsprogs') && (await canMount(XFS)) ? [] : ['root and xf
     const before = await host.freeBytes();
     for (const rawImage of [changed, baseImage, snapshot])
       expect((await readFile(await host.place(rawImage, rawImage.record.ref))).equals(rawImage.bytes)).toBe(true);
-    // Without shared blocks they take 22.5 MiB. The snapshot has 24 chunks of the base image that the first file lacks.
-    // They lie in the cache, on another file system, so both files have a copy.
+    // Without shared blocks, the files would take 22.5 MiB. The snapshot contains 24 chunks of the base image that are
+    // missing from the first file. Those are stored in the cache, on another file system, so both later files need
+    // their own copy.
     expect(before - (await host.freeBytes())).toBeLessThan((128 + 8 + 8 + 24) * CHUNK + MIB);
     expect((await host.cache.packs.verify()).badChunks).toEqual([]);
   });
@@ -107,7 +108,7 @@ describeIf((await canMount(TMPFS)) ? [] : ['root'], 'on another, small file syst
     await expect(host.place(two, 'two')).rejects.toMatchObject({ code: 'IMAGE_NO_SPACE' });
     expect(await readdir(host.directory)).toHaveLength(1);
     await rm(path);
-    await host.cache.packs.evict(Infinity); // the cache also checks its files every ten seconds
+    await host.cache.packs.evict(Infinity); // the cache also checks its files every 10 seconds
     expect(await readdir(host.directory)).toEqual([]);
     expect((await readFile(await host.place(two, 'two'))).equals(two.bytes)).toBe(true);
   });

@@ -1,4 +1,5 @@
-// A raw image has the bytes that Nova's fetch_to_raw makes, and an image that Nova refuses has none.
+// Tests that a raw image is identical to the output of Nova's fetch_to_raw, and that no raw image is built for an image
+// that Nova rejects.
 //
 //   QUARRY_RAW_IMAGE_MUTANTS=2000 npm run test:all -- raw-image-oracle
 import { execFile } from 'node:child_process';
@@ -26,7 +27,7 @@ const random = createSeededRandom(49_152);
 const below = (limit: number): number => Buffer.from(random.bytes(4)).readUInt32LE() % limit;
 const CHUNK = 65_536;
 
-/** Where the headers and tables of each format are, as start and length. */
+/** The locations of each format's headers and tables, as [start, length]. */
 const HEADERS: Readonly<Record<string, readonly (readonly [number, number])[]>> = {
   qcow2: [
     [0, 128],
@@ -48,14 +49,17 @@ const HEADERS: Readonly<Record<string, readonly (readonly [number, number])[]>> 
 
 type Image = readonly [name: string, format: string, bytes: Buffer];
 
-/** A disk with a partition table, a hole, and a last chunk that is not full. */
+/** Returns a disk with a partition table, a hole and a partial last chunk. */
 function diskBytes(): Buffer {
   const disk = Buffer.alloc(MIB + 1024);
   disk.set(random.bytes(100_000), 4096);
   return disk.fill('text ', 900_000).fill(0x83, 450, 451).fill(Uint8Array.of(0x55, 0xaa), 510, 512);
 }
 
-/** Data, zeros, or both. A few chunks occur in many files, so that raw images also use parts of the packs of others. */
+/**
+ * Generates a cluster of data, zeros or both. A few chunks recur in many files, so that raw images also reference parts
+ * of other images' packs.
+ */
 function drawCluster(clusterBytes: number): Buffer {
   const cluster = Buffer.alloc(clusterBytes);
   for (let count = below(4); count > 0; count -= 1) {
@@ -65,7 +69,9 @@ function drawCluster(clusterBytes: number): Buffer {
   return cluster.fill(7, clusterBytes - below(2) * 1000);
 }
 
-/** A file with its clusters and tables in any order. The disk and the file can end inside a cluster. */
+/**
+ * Generates a qcow2 file with its clusters and tables in random order. Both the disk and the file can end mid-cluster.
+ */
 function drawLayout(): Buffer {
   const clusterBytes = CHUNK * 2 ** (below(2) ? 0 : below(6));
   const count = 1 + below(clusterBytes === CHUNK && below(2) ? 20_000 : 12);
@@ -85,7 +91,10 @@ function patched(bytes: Buffer, at: number, text: string): Buffer {
   return copy;
 }
 
-/** qemu-img writes a descriptor twice, each time with a random CID. Nova refuses the rest of a longer first one. */
+/**
+ * qemu-img writes the descriptor twice, each time with a random CID. If the first was longer, Nova rejects the leftover
+ * bytes, so clear them.
+ */
 function withoutOldDescriptor(vmdk: Buffer): Buffer {
   const end = vmdk.indexOf(0, 512);
   return vmdk.fill(0, end, end + 8);
@@ -108,13 +117,15 @@ describeWith(['python3-nova', 'qemu-utils', 'Landlock'], 'raw images', () => {
   };
   const bytesOf = (name: string): Buffer => usual.find(([other]) => other === name)?.[2] as Buffer;
 
-  /** A damaged header can state a huge size. qemu-img skips the holes. */
+  /** Compares with qemu-img, which skips holes, because a corrupt header can specify a huge size. */
   const expectSame = async (...paths: readonly [string, string]): Promise<void> => {
     expect((await stat(paths[0])).size, paths[0]).toBe((await stat(paths[1])).size);
     await run('qemu-img', 'compare', '-f', 'raw', '-F', 'raw', ...paths);
   };
 
-  /** Checks the promise for each image. Resolves to the line of the log for each name. */
+  /**
+   * Checks that each published raw image matches Nova's output. Resolves to the seeder's log line for each image name.
+   */
   const compare = async (images: readonly Image[]): Promise<Record<string, string>> => {
     const directory = await mkdtemp(join(root, 'images-'));
     const outcomes: Record<string, string> = {};
@@ -122,7 +133,8 @@ describeWith(['python3-nova', 'qemu-utils', 'Landlock'], 'raw images', () => {
       await seeder.seed(name, bytes, { format });
       outcomes[name] = await seeder.outcome(name);
     }
-    // An image without a raw image cannot be wrong, and Nova would open the files that some of them name.
+    // Give Nova only the images that have a raw image. The others cannot mismatch, and Nova would open the files that
+    // some of them reference.
     const viewed = images.filter(([name]) => outcomes[name] === PUBLISHED);
     for (const [name, , bytes] of viewed) await writeFile(join(directory, name), bytes);
     const list = viewed.map(([name, format]) => ({ path: join(directory, name), format }));
@@ -175,7 +187,7 @@ describeWith(['python3-nova', 'qemu-utils', 'Landlock'], 'raw images', () => {
     expect(usual.filter(([name]) => outcomes[name] !== PUBLISHED).map(([name]) => outcomes[name])).toEqual([]);
   });
 
-  /** A file as QEMU leaves it after writes of a guest, or as Nova then extracts it for a snapshot. */
+  /** Generates a qcow2 file as QEMU leaves it after guest writes, or as Nova then extracts it for a snapshot. */
   async function drawWritten(): Promise<Buffer> {
     const clusterBytes = CHUNK * 2 ** (below(2) ? 0 : below(6));
     const variants = ['compat=1.1', 'compat=0.10', 'preallocation=metadata', 'preallocation=full', 'lazy_refcounts=on'];
@@ -193,7 +205,10 @@ describeWith(['python3-nova', 'qemu-utils', 'Landlock'], 'raw images', () => {
     return await readFile(join(root, 'made'));
   }
 
-  /** If a seeder without qemu-img makes a raw image, that has the disk of qemu-img, and nearly no new data. */
+  /**
+   * Seeds the file without qemu-img. If that produces a raw image, checks that it matches qemu-img's output and adds
+   * almost no data to the cache.
+   */
   async function checkFromTables(name: string, file: Buffer): Promise<{ isFixed: boolean; hasRawImage: boolean }> {
     vi.stubEnv('PATH', '');
     const owner = below(2) ? publicScope : dedupScope('project:a');
@@ -309,7 +324,7 @@ describeWith(['python3-nova', 'qemu-utils', 'Landlock'], 'raw images', () => {
     expect(outcomes).toEqual({ thin: PUBLISHED, repeated: expect.stringContaining('would expand') });
   });
 
-  /** All entries of the L2 table point to one cluster: 512 MiB of data. */
+  /** Creates a qcow2 file in which every L2 entry points to the same cluster, so that it expands to 512 MiB of data. */
   async function makeBomb(): Promise<Buffer> {
     await run('qemu-img', 'create', '-f', 'qcow2', 'bomb', '8G');
     await run('qemu-io', '-c', 'write -P 1 0 64k', 'bomb');

@@ -1,4 +1,5 @@
-// Hosts on one switch, with default addresses and ports. One has only IPv4, one only IPv6, and the seeder has both.
+// Tests hosts on one switch, with default addresses and ports. One host is IPv4-only, one is IPv6-only, and the seeder
+// is dual-stack.
 import { spawnSync } from 'node:child_process';
 import { cp, mkdir, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
@@ -13,7 +14,7 @@ import { describeWithNetwork } from '../../packages/storm/test/network/describe-
 import { daemonScript } from './support/cluster.ts';
 import { until } from './support/until.ts';
 
-/** A kernel or a container may have no IPv6. Then all hosts use IPv4. */
+/** If the kernel or container does not support IPv6, all hosts use IPv4. */
 const hasIPv6 = spawnSync('unshare', ['--net', 'ip', 'addr', 'add', '2a00:1::1/64', 'dev', 'lo']).status === 0;
 const SIX = hasIPv6 ? '2a00:1::3/64' : '11.0.0.3/24';
 const WITH_HOST_NAME = ['unshare', '--uts', 'sh', '-c', 'hostname "$0" && exec "$@"'];
@@ -27,7 +28,10 @@ describeWithNetwork('a cluster in a real network', () => {
 
   const ip = (host: string, ...lines: string[]) =>
     runToEnd(['nsenter', netOption(net + host), 'ip', '-batch', '-'], { input: `${lines.join('\n')}\n` });
-  /** Each host has `virbr0` with the same address. `before` are commands that come before its real interface. */
+  /**
+   * Adds a host. Every host has a `virbr0` with the same address. The `before` commands run before its real interface
+   * is created.
+   */
   const addHost = async (host: string, addresses: string[], before: string[] = []): Promise<void> => {
     await runToEnd(['ip', 'netns', 'add', net + host]);
     await ip(
@@ -50,7 +54,7 @@ describeWithNetwork('a cluster in a real network', () => {
   ];
   const run = async (host: string, ...words: string[]) => (await runToEnd(command(host, ...words), { signal })).stdout;
   const start = async (host: string, ...words: string[]): Promise<void> => {
-    // A clone under systemd does not restart by itself.
+    // Hide systemd from the daemon, because under systemd a clone does not restart itself.
     const env = { ...process.env, NOTIFY_SOCKET: undefined };
     const daemon = startProcess(host, command(host, ...words), { signal, env });
     daemons.set(host, daemon);
@@ -75,7 +79,7 @@ describeWithNetwork('a cluster in a real network', () => {
     await runToEnd(['ip', 'netns', 'add', `${net}switch`]);
     await ip('switch', 'link add br0 up type bridge');
     const many = Array.from({ length: 200 }, (_, i) => `addr add 10.99.0.${i + 1}/32 dev many`);
-    // The addresses are public ones, which libp2p does not announce by itself.
+    // Use public addresses, which libp2p does not announce by default.
     await addHost(
       'seeder',
       ['11.0.0.1/24', ...(hasIPv6 ? ['2a00:1::1/64'] : [])],
@@ -87,7 +91,7 @@ describeWithNetwork('a cluster in a real network', () => {
     await start('seeder', 'seed', join(root, 'images'), '--drain', '0s');
     await writeFile(join(root, 'token'), /qjoin\S+/.exec(await run('seeder', 'join', '--show'))?.[0] ?? '');
     for (const host of ['four', 'six']) await writeFile(join(root, `${host}.toml`), '');
-    // `quarry join` gives up after seconds, and a busy machine may need longer.
+    // Retry, because `quarry join` times out after a few seconds and a busy machine may need longer.
     const joins = (host: string) => start(host, 'join', '--token-file', join(root, 'token'), ...config(host));
     await Promise.all(['four', 'six'].map((host) => until(() => joins(host).then(() => true))));
   });
@@ -124,7 +128,8 @@ describeWithNetwork('a cluster in a real network', () => {
   });
 
   test('the hosts find a seeder that has new addresses', async () => {
-    // The seeder calls the members that it has saved, and a clone may have had the place of one.
+    // The seeder dials its saved members. The clone may have replaced one of those entries, so wait for the original's
+    // address.
     await untilSeeder('four', 3);
     await until(async () => (await readFile(join(root, 'seeder', 'members.json'), 'utf8')).includes('/11.0.0.2/'));
     await daemons.get('seeder')?.stop();

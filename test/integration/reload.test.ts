@@ -1,4 +1,4 @@
-// What a daemon takes over from its configuration file while it runs, and how it says whether it is ready.
+// Tests which settings a running daemon reloads from its configuration file, and how it reports readiness.
 import { readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';

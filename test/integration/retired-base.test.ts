@@ -1,4 +1,5 @@
-// Instances of a public image that the operator has deleted, with real daemons, a real Glance and Nova's own code.
+// Tests instances of a public image that the operator has deleted, with real daemons, a real Glance and Nova's own
+// code.
 import { randomUUID } from 'node:crypto';
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -30,7 +31,7 @@ function forgets({ client }: Member, id: string): Promise<unknown> {
   return until(async () => (await client.call(listImages, {})).every(({ image }) => image !== id));
 }
 
-/** The host `home` runs an instance of a public image. The site's `node` never gets that image. */
+/** Boots an instance from a public image on the host `home`. The site's `node` never receives that image. */
 async function bootInstance() {
   const site = await startUnshelveSite({ nodeFlags: [] });
   const home = await site.startCompute('home', join(site.root, 'home-nova'));
@@ -64,7 +65,7 @@ describeWithOpenStack('a retired base image', () => {
     const before = await shelve();
     await remove(base);
     await site.unshelve(before, DISK_MIB * MIB);
-    // Afterwards no image uses the packs of the base image.
+    // After this, no image references the base image's packs.
     await remove(before.snapshot);
     await until(async () => (await countPresentBytes(seeder.member())) === 0);
     await seeder.kill('SIGTERM');

@@ -1,4 +1,4 @@
-// `quarry scan` as an operator runs it: without a daemon, a key or a data directory.
+// Tests `quarry scan` as an operator runs it: without a daemon, a cluster key or a data directory.
 import { mkdir, mkdtemp, readdir, rm, symlink, writeFile } from 'node:fs/promises';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
@@ -40,7 +40,7 @@ describe('quarry scan', () => {
     expect(report).toMatchObject({ readBytes: bytes, uniqueBytes: unique, fixedImages: 4 });
     expect(report.storm?.today.storeBytes).toBe(bytes);
     expect(report.storm?.cold.storeBytes).toBeCloseTo(unique, 0);
-    expect(await readdir(join(dir, 'store'))).toHaveLength(4); // nothing was written there
+    expect(await readdir(join(dir, 'store'))).toHaveLength(4); // the scan created no files
   });
 
   test('of raw files that are cut by content counts what a script counts', async () => {

@@ -1,4 +1,4 @@
-// A real seeder makes the raw images of the images that it has from before an upgrade.
+// Tests that a real seeder creates raw images for the images it cached before an upgrade.
 import { execFile } from 'node:child_process';
 import { mkdir, readdir, readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';

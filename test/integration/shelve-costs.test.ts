@@ -1,5 +1,5 @@
-// Counts the work of a shelve on its host, and of its signature on the seeder. No count depends on the speed of the
-// machine. The lower bounds show that the counters work.
+// Measures the work that a shelve causes on its host, and that signing the snapshot causes on the seeder. None of the
+// counts depends on machine speed. The lower bounds prove that the counters work.
 import { randomBytes } from 'node:crypto';
 import { join } from 'node:path';
 import { usageOfThreads, type RunningProcess } from '@quarry/storm';
@@ -10,9 +10,12 @@ import { startGlanceSeeder } from './support/glance-seeder.ts';
 import { startSmallGlance } from './support/small-glance.ts';
 
 const MIB = 2 ** 20;
-/** A seeder hashes an image of up to 32 MiB on its main thread, because a thread would cost more. */
+/**
+ * Large enough to be hashed on a worker thread. A seeder hashes images of up to 32 MiB on its main thread, because a
+ * worker would cost more.
+ */
 const IMAGE_BYTES = 96 * MIB;
-/** For manifests, messages, and the chunks that the seeder inspects for a raw image. */
+/** Allowance for manifests, messages, and the chunks that the seeder inspects for raw conversion. */
 const OVERHEAD_BYTES = IMAGE_BYTES / 8;
 
 async function countsOf(process: RunningProcess, report: number) {
@@ -29,7 +32,7 @@ async function countsOf(process: RunningProcess, report: number) {
 
 type Counts = Awaited<ReturnType<typeof countsOf>>;
 
-/** Resolves to a function that returns by how much the counts have grown. */
+/** Resolves to a function that returns how much each counter has increased since this call. */
 async function startCounting(process: RunningProcess): Promise<() => Promise<Counts>> {
   const before = await countsOf(process, 1);
   return async () => {
@@ -55,7 +58,7 @@ test.for([
 
   const id = glance.queueSnapshot();
   const body = randomBytes(IMAGE_BYTES);
-  body.set([0x55, 0xaa], 510); // the signature of a boot sector, so that the image is cut as a disk
+  body.set([0x55, 0xaa], 510); // a boot sector signature, so that the image is chunked as a disk
   expect((await fetch(`${host.url}/v2/images/${id}/file`, { method: 'PUT', body })).status).toBe(204);
   await hasSigned(host, [id]);
   const onHost = await countHost();

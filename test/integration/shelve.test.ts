@@ -1,4 +1,4 @@
-// One host shelves an instance of a compressed image, and another host unshelves it.
+// One host shelves an instance that was created from a compressed image, and another host unshelves it.
 import { join } from 'node:path';
 import type { DownloadSummary } from '@quarry/summaries';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
@@ -23,12 +23,15 @@ const BASE_IMAGE_BYTES = 8 * MIB;
 const UNCHANGED_BYTES = 6 * MIB;
 const CHANGED_BYTES = 4 * MIB;
 const DATA_BYTES = UNCHANGED_BYTES + CHANGED_BYTES;
-/** On a busy machine the tracker compares a slow host with the seeder, which then sends a segment or two. */
+/**
+ * On a busy machine, the tracker probes the seeder to compare it with a slow host, so the seeder may send a segment or
+ * two.
+ */
 const PROBE_BYTES = MIB;
 
 type Visibility = 'public' | 'private';
 
-/** A compressed base image and its snapshot. They share no chunk with those of another `pattern`. */
+/** Creates a compressed base image and its snapshot. Images with different `pattern` values share no chunks. */
 async function encodeImages(pattern: number, scratch: string) {
   const installed = { offset: 0, bytes: BASE_IMAGE_BYTES, pattern };
   const change = { offset: UNCHANGED_BYTES, bytes: CHANGED_BYTES, pattern: pattern + 1 };
@@ -47,7 +50,7 @@ describeWithOpenStack('a shelved snapshot', () => {
   let services: Cluster;
   let cloud: Cloud;
   let files: Record<Visibility, Awaited<ReturnType<typeof encodeImages>>>;
-  /** The bytes of the snapshot, by its id and by that of its base image. */
+  /** Snapshot contents, keyed both by snapshot ID and by base image ID. */
   const snapshots = new Map<string, Buffer>();
 
   beforeAll(async () => {
@@ -73,7 +76,7 @@ describeWithOpenStack('a shelved snapshot', () => {
   async function openCluster(seederOptions: SeederOptions = {}, hostFlags: readonly string[] = []) {
     const cluster = await createCluster();
     onTestFinished(() => cluster.stop());
-    // A second copy could reach the other host before its unshelve. `shelved-pins.test.ts` tests that copy.
+    // A second replica could reach the other host before it unshelves. Replication is tested in `shelved-pins.test.ts`.
     const flags = ['--shelved-replicas', '1', ...(seederOptions.flags ?? [])];
     const seeder = await startGlanceSeeder(cluster, cloud.glance.url, {
       token: cloud.nova.token,
@@ -93,7 +96,9 @@ describeWithOpenStack('a shelved snapshot', () => {
     return {
       seeder,
       hosts,
-      /** The shelving host downloads a new base image. So it has only the compressed form. */
+      /**
+       * Creates a base image and downloads it on the shelving host, which therefore caches only the compressed form.
+       */
       boot: async (visibility: Visibility): Promise<string> => {
         const owner = visibility === 'public' ? cloud.nova : cloud.alice;
         const { baseImage: bytes, snapshot } = files[visibility];
@@ -104,7 +109,7 @@ describeWithOpenStack('a shelved snapshot', () => {
         await download(hosts.shelving, id);
         return id;
       },
-      /** Resolves when the host has stored its offer. */
+      /** Resolves to the snapshot's ID once the shelving host has stored its offer. */
       shelve: async (base: string): Promise<string> => {
         const snapshot = snapshots.get(base) as Buffer;
         const more = { base_image_ref: base, visibility: 'private' };
@@ -115,14 +120,14 @@ describeWithOpenStack('a shelved snapshot', () => {
         await knows(hosts.shelving, [created.id]);
         return created.id;
       },
-      /** Checks each byte, and resolves to the bytes from each source. */
+      /** Downloads the snapshot on the other host, verifies every byte, and resolves to the byte count per source. */
       unshelve: async (id: string) => {
         expect((await download(hosts.other, id)).equals(snapshots.get(id) as Buffer)).toBe(true);
         const find = async () => (await hosts.other.client.call(listFetches, {})).find((each) => each.image === id);
         await expect.poll(find).toBeDefined();
         return (await find())?.bytesBySource;
       },
-      /** Starts the shelving host after it has stopped. */
+      /** Restarts the shelving host, which must already be stopped. */
       restartShelving: async (): Promise<void> => {
         hosts.shelving = await start('shelving');
         await meet();
@@ -137,7 +142,8 @@ describeWithOpenStack('a shelved snapshot', () => {
     for (const visibility of ['public', 'private'] as const) {
       const id = await shelve(await boot(visibility));
       await hasSigned(hosts.shelving, [id]);
-      // The host lacks the raw image of a public base image. Of a private one, the snapshot has its own copy.
+      // The shelving host does not have the raw image of a public base image, so it can send only the changed blocks. A
+      // snapshot of a private base image contains its own copy of the base data, so the host sends everything.
       expectFromHost(await unshelve(id), visibility === 'public' ? CHANGED_BYTES : DATA_BYTES);
       expect(await readsOfGlance(id), visibility).toBe(0);
     }
@@ -207,7 +213,7 @@ describeWithOpenStack('a shelved snapshot', () => {
     const id = await shelve(base);
     await unshelve(id);
     expect(await readsOfGlance(id)).toBe(1);
-    // A seeder that is silent for long stops being a member.
+    // A seeder that stays unresponsive for long enough is dropped from the cluster, so either reason is possible.
     const reason = '(seeder \\S+ it does not answer|no seeder is connected)';
     expect(await statusOf(hosts.other)).toMatch(new RegExp(`no seeder has signed image ${id} \\(${reason}`));
     frozen.signal('SIGCONT');

@@ -1,4 +1,4 @@
-// The cloud has shelved instances before Quarry runs. They become ready without a command.
+// Tests that instances shelved before Quarry was installed become ready without operator action.
 import { expect, test } from 'vitest';
 import { showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { describeWithGlance } from '../glance/describe-with-glance.ts';
@@ -23,7 +23,7 @@ describeWithGlance('snapshots from the time before Quarry', () => {
     await second.node().kill();
     for (const snapshot of snapshots) {
       await site.expectPrepared(first, snapshot);
-      expect((await site.countStoreBytes(snapshot)) / snapshot.imageBytes).toBeCloseTo(1); // with the headers
+      expect((await site.countStoreBytes(snapshot)) / snapshot.imageBytes).toBeCloseTo(1); // includes the header reads
     }
   });
 

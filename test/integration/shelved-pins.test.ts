@@ -1,4 +1,4 @@
-// Hosts that shelved an instance and died, or are about to leave: where other hosts get the instance from.
+// Tests where other hosts fetch a snapshot from when the host that shelved it has died or is about to leave.
 import { join } from 'node:path';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 import { describeWithGlance } from '../glance/describe-with-glance.ts';
@@ -41,7 +41,6 @@ describeWithGlance('an instance that was shelved on a host that is gone', () => 
   beforeAll(async () => {
     cluster = await createCluster();
     glance = await startGlance({ dir: join(cluster.root, 'glance') });
-    // Without Keystone an image has no owner, and a gateway gives it this domain.
     const origin = ['--origin', 'glance', '--origin-url', glance.url, '--raw-images', 'false'];
     seeder = await cluster.startSeeder([], origin);
     other = await start('other');
@@ -54,7 +53,8 @@ describeWithGlance('an instance that was shelved on a host that is gone', () => 
   });
 
   test('comes from a host in another zone, which has copied it from the first host, until it is deleted', async () => {
-    // The lottery selects two hosts beside the first. With a third one, `far` would lose at times.
+    // Randomized placement selects two candidates besides the first host. With a third candidate, `far` would sometimes
+    // not be selected.
     const first = await start('first');
     const far = await start('far', '--zone', 'far');
     await until(async () => (await seeder.client.call(showStatus)).members === 4);
@@ -97,7 +97,7 @@ describeWithGlance('an instance that was shelved on a host that is gone', () => 
     const pinCount = async (): Promise<number> => (await node.client.call(showPins)).pins.length;
     const image = await shelve(node, 'deleted-shelved');
     await until(async () => (await pinCount()) === 1);
-    // A seeder that keeps running asks Glance again after ten minutes.
+    // Restart the seeder, because a running seeder would query Glance again only after ten minutes.
     await unwatching.kill('SIGTERM');
     await createGlanceClient(glance.url).delete(image.id);
     await unwatching.start();

@@ -1,4 +1,5 @@
-// What a seeder reports about a compressed snapshot, about snapshots that it has not read, and about full hosts.
+// Tests the readiness that a seeder reports for a compressed snapshot, for snapshots it has not read, and when hosts
+// are full.
 import { execFile } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 import { readFile, writeFile } from 'node:fs/promises';
@@ -23,7 +24,7 @@ async function startCloud() {
   const cluster = await createCluster();
   onTestFinished(() => cluster.stop());
   const raw = join(cluster.root, 'disk');
-  // Half of each byte is random, so that qemu-img compresses the clusters.
+  // Only four bits of each byte are random, so that qemu-img can compress the clusters.
   await writeFile(
     raw,
     randomBytes(DISK_BYTES).map((byte) => byte & 0x0f),
@@ -49,7 +50,7 @@ describeWith(['qemu-utils', 'Landlock'], 'the count of ready snapshots', () => {
     const nova = ['--unshelve-nova', 'http://127.0.0.1:1', '--unshelve-instances', join(cluster.root, 'instances')];
     await cluster.startNode('preparing', [...seeder.joining, ...nova]);
     await until(async () => (await readiness())?.readySnapshots === 0);
-    expect(await readiness()).toMatchObject({ snapshots: 1, readySnapshots: 0, storeBytes: 0 }); // Nova can get the file
+    expect(await readiness()).toMatchObject({ snapshots: 1, readySnapshots: 0, storeBytes: 0 }); // Nova can download it
     expect(await seeder.member().client.call(showMetrics)).toMatch(/^quarry_shelved_count_is_exact 1$/m);
   });
 
@@ -63,7 +64,7 @@ describeWith(['qemu-utils', 'Landlock'], 'the count of ready snapshots', () => {
   });
 });
 
-/** A seeder, and a host whose cache is too small for the only snapshot. */
+/** Starts a seeder, and a host whose cache is too small for the only snapshot. */
 async function startFullCloud(ageDays: number) {
   const cluster = await createCluster();
   onTestFinished(() => cluster.stop());

@@ -15,7 +15,10 @@ import type { Cluster } from './support/cluster.ts';
 import { startGatewayNode } from './support/gateway-node.ts';
 import { newImage, startSmallGlance } from './support/small-glance.ts';
 
-/** Python that sets `out` to a descriptor which takes no further byte. The daemon inherits the unread end. */
+/**
+ * Python snippets that set `out` to a file descriptor on which every write blocks. The daemon inherits the other end,
+ * which is never read.
+ */
 const STALLED = {
   'a full pipe': 'unread, out = os.pipe(); os.write(out, bytes(fcntl.fcntl(out, fcntl.F_GETPIPE_SZ)))',
   'a stopped terminal': 'unread, out = os.openpty(); termios.tcflow(out, termios.TCOOFF)',
@@ -50,7 +53,7 @@ async function startNode(output: 'pipe' | number, wrapper: readonly string[] = [
     'metrics-listen': metricsAddress,
   });
   const [file = '', ...args] = [...wrapper, ...nodeCommand(daemonScript, 'node', ...flags, ...more)];
-  // With one thread, a log that occupies the pool would stop the daemon.
+  // With a single pool thread, a log write that blocked the pool would hang the daemon.
   const env = { ...process.env, UV_THREADPOOL_SIZE: '1' };
   const child = spawn(file, args, { stdio: ['ignore', output, output], env });
   onTestFinished(() => void child.kill('SIGKILL'));
@@ -97,8 +100,8 @@ test('a node whose log is an unread socket serves, and reports the lines that it
   const config = join(cluster.root, 'quarry.toml');
   await writeFile(config, '');
   const node = await startNode('pipe', [], ['-c', config]);
-  await once(node.child.stdout as Readable, 'data'); // from now on, SIGHUP reloads
-  // Each reload logs this invalid value.
+  await once(node.child.stdout as Readable, 'data'); // the SIGHUP handler is now installed
+  // Every reload logs this invalid value, which fills the socket.
   await writeFile(config, `log.level = "${'x'.repeat(100_000)}"`);
   do node.child.kill('SIGHUP');
   while ((await node.countDropped()) === 0);
@@ -112,7 +115,7 @@ test('a node whose log is an unread socket serves, and reports the lines that it
 });
 
 test('a collector, and readers of metrics and of the console, hold no download and no stop if they stall', async () => {
-  const collector = createServer((socket) => socket.on('error', () => {}).resume()); // never answers
+  const collector = createServer((socket) => socket.on('error', () => {}).resume()); // never responds
   await once(collector.listen(0, '127.0.0.1'), 'listening');
   onTestFinished(() => void collector.close());
   const metricsPort = await findFreePort();
@@ -129,7 +132,7 @@ test('a collector, and readers of metrics and of the console, hold no download a
   ];
   for (const { socket, path } of readers) {
     onTestFinished(() => void socket.destroy());
-    socket.on('error', () => {}); // the stop resets the connection
+    socket.on('error', () => {}); // shutdown resets the connection
     socket.write(`${`GET ${path} HTTP/1.1\r\nHost: localhost\r\n\r\n`.repeat(15)}GET /unfinished`);
     await once(socket, 'readable');
   }

@@ -1,4 +1,5 @@
-// While Glance works, the gateway answers, whatever state the node is in. The oracle test does the same with Nova.
+// Tests that the gateway address responds whenever Glance is up, regardless of the node's state. The oracle test checks
+// the same with Nova.
 import { randomUUID } from 'node:crypto';
 import { mkdir, readdir, readFile, rm, utimes, writeFile } from 'node:fs/promises';
 import { createServer } from 'node:https';
@@ -34,7 +35,7 @@ async function expectImage({ url }: StandbyHost): Promise<void> {
   expect(image.bytes.equals((await query(url, `/v2/images/${image.id}/file`, { headers })).body)).toBe(true);
 }
 
-/** Resolves to whether the node has sent the image, and not the standby. */
+/** Downloads the image, and resolves to true if the node served it, or false if the standby did. */
 async function isServedBy(node: Member, host: StandbyHost): Promise<boolean> {
   const before = await originBytesOf(node);
   await expectImage(host);
@@ -50,7 +51,7 @@ test.for([true, false])('node and standby take turns at one address (systemd hol
     const node = await host.startNode(glance.url);
     for (let turn = 0; turn < 5; turn += 1) expect(await isServedBy(node, host)).toBe(true);
     await node.kill(signal);
-    // Without the socket, the port is closed for a moment. Nova tries again then.
+    // Without socket activation the port is closed briefly, in which case Nova retries.
     if (!hasSocket) await expect.poll(() => query(host.url, '/', { headers })).toBeDefined();
     await expectImage(host);
   }
@@ -146,7 +147,7 @@ test('the standby refuses a snapshot whose instance has a stale disk, and keeps 
 
 test("a download that began at the standby continues within the cluster's limit when the node is back", async () => {
   await using host = await createStandbyHost(cluster, 'limited');
-  // At this share, the download would take four minutes.
+  // At this share of the rate limit, the download would take four minutes.
   await (await host.startNode(glance.url, ['--origin-rate', '128KiB/s'])).kill('SIGTERM');
   const answer = await fetch(`${host.url}/v2/images/${large.id}/file`);
   const body = answer.arrayBuffer();
@@ -169,7 +170,7 @@ test('the standby stays small, and ends for an upgrade only when Nova does not u
   host.standby().signal('SIGHUP');
   await expectImage(host);
   const status = await readFile(`/proc/${host.standby().pid}/status`, 'utf8');
-  // Its other pages are the code of Node.js, which it shares with the node.
+  // Count only anonymous memory. The remaining pages are Node.js code, which the standby shares with the node.
   expect(Number(/RssAnon:\s+(\d+)/.exec(status)?.[1])).toBeLessThan(50 * 1024);
   const node = await host.startNode(glance.url);
   await host.standby().ended;

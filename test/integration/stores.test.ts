@@ -1,4 +1,4 @@
-// Real daemons in front of a real Glance on Ceph RBD. QUARRY_STORES=file,rbd,s3,swift selects other stores.
+// Tests real daemons with a real Glance backed by Ceph RBD. Set QUARRY_STORES=file,rbd,s3,swift to select other stores.
 import { randomBytes } from 'node:crypto';
 import { createLifecycle } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, test } from 'vitest';
@@ -14,14 +14,14 @@ const PUBLIC = { visibility: 'public' };
 const NOTHING = { sent: 0, read: 0 };
 const ONE_COPY = { sent: IMAGE_MIB, read: IMAGE_MIB };
 
-/** A raw disk of random data, with the signature of a partition table. */
+/** Creates a raw disk of random data with a partition table signature. */
 function makeDisk(mib = IMAGE_MIB): Buffer {
   const disk = randomBytes(mib * MIB).fill(0, 0, 65_536);
   disk.writeUInt16BE(0x55aa, 510);
   return disk;
 }
 
-/** A copy with eight changed runs, evenly spread. */
+/** Returns a copy of the image in which `mib` MiB are overwritten, in eight evenly spaced ranges. */
 function change({ bytes }: Image, mib: number): Buffer {
   const copy = Buffer.from(bytes);
   for (let run = 0; run < 8; run += 1) randomBytes((mib * MIB) / 8).copy(copy, (run * bytes.length) / 8 + MIB);
@@ -79,7 +79,7 @@ for (const kind of (process.env.QUARRY_STORES ?? 'rbd').split(','))
       const base = await site.upload(makeDisk(16), PUBLIC);
       const images = [base];
       for (const owner of ['p1', 'p2']) images.push(await site.upload(change(base, 1), { ...snapshotOf(base), owner }));
-      const seeder = await site.startSeeder('--shelved-replicas=0'); // otherwise it waits for a host with room
+      const seeder = await site.startSeeder('--shelved-replicas=0'); // or it waits for a host with capacity
       for (const image of images) await awaitStage(seeder, 'seeded', image);
       expect((await seeder.client.call(showStatus)).cache.presentBytes / MIB).toBeLessThanOrEqual(16 + 3);
     });
@@ -106,10 +106,10 @@ for (const kind of (process.env.QUARRY_STORES ?? 'rbd').split(','))
       const seeder = await site.startSeeder();
       const [host] = await site.startHosts(seeder);
       await awaitStage(seeder, 'seeded', signed);
-      const headers = { range: `bytes=${MIB}-${MIB}` }; // the host gets the manifest for this byte
+      const headers = { range: `bytes=${MIB}-${MIB}` }; // makes the host fetch the manifest
       expect(await statusOf(`${host.url}/v2/images/${signed.id}/file`, { headers })).toBe(206);
       await seeder.kill();
-      // The read of a real image outlasts the timers of a download.
+      // Slow down the store, because reading a real image takes longer than a download's timeouts.
       site.meter.bytesPerSecond = 4 * MIB;
       expect((await site.measure(() => download([host], signed))).sent).toBeLessThanOrEqual(1.1 * IMAGE_MIB);
 
@@ -119,7 +119,7 @@ for (const kind of (process.env.QUARRY_STORES ?? 'rbd').split(','))
       expect((await site.measure(() => download([host], unsigned))).sent).toBeLessThanOrEqual(8 + 6 + 1);
     });
 
-    // Nova's snapshots of disks in Ceph are such images.
+    // Nova's snapshots of Ceph-backed disks have no hash.
     if (kind === 'rbd')
       test('sends an image without a hash only to the hosts that download it', async () => {
         const site = await openStoreSite(store);

@@ -1,4 +1,4 @@
-// The embedded Glance of a storm follows the rules of an origin, if the daemon's Glance client reads it.
+// Runs the origin conformance tests against the load test's embedded Glance, using the daemon's Glance client.
 import { mkdtemp, rm } from 'node:fs/promises';
 import type { AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';

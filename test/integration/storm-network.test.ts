@@ -36,7 +36,7 @@ describeWithNetwork('a network of namespaces', () => {
     let last = first;
     while (rise(last, [0, 1]) < 5e6) last = await look();
     await stop();
-    // All bytes arrived between the start of the first reading and the end of the last, also on a busy machine.
+    // Even on a busy machine, all counted bytes arrived between the start of the first sample and the end of the last.
     const mostSeconds = (last.toMs - first.fromMs) / 1000;
     for (const [hosts, mbit] of [
       [[0, 1], 24],
@@ -57,7 +57,7 @@ describeWithNetwork('a network of namespaces', () => {
     const sent = (await network.originOutBytes({ signal })) - before;
     expect(before).toBeLessThan(bytes * 0.05);
     expect(sent).toBeGreaterThan(bytes * 0.99);
-    expect(sent).toBeLessThan(bytes * 1.06); // a segment may have to be sent again
+    expect(sent).toBeLessThan(bytes * 1.06); // allows for retransmissions
   });
 
   it('cuts hosts off from all others, who reach each other, and heals', async ({ signal }) => {
@@ -103,7 +103,7 @@ describeWithNetwork('a network of namespaces', () => {
 interface Look {
   readonly fromMs: number;
   readonly toMs: number;
-  /** Received by each host. */
+  /** Bytes received by each host. */
   readonly bytes: readonly number[];
 }
 

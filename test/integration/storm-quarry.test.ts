@@ -1,5 +1,5 @@
-// Real daemons in network namespaces with shaped links, as in a storm: every byte is right, also if hosts die or send
-// wrong data.
+// Runs real daemons in network namespaces with shaped links, as the load test does. Every byte must be correct, even if
+// hosts die or send corrupt data.
 import { mkdir, mkdtemp, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { createLifecycle, systemClock } from '@quarry/runtime';
@@ -18,10 +18,10 @@ import { describeWithNetwork } from '../../packages/storm/test/network/describe-
 import { daemonScript, mainScript } from './support/cluster.ts';
 
 const signal = new AbortController().signal;
-/** With coverage the tests have no bundle. A storm cannot run the sources, so it makes its own. */
+/** With coverage enabled, the tests have no bundle. The load test cannot run from source, so it then builds its own. */
 const bundle = daemonScript === mainScript ? undefined : daemonScript;
 
-/** Four hosts in two racks, an image of 4 MiB. */
+/** Returns a scenario with four hosts in two racks and one 4 MiB image. */
 const stormOf = (more: string): Storm => {
   const text = `about = "small"
 [hosts]
@@ -43,7 +43,7 @@ interface Played {
   readonly images: SourceImages;
   readonly network: TestNetwork;
   readonly directory: string;
-  /** Unshelves on a host and says how many bytes are wrong. */
+  /** Unshelves an image on a host, and resolves to the number of incorrect bytes. */
   unshelve(host: number, image?: number): Promise<number>;
 }
 
@@ -102,7 +102,7 @@ describeWithNetwork('Quarry in a storm', () => {
       [0, 1, 2, 3].map((host) => `${host} image`),
     );
     const hosts = new Set(played.attempt.processes().map(({ host }) => host));
-    expect(hosts).toEqual(new Set([0, 1, 2, 3, undefined])); // the last is the seeder
+    expect(hosts).toEqual(new Set([0, 1, 2, 3, undefined])); // undefined is the seeder
 
     await played.attempt.fault({ kind: 'kill', host: 2, atMs: 0 }, { signal });
     expect(played.attempt.processes().some(({ host }) => host === 2)).toBe(false);

@@ -1,4 +1,5 @@
-// A storm with `--until disk`: Quarry prepares the disks of the instances, and all of them are right.
+// Runs the load test with `--until disk`, in which Quarry prepares the instances' disks, and checks that all disks are
+// correct.
 import { mkdtempDisposable, readFile, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -51,7 +52,8 @@ describeWithNetwork('the default storm, with a tenth of its instances', () => {
       expect(contestant).toMatchObject({ right: 30, wrongBytes: 0 });
       expect(contestant?.ratio).toBeGreaterThanOrEqual(1);
     }
-    // Glance alone sends 30 snapshots. In the whole day, Quarry reads less than three of them, whatever their number is.
+    // Without Quarry, Glance sends all 30 snapshots. Over the whole day, Quarry reads less than the size of three,
+    // regardless of how many there are.
     expect(quarry?.dayStoreBytes).toBeLessThan((3 / 30) * (direct?.dayStoreBytes ?? 0));
   });
 });

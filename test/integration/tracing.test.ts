@@ -21,7 +21,7 @@ interface Span {
   readonly startTimeUnixNano: string;
   readonly endTimeUnixNano: string;
   readonly attributes: Readonly<Record<string, string | number | boolean>>;
-  /** Peer id of whose process it is. */
+  /** Peer ID of the daemon that emitted the span. */
   readonly node: string;
   readonly status?: { readonly code?: number; readonly message?: string };
 }
@@ -39,7 +39,7 @@ interface OtlpExport {
   }[];
 }
 
-/** What a collector does of OTLP over HTTP, in JSON: takes spans. */
+/** A minimal collector that receives spans as OTLP JSON over HTTP. */
 class Collector {
   readonly spans: Span[] = [];
   readonly server: Server;
@@ -132,7 +132,7 @@ describe('traces', () => {
       expect(part).toMatchObject({ traceId: root?.traceId, parentSpanId: root?.spanId });
       expect(lengthOf(part)).toBeGreaterThanOrEqual(0);
     }
-    // a failed one has an error
+    // The span of a failed download has an error status.
     collector.spans.splice(0);
     await expect(fetchImage(node.client, { image: 'nobody-has-it', destination: at('none') })).rejects.toThrow();
     await collector.until((all) => all.some(({ name }) => name === 'download'));
@@ -160,7 +160,7 @@ describe('traces', () => {
       if (!request.url?.endsWith('/file')) return void response.end(JSON.stringify(record));
       const [, from, to] = /bytes=(\d+)-(\d*)/.exec(request.headers.range ?? '') ?? [];
       if (from === undefined) return void response.writeHead(200, { 'content-length': bytes.length }).end(bytes);
-      // the gateway asks for a range beyond the end: this answer means that the caller may read the image
+      // The gateway requests a range past the end of the image. A 416 means that the caller is allowed to read it.
       if (Number(from) >= bytes.length) return void response.writeHead(416).end();
       const part = bytes.subarray(Number(from), to === '' ? undefined : Number(to) + 1);
       const range = `bytes ${from}-${Number(from) + part.length - 1}/${bytes.length}`;

@@ -1,4 +1,5 @@
-// A download and a lazy file go on when a seeder dies or loses its cache, also if an image has two manifests.
+// Tests that downloads and lazy files continue when a seeder dies or loses its cache, even if an image has two
+// manifests.
 import { execFile } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 import { readFile, writeFile } from 'node:fs/promises';
@@ -20,17 +21,22 @@ import { until } from './support/until.ts';
 
 const MIB = 2 ** 20;
 const DISK_BYTES = 8 * MIB;
-/** A node fetches this part of a lazy file before Nova gets the link. Zeros take no time. */
+/**
+ * A node fetches this many bytes of a lazy file before giving Nova the link. They are zeros here, so they take no time.
+ */
 const HEAD_BYTES = MIB / 2;
-/** A node needs more time for its images than a test may take, until the test lifts the limit. */
+/** At this rate, a node cannot finish its images within the test timeout unless the test lifts the limit. */
 const SLOW = ['--download-rate', '32KiB/s'];
 const liftLimit = ({ client }: Member) => client.call(changeLimits, { downloadBytesPerSecond: null });
 
-/** Half of each byte is random, so that qemu-img compresses the clusters. */
+/** Only four bits of each byte are random, so that qemu-img can compress the clusters. */
 const compressible = (bytes: number): Uint8Array => randomBytes(bytes).map((byte) => byte & 0x0f);
 const commonHalf = compressible(DISK_BYTES / 2);
 
-/** A seeder that has read an earlier disk with the same first half makes other packs for this one. */
+/**
+ * All disks share their first half, so a seeder that has already read an earlier disk builds different packs for a new
+ * one.
+ */
 function newDisk(): Buffer {
   const disk = Buffer.concat([commonHalf, compressible(DISK_BYTES / 2)]);
   disk.fill(0, 0, HEAD_BYTES).set(BOOT_SECTOR);
@@ -53,7 +59,7 @@ async function expectLastBytes({ socket, name }: LazyBase, disk: Buffer): Promis
   expect((await readLazy(socket, { name, offset, length: 512 })).equals(disk.subarray(offset))).toBe(true);
 }
 
-/** Glance has an earlier image, and a public and a private image in each format. */
+/** Starts a Glance with one earlier image, plus a public and a private image in each format. */
 async function startCloud() {
   const cluster = await startCluster();
   const make = async (visibility: GlanceImage['visibility'], format: 'raw' | 'qcow2') => {
@@ -79,7 +85,10 @@ async function startCloud() {
 }
 
 type Cloud = Awaited<ReturnType<typeof startCloud>>;
-/** Starts the seeders. `fail` is called while a node reads, and resolves to the seeder that runs afterwards. */
+/**
+ * Starts the seeders. `fail` is called while a node is reading, and resolves to the seeder that is running after the
+ * failure.
+ */
 type Trouble = (cloud: Cloud) => Promise<{ readonly fail: () => Promise<Member> }>;
 
 const troubles: Record<string, Trouble> = {
@@ -121,7 +130,7 @@ describeWith(['qemu-utils', 'Landlock'], 'two seeders', () => {
 
       const seeder = await fail();
       const reading = Promise.all(opened.map(({ file, disk }) => expectLastBytes(file, disk)));
-      // The references of the node pin the same packs on the seeder.
+      // The node's references pin the same packs on the seeder.
       const pinnedOn = async (member: Member): Promise<number> => (await statusOf(member)).cache.pinnedPacks;
       await until(async () => (await pinnedOn(seeder)) === (await pinnedOn(node)));
       expect((await statusOf(node)).lazyFiles).toHaveLength(opened.length);

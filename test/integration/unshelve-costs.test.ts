@@ -1,5 +1,6 @@
-// Counts the work of one unshelve on a host that has the base image. No count depends on the speed of the machine.
-// Each has a lower bound too: it shows that the counter works, and makes a change that saves work lower the number.
+// Measures the work of one unshelve on a host that has the base image. None of the counts depends on machine speed.
+// Each count also has a lower bound, which proves that the counter works and forces an optimization to update the
+// expected value.
 import { createHash, randomUUID } from 'node:crypto';
 import { copyFile, readFile, stat } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -16,9 +17,9 @@ import { startUnshelveSite, writeRandom } from './support/unshelve-site.ts';
 import { until } from './support/until.ts';
 
 const MIB = 2 ** 20;
-/** For tables, manifests, messages and logs. */
+/** Allowance for tables, manifests, messages and logs. */
 const OVERHEAD_MIB = 3;
-/** The digests of a younger base file are not remembered. */
+/** The digests of a base file are cached only once the file has been unchanged for this long. */
 const SETTLED_MS = 2000;
 const CASES = [
   {
@@ -26,7 +27,7 @@ const CASES = [
     diskGiB: 1,
     unshelves: [
       { changedMiB: 8, isTouched: false, hasPass: true },
-      // The overhead is less than 0.02 of this.
+      // The overhead allowance is less than 2% of this size.
       { changedMiB: 160, isTouched: false, hasPass: false },
       { changedMiB: 8, isTouched: true, hasPass: true },
     ],
@@ -40,12 +41,12 @@ async function hashedBytesOf(process: RunningProcess, report: number): Promise<n
   return Number(line.split(' ')[2]);
 }
 
-/** To files and sockets, as the kernel counts them. */
+/** Returns the bytes written to files and sockets, as counted by the kernel. */
 async function writtenBytesOf({ pid }: RunningProcess): Promise<number> {
   return Number(/^wchar: (\d+)$/m.exec(await readFile(`/proc/${pid}/io`, 'utf8'))?.[1]);
 }
 
-/** Read and written by the main thread. */
+/** Returns the bytes read and written by the main thread. */
 async function mainBytesOf({ pid }: RunningProcess): Promise<number> {
   const main = (await usageOfThreads(pid)).find(({ name }) => name === 'main') ?? expect.unreachable();
   return main.readBytes + main.writtenBytes;
@@ -74,7 +75,7 @@ describeWithOpenStack('an unshelve', () => {
       const count = async () => {
         reports += 1;
         return {
-          // On a busy machine the seeder also sends chunks from its cache. Those do not come from the store.
+          // On a busy machine the seeder also sends chunks from its cache, which do not count as store reads.
           store: await sumInMiB([
             readMetric(site.seeder.member(), 'quarry_watch_read_bytes_total'),
             readMetric(site.node, 'quarry_origin_egress_bytes_total'),
@@ -107,12 +108,13 @@ describeWithOpenStack('an unshelve', () => {
 
           const sizes = `with a base image of ${baseImageMiB} MiB and ${changedMiB} MiB of changes`;
           expectAbout(`MiB from the store ${sizes}`, after.store - before.store, 0);
-          // The changes go to the cache, and from there to the disk.
+          // The changed blocks are written to the cache, and then from the cache to the disk.
           expectAbout(`MiB written ${sizes}`, after.written - before.written, 2 * changedMiB);
-          // Changes that have arrived during the pass are hashed again before the writer copies them.
+          // Changed blocks that arrive during the scan of the base file are hashed again before the disk writer copies
+          // them.
           const [passMiB, earlyMiB] = hasPass ? [baseImageMiB, changedMiB] : [0, 0];
           expectAbout(`MiB hashed ${sizes}`, after.hashed - before.hashed, passMiB + changedMiB, earlyMiB);
-          // The first unshelve also loads code.
+          // Skip the first unshelve, in which the main threads also load code.
           if (isWarm) expectAbout(`MiB through the main threads ${sizes}`, after.main - before.main, 0);
           isWarm = true;
         }

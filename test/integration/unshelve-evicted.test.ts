@@ -1,4 +1,4 @@
-// Unshelves whose changes only Glance has, with real daemons, a real Glance and Nova's own code.
+// Tests unshelves whose changed blocks exist only in Glance, using real daemons, a real Glance and real Nova code.
 import { createHash } from 'node:crypto';
 import { copyFile, lstat } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -38,7 +38,8 @@ describeWithOpenStack('an unshelve', () => {
       await runToEnd(['qemu-img', 'create', '-f', 'qcow2', baseImage, `${DISK_MIB}M`]);
       await writeRandom(baseImage, 1, BASE_MIB);
       const base = await site.publish(baseImage, 'community');
-      // Nova has made this file before Quarry came, so the host's cache has nothing of the base image.
+      // Simulate a base file that Nova created before Quarry was installed, so the host's cache has none of the base
+      // image.
       await runToEnd(['qemu-img', 'convert', '-O', 'raw', baseImage, baseFileOf(base)]);
       const shelve = async (changedMiB: number) => {
         const disk = `${baseImage}.${changedMiB}`;

@@ -1,4 +1,4 @@
-// The memory of a host that unshelves many large disks at once, with Nova's own code. The disks are sparse.
+// Measures the memory of a host that unshelves many large, sparse disks concurrently, using real Nova code.
 import { randomBytes } from 'node:crypto';
 import { readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -16,7 +16,7 @@ const DISK_GIB = 20;
 const { signal } = new AbortController();
 const run = (...command: string[]) => runToEnd(command, { signal });
 
-/** Writes new data into each GiB of a qcow2 disk, at this offset in MiB. */
+/** Writes random data at `offsetMiB` within each GiB of a qcow2 disk. */
 async function writeEverywhere(disk: string, offsetMiB: number): Promise<void> {
   const data = `${disk}.data`;
   await writeFile(data, randomBytes(2 ** 18));

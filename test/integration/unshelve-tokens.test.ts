@@ -1,4 +1,4 @@
-// Unshelves whose tokens expire, or whose Nova API is busy, with real daemons, a real Glance and Nova's own code.
+// Tests unshelves with expiring tokens or a busy Nova API, using real daemons, a real Glance and real Nova code.
 import { randomUUID } from 'node:crypto';
 import { existsSync } from 'node:fs';
 import { copyFile, stat } from 'node:fs/promises';
@@ -22,11 +22,11 @@ const CHANGED_MIB = 2;
 interface ApiRequest {
   readonly number: number;
   readonly hasServiceToken: boolean;
-  /** Whether the writer has written the disk, which is when it asks. */
+  /** Whether the disk writer has written the disk. The disk writer queries the Nova API only after that. */
   readonly isWritten: boolean;
 }
 
-/** Returns the status of the Nova API. */
+/** Returns the HTTP status that the Nova API responds with. */
 type Answer = (request: ApiRequest) => number | Promise<number>;
 
 const CASES: readonly (readonly [what: string, answer: Answer, cause?: string])[] = [
@@ -54,7 +54,7 @@ describeWithOpenStack('an unshelve', () => {
         await until(() => site.seeder.hasRawImage(shelved.snapshot));
         return shelved;
       };
-      /** Resolves to the size of the disk, and to the cause that `quarry explain` has. */
+      /** Resolves to whether the disk is thin, and to the slow-unshelve cause that `quarry explain` reports. */
       const unshelve = async (shelved: Awaited<ReturnType<typeof shelve>>) => {
         await site.unshelve(shelved, DISK_MIB * MIB);
         const findRecord = async () =>

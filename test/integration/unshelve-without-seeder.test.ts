@@ -1,4 +1,4 @@
-// Unshelves while seeders are dead, with real daemons, a real Glance and Nova's own code.
+// Tests unshelves while seeders are down, using real daemons, a real Glance and real Nova code.
 import { expect, test } from 'vitest';
 import { evictPacks, showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
@@ -6,7 +6,7 @@ import type { Member } from './support/cluster.ts';
 import { startReplicaSite } from './support/replica-site.ts';
 import { until } from './support/until.ts';
 
-/** The image data that a seeder has sent to nodes. */
+/** Returns the bytes of image data that a seeder has sent to nodes. */
 async function countSentBytes({ client }: Member): Promise<number> {
   return Number(/^quarry_origin_egress_bytes_total (\d+)$/m.exec(await client.call(showMetrics))?.[1]);
 }
@@ -32,7 +32,8 @@ describeWithOpenStack('a shelved snapshot in each format', () => {
     const countSeederBytes = () => Promise.all([first, second].map((seeder) => countSentBytes(seeder.member())));
     const snapshots = [await site.shelve(shelving, base, 'qcow2')];
     await awaitReplicas(1);
-    // Both hosts have the base image now. They make the raw image of a compressed snapshot from its file.
+    // Both hosts now have the base image. They derive a compressed snapshot's raw image from its qcow2 file, without
+    // the seeders.
     const sentBefore = await countSeederBytes();
     for (const format of ['compressed', 'raw'] as const) snapshots.push(await site.shelve(shelving, base, format));
     await awaitReplicas(3);
@@ -45,14 +46,14 @@ describeWithOpenStack('a shelved snapshot in each format', () => {
     await until(async () => (await second.member().client.call(showStatus)).members === 4);
     for (const snapshot of snapshots) await site.expectPrepared(other, snapshot);
 
-    // A full cache evicts all that is not pinned.
+    // Simulate a full cache, which evicts everything that is not pinned.
     const { client } = keeping.node();
     const { cachedBytes } = (await client.call(showStatus)).cache;
     await site.download(keeping, base);
     expect((await client.call(showStatus)).cache.cachedBytes).toBeGreaterThan(cachedBytes);
     await until(async () => (await client.call(evictPacks, { maxBytes: cachedBytes })).keptBytes <= cachedBytes);
 
-    // After a power cut, each host comes back alone. No host has the private base image.
+    // Simulate a power failure after which each host restarts in isolation. No host has the private base image.
     await Promise.all([second, shelving.node(), keeping.node(), other.node()].map((daemon) => daemon.kill()));
     await keeping.addBaseFile(base);
     await keeping.startAgain();

@@ -1,4 +1,4 @@
-// Disks of unshelved instances: Nova's own code, a real Glance, daemons and the writer.
+// Tests the disks of unshelved instances, using real Nova code, a real Glance, real daemons and the disk writer.
 import { createHash, randomUUID } from 'node:crypto';
 import { existsSync } from 'node:fs';
 import { mkdir, mkdtemp, readdir, readFile, realpath, rm, stat, writeFile } from 'node:fs/promises';
@@ -43,9 +43,9 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
   let [first, second]: GatewayNode[] = [];
   let writer: RunningProcess | undefined;
   let novaApi: Awaited<ReturnType<typeof startNovaApi>>;
-  /** The image from which Nova starts each instance. */
+  /** Maps each instance to the image from which Nova spawns it. */
   const startedFrom = new Map<string, string>();
-  /** Of the second host. */
+  /** The second host's instances directory. */
   let instances: string;
   let base: string;
   let seeder: Seeder;
@@ -82,7 +82,7 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
   };
   const novaOn = ({ url }: Pick<GatewayNode, 'url'>, identity: Identity = cloud.alice): NovaImages =>
     nova.at(url, identity, { DEFAULT: { instances_path: instances } });
-  /** Nova reads Glance itself, and has the plug-in. */
+  /** Starts a Nova that talks to Glance directly and has Quarry's plug-in installed. */
   const startNovaWithPlugin = async (): Promise<NovaImages> => {
     const plugin = await installNovaPlugin(await mkdtemp(join(cluster.root, 'plugin-')));
     const compute = await startNovaClient(cluster.root, {
@@ -101,7 +101,7 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
     startedFrom.set(instance, snapshot);
     return { instance, snapshot };
   };
-  /** Brings the instance to the point where Nova downloads its snapshot. */
+  /** Sets up the instance's directory as it is just before Nova downloads the snapshot. */
   const beginSpawn = async (instance: string): Promise<string> => {
     const directory = join(instances, instance);
     await mkdir(directory, { recursive: true });
@@ -118,10 +118,10 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
     await runToEnd(['qemu-img', 'compare', path, other], { signal });
     await runToEnd(['qemu-img', 'check', path], { signal });
   };
-  /** `quarry explain` lists the download once, with the size of the snapshot. */
+  /** Asserts that `quarry explain` lists the download exactly once, with the snapshot's size. */
   const expectExplained = async (snapshot: string): Promise<void> => {
     const all = await expectSameBytesEverywhere(hosts()[1]);
-    // This host also has the second copy of each shelved snapshot.
+    // Ignore prefetches, because this host also holds the second replica of each shelved snapshot.
     const downloads = all.filter(({ image, via }) => image === snapshot && via !== 'prefetch');
     expect(downloads).toMatchObject([{ via: 'unshelve', isOk: true, imageBytes: (await stat(disks.snapshot)).size }]);
   };
@@ -130,7 +130,10 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
     const own = ['--unshelve-nova', novaUrl, '--unshelve-instances', instances, '--unshelve-writer', socket()];
     second = await startGatewayNode(cluster, 'second', cloud.glance.url, [...seeder.joining, ...own]);
   };
-  /** The record of a download can end after its client. */
+  /**
+   * Asserts the recorded cause of a slow unshelve. Polls, because the record can be completed after the client has
+   * finished.
+   */
   const expectSlow = async (snapshot: string, cause: string, reason: string): Promise<void> => {
     const find = async () =>
       (await hosts()[1].client.call(listFetches, {})).flatMap(({ image, slowUnshelve }) =>
@@ -148,7 +151,9 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
     return shelved.snapshot;
   };
   const nameInBase = (image: string): string => createHash('sha1').update(image).digest('hex');
-  /** `_base` has the true snapshot. Deletes it, as Nova's cache manager does later. */
+  /**
+   * Asserts that the snapshot's base file in `_base` is correct, then deletes it as Nova's image cache manager would.
+   */
   const expectCachedAndClean = async (snapshot: string): Promise<void> => {
     const cached = join(instances, '_base', nameInBase(snapshot));
     await runToEnd(['qemu-img', 'compare', '-f', 'raw', cached, disks.snapshot], { signal });
@@ -286,11 +291,12 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
   test('is left alone if a user names the instance of another project in an image', async () => {
     const { instance } = await shelve();
     const directory = await beginSpawn(instance);
-    // As an image of bob's own instance, with `instance_uuid` among its metadata: Nova uploads it like a shelved one.
+    // Bob snapshots their own instance with `instance_uuid` in its metadata, so Nova uploads it like a shelved
+    // snapshot.
     const image = { path: disks.snapshot, base, name: 'web-shelved', instance, format: 'qcow2' } as const;
     const snapshot = await novaOn(hosts()[0], cloud.bob).shelve(image);
     await hasSigned(hosts()[0], [snapshot]);
-    // Then bob starts another instance from it, on the host where the first one is being unshelved.
+    // Bob then spawns another instance from that image, on the host where the victim instance is being unshelved.
     const own = { instance: randomUUID(), snapshot, base, diskBytes };
     const { path } = await novaOn(hosts()[1], cloud.bob).unshelveDisk(own);
     await isSame(path, disks.snapshot);

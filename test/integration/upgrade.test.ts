@@ -1,4 +1,4 @@
-// The previous release and this checkout in one cluster, and on the same data directories.
+// Runs the previous release and this checkout in the same cluster, and on the same data directories.
 import { execFile } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 import { readdir, readFile, writeFile } from 'node:fs/promises';
@@ -51,7 +51,7 @@ function upgradeSuite(): void {
     }
     const gateway = `127.0.0.1:${await findFreePort()}`;
     const { address: bootstrap } = hosts.seeder;
-    // On a busy machine a download may stand still for seconds. The node must not ask Glance because of that.
+    // On a busy machine, a download can stall for seconds. That must not make the node fall back to Glance.
     const flags = flagWords({ bootstrap, gateway, glance: glance.url, 'gateway-stall': '60s' });
     hosts[name] = { ...(await cluster.startNode(name, flags, command)), build, url: `http://${gateway}` };
   }
@@ -68,14 +68,14 @@ function upgradeSuite(): void {
       });
   }
 
-  /** Reads the state that a host must keep when its build changes. */
+  /** Reads the state that a host must preserve across an upgrade or downgrade. */
   async function stateOf({ client, directory }: Host) {
     const { nodeId, cache, control } = await client.call(api.showStatus);
     const damaged = (await readdir(directory, { recursive: true })).filter((name) => name.endsWith('.damaged'));
     return { nodeId, bytes: cache.presentBytes, pinned: cache.pinnedPacks, control, damaged };
   }
 
-  /** Uses the command of the host's own build. */
+  /** Runs `quarry fetch` from the same build as the host's daemon. */
   async function fetchPublic({ build, directory }: Host, image: string) {
     const destination = join(cluster.root, `fetched-${directory.at(-1)}-${image}`);
     const words = ['fetch', image, destination, '--overwrite', '--json', '--data', directory];
@@ -97,7 +97,7 @@ function upgradeSuite(): void {
     return readsOfImageData(await readAccessLog(glance), id).every(({ status }) => status >= 300);
   }
 
-  /** Sends a public image from the seeder to both nodes, and a private snapshot from each node to the other. */
+  /** Transfers a public image from the seeder to both nodes, and a private snapshot from each node to the other. */
   async function exchangeImages(): Promise<void> {
     const name = `public-${publicImages.length}.raw`;
     const bytes = makeBytes(name, IMAGE_BYTES);
@@ -112,7 +112,8 @@ function upgradeSuite(): void {
     ] as const) {
       await fetchPublic(to, image);
       await to.client.call(pinImage, { image });
-      // Glance sends a snapshot that the tracker has not heard of yet. Then the test takes another one.
+      // A snapshot that the tracker does not know about yet is served by Glance. In that case, retry with a new
+      // snapshot.
       for (let attempt = 1; !(await movesWithoutGlance(from, to)); attempt += 1) expect(attempt).toBeLessThan(10);
     }
   }
@@ -133,7 +134,7 @@ function upgradeSuite(): void {
   beforeAll(async () => {
     cluster = await createCluster();
     const building = bundlePrevious();
-    building.catch(() => {}); // it is awaited below
+    building.catch(() => {}); // awaited below
     glance = await startGlance({ dir: join(cluster.root, 'glance') });
     scripts = { previous: await building, current: daemonScript };
     listen = `/ip4/127.0.0.1/tcp/${await findFreePort()}`;

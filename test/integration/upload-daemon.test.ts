@@ -1,4 +1,4 @@
-// Uploads through real daemons: what is stored, and what becomes of one in whose middle the daemon is killed.
+// Tests uploads through real daemons: what is stored, and what happens if the daemon is killed during an upload.
 import { once } from 'node:events';
 import http from 'node:http';
 import { afterEach, beforeEach, describe, expect, onTestFinished, test } from 'vitest';
@@ -52,7 +52,7 @@ describe('an upload through a daemon', () => {
     const { id } = glance.add();
     expect((await put(id, 'req-1')).status).toBe(204);
     expect(glance.data.get(id)?.equals(DATA)).toBe(true);
-    await knows(host, [id]); // a busy host caches the image after its answer
+    await knows(host, [id]); // a busy host finishes caching after it responds
   });
 
   test('that was cut off when the daemon was killed is not taken for a whole one by the next daemon', async () => {

@@ -1,4 +1,5 @@
-// A snapshot of Nova is whole, or the shelve fails: in each set-up of docs/reference/openstack.md, at each moment of a fault.
+// Tests that either Nova's snapshot is stored completely or the shelve fails, in each setup from
+// docs/reference/openstack.md and wherever in the upload a fault occurs.
 import { spawn } from 'node:child_process';
 import { createHash, randomBytes, randomUUID } from 'node:crypto';
 import { once } from 'node:events';
@@ -15,20 +16,20 @@ import { createStandbyHost } from './support/standby-host.ts';
 import { startUploadBrake } from './support/upload-brake.ts';
 
 const MIB = 2 ** 20;
-/** Glance stores the virtual size from this header, and fails if a random one does not fit into its database. */
+/** Glance stores the virtual size from this header, and fails if a random value overflows its database column. */
 const HEADER = Buffer.alloc(512).fill('QFI\xfb', 0, 4, 'latin1');
-/** Larger than the buffers of a socket, so that an early fault leaves a rest of the file. */
+/** Larger than the socket buffers, so that part of the file is still unsent after an early fault. */
 const DATA = Buffer.concat([HEADER, randomBytes(8 * MIB)]);
 const SHA512 = createHash('sha512').update(DATA).digest('hex');
-/** Bytes of the request before the fault: none, half of the headers, little data, much data, and all. */
+/** Request bytes sent before the fault: none, half of the headers, a little data, a lot of data, and everything. */
 const MOMENTS = [0, 100, 100_000, 3 * MIB, Infinity];
 const FORMATS = ['qcow2', 'raw'] as const;
-/** Each held shelve holds a worker of Glance, for as long as a restart takes on this machine. */
+/** Each paused shelve occupies a Glance worker for as long as a restart takes on this machine. */
 const PATIENT = { workers: MOMENTS.length * FORMATS.length + 1, socketTimeoutS: 600 };
 
 type Setup = 'direct' | 'nginx';
 type Outcome = 'whole' | 'failed' | 'damaged';
-/** May return `reset`, which breaks the connections of Nova. */
+/** Injects a fault. Returning `reset` also resets Nova's connections. */
 type Fault = () => Promise<'reset' | undefined | void>;
 
 describeWith([...glancePackages, 'nginx-light', 'python3-nova'], 'a shelve', () => {
@@ -63,7 +64,7 @@ describeWith([...glancePackages, 'nginx-light', 'python3-nova'], 'a shelve', () 
     node = await cluster.startNode('host', flagWords({ ...flags, 'gateway-drain': '1ms' }));
   }
 
-  /** With its defaults, nginx saves the whole request, and then sends it with a length. */
+  /** By default, nginx buffers the whole request and then forwards it with a Content-Length. */
   async function nginxCommand(): Promise<string[]> {
     const directory = join(cluster.root, 'nginx');
     await mkdir(directory, { recursive: true });
@@ -86,7 +87,7 @@ describeWith([...glancePackages, 'nginx-light', 'python3-nova'], 'a shelve', () 
     await expect.poll(() => listenerCount(proxyPort)).toBe(1);
   }
 
-  /** Returns the port that Nova uses. */
+  /** Starts the given setup, and returns the port that Nova connects to. */
   async function start(setup: Setup): Promise<number> {
     await startNode();
     if (setup === 'direct') return gatewayPort;
@@ -111,7 +112,10 @@ describeWith([...glancePackages, 'nginx-light', 'python3-nova'], 'a shelve', () 
     return hasFailed ? 'failed' : 'whole';
   }
 
-  /** Holds one shelve at each moment and in each format, causes the fault, and returns how the shelves end. */
+  /**
+   * Pauses one shelve for each combination of fault point and format, injects the fault, and returns each shelve's
+   * outcome.
+   */
   async function shelveDuring(port: number, fault: Fault): Promise<Record<string, Outcome>> {
     const shelves = [];
     for (const format of FORMATS)

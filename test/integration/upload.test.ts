@@ -1,4 +1,4 @@
-// Uploads through the façade to a real Glance, sent as Nova sends them.
+// Tests uploads through the gateway to a real Glance, sent the way Nova sends them.
 import { execFile } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import { mkdtemp, rm } from 'node:fs/promises';
@@ -57,7 +57,7 @@ describeWithGlance('an upload through the gateway', () => {
     client = createGlanceClient(url);
   }
 
-  /** As Nova: created without formats, which a PATCH brings. */
+  /** Creates a queued image as Nova does: first without formats, which a PATCH request then sets. */
   async function createQueued(): Promise<string> {
     const created = await fetch(`${url}/v2/images`, {
       method: 'POST',
@@ -111,7 +111,7 @@ describeWithGlance('an upload through the gateway', () => {
       const all = [
         await put(to, id, MIB, { 'Content-Type': 'text/plain' }),
         await put(to, nobody, MIB),
-        await put(to, id, 40 * MIB), // more than image_size_cap: in the middle
+        await put(to, id, 40 * MIB), // exceeds image_size_cap partway through
         await put(to, id, MIB),
         await put(to, id, MIB),
       ];
@@ -149,12 +149,12 @@ describeWithGlance('an upload through the gateway', () => {
     while ((await statusOf(id)) !== 'queued');
     while (images.ingesting > 0) await new Promise((resolve) => setImmediate(resolve));
     expect(images.published.size).toBe(0);
-    expect((await put(url, id, MIB)).status).toBe(204); // Glance is ready for another
+    expect((await put(url, id, MIB)).status).toBe(204); // Glance accepts a new upload
   });
 });
 
 describeWithGlance("glanceclient's upload with a service token", () => {
-  // Without Quarry both end in an empty image that Glance has taken.
+  // Without Quarry, both statuses lead to a retry that Glance accepts as an empty image.
   test.for([401, 503] as const)('is not sent again after a %i', async (status) => {
     const { glance, url, close } = await startUploadGateway();
     try {

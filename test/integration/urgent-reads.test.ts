@@ -1,4 +1,5 @@
-// Urgent fetches with real caches, threads and sockets. The tests count bytes, because times depend on the machine.
+// Tests urgent fetches with real caches, threads and sockets. The tests count bytes, because timings depend on the
+// machine.
 import { symlink } from 'node:fs/promises';
 import { join } from 'node:path';
 import { addRun, createChunkSet, fullChunkSet } from '@quarry/content';
@@ -14,7 +15,7 @@ import { startFetchingHost } from './support/fetching-host.ts';
 import { until } from './support/until.ts';
 
 const CHUNK_BYTES = 65_536;
-/** 32 segments of 16 chunks, which need more than a minute. */
+/** 32 segments of 16 chunks, which take more than a minute to transfer at the limited rate. */
 const CHUNKS = 512;
 const BYTES_PER_SECOND = 400_000;
 const NO_LIMITS = { uploadBytesPerSecond: Infinity, downloadBytesPerSecond: Infinity };
@@ -55,10 +56,10 @@ test.each(['link', 'download limit', 'upload limit', 'quota'])(
     if (bottleneck === 'quota') seeder.quota.setLimit({ bytesPerSecond: BYTES_PER_SECOND, reads: Infinity });
     const all = [{ pack: pack.descriptor.id, chunks: fullChunkSet(CHUNKS) }];
     const fill = node.fetcher.fetch(all, { priority: 'background', signal });
-    fill.catch(() => {}); // the end of the test aborts it
+    fill.catch(() => {}); // aborted when the test finishes
     const receivedBytes = (): number => node.transfer.stats().receivedBytes;
     const urgentChunks = 6;
-    // The first chunks are at the end of a segment that has a background stream.
+    // The first range is at the end of a segment that a background stream is already fetching.
     for (const first of [16 - urgentChunks, 300]) {
       await until(() => node.fetcher.runningStreams().filter(({ wireBytes }) => wireBytes > 0).length > 1);
       const before = receivedBytes();

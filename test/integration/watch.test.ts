@@ -1,4 +1,4 @@
-// A seeder that watches a real Glance: what it reads, and what it leaves alone, by Glance's own log.
+// Uses a real Glance's access log to check which images a watching seeder reads and which it skips.
 import { mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -40,7 +40,7 @@ describeWithGlance('a seeder that watches a real Glance', () => {
   };
   const upload = (id: string, name: string): Promise<Response> =>
     send('PUT', `/${id}/file`, 'application/octet-stream', Uint8Array.from(makeBytes(name, BYTES)));
-  /** Queued: without data. */
+  /** Creates a queued image, which has no data yet. */
   const declare = async (name: string, more: object): Promise<string> => {
     const record = { name, disk_format: 'raw', container_format: 'bare', ...more };
     const response = await send('POST', '', 'application/json', JSON.stringify(record));
@@ -51,7 +51,7 @@ describeWithGlance('a seeder that watches a real Glance', () => {
     await upload(id, name);
     return id;
   };
-  // With rarer lists, the seeder asks Glance about each snapshot whose lease it renews.
+  // With a longer polling interval, the seeder would query Glance for each snapshot whose lease it renews.
   const startSeeder = (every = '10m'): Promise<Member> =>
     cluster.startSeeder([], ['--origin', 'glance', '--origin-url', glance.url, '--watch', every]);
   const until = async (seeder: Member, isSo: (summary: WatchSummary) => boolean): Promise<WatchSummary> => {
@@ -64,7 +64,10 @@ describeWithGlance('a seeder that watches a real Glance', () => {
   };
   const isDone = ({ lastPass, counts, reads }: WatchSummary): boolean =>
     lastPass !== undefined && counts.queued === 0 && reads.length === 0;
-  /** What Glance was asked since the first `from` lines of its log. Whatever changes an image was this test. */
+  /**
+   * Summarizes the read requests in Glance's access log after the first `from` lines. All write requests come from the
+   * test itself.
+   */
   const requested = async (
     from: number,
   ): Promise<{
@@ -94,7 +97,7 @@ describeWithGlance('a seeder that watches a real Glance', () => {
 
   beforeAll(async () => {
     dir = await mkdtemp(join(tmpdir(), 'quarry-watch-'));
-    // without Keystone there are no administrators, and only they may make public images
+    // By default only administrators can create public images, and without Keystone there are no administrators.
     const policy = join(dir, 'policy.yaml');
     await writeFile(policy, '"publicize_image": ""\n"communitize_image": ""\n');
     const extraConfig = `[oslo_policy]\npolicy_file = ${policy}\n`;
@@ -113,7 +116,8 @@ describeWithGlance('a seeder that watches a real Glance', () => {
     const first = await startSeeder();
     await until(first, ({ counts }) => counts.seeded >= IMAGES / 5);
     await first.kill();
-    // A snapshot is read unasked only once. So a kill between its last byte and its signature would leave it unsigned.
+    // Create the snapshots after the kill. A seeder reads a snapshot in the background only once, so a kill between the
+    // last byte and the signature would leave the snapshot unsigned.
     for (let i = 0; i < SNAPSHOTS; i += 1)
       images.push(await create(`snapshot-${i}`, { visibility: 'private', owner: OWNER, image_type: 'snapshot' }));
     const seeder = await startSeeder();
@@ -122,10 +126,11 @@ describeWithGlance('a seeder that watches a real Glance', () => {
     const { data, others } = await requested(begin);
     expect(others).toEqual([]);
     expect(new Set(data)).toEqual(new Set(images));
-    // The kill loses the running read.
+    // The read that the kill interrupted is repeated.
     expect(data.length).toBeLessThanOrEqual(IMAGES + 1);
 
-    // another domain; data where there was none; a rule that takes what none took
+    // Make three changes: move an image to another dedup scope, upload data for the queued image, and make the skipped
+    // image match a watch rule.
     const [another, ...rest] = images.slice(1);
     const gone = rest.slice(0, 2);
     if (!another || gone.length !== 2) throw new Error('too few images');
@@ -146,9 +151,10 @@ describeWithGlance('a seeder that watches a real Glance', () => {
     expect(summary.counts).toEqual({ queued: 0, seeded: IMAGES, skipped: 0 });
     const second = await requested(changed);
     expect(second.data.toSorted()).toEqual([another, unfinished, unwanted].toSorted());
-    // Whether the images that the list lacks are deleted. A second 404 confirms the first.
+    // The seeder checks whether the images missing from the list were deleted, and confirms each 404 with a second
+    // request.
     expect(second.others.toSorted()).toEqual([...gone, ...gone].map((id) => `/v2/images/${id}`).toSorted());
-    expect(second.lists).toBe(2); // those that are hidden are a list of their own
+    expect(second.lists).toBe(2); // hidden images need a separate list request
     const held = new Map((await seeder.client.call(listImages)).map((image) => [image.image, image.dedupScope]));
     expect(held.size).toBe(IMAGES);
     for (const id of gone) expect(held.has(id)).toBe(false);
@@ -159,7 +165,7 @@ describeWithGlance('a seeder that watches a real Glance', () => {
     await until(seeder, isDone);
     expect(await requested(still)).toEqual({ lists: 2, changes: 0, data: [], others: [] });
 
-    // by itself it lists what has changed, until it is time for a whole list again
+    // Periodic polls list only the changed images, until the next full listing is due.
     await seeder.kill();
     const restarted = await logLength();
     const often = await startSeeder('500ms');

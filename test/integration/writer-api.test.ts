@@ -1,4 +1,4 @@
-// The writer reaches the Nova API with its own settings, which an operator may change while it runs.
+// The disk writer connects to the Nova API using its own settings, which an operator can change while it is running.
 import { once } from 'node:events';
 import { existsSync } from 'node:fs';
 import { readFile, writeFile } from 'node:fs/promises';

@@ -1,4 +1,4 @@
-// `quarry writer` as systemd starts it, with the first connection to its socket, and as a container starts it.
+// Tests `quarry writer` as started by systemd socket activation, and as started in a container.
 import { spawn } from 'node:child_process';
 import type { ChildProcess } from 'node:child_process';
 import { once } from 'node:events';
@@ -58,7 +58,7 @@ function suite(commandOf: (writer: readonly string[], socketPath: string) => rea
     await built.promise;
     const closed = once(child, 'close');
     child.kill('SIGTERM');
-    // The pause only gives a writer that does not wait the time to stop.
+    // This pause only gives a faulty disk writer, one that does not wait for the request, time to exit.
     await sleep(500);
     await host.download();
     await placing;

@@ -16,7 +16,7 @@ const data = (): string => join(directory, 'data');
 beforeEach(async () => {
   directory = await mkdtemp(join(tmpdir(), 'quarry-damaged-'));
   await writeClusterKey(join(directory, 'cluster.key'));
-  const node = await start('seeder'); // only a seeder can sign a setting
+  const node = await start('seeder'); // only a seeder can sign a cluster setting
   try {
     await changeEverything();
   } finally {
@@ -34,7 +34,7 @@ function start(role: 'node' | 'seeder'): Promise<RunningDaemon> {
   return startDaemon(loadConfig({ flags }), { role, logger: silentLogger });
 }
 
-/** Has the daemon write each file that it reads again at its next start. */
+/** Ensures that every state file that the daemon reads at startup exists. */
 async function changeEverything(): Promise<void> {
   const client = createControlClient(join(data(), 'control.sock'));
   const { peerId } = await createIdentity(systemRandom);
@@ -68,7 +68,7 @@ test.for([
   const { warnings } = await node.call(showStatus);
   await node.close();
   expect(warnings.map(({ message }) => message)).toContainEqual(expect.stringContaining('identity.key'));
-  // The next start has nothing to warn about.
+  // The node has recovered, so the next start produces no warnings.
   const again = await start('node');
   expect((await again.call(showStatus)).warnings).toEqual([]);
   await again.close();

@@ -4,7 +4,10 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
 
-/** Root may read everything, so the script runs as an unprivileged user. That user may not reach parent directories. */
+/**
+ * Root can read everything, so the script drops to an unprivileged user. It uses a relative path, because that user
+ * might not have access to the parent directories.
+ */
 const SCRIPT = `
   const { layersOf } = await import(${JSON.stringify(new URL('../src/config/config-files.ts', import.meta.url).href)});
   if (process.getuid() === 0) process.setuid(65534);

@@ -25,7 +25,7 @@ async function createHost() {
     logger,
     warnings: createWarnings({ logger }),
   } as const;
-  /** `code`: the error with which the data directory cannot be created. */
+  /** Opens the host's credentials. If `code` is given, creating the data directory fails with that error. */
   const start = (code?: string, { mayBeUnsaved = true } = {}) => {
     const openDirectory = async (): Promise<void> => {
       if (code) throw Object.assign(new Error(code), { code });

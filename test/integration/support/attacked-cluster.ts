@@ -1,4 +1,4 @@
-// A small Glance, a seeder with its images, nodes with gateways, and a hostile machine.
+// A cluster for attack tests: a fake Glance, a seeder with its images, nodes with gateways, and a compromised machine.
 import { decodeManifest, decodePackDescriptor, imageLocator, makeImageProof } from '@quarry/content';
 import type { ImageRecord, PackId } from '@quarry/content';
 import { loadClusterKey } from '@quarry/network';
@@ -26,7 +26,7 @@ export const statusOf = ({ client }: Member) => client.call(showStatus);
 export const noUpdate: SegmentUpdate = { ended: [], holdings: [], needs: [], progress: [] };
 export const range = (count: number): number[] => Array.from({ length: count }, (_, at) => at);
 
-/** Glance has all `images`. The seeder has those that `seeded` names, by default all. */
+/** Glance serves all `images`. The seeder seeds those in `seeded`, which defaults to all of them. */
 export async function createAttackedCluster(
   images: readonly GlanceImage[],
   { seeded = images, flags = [] }: { readonly seeded?: readonly GlanceImage[]; readonly flags?: string[] } = {},
@@ -61,9 +61,9 @@ export async function createAttackedCluster(
     launchNode,
     glance,
     [Symbol.asyncDispose]: stop,
-    /** Starts a seeder that was killed again, at its address. */
+    /** Restarts a killed seeder at the same address. */
     restartSeeder: startSeeder,
-    /** Resolves when the node uses the tracker of the seeder. */
+    /** Starts a node, and resolves once it uses the seeder's tracker. */
     async startNode(name: string, ...more: string[]): Promise<GatewayNode> {
       const node = await launchNode(name, ...more);
       await usesTracker(node, seeder.id);
@@ -72,7 +72,7 @@ export async function createAttackedCluster(
   };
 }
 
-/** The bytes that a node has read from Glance. */
+/** Returns the number of bytes that a node has read from Glance. */
 export async function originBytesOf({ client }: Member): Promise<number> {
   return Number(/^quarry_origin_egress_bytes_total (\d+)/m.exec(await client.call(showMetrics))?.[1]);
 }
@@ -80,13 +80,15 @@ export async function originBytesOf({ client }: Member): Promise<number> {
 export const usesTracker = (daemon: Member, peer: string): Promise<void> =>
   until(async () => (await statusOf(daemon)).tracker?.peer === peer);
 
-/** Downloads like Nova. Resolves to whether the bytes are right, and rejects if the download breaks off. */
+/**
+ * Downloads an image as Nova does. Resolves to whether the data is correct, and rejects if the download is interrupted.
+ */
 export async function boots({ url }: GatewayNode, { id, bytes }: GlanceImage): Promise<boolean> {
   const answer = await fetch(`${url}/v2/images/${id}/file`, { headers: { 'x-auth-token': 'token' } });
   return bytes.equals(Buffer.from(await answer.arrayBuffer()));
 }
 
-/** The values that every host of the cluster may learn about a public image. */
+/** Reads the metadata of a public image that every host in the cluster is allowed to see. */
 export async function learn(host: HostileHost, holder: Member, { key }: GlanceImage) {
   const topic = topicOfRef(key.ref);
   const record = recordsAnswer.decode(await host.sendQuery(holder, 'records', { topic })).records[0] as ImageRecord;
@@ -96,12 +98,12 @@ export async function learn(host: HostileHost, holder: Member, { key }: GlanceIm
   return { record, manifest, pack, descriptor };
 }
 
-/** Asks a seeder for the secret of an image. No bytes: it refuses. */
+/** Requests an image's secret from a seeder. The response is empty if the seeder refuses. */
 export function requestSecret(host: HostileHost, seeder: Member, { key }: GlanceImage, authToken = 'token') {
   return host.call(seeder, 'images/seeder', seederRequest.encode({ secret: { key, tokens: { authToken } } }));
 }
 
-/** The record and the manifest that a host gets from a seeder, if it has a token for the image. */
+/** Reads an image's record and manifest from a seeder, as a host with a token for the image can. */
 export async function readWithToken(host: HostileHost, holder: Member, image: GlanceImage) {
   const proof = makeImageProof(await requestSecret(host, holder, image), host.peer, holder.id);
   const request = { topic: imageLocator(image.key), proof };

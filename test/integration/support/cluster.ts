@@ -12,14 +12,14 @@ import type { RunningProcess, StartProcessOptions } from '../../../packages/stor
 import { startDaemon } from '../../../packages/storm/src/toolkit/start-daemon.ts';
 import type { RunningDaemon } from '../../../packages/storm/src/toolkit/start-daemon.ts';
 
-/** Real daemons in processes of their own, on loopback. */
+/** A cluster of real daemons, each in its own process, on the loopback interface. */
 export interface Cluster {
-  /** Directory of all their files. `stop` removes it. */
+  /** Directory that contains the files of all daemons. `stop` removes it. */
   readonly root: string;
   readonly keyFile: string;
-  /** `command` replaces that of `ClusterOptions` for this daemon. */
+  /** `command` overrides `ClusterOptions.command` for this daemon. */
   startSeeder(what: readonly string[], flags?: readonly string[], command?: readonly string[]): Promise<Member>;
-  /** For a cluster with several seeders. `name` is that of its directory. */
+  /** Starts one of several seeders. `name` is the name of its data directory. */
   startNamedSeeder(name: string, what: readonly string[], flags: readonly string[]): Promise<Member>;
   startNode(
     name: string,
@@ -27,26 +27,26 @@ export interface Cluster {
     command?: readonly string[],
     options?: StartProcessOptions,
   ): Promise<Member>;
-  /** Runs a `quarry` command until it ends. */
+  /** Runs a `quarry` command to completion. */
   run(...words: string[]): Promise<Outcome>;
   stop(): Promise<void>;
 }
 
 export interface Member {
   readonly id: string;
-  /** For the `--bootstrap` of others. */
+  /** The address that other daemons pass to `--bootstrap`. */
   readonly address: string;
   readonly client: ControlClient;
   readonly directory: string;
   readonly process: RunningDaemon;
-  /** Default: SIGKILL, so that the daemon writes nothing more and does not inform its peers. */
+  /** The default signal is SIGKILL, so that the daemon writes nothing more and does not notify its peers. */
   kill(signal?: 'SIGKILL' | 'SIGTERM'): Promise<void>;
 }
 
 export interface ClusterOptions {
-  /** Script of the daemon, and its first arguments. */
+  /** The daemon's script, followed by its leading arguments. */
   readonly command?: readonly string[];
-  /** Parent of `root`. Default: the temporary directory of the system. */
+  /** Parent directory of `root`. Defaults to the system's temporary directory. */
   readonly directory?: string;
 }
 
@@ -57,15 +57,15 @@ export interface Outcome {
 }
 
 export const mainScript: string = fileURLToPath(new URL('../../../packages/daemon/src/main.ts', import.meta.url));
-/** The bundle that test/setup/daemon-bundle.ts made. Benchmarks have none and run the sources. */
+/** The bundle built by test/setup/daemon-bundle.ts. Benchmarks have no bundle and run from source. */
 export const daemonScript: string = process.env.QUARRY_TEST_DAEMON ?? mainScript;
 
-/** `{ data: '/d', json: true }` → `--data /d --json`. */
+/** Converts an object to command-line arguments: `{ data: '/d', json: true }` becomes `--data /d --json`. */
 export function flagWords(flags: Readonly<Record<string, string | true>>): string[] {
   return Object.entries(flags).flatMap(([name, value]) => (value === true ? [`--${name}`] : [`--${name}`, value]));
 }
 
-/** Removes all that a stopped daemon has in its data directory, except its keys. */
+/** Removes everything from a stopped daemon's data directory except its keys. */
 export async function wipeData(directory: string): Promise<void> {
   for (const name of await readdir(directory))
     if (!name.endsWith('.key')) await rm(join(directory, name), { recursive: true });
@@ -112,7 +112,7 @@ export async function createCluster({
       process: daemon,
       async kill(signal = 'SIGKILL') {
         daemon.signal(signal);
-        await daemon.ended.catch(() => {}); // SIGKILL is no failure here
+        await daemon.ended.catch(() => {}); // exiting on SIGKILL is expected here
       },
     };
   };
@@ -136,7 +136,7 @@ export async function createCluster({
   };
 }
 
-/** Runs a `quarry` command in a process of its own until it ends. */
+/** Runs a `quarry` command to completion in a separate process. */
 export async function runQuarry(
   words: readonly string[],
   {

@@ -1,4 +1,4 @@
-// A store of Glance on a file system of its own, and `quarry compact` as an operator runs it.
+// Sets up a Glance file store on its own file system, and runs `quarry compact` on it as an operator would.
 import { spawn } from 'node:child_process';
 import { hash, randomBytes } from 'node:crypto';
 import { once } from 'node:events';
@@ -13,7 +13,7 @@ import { daemonScript } from './cluster.ts';
 import { mountPrivately, XFS } from './private-mount.ts';
 
 export const MIB = 2 ** 20;
-/** A user without a name, as on an NFS server. */
+/** A user ID without a user name, as on an NFS server. */
 export const OWNER = 42_415;
 export const asUser = (id: number): string[] => ['setpriv', `--reuid=${id}`, `--regid=${OWNER}`, '--clear-groups'];
 
@@ -21,7 +21,7 @@ const checkout = resolve(import.meta.dirname, '../../..');
 const base = randomBytes(16 * MIB);
 export const BASE_BYTES = base.length;
 
-/** The base image with 1 MiB of new clusters in it. They move the later ones, as in a qcow2 file. */
+/** Returns the base image with 1 MiB of new clusters inserted, which shifts the later clusters as in a qcow2 file. */
 export function makeSnapshot(number: number): Buffer {
   const at = ((1 + number) * 7 * MIB) / 16;
   return Buffer.concat([base.subarray(0, at), randomBytes(MIB), base.subarray(at), randomBytes(512)]);
@@ -33,7 +33,7 @@ export async function createCompactSite(mount = XFS) {
   await chmod(root, 0o755);
   const disk = await mountPrivately(mount, directory);
   onTestFinished(() => disk.close().then(() => rm(root, { recursive: true })));
-  // The checkout may lie in a directory that other users cannot enter.
+  // Bind-mount the checkout, because it may be in a directory that other users cannot access.
   await disk.run(`chown ${OWNER}:${OWNER} "$0" && mkdir "$0.code" && mount --bind -o ro "${checkout}" "$0.code"`);
   const quarry = nodeCommand(daemonScript).map((word) => word.replace(checkout, `${directory}.code`));
 
@@ -57,7 +57,7 @@ export async function createCompactSite(mount = XFS) {
       await writeFile(join(disk.path, name), bytes, { mode: 0o640, flush: true });
       await chown(join(disk.path, name), OWNER, OWNER);
     },
-    /** All that must not change, for each image. */
+    /** Returns, for each image, the metadata and content hash that compaction must not change. */
     async describeImages(): Promise<string[]> {
       const names = (await readdir(disk.path)).filter((name) => !/^[.]|^lost/.test(name)).sort();
       return await Array.fromAsync(names, async (name) => {
@@ -65,7 +65,7 @@ export async function createCompactSite(mount = XFS) {
         return [name, ino, mtimeNs, ctimeNs, hash('sha256', await readFile(join(disk.path, name)))].join(' ');
       });
     },
-    /** The bytes that the kernel has read from the loop device. */
+    /** Returns the number of bytes that the kernel has read from the loop device. */
     async countReadBytes(): Promise<number> {
       const fields = await disk.run('cat "/sys/dev/block/$(mountpoint -d "$0")/stat"');
       return Number(fields.trim().split(/\s+/)[2]) * 512;

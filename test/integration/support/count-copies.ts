@@ -1,5 +1,5 @@
-// For `node --import`: counts the bytes that the main thread copies between buffers, and prints `copied REPORT BYTES`
-// after each SIGUSR2.
+// Preload with `node --import`. Counts the bytes that the main thread copies between buffers, and prints `copied REPORT
+// BYTES` on each SIGUSR2.
 import { isMainThread } from 'node:worker_threads';
 
 type Method = (this: Uint8Array, ...args: unknown[]) => unknown;
@@ -7,7 +7,7 @@ type Method = (this: Uint8Array, ...args: unknown[]) => unknown;
 let copiedBytes = 0;
 let reports = 0;
 
-/** `bytesOf` gets the first argument and the result of each call. */
+/** Wraps a method to count its copies. `bytesOf` receives the first argument and the result of each call. */
 function countCalls(owner: object, name: string, bytesOf: (first: unknown, result: unknown) => number): void {
   const original = Reflect.get(owner, name) as Method;
   const counting: Method = function (...args) {

@@ -1,5 +1,6 @@
-// For `node --import`: counts the bytes that a process hashes, and prints `hashed REPORT TOTAL SHA512 MAIN` after each
-// SIGUSR2. TOTAL and SHA512 are sums over all threads. MAIN has the inputs of the main thread that can be image data.
+// Preload with `node --import`. Counts the bytes that a process hashes, and prints `hashed REPORT TOTAL SHA512 MAIN` on
+// each SIGUSR2. TOTAL and SHA512 are summed over all threads. MAIN counts only main-thread inputs that are large enough
+// to be image data.
 import crypto from 'node:crypto';
 import { createRequire, syncBuiltinESMExports } from 'node:module';
 import { getEnvironmentData, isMainThread, setEnvironmentData } from 'node:worker_threads';
@@ -7,7 +8,7 @@ import { getEnvironmentData, isMainThread, setEnvironmentData } from 'node:worke
 type Hasher = (data: string | Uint8Array, ...rest: unknown[]) => unknown;
 
 const FIELDS = { total: 0, sha512: 1, main: 2 };
-/** The chunks of a disk have this size. Messages are shorter, and so is the descriptor of a pack of up to 100 MiB. */
+/** The chunk size of a disk image. Messages are smaller than this, as is the descriptor of a pack of up to 100 MiB. */
 const CHUNK_BYTES = 65_536;
 
 if (isMainThread) setEnvironmentData('hashedBytes', new BigInt64Array(new SharedArrayBuffer(24)));

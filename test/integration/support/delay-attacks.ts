@@ -1,5 +1,5 @@
-// Attacks with which one compromised host delays the downloads of others. It has one certificate, and any number of
-// connections, addresses and uncertified keys. Each attack goes on until the signal aborts.
+// Attacks that a single compromised host can use to delay other hosts' downloads. The attacker has one certificate, and
+// any number of connections, addresses and uncertified keys. Each attack continues until the signal is aborted.
 import { randomBytes } from 'node:crypto';
 import { once } from 'node:events';
 import { connect, createServer } from 'node:net';
@@ -24,16 +24,18 @@ export interface Scene {
   readonly world: AttackedCluster;
   /** The seeder and the honest nodes. */
   readonly daemons: readonly Member[];
-  /** All daemons have this image. */
+  /** An image that all daemons have cached. */
   readonly cached: GlanceImage;
-  /** The nodes are about to download this image. */
+  /** The image that the nodes are about to download. */
   readonly wanted: GlanceImage;
-  /** Speed of the link of an honest host. */
+  /** Link speed of an honest host. */
   readonly bytesPerSecond: number;
   readonly signal: AbortSignal;
 }
 
-/** Resolves when the attack runs. The returned function counts its acts that have reached a daemon. */
+/**
+ * Resolves once the attack is running. The returned function counts the attacker's actions that have reached a daemon.
+ */
 export type Attack = (scene: Scene) => Promise<() => number>;
 
 const RETRY_MS = 20;
@@ -110,7 +112,7 @@ export const attacks: Readonly<Record<string, Attack>> = {
         const socket = connect({ host: '127.0.0.1', port, localAddress: newAddress() });
         const timer = setTimeout(() => socket.destroy(), 5000);
         socket.on('error', () => {}).write(bytes);
-        // The first short answer of libp2p only confirms the protocol.
+        // Ignore libp2p's short first response, which only confirms the protocol.
         socket.on('data', () => socket.bytesRead > 64 && ((answers += 1), socket.resetAndDestroy()));
         await new Promise((resolve) => socket.once('close', resolve));
         clearTimeout(timer);
@@ -142,17 +144,17 @@ export const attacks: Readonly<Record<string, Attack>> = {
   },
 };
 
-/** Runs `width` loops until the scene ends. */
+/** Runs `width` concurrent loops until the attack is aborted. */
 function repeat({ signal }: Scene, width: number, act: () => Promise<unknown>): void {
   const loop = async (): Promise<void> => {
-    while (!signal.aborted) await act().catch(() => sleep(RETRY_MS)); // the daemons refuse much of it
+    while (!signal.aborted) await act().catch(() => sleep(RETRY_MS)); // the daemons reject many attempts
   };
   for (const _ of range(width)) void loop();
 }
 
 const newAddress = (): string => `127.${[...randomBytes(3)].map((byte) => 1 + (byte % 254)).join('.')}`;
 
-/** Joins the tracker from a new address each time that a session has ended, or has lasted `lifeMs`. */
+/** Rejoins the tracker from a new address whenever a session closes or has lasted `lifetimeMs`. */
 function inSessions(
   scene: Scene,
   options: HostileOptions,
@@ -179,7 +181,7 @@ async function offer(scene: Scene, bytesPerSecond: number, lifeMs = 2 ** 30): Re
   return () => sent.requests;
 }
 
-/** Learns the facts that each host may know: the chunks of a public image, and the data ports of all hosts. */
+/** Collects what every host is allowed to know: the chunks of a public image, and the data ports of all hosts. */
 async function spy({ world, daemons }: Scene, image: GlanceImage) {
   const host = await world.hostile.join(world.seeder);
   const { pack, descriptor } = await learn(host, world.seeder, image);
@@ -199,17 +201,20 @@ async function inventCredentials({ certificate, cluster }: Credentials): Promise
   return { ...(await certify(identity, certificate, identity)), cluster };
 }
 
-/** Chooses Noise, and sends its first message. The listener must answer with two key agreements and a signature. */
+/**
+ * Returns the bytes that select Noise and start its handshake. Responding costs the listener two key agreements and a
+ * signature.
+ */
 function noiseOpening(): Buffer {
   return Buffer.concat([Buffer.from('\u0013/multistream/1.0.0\n\u0007/noise\n\u0000\u0020'), randomBytes(32)]);
 }
 
-/** The first message of TLS for this data port. Sending it again costs the sender nothing. */
+/** Records the first TLS handshake message for a data port. Replaying the message costs the sender nothing. */
 async function recordTlsOpening(own: Credentials, { peer, port }: Parameters<typeof connectRaw>[1]) {
   const recorded = Promise.withResolvers<Buffer>();
   const server = createServer((socket) => socket.once('data', recorded.resolve).once('data', () => socket.destroy()));
   await once(server.listen(0, '127.0.0.1'), 'listening');
-  await connectRaw(own, { peer, port: (server.address() as AddressInfo).port }).catch(() => {}); // it gets no answer
+  await connectRaw(own, { peer, port: (server.address() as AddressInfo).port }).catch(() => {}); // never completes
   server.close();
   return { port, bytes: await recorded.promise };
 }

@@ -1,4 +1,5 @@
-// Preloaded into `quarry writer`. Kills it before one of its last steps for a disk, which QUARRY_LAST_STEP names.
+// Preloaded into `quarry writer`. Kills the disk writer just before one of the final steps of placing a disk, selected
+// by QUARRY_LAST_STEP.
 import fs from 'node:fs/promises';
 import { syncBuiltinESMExports } from 'node:module';
 

@@ -1,7 +1,7 @@
 /**
- * Makes the calls of a real cache fail: those to the file system, and those to LevelDB. Load it into a daemon with
- * `--import`. The header `X-Fault` of a request to the gateway sets the next fault, and QUARRY_FAULT the first one.
- * The threads of the daemon share that plan. Each fault that is reached adds a line to the file QUARRY_FAULT_LOG.
+ * Injects faults into a real cache's file system and LevelDB calls. Load this module into a daemon with `--import`.
+ * QUARRY_FAULT sets the initial fault, and the `X-Fault` header of a gateway request sets the next one. All of the
+ * daemon's threads share the fault plan. Each fault that triggers appends a line to the file QUARRY_FAULT_LOG.
  */
 import { subscribe } from 'node:diagnostics_channel';
 import fs from 'node:fs';
@@ -12,7 +12,7 @@ import { getEnvironmentData, isMainThread, setEnvironmentData } from 'node:worke
 const CODES = ['ENOSPC', 'EIO', 'EMFILE', 'EROFS', 'HANG', 'THROW'];
 const TEXTS = ['No space left on device', 'Input/output error', 'Too many open files', 'Read-only file system'];
 const [CODE, CALLS, FIRST, COUNT] = [0, 1, 2, 3];
-/** A daemon that runs from its sources also loads files from `packages/cache`. */
+/** Excludes `packages/cache`, from which a daemon that runs from source loads its code. */
 const CACHE_PATH = /(?<!\/packages)\/cache(\/|$)/;
 
 type Call = (...args: unknown[]) => unknown;
@@ -23,7 +23,9 @@ const log = fs.openSync(process.env.QUARRY_FAULT_LOG ?? '/dev/null', 'a');
 const { writeSync } = fs;
 const hanging: (() => void)[] = [];
 
-/** `text` has the code, the number of calls that still succeed, and the number of calls that fail then. */
+/**
+ * `text` consists of the error code, the number of calls that still succeed, and the number of calls that then fail.
+ */
 function setPlan(text = 'EIO 0 0'): void {
   const [code = '', first, count] = text.split(' ');
   plan.set([CODES.indexOf(code), 0, Number(first), Number(count)]);
@@ -37,7 +39,7 @@ function isInCache(target: unknown): boolean {
   try {
     return CACHE_PATH.test(typeof fd === 'number' ? fs.readlinkSync(`/proc/self/fd/${fd}`) : String(target));
   } catch {
-    return false; // the file is closed
+    return false; // the file is already closed
   }
 }
 

@@ -1,4 +1,4 @@
-// What a hostile host sends to a seeder that it wants to sign something.
+// Forged offers that a malicious host sends to a seeder to get a manifest signed.
 import { randomBytes } from 'node:crypto';
 import { createManifestBuilder, createPackDescriptor, digestOf, encodeManifest } from '@quarry/content';
 import { encodePackDescriptor, fixed64k, packSalt, signImageRecord } from '@quarry/content';
@@ -16,12 +16,12 @@ export async function askSeeder(host: HostileHost, seeder: Member, request: Sign
   return signAnswer.decode(await host.call(seeder, 'images/seeder', seederRequest.encode({ sign: request })));
 }
 
-/** A record with the host's own signature, which states that the image has this manifest. */
+/** Creates an image record, signed by the host itself, that claims this manifest for the image. */
 export function signAs(host: HostileHost, { key }: GlanceImage, { id, dedupScope }: Manifest): Promise<ImageRecord> {
   return signImageRecord({ ...key, dedupScope, manifest: id, publishedAtMs: systemClock.wallMs() }, host.identity);
 }
 
-/** Offers the manifest for the image. The result counts the requests for the manifest. */
+/** Offers the manifest for the image. `served` in the result counts the requests for the manifest. */
 export async function offer(host: HostileHost, seeder: Member, image: GlanceImage, manifest: Manifest) {
   const served = { manifests: 0 };
   host.answer('manifest', () => {
@@ -34,8 +34,8 @@ export async function offer(host: HostileHost, seeder: Member, image: GlanceImag
 }
 
 /**
- * Makes a private pack of these blocks of 64 KiB, and a manifest that states that they are the image. The host reports
- * that it has the pack, and sends its descriptor. `known` are the private packs whose secrets the host has.
+ * Builds a private pack from the given 64 KiB blocks, and a manifest that claims they make up the image. The host
+ * advertises the pack and serves its descriptor. `known` lists the private packs whose secrets the host has.
  */
 export function pretendBlocks(
   host: HostileHost & Session,

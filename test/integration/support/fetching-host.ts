@@ -1,4 +1,4 @@
-// A host in this process with a real cache, network, tracker, quota, transfer and fetcher. It has no daemon around it.
+// An in-process host with a real cache, network, tracker, quota client, transfer service and fetcher, but no daemon.
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -26,7 +26,7 @@ export interface FetchingHost {
 
 interface HostOptions extends Partial<Pick<TransferOptions, 'listen' | 'announce'>> {
   readonly clusterKey: ClusterKey;
-  /** Undefined: this host is the seeder. */
+  /** Undefined if this host is the seeder. */
   readonly seeder?: FetchingHost;
 }
 

@@ -1,4 +1,4 @@
-// Tombstones and settings that must not count, whichever host relays them.
+// Forged tombstones and settings that hosts must ignore, no matter which host relays them.
 import { imageLocator, signTombstone } from '@quarry/content';
 import type { PeerId, Signer } from '@quarry/content';
 import { systemClock } from '@quarry/runtime';
@@ -12,13 +12,13 @@ import type { Member } from './cluster.ts';
 
 interface Signers {
   readonly hostile: Signer;
-  /** The cluster key. Tests use it to make what a seeder may have sent earlier. */
+  /** The cluster key. Tests use it to sign messages that a seeder could have sent earlier. */
   readonly seeder: Signer;
 }
 
 const impostor = ({ hostile, seeder }: Signers): Signer => ({ ...hostile, publicKey: seeder.publicKey });
 
-/** The last tombstone is the genuine one of `deleted`. Its effect shows that a host has handled all of them. */
+/** The last tombstone is the genuine one for `deleted`. Once it takes effect, the host has processed all the others. */
 export async function forgedTombstones(
   images: readonly GlanceImage[],
   signers: Signers & { readonly deleted: GlanceImage },
@@ -33,7 +33,9 @@ export async function forgedTombstones(
   return [...(await Promise.all(all)).flat(), { locator: imageLocator(deleted.key), signed: genuine.signed }];
 }
 
-/** First those with the signature of the hostile host, and then those that claim the seeder as their issuer. */
+/**
+ * Returns settings issued by the malicious host, followed by settings that falsely claim the seeder as their issuer.
+ */
 export async function forgedSettings(signers: Signers & { readonly victim: string }): Promise<Uint8Array[]> {
   const changes: SettingChange[] = [
     { kind: 'budget', budget: { bytesPerSecond: 1e12, reads: 1000 } },

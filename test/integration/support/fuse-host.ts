@@ -1,4 +1,4 @@
-// A mount namespace for tests of FUSE. Its mounts end with it, whatever happens to the test.
+// A mount namespace for FUSE tests. Its mounts disappear with the namespace, however the test ends.
 import { spawn, spawnSync } from 'node:child_process';
 import type { ChildProcess } from 'node:child_process';
 import { once } from 'node:events';
@@ -9,7 +9,7 @@ import { isInstalled } from '../../setup/describe-with.ts';
 import { daemonScript } from './cluster.ts';
 import { until } from './until.ts';
 
-/** For `describeIf`. */
+/** The FUSE test prerequisites that this machine is missing, for `describeIf`. */
 export const missingForFuse: readonly string[] = [
   ...(process.getuid?.() === 0 && spawnSync('unshare', ['--mount', 'true']).status === 0 ? [] : ['root']),
   ...(existsSync('/dev/fuse') ? [] : ['/dev/fuse']),
@@ -18,7 +18,7 @@ export const missingForFuse: readonly string[] = [
 ];
 
 export interface FuseService {
-  /** Sends the signal to the current process, and waits until the next one is ready. */
+  /** Sends the signal to the service's current process, and waits until its replacement is ready. */
   restart(signal: NodeJS.Signals): Promise<void>;
   pid(): number;
   /** Kills the process and closes the descriptor store. */
@@ -26,13 +26,13 @@ export interface FuseService {
 }
 
 export interface FuseHost {
-  /** Words before a command that runs in the namespace. */
+  /** Command prefix for running a command in the namespace. */
   readonly prefix: readonly string[];
-  /** The path under which this process sees a path of the namespace. */
+  /** Translates a path inside the namespace to a path that this process can access. */
   path(inside: string): string;
   spawn(...command: readonly string[]): ChildProcess;
   run(...command: readonly string[]): Promise<{ readonly code: number | null; readonly output: string }>;
-  /** Runs `quarry` as systemd runs a service with a descriptor store. */
+  /** Runs `quarry` the way systemd runs a service with a file descriptor store. */
   startService(...words: readonly string[]): Promise<FuseService>;
   close(): Promise<void>;
 }

@@ -6,7 +6,7 @@ import { listImages } from '../../../packages/daemon/src/control/control-api.ts'
 
 /** A node with a gateway, as on a compute host. */
 export interface GatewayNode extends Member {
-  /** For Nova's `[glance] endpoint_override`. */
+  /** The gateway's URL, as used in Nova's `[glance] endpoint_override`. */
   readonly url: string;
 }
 
@@ -20,19 +20,22 @@ export async function startGatewayNode(
   flags: readonly string[] = [],
 ): Promise<GatewayNode> {
   const address = `127.0.0.1:${await findFreePort()}`;
-  // On a busy machine a download may stand still for seconds. The node must not ask Glance because of that.
+  // On a busy machine, a download can stall for seconds. That must not make the node fall back to Glance.
   const patient = ['--gateway-stall', '60s'];
   const gateway = ['--gateway', address, '--glance', glanceUrl, '--gateway-drain', '1s', ...patient];
   const member = await cluster.startNode(name, [...gateway, ...flags]);
   return { ...member, url: `http://${address}` };
 }
 
-/** Resolves when the node lists these images, also as offers. A node caches a snapshot after it has answered Nova. */
+/**
+ * Resolves once the node lists all these images, even if only as offers. A node finishes caching a snapshot only after
+ * it has responded to Nova.
+ */
 export function knows(node: Member, images: readonly string[]): Promise<void> {
   return lists(node, images, () => true);
 }
 
-/** Resolves when the node has a record of a trusted seeder for each of these images, and a manifest. */
+/** Resolves once the node has a manifest and a trusted seeder's record for each of these images. */
 export function hasSigned(node: Member, images: readonly string[]): Promise<void> {
   return lists(node, images, ({ isTrusted, localBytes }) => isTrusted && localBytes !== undefined);
 }

@@ -6,30 +6,30 @@ import { flagWords } from './cluster.ts';
 import type { Cluster, Member } from './cluster.ts';
 import { until } from './until.ts';
 
-/** A seeder whose origin is Glance. It keeps its address over a restart. The cluster stops it. */
+/** A seeder with Glance as its origin. It keeps its address across restarts, and stops with the cluster. */
 export interface Seeder {
   readonly id: string;
   readonly directory: string;
-  /** Flags of a host that joins this seeder and trusts it. */
+  /** Flags that make a host join and trust this seeder. */
   readonly joining: readonly string[];
-  /** The daemon that was started last. */
+  /** Returns the most recently started daemon. */
   member(): Member;
-  /** Resolves when the seeder has the image, and its raw image if it gets one. */
+  /** Resolves once the seeder has the image and, with `getsRawImage`, its raw image. */
   seed(image: string, options: { readonly getsRawImage: boolean }): Promise<void>;
   hasRawImage(image: string): Promise<boolean>;
-  /** Number of images that hosts or the watch had it sign since its start, by the source of the manifest. */
+  /** Counts the images signed since startup for hosts or the watcher, grouped by the source of the manifest. */
   countSigned(): Promise<Record<'offered' | 'adopted' | 'chunked', number>>;
   kill: Member['kill'];
-  /** Starts the seeder, if it does not run. */
+  /** Starts the seeder unless it is already running. */
   start(moreFlags?: readonly string[]): Promise<void>;
 }
 
 export interface SeederOptions {
-  /** The token of its account. A Glance without Keystone needs none. */
+  /** Token for the seeder's Glance account. Not needed for a Glance without Keystone. */
   readonly token?: string;
-  /** Without `--watch`, it reads only the images that a host or the test asks for. */
+  /** Unless these include `--watch`, the seeder reads only the images that a host or the test requests. */
   readonly flags?: readonly string[];
-  /** Each seeder of a cluster needs its own. */
+  /** Must be unique among the seeders of a cluster. */
   readonly name?: string;
 }
 
@@ -42,7 +42,7 @@ export async function startGlanceSeeder(
   const listen = `/ip4/127.0.0.1/tcp/${await findFreePort()}`;
   const flags = [...flagWords({ data: directory, listen, origin: 'glance', 'origin-url': glanceUrl }), ...ownFlags];
   if (!ownFlags.includes('--watch')) {
-    // A seeder that does not watch would read all images of Glance at each start.
+    // Use an on-request policy, because a seeder that does not watch Glance would read all images at every startup.
     const policy = join(cluster.root, `${name}-policy.toml`);
     await writeFile(policy, '[[rule]]\nname = "all"\naction = "on-request"\n');
     flags.push('--watch', '1h', '--watch-policy', policy);

@@ -6,16 +6,16 @@ import { runToEnd } from '@quarry/storm';
 const RUN_BYTES = 2 ** 20;
 
 export interface GuestDisks {
-  /** The image that the instance was created from, as qcow2. */
+  /** Path of the qcow2 image from which the instance was created. */
   readonly baseImage: string;
-  /** The instance's disk when it is shelved: a qcow2 without compression, as Nova uploads it. */
+  /** Path of the instance's disk at shelve time: an uncompressed qcow2 file, as Nova uploads it. */
   readonly snapshot: string;
 }
 
-/** A run of data, then three of free space. */
+/** Each run of data is followed by three runs of free space. */
 const RUNS_PER_DATA = 4;
 
-/** Makes the disk of an instance before and after its guest has changed `changedPart` of the data. */
+/** Creates an instance's disk before and after its guest has changed `changedFraction` of the data. */
 export async function makeGuestDisks(
   directory: string,
   {
@@ -41,7 +41,7 @@ export async function makeGuestDisks(
     for (let i = 0; i < runs; i += 1) {
       if (Math.floor((i + 1) * changedPart) === Math.floor(i * changedPart)) continue;
       changed += 1;
-      // A guest overwrites files, writes new ones into free space, and deletes some: then their blocks are zeros.
+      // A guest overwrites files, writes new files into free space, and deletes some files, whose blocks become zeros.
       if (changed % 8 === 0) await write(i * RUNS_PER_DATA, new Uint8Array(RUN_BYTES));
       else await write(i * RUNS_PER_DATA + (changed % 2), systemRandom.bytes(RUN_BYTES));
     }

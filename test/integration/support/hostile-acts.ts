@@ -1,4 +1,4 @@
-// What a hostile host sends to the tracker and to its readers.
+// Malicious messages that a compromised host sends to the tracker and to the hosts that read from it.
 import { randomBytes } from 'node:crypto';
 import type { Duplex } from 'node:stream';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -29,7 +29,10 @@ export function largeNeedOf(pack: PackId, wanted: readonly number[] = segments):
   return { ...needOf(pack, wanted), shares: wanted.map(() => 255), segmentBytes: 2 ** 24 };
 }
 
-/** Answers requests with `bytes`, the content of the pack. All answers together have this speed. 0: it sends nothing. */
+/**
+ * Serves chunk requests from `bytes`, the pack's content. `bytesPerSecond` limits all responses combined, and 0 means
+ * that nothing is sent.
+ */
 export function serveAt(bytesPerSecond: number, descriptor: PackDescriptor, bytes: Buffer) {
   const sent = { requests: 0, bytes: 0, freeAtMs: 0 };
   const serve = async ({ segment, mask }: ChunkRequest, socket: Duplex): Promise<void> => {
@@ -51,7 +54,7 @@ export function serveAt(bytesPerSecond: number, descriptor: PackDescriptor, byte
   return { serve, sent };
 }
 
-/** Reads nothing, and reports for each assigned stream the progress that `permilleAt` invents. */
+/** Reports the fake progress from `permilleAt` for each assigned stream, without reading any data. */
 export function pretendToRead(host: Session, permilleAt: (ms: number) => number, running: readonly Assignment[] = []) {
   const streams = new Map(running.map((one) => [one.pack + one.segment, { ...one, atMs: performance.now() }]));
   host.onNotice(segmentChannel, ({ cancelled, assigned }) => {
@@ -67,7 +70,7 @@ export function pretendToRead(host: Session, permilleAt: (ms: number) => number,
   return streams;
 }
 
-/** Each of them sends about a megabyte. */
+/** Each flood sends about one megabyte. */
 export const floods: Record<string, (host: HostileHost & Session) => void> = {
   needs: (host) =>
     host.update(

@@ -1,4 +1,5 @@
-// A compute host that was broken into. It has its certificate, speaks all protocols, and sends whatever a test wants.
+// A compromised compute host. It has a valid certificate, implements all protocols, and sends whatever the test
+// specifies.
 import { once } from 'node:events';
 import { connect, createServer } from 'node:net';
 import type { AddressInfo, Socket } from 'node:net';
@@ -18,29 +19,31 @@ import { connectRaw, serveRaw } from '../../../packages/transfer/test/support/ra
 import type { Member as Daemon } from './cluster.ts';
 
 export interface HostileOptions {
-  /** Default: a new host that has joined as a node. */
+  /** Defaults to a new host that has joined as a node. */
   readonly credentials?: Credentials;
-  /** The loopback address from which it connects. */
+  /** The loopback address that the host connects from. */
   readonly address?: string;
-  /** What it claims to be. */
+  /** The role that the host claims. */
   readonly role?: Role;
-  /** Answers the requests on its data port. By default it stays silent. */
+  /** Handles requests on the host's data port. By default, the host never responds. */
   readonly serve?: (request: ChunkRequest, socket: Duplex) => unknown;
-  /** New identities are made until one passes. */
+  /** New identities are generated until one passes this check. */
   readonly isGoodId?: (peer: PeerId) => boolean;
 }
 
 export type HostileHost = Awaited<ReturnType<typeof startIdentity>>;
-/** One end of a stream between a host and a tracker. It sends heartbeats. */
+/** One end of a stream between a host and a tracker. Heartbeats are sent automatically. */
 export type Session = ReturnType<typeof sessionOn>;
 
-/** Starts hostile hosts. The cluster key only gives them the certificates that they had before the break-in. */
+/**
+ * Starts compromised hosts. The cluster key is used only to issue the certificates they had before being compromised.
+ */
 export function createHostileMachine(clusterKey: ClusterKey) {
   const closers: (() => unknown)[] = [];
   const start = (options: HostileOptions = {}) => startIdentity(clusterKey, options, (close) => closers.push(close));
   return {
     start,
-    /** A host with a session at the tracker of the daemon. */
+    /** Starts a host and opens a session with the daemon's tracker. */
     async join(daemon: Daemon, options?: HostileOptions) {
       const host = await start(options);
       return { ...host, ...(await host.join(daemon)) };
@@ -65,7 +68,7 @@ async function startIdentity(clusterKey: ClusterKey, options: HostileOptions, on
   const onRequest = (request: ChunkRequest, socket: Duplex): unknown =>
     dataRequests.push(request) && serve(request, socket);
   const data = await serveRaw(keys, onRequest);
-  // A host uses libp2p if the data port answers late, as on a busy machine.
+  // Peers fall back to libp2p if the data port responds slowly, as it can on a busy machine.
   network.handleBytes(SEGMENT_PROTOCOL, (_, stream) =>
     stream.on('data', (bytes: Buffer) => {
       if (bytes.length === LENGTH_BYTES + 1)
@@ -100,7 +103,7 @@ async function startIdentity(clusterKey: ClusterKey, options: HostileOptions, on
       ),
     connectData: ({ peer: server, dataAddresses }: Pick<Member, 'peer' | 'dataAddresses'>) =>
       connectRaw(keys, { peer: server, port: Number(dataAddresses[0]?.split(':').at(-1)) }),
-    /** Resolves when the tracker has sent its members, or has ended the session. */
+    /** Opens a tracker session. Resolves once the tracker has sent its member list or closed the session. */
     async join(daemon: Daemon) {
       const stream = await network.openMessages(await dial(daemon), tracker.TRACKER_PROTOCOL, tracker.streamLimits);
       const session = sessionOn(stream);
@@ -113,7 +116,7 @@ async function startIdentity(clusterKey: ClusterKey, options: HostileOptions, on
       await Promise.race([ready.promise, session.closed]);
       return { ...session, members };
     },
-    /** Accepts each host that chooses this one as its tracker. `onReady` is called after the list of members. */
+    /** Accepts every host that chooses this host as its tracker. `onReady` is called after the member list is sent. */
     beTracker(onReady: (session: Session) => void, members: readonly Member[] = []): void {
       const description = tracker.descriptionMessage.encode({ member, tracker: member });
       network.handle(tracker.DESCRIBE_CALL, { maxRequestBytes: 1024 }, async () => description);
@@ -142,7 +145,7 @@ function sessionOn(stream: MessageStream) {
   let isOpen = true;
   const send = (channel: number, bodies: readonly Uint8Array[]): void =>
     stream.send(tracker.batchMessage.encode({ parts: bodies.map((body) => ({ channel, body })) }));
-  /** Repeats the action until the session ends. */
+  /** Repeats the action until the session closes. */
   const every = (ms: number, act: () => void): void => {
     const timer = setInterval(act, ms);
     void closed.promise.then(() => clearInterval(timer));
@@ -178,7 +181,10 @@ function sessionOn(stream: MessageStream) {
   };
 }
 
-/** libp2p cannot choose its source address, so a relay does. Resolves to the port of the relay. */
+/**
+ * Starts a TCP relay that connects from `localAddress`, because libp2p cannot choose its source address. Resolves to
+ * the relay's port.
+ */
 async function relayTo(port: number, localAddress: string, onClose: (close: () => unknown) => void): Promise<number> {
   const sockets = new Set<Socket>();
   const server = createServer({ noDelay: true }, (local) => {

@@ -1,4 +1,5 @@
-// Preloaded into a daemon. After SIGUSR2, it tries the paths in QUARRY_TEST_PATHS, and prints what it can do with them.
+// Preloaded into a daemon. On SIGUSR2, tries to access the paths in QUARRY_TEST_PATHS and prints the level of access to
+// each.
 import { lstat, readFile } from 'node:fs/promises';
 
 async function tryPath(path: string): Promise<string> {

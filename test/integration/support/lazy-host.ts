@@ -1,4 +1,5 @@
-// A writer and `quarry fuse`, so that a node makes lazy base files. This process sends the requests of Nova.
+// Runs a disk writer and `quarry fuse`, so that a node can create lazy base files. The test process sends Nova's
+// requests.
 import { randomUUID } from 'node:crypto';
 import { existsSync } from 'node:fs';
 import { lstat, mkdir, readFile, readlink, rename } from 'node:fs/promises';
@@ -13,23 +14,26 @@ import { imageOfBytes, type GlanceImage } from './small-glance.ts';
 import { until } from './until.ts';
 
 export interface LazyHost extends AsyncDisposable {
-  /** For the node of this host. */
+  /** Flags for this host's node. */
   readonly flags: readonly string[];
-  /** Fetches an image into `_base` as Nova does. Rejects if the node writes no lazy file. */
+  /** Fetches an image into `_base` as Nova does. Rejects if the node does not create a lazy file. */
   open(node: GatewayNode, image: string): Promise<LazyBase>;
 }
 
 export interface LazyBase {
-  /** The daemon's socket for ranges, and the name of the file there. */
+  /** The daemon's socket for range reads. `name` identifies the file on that socket. */
   readonly socket: string;
   readonly name: string;
-  /** The base file, as this process can open it through the mount. */
+  /** Path at which this process can open the base file through the FUSE mount. */
   readonly path: string;
-  /** Resolves to the bytes of the complete file, when that has replaced the link. */
+  /** Resolves to the contents of the complete file once it has replaced the symbolic link. */
   readComplete(): Promise<Buffer>;
 }
 
-/** Has one partition. Nova refuses a disk with an odd table, so the seeder would make no raw image of it. */
+/**
+ * A boot sector with one partition. Nova rejects a disk with a malformed partition table, so the seeder would not
+ * create a raw image for such a disk.
+ */
 export const BOOT_SECTOR: Buffer = Buffer.alloc(512);
 BOOT_SECTOR.write('8020210083feffff0008000000080000', 446, 'hex');
 BOOT_SECTOR.writeUInt16BE(0x55aa, 510);
@@ -40,7 +44,10 @@ export function rawImageOf(bytes: Buffer): GlanceImage {
   return { ...imageOfBytes(bytes, 'public'), fields: { name: 'disk', disk_format: 'raw' } };
 }
 
-/** `name` is that of the node, which starts afterwards. Needs what `missingForFuse` names. */
+/**
+ * `name` is the name of the node, which the caller starts afterward. Requires the prerequisites checked by
+ * `missingForFuse`.
+ */
 export async function startLazyHost({ root }: Pick<Cluster, 'root'>, name: string): Promise<LazyHost> {
   const data = join(root, name);
   const instances = `${data}-instances`;
@@ -66,7 +73,7 @@ export async function startLazyHost({ root }: Pick<Cluster, 'root'>, name: strin
   };
 }
 
-/** Resolves to the name of the lazy file to which `base` then links. */
+/** Downloads an image as Nova does, and resolves to the name of the lazy file that `base` then links to. */
 async function fetchLink(url: string, base: string): Promise<string> {
   const headers = { 'x-auth-token': 'any', 'x-openstack-request-id': `req-${randomUUID()}` };
   const get = async (path: string): Promise<string> => (await fetch(url + path, { headers })).text();

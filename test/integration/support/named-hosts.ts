@@ -1,4 +1,5 @@
-// Compute hosts that join with a token under names of their own, and shelve disks whose bytes a test can find again.
+// Compute hosts that join with a token under their own host names, and shelve disks with markers that a test can search
+// for.
 import { randomBytes } from 'node:crypto';
 import { appendFile, readdir, readFile } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -23,14 +24,14 @@ export interface NamedHost extends GatewayNode {
 }
 
 interface Machine {
-  /** The name of its data directory. Default: that of the host. */
+  /** Name of the machine's data directory. Defaults to the host name. */
   readonly disk?: string;
   readonly flags?: readonly string[];
 }
 
 export type Site = Awaited<ReturnType<typeof startSite>>;
 
-/** Starts a Glance and a seeder with a limit. */
+/** Starts a Glance and a seeder with an origin rate limit. */
 export async function startSite() {
   const cluster = await createCluster();
   const glance = await startSmallGlance([]);
@@ -41,21 +42,21 @@ export async function startSite() {
   const newToken = async (): Promise<string> => (await seeder.member().client.call(showJoinToken, {})).token;
   const list = (at = seeder) => at.member().client.call(listHosts);
 
-  /** Runs `quarry join` on a machine with this name. */
+  /** Runs `quarry join` as a machine with this host name. */
   const joinAs = async (name: string, { disk = name, flags = [] }: Machine = {}, token?: string): Promise<Outcome> => {
     const data = join(cluster.root, disk);
     await appendFile(`${data}.toml`, '');
     const words = ['join', token ?? (await newToken()), '--no-start', '--config', `${data}.toml`, '--data', data];
     return await runQuarry([...words, ...flags], { env: environmentOf(name) });
   };
-  /** Resolves when the host is connected. */
+  /** Starts a host's node, and resolves once it is connected. */
   const start = async (name: string, { disk = name, flags = [] }: Machine = {}): Promise<NamedHost> => {
     const node = await startGatewayNode(cluster, disk, glance.url, [...seeder.joining, '--drain', '0s', ...flags]);
     await until(async () => (await node.client.call(showStatus)).tracker?.isFallback === false);
     await until(async () => (await list()).some(({ peer, isConnected }) => peer === node.id && isConnected));
     return { ...node, name };
   };
-  /** Uploads a shelved snapshot, and resolves to its id. Each chunk has the mark of that id. */
+  /** Uploads a shelved snapshot and resolves to its ID. Every chunk contains a marker with that ID. */
   const upload = async (host: GatewayNode): Promise<string> => {
     const id = glance.queueSnapshot();
     const body = randomBytes(DISK_BYTES);
@@ -76,13 +77,13 @@ export async function startSite() {
       expect(await joinAs(name, machine)).toMatchObject({ code: 0 });
       return await start(name, machine);
     },
-    /** Resolves when the seeder has noticed it. */
+    /** Kills the host, and resolves once the seeder no longer lists it as connected. */
     async powerOff(host: Member): Promise<void> {
       await host.kill();
       await until(async () => !(await list()).some(({ peer, isConnected }) => peer === host.id && isConnected));
     },
     upload,
-    /** Resolves to the id of the snapshot, when the host has pinned it. */
+    /** Uploads a snapshot, and resolves to its ID once the host has pinned it. */
     async shelve(host: GatewayNode): Promise<string> {
       const id = await upload(host);
       await until(() => hasPinned(host, id));
@@ -107,7 +108,7 @@ export async function hasPinned({ id, client }: Member, snapshot: string): Promi
   return pins.some(({ host, image, state }) => host === id && image === snapshot && state === 'complete');
 }
 
-/** The names of the hosts that have bytes of the snapshot in any file. */
+/** Returns the names of the hosts that have data from the snapshot in any file. */
 export async function findOnDisks(snapshot: string, hosts: readonly NamedHost[]): Promise<string[]> {
   const names = new Set<string>();
   for (const { name, directory } of hosts) if (await containsText(directory, markOf(snapshot))) names.add(name);
@@ -120,7 +121,7 @@ async function containsText(path: string, text: string, isDirectory = true): Pro
     for (const entry of await readdir(path, { withFileTypes: true }))
       if (!entry.isSocket() && (await containsText(join(path, entry.name), text, entry.isDirectory()))) return true;
   } catch (error) {
-    if (errorCode(error) !== 'ENOENT') throw error; // the daemon may delete files meanwhile
+    if (errorCode(error) !== 'ENOENT') throw error; // the daemon may delete files concurrently
   }
   return false;
 }
@@ -129,7 +130,7 @@ function markOf(snapshot: string): string {
   return `private bytes of ${snapshot}`;
 }
 
-/** Gives a command another host name. A UTS namespace would need root. */
+/** Returns an environment that fakes the host name for a command. A UTS namespace would require root. */
 function environmentOf(name: string): NodeJS.ProcessEnv {
   const script = `process.getBuiltinModule('os').hostname = () => '${name}';
     process.getBuiltinModule('module').syncBuiltinESMExports();`;

@@ -2,7 +2,7 @@ import { writeFile } from 'node:fs/promises';
 import { pathToFileURL } from 'node:url';
 import { daemonScript } from './cluster.ts';
 
-/** Writes a script that runs a daemon whose transfer thread runs `fault` first. */
+/** Writes a script that starts a daemon whose transfer thread first runs the code in `fault`. */
 async function writeFaultyDaemon(path: string, fault: string): Promise<string> {
   const faultPath = `${path}.fault.mjs`;
   await writeFile(faultPath, fault);
@@ -40,7 +40,7 @@ syncBuiltinESMExports();
   );
 }
 
-/** Writes a script that runs a daemon which sends wrong bytes, also after it has checked them. */
+/** Writes a script that starts a daemon that corrupts outgoing data, even after verifying it. */
 export function writeLiar(path: string): Promise<string> {
   return writeFaultyDaemon(
     path,

@@ -1,4 +1,5 @@
-// File systems that only one process has mounted. They end with it. In each script, $0 is the mount point.
+// File systems that are mounted in one process's private namespace and disappear with that process. In each script, $0
+// is the mount point.
 import { spawnSync } from 'node:child_process';
 import { mkdir, mkdtemp, rm, statfs } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
@@ -8,7 +9,7 @@ import { runToEnd, startProcess } from '../../../packages/storm/src/toolkit/proc
 export const onLoopDevice = (mkfs: string, size = '320M'): string =>
   `truncate -s ${size} "$0.img" && ${mkfs} -q "$0.img" > /dev/null && mount -o loop "$0.img" "$0"`;
 export const XFS = onLoopDevice('mkfs.xfs -m reflink=1');
-/** XFS drops all that it has not written. */
+/** Simulates a power failure: XFS discards everything that it has not yet written to disk. */
 export const CUT_POWER = 'xfs_io -x -c shutdown "$0"';
 export const REMOUNT = 'umount "$0" && mount -o loop "$0.img" "$0"';
 
@@ -20,9 +21,9 @@ export async function mountPrivately(mount: string, directory: string) {
   const path = `/proc/${holder.pid}/root${directory}`;
   const prefix = ['nsenter', '-m', '-t', `${holder.pid}`];
   return {
-    /** The mount point for processes outside of the namespace. */
+    /** Path of the mount point for processes outside the namespace. */
     path,
-    /** Makes a command run in the namespace. */
+    /** Command prefix for running a command in the namespace. */
     prefix,
     run: async (script: string) => (await runToEnd([...prefix, 'sh', '-c', script, directory])).stdout,
     freeBytes: () => statfs(path).then(({ bfree, bsize }) => bfree * bsize),

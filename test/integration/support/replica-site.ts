@@ -1,4 +1,5 @@
-// Real Glance, Nova's own code, and any number of seeders and of hosts that prepare disks. It ends with the test.
+// A test site with a real Glance, real Nova code, and any number of seeders and hosts that prepare disks. It is stopped
+// when the test finishes.
 import { createHash, randomBytes, randomUUID } from 'node:crypto';
 import { mkdir, realpath, rm, stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -14,11 +15,13 @@ import { createCluster, daemonScript, type Cluster, type Member } from './cluste
 import { startGatewayNode } from './gateway-node.ts';
 import { startGlanceSeeder } from './glance-seeder.ts';
 
-/** The gateway passes on images below 1 MiB, and this one is compressed. */
+/** The gateway only forwards images smaller than 1 MiB, so the base image must exceed that size after compression. */
 const BASE_BYTES = 3 * 2 ** 20;
-/** Quarry cuts a raw image every 64 KiB only if it looks like a disk. */
+/** Quarry uses fixed 64 KiB chunks for a raw image only if the image looks like a disk. */
 const EXT4_SIGNATURE = { offset: 0x438, bytes: [0x53, 0xef] };
-/** The disk ends inside a chunk, so the raw image of a qcow2 file ends in a pack that the seeder makes. */
+/**
+ * The disk ends in the middle of a chunk, so the raw image of a qcow2 file ends with a pack that the seeder creates.
+ */
 const CHANGED_BYTES = 2 ** 20 + 512;
 const FORMATS = { qcow2: ['-O', 'qcow2'], compressed: ['-c', '-O', 'qcow2'], raw: ['-O', 'raw'] } as const;
 
@@ -33,9 +36,9 @@ export interface Snapshot {
   readonly id: string;
   readonly base: string;
   readonly instance: string;
-  /** Its size in Glance. */
+  /** The snapshot's size in Glance. */
   readonly imageBytes: number;
-  /** The raw disk that was shelved. */
+  /** Path of the raw disk that was shelved. */
   readonly path: string;
 }
 
@@ -86,7 +89,10 @@ export async function startReplicaSite() {
       snapshots.set(instance, id);
       return { id, base: base.id, instance, path: rawPath, imageBytes: (await stat(path)).size };
     },
-    /** Unshelves the instance, compares its disk, and deletes it. The snapshot stays in Glance. */
+    /**
+     * Unshelves the instance, checks that its disk was prepared and is correct, and deletes the instance. The snapshot
+     * stays in Glance.
+     */
     async expectPrepared(host: ReplicaHost, { id, base, instance, path }: Snapshot): Promise<void> {
       const before = await countPrepared(host.node());
       const disk = await novaOn(host).unshelveDisk({ instance, snapshot: id, base, diskBytes: 4 * BASE_BYTES });
@@ -94,7 +100,7 @@ export async function startReplicaSite() {
       expect(await countPrepared(host.node()), `${id} in ${host.instances}`).toBe(before + 1);
       await rm(join(host.instances, instance), { recursive: true });
     },
-    /** The bytes of this image that Glance has sent. */
+    /** Returns the number of bytes of this image that Glance has sent. */
     countStoreBytes: async ({ id }: { readonly id: string }): Promise<number> =>
       readsOfImageData(await readAccessLog(glance), id).reduce((sum, { responseBytes }) => sum + responseBytes, 0),
   };
@@ -120,7 +126,7 @@ async function startHost(
     async startAgain(): Promise<void> {
       node = await startNode();
     },
-    /** Writes a base file as Nova does, so that the cache has nothing of it. */
+    /** Writes a base file as Nova does, without adding any of its data to Quarry's cache. */
     addBaseFile: ({ id, bytes }: BaseImage): Promise<void> =>
       writeFile(join(instances, '_base', createHash('sha1').update(id).digest('hex')), bytes),
     async countCompleteReplicas(): Promise<number> {
@@ -136,7 +142,7 @@ async function countPrepared({ client }: Member): Promise<number> {
   return Number(/^quarry_unshelve_disks_total\{.*result="prepared".*\} (\d+)$/m.exec(metrics)?.[1] ?? 0);
 }
 
-/** Half of each byte is random, so that qemu-img compresses the clusters. */
+/** Only four bits of each byte are random, so that qemu-img can compress the clusters. */
 function compressibleBytes(length: number): Uint8Array {
   return randomBytes(length).map((byte) => byte & 0x0f);
 }

@@ -1,4 +1,4 @@
-// What a daemon reports of its downloads, in each of the places where an operator can look.
+// Checks that a daemon reports the same download statistics everywhere an operator can see them.
 import { summaryPaths } from '@quarry/summaries';
 import type { DownloadSummary, Overview } from '@quarry/summaries';
 import { NO_BYTES, sumSources, type BytesBySource } from '@quarry/content';
@@ -26,8 +26,8 @@ const bytesByVia = (all: readonly Counted[]) =>
   );
 
 /**
- * Waits until no download runs, and compares `explain` with `status`, the metrics and the console. Resolves to the
- * downloads. The daemon must have begun with an empty directory, and today.
+ * Waits until no download is running, then compares `explain` with `status`, the metrics and the console. Resolves to
+ * the downloads. The daemon must have been started today, with an empty data directory.
  */
 export async function expectSameBytesEverywhere({ client }: Member): Promise<readonly DownloadSummary[]> {
   await expect.poll(async () => (await client.call(showStatus)).activity.downloads, LONG_POLL).toEqual([]);

@@ -1,4 +1,4 @@
-// Two seeders that know each other, and keep their identities and addresses when they start again.
+// Two seeders that bootstrap from each other, and keep their identities and addresses across restarts.
 import { mkdir, readdir, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { isGlanceId } from '@quarry/content';
@@ -10,15 +10,15 @@ import type { Cluster, Member } from './cluster.ts';
 import { until } from './until.ts';
 
 export interface SeederPlace {
-  /** Resolves when the seeder has signed the images, and a raw image of each image of Glance. */
+  /** Starts the seeder. Resolves once it has signed the images, and a raw image for each Glance image. */
   start(what: readonly string[]): Promise<Member>;
-  /** Deletes all that the stopped seeder has stored, except its identity. */
+  /** Deletes all of the stopped seeder's data except its identity. */
   loseCache(): Promise<void>;
 }
 
 const IDENTITY_FILE = 'identity.key';
 
-/** `joining` are the flags with which a node finds both. */
+/** `joining` in the result contains the flags that let a node find both seeders. */
 export async function createSeederPair(cluster: Cluster, flags: readonly string[] = []) {
   const describe = async (name: string) => {
     const directory = join(cluster.root, name);

@@ -1,4 +1,5 @@
-// A Glance in this process, for tests that need many daemons and no real service. It accepts any token but one.
+// An in-process fake Glance for tests that need many daemons but no real service. It accepts every token except
+// `LISTING_TOKEN` for downloads.
 import { randomBytes, randomUUID } from 'node:crypto';
 import { once } from 'node:events';
 import { createServer } from 'node:http';
@@ -15,11 +16,11 @@ export interface GlanceImage {
   readonly bytes: Buffer;
   readonly key: ImageKey;
   readonly visibility: 'public' | 'private';
-  /** Fields of the record that differ from those of a qcow2 of the project `a`. */
+  /** Overrides for the image metadata, which by default describes a qcow2 image owned by project `a`. */
   readonly fields?: Readonly<Record<string, string>>;
 }
 
-/** Glance shows all images to this token, but lets it download none. */
+/** A token that can list all images but cannot download any. */
 export const LISTING_TOKEN = 'may-only-list';
 
 export function imageOfBytes(bytes: Buffer, visibility: GlanceImage['visibility']): GlanceImage {
@@ -28,12 +29,12 @@ export function imageOfBytes(bytes: Buffer, visibility: GlanceImage['visibility'
   return { id, bytes, visibility, key: { ref: imageRef(id), imageBytes: bytes.length, hash } };
 }
 
-/** Random bytes. An image of up to 128 MiB is one pack. */
+/** Creates an image of random bytes. An image of up to 128 MiB fits in one pack. */
 export function newImage(mebibytes: number, visibility: GlanceImage['visibility'] = 'public'): GlanceImage {
   return imageOfBytes(randomBytes(mebibytes * 2 ** 20), visibility);
 }
 
-/** `onUpload` may change the bytes of an upload before Glance hashes them. */
+/** `onUpload` can modify the uploaded data before Glance hashes it. */
 export async function startSmallGlance(images: readonly GlanceImage[], onUpload?: (bytes: Buffer) => void) {
   const entries = new Map(
     images.map(({ id, bytes, visibility, fields }) => {
@@ -67,7 +68,7 @@ export async function startSmallGlance(images: readonly GlanceImage[], onUpload?
         response.writeHead(204).end();
       });
     if (request.headers['x-auth-token'] === LISTING_TOKEN) return void response.writeHead(403).end();
-    // The gateway asks with this range whether the caller may read the image.
+    // The gateway requests this range to check whether the caller is allowed to read the image.
     if (request.headers.range === `bytes=${entry.bytes.length}-`) return void response.writeHead(416).end();
     entry.reads += 1;
     serveBytes(request, response, entry.bytes, {});
@@ -75,9 +76,9 @@ export async function startSmallGlance(images: readonly GlanceImage[], onUpload?
   await once(server.listen(0, '127.0.0.1'), 'listening');
   return {
     url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`,
-    /** Number of requests for the data of an image. */
+    /** Returns the number of requests for an image's data. */
     readsOf: ({ id }: Pick<GlanceImage, 'id'>): number => entries.get(id)?.reads ?? 0,
-    /** Adds the private snapshot of a shelved instance, which waits for its upload. Returns its id. */
+    /** Adds a shelved instance's private snapshot in the `queued` state, and returns its ID. */
     queueSnapshot(): string {
       const id = randomUUID();
       const bytes = Buffer.alloc(0);

@@ -1,4 +1,4 @@
-// A compute host with a standby. This process holds the socket of the gateway, as systemd does.
+// A compute host with a standby. The test process holds the gateway's listening socket, as systemd does.
 import { closeSync } from 'node:fs';
 import { mkdir } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -18,7 +18,10 @@ const AF_INET = 2;
 const SOCK_STREAM_CLOEXEC = 0o2000001;
 const AS_SYSTEMD = ['sh', '-c', 'LISTEN_PID=$$ LISTEN_FDS=1 LISTEN_FDNAMES=gateway exec "$@"', 'sh'];
 
-/** Without `hasSocket`, node and standby open the port themselves, as in Kubernetes. The standby runs at the end. */
+/**
+ * If `hasSocket` is false, the node and the standby open the port themselves, as in Kubernetes. Resolves once the
+ * standby is running.
+ */
 export async function createStandbyHost(cluster: Cluster, name: string, { hasSocket = true } = {}) {
   const directory = join(cluster.root, `${name}-standby`);
   await mkdir(directory);
@@ -42,7 +45,7 @@ export async function createStandbyHost(cluster: Cluster, name: string, { hasSoc
     port,
     url,
     standby: () => standby,
-    /** Why the standby passes requests on. */
+    /** Returns the reason why the standby is forwarding requests. */
     findReason: async () => (await ask())?.reason,
     async restartStandby(): Promise<void> {
       await standby.kill();
@@ -67,7 +70,7 @@ export async function createStandbyHost(cluster: Cluster, name: string, { hasSoc
   };
 }
 
-/** A server of Node.js would take the connections itself. */
+/** Listens through libc, because a Node.js server would accept the connections itself. */
 function listenWithoutAccepting(port: number): number {
   const address = Buffer.alloc(16);
   address.writeUInt16LE(AF_INET);

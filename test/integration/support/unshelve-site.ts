@@ -1,4 +1,5 @@
-// Real Glance, Nova's own code, a seeder, a host that shelves, and a host that prepares disks. It ends with the test.
+// A test site with a real Glance, real Nova code, a seeder, a host that shelves, and a host that prepares disks. It is
+// stopped when the test finishes.
 import { randomBytes, randomUUID } from 'node:crypto';
 import { mkdir, mkdtemp, realpath, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
@@ -15,13 +16,13 @@ import { startGatewayNode } from './gateway-node.ts';
 import { startGlanceSeeder } from './glance-seeder.ts';
 
 interface SiteOptions {
-  /** Options of Node.js for all daemons and the writer. */
+  /** Node.js options for all daemons and the disk writer. */
   readonly nodeFlags: readonly string[];
-  /** Whether `quarry fuse` runs. That needs root. */
+  /** Whether to run `quarry fuse`, which requires root. */
   readonly hasFuse?: boolean;
-  /** Further flags of the host that prepares disks. */
+  /** Additional flags for the host that prepares disks. */
   readonly hostFlags?: readonly string[];
-  /** Nova sends it with each request. */
+  /** The service token that Nova sends with every request. */
   readonly serviceToken?: string;
 }
 
@@ -29,7 +30,7 @@ export interface Shelved {
   readonly instance: string;
   readonly snapshot: string;
   readonly base: string;
-  /** The qcow2 file that was uploaded. */
+  /** Path of the qcow2 file that was uploaded. */
   readonly path: string;
 }
 
@@ -56,14 +57,14 @@ export async function startUnshelveSite({ nodeFlags, hasFuse = false, hostFlags 
   const apiChanges: NovaApiChanges = {};
   const api = started(await startNovaApi((instance) => snapshots.get(instance), apiChanges));
   const identity = { userId: 'user', projectId: 'project', token: randomUUID(), serviceToken };
-  // The host that unshelves must not get a copy in advance.
+  // Keep a single replica, so that the unshelving host does not receive the snapshot in advance.
   const seeder = await startGlanceSeeder(cluster, glance.url, {
     token: identity.token,
     flags: ['--shelved-replicas=1'],
   });
   const shelving = await startGatewayNode(cluster, 'shelving', glance.url, seeder.joining);
 
-  /** Starts a host that prepares disks. `directory` gets its instances. */
+  /** Starts a host that prepares disks, with its instances under `directory`. */
   const startCompute = async (name: string, directory: string, moreFlags: readonly string[] = []) => {
     const instances = join(directory, 'instances');
     const socket = join(directory, 'writer.sock');
@@ -87,7 +88,7 @@ export async function startUnshelveSite({ nodeFlags, hasFuse = false, hostFlags 
     compute,
     apiChanges,
     startCompute,
-    /** Uploads a qcow2 image. Resolves to its id when it has a raw image. */
+    /** Uploads a qcow2 image, and resolves to its ID once the seeder has created its raw image. */
     async publish(path: string, visibility: 'shared' | 'community' = 'shared'): Promise<string> {
       const { id } = await glance.createImage({ name: 'baseImage', diskFormat: 'qcow2', path, more: { visibility } });
       await seeder.seed(id, { getsRawImage: true });
@@ -100,7 +101,7 @@ export async function startUnshelveSite({ nodeFlags, hasFuse = false, hostFlags 
       snapshots.set(instance, snapshot);
       return { instance, snapshot, base, path };
     },
-    /** Rejects if the disk differs from the shelved one. */
+    /** Unshelves the instance, and rejects if its disk differs from the one that was shelved. */
     async unshelve({ path, ...shelved }: Shelved, diskBytes: number): Promise<void> {
       const disk = await compute.unshelveDisk({ ...shelved, diskBytes });
       await runToEnd(['qemu-img', 'compare', '-f', 'qcow2', '-F', 'qcow2', disk.path, path], { signal, prefix });
@@ -108,7 +109,7 @@ export async function startUnshelveSite({ nodeFlags, hasFuse = false, hostFlags 
   };
 }
 
-/** Writes new data into a qcow2 disk. */
+/** Writes random data into a qcow2 disk. */
 export async function writeRandom(disk: string, offsetMiB: number, lengthMiB: number): Promise<void> {
   await writeFile(`${disk}.data`, randomBytes(lengthMiB * 2 ** 20));
   await runToEnd(['qemu-io', '-f', 'qcow2', '-c', `write -s ${disk}.data ${offsetMiB}M ${lengthMiB}M`, disk]);

@@ -1,19 +1,21 @@
 import { once } from 'node:events';
 import { connect, createServer, type AddressInfo, type Socket } from 'node:net';
 
-/** A TCP relay that holds the first upload at a chosen byte, so that a fault happens at an exact moment. */
+/** A TCP relay that pauses the first upload at a given byte, so that a test can inject a fault at an exact point. */
 export interface UploadBrake {
   readonly url: string;
-  /** Resolves when the upload is held. Until `release`, the client also receives no answer and no reset. */
+  /**
+   * Resolves when the upload is paused. Until `release` is called, the client receives neither a response nor a reset.
+   */
   readonly held: Promise<void>;
-  /** Continues the upload, or resets its connection. */
+  /** Resumes the upload, or resets its connection. */
   release(how?: 'reset'): void;
   close(): void;
 }
 
 const LAST_CHUNK = '\r\n0\r\n\r\n';
 
-/** @param atBytes number of bytes of the request that pass. With Infinity, only the answer is held. */
+/** @param atBytes number of request bytes to forward before pausing. With Infinity, only the response is held back. */
 export async function startUploadBrake(port: number, atBytes: number): Promise<UploadBrake> {
   const held = Promise.withResolvers<void>();
   const released = Promise.withResolvers<'reset' | undefined>();
@@ -47,7 +49,7 @@ export async function startUploadBrake(port: number, atBytes: number): Promise<U
     server.on('data', (block: Buffer) => afterPause(() => client.write(block)));
     server.on('close', () => afterPause(() => client.destroy()));
     void relay(client, server)
-      .catch(() => {}) // the client was reset
+      .catch(() => {}) // the client's connection was reset
       .finally(() => server.destroy());
   }).listen(0, '127.0.0.1');
   await once(listener, 'listening');

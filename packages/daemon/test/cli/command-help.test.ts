@@ -19,7 +19,7 @@ describe('the help text', () => {
     'of "%s" fits on a screen',
     ([, command]) => {
       const lines = helpText(command).trimEnd().split('\n');
-      // The overview has room for a few more commands.
+      // The top-level help has a higher limit, which allows for a few more commands.
       expect(lines.length).toBeLessThanOrEqual(command === program ? 56 : 45);
       for (const line of lines) expect(line.length, line).toBeLessThanOrEqual(100);
     },
@@ -55,7 +55,7 @@ describe('the help text', () => {
   });
 });
 
-/** What bash offers after these words. */
+/** Returns the completions that bash offers for this partial command line. */
 function complete(...words: readonly string[]): readonly string[] {
   const script = `${completionScripts.bash?.(program)}
 COMP_WORDS=("$@") COMP_CWORD=$(($# - 1))

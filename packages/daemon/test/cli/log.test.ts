@@ -8,7 +8,7 @@ import { withoutSecrets } from '../../src/cli/log.ts';
 const root = join(import.meta.dirname, '..', '..', '..', '..');
 const TOKEN = 'gAAAAABmZ-a_token-that-nobody-may-see';
 
-/** What a process of its own writes to its log. */
+/** Runs the script in a child process and returns the log output. */
 async function logged(
   format: 'json' | 'text',
   level: string,
@@ -79,14 +79,14 @@ describe('the log', () => {
       ['an exit', `log.info('the end'); process.exit();`],
       ['a fatal error', `void Promise.reject(new Error('the end'));`],
     ])('has the last lines before %s', async (_, end) => {
-      const burst = `log.info('x'.repeat(700_000));`; // more than the kernel takes at once
+      const burst = `log.info('x'.repeat(700_000));`; // more than the kernel accepts in one write
       const lines = (await logged('json', 'info', burst + end, '', shell)).trimEnd().split('\n');
       expect(lines.map((line) => line.includes('the end'))).toEqual([false, true]);
     });
   });
 
   test('redacts a long text in linear time', () => {
-    const long = 'a.'.repeat(500_000); // quadratic time would be many minutes
+    const long = 'a.'.repeat(500_000); // a quadratic algorithm would take many minutes
     expect(withoutSecrets(`${long} x://user:secret@host`) === `${long} x://[redacted]@host`).toBe(true);
   });
 
@@ -102,7 +102,7 @@ describe('the log', () => {
     expect(withoutSecrets(fields)).toEqual(fields);
   });
 
-  // A search of the log for an image must find every line about it.
+  // Consistent field names ensure that searching the log for an image finds every line about it.
   test('calls an image, a peer, a manifest and an error by one name everywhere, and its messages are constant', () => {
     const sources = [
       'content',

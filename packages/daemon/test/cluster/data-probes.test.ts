@@ -9,10 +9,10 @@ import { dataProblemLines } from '../../src/cluster/data-problems.ts';
 import type { QuarrySwarm } from '../../src/cluster/quarry-swarm.ts';
 import { unlessPartitioned } from '../../src/cluster/unless-partitioned.ts';
 
-/** The result when `reader` requests a block from `source`. */
+/** Returns the probe result when `reader` requests a test block from `source`. */
 type Links = (reader: string, source: string) => ProbeResult;
 
-/** `h0` is the seeder. */
+/** Starts data probes on `count` simulated hosts. `h0` is the seeder. */
 function startCluster(count: number, links: Links, zoneOf = (_host: string) => '') {
   const clock = createVirtualClock();
   const state = { links, probes: 0, seederProbes: 0, plainBytes: () => 0, streams: 0, isBusy: false };

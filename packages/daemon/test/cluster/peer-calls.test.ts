@@ -11,7 +11,7 @@ import type { PeerHandlers } from '../../src/cluster/peer-calls.ts';
 const publisher = await createIdentity(systemRandom);
 const code = (name: string) => ({ code: `SWARM_${name}` });
 
-/** Three hosts that know each other's addresses and are not connected. Only `target` has handlers. */
+/** Starts three hosts that know each other's addresses but are not yet connected. Only `target` has handlers. */
 async function start(handlers: Partial<PeerHandlers>) {
   const clock = createVirtualClock();
   const members = new Map<PeerId, Member>();

@@ -2,7 +2,10 @@ import { createVirtualClock } from '@quarry/runtime';
 import { expect, test } from 'vitest';
 import { createSeederDrain } from '../../src/cluster/seeder-drain.ts';
 
-/** `segmentsAt` returns the tracker's answer at a time. Undefined: there is no tracker. */
+/**
+ * Runs a drain to completion. `segmentsAt` returns the number of segments that the tracker reports as at risk at a
+ * given time, or undefined if the tracker is unreachable.
+ */
 async function drained(segmentsAt: (nowMs: number) => number | undefined) {
   const clock = createVirtualClock();
   const drain = createSeederDrain({

@@ -26,7 +26,7 @@ test('at any speed of the reader, each line arrives whole and in order, or is re
       queue.add(`${line}\n`);
       return line;
     });
-    // The queue is bounded, so this is room for all of it.
+    // The queue is bounded, so this capacity is enough to flush it completely.
     capacityBytes = MAX_QUEUED_LENGTH + 2 * MAX_LINE;
     await clock.advance(1000);
     const lines = Buffer.concat(parts).toString().trimEnd().split('\n');

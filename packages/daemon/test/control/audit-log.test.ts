@@ -66,7 +66,7 @@ test('a change that fails is written down as failed, with why', async () => {
 });
 
 test('a change that cannot be written down is not made', async () => {
-  await mkdir(path); // as good as a full disk, also for root
+  await mkdir(path); // writes fail as on a full disk, even for root
   const log = openLog();
   let isMade = false;
   const refused = log.record({ action: 'limits', who, what: {} }, async () => {
@@ -159,7 +159,7 @@ test('a route that changes something is recorded without saying so, and what it 
 
 test('a file that hangs refuses changes and queries, occupies one thread, and does not hold the stop', async () => {
   execFileSync('mkfifo', [path]);
-  // A read of a named pipe hangs in a thread until this writer closes.
+  // A read from the named pipe blocks its thread until this writer is closed.
   const writer = openSync(path, 'r+');
   const log = openLog();
   try {

@@ -10,7 +10,7 @@ import { createControlClient } from '../../src/control/control-client.ts';
 
 const ANSWER_TYPES = ['application/json', 'application/x-ndjson'];
 
-/** Resolves to the path of the server's socket. */
+/** Starts an HTTP server on a Unix socket, and resolves to the socket's path. */
 async function serve(answer: RequestListener): Promise<string> {
   const directory = await mkdtemp(join(tmpdir(), 'quarry-client-'));
   onTestFinished(() => rm(directory, { recursive: true }));

@@ -67,7 +67,7 @@ test('other users, other sites and other addresses get no data', async () => {
   ])
     expect(await statusOf(session, undefined, headers)).toBe(403);
   expect(await statusOf({ port }, 'GET /', { host: 'evil.example' })).toBe(403);
-  expect(await statusOf({ port }, 'GET /', { 'sec-fetch-site': 'cross-site' })).toBe(200); // a link
+  expect(await statusOf({ port }, 'GET /', { 'sec-fetch-site': 'cross-site' })).toBe(200); // from a link
   await expect(once(connect(port, '127.0.0.2'), 'connect')).rejects.toThrow('ECONNREFUSED');
 });
 

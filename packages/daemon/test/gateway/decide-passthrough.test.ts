@@ -9,7 +9,7 @@ import {
 
 const MINUTE_MS = 60_000;
 const event = fc.constantFrom('starting', 'ready', 'serving', 'stopping', 'disconnect');
-/** Any history that has ended before the time 0. */
+/** An arbitrary history of node events, none of which is later than time 0. */
 const anyHistory = fc.array(fc.tuple(event, fc.integer({ min: -20 * MINUTE_MS, max: 0 }))).map((events) => {
   let history: NodeHistory = {};
   for (const [what, atMs] of events.toSorted((a, b) => a[1] - b[1]))

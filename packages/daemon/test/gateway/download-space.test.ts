@@ -1,4 +1,5 @@
-// The promise: on a shared disk, the cache gives way to each download and each conversion of Nova, and only to those.
+// On a disk shared with Nova, the cache must free space for each of Nova's downloads and conversions, and only for
+// those.
 import { expect, test } from 'vitest';
 import { createDownloadSpace } from '../../src/gateway/download-space.ts';
 
@@ -12,7 +13,7 @@ function start(capacityBytes: number) {
     reachableBytes: async () => capacityBytes,
     stayWithinBudget: async (bytes) => void state.evictedFor.push(bytes),
   });
-  /** A download of 10 MB in two parts. */
+  /** Opens a 10 MB download that arrives in two blocks. */
   const open = async ({ isConverted = false, chunkBytes = 10 * MB } = {}) => {
     let usesCache = (): boolean => false;
     async function* parts(): AsyncGenerator<Uint8Array> {

@@ -21,7 +21,7 @@ const image: GlanceImage = {
 };
 const { signal } = new AbortController();
 
-/** A service in a cluster in which no seeder signs an image. */
+/** Creates the gateway's image service in a cluster where no seeder signs images. */
 function service(
   publishers: readonly Uint8Array[] = [],
   reads: Partial<ImageReads> = {},
@@ -29,7 +29,7 @@ function service(
 ): {
   readonly images: ImageService;
   readonly disk: { readonly cache: PackCache; readonly catalog: ImageCatalog };
-  /** Another node describes different bytes under the name and hash of `image`. */
+  /** Stores a record from another node that maps the ID and hash of `image` to different data. */
   readonly lie: () => Promise<void>;
 } {
   const swarm: Swarm & ImageReads = {

@@ -23,7 +23,10 @@ const clusterLimit = {
   openOriginRead: () => Promise.reject(new Error('no standby runs')),
 };
 
-/** A gateway of a node that is starting, before a Glance with one image. `probed`: Glance has allowed a download. */
+/**
+ * Opens the gateway of a node that is still starting, in front of a fake Glance with one image. `probed` resolves once
+ * Glance has authorized a download.
+ */
 async function starting(flags: Record<string, string> = {}): Promise<{
   readonly gateway: StartingGateway;
   readonly url: string;
@@ -85,7 +88,7 @@ test('a gateway answers before its node is up, and serves the downloads that hav
     lifecycle,
   );
   expect(Buffer.from(await download).equals(BYTES)).toBe(true);
-  await gateway.giveUp(); // has no effect any more
+  await gateway.giveUp(); // no effect once the node has started
   expect((await fetch(url)).status).toBe(200);
   await lifecycle.close();
   expect(downloads.running()).toEqual([]);

@@ -22,7 +22,10 @@ beforeEach(async () => {
 });
 afterEach(() => rm(directory, { recursive: true, force: true }));
 
-/** `answers`: what the nodes of the cluster report, by peer. Errors are thrown. */
+/**
+ * Opens the demand statistics on a seeder, calls `use`, and closes them. `answers` maps each peer to its report, or to
+ * the error with which the request fails.
+ */
 async function during(
   use: (demand: ImageDemand) => void | Promise<void>,
   answers: Readonly<Record<string, unknown>> = {},

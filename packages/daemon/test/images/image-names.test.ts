@@ -33,7 +33,7 @@ interface Host {
   readonly names: ImageNames;
 }
 
-/** A host with these images, by id. It asks `seeder` for what it does not know. */
+/** Creates a host with `images`, which maps IDs to names. The host queries `seeder` for images it does not know. */
 async function host(images: Readonly<Record<string, string>>, seeder?: Host): Promise<Host> {
   const clock = createVirtualClock();
   const catalog = createMemoryImageCatalog();

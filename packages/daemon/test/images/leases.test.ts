@@ -1,4 +1,4 @@
-// When a host deletes private images by itself. The seeder is real. The clock is virtual, and the network is in memory.
+// Tests when a host automatically deletes private images. Uses a real seeder, a virtual clock and an in-memory network.
 import { asImage, dedupScope, imageRef, publicScope, signImageRecord } from '@quarry/content';
 import type { ImageKey, PeerId, Signer } from '@quarry/content';
 import { sampleManifest } from '@quarry/content/conformance';
@@ -54,7 +54,7 @@ async function createWorld() {
     facts,
     serve,
     foundHidden: seeder.foundHidden,
-    /** Puts a private image into Glance, and these parts of it on the host. */
+    /** Adds a private image to Glance, and caches the given `parts` of it on the host. */
     add: async (
       parts: readonly ('image' | 'rawImage')[] = ['image', 'rawImage'],
       author: Signer = signer,
@@ -111,7 +111,7 @@ test.for([1, 5, 13])('without a seeder, private images go after 14 days with a r
   await catalog.putRecord(await signImageRecord(open, createSigner()));
   await add();
   await restart();
-  await add(['rawImage']); // the host dies before it has saved a lease for this one
+  await add(['rawImage']); // the host crashes before it saves a lease for this image
   await add(['image'], createSigner());
   facts.isPartitioned = true;
   for (facts.day = step; facts.day < 14; facts.day += step) await restart();

@@ -1,4 +1,4 @@
-// A host offers its snapshot to a real seeder. Each has its own virtual clock.
+// Tests a host that offers its snapshot to a real seeder. The host and the seeder have separate virtual clocks.
 import type { ImageKey, PeerId } from '@quarry/content';
 import type { SignRequest } from '@quarry/download';
 import { removeImage } from '@quarry/image';
@@ -37,7 +37,7 @@ async function start(fields: Record<string, unknown> = {}) {
     link,
     records,
     shelve: async () => (await validOffer(host, { ...key, dedupScope: RED }, bytes)).record,
-    /** Starts the daemon of the host. */
+    /** Simulates a start of the host's daemon. */
     run: async () => {
       const lifecycle = createLifecycle();
       onTestFinished(() => lifecycle.close());

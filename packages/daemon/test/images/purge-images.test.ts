@@ -1,4 +1,4 @@
-// Purge lists and deletes all copies of an image, also if it was cut in two ways or read twice.
+// A purge must list and delete all cached data of an image, even if the image was chunked in two ways or read twice.
 import { dedupScope, imageRef } from '@quarry/content';
 import type { ImageRef } from '@quarry/content';
 import { createMemoryImageCatalog, createMemoryPackCache } from '@quarry/content/memory';
@@ -93,8 +93,8 @@ test('a purge leaves the chunks of an ingest that is under way', async () => {
 test('an image that is published during a cleanup keeps its chunks', async () => {
   const { cache, catalog, read } = node();
   await read(bytes);
-  await catalog.removeRecords(ref); // its chunks belong to no image
-  // The new record is written after the cleanup has read the counts.
+  await catalog.removeRecords(ref); // its chunks are now orphaned
+  // Simulate a race in which the new record is written just after the sweep has read the use counts.
   const slow: typeof catalog = {
     ...catalog,
     async countUses(packs) {

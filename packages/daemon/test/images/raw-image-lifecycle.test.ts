@@ -1,4 +1,4 @@
-// For operators and for deletions, a raw image is a part of its image.
+// Operator commands and deletions treat a raw image as part of its source image.
 import { isOfImage, dedupScope, rawImageRef, imageRef } from '@quarry/content';
 import type { ImageKey, ImageRecord, ManifestId, Origin } from '@quarry/content';
 import { createMemoryImageCatalog, createMemoryPackCache } from '@quarry/content/memory';

@@ -1,4 +1,5 @@
-// A seeder knows the packs of a deleted public image for as long as hosts can offer snapshots with them.
+// A seeder must retain the pack descriptors of a deleted public image for as long as hosts can offer snapshots that
+// refer to those packs.
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';

@@ -14,7 +14,7 @@ describe('the watch of the event loop', () => {
     const watch = createEventLoopMonitor({ clock: late });
     await clock.advance(5000);
     expect(watch.worstLagMs()).toBe(0);
-    lateMs = 700; // as if something blocked
+    lateMs = 700; // simulates a blocked event loop
     await clock.advance(1200);
     lateMs = 0;
     await clock.advance(2000);

@@ -9,7 +9,7 @@ function create(execArgv = ['--max-semi-space-size=1', '--optimize-for-size']) {
   return {
     clock,
     piece: space,
-    /** Those that were set since the last look. */
+    /** Returns the V8 flags that were set since the last call. */
     take: () => flags.splice(0),
   };
 }

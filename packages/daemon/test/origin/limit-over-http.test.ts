@@ -1,4 +1,5 @@
-// The limit on a Glance whose store has no ranges, so that more is read than the caller gets.
+// Tests the read limit with a Glance store that does not support range requests, so that more data is read than the
+// caller receives.
 import type { ImageReads } from '@quarry/content';
 import { limitedOrigin } from '@quarry/download';
 import { expect, test } from 'vitest';

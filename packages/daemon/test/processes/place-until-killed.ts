@@ -1,4 +1,5 @@
-// Places base files below the directory in the argument, and prints a line before each step.
+// Repeatedly creates base files under the directory given as the argument until it is killed. Prints a line before each
+// image.
 import { rm } from 'node:fs/promises';
 import { createTestNode } from '../../../image/test/support/test-node.ts';
 import { openRawFileHost, publishRelatedRawImages } from '../support/raw-file-host.ts';

@@ -10,7 +10,7 @@ const run = promisify(execFile);
 const quarry = ['--conditions=source', join(import.meta.dirname, '../../src/main.ts')];
 const PIPE_BYTES = 65_536;
 
-// Its own process has nothing else that keeps it alive, like a daemon that has closed its listeners.
+// Nothing else keeps this script's process alive, just as in a daemon that has closed its listeners.
 const SCRIPT = `
   import { systemClock } from '@quarry/runtime';
   import { createCleanStop } from '../../src/program/clean-stop.ts';
@@ -37,7 +37,7 @@ test('a second signal ends a process whose read of a file hangs', async () => {
   let errors = '';
   seeder.stderr.on('data', (text: Buffer) => (errors += text.toString()));
   const closed = once(seeder, 'close');
-  // A named pipe opens when the seeder opens its other end. The seeder's read then waits for ever.
+  // Opening the named pipe blocks until the seeder opens the other end. The seeder's read then blocks indefinitely.
   await using _writer = await open(keyFile, 'w');
   seeder.kill('SIGTERM');
   await expect.poll(() => errors).toContain('stopped before everything was closed');
@@ -45,7 +45,7 @@ test('a second signal ends a process whose read of a file hangs', async () => {
   expect(await closed).toEqual([null, 'SIGTERM']);
 });
 
-/** Runs a shell script, in which "$@" is the command with these words. */
+/** Runs a shell script in which "$@" expands to the `quarry` command with the given arguments. */
 const inShell = (script: string, ...words: string[]) =>
   run('sh', ['-c', script, 'sh', process.execPath, ...quarry, ...words]);
 

@@ -7,7 +7,10 @@ import { expect, onTestFinished, test } from 'vitest';
 import { describeIf } from '../../../../test/setup/describe-with.ts';
 
 const daemonScript = fileURLToPath(new URL('../../src/main.ts', import.meta.url));
-/** Runs a command with an empty read-only file system at a directory. Only this command sees the file system. */
+/**
+ * Arguments for `unshare` that run a command with an empty read-only file system mounted on a directory. The mount is
+ * visible only to that command.
+ */
 const withReadOnly = ['--map-root-user', '--mount', 'sh', '-c', 'mount -t tmpfs -o ro tmpfs "$0" && exec "$@"'];
 const canMount = spawnSync('unshare', [...withReadOnly, '/tmp', 'true']).status === 0;
 

@@ -1,4 +1,4 @@
-// Root often types what the daemon's own user will have to read: as root only can it be tested.
+// Operators often run commands as root that write files for the daemon's user. These tests require root.
 import { chown, lchown, mkdir, mkdtemp, rename, rm, symlink } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -22,7 +22,7 @@ describeIf(process.getuid?.() === 0 ? [] : ['root'], 'a file that root makes', (
   });
 
   test('the owner of a directory cannot hide its links behind a path that is too long', async () => {
-    // Each half is short enough for the system, and both together are not.
+    // Each half is within the system's path length limit, but the combined path exceeds it.
     const half = join(...Array.from({ length: 10 }, () => 'x'.repeat(250)));
     const lower = join(directory, 'lower');
     const moved = join(directory, half, 'lower');

@@ -3,7 +3,7 @@ import { expect, test } from 'vitest';
 import { createTerminal } from '../../src/cli/terminal.ts';
 import { whileLocked } from '../../src/program/data-directory.ts';
 
-/** Starts a daemon whose data directory is in use until `freeAtMs`. */
+/** Simulates starting a daemon whose data directory is locked until `freeAtMs`. */
 async function startWhileLocked(freeAtMs: number) {
   const clock = createVirtualClock();
   const { signal } = new AbortController();

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { runCli } from '../../src/program/run-cli.ts';
 
-/** Runs a command in this process. Returns its exit code and what it printed. */
+/** Runs a command in this process, and returns its exit code and output. */
 async function run(...words: string[]): Promise<{ code: number; out: string; err: string }> {
   const printed = { out: '', err: '' };
   const capture = (stream: NodeJS.WriteStream, name: 'out' | 'err'): void => {

@@ -4,7 +4,7 @@ import { createTestNode, type TestNode } from '../../../image/test/support/test-
 import { createCacheBackedSwarm } from '../../../image/test/support/cache-backed-swarm.ts';
 import type { FetchRoutesDeps } from '../../src/features/fetch/fetch-routes.ts';
 
-/** A host in memory that trusts these seeders, and has them as its peers. */
+/** Creates the dependencies for an in-memory host that trusts these seeders and has them as its peers. */
 export function createFetchDeps(seeders: readonly TestNode[]): FetchRoutesDeps & { readonly downloads: DownloadTable } {
   const node = createTestNode();
   return {

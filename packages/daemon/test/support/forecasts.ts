@@ -4,7 +4,10 @@ import type { Readiness, SnapshotForecast, Unready } from '@quarry/pins';
 const GIB = 2 ** 30;
 const HOUR_MS = 3_600_000;
 
-/** A snapshot of last night. Unless it is ready, it needs 20 GiB from the store. */
+/**
+ * Returns the forecast for a snapshot that is nine hours old. If it is not ready, unshelving it would read 20 GiB from
+ * the Glance store.
+ */
 export function forecastOf(unready?: Unready, changes: Partial<SnapshotForecast> = {}): SnapshotForecast {
   return {
     image: imageRef('6f1c2a4e-0000-4000-8000-000000000000'),

@@ -4,7 +4,7 @@ import type { PinService } from '@quarry/pins';
 import { createLifecycle, createVirtualClock, silentLogger } from '@quarry/runtime';
 import { onTestFinished } from 'vitest';
 
-/** The pins of a host without a network, for an operator. */
+/** Opens the pin service of a host without a network, which is enough for an operator's manual pins. */
 export async function openLocalPins(host: {
   readonly cache: PackCache;
   readonly catalog: ImageCatalog;

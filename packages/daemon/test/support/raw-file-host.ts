@@ -20,12 +20,15 @@ export interface RawImage {
   readonly bytes: Buffer;
 }
 
-/** `count` numbers from `first` on. */
+/** Returns `count` consecutive integers, starting at `first`. */
 export function numbers(first: number, count: number): number[] {
   return Array.from({ length: count }, (_, i) => first + i);
 }
 
-/** Publishes a disk whose chunks depend only on these numbers. Chunk 0 is zeros. */
+/**
+ * Publishes a raw image in which each chunk's contents are derived from its number in `chunks`. The number 0 yields a
+ * chunk of zeros.
+ */
 export async function publishRawImage(
   seeder: TestNode,
   name: string,
@@ -35,7 +38,7 @@ export async function publishRawImage(
   const zeros = Buffer.alloc(CHUNK);
   const chunkOf = (number: number): Buffer => {
     const bytes = createCipheriv('aes-128-ctr', String(number).padStart(16), zeros.subarray(0, 16)).update(zeros);
-    bytes.writeUInt16BE(0x55aa, 510); // a boot sector, so that the disk is cut every 64 KiB
+    bytes.writeUInt16BE(0x55aa, 510); // a boot signature selects fixed 64 KiB chunking
     return number === 0 ? zeros : bytes;
   };
   const bytes = Buffer.concat(chunks.map(chunkOf));
@@ -48,7 +51,10 @@ export async function publishRawImage(
   return { record, manifest, bytes };
 }
 
-/** A public image with repeated chunks, its update, and a private snapshot. Each has 20 chunks of zeros. */
+/**
+ * Publishes a public image with repeated chunks, an update of it, and a private snapshot. Each contains 20 chunks of
+ * zeros.
+ */
 export async function publishRelatedRawImages(seeder: TestNode): Promise<readonly [RawImage, RawImage, RawImage]> {
   const zeros = Array.from({ length: 20 }, () => 0);
   return [
@@ -58,13 +64,18 @@ export async function publishRelatedRawImages(seeder: TestNode): Promise<readonl
   ];
 }
 
-/** A compute host below `root`: a real cache, Nova's `_base`, and a swarm that reads the cache of the seeder. */
+/**
+ * A compute host under `root`, with a real cache, Nova's `_base` directory, and a swarm backed by the seeder's cache.
+ */
 export interface RawFileHost {
   readonly cache: DiskCache;
   readonly directory: string;
-  /** Completes the file, and gives it this name in `_base`. Returns its path. `onFetch` is called before each fetch. */
+  /**
+   * Downloads the complete base file, moves it to `name` in `_base`, and returns its path. Calls `onFetch` before each
+   * fetch.
+   */
   place(rawImage: RawImage, name: string, onFetch?: () => void): Promise<string>;
-  /** From now on, chunks of the raw image arrive in its file. */
+  /** Creates the raw image's file, so that chunks downloaded afterwards are written to it. */
   begin(rawImage: RawImage): Promise<void>;
   /** Downloads these chunks of the raw image, as a lazy file or an unshelve does. */
   read(rawImage: RawImage, chunks: readonly number[]): Promise<Buffer>;
@@ -107,7 +118,7 @@ export async function openRawFileHost(
   };
 }
 
-/** Disk space of the packs and of all files in `_base`. A file with two names counts once. */
+/** Returns the disk space used by the packs and all files in `_base`. Hard links to a file are counted once. */
 export async function dataBytesBelow(root: string): Promise<number> {
   const bytes = new Map<number, number>();
   for (const name of await readdir(root, { recursive: true })) {

@@ -16,7 +16,7 @@ interface RawImageHost {
 export const RAW_IMAGE_CHUNKS = 4;
 const bytesOf = (seed: number, length: number): Uint8Array => createSeededRandom(seed).bytes(length);
 
-/** The key of the n-th image, which is small like a compressed one. */
+/** Returns the key of the nth image, which is much smaller than its raw image, as if it were compressed. */
 export function sourceKey(n: number): ImageKey {
   const value = createHash('sha256').update(bytesOf(n, 1000)).digest('hex');
   const ref = imageRef(`00000000-0000-4000-8000-${String(n).padStart(12, '0')}`);
@@ -25,7 +25,7 @@ export function sourceKey(n: number): ImageKey {
 
 export const rawBytes = (n: number): Uint8Array => bytesOf(1000 + n, RAW_IMAGE_CHUNKS * 65_536);
 
-/** Publishes the n-th private image, or its raw image. */
+/** Publishes the nth private image or its raw image. */
 export function publish(host: RawImageHost, n: number, what: 'image' | 'rawImage'): Promise<IngestResult> {
   const key = sourceKey(n);
   async function* bytes() {

@@ -3,7 +3,7 @@ import type { Signer } from '@quarry/content';
 
 const SPKI_PREFIX_BYTES = 12;
 
-/** A node identity with a key of its own. */
+/** Creates a node identity with a newly generated key pair. */
 export function createSigner(): Signer {
   const { publicKey, privateKey } = generateKeyPairSync('ed25519');
   return {

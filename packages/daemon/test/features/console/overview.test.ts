@@ -1,4 +1,4 @@
-// Real meters, reporters, trackers and tables on a virtual clock. Only the downloads are made up.
+// Runs real meters, reporters, trackers and report tables on a virtual clock. Only the downloads are simulated.
 import type { Overview } from '@quarry/summaries';
 import type { DownloadEnd } from '@quarry/content';
 import { createDailyTotals, createDownloadTable, dayOf, sumDays, type DownloadVia } from '@quarry/download/records';
@@ -59,7 +59,7 @@ function addHost({ clock, add }: LocalCluster, name: string, options: HostOption
     endedCount: () => downloads.records().length,
   });
   host.start();
-  /** In each of ten steps, 100 kB come from the disk, 200 from a peer and 300 from Glance. */
+  /** Simulates a download in ten steps, each with 100 kB from the cache, 200 kB from a peer and 300 kB from Glance. */
   const download = async (durationMs: number, via: DownloadVia = 'gateway', end: DownloadEnd = { result: 'ok' }) => {
     const progress = { peer: 0, seeder: 0, origin: 0, missingBytes: 6e6 };
     const running = downloads.begin({ image: 'secret', via, totalBytes: 6e6 });
@@ -97,7 +97,7 @@ test.each([10, 900, 2500, 20_000])('downloads of %i ms are counted once, also by
   expect(sum(store.deliveredBytes)).toBeCloseTo(6 * 6e6, -2);
   expect(saved?.today).toMatchObject({ sentBytes: 18e6, bytesBySource: { local: 6e6, peer: 12e6, origin: 18e6 } });
   expect(saved?.today.runningBytes).toBe(0);
-  const bottleneck = ms < 500 ? 'other' : 'store'; // a quick download has waited for nothing
+  const bottleneck = ms < 500 ? 'other' : 'store'; // a fast download has no bottleneck
   const each = { downloads: { running: 0, done: 3, failed: 0 }, totalBytes: 18e6, bottleneck };
   expect(hosts).toMatchObject([each, each]);
   for (const { elapsedMs } of hosts) expect(Math.abs(elapsedMs - ms - 1500)).toBeLessThanOrEqual(1500);

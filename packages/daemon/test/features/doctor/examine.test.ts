@@ -179,7 +179,7 @@ describe('the doctor', () => {
 
   test('finds a Glance that hangs, and does not hang with it', async () => {
     const url = await ward.serve(() => {});
-    // Only the limit for Glance is short.
+    // Shorten the Glance timeout, and lengthen all others.
     const after = (ms: number, then: () => void) => systemClock.after(ms < 10_000 ? ms / 50 : 10 * ms, then);
     const clock = { ...systemClock, after };
     const patient = ward.patient({ 'origin.kind': 'glance', 'origin.url': url }, { clock });
@@ -199,7 +199,7 @@ describe('the doctor', () => {
     const url = await ward.serve((_, response) => response.writeHead(300).end());
     const clock = { ...systemClock, wallMs: () => systemClock.wallMs() + aheadMs };
     const members = [1, 2, 3].map(() => member({ clockAheadMs: aheadMs }));
-    // one that is wrong itself changes nothing
+    // Outliers with an incorrect clock of their own must not affect the result.
     members.push(member({ clockAheadMs: 500_000 }), member({ clockAheadMs: -500_000 }));
     const patient = ward.patient(
       { 'origin.kind': 'glance', 'origin.url': url },

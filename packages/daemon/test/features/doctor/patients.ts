@@ -13,11 +13,11 @@ import { examine } from '../../../src/features/doctor/examine.ts';
 import type { DaemonFacts, ExaminedHost } from '../../../src/features/doctor/host.ts';
 import { loadConfig } from '../../../src/load-config.ts';
 
-/** A host that is well, as far as this machine is: a test makes it ill in one place. */
+/** A host that is healthy as far as the test machine allows. Each test introduces one problem. */
 export interface Ward {
   readonly directory: string;
   patient(flags?: Readonly<Partial<Record<ConfigKey, unknown>>>, more?: Partial<ExaminedHost>): ExaminedHost;
-  /** A web server, closed with the ward; its URL. */
+  /** Starts an HTTP server that is closed with the fixture, and resolves to its URL. */
   serve(listener: RequestListener): Promise<string>;
   close(): Promise<void>;
 }
@@ -57,13 +57,13 @@ export async function createWard(): Promise<Ward> {
     },
     async close() {
       await Promise.all(closes.map((close) => close()));
-      // a check that took too long was left behind, and may still be writing
+      // Retry, because a check that timed out may still be writing to the directory.
       await rm(directory, { recursive: true, maxRetries: 20, retryDelay: 250 });
     },
   };
 }
 
-/** A daemon that has run for an hour among others, and is well. */
+/** Returns the facts about a healthy daemon that has been running for an hour. */
 export function healthyDaemon(more: Partial<DaemonFacts> = {}): DaemonFacts {
   return {
     version: '0.1.0',

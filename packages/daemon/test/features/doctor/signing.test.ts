@@ -9,7 +9,10 @@ import { createWard, findingsFor, healthyDaemon } from './patients.ts';
 const ward = await createWard();
 afterAll(() => ward.close());
 
-/** The settings for a Glance that answers the list of tasks with this status, and shows private images of `owners`. */
+/**
+ * Starts a fake Glance and returns the origin settings for it. It responds to task list requests with `tasksStatus`,
+ * and lists one private image for each of `owners`.
+ */
 async function glanceWith(tasksStatus: number, owners: readonly (string | null)[] = []) {
   const url = await ward.serve((request, response) => {
     if (request.headers['x-auth-token'] !== 'token') return void response.writeHead(401).end();

@@ -1,4 +1,4 @@
-// The client of `quarry fetch` and the daemon's routes, over a real socket.
+// Tests the `quarry fetch` client against the daemon's routes over a real Unix socket.
 import { createHash } from 'node:crypto';
 import { mkdtemp, readdir, readFile, rm, stat } from 'node:fs/promises';
 import { tmpdir } from 'node:os';

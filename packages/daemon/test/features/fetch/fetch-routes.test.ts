@@ -12,7 +12,7 @@ import { fetchRoutes, type FetchRoutesDeps } from '../../../src/features/fetch/f
 import { createFetchDeps } from '../../support/fetch-deps.ts';
 import { createSigner } from '../../support/signer.ts';
 
-/** Fetches an image that this host cannot get. Returns the exit code, and how long it took on the node's clock. */
+/** Fetches an image that is unavailable to this host. Returns the exit code and the elapsed virtual time. */
 async function fetchMissing(facts: {
   readonly peers: number;
   readonly expectsPeers: boolean;
@@ -35,7 +35,7 @@ async function fetchMissing(facts: {
     .then(
       () => expect.fail('the image does not exist'),
       (error: unknown) => {
-        // the record of the download has the error and the time of the command
+        // The download record must have the same error and duration as the command.
         const { message } = error as Error;
         expect(downloads.records()).toMatchObject([{ result: 'failed', durationMs: clock.now(), message }]);
         return { exitCode: exitCodeFor(error), tookMs: clock.now() };

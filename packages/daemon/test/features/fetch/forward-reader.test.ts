@@ -4,7 +4,7 @@ import { ForwardReader } from '../../../src/features/fetch/forward-reader.ts';
 
 const IMAGE = Uint8Array.from({ length: 40 }, (_, at) => at + 1);
 
-/** Overwrites a block as soon as any part of it is recycled. */
+/** Creates a fake download that zeroes a block as soon as any part of it is recycled. */
 function downloadOf(blockBytes: number) {
   async function* read(): AsyncGenerator<Uint8Array> {
     for (let at = 0; at < IMAGE.length; at += blockBytes) yield IMAGE.slice(at, at + blockBytes);

@@ -1,4 +1,4 @@
-// A name has one certificate, and only an operator ends one.
+// Each host name has one certificate, and only an operator can revoke a certificate.
 import type { PeerId } from '@quarry/content';
 import * as fc from 'fast-check';
 import { expect, test } from 'vitest';

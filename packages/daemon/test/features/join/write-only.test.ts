@@ -27,7 +27,7 @@ async function createHost() {
   const token = encodeJoinToken({ ticket, seeder, addresses: network.addresses() });
   const file = join(directory, 'node.toml');
 
-  /** Resolves to the output. */
+  /** Runs `quarry join --no-start` with these flags, and resolves to its output. */
   const joinWith = async (...flags: string[]): Promise<string> => {
     const program = createProgram({ clock, signal, extendShutdownTimeout: () => {}, terminal: () => terminal });
     await program.parseAsync(['join', token, '--no-start', '-c', file, ...flags], { from: 'user' });

@@ -6,7 +6,7 @@ import { popularText } from '../../../src/features/prefetch/popular-text.ts';
 import { rankPopular } from '../../../src/features/prefetch/rank-popular.ts';
 import type { RequestedImage } from '../../../src/features/prefetch/rank-popular.ts';
 
-/** Few different counts, so that ties are common. */
+/** Only a few distinct request rates, so that ties are common. */
 const demands = fc.constantFrom(0, 0.01, 1, 5, 9, 100_000);
 const facts = fc.record({
   perDay: demands,
@@ -20,7 +20,7 @@ const counts = fc.integer({ min: 1, max: 8 });
 
 const mayBeTaken = (image: RequestedImage): boolean => !image.isOfUser && image.isSignedAsPublic;
 
-/** Checks that `chosen` are the `count` most requested of `candidates`, in that order. */
+/** Asserts that `chosen` contains the `count` most requested of `candidates`, in descending order. */
 function expectTop(chosen: readonly PopularImage[], candidates: readonly RequestedImage[], count: number): void {
   const demandOf = new Map<string, number>(candidates.map(({ ref, perDay }) => [ref, perDay]));
   const highest = [...demandOf.values()].filter((perDay) => perDay > 0).sort((a, b) => b - a);
