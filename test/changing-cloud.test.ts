@@ -64,7 +64,7 @@ async function findWorking(clients: ReturnType<typeof openClients>): Promise<str
   return Object.keys(clients).filter((_, i) => results[i]?.status === 'fulfilled');
 }
 
-describeWith(['openssl'], 'the clients of OpenStack', () => {
+describeWith(['openssl'], 'OpenStack clients', () => {
   let old: TestCa;
   let next: TestCa;
   let root: string;
@@ -95,7 +95,7 @@ describeWith(['openssl'], 'the clients of OpenStack', () => {
     ['replaces caFile', false, replaceFile],
     ['is added to the directory of caFile', false, addToDirectory],
     ['replaces the file of the host', true, replaceFile],
-  ] as const)('trust a new authority that %s, and not before', async ([name, isOfHost, trust]) => {
+  ] as const)('all clients trust a new CA only once it %s', async ([name, isOfHost, trust]) => {
     const path = join(root, name);
     trust(path, old.pem);
     if (isOfHost) vi.stubEnv('SSL_CERT_FILE', path);
@@ -109,7 +109,7 @@ describeWith(['openssl'], 'the clients of OpenStack', () => {
     expect(await findWorking(clients)).toEqual(Object.keys(clients));
   });
 
-  test('keep their authorities while the file is missing or empty', async () => {
+  test('all clients keep their CA certificates while caFile is missing or empty', async () => {
     const path = join(root, 'missing');
     writeFileSync(path, old.pem);
     await using front = await startTlsFront(plainUrl, old);
@@ -120,7 +120,7 @@ describeWith(['openssl'], 'the clients of OpenStack', () => {
     }
   });
 
-  test('find a new address behind the name', async () => {
+  test('all clients follow a host name to its new IP address', async () => {
     let address = '127.0.0.1';
     // Mock the lookup, because a test cannot reconfigure the resolver without root.
     const { lookup, promises } = dns;

@@ -29,19 +29,19 @@ function lookUp(path: string, name: string): LockEntry | undefined {
   return packages[`${path}/node_modules/${name}`] ?? lookUp(parent, name);
 }
 
-test('each library in package-lock.json has a hash', () => {
+test('every library in package-lock.json has an integrity hash', () => {
   expect(libraries.length).toBeGreaterThan(100);
   expect(libraries.filter(([, { integrity }]) => !integrity?.startsWith('sha512-')).map(([path]) => path)).toEqual([]);
 });
 
-test('package-lock.json names the packages of every platform, or npm ci refuses it', () => {
+test('package-lock.json lists the optional packages for all platforms, as npm ci requires', () => {
   const missing = libraries.flatMap(([path, { optionalDependencies = {} }]) =>
     Object.keys(optionalDependencies).filter((name) => !lookUp(path, name)),
   );
   expect(missing, 'npm leaves out what its mirror lacks. Choose a version that is complete').toEqual([]);
 });
 
-test.for(['arm64', 'x64'])('each library with a binary for Linux has one for macOS on %s', (processor) => {
+test.for(['arm64', 'x64'])('every library with a Linux binary also has a macOS binary on %s', (processor) => {
   const librariesFor = (system: string): string[] =>
     libraries
       .filter(([path, { optionalDependencies = {} }]) =>
@@ -54,17 +54,17 @@ test.for(['arm64', 'x64'])('each library with a binary for Linux has one for mac
   expect(librariesFor('darwin')).toEqual(expect.arrayContaining(librariesFor('linux')));
 });
 
-test('what npm installs is what package-lock.json names, or each command installs it again', async () => {
+test('the installed packages match package-lock.json, so that commands do not reinstall them on every run', async () => {
   const { isInstalled } = (await import(installer)) as { readonly isInstalled: (root: string) => boolean };
   expect(isInstalled(root), 'run `npm install --ignore-scripts`').toBe(true);
 });
 
-test('.node-version names the pinned Node', () => {
+test('.node-version matches the Node.js version in package-lock.json', () => {
   for (const processor of ['x64', 'arm64'])
     expect(read('.node-version')).toBe(`${packages[`node_modules/node-linux-${processor}`]?.version}\n`);
 });
 
-test('the installation runs no script, although .npmrc and the environment allow scripts', async () => {
+test('the installer runs no lifecycle scripts, even if .npmrc and the environment allow them', async () => {
   expect(read('.npmrc')).toMatch(/^ignore-scripts=true$/m);
   const project = mkdtempSync(join(tmpdir(), 'quarry-install-'));
   onTestFinished(() => rmSync(project, { recursive: true, force: true }));

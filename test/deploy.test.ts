@@ -12,13 +12,13 @@ const examples = [
   ...readdirSync(join(deploy, 'examples')).map((name) => join('examples', name)),
 ];
 
-test.each(examples)('%s is a configuration that the daemon takes', (name) => {
+test.each(examples)('%s is a valid daemon configuration', (name) => {
   const config = loadConfig({ file: join(deploy, name), flags: {} });
   expect(config.network.clusterKeyFile).toMatch(/cluster[.]key$/);
 });
 
 test.each(examples.filter((name) => name.startsWith('examples/seeder')))(
-  '%s reads by a policy, not all there is at each start, and with tokens that are renewed',
+  '%s polls the origin instead of reading every image at startup, and uses renewable credentials',
   (name) => {
     const { watch, origin } = loadConfig({ file: join(deploy, name), flags: {} });
     expect(watch.everyMs).toBeGreaterThan(0);
@@ -26,18 +26,18 @@ test.each(examples.filter((name) => name.startsWith('examples/seeder')))(
   },
 );
 
-test('the documentation and the units of a compute host name the same memory', () => {
+test("the documentation and the compute host's systemd units state the same memory requirement", () => {
   const read = (path: string): string => readFileSync(join(deploy, '..', path), 'utf8');
   const [memory = 'no figure'] = /\d+ MiB of memory/.exec(read('README.md')) ?? [];
   const units = ['node', 'writer', 'fuse'].map((name) => `deploy/systemd/quarry-${name}.service`);
   for (const path of ['docs/sizing.md', 'benchmarks/README.md', ...units]) expect(read(path), path).toContain(memory);
 });
 
-test('every role has an example', () => {
+test('there is an example configuration for every role', () => {
   expect(examples.length).toBeGreaterThanOrEqual(6);
 });
 
-test('the services in containers have the limits and timeouts of those in the package', () => {
+test('the container services have the same limits and timeouts as the packaged services', () => {
   const limitsIn = (path: string): readonly string[] =>
     readFileSync(join(deploy, path), 'utf8')
       .split('\n')
@@ -49,7 +49,7 @@ test('the services in containers have the limits and timeouts of those in the pa
     expect(limitsIn(join('container/host', name)), name).toEqual(limitsIn(join('systemd', name)));
 });
 
-test('no socket of root or Nova lies in a directory of the daemon, which could put a link there', () => {
+test('no socket used by root or Nova is in a directory that the daemon owns, where it could plant a symbolic link', () => {
   const files = readdirSync(join(deploy, 'systemd'));
   const text = files.map((name) => readFileSync(join(deploy, 'systemd', name), 'utf8')).join('\n');
   const valuesOf = (pattern: RegExp): string[] => [...text.matchAll(pattern)].map(([, value = '']) => value);
@@ -66,7 +66,7 @@ test('no socket of root or Nova lies in a directory of the daemon, which could p
   expect(sockets.filter((socket) => ofDaemon.some((directory) => socket.startsWith(`${directory}/`)))).toEqual([]);
 });
 
-test('every daemon runs in the slice that gives way to instances, and has a memory limit', () => {
+test('every service has a memory limit, and runs at lower priority than instances unless they depend on it', () => {
   const unit = (name: string): string => readFileSync(join(deploy, 'systemd', name), 'utf8');
   const services = readdirSync(join(deploy, 'systemd')).filter((name) => name.endsWith('.service'));
   expect(services.length).toBeGreaterThan(0);

@@ -74,7 +74,7 @@ function errorIn(text: string): string | undefined {
   return undefined;
 }
 
-test('an unknown command, option or argument is found', () => {
+test('the documentation check detects an unknown command, option or argument', () => {
   const text = 'run `quarry nonsense`, `quarry status --nonsense`\n\nquarry key a b\nquarry fetch IMAGE FILE --json';
   expect(commandsIn(text).map(errorIn)).toEqual([
     'there is no command nonsense',
@@ -84,7 +84,7 @@ test('an unknown command, option or argument is found', () => {
   ]);
 });
 
-test.for(withCommands)('%s names only listed commands, and options that exist', ([, text]) => {
+test.for(withCommands)('%s mentions only documented commands and existing options', ([, text]) => {
   const wrong = commandsIn(text).flatMap((words) => {
     const error = errorIn(words);
     return error === undefined ? [] : [`quarry ${words}: ${error}`];
@@ -92,7 +92,7 @@ test.for(withCommands)('%s names only listed commands, and options that exist', 
   expect(wrong).toEqual([]);
 });
 
-test('each heading in the reference of messages is a text that Quarry prints', () => {
+test('every heading in the message reference is a message that Quarry prints', () => {
   const code = files
     .filter((file) => /^packages\/\w+\/src\//.test(file))
     .map(read)
@@ -102,14 +102,14 @@ test('each heading in the reference of messages is a text that Quarry prints', (
   expect(headings.filter((heading) => !heading.split('…').every((part) => code.includes(part.trim())))).toEqual([]);
 });
 
-test('every npm script that a page names exists', () => {
+test('every npm script mentioned in the documentation exists', () => {
   const { scripts } = JSON.parse(read('package.json')) as { readonly scripts: object };
   const named = [...pages.values()].flatMap((text) => text.match(/(?<=npm run )[a-z][a-z:]*[a-z]/g) ?? []);
   expect(named).toContain('release');
   expect(named.filter((name) => !Object.hasOwn(scripts, name))).toEqual([]);
 });
 
-test('every setting that a page names exists', () => {
+test('every setting mentioned in the documentation exists', () => {
   const sections = new Set(configKeys.map((key) => key.split('.')[0]));
   const known = new Set<string>([...configKeys, 'nova.conf', 'seeder.toml']); // file names that look like settings
   const wrong = forOperators.flatMap(([page, text]) =>
@@ -120,7 +120,7 @@ test('every setting that a page names exists', () => {
   expect(wrong).toEqual([]);
 });
 
-test('the comments of seeder.toml, which the README uses, have the settings of docs/install.md', () => {
+test('the commented-out settings in seeder.toml, which the README relies on, match those in docs/install.md', () => {
   const settingsIn = (text: string): string[] =>
     [...text.matchAll(/^(?:# )?(\[\w+\]|\w+ = \S+)/gm)].map(([, setting = '']) => setting);
   const [, documented = ''] = /^```toml\n(.*?)^```/ms.exec(read('docs/install.md')) ?? [];
@@ -129,7 +129,7 @@ test('the comments of seeder.toml, which the README uses, have the settings of d
   expect(settingsIn(packaged)).toEqual(settingsIn(documented));
 });
 
-test('no comment follows a value of OpenStack’s settings: it would become part of the value', () => {
+test('no INI example has a trailing comment, which OpenStack would read as part of the value', () => {
   const blocks = forOperators.flatMap(([page, text]) =>
     [...text.matchAll(/^```ini\n(.*?)^```/gms)].map(([, block = '']) => ({ page, lines: block.split('\n') })),
   );
@@ -139,7 +139,7 @@ test('no comment follows a value of OpenStack’s settings: it would become part
   ).toEqual([]);
 });
 
-test('every page that code or configuration names exists', () => {
+test('every documentation page referenced in code or configuration exists', () => {
   const dead = files
     .filter(
       (file) =>

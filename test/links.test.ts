@@ -8,11 +8,11 @@ function repositoryOf(texts: Readonly<Record<string, string>>): Repository {
   return { files: Object.keys(texts), read: (file) => texts[file] ?? '' };
 }
 
-test('every link leads to a file and its heading, and the start page lists the whole manual', () => {
+test('every link points to an existing file and heading, and the start page lists every page of the manual', () => {
   expect(findLinkErrors(openRepository(resolve(import.meta.dirname, '..')))).toEqual([]);
 });
 
-test('a dead link, a dead anchor and a page outside the lists are found', () => {
+test('detects dead links, dead anchors and pages that the start page does not list', () => {
   const repository = repositoryOf({
     [START_PAGE]: '## Start\n[a](install.md#yes) [`b`](gone.md) [c](#no) `[d](code)` [e](../docs/)\n\n[f]: lost.md',
     'docs/install.md': '# Yes',
@@ -25,12 +25,12 @@ test('a dead link, a dead anchor and a page outside the lists are found', () => 
   ]);
 });
 
-test('anchors are those of GitHub', () => {
+test('generates the same heading anchors as GitHub', () => {
   const text = "# 1. Nova's `_base`\n## `gc --all`\n```sh\n# comment\n```\n## [Why](a.md)?\n## Why";
   expect([...anchorsOf(text)]).toEqual(['1-novas-_base', 'gc---all', 'why', 'why-1']);
 });
 
-test('the site has a page for each directory and source file that a link reaches', () => {
+test('the site has a page for every linked directory and source file', () => {
   const repository = repositoryOf({ [START_PAGE]: '[a](../.ci) ![b](b.svg)', '.ci/run': 'list[0](x)', other: '' });
   const { pages, images } = sitePages(repository);
   expect(Object.fromEntries(pages)).toEqual({

@@ -54,7 +54,10 @@ beforeAll(async () => {
 });
 afterAll(() => rm(directory, { recursive: true }));
 
-test.for(cases.map(([source, rule], number) => ({ source, rule, number })))('$source: $rule', ({ rule, number }) => {
-  const rules = found.filter(({ filename }) => basename(filename) === `${number}.ts`).map(({ code }) => code);
-  expect(rules).toEqual(rule === undefined ? [] : [rule]);
-});
+test.for(cases.map(([source, rule], number) => ({ source, rule, number })))(
+  'the linter reports $rule for $source',
+  ({ rule, number }) => {
+    const rules = found.filter(({ filename }) => basename(filename) === `${number}.ts`).map(({ code }) => code);
+    expect(rules).toEqual(rule === undefined ? [] : [rule]);
+  },
+);

@@ -77,7 +77,7 @@ async function openCountingCache() {
   return { cache, catalog, counts, add };
 }
 
-test('adding and deleting one image costs the same among 100 images and among 300', async () => {
+test('adding and deleting an image costs the same whether the cache holds 100 or 300 images', async () => {
   const { cache, catalog, counts, add } = await openCountingCache();
   const costAmong = async (images: number): Promise<typeof counts> => {
     while (cache.usage().packs < images) await add(`image ${cache.usage().packs}`);

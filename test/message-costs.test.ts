@@ -23,12 +23,12 @@ function expectAbout(counted: number, expected: number): void {
   expect(counted).toBeGreaterThanOrEqual(expected * (1 - TOLERANCE));
 }
 
-describe('each host', () => {
+describe('messages per host', () => {
   test.for([
     { hosts: 1, isPrivate: false, messages: 14 },
     { hosts: 1, isPrivate: true, messages: 16 },
     { hosts: 40, isPrivate: false, messages: 14 },
-  ])('of $hosts finds the chunks of an image with $messages messages (private: $isPrivate)', async (row) => {
+  ])("each of $hosts hosts needs $messages messages to find an image's chunks (private: $isPrivate)", async (row) => {
     const world = createImageWorld();
     const seeder = await world.add('seeder');
     const nodes = await world.addNodes(row.hosts);
@@ -44,15 +44,18 @@ describe('each host', () => {
   test.for([
     { hosts: 1, messages: 34 },
     { hosts: 20, messages: 35 },
-  ])('of $hosts gets 16 segments with $messages messages to and from the tracker', async ({ hosts, messages }) => {
-    const cluster = createFetchCluster();
-    await cluster.start('seeder', { role: 'seeder', isFull: true });
-    const nodes = await Promise.all(Array.from(PEER_IDS.slice(0, hosts), (name) => cluster.start(name)));
-    await cluster.clock.advance(SETTLE_MS);
-    const count = countMessages(cluster.networks);
-    const counted = Promise.all(nodes.map(({ fetcher }) => fetcher.fetch(wholePack))).then(count);
-    await cluster.clock.advance(FETCH_MS);
-    expect(nodes.every((node) => cluster.isComplete(node))).toBe(true);
-    expectAbout((await counted) / hosts, messages);
-  });
+  ])(
+    'each of $hosts hosts exchanges $messages messages with the tracker to download 16 segments',
+    async ({ hosts, messages }) => {
+      const cluster = createFetchCluster();
+      await cluster.start('seeder', { role: 'seeder', isFull: true });
+      const nodes = await Promise.all(Array.from(PEER_IDS.slice(0, hosts), (name) => cluster.start(name)));
+      await cluster.clock.advance(SETTLE_MS);
+      const count = countMessages(cluster.networks);
+      const counted = Promise.all(nodes.map(({ fetcher }) => fetcher.fetch(wholePack))).then(count);
+      await cluster.clock.advance(FETCH_MS);
+      expect(nodes.every((node) => cluster.isComplete(node))).toBe(true);
+      expectAbout((await counted) / hosts, messages);
+    },
+  );
 });

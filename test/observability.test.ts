@@ -51,7 +51,7 @@ function specOf(metric: string): MetricSpec & { readonly isBucket?: boolean } {
 }
 
 describe('dashboard and alerts', () => {
-  test.each(queries)('$where asks for metrics and labels that there are: $query', ({ query }) => {
+  test.each(queries)('$where queries only metrics and labels that exist: $query', ({ query }) => {
     const { selectors, groupedBy } = readQuery(query);
     expect(selectors.length).toBeGreaterThan(0);
     for (const { metric, matchers, rangeOf } of selectors) {
@@ -73,7 +73,7 @@ describe('dashboard and alerts', () => {
     for (const label of groupedBy) expect([...known]).toContain(label);
   });
 
-  test('legends name labels that the query leaves', () => {
+  test('dashboard legends use only labels that the query returns', () => {
     for (const { title, targets = [] } of dashboard.panels) {
       for (const { expr, legendFormat } of targets) {
         const { selectors, groupedBy } = readQuery(expr);
@@ -84,7 +84,7 @@ describe('dashboard and alerts', () => {
     }
   });
 
-  test('what an operator must see is on the dashboard: each row has panels, none lies on another', () => {
+  test('the dashboard has the expected rows, and no panels overlap', () => {
     const rows = dashboard.panels.filter(({ type }) => type === 'row').map(({ title }) => title);
     expect(rows).toEqual([
       'Storage team: what leaves the store',
@@ -106,7 +106,7 @@ describe('dashboard and alerts', () => {
 });
 
 describe('alerts', () => {
-  test('each says what it means and what to do, and is tested', () => {
+  test('every alert has a severity, a description, a runbook and a test', () => {
     const tested = read('deploy/prometheus/alerts.test.yml');
     for (const { alert, labels, annotations } of rules) {
       expect(alert).toMatch(/^Quarry[A-Z]\w+$/);
@@ -117,7 +117,7 @@ describe('alerts', () => {
     }
   });
 
-  test('a runbook sends to alerts and metrics that there are', () => {
+  test('alert annotations refer only to alerts and metrics that exist', () => {
     const names = rules.map(({ alert }) => alert);
     for (const { alert, annotations } of rules) {
       for (const text of Object.values(annotations)) {

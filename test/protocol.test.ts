@@ -65,14 +65,14 @@ function protoFile(): string {
   return `${lines.join('\n')}\n`;
 }
 
-test('quarry.proto has all messages, and protobufjs accepts it', async () => {
+test('quarry.proto is up to date, and protobufjs can parse it', async () => {
   const text = protoFile();
   // This throws if two messages have the same name or two fields have the same number.
   protobuf.parse(text).root.resolveAll();
   await expect(text).toMatchFileSnapshot('../packages/network/quarry.proto');
 });
 
-test('no message is defined where this test does not find it', () => {
+test('every message is defined in a file that these tests discover', () => {
   const found = new Set([...messages.keys()].map(({ proto }) => proto));
   const defined = sources
     .filter(usesProtobuf)
@@ -136,7 +136,7 @@ function mutated(bytes: Uint8Array, random: Random): Uint8Array {
 }
 
 test.for([...messages.keys()].map((message) => [message.proto, message] as const))(
-  'the decoder of %s accepts only what it can encode again, and refuses all else as a bad message',
+  'the %s decoder accepts only input that round-trips, and rejects everything else as a bad message',
   ([, message]) => {
     const random = createSeededRandom(1);
     const isValid = (bytes: Uint8Array): boolean => {

@@ -22,7 +22,7 @@ function gitGrep(pattern: string, ...paths: readonly string[]): string[] {
   }
 }
 
-test('no tracked file names a package registry, so that every machine uses its own', () => {
+test('no tracked file refers to a package registry, so that every machine uses its configured one', () => {
   expect(gitGrep('"private": true').length).toBeGreaterThan(0);
   expect(gitGrep('https?://[^/ "]*(npm|registry)[^/ "]*|registry[.][a-z0-9-]+[.][a-z]+')).toEqual([]);
   expect(gitGrep('"resolved": "[a-z+]+:')).toEqual([]);
@@ -36,17 +36,14 @@ test('only the root package.json has a version, and the program reports it', () 
   expect(gitGrep('"@quarry/[^"]+": "[^*]', '*.json')).toEqual([]);
 });
 
-test.for(['node', 'seeder'])(
-  'the %s that systemd runs is the bundle, with the flags that the benchmarks measure it with',
-  (role) => {
-    const unit = readFileSync(join(root, `deploy/systemd/quarry-${role}.service`), 'utf8');
-    expect(unit).toContain(`node ${daemonFlags.join(' ')} /opt/quarry/dist/quarry.mjs `);
-    const environment = Object.entries(daemonEnvironment).map(([name, value]) => `${name}=${value}`);
-    expect(unit).toContain(`Environment=${environment.join(' ')}\n`);
-  },
-);
+test.for(['node', 'seeder'])('the %s systemd unit runs the bundle with the same flags as the benchmarks', (role) => {
+  const unit = readFileSync(join(root, `deploy/systemd/quarry-${role}.service`), 'utf8');
+  expect(unit).toContain(`node ${daemonFlags.join(' ')} /opt/quarry/dist/quarry.mjs `);
+  const environment = Object.entries(daemonEnvironment).map(([name, value]) => `${name}=${value}`);
+  expect(unit).toContain(`Environment=${environment.join(' ')}\n`);
+});
 
-test('a command of this repository ends when npm is stopped', async () => {
+test('terminating npm also terminates the script that it started', async () => {
   const runs = `${5e8 + process.pid}`;
   const isRunning = (): boolean =>
     execFileSync('ps', ['-eo', 'args'], { encoding: 'utf8' }).includes(`src/main.ts --chaos --runs ${runs}`);

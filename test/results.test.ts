@@ -10,12 +10,12 @@ const read = (file: string): string => readFileSync(join(import.meta.dirname, '.
 const setup = { commit: 'abc', machine: 'two cores' };
 
 describe.for(pages)('%s', (page) => {
-  test('has the tables of the saved results', () => {
+  test("the page's tables match the saved results", () => {
     const results = JSON.parse(read('benchmarks/results/results.json')) as Results;
     expect(read(page)).toBe(fillTables(read(page), results));
   });
 
-  test('has no other figure, except for the memory to plan', () => {
+  test('the page quotes no measurements outside its tables, except for memory requirements', () => {
     const prose = read(page)
       .replaceAll(TABLE_PATTERN, '')
       .replaceAll(/\d+ MiB (of memory|for each GiB)/g, '');
@@ -27,7 +27,7 @@ test.for([
   [setup, ['Measured with commit abc on two cores.']],
   [{ ...setup, commit: 'def' }, ['Measured with commit abc and commit def on two cores.']],
   [{ commit: 'def', machine: 'a Pi' }, ['Measured with commit abc on two cores.', 'Measured with commit def on a Pi.']],
-] as const)('a table names the commits and machines of its own parts (%#)', ([other, lines]) => {
+] as const)('a table cites only the commits and machines of the results that it uses (%#)', ([other, lines]) => {
   const table = fillTables('<!-- results: memory -->\n<!-- end -->', {
     'idle-host': { ...setup, command: '', values: { pssMiB: 1 } },
     'busy-host': { ...other, command: '', values: { 'quarry.peakRssMiB': 2 } },
@@ -36,18 +36,18 @@ test.for([
   expect(table.match(/^Measured .*/gm)).toEqual(lines);
 });
 
-describe('a storm', () => {
+describe('load test result tables', () => {
   const fill = (...contestants: readonly object[]): string => {
     const result = { ...setup, command: '', values: valuesOf({ contestants }) };
     return fillTables('<!-- results: losses -->\nold\n<!-- end -->', { 'four-hosts': result });
   };
   const quarry = { name: 'quarry', makespanSeconds: 48.2 };
 
-  test('puts each contestant into its column', () => {
+  test("puts each tool's result in its own column", () => {
     expect(fill(quarry, { name: 'aria2', makespanSeconds: 7.26 })).toContain('BitTorrent | 7.3 s | 48 s |');
   });
 
-  test('is no result if a contestant did not run', () => {
+  test('rejects a result in which one of the compared tools did not run', () => {
     expect(() => fill(quarry, { name: 'aria2', whyNot: 'not installed' })).toThrow('has not measured aria2');
   });
 });

@@ -28,25 +28,28 @@ async function startThreads(maxThreads: number): Promise<Compute> {
 test.for([
   { threads: 1, lengths: [16_384] },
   { threads: 2, lengths: [70_001, 300_000, 900_000, 3 * MIB] },
-])('an image is intact after $threads threads have written buffers of $lengths bytes', async ({ threads, lengths }) => {
-  const directory = await mkdtemp(join(tmpdir(), 'quarry-ingest-'));
-  onTestFinished(() => rm(directory, { recursive: true }));
-  const disk = await createDiskCache(
-    { clock: systemClock, logger: silentLogger },
-    { directory, reserveBytes: 0, reserveFraction: 0 },
-  );
-  onTestFinished(() => disk.close());
-  const compute = await startThreads(threads);
-  const write = vi.spyOn(compute, 'write');
-  const node = { ...createTestNode(), cache: disk.packs, compute };
-  const image = Buffer.concat([noise(9 * MIB, 1), Buffer.alloc(MIB), noise(MIB, 1), noise(7 * MIB + 123, 2)]);
-  const source = { ref: anyRef, dedupScope: publicScope, bytes: streamOf(image, lengths), imageBytes: image.length };
-  const { manifest } = await ingestImage(node, source);
-  expect(write).toHaveBeenCalled();
-  expect((await readImage(node, manifest)).equals(image)).toBe(true);
-});
+])(
+  'an image is intact after $threads worker threads have written buffers of $lengths bytes',
+  async ({ threads, lengths }) => {
+    const directory = await mkdtemp(join(tmpdir(), 'quarry-ingest-'));
+    onTestFinished(() => rm(directory, { recursive: true }));
+    const disk = await createDiskCache(
+      { clock: systemClock, logger: silentLogger },
+      { directory, reserveBytes: 0, reserveFraction: 0 },
+    );
+    onTestFinished(() => disk.close());
+    const compute = await startThreads(threads);
+    const write = vi.spyOn(compute, 'write');
+    const node = { ...createTestNode(), cache: disk.packs, compute };
+    const image = Buffer.concat([noise(9 * MIB, 1), Buffer.alloc(MIB), noise(MIB, 1), noise(7 * MIB + 123, 2)]);
+    const source = { ref: anyRef, dedupScope: publicScope, bytes: streamOf(image, lengths), imageBytes: image.length };
+    const { manifest } = await ingestImage(node, source);
+    expect(write).toHaveBeenCalled();
+    expect((await readImage(node, manifest)).equals(image)).toBe(true);
+  },
+);
 
-test('a write on another thread rejects with the code of the system', async () => {
+test('a failed write on a worker thread rejects with the system error code', async () => {
   const compute = await startThreads(1);
   await using file = await open('/dev/null', 'r');
   const parts = [new Uint8Array(new SharedArrayBuffer(100))];

@@ -116,12 +116,12 @@ describe.runIf(process.platform === 'linux')('transfer threads', () => {
     await Promise.all([sender.close(), receiver.close()]);
   });
 
-  test('four streams of a small image start no further thread', async () => {
+  test('four streams of a small image do not start additional threads', async () => {
     await receiveLarge(sender);
     expect(workers).toHaveLength(2);
   });
 
-  test('with four streams, the busiest thread receives at most 40 % of the bytes', async () => {
+  test('with four streams, the busiest thread receives at most 40% of the bytes', async () => {
     const source = await sourceOfFour(({ segment }, socket) =>
       socket.write(records(large, range(8 * segment, 8 * segment + 8))),
     );
@@ -133,7 +133,7 @@ describe.runIf(process.platform === 'linux')('transfer threads', () => {
     expect(await receiver.chunksOf(large)).toEqual(range(0, 32));
   });
 
-  test('with four streams, the busiest thread sends at most 40 % of the bytes', async () => {
+  test('with four streams, the busiest thread sends at most 40% of the bytes', async () => {
     await startThreadsOf(sender, sender);
     const shares = await sharesOf(sender, async () => {
       for (let round = 0; round < 8; round += 1) await receiveLarge(sender);
@@ -143,18 +143,21 @@ describe.runIf(process.platform === 'linux')('transfer threads', () => {
     expect(sender.transfer.stats().sentBytes).toBe(receiver.transfer.stats().peers.get(sender.peer)?.receivedBytes);
   });
 
-  test.each(['uploadBytesPerSecond', 'downloadBytesPerSecond'])('%s limits all threads together', async (name) => {
-    const host = name.startsWith('up') ? sender : receiver;
-    host.transfer.setRates({ ...NO_LIMITS, [name]: large.bytes.length });
-    onTestFinished(() => host.transfer.setRates(NO_LIMITS));
-    const startMs = performance.now();
-    await receiveLarge(sender);
-    // The transfer takes one second, but would take a quarter of that with per-thread limits. A busy machine only makes
-    // it slower.
-    expect(performance.now() - startMs).toBeGreaterThan(600);
-  });
+  test.each(['uploadBytesPerSecond', 'downloadBytesPerSecond'])(
+    '%s limits the combined rate of all threads',
+    async (name) => {
+      const host = name.startsWith('up') ? sender : receiver;
+      host.transfer.setRates({ ...NO_LIMITS, [name]: large.bytes.length });
+      onTestFinished(() => host.transfer.setRates(NO_LIMITS));
+      const startMs = performance.now();
+      await receiveLarge(sender);
+      // The transfer takes one second, but would take a quarter of that with per-thread limits. A busy machine only makes
+      // it slower.
+      expect(performance.now() - startMs).toBeGreaterThan(600);
+    },
+  );
 
-  test('each thread passes on the chunks that any other thread receives, before their segment has ended', async () => {
+  test('each thread relays chunks received by any other thread before their segment is complete', async () => {
     const pack = newPack();
     const sockets: Duplex[] = [];
     const source = await serveRaw(await newCredentials(), (_, socket) => sockets.push(socket));
@@ -171,7 +174,7 @@ describe.runIf(process.platform === 'linux')('transfer threads', () => {
     expect(await stream.done).toMatchObject({ outcome: 'complete' });
   });
 
-  test('a peer has twelve connections and four urgent answers on all threads together, and a ban ends them', async () => {
+  test('limits a peer to twelve connections and four urgent responses across all threads, and a ban closes them', async () => {
     const own = newCredentials();
     const oldest = await rawClient(sender, own);
     oldest.socket.write(encodeRequest({ pack: large.descriptor.id, mask: Uint8Array.of(1) }));
@@ -190,7 +193,7 @@ describe.runIf(process.platform === 'linux')('transfer threads', () => {
     for (const client of clients) expect(await client.read(1)).toHaveLength(0);
   });
 
-  test('strangers that reset their connections end no thread', async () => {
+  test('connection resets from unauthenticated peers do not terminate any thread', async () => {
     for (let i = 0; i < 40; i += 1) {
       const socket = connect(sender.port, '127.0.0.1');
       await once(socket, 'connect');
@@ -200,7 +203,7 @@ describe.runIf(process.platform === 'linux')('transfer threads', () => {
     expect(await threadsOf(sender)).toHaveLength(4);
   });
 
-  test('if a further thread dies, only its stream fails, and keeps its chunks', async () => {
+  test('if an additional thread dies, only its stream fails, and the chunks already received are kept', async () => {
     const pack = newPack({ chunkCount: 32 });
     const rests: (() => unknown)[] = [];
     const source = await sourceOfFour(({ segment }, socket) => {
@@ -217,7 +220,7 @@ describe.runIf(process.platform === 'linux')('transfer threads', () => {
     expect(await receiver.chunksOf(pack)).toHaveLength(3 * 8 + 1);
   });
 
-  test('if the first thread dies, the others end too, and the host returns with one', async () => {
+  test('if the first thread dies, the others are terminated too, and the host recovers with a single thread', async () => {
     await workers[0]?.terminate();
     await until(async () => (await threadsOf(receiver)).length === 0);
     await receiver.clock.advance(1000);
@@ -225,7 +228,7 @@ describe.runIf(process.platform === 'linux')('transfer threads', () => {
     await receiveLarge(sender);
   });
 
-  test('further threads end under a light load, and no stream fails', async () => {
+  test('additional threads exit under light load without failing any stream', async () => {
     await until(async () => {
       await sender.clock.advance(10_000);
       await receiveLarge(sender);

@@ -41,8 +41,8 @@ function digests(first: number, count: number): Buffer {
   );
 }
 
-describe('the independent cdc-64k', () => {
-  test('its hash of one block is BLAKE3', async () => {
+describe('independent cdc-64k implementation', () => {
+  test('the single-block hash matches the BLAKE3 test vectors', async () => {
     expect(blake3OfBlock(Buffer.alloc(0)).toString('hex')).toBe(await exampleOf('digest-empty'));
     // The first official BLAKE3 test vector with a non-empty input.
     expect(blake3OfBlock(Buffer.from([0])).toString('hex')).toBe(
@@ -51,23 +51,23 @@ describe('the independent cdc-64k', () => {
     expect(() => blake3OfBlock(Buffer.alloc(65))).toThrow(RangeError);
   });
 
-  test('its gear is the one of FORMAT.md', async () => {
+  test('the gear table matches FORMAT.md', async () => {
     const words = [...gear.subarray(0, 8), gear[255] ?? 0].map((word) => word.toString(16).padStart(8, '0'));
     expect(words.join(' ')).toBe(await exampleOf('gear'));
   });
 
-  test('it cuts FORMAT.md’s example as FORMAT.md says', async () => {
+  test('produces the chunk boundaries of the example in FORMAT.md', async () => {
     const lengths = await lengthsOf(await fileOf('example', digests(0, 32_768)));
     expect(lengths.join(' ')).toBe((await exampleOf('cuts')).replaceAll(/\s+/g, ' '));
   });
 
-  test('zeros are cut at the largest size, and what is smaller than the smallest is one chunk', async () => {
+  test('splits zeros at the maximum chunk size, and yields one chunk for input below the minimum size', async () => {
     expect(await lengthsOf(await fileOf('zeros', Buffer.alloc(600_000)))).toEqual([262_144, 262_144, 75_712]);
     expect(await lengthsOf(await fileOf('small', digests(0, 10)))).toEqual([320]);
     expect(await lengthsOf(await fileOf('none'))).toEqual([]);
   });
 
-  test('cuts do not depend on how the file is read: over 4 MiB the chunks add up to the file, and come back after an insertion', async () => {
+  test('chunks a file larger than the 4 MiB read buffer completely, and finds the same chunks after an insertion', async () => {
     const bytes = createHash('shake256', { outputLength: 6_400_000 }).digest();
     const plain = await fileOf('plain', bytes);
     const inserted = await fileOf('inserted', Buffer.from('13 bytes more'), bytes);
@@ -78,7 +78,7 @@ describe('the independent cdc-64k', () => {
     expect((await uniqueBytes([plain], inserted, 'fixed-64k')).bytes).toBeGreaterThan(0.95 * bytes.length);
   });
 
-  test('each path may have its own chunker', async () => {
+  test('accepts a function that selects the chunker for each path', async () => {
     const plain = await fileOf('own', digests(0, 8192));
     const found = await uniqueBytes([plain], plain, (path) => (path === plain ? 'cdc-64k' : 'fixed-64k'));
     expect(found).toEqual({ bytes: 0, chunks: 0 });

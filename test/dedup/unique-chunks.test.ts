@@ -24,27 +24,27 @@ async function fileOf(letters: string, tail: Buffer = Buffer.alloc(0)): Promise<
   return path;
 }
 
-describe('the bytes that a holder of some images must fetch, in fixed 64 KiB', () => {
-  test('who holds nothing fetches each chunk once', async () => {
+describe('unique bytes to download with fixed 64 KiB chunks', () => {
+  test('counts each distinct chunk once if no files are held', async () => {
     expect(await uniqueBytes([], await fileOf('abcab'), 'fixed-64k')).toEqual({ bytes: 3 * chunkBytes, chunks: 3 });
   });
 
-  test('what is held at whatever place is not fetched', async () => {
+  test('does not count a chunk that a held file contains at a different aligned offset', async () => {
     const held = [await fileOf('ab'), await fileOf('zzzzc')];
     expect(await uniqueBytes(held, await fileOf('cdba'), 'fixed-64k')).toEqual({ bytes: chunkBytes, chunks: 1 });
   });
 
-  test('zeros are never fetched, also where the last chunk is short', async () => {
+  test('never counts zero chunks, including a short final one', async () => {
     const wanted = await fileOf('.a..', Buffer.alloc(5000));
     expect(await uniqueBytes([], wanted, 'fixed-64k')).toEqual({ bytes: chunkBytes, chunks: 1 });
   });
 
-  test('a short last chunk counts its own length, and is not the long one that begins alike', async () => {
+  test('counts a short final chunk by its own length, and does not match it to a longer chunk with the same prefix', async () => {
     const wanted = await fileOf('a', Buffer.alloc(1000, 'a'));
     expect(await uniqueBytes([await fileOf('a')], wanted, 'fixed-64k')).toEqual({ bytes: 1000, chunks: 1 });
   });
 
-  test('a chunk that is held at an offset that is not a multiple of 64 KiB is fetched', async () => {
+  test('counts a chunk whose data is held only at an offset that is not a multiple of 64 KiB', async () => {
     const shifted = join(dir, 'shifted');
     await writeFile(
       shifted,
@@ -53,13 +53,13 @@ describe('the bytes that a holder of some images must fetch, in fixed 64 KiB', (
     expect(await uniqueBytes([shifted], await fileOf('a'), 'fixed-64k')).toEqual({ bytes: chunkBytes, chunks: 1 });
   });
 
-  test('a file larger than what is read at once is cut without a seam', async () => {
+  test('chunks a file larger than the read buffer correctly across buffer boundaries', async () => {
     const letters = 'abcdefghijklmnopqrstuvwxyz'.repeat(6);
     expect(await uniqueBytes([], await fileOf(letters), 'fixed-64k')).toEqual({ bytes: 26 * chunkBytes, chunks: 26 });
     expect(await uniqueBytes([await fileOf('mno')], await fileOf(letters), 'fixed-64k')).toMatchObject({ chunks: 23 });
   });
 
-  test('an empty file needs nothing', async () => {
+  test('counts nothing for an empty file', async () => {
     expect(await uniqueBytes([], await fileOf(''), 'fixed-64k')).toEqual({ bytes: 0, chunks: 0 });
   });
 });

@@ -17,7 +17,7 @@ const promtool = async (...words: string[]): Promise<{ readonly code: number; re
     }),
   );
 
-describeWith(['prometheus'], 'alerts, as Prometheus reads them', () => {
+describeWith(['prometheus'], 'Prometheus alert rules', () => {
   let copy: string;
   beforeEach(async () => {
     copy = await mkdtemp(join(tmpdir(), 'quarry-alerts-'));
@@ -25,7 +25,7 @@ describeWith(['prometheus'], 'alerts, as Prometheus reads them', () => {
   });
   afterEach(() => rm(copy, { recursive: true }));
 
-  test('are valid rules, and the example of a scrape is a valid configuration', async () => {
+  test('promtool accepts the alert rules and the example scrape configuration', async () => {
     expect(await promtool('check', 'rules', join(copy, 'alerts.yml'))).toMatchObject({ code: 0 });
     const scrape = await readFile(join(copy, 'scrape.yml'), 'utf8');
     const local = scrape.replace('/etc/prometheus/quarry-alerts.yml', join(copy, 'alerts.yml'));
@@ -33,7 +33,7 @@ describeWith(['prometheus'], 'alerts, as Prometheus reads them', () => {
     expect(await promtool('check', 'config', join(copy, 'prometheus.yml'))).toMatchObject({ code: 0 });
   });
 
-  test('each fires when it should, and none while a busy cluster is well', async () => {
+  test('fires each alert when it should, and none in a busy but healthy cluster', async () => {
     expect(await promtool('test', 'rules', join(copy, 'alerts.test.yml'))).toMatchObject({ code: 0 });
   });
 });

@@ -31,7 +31,7 @@ async function addHost(name: string, dataDirectory: string): Promise<string> {
 }
 
 describeWith(['ansible-core'], 'the Ansible role', () => {
-  test('says in check mode what it would do, and does nothing', async () => {
+  test('reports its tasks in check mode without changing the host', async () => {
     const directory = await mkdtemp(join(tmpdir(), 'quarry-ansible-'));
     const [inventory, deb] = [join(directory, 'inventory'), join(directory, 'quarry.deb')];
     const wasThere = existsSync('/etc/quarry');
@@ -58,7 +58,7 @@ describeWith(['ansible-core'], 'the Ansible role', () => {
     }
   });
 
-  test('joins without a token of the operator, approves its own node but no other host with that name, and reports only real changes', async () => {
+  test('joins without an operator-supplied token, approves only its own node when another host has the same name, and reports only real changes', async () => {
     const cluster = await createCluster();
     onTestFinished(() => cluster.stop());
     const path = (name: string): string => join(cluster.root, name);

@@ -42,7 +42,7 @@ const NAMES = [
 ] as const;
 type Name = (typeof NAMES)[number];
 
-describeWithOpenStack('a base file', () => {
+describeWithOpenStack('base files', () => {
   let cluster: Cluster;
   let cloud: Cloud;
   let nova: NovaClient;
@@ -121,24 +121,27 @@ describeWithOpenStack('a base file', () => {
     await cluster?.stop();
   });
 
-  test.for(['compressed', 'raw'] as const)('is written once for three new instances: a %s image', async (name) => {
-    const reads = async () => readsOfImageData(await readAccessLog(cloud.glance), images[name].id).length;
-    const [before, readsBefore] = [await count('whole'), await reads()];
-    // An empty instance directory would be mistaken for a kernel download in progress.
-    const ids = [randomUUID(), randomUUID(), randomUUID()];
-    for (const id of ids) await mkdir(join(instances, id, 'made'), { recursive: true });
-    const disks = await Promise.all(ids.map((instance) => novaOn().spawnDisk({ instance, image: images[name].id })));
-    expect([await count('whole'), await reads()]).toEqual([before + 1, readsBefore]);
-    const listed = (await node.client.call(listImages, {})).find(({ image }) => image === images[name].id);
-    expect(listed?.perDay, 'it counts as a request').toBeGreaterThan(0);
-    const downloads = (await expectSameBytesEverywhere(node)).filter(({ image }) => image === images[name].id);
-    const bytesBySource = { local: 0, peer: 0, seeder: 3 * MIB + 1536, origin: 0 };
-    expect(downloads).toMatchObject([{ via: 'base', isOk: true, bytesBySource }]);
-    await expectBase(name);
-    for (const disk of disks) await runToEnd(['qemu-img', 'compare', disk, images[name].path], { signal });
-  });
+  test.for(['compressed', 'raw'] as const)(
+    'writes the base file of a %s image only once for three new instances',
+    async (name) => {
+      const reads = async () => readsOfImageData(await readAccessLog(cloud.glance), images[name].id).length;
+      const [before, readsBefore] = [await count('whole'), await reads()];
+      // An empty instance directory would be mistaken for a kernel download in progress.
+      const ids = [randomUUID(), randomUUID(), randomUUID()];
+      for (const id of ids) await mkdir(join(instances, id, 'made'), { recursive: true });
+      const disks = await Promise.all(ids.map((instance) => novaOn().spawnDisk({ instance, image: images[name].id })));
+      expect([await count('whole'), await reads()]).toEqual([before + 1, readsBefore]);
+      const listed = (await node.client.call(listImages, {})).find(({ image }) => image === images[name].id);
+      expect(listed?.perDay, 'it counts as a request').toBeGreaterThan(0);
+      const downloads = (await expectSameBytesEverywhere(node)).filter(({ image }) => image === images[name].id);
+      const bytesBySource = { local: 0, peer: 0, seeder: 3 * MIB + 1536, origin: 0 };
+      expect(downloads).toMatchObject([{ via: 'base', isOk: true, bytesBySource }]);
+      await expectBase(name);
+      for (const disk of disks) await runToEnd(['qemu-img', 'compare', disk, images[name].path], { signal });
+    },
+  );
 
-  test('is written in the same way if Nova has the plug-in', async () => {
+  test('writes the base file when Nova uses the plug-in', async () => {
     const plugin = await installNovaPlugin(await mkdtemp(at('plugin-')));
     const compute = await startNovaClient(cluster.root, { ...plugin, QUARRY_NOVA_GATEWAY: new URL(node.url).host });
     onTestFinished(() => compute.stop());
@@ -148,7 +151,7 @@ describeWithOpenStack('a base file', () => {
     await expectBase('plugin');
   });
 
-  test('is not written for another client, for a kernel or for a signed image', async () => {
+  test('does not write a base file for a plain download, a kernel or an image with a Glance signature', async () => {
     const [before, { id: image, path }] = [await count('whole'), images.kernel];
     expect(await novaOn().show(image)).toMatchObject({ disk_format: 'qcow2', checksum: expect.any(String) });
     await novaOn().download(image, at('download'));
@@ -160,7 +163,7 @@ describeWithOpenStack('a base file', () => {
     expect(await count('whole')).toBe(before);
   });
 
-  test('is never empty if Nova unexpectedly wants a kernel, and the action can be repeated', async () => {
+  test('fails instead of leaving an empty file when Nova unexpectedly requests a kernel, and succeeds on retry', async () => {
     const kernel = { instance: randomUUID(), image: images.rescue.id, isKernel: true };
     await mkdir(join(instances, kernel.instance, 'made'), { recursive: true });
     await expect(novaOn().spawnDisk(kernel)).rejects.toThrow();
@@ -168,7 +171,7 @@ describeWithOpenStack('a base file', () => {
     await runToEnd(['cmp', await novaOn().spawnDisk(kernel), images.rescue.path], { signal });
   });
 
-  test('is made by Nova if the image is pinned here without its raw image', async () => {
+  test('lets Nova create the base file if the image is pinned on this host without its raw image', async () => {
     const before = await count('whole');
     await novaOn().download(images.here.id, at('here'));
     await node.client.call(pinImage, { image: images.here.id });
@@ -177,14 +180,14 @@ describeWithOpenStack('a base file', () => {
     expect(await count('whole')).toBe(before);
   });
 
-  test('is whole if no service serves lazy files', async () => {
+  test('falls back to a whole base file if the FUSE server is not running', async () => {
     await startNode('lazy');
     await spawn('unserved');
     expect([await count('whole'), await count('lazy')]).toEqual([1, 0]);
     await expectBase('unserved');
   });
 
-  describeIf(missingForFuse, 'that is lazy', () => {
+  describeIf(missingForFuse, 'lazy base files', () => {
     beforeAll(async () => {
       await fuse?.startService('fuse', '--data', node.directory, '--unshelve-instances', instances);
     });
@@ -192,13 +195,16 @@ describeWithOpenStack('a base file', () => {
     test.for([
       ['lazy', 'lazy'],
       ['late', 'auto'],
-    ] as const)('is right at once, and becomes a plain file: %s, with the setting then %s', async ([name, mode]) => {
-      await startNode('lazy', '--download-rate', '1MiB/s');
-      const disk = await spawn(name);
-      expect(await count('lazy')).toBe(1);
-      await startNode(mode);
-      expect(await fuse?.run('qemu-img', 'compare', disk, images[name].path)).toMatchObject({ code: 0 });
-      await expectBase(name);
-    });
+    ] as const)(
+      'serves correct data from a lazy base file before it becomes a regular file (image %s, node restarted in mode %s)',
+      async ([name, mode]) => {
+        await startNode('lazy', '--download-rate', '1MiB/s');
+        const disk = await spawn(name);
+        expect(await count('lazy')).toBe(1);
+        await startNode(mode);
+        expect(await fuse?.run('qemu-img', 'compare', disk, images[name].path)).toMatchObject({ code: 0 });
+        await expectBase(name);
+      },
+    );
   });
 });

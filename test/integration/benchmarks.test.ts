@@ -27,14 +27,14 @@ function bench(...args: string[]): {
 }
 
 describe('npm run bench', () => {
-  test('refuses wrong words, and explains itself', () => {
+  test('rejects invalid arguments and prints the usage', () => {
     const { status, stdout, stderr } = bench('gateway', '--only', 'everything');
     expect({ status, stdout }).toEqual({ status: 2, stdout: '' });
     expect(stderr).toContain('gateway has no part "everything". Available parts: first-download, ');
     expect(stderr).toMatch(/Usage: npm run bench [^]*ingest [^]*--only [^]*rebuild /);
   });
 
-  test.for(['ingest'])('measures %s against cp, writes the figures and leaves nothing behind', (name) => {
+  test.for(['ingest'])('compares %s with cp, writes the results and leaves no files behind', (name) => {
     const json = join(directory, `${name}.json`);
     const contents = ['random disk', 'zero heavy disk'];
     const only = contents.map((content) => content.replaceAll(' ', '-')).join();
@@ -51,7 +51,7 @@ describe('npm run bench', () => {
     expect(left).toEqual([]);
   });
 
-  test('has a seeder sign the offers that waited for it, without image data from Glance', () => {
+  test('signs queued offers in the offers benchmark without reading image data from Glance', () => {
     const { status, stdout, stderr, left } = run('offers', '--count', '5', '--size', '4MiB');
     expect({ status, stderr, left }).toEqual({ status: 0, stderr: expect.not.stringContaining('Error'), left: [] });
     const report = jsonLine(stdout);
@@ -63,23 +63,27 @@ describe('npm run bench', () => {
   });
 
   // These tests assert on byte counts, so they hold on any machine. The benchmark itself fails if a disk is incorrect.
-  describeIf([...missingForFuse, ...(isInstalled('xfsprogs') ? [] : ['xfsprogs'])], 'night', () => {
-    test('on XFS, a host with a copy reads at most 1 % for an unshelve, and all of it once after a restart', () => {
-      const { status, stdout, stderr, left } = run('night', '--size', '128MiB', '--only', 'xfs');
-      expect({ status, stderr, left }).toEqual({ status: 0, stderr: expect.not.stringContaining('Error'), left: [] });
-      const { xfs } = (jsonLine(stdout) as unknown as { nights: { xfs: readonly Step[] } }).nights;
-      expect(xfs.map(({ storeBytes }) => storeBytes)).toEqual(Array(8).fill(0));
-      const [onA = 0, onB = 0, restarted = 0, again = 0] = xfs.slice(3).map(({ readBytes }) => readBytes / 2 ** 20);
-      // The first unshelve in a process also reads program files. A full read of the base image would add 25 MiB.
-      const [changedMiB, codeMiB] = [128, 8];
-      expect(Math.max(onA, onB)).toBeLessThan(changedMiB / 100 + codeMiB);
-      expect(restarted).toBeGreaterThan(changedMiB);
-      expect(again).toBeLessThan(changedMiB / 100);
-      expect(commandLines().filter((line) => line.includes(directory))).toEqual([]);
-    });
-  });
+  describeIf(
+    [...missingForFuse, ...(isInstalled('xfsprogs') ? [] : ['xfsprogs'])],
+    'the shelve/unshelve benchmark (night)',
+    () => {
+      test('reads at most 1% of the changed blocks to unshelve from a local replica on XFS, and all of them once after a restart', () => {
+        const { status, stdout, stderr, left } = run('night', '--size', '128MiB', '--only', 'xfs');
+        expect({ status, stderr, left }).toEqual({ status: 0, stderr: expect.not.stringContaining('Error'), left: [] });
+        const { xfs } = (jsonLine(stdout) as unknown as { nights: { xfs: readonly Step[] } }).nights;
+        expect(xfs.map(({ storeBytes }) => storeBytes)).toEqual(Array(8).fill(0));
+        const [onA = 0, onB = 0, restarted = 0, again = 0] = xfs.slice(3).map(({ readBytes }) => readBytes / 2 ** 20);
+        // The first unshelve in a process also reads program files. A full read of the base image would add 25 MiB.
+        const [changedMiB, codeMiB] = [128, 8];
+        expect(Math.max(onA, onB)).toBeLessThan(changedMiB / 100 + codeMiB);
+        expect(restarted).toBeGreaterThan(changedMiB);
+        expect(again).toBeLessThan(changedMiB / 100);
+        expect(commandLines().filter((line) => line.includes(directory))).toEqual([]);
+      });
+    },
+  );
 
-  test('takes invented chunks through all steps of a snapshot', () => {
+  test('runs synthetic chunks through every step of a snapshot in the chunks benchmark', () => {
     const { status, stdout, stderr } = run('chunks', '--size', '512MiB');
     expect({ status, stderr }).toEqual({ status: 0, stderr: expect.not.stringContaining('Error') });
     expect(jsonLine(stdout)).toMatchObject({ bench: 'chunks', chunkCount: 8192 });
@@ -88,14 +92,14 @@ describe('npm run bench', () => {
   test.for([
     ['has another byte', 'abd', 'differ'],
     ['ends early', 'ab', 'EOF'],
-  ] as const)('notices an image that %s', async ([, received, message]) => {
+  ] as const)('detects a received image that %s', async ([, received, message]) => {
     const paths = [join(directory, 'sent'), join(directory, 'received')] as const;
     writeFileSync(paths[0], 'abc');
     writeFileSync(paths[1], received);
     await expect(checkSame(...paths, new AbortController().signal)).rejects.toThrow(message);
   });
 
-  test('leaves neither processes nor files behind when it is stopped', async () => {
+  test('leaves no processes or files behind when interrupted', async () => {
     const work = mkdtempSync(join(directory, 's-'));
     const args = ['transfer', '--size', '16MiB', '--dir', work];
     const child = spawn(process.execPath, ['--conditions=source', main, ...args], {

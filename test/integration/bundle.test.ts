@@ -19,13 +19,13 @@ afterEach(async () => {
   cluster = undefined;
 });
 
-test('the bundle says its version and what it can do', async () => {
+test('the bundle prints its version and help', async () => {
   expect(await runQuarry(['--version'], { script })).toMatchObject({ code: 0, out: `${version}\n` });
   const help = await runQuarry(['--help'], { script });
   expect(help).toMatchObject({ code: 0, out: expect.stringContaining('fetch') });
 });
 
-test('a node from the bundle gets an image from a seeder from the bundle, hashed whole on a thread of its own', async () => {
+test('a bundled node downloads an image from a bundled seeder and verifies its hash on a separate thread', async () => {
   cluster = await createCluster({ command: [script] });
   const image = join(cluster.root, 'disk.raw');
   // Half of the image is compressible, so both compressed and uncompressed chunks are transferred.
@@ -43,7 +43,7 @@ test('a node from the bundle gets an image from a seeder from the bundle, hashed
   expect(await node.client.call(showMetrics)).toContain('quarry_fetches_total{via="file",result="ok"} 1');
 });
 
-test('a node from the bundle reads an image from Glance', async () => {
+test('a bundled node downloads an image from Glance', async () => {
   const content = randomBytes(MIB + 1);
   const image = imageOfBytes(content, 'public');
   const glance = await startSmallGlance([image]);
@@ -62,7 +62,7 @@ test('a node from the bundle reads an image from Glance', async () => {
 // depends on other processes. The test is skipped with coverage, where daemons run from source and need more memory.
 const canMeasure = process.platform === 'linux' && script !== mainScript;
 
-test.runIf(canMeasure)('an idle node from the bundle has less than 62 MiB to itself', async () => {
+test.runIf(canMeasure)('an idle bundled node uses less than 62 MiB of private memory', async () => {
   cluster = await createCluster({ command: [...daemonFlags, script] });
   const node = await cluster.startNode('node');
   await node.client.call(showStatus);

@@ -15,7 +15,7 @@ const headers = { 'x-auth-token': 'any', connection: 'close' };
 const [first, second] = [newImage(2), newImage(2)];
 const UNTRUSTED = 'has a certificate that this host does not trust';
 
-describeWith(['openssl'], 'a cloud with a private authority', () => {
+describeWith(['openssl'], 'a cloud with a private CA', () => {
   let cluster: Cluster;
   let glance: Awaited<ReturnType<typeof startSmallGlance>>;
   beforeAll(async () => {
@@ -27,7 +27,7 @@ describeWith(['openssl'], 'a cloud with a private authority', () => {
     glance.stop();
   });
 
-  test('node, seeder and standby take a new one without a restart, and the commands name an untrusted one', async () => {
+  test('node, seeder and standby accept a new CA without a restart, and commands report an untrusted certificate', async () => {
     const [old, next, third] = [createCa('old'), createCa('next'), createCa('third')];
     const caFile = join(cluster.root, 'ca.pem');
     await writeFile(caFile, old.pem);

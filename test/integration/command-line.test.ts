@@ -22,7 +22,7 @@ describe('the command line', () => {
   });
   afterAll(() => cluster.stop());
 
-  test('fetches an image, and with --json says where the bytes came from', async () => {
+  test('fetch downloads an image, and reports its data sources with --json', async () => {
     const [, , vm] = images;
     const outcome = await runQuarry(['fetch', vm?.name ?? '', at('alone.qcow2'), '--json', '--data', node.directory]);
     expect(outcome).toMatchObject({ code: 0, err: '' });
@@ -32,7 +32,7 @@ describe('the command line', () => {
     expect(await countWrongBytes(vm?.path ?? '', at('alone.qcow2'))).toBe(0);
   });
 
-  test('refuses an existing destination until told to overwrite it', async () => {
+  test('fetch refuses to replace an existing file without --overwrite', async () => {
     const [base] = images;
     await writeFile(at('mine.qcow2'), 'do not touch');
     const socket = ['--socket', join(node.directory, 'control.sock')];
@@ -44,7 +44,7 @@ describe('the command line', () => {
     expect(await countWrongBytes(base?.path ?? '', at('mine.qcow2'))).toBe(0);
   });
 
-  test('images, status, pin, doctor and gc answer, also as JSON', async () => {
+  test('images, status, pin, doctor and gc work against a running node, including with --json', async () => {
     const socket = ['--socket', join(node.directory, 'control.sock')];
     const list = await runQuarry(['images', '--json', ...socket]);
     expect((JSON.parse(list.out) as { image: string }[]).map((entry) => entry.image)).toEqual(
@@ -79,7 +79,7 @@ describe('the command line', () => {
     expect(health.out).toContain('0 bad chunks');
   });
 
-  test('an image is found by the first characters of its id, and two that fit are listed', async () => {
+  test('fetch resolves an image ID prefix, and lists the matches if it is ambiguous', async () => {
     const socket = ['--socket', join(node.directory, 'control.sock')];
     const found = await runQuarry(['fetch', 'base', at('by-prefix.qcow2'), '--json', ...socket]);
     expect(found).toMatchObject({ code: 0, err: '' });
@@ -89,7 +89,7 @@ describe('the command line', () => {
     for (const image of images.slice(1)) expect(several.err).toContain(`  ${image.name}  `);
   });
 
-  test('Ctrl-C stops a node cleanly', async () => {
+  test('a node shuts down cleanly on Ctrl-C', async () => {
     const words = [
       'node',
       '--data',
@@ -113,7 +113,7 @@ describe('the command line', () => {
   });
 
   // The remaining tests mostly wait and are independent of each other, so they run concurrently.
-  test.concurrent('an image that nobody has ends with 3 and its name', async () => {
+  test.concurrent('fetch exits with code 3 and reports the name of an image that no host has', async () => {
     const outcome = await runQuarry([
       'fetch',
       'no-such-image',
@@ -126,7 +126,7 @@ describe('the command line', () => {
     expect(outcome.err.split('\n').length).toBeLessThan(4);
   });
 
-  test.concurrent('--expect-hash refuses another image, and accepts the right one', async () => {
+  test.concurrent('fetch --expect-hash rejects an image with a different hash and accepts a matching one', async () => {
     const [base] = images;
     const { createHash } = await import('node:crypto');
     const hash = createHash('sha512')

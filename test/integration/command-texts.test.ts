@@ -44,29 +44,29 @@ beforeAll(async () => {
 });
 afterAll(() => cluster.stop());
 
-test('watch shows the last listing, and the images of a stage', async () => {
+test('watch shows the last poll and the images in a given stage', async () => {
   const text = await on(seeder, 'watch', '--stage', 'seeded');
   expect(text).toMatch(/^listed +\d{4}-.*: 2 in /m);
   expect(text).toMatch(/two.raw +1.00 MiB +seeded/);
 });
 
-test('images and explain show a download, with its purpose', async () => {
+test('images lists a downloaded image, and explain shows the download and its purpose', async () => {
   await on(node, 'fetch', 'one.raw', at('fetched.raw'));
   expect(await on(node, 'images')).toMatch(/^one.raw +1.00 MiB +1.00 MiB /m);
   await expect.poll(() => on(node, 'explain')).toMatch(/one.raw +quarry fetch .* 1.00 MiB +1.00 MiB /);
   expect(await on(node, 'explain', 'one.raw')).toMatch(/1.00 MiB from seeders.*Purpose: quarry fetch.*█/s);
 });
 
-test('scan estimates a storm', async () => {
+test('scan estimates the cost of an unshelve storm', async () => {
   const text = await textOf('scan', at('images'), '--storm', '10', '--hosts', '5');
   expect(text).toMatch(/10 unshelves at once on 5 hosts.*today +10.0 MiB/s);
 });
 
-test('scan says that its figures are a range if it reads only a sample', async () => {
+test('scan extrapolates to all images when it reads only a sample', async () => {
   expect(await textOf('scan', at('images'), '--sample', '50%')).toMatch(/read 1 of 2 images.*all 2 images: .* unique/s);
 });
 
-test('prefetch refuses a number of hosts that the cluster does not have', async () => {
+test('prefetch rejects a host count that exceeds the cluster size', async () => {
   const refused = await cluster.run('prefetch', 'one.raw', '--hosts', '2', '--data', seeder.directory);
   expect(refused).toMatchObject({ code: 2, err: expect.stringContaining('--hosts is 2') });
 });
@@ -78,7 +78,7 @@ test('status --watch prints lines until it is interrupted', async () => {
   expect(line).not.toMatch(/undefined|NaN/);
 });
 
-test('fetch writes an image to a pipe, and its summary to the standard error', async () => {
+test('fetch writes an image to a pipe and its summary to standard error', async () => {
   const [file = '', ...words] = nodeCommand(daemonScript, 'fetch', 'two.raw', '-', '--data', node.directory);
   const { stdout, stderr } = await run(file, words, { encoding: 'buffer', maxBuffer: 2 ** 21 });
   expect(stdout.equals(await readFile(at('images', 'two.raw')))).toBe(true);
@@ -89,14 +89,14 @@ test('fetch writes an image to a pipe, and its summary to the standard error', a
 const withFetch = (script: string) =>
   run('sh', ['-c', script, 'sh', ...nodeCommand(daemonScript, 'fetch', 'two.raw', '-', '--data', node.directory)]);
 
-test.each([0, 1000, 2047])('fetch fails if its standard output takes only %i of 2048 blocks', async (blocks) => {
+test.each([0, 1000, 2047])('fetch fails if standard output accepts only %i of 2048 blocks', async (blocks) => {
   await expect(withFetch(`ulimit -f ${blocks}; "$@" > ${at('short.raw')}`)).rejects.toMatchObject({
     code: 7,
     stderr: expect.stringMatching(/^quarry: standard output cannot be written: EFBIG.*\n$/),
   });
 });
 
-test('fetch fails and says why if its reader leaves', async () => {
+test('fetch fails with EPIPE if the reader closes the pipe', async () => {
   const { stderr } = await withFetch('("$@"; echo "exit code $?" >&2) | head -c 1 > /dev/null');
   expect(stderr).toMatch(/^quarry: standard output cannot be written: .*EPIPE.*\nexit code 7\n$/);
 });
@@ -119,14 +119,14 @@ test.each([
   '- | dd of=file bs=4M conv=fsync',
   'file --overwrite >> file',
   'one/link/../file --overwrite > /dev/null 2>&1',
-])('fetch to %s writes only the image', async (rest) => {
+])('fetch to %s writes the image without mixing in messages', async (rest) => {
   const { code, file } = await fetchRedirected(rest);
   expect(code).toBe('0\n');
   expect(file.equals(await readFile(at('images', 'two.raw')))).toBe(true);
 });
 
 test.each(['- >> file 2>&1', "''", "$'caf\\351'"])(
-  'fetch to %s is refused, and writes nothing of the image',
+  'fetch to %s is rejected before any image data is written',
   async (rest) => {
     const { code, file } = await fetchRedirected(rest);
     expect(code).toBe('2\n');
@@ -134,40 +134,43 @@ test.each(['- >> file 2>&1', "''", "$'caf\\351'"])(
   },
 );
 
-test('standard output gets the image only after its hash was checked', async () => {
+test('fetch writes to standard output only after verifying the expected hash', async () => {
   const image = await readFile(at('images', 'two.raw'));
   const fetchExpecting = (bytes: Buffer) => fetchRedirected(`- --expect-hash sha512:${hash('sha512', bytes)} > file`);
   expect(await fetchExpecting(Buffer.alloc(1))).toEqual({ code: '5\n', file: Buffer.alloc(0) });
   expect((await fetchExpecting(image)).file.equals(image)).toBe(true);
 });
 
-test('fetch sends both the image and its messages to /dev/null', async () => {
+test('fetch allows both the image and messages to be redirected to /dev/null', async () => {
   expect((await fetchRedirected('- > /dev/null 2>&1')).code).toBe('0\n');
 });
 
-test('status --watch ends if its reader has left', async () => {
+test('status --watch exits when the reader closes the pipe', async () => {
   const watch = nodeCommand(daemonScript, 'status', '--watch', '--data', node.directory);
   const { stderr } = await run('sh', ['-c', '("$@"; echo "exit code $?" >&2) | true', 'sh', ...watch]);
   expect(stderr).toBe('exit code 0\n');
 });
 
-test.each(['node', 'seed'])('%s runs until SIGTERM, also if its output is on a full disk', async (role) => {
-  const data = ['--data', at(`full-${role}`)];
-  const network = ['--cluster-key-file', cluster.keyFile, '--listen', '/ip4/127.0.0.1/tcp/0'];
-  const command = nodeCommand(daemonScript, role, ...data, ...network);
-  const daemon = spawn('sh', ['-c', 'exec "$@" > /dev/full 2>&1', 'sh', ...command]);
-  onTestFinished(() => void daemon.kill('SIGKILL'));
-  const closed = once(daemon, 'close');
-  await expect.poll(async () => (await cluster.run('status', ...data)).code).toBe(0);
-  await textOf('images', ...data);
-  daemon.kill('SIGTERM');
-  expect(await closed).toEqual([0, null]);
-});
+test.each(['node', 'seed'])(
+  'quarry %s keeps running until SIGTERM even if its output is on a full disk',
+  async (role) => {
+    const data = ['--data', at(`full-${role}`)];
+    const network = ['--cluster-key-file', cluster.keyFile, '--listen', '/ip4/127.0.0.1/tcp/0'];
+    const command = nodeCommand(daemonScript, role, ...data, ...network);
+    const daemon = spawn('sh', ['-c', 'exec "$@" > /dev/full 2>&1', 'sh', ...command]);
+    onTestFinished(() => void daemon.kill('SIGKILL'));
+    const closed = once(daemon, 'close');
+    await expect.poll(async () => (await cluster.run('status', ...data)).code).toBe(0);
+    await textOf('images', ...data);
+    daemon.kill('SIGTERM');
+    expect(await closed).toEqual([0, null]);
+  },
+);
 
 const hasLoopDevice = process.getuid?.() === 0 && spawnSync('losetup', ['--find']).status === 0;
 
-describeIf(hasLoopDevice ? [] : ['permission to attach a loop device'], 'if the standard output is a disk', () => {
-  test('fetch writes the image to it', async () => {
+describeIf(hasLoopDevice ? [] : ['permission to attach a loop device'], 'a block device as standard output', () => {
+  test('fetch writes the image to a block device', async () => {
     await writeFile(at('disk'), Buffer.alloc(2 ** 20));
     const device = (await run('losetup', ['--find', '--show', at('disk')])).stdout.trim();
     onTestFinished(async () => void (await run('losetup', ['--detach', device])));
@@ -176,12 +179,12 @@ describeIf(hasLoopDevice ? [] : ['permission to attach a loop device'], 'if the 
   });
 });
 
-test('purge and gc say what they have freed', async () => {
+test('purge and gc report how much space they freed', async () => {
   expect(await on(node, 'purge', 'two.raw')).toBe('Deleted 1 image from this host and freed 1.00 MiB.\n');
   expect(await on(node, 'gc', '--max', '1KiB')).toMatch(/^Freed 1.00 MiB/);
 });
 
-test('limits and ban show their changes, and audit lists them', async () => {
+test('limits and ban print their changes, and audit lists them', async () => {
   expect(await on(seeder, 'limits', '--upload-rate', '5MiB/s')).toContain('5.00 MiB/s');
   expect(await on(seeder, 'ban')).toBe('No host is banned.\n');
   await on(seeder, 'ban', node.id, '--reason', 'broken disk');

@@ -34,7 +34,7 @@ const inMib = (bytes: number): number => Math.round(bytes / MIB);
 const canRun = isInstalled('xfsprogs') && hasLandlock() && (await canMount(XFS));
 
 describeIf(canRun ? [] : ['root, Landlock and xfsprogs'], 'quarry compact', () => {
-  test('frees what its dry run has foretold, also the zeros of a raw file, and changes no image', async () => {
+  test('frees the space that the dry run predicted, including the zeros in a raw file, without changing any image', async () => {
     const site = await siteWith(3);
     await site.add('raw', Buffer.concat([Buffer.alloc(10 * MIB), makeSnapshot(3)]));
     await site.run(REMOUNT);
@@ -54,7 +54,7 @@ describeIf(canRun ? [] : ['root, Landlock and xfsprogs'], 'quarry compact', () =
     expect(await site.compact()).toMatchObject({ compactedFiles: 4, duplicateBytes: 0, freedBytes: 0 });
   });
 
-  test('reads no image again, and less than three times a new one, also after its first source is deleted', async () => {
+  test('skips compacted images and reads a new image less than three times, even after the original source of its blocks is deleted', async () => {
     const site = await siteWith(4);
     await site.compact();
     const runCold = async () => {
@@ -70,7 +70,7 @@ describeIf(canRun ? [] : ['root, Landlock and xfsprogs'], 'quarry compact', () =
     expect(diskBytes / makeSnapshot(9).length).toBeCloseTo(2, 0);
   });
 
-  test('a snapshot shares nearly all of an image that was derived from another by scattered changes', async () => {
+  test('deduplicates nearly all of a snapshot whose image was derived from another image by scattered changes', async () => {
     const site = await createCompactSite();
     const image = randomBytes(48 * MIB);
     await site.add('base', image);
@@ -83,13 +83,13 @@ describeIf(canRun ? [] : ['root, Landlock and xfsprogs'], 'quarry compact', () =
     expect(readBytes).toBeLessThan(3 * image.length);
   });
 
-  test('merges two groups of files that already share their blocks', async () => {
+  test('merges two groups of files that already share blocks within each group', async () => {
     const site = await siteWith(2);
     await site.run('cd "$0" && for name in *; do cp -p --reflink=always $name clone-$name; done');
     expect((await site.compact()).duplicateBytes).toBe(BASE_BYTES);
   });
 
-  test('leaves a file for the next run while it is open for writing, and names one of another user', async () => {
+  test('skips a file that is open for writing until the next run, and reports a file owned by another user', async () => {
     const site = await siteWith(4);
     await chown(join(site.path, 'snapshot-3'), 0, 0);
     await using upload = await open(join(site.path, 'snapshot-2'), 'a');
@@ -101,7 +101,7 @@ describeIf(canRun ? [] : ['root, Landlock and xfsprogs'], 'quarry compact', () =
     expect(await site.compact()).toMatchObject({ compactedFiles: 2, duplicateBytes: 2 * BASE_BYTES });
   });
 
-  test('runs alone, as the owner and in the sandbox, and goes on after Ctrl-C', async () => {
+  test('holds an exclusive lock, runs sandboxed as the owner of the images, and can be resumed after Ctrl-C', async () => {
     const site = await siteWith(8);
     const { child, ended } = await pauseInTheMiddle(site);
     const statuses = await site.run(`grep -ls '^PPid:.${child.pid}$' /proc/[0-9]*/status | xargs cat`);
@@ -124,18 +124,25 @@ describeIf(canRun ? [] : ['root, Landlock and xfsprogs'], 'quarry compact', () =
     { reason: 'may not write the index', change: 'chown root "$0"' },
     { reason: `belong to user ${OWNER}`, user: asUser(OWNER + 1) },
     { reason: 'you may not read it', change: 'chmod 700 "$0"', user: asUser(OWNER + 1) },
-  ])('changes nothing, and says: $reason', async ({ reason, mount = XFS, change = 'true', user }, { skip }) => {
-    skip(!(await canMount(mount)), 'the kernel lacks this file system');
-    const site = await siteWith(2, mount);
-    await site.run(change);
-    const describe = async () => [await site.freeBytes(), await readdir(site.path)];
-    const before = await describe();
-    expect(await site.start([], user).ended).toMatchObject({ code: 7, out: '', err: expect.stringContaining(reason) });
-    expect(await describe()).toEqual(before);
-  });
+  ])(
+    'rejects an unusable directory without changing it: $reason',
+    async ({ reason, mount = XFS, change = 'true', user }, { skip }) => {
+      skip(!(await canMount(mount)), 'the kernel lacks this file system');
+      const site = await siteWith(2, mount);
+      await site.run(change);
+      const describe = async () => [await site.freeBytes(), await readdir(site.path)];
+      const before = await describe();
+      expect(await site.start([], user).ended).toMatchObject({
+        code: 7,
+        out: '',
+        err: expect.stringContaining(reason),
+      });
+      expect(await describe()).toEqual(before);
+    },
+  );
 
-  describeWithGlance('below a real Glance', () => {
-    test('a full disk, a kill, a power cut and a deletion damage nothing, and the work gets done', async () => {
+  describeWithGlance('the file store of a real Glance', () => {
+    test('finishes compacting without damaging any image despite a full disk, SIGKILL, a power failure and a deletion', async () => {
       const site = await createCompactSite(onLoopDevice('mkfs.xfs -m reflink=1', '500M'));
       const empty = await site.freeBytes();
       const glance = await startGlance({ dir: join(site.root, 'glance') });

@@ -96,7 +96,7 @@ describeWithChromium('the console', () => {
   });
   afterAll(() => browser?.close());
 
-  describe('of a seeder with two nodes, one of which fetches', () => {
+  describe('a seeder with two nodes, one of which is downloading', () => {
     let cluster: Cluster;
     let seeder: Member;
     let fetching: Promise<unknown>;
@@ -144,11 +144,11 @@ describeWithChromium('the console', () => {
       await cluster?.stop();
     });
 
-    test('it is painted, and asks nobody but the daemon', async () => {
+    test('renders without sending requests to any server other than the daemon', async () => {
       expect(await open({ url: urls.read }, firstPaintMs)).toBeGreaterThan(0);
     });
 
-    test('a seeder shows its hosts by name and zone, its images, and what was read from Glance', async () => {
+    test("shows a seeder's hosts by name and zone, its images, and reads from Glance", async () => {
       await open({ url: urls.read }, async (page) => {
         expect(new URL(page.url()).hash).toBe('');
         await page.locator('header', { hasText: /seeder/i }).waitFor();
@@ -164,7 +164,7 @@ describeWithChromium('the console', () => {
       });
     });
 
-    test('a node shows the running download with its sources, and the hosts without their groups', async () => {
+    test("shows a node's running download with its sources, and lists hosts without their groups", async () => {
       await open({ url: urls.node }, async (page) => {
         await show(page, 'downloads');
         const row = page.getByLabel('Running downloads').locator('tbody tr');
@@ -176,7 +176,7 @@ describeWithChromium('the console', () => {
       });
     });
 
-    test('a token with the role read can change nothing; one with the role control sets a limit', async () => {
+    test('allows a token with the control role to set a limit, but not a token with the read role', async () => {
       await open({ url: urls.read }, async (page) => {
         await show(page, 'limits');
         await page.locator('text=can only read').waitFor();
@@ -194,7 +194,7 @@ describeWithChromium('the console', () => {
       });
     });
 
-    test('a seeder is paused and resumed, and the audit log names the token', async () => {
+    test("pauses and resumes a seeder, and records the token's name in the audit log", async () => {
       await open({ url: urls.control }, async (page) => {
         const press = async (name: string): Promise<void> => {
           await show(page, 'hosts');
@@ -213,7 +213,7 @@ describeWithChromium('the console', () => {
       });
     });
 
-    test('a seeder shows what nodes that trust it report, and their downloads', async () => {
+    test('shows on a seeder the stats and downloads reported by the nodes that trust it', async () => {
       await open({ url: urls.read }, async (page) => {
         await show(page, 'hosts');
         await page.locator('tbody tr', { hasText: 'rack-1' }).filter({ hasText: 'MiB' }).waitFor();
@@ -226,7 +226,7 @@ describeWithChromium('the console', () => {
       });
     });
 
-    test('a host that joins, is approved and is removed appears in the hosts and in the audit log', async () => {
+    test('shows the join, approval and removal of a host in the host list and the audit log', async () => {
       const { token } = await say('seeder', 'join', '--show');
       const config = join(cluster.root, 'new.toml');
       await writeFile(config, '');
@@ -247,7 +247,7 @@ describeWithChromium('the console', () => {
       });
     });
 
-    test('an image is deleted only after a confirmation', async () => {
+    test('deletes an image only after confirmation', async () => {
       await open({ url: urls.control }, async (page) => {
         const localBytes = async (): Promise<number | undefined> =>
           (await seeder.client.call(listImages)).find(({ image }) => image === 'base')?.localBytes;
@@ -264,7 +264,7 @@ describeWithChromium('the console', () => {
       });
     });
 
-    test('without a token, and with a wrong one, it asks for a token', async () => {
+    test('prompts for a token if it is missing or invalid', async () => {
       const [url = '', token = ''] = urls.read.split('#token=');
       // The browser logs every error response, even if the page handles it.
       await open({ url, expected: /status of 401/ }, async (page) => {
@@ -278,7 +278,7 @@ describeWithChromium('the console', () => {
     });
   });
 
-  describe('of a thousand members and five thousand images', () => {
+  describe('a cluster with 1,000 members and 5,000 images', () => {
     let made: SampleConsole;
     beforeAll(async () => {
       made = await serveSampleConsole({ members: 1000, images: 5000, transfers: 40, fetches: 200, mayControl: true });
@@ -286,7 +286,7 @@ describeWithChromium('the console', () => {
     });
     afterAll(() => made?.close());
 
-    test.for(SCREENS)('axe finds nothing, and nothing scrolls sideways: $scheme, $widthPx px', async (screen) => {
+    test.for(SCREENS)('has no axe violations and no horizontal scrolling: $scheme, $widthPx px', async (screen) => {
       await open({ url: made.url, ...screen }, async (page) => {
         for (const section of SECTIONS) {
           await show(page, section);
@@ -302,7 +302,7 @@ describeWithChromium('the console', () => {
       });
     });
 
-    test('long lists have few elements, and the search finds what is not shown', async () => {
+    test('renders only part of a long list, and searches the rows that are not rendered', async () => {
       await open({ url: made.url }, async (page) => {
         await show(page, 'images');
         await page.locator('tbody tr').first().waitFor();
@@ -312,7 +312,7 @@ describeWithChromium('the console', () => {
       });
     });
 
-    test('every control is reached with the tab key', async () => {
+    test('makes every control reachable with the Tab key', async () => {
       await open({ url: made.url }, async (page) => {
         for (const section of SECTIONS) {
           await show(page, section);
@@ -332,27 +332,30 @@ describeWithChromium('the console', () => {
     });
   });
 
-  test.for([1, 20, 300])('with %i hosts the first page fits the window, and has the answers', async (hosts) => {
-    const made = await serveSampleConsole({
-      members: 3,
-      hosts,
-      images: 1,
-      transfers: 1,
-      fetches: 1,
-      mayControl: false,
-    });
-    onTestFinished(() => made.close());
-    await open({ url: made.url }, async (page) => {
-      await page.locator('summary', { hasText: '2 checks passed' }).waitFor();
-      expect(await page.locator('.verdict').innerText()).toMatch(
-        /^The store is not the bottleneck.*of its limit\.\s+Slowest host: compute-0 .* slow disk of this host\.\s+340 of 500 shelved .* 3\.13\sTiB from it\.$/,
-      );
-      expect(await page.evaluate<number>('document.body.scrollHeight')).toBeLessThanOrEqual(900);
-      await expect.poll(() => page.evaluate<boolean>(HAS_PEER_COLOUR), { timeout: 30_000 }).toBe(true);
-    });
-  });
+  test.for([1, 20, 300])(
+    'fits the overview for %i hosts in the window, with the verdict, the slowest host and snapshot readiness',
+    async (hosts) => {
+      const made = await serveSampleConsole({
+        members: 3,
+        hosts,
+        images: 1,
+        transfers: 1,
+        fetches: 1,
+        mayControl: false,
+      });
+      onTestFinished(() => made.close());
+      await open({ url: made.url }, async (page) => {
+        await page.locator('summary', { hasText: '2 checks passed' }).waitFor();
+        expect(await page.locator('.verdict').innerText()).toMatch(
+          /^The store is not the bottleneck.*of its limit\.\s+Slowest host: compute-0 .* slow disk of this host\.\s+340 of 500 shelved .* 3\.13\sTiB from it\.$/,
+        );
+        expect(await page.evaluate<number>('document.body.scrollHeight')).toBeLessThanOrEqual(900);
+        await expect.poll(() => page.evaluate<boolean>(HAS_PEER_COLOUR), { timeout: 30_000 }).toBe(true);
+      });
+    },
+  );
 
-  test('the report of a storm is one file that replays the storm, and shows hostile text as text', async () => {
+  test('replays a load test from a single-file report, and escapes HTML in its text', async () => {
     const hostile = '</script><!--<img src=//example.org onerror=alert(1)>';
     const unshelves = unshelved(14, 10).map((each) => ({ ...each, cause: hostile }));
     const result = resultOf(methodResult({ unshelves }), methodResult({ name: 'direct', makespanSeconds: 30.4 }));
@@ -373,7 +376,7 @@ describeWithChromium('the console', () => {
     });
   });
 
-  test('a daemon that goes away leaves what it said with its time, and is found again', async () => {
+  test('keeps showing the last data and its timestamp while the daemon is down, and reconnects when it returns', async () => {
     const settings = { members: 3, images: 3, transfers: 1, fetches: 2, mayControl: false };
     const first = await serveSampleConsole(settings);
     const { url } = first;

@@ -21,7 +21,7 @@ import type { Cluster, Member } from './support/cluster.ts';
 /** Fetching entire pieces instead of only the missing chunks would exceed this tolerance. */
 const TOLERANCE = 0.02;
 
-describeWith(['e2fsprogs', 'qemu-utils'], 'related disk images', () => {
+describeWith(['e2fsprogs', 'qemu-utils'], 'deduplication of related disk images', () => {
   let cluster: Cluster;
   let seeder: Member;
   const pathOf = (image: string): string => join(cluster.root, 'store', image);
@@ -38,7 +38,7 @@ describeWith(['e2fsprogs', 'qemu-utils'], 'related disk images', () => {
     { held: ['base.qcow2', 'app.qcow2'], wanted: 'app2.qcow2', chunker: 'fixed-64k' },
     { held: ['base.raw'], wanted: 'app2.qcow2', chunker: 'fixed-64k' },
     { held: ['base.c.qcow2'], wanted: 'app.c.qcow2', chunker: 'cdc-64k' },
-  ] as const)('an ingest of $wanted adds to $held what the script counts, to the byte', async (choice) => {
+  ] as const)('ingesting $wanted after $held adds exactly the independently counted unique bytes', async (choice) => {
     const { held, wanted, chunker } = choice;
     const expected = await uniqueBytes(held.map(pathOf), pathOf(wanted), chunker);
     const report = await ingestAll([...held, wanted].map(pathOf));
@@ -50,7 +50,7 @@ describeWith(['e2fsprogs', 'qemu-utils'], 'related disk images', () => {
   test.for([
     { held: 'base.raw', wanted: 'app.qcow2', chunker: 'fixed-64k' },
     { held: 'base.c.qcow2', wanted: 'app.c.qcow2', chunker: 'cdc-64k' },
-  ] as const)('a node that holds $held fetches of $wanted at most 2 % more than the script counts', async (choice) => {
+  ] as const)('a node that holds $held fetches at most 2% more than the unique bytes of $wanted', async (choice) => {
     const { held, wanted, chunker } = choice;
     const node = await cluster.startNode(wanted, ['--bootstrap', seeder.address]);
     const destination = join(node.directory, 'fetched');

@@ -58,7 +58,7 @@ describeWithGlance('a seeder with images that share chunks', () => {
     await node.process.stop();
   };
 
-  test('reads a snapshot once, and goes on with it when its base is deleted', async () => {
+  test('reads a snapshot from Glance once, and keeps serving it after its base image is deleted', async () => {
     await seeded(images.length);
     await fetchNew('first', 1);
 
@@ -71,7 +71,7 @@ describeWithGlance('a seeder with images that share chunks', () => {
     expect(readsOfImageData(await readAccessLog(glance), ids[1] ?? '')).toHaveLength(1);
   });
 
-  test('lets go of purged images at once', async () => {
+  test('removes purged images from the cache immediately', async () => {
     await seeder.client.call(purgeImages, { what: 'all', isClusterWide: false });
     expect((await seeder.client.call(showStatus)).cache).toMatchObject({ packs: 0, presentBytes: 0 });
   });

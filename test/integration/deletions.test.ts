@@ -49,7 +49,7 @@ describeWithOpenStack('deletions in a real Glance', () => {
     await rm(dir, { recursive: true, force: true });
   });
 
-  test('every account can tell a deleted image from one that it may not see', async () => {
+  test('distinguishes a deleted image from a hidden one with any account', async () => {
     const alice = cloud.as(cloud.alice);
     const create = async () => (await alice.createImage({ name: 'a', diskFormat: 'raw', bytes: randomBytes(9) })).id;
     const embargoed = await create();
@@ -73,7 +73,7 @@ describeWithOpenStack('deletions in a real Glance', () => {
     await expect(kindsFor('expired')).rejects.toMatchObject({ code: 'ORIGIN_UNAUTHORIZED' });
   });
 
-  test('a user who deletes all her images does not hold the watch, but a seeder that loses its role does', async () => {
+  test("suspends the watcher's deletions when the seeder loses its role, but not when a user deletes many images", async () => {
     const [own, tokenFile] = [await createCluster(), join(dir, 'admin-token')];
     onTestFinished(() => own.stop());
     const alice = cloud.as(cloud.alice);
@@ -98,7 +98,7 @@ describeWithOpenStack('deletions in a real Glance', () => {
   test.for([
     ['that the seeder has signed', 'nova'],
     ['that the seeder may not read', 'bob'],
-  ] as const)('snapshots %s go from all hosts, also if these were down', async ([, account]) => {
+  ] as const)('removes deleted snapshots %s from all hosts, including hosts that were down', async ([, account]) => {
     const cluster = await createCluster();
     onTestFinished(() => cluster.stop());
     const flags = ['--watch', '1h', '--raw-images', 'false'];

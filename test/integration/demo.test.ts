@@ -12,7 +12,7 @@ beforeAll(async () => {
 });
 afterAll(() => rm(directory, { recursive: true }));
 
-test('the demo unshelves from other hosts while the store stays idle, and removes its files', async () => {
+test('the demo unshelves from peers while the Glance store stays idle, and cleans up its files', async () => {
   const json = join(directory, 'results.json');
   const env = { ...process.env, TMPDIR: directory };
   const script = resolve(import.meta.dirname, '../../tools/demo.ts');

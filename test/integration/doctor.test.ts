@@ -30,7 +30,7 @@ describe('quarry doctor', () => {
   });
   afterAll(() => cluster.stop());
 
-  test('looks at the running daemon from its process, and leaves nothing behind', async () => {
+  test("checks a running daemon from within the daemon's process, and leaves no files behind", async () => {
     const outcome = await runQuarry(['doctor', '--json', '--data', node.directory]);
     const health = seen(outcome);
     const ofMachine = ['disk-space', 'file-descriptors', 'file-system'];
@@ -47,14 +47,14 @@ describe('quarry doctor', () => {
     expect((await readdir(node.directory)).filter((name) => name.startsWith('.doctor'))).toEqual([]);
   });
 
-  test('tells the console the same, but for what connects to other hosts', async () => {
+  test('runs the same checks for the console, except those that connect to other hosts', async () => {
     const displayed = await node.client.call(showHealth);
     const { findings } = seen(await runQuarry(['doctor', '--quick', '--json', '--data', node.directory]));
     expect(displayed.findings.map(({ check }) => check)).toEqual(findings.map(({ check }) => check));
     expect(displayed.findings.map(({ check }) => check)).not.toContain('reachability');
   });
 
-  test('says in words what is wrong where no daemon runs, what to do, and returns 2', async () => {
+  test('describes problems and their fixes when no daemon is running, and exits with code 2', async () => {
     const keyFile = at('loose.key');
     await copyFile(cluster.keyFile, keyFile);
     await chmod(keyFile, 0o644);
@@ -88,8 +88,8 @@ describe('quarry doctor', () => {
     'mount -t tmpfs -o size=4m tmpfs "$0" && head -c 8m /dev/zero >"$0/full" 2>/dev/null; exec "$@"',
   ];
   const canMount = spawnSync('unshare', [...small, '/tmp', 'true']).status === 0;
-  describeIf(canMount ? [] : ['permission to mount a small disk'], 'on a full disk', () => {
-    test('names it', async () => {
+  describeIf(canMount ? [] : ['permission to mount a small disk'], 'a full disk', () => {
+    test('reports a full disk as an error', async () => {
       await mkdir(at('disk'));
       const words = ['doctor', '--json', '--data', at('disk'), '--cluster-key-file', cluster.keyFile];
       const { stdout, status } = spawnSync('unshare', [

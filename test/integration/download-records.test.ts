@@ -89,11 +89,11 @@ async function awaitRecords(node: GatewayNode, { id }: GlanceImage, vias: readon
   return (await expectSameBytesEverywhere(node)).filter(({ image }) => image === id);
 }
 
-describeIf(missingForFuse, 'the records of downloads', () => {
+describeIf(missingForFuse, 'download records', () => {
   beforeAll(startHosts);
   afterAll(stopHosts);
 
-  test.for(cases)('$together: all reports agree, and each chunk that has arrived counts once', async (chosen) => {
+  test.for(cases)('reports consistent byte counts and counts each received chunk once: $together', async (chosen) => {
     const { together, disk } = chosen;
     for (const node of nodes) {
       const cachedBytes = async (): Promise<number> => (await node.client.call(showStatus)).cache.presentBytes;
@@ -110,7 +110,7 @@ describeIf(missingForFuse, 'the records of downloads', () => {
     }
   });
 
-  test('no source has sent less than the records say, and the console of the seeder has the sum of all hosts', async () => {
+  test("never records more bytes than a source sent, and sums all hosts in the seeder's console", async () => {
     const [first, second] = nodes as [GatewayNode, GatewayNode];
     const ofFirst = bytesOf(await expectSameBytesEverywhere(first));
     const ofSecond = bytesOf(await expectSameBytesEverywhere(second));
@@ -126,7 +126,7 @@ describeIf(missingForFuse, 'the records of downloads', () => {
     await expect.poll(async () => (await overview()).saved?.today.bytesBySource, LONG_POLL).toEqual(bytesOf(today));
   });
 
-  test('a host without a seeder reports the bytes that Glance has sent', async () => {
+  test('records the bytes sent by Glance on a host without a seeder', async () => {
     const alone = await startGatewayNode(cluster, 'isolated', glance.url);
     onTestFinished(() => alone.kill());
     await download(alone, 'gateway', unsigned);

@@ -20,7 +20,7 @@ async function awaitReturn(site: Site, { id, client }: NamedHost): Promise<void>
   await until(async () => (await client.call(showStatus)).tracker?.isFallback === false);
 }
 
-test('names an image whose only other copy is on a host that is drained too', async () => {
+test('drain reports an image whose only other replica is on another drained host', async () => {
   const { site, c1, c2 } = await startTwoHosts();
   const restartSeeder = async (whileOff?: () => Promise<void>): Promise<void> => {
     await site.seeder.kill('SIGTERM');
@@ -39,7 +39,7 @@ test('names an image whose only other copy is on a host that is drained too', as
   expect(await runOn(c1, 'drain', '--yes')).toContain(image);
 });
 
-test('says that a seeder which has just started waits for absent hosts', async () => {
+test('drain reports that a newly started seeder is waiting for offline hosts', async () => {
   const { site, c1, c2 } = await startTwoHosts();
   await site.shelve(c1);
   await site.powerOff(c2);

@@ -28,12 +28,12 @@ beforeAll(async () => {
 
 afterAll(() => site?.stop());
 
-test('a drained seeder copies nothing, and ends at once', async () => {
+test('draining a seeder moves no data and finishes immediately', async () => {
   expect(await drain(site.seeder)).toMatchObject({ code: 0, out: 'Drained. No image depends on its cache.\n' });
   await runOn(site.seeder, 'undrain');
 });
 
-test('if no other host has room, the drain ends and names the snapshot, which stays on the host', async () => {
+test('drain fails and reports the snapshot, which stays on the host, if no other host has capacity', async () => {
   const { code, out, err } = await drain(leaving);
   expect(out).toMatch(new RegExp(`1 image will be only in Glance:\\n.*${snapshot}`));
   expect({ code, err }).toEqual({ code: 4, err: expect.stringContaining('no other host can take 1 shelved snapshot') });
@@ -41,7 +41,7 @@ test('if no other host has room, the drain ends and names the snapshot, which st
   expect(await findOnDisks(snapshot, [leaving, full])).toEqual(['leaving']);
 });
 
-test('the drained host sends its only copy to a host with room, and deletes it afterwards', async () => {
+test('a drained host moves the only replica to a host with capacity, and then deletes its own', async () => {
   const { client } = site.seeder.member();
   await client.call(evictPacks, { maxBytes: 0 });
   expect((await client.call(showStatus)).cache.presentBytes).toBe(0);
@@ -54,14 +54,14 @@ test('the drained host sends its only copy to a host with room, and deletes it a
   expect((await client.call(showStatus)).cache.presentBytes).toBe(0);
 });
 
-test('the drain waits for a snapshot that the host has only just uploaded', async () => {
+test('drain waits for a snapshot that the host has just uploaded', async () => {
   const late = await site.upload(leaving);
   const { code, out } = await drain(leaving, '--json');
   expect({ code, ...(JSON.parse(out) as DrainSummary) }).toMatchObject({ code: 0, stayingReplicas: [] });
   expect(await hasPinned(roomy, late)).toBe(true);
 });
 
-test('without a seeder, the drain ends and says that the copies cannot move', async () => {
+test('drain fails and reports that replicas cannot be moved if no seeder is running', async () => {
   await site.seeder.kill();
   await until(async () => (await roomy.client.call(showStatus)).tracker?.isFallback !== false);
   const { code, out, err } = await drain(roomy);

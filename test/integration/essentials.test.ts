@@ -27,7 +27,7 @@ beforeAll(async () => {
 });
 afterAll(() => cluster?.stop());
 
-test('a node downloads an image from a seeder, byte for byte, and finds no damage in its cache', async () => {
+test('a node downloads an identical image from a seeder, and finds no corruption in its cache', async () => {
   const node = await cluster.startNode('node', joining());
   const socket = ['--socket', join(node.directory, 'control.sock')];
   expect(await cluster.run('fetch', 'disk.raw', at('disk.raw'), ...socket)).toMatchObject({ code: 0, err: '' });
@@ -36,7 +36,7 @@ test('a node downloads an image from a seeder, byte for byte, and finds no damag
 });
 
 test.each(['SIGKILL', 'SIGTERM'] as const)(
-  'a node that gets a %s during a download completes it after a restart',
+  'a node that receives %s during a download completes the download after a restart',
   async (signal) => {
     const destination = at(`after-${signal}.raw`);
     const request = { image: 'disk.raw', destination };
@@ -63,7 +63,7 @@ test.each(['SIGKILL', 'SIGTERM'] as const)(
   },
 );
 
-test('a node with another cluster key gets nothing', async () => {
+test('a node with a different cluster key cannot download an image', async () => {
   await cluster.run('key', at('other.key'));
   const own = ['--cluster-key-file', at('other.key'), '--give-up', '3s'];
   const stranger = await cluster.startNode('stranger', [...own, ...joining()]);

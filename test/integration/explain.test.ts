@@ -45,7 +45,7 @@ beforeAll(async () => {
 });
 afterAll(() => cluster.stop());
 
-test('a slow disk', async () => {
+test('explain identifies a slow disk', async () => {
   const node = await start('slow-disk', [], [await writeSlowDisk(at('slow-disk.mjs'), MIB)]);
   await fetchTo(node, 'disk');
   const notified = await explain(node, 'disk');
@@ -54,7 +54,7 @@ test('a slow disk', async () => {
   await node.kill();
 });
 
-test('a limit of its own, told by the host itself and to a seeder that it trusts, and kept over a restart', async () => {
+test('explain identifies a local rate limit, both on the host and from a trusted seeder, and after a restart', async () => {
   const node = await start('slow-link', ['--download-rate', '1MiB/s']);
   await fetchTo(node, 'link');
   const notified = await explain(node, 'link');
@@ -75,7 +75,7 @@ test('a limit of its own, told by the host itself and to a seeder that it trusts
   await again.kill();
 });
 
-test('a liar, by its name', async () => {
+test('explain identifies a peer that sent corrupt data by name', async () => {
   const liar = await start('liar', [], [await writeLiar(at('liar.mjs'))]);
   await fetchTo(liar, 'lies');
   await seeder.client.call(changeLimits, { uploadBytesPerSecond: MIB });
@@ -86,7 +86,7 @@ test('a liar, by its name', async () => {
   await Promise.all([liar.kill(), node.kill()]);
 });
 
-test('a slow seeder', async () => {
+test('explain identifies a slow seeder', async () => {
   await seeder.client.call(changeLimits, { uploadBytesPerSecond: MIB });
   const node = await start('origin');
   await fetchTo(node, 'origin');
@@ -97,7 +97,7 @@ test('a slow seeder', async () => {
   expect(notified?.bottleneck).toBe('store');
 });
 
-test('the reason of a download that the command could not write', async () => {
+test('explain reports why fetch could not write its destination file', async () => {
   await seeder.client.call(changeLimits, { uploadBytesPerSecond: null });
   const node = await start('full');
   await fetchTo(node, 'disk');

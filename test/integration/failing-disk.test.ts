@@ -95,7 +95,7 @@ async function download(index: number, fault: string): Promise<boolean> {
   return readFromGlance.has(path);
 }
 
-test('an error at a random call of the cache does not stop the start of a daemon', async () => {
+test('a daemon starts despite an error injected into a random cache call', async () => {
   for (let turn = 0, count = 0; count < FAULTS_AT_START; turn += 1) {
     const node = await startNode('starting', `${CODES[count % 4]} ${below(20)} ${1 + below(3)}`);
     count = (await faultsOf('starting')).length;
@@ -104,7 +104,7 @@ test('an error at a random call of the cache does not stop the start of a daemon
   }
 });
 
-test('an error at a random call of the cache does not harm a download from a seeder, Glance or the cache', async () => {
+test('downloads from a seeder, Glance or the cache succeed despite an error injected into a random cache call', async () => {
   const node = await startNode('running');
   let next = 0;
   for (let count = 0; count < FAULTS_IN_DOWNLOADS; count = (await faultsOf('running')).length) {
@@ -116,7 +116,7 @@ test('an error at a random call of the cache does not harm a download from a see
   await expect.poll(() => warningsOf(node)).not.toContain('the cache does not work');
 });
 
-test('a cache that cannot be opened is reported, and returns with its images', async () => {
+test('a node reports a cache that cannot be opened, and recovers it with its images intact', async () => {
   const first = await startNode('returning');
   await expect.poll(() => download(0, 'EIO 0 0')).toBe(false);
   await first.kill('SIGTERM');
@@ -129,7 +129,7 @@ test('a cache that cannot be opened is reported, and returns with its images', a
   expect(await download(0, 'EIO 0 0')).toBe(false);
 });
 
-test('a disk that hangs at any call is reported and left out, and a timer that throws ends no daemon', async () => {
+test('a node reports and bypasses a disk that hangs in any call, and survives an exception in a timer', async () => {
   const node = await startNode('hanging', 'EIO 0 0', ['--gateway-stall', '9s']);
   for (const [index, calls] of [2, 9].entries()) {
     await download(0, 'EIO 0 0');

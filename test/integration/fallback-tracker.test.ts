@@ -38,7 +38,7 @@ beforeAll(async () => {
 });
 afterAll(() => cluster.stop());
 
-test('a ban on one host holds on the data port in both directions, although the tracker does not know it', async () => {
+test('a local ban blocks the data port in both directions, even though the tracker is unaware of the ban', async () => {
   for (const [image, banning, banned] of [
     ['one', reader, holder],
     ['two', holder, reader],
@@ -49,7 +49,7 @@ test('a ban on one host holds on the data port in both directions, although the 
   }
 });
 
-test('a node that crashes while the seeder is down finds the others in its saved list, and one is the tracker', async () => {
+test('a node that crashes while the seeder is down finds its peers in its saved list, and they agree on a fallback tracker', async () => {
   const saved = ({ directory }: Member) => readFile(join(directory, 'members.json'), 'utf8').catch(() => '');
   await until(async () => (await saved(reader)).includes(holder.id) && (await saved(holder)).includes(reader.id));
   await Promise.all([seeder.kill(), reader.kill()]);

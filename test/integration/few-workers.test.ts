@@ -19,7 +19,7 @@ const IMAGE_BYTES = 24 * 2 ** 20;
 const WATCH = ['--watch', '1h', '--watch-rate', '32KiB/s', '--raw-images', 'false'];
 
 describeWithGlance('a Glance with two workers', () => {
-  test('answers its users and a waiting host, while all background reads of a seeder share one worker', async () => {
+  test("limits a seeder's background reads to one worker, so that Glance still serves its users and a waiting host", async () => {
     const cluster = await createCluster();
     onTestFinished(() => cluster.stop());
     const policy = join(cluster.root, 'policy.yaml');

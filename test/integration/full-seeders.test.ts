@@ -33,8 +33,8 @@ async function storeBytesOf(seeder: Seeder): Promise<number> {
   return (await client.call(showWatch, { stage: undefined, limit: 0 })).readBytes + Number(sent ?? 0);
 }
 
-describeWithGlance('two full seeders', () => {
-  test('sign each offer once, keep no chunk of it, and each serves what the other has signed', async () => {
+describeWithGlance('two seeders with full caches', () => {
+  test('signs each offer once without retaining its chunks, and serves images that the other seeder signed', async () => {
     const cluster = await createCluster();
     onTestFinished(() => cluster.stop());
     const glance = await startGlance({ dir: join(cluster.root, 'glance') });

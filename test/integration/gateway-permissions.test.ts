@@ -13,7 +13,7 @@ import { hasSigned, startGatewayNode } from './support/gateway-node.ts';
 import type { GatewayNode } from './support/gateway-node.ts';
 import { startGlanceSeeder } from './support/glance-seeder.ts';
 
-describeWithOpenStack('an image that lies in the cache of a node', () => {
+describeWithOpenStack("access to an image in a node's cache", () => {
   let cluster: Cluster;
   let cloud: Cloud;
   let node: GatewayNode;
@@ -49,7 +49,7 @@ describeWithOpenStack('an image that lies in the cache of a node', () => {
     return id;
   };
 
-  test('goes to the project that owns it, and to no other', async () => {
+  test('serves a cached private image only to the project that owns it', async () => {
     const id = await cacheImageOfAlice('mine');
     expect(await download(id, cloud.alice.token)).toBe('image');
     expect(await download(id, cloud.bob.token)).toBe(404);
@@ -57,13 +57,13 @@ describeWithOpenStack('an image that lies in the cache of a node', () => {
     expect(await download(id, 'no-token-of-anybody')).toBe(401);
   });
 
-  test('is refused if Glance shows it to the caller, but forbids the download', async () => {
+  test('refuses a cached image that Glance allows the caller to see but not to download', async () => {
     const id = await cacheImageOfAlice('locked');
     expect((await cloud.as(cloud.alice).getImage(id)).status).toBe('active');
     expect(await download(id, cloud.alice.token)).toBe(403);
   });
 
-  test('is refused when it is deactivated', async () => {
+  test('refuses a cached image after it is deactivated', async () => {
     const id = await cacheImageOfAlice('off');
     await cloud.as(cloud.alice).deactivate(id);
     expect(await download(id, cloud.alice.token)).toBe(403);

@@ -28,7 +28,7 @@ import { until } from './support/until.ts';
 const MIB = 2 ** 20;
 const bytes = patternBytes(300_001);
 
-describeWithOpenStack('the gateway before a real Glance', () => {
+describeWithOpenStack('the gateway in front of a real Glance', () => {
   let dir: string;
   let cloud: Cloud;
   let gateway: TestGateway;
@@ -128,14 +128,14 @@ describeWithOpenStack('the gateway before a real Glance', () => {
     };
   };
 
-  test('every answer that is passed on is the one that Glance gives', async () => {
+  test('returns the same response as Glance for every proxied request', async () => {
     for (const [what, request] of Object.entries(requests())) {
       const { glance, quarry } = await requestBoth(request);
       expect.soft({ what, answer: quarry }).toEqual({ what, answer: glance });
     }
   });
 
-  test('what Quarry serves itself cannot be told from what Glance sends', async () => {
+  test("returns responses identical to Glance's when it serves the data itself", async () => {
     gateway.images.onOpen = async (_, options) => openBytes(bytes, options);
     gateway.served.length = 0;
     for (const [what, request] of Object.entries(requests())) {
@@ -149,12 +149,12 @@ describeWithOpenStack('the gateway before a real Glance', () => {
     expect(gateway.served.filter(({ served }) => served === 'interrupted')).toEqual([]);
   });
 
-  test('no token gets into the log or the audit', () => {
+  test('never writes a token to the log or the audit records', () => {
     const notified = JSON.stringify([gateway.log, gateway.served]);
     for (const { token } of [cloud.alice, cloud.bob, cloud.nova]) expect(notified).not.toContain(token);
   });
 
-  test('Keystone tells when a token expires to its owner', async () => {
+  test("looks up a token's expiry time in Keystone on behalf of its owner", async () => {
     const slept: number[] = [];
     const clock = { ...systemClock, sleep: async (ms: number) => void slept.push(ms) };
     const upstream = createUpstream({ clock: systemClock }, { url: cloud.glance.url });
@@ -165,7 +165,7 @@ describeWithOpenStack('the gateway before a real Glance', () => {
     expect(slept[1]).toBeGreaterThan(0);
   });
 
-  test('a download that waits beyond the end of its token, and longer than uWSGI does, still comes from Glance', async () => {
+  test("completes a download from Glance that is queued for longer than its token's lifetime and uWSGI's timeout", async () => {
     const large = patternBytes(48 * MIB);
     const { id } = await cloud.as(cloud.alice).createImage({ name: 'large', diskFormat: 'raw', bytes: large });
     let hasExpired = false;
@@ -191,7 +191,7 @@ describeWithOpenStack('the gateway before a real Glance', () => {
     await until(() => overflow.usedBytes === 0);
   });
 
-  test('where the store has lost the end of an image, the download is cut, and not padded', async () => {
+  test('aborts the download instead of padding it if the image is truncated in the Glance store', async () => {
     const alice = cloud.as(cloud.alice);
     const { id } = await alice.createImage({ name: 'interrupted', diskFormat: 'raw', bytes });
     await truncate(join(cloud.glance.imagesDir, id), 100_000);

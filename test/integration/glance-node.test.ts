@@ -12,7 +12,7 @@ import type { Glance } from '../glance/start-glance.ts';
 import { createCluster, runQuarry } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
 
-describeWithGlance('nodes before a real Glance', () => {
+describeWithGlance('nodes with a real Glance as their origin', () => {
   let cluster: Cluster;
   let glance: Glance;
   let images: readonly GeneratedImage[];
@@ -44,13 +44,13 @@ describeWithGlance('nodes before a real Glance', () => {
     return report;
   };
 
-  test('the first takes an image from Glance, since nobody else has it, and checks Glance’s hash', async () => {
+  test("downloads an image from Glance when no peer has it, and verifies Glance's hash", async () => {
     const report = await fetchOf(first, 0);
     expect(report.bytesBySource.origin).toBeGreaterThan(0);
     expect(report.isHashChecked).toBe(true);
   });
 
-  test('a second does not believe the first, and reads Glance itself', async () => {
+  test('reads from Glance instead of trusting another node that downloaded the image', async () => {
     const second = await cluster.startNode('second', [...originFlags(), '--bootstrap', first.address]);
     const report = await fetchOf(second, 0);
     expect(report.bytesBySource).toMatchObject({ seeder: 0, peer: 0 });
@@ -58,13 +58,13 @@ describeWithGlance('nodes before a real Glance', () => {
     await second.process.stop();
   });
 
-  test('an image that no seeder has signed is compared with Glance’s hash in any case, and is not stored', async () => {
+  test("always verifies an unsigned image against Glance's hash, and does not cache it", async () => {
     const request = { image: ids[1] ?? '', destination: join(first.directory, 'unsigned') };
     expect(await fetchImage(first.client, request)).toMatchObject({ isSigned: false, isHashChecked: true });
     expect((await first.client.call(showStatus)).cache.presentBytes).toBe(0);
   });
 
-  test('a seeder takes its images from Glance by reference, and gives them', async () => {
+  test("downloads from a seeder that was given the image's Glance ID", async () => {
     const seeder = await cluster.startSeeder([ids[2] ?? ''], originFlags());
     const node = await cluster.startNode('third', ['--bootstrap', seeder.address]);
     const report = await fetchOf(node, 2);
@@ -73,7 +73,7 @@ describeWithGlance('nodes before a real Glance', () => {
     await seeder.process.stop();
   });
 
-  test('a deactivated, a deleted and an empty image each end with their own word, and Glance hanging does not hang us', async () => {
+  test('exits with the matching code for a deactivated, deleted or unknown image, and times out if Glance hangs', async () => {
     const path = join(cluster.root, 'tiny');
     await writeFile(path, 'tiny');
     const made = await glance.createImage({ name: 'tiny', path, diskFormat: 'raw' });

@@ -75,7 +75,7 @@ describeWithGlance('Glance as an origin', () => {
     return { origin, clock };
   };
 
-  test('has the hash that Glance computed, and the name and format that it was given', async () => {
+  test("returns the hash that Glance computed, and the image's name and format", async () => {
     const bytes = Buffer.from('granite');
     const { origin } = originWithClock();
     const image = await origin.describe(await put(bytes));
@@ -88,7 +88,7 @@ describeWithGlance('Glance as an origin', () => {
     });
   });
 
-  test('an image that is queued has no data', async () => {
+  test('reports that a queued image has no data', async () => {
     const { origin } = originWithClock();
     const { id } = await glance.createImage({ name: 'queued', diskFormat: 'raw' });
     await expectCode(origin.describe(imageRef(id)), 'ORIGIN_NO_DATA');
@@ -105,7 +105,7 @@ describeWithGlance('Glance as an origin', () => {
     await expectCode(readAll(origin.open(image, { offset: 5 })), 'ORIGIN_UNAVAILABLE');
   });
 
-  test('an image that is deactivated is forbidden', async () => {
+  test('reports a deactivated image as forbidden', async () => {
     const { origin } = originWithClock();
     const ref = await put(Buffer.from('granite'));
     await glance.deactivate(ref);
@@ -114,7 +114,7 @@ describeWithGlance('Glance as an origin', () => {
     await origin.describe(ref);
   });
 
-  test('an image that is deleted is not found, also by who had described it', async () => {
+  test('reports a deleted image as not found, even if it was described before the deletion', async () => {
     const { origin } = originWithClock();
     const ref = await put(Buffer.from('granite'));
     const image = await origin.describe(ref);
@@ -124,7 +124,7 @@ describeWithGlance('Glance as an origin', () => {
     await expectCode(readAll(origin.open(image, { offset: 1 })), 'ORIGIN_NOT_FOUND');
   });
 
-  test('an image whose file is lost has no data', async () => {
+  test('reports that an image has no data if its file is missing from the store', async () => {
     const { origin } = originWithClock();
     const image = await origin.describe(await put(Buffer.from('granite')));
     await unlink(join(glance.imagesDir, image.ref));
@@ -132,7 +132,7 @@ describeWithGlance('Glance as an origin', () => {
     await expectCode(readAll(origin.open(image, { offset: 1 })), 'ORIGIN_NO_DATA');
   });
 
-  test('an image whose file is cut off stalls: Glance keeps the connection open and says nothing', async () => {
+  test('reports a stall for a truncated image file, because Glance keeps the connection open without sending data', async () => {
     const { origin, clock } = originWithClock();
     const image = await origin.describe(await put(Buffer.alloc(4 * MIB, 7)));
     await truncate(join(glance.imagesDir, image.ref), 3 * MIB);
@@ -144,7 +144,7 @@ describeWithGlance('Glance as an origin', () => {
     await expectCode(next, 'ORIGIN_STALLED');
   });
 
-  test('a Glance that hangs stalls a question, and answers the next when it goes on', async () => {
+  test('reports a stall while Glance hangs, and succeeds once Glance resumes', async () => {
     const { origin, clock } = originWithClock();
     const ref = await put(Buffer.from('granite'));
     await glance.pause();
@@ -156,7 +156,7 @@ describeWithGlance('Glance as an origin', () => {
     expect((await origin.describe(ref)).imageBytes).toBe(7);
   });
 
-  test('a Glance that hangs in the middle of a body stalls the read', async () => {
+  test('reports a stall if Glance hangs in the middle of a response body', async () => {
     const { origin, clock } = originWithClock();
     const image = await origin.describe(await put(Buffer.alloc(32 * MIB, 7)));
     let received = 0;
@@ -176,7 +176,7 @@ describeWithGlance('Glance as an origin', () => {
     expect((await readAll(origin.open(image))).length).toBe(32 * MIB);
   });
 
-  test('a Glance that is gone can be asked again later', async () => {
+  test('reports a retryable error if Glance is down', async () => {
     const { origin } = originWithClock();
     const ref = await put(Buffer.from('granite'));
     await origin.describe(ref);

@@ -40,30 +40,33 @@ async function start(host: NovaHost, words: readonly string[], variables: object
 
 const missing = [...(hasLandlock(2) ? [] : ['Landlock']), ...(process.getuid?.() === 0 ? [] : ['root'])];
 
-describeIf(missing, 'with --hide-disks', () => {
-  test.for(['node', 'standby'])('the %s reads base files, but no disk by any path', async (command) => {
-    const { cluster, host, other } = await createSite();
-    const { instancesPath } = host.nova;
-    const alias = await mkdtemp(join(cluster.root, 'alias-'));
-    const prefix = ['unshare', '--mount', 'sh', '-c', `mount --bind ${instancesPath} ${alias} && exec "$@"`, 'sh'];
-    const paths = [
-      host.base(baseImage),
-      host.disk,
-      join(alias, instance, 'disk'),
-      `/proc/${process.pid}/root${host.disk}`,
-    ];
-    const ofNode = ['--json', '--cluster-key-file', cluster.keyFile, '--listen', '/ip4/127.0.0.1/tcp/0'];
-    const words = command === 'node' ? [command, ...ofNode, '--data', join(instancesPath, 'cache')] : [command];
-    const variables = { QUARRY_STANDBY_DIRECTORY: other, QUARRY_TEST_PATHS: paths.join(':') };
-    const { child, waitFor } = await start(host, words, variables, prefix);
-    if (command === 'node') await waitFor(/"event":\s*"ready"/);
-    await host.spawn();
-    await Promise.all([writeFile(host.disk, 'private'), writeFile(host.base(baseImage), 'public')]);
-    child.kill('SIGUSR2');
-    expect(await waitFor(/intruder: (.*)\n/)).toBe('reads sees sees nothing');
-  });
+describeIf(missing, '--hide-disks', () => {
+  test.for(['node', 'standby'])(
+    'lets the %s read base files, but not an instance disk through any path',
+    async (command) => {
+      const { cluster, host, other } = await createSite();
+      const { instancesPath } = host.nova;
+      const alias = await mkdtemp(join(cluster.root, 'alias-'));
+      const prefix = ['unshare', '--mount', 'sh', '-c', `mount --bind ${instancesPath} ${alias} && exec "$@"`, 'sh'];
+      const paths = [
+        host.base(baseImage),
+        host.disk,
+        join(alias, instance, 'disk'),
+        `/proc/${process.pid}/root${host.disk}`,
+      ];
+      const ofNode = ['--json', '--cluster-key-file', cluster.keyFile, '--listen', '/ip4/127.0.0.1/tcp/0'];
+      const words = command === 'node' ? [command, ...ofNode, '--data', join(instancesPath, 'cache')] : [command];
+      const variables = { QUARRY_STANDBY_DIRECTORY: other, QUARRY_TEST_PATHS: paths.join(':') };
+      const { child, waitFor } = await start(host, words, variables, prefix);
+      if (command === 'node') await waitFor(/"event":\s*"ready"/);
+      await host.spawn();
+      await Promise.all([writeFile(host.disk, 'private'), writeFile(host.base(baseImage), 'public')]);
+      child.kill('SIGUSR2');
+      expect(await waitFor(/intruder: (.*)\n/)).toBe('reads sees sees nothing');
+    },
+  );
 
-  test('the standby makes way for a new one when _base appears, which it cannot read', async () => {
+  test('exits the standby so that it is restarted when _base is created, because it cannot read the new directory', async () => {
     const { host, other } = await createSite();
     await rm(host.nova.baseDirectory, { recursive: true });
     const { closed } = await start(host, ['standby'], { QUARRY_STANDBY_DIRECTORY: other });
@@ -77,6 +80,6 @@ test.for([
   ['systemd/quarry-standby.service', /^ExecStart=.* --hide-disks.*^SystemCallFilter=.* landlock_restrict_self/ms],
   ['container/host/quarry', /serve node .*--hide-disks.*serve standby --hide-disks/s],
   ['helm/quarry.yaml', /\[node, .*--hide-disks.*\[standby, --hide-disks/s],
-] as const)('deploy/%s hides the disks', async ([name, pattern]) => {
+] as const)('deploy/%s enables --hide-disks', async ([name, pattern]) => {
   expect(await readFile(new URL(`../../deploy/${name}`, import.meta.url), 'utf8')).toMatch(pattern);
 });

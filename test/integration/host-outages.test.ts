@@ -58,7 +58,7 @@ const PASSING = {
   metric: 'quarry_host_passthrough',
 };
 
-test('a node that is frozen, crashed or stopped is named until it returns or is retired', async () => {
+test('seeders report a frozen, crashed or stopped node until it returns or is removed', async () => {
   let node = await startNode();
   await expectOnBoth(node.id, WELL);
   node.process.signal('SIGSTOP');
@@ -84,7 +84,7 @@ test('a node that is frozen, crashed or stopped is named until it returns or is 
   for (const seeder of [first, second]) expect(await statusText(seeder)).not.toMatch(/absent|banned/);
 });
 
-test('a node that only passes requests on shows that itself, and is named until it serves Nova again', async () => {
+test('a node in passthrough mode is reported both locally and by the seeders until it serves Nova again', async () => {
   const metricsListen = `127.0.0.1:${await findFreePort()}`;
   const flags = {
     'node.dataDirectory': join(cluster.root, 'node'),

@@ -199,7 +199,7 @@ const missing = [
 ];
 
 describeIf(missing, 'a compromised daemon', () => {
-  test.for([1, 2, 3])('changes no disk that Nova needs and no foreign file (seed %i)', async (seed) => {
+  test.for([1, 2, 3])('cannot modify a disk that Nova needs or any unrelated file (seed %i)', async (seed) => {
     const { host, writer } = await startHost();
     const { [`${staleInstance}/disk`]: oldDisk, ...before } = await describeFiles(host);
     const sendCall = createAttacker(seed, host, writer);

@@ -41,26 +41,29 @@ async function timeDownloads(nodes: readonly GatewayNode[], image: GlanceImage) 
   return { seconds, text: `${seconds.toFixed(1)} s (${wallSeconds.toFixed(1)} s on the clock)` };
 }
 
-describe('honest downloads are hardly delayed by a host that', { retry: 1 }, () => {
-  test.for(Object.entries(attacks))('%s', async ([name, attack], { expect }) => {
-    const flags = ['--upload-rate', `${BYTES_PER_SECOND}B/s`];
-    await using world = await createAttackedCluster([cached, wanted]);
-    await world.seeder.client.call(changeLimits, { originBytesPerSecond: BYTES_PER_SECOND, isClusterWide: true });
-    const nodes = await Promise.all(range(NODES).map((at) => world.startNode(`node-${at}`, ...flags)));
-    const calm = await timeDownloads(nodes, cached);
+describe('downloads during an attack', { retry: 1 }, () => {
+  test.for(Object.entries(attacks))(
+    'honest downloads are barely delayed by a host that %s',
+    async ([name, attack], { expect }) => {
+      const flags = ['--upload-rate', `${BYTES_PER_SECOND}B/s`];
+      await using world = await createAttackedCluster([cached, wanted]);
+      await world.seeder.client.call(changeLimits, { originBytesPerSecond: BYTES_PER_SECOND, isClusterWide: true });
+      const nodes = await Promise.all(range(NODES).map((at) => world.startNode(`node-${at}`, ...flags)));
+      const calm = await timeDownloads(nodes, cached);
 
-    const ending = new AbortController();
-    using _ = { [Symbol.dispose]: () => ending.abort() };
-    const daemons = [world.seeder, ...nodes];
-    const { signal } = ending;
-    const countActs = await attack({ world, daemons, cached, wanted, bytesPerSecond: BYTES_PER_SECOND, signal });
-    const attacked = await timeDownloads(nodes, wanted);
-    ending.abort();
+      const ending = new AbortController();
+      using _ = { [Symbol.dispose]: () => ending.abort() };
+      const daemons = [world.seeder, ...nodes];
+      const { signal } = ending;
+      const countActs = await attack({ world, daemons, cached, wanted, bytesPerSecond: BYTES_PER_SECOND, signal });
+      const attacked = await timeDownloads(nodes, wanted);
+      ending.abort();
 
-    console.log(`${calm.text}, and ${attacked.text} with a host that ${name}`);
-    expect(countActs()).toBeGreaterThan(0);
-    expect(calm.seconds).toBeLessThan(Infinity);
-    expect(attacked.seconds).toBeLessThan(1.5 * calm.seconds + 10);
-    expect(await Promise.all(nodes.map(originBytesOf))).toEqual(nodes.map(() => 0));
-  });
+      console.log(`${calm.text}, and ${attacked.text} with a host that ${name}`);
+      expect(countActs()).toBeGreaterThan(0);
+      expect(calm.seconds).toBeLessThan(Infinity);
+      expect(attacked.seconds).toBeLessThan(1.5 * calm.seconds + 10);
+      expect(await Promise.all(nodes.map(originBytesOf))).toEqual(nodes.map(() => 0));
+    },
+  );
 });

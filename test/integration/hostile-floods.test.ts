@@ -20,8 +20,8 @@ async function cpuMsOf({ process: { pid } }: Member): Promise<number> {
   return 10 * (Number(fields[11]) + Number(fields[12]));
 }
 
-describe('the tracker of a seeder', () => {
-  test('bounds what hostile hosts make it remember', async ({ expect }) => {
+describe("a seeder's tracker under a flood", () => {
+  test('limits the memory that malicious hosts can make it use', async ({ expect }) => {
     await using world = await createAttackedCluster([image], { flags: ['--origin-reads', '4'] });
     const { seeder } = world;
     const node = await world.startNode('node');
@@ -38,7 +38,7 @@ describe('the tracker of a seeder', () => {
     expect(await originBytesOf(node)).toBe(0);
   });
 
-  test('spends little of its time on needs that come and go', async ({ expect }) => {
+  test('spends little CPU time on needs that are repeatedly added and withdrawn', async ({ expect }) => {
     await using world = await createAttackedCluster([image]);
     const { seeder } = world;
     const node = await world.startNode('node');
@@ -59,14 +59,14 @@ describe('the tracker of a seeder', () => {
     expect(await originBytesOf(node)).toBe(0);
   });
 
-  test('refuses the costly questions that only a seeder may ask', async ({ expect }) => {
+  test('rejects expensive queries that only a seeder is allowed to make', async ({ expect }) => {
     await using world = await createAttackedCluster([image]);
     const host = await world.hostile.join(world.seeder, { role: 'seeder' });
     const asked = host.call(world.seeder, AT_RISK_CALL, atRiskQuery.encode({ minHolders: 3 }));
     await expect(asked).rejects.toMatchObject({ code: 'SWARM_REFUSED' });
   });
 
-  test('survives any mix of reports about real and invented streams', async ({ expect }) => {
+  test('survives random reports about real and fabricated streams', async ({ expect }) => {
     await using world = await createAttackedCluster([image]);
     const { seeder } = world;
     const node = await world.startNode('node');

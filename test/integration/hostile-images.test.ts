@@ -81,7 +81,7 @@ test.for([
   ['a public image', open, decoy],
   ['a private image', secret, own],
   ['an image that no seeder has read', unread.described, decoy],
-] as const)('no host uses a record that a host has signed for %s', async ([, image, wrong]) => {
+] as const)('hosts ignore an image record that a malicious host signed for %s', async ([, image, wrong]) => {
   const host = await world.hostile.join(world.seeder, { role: 'seeder' });
   const manifest = await misdescribe(host, image, wrong);
   const record = await signAs(host, image, manifest);
@@ -107,7 +107,7 @@ test.for([
   await host.network.close();
 });
 
-test('the seeder rejects an offer of other chunks, and signs the true image', async () => {
+test('the seeder rejects an offer that lists the wrong chunks, and signs the correct image', async () => {
   const image = unread.offered;
   const host = await world.hostile.join(world.seeder);
   const manifest = await misdescribe(host, image, decoy);
@@ -122,21 +122,24 @@ test('the seeder rejects an offer of other chunks, and signs the true image', as
 test.for([
   ['the same', unread.twin, 'project:a'],
   ['another', unread.foreignTwin, 'project:b'],
-] as const)('an offer gets no pack of a private image of %s project, although the bytes are equal', async (row) => {
-  const [, image, project] = row;
-  const host = await world.hostile.join(world.seeder);
-  const { manifest: stolen } = await read(host, secret);
-  const manifest = decodeManifest(encodeManifest({ ...stolen, dedupScope: dedupScope(project) }));
-  const { served, repeat } = await offer(host, world.seeder, image, manifest);
-  await until(async () => (await repeat()).state === 'signed');
-  expect(served.manifests).toBe(1);
-  const { packs } = (await read(host, image)).manifest;
-  expect(packs.filter((pack) => stolen.packs.includes(pack))).toEqual([]);
-  await expectSigned(image);
-  await host.network.close();
-});
+] as const)(
+  'an offer cannot reuse the packs of a private image in %s project, even if the data is identical',
+  async (row) => {
+    const [, image, project] = row;
+    const host = await world.hostile.join(world.seeder);
+    const { manifest: stolen } = await read(host, secret);
+    const manifest = decodeManifest(encodeManifest({ ...stolen, dedupScope: dedupScope(project) }));
+    const { served, repeat } = await offer(host, world.seeder, image, manifest);
+    await until(async () => (await repeat()).state === 'signed');
+    expect(served.manifests).toBe(1);
+    const { packs } = (await read(host, image)).manifest;
+    expect(packs.filter((pack) => stolen.packs.includes(pack))).toEqual([]);
+    await expectSigned(image);
+    await host.network.close();
+  },
+);
 
-test('hosts that offer the true chunks again and again, and send none, do not send Nova to Glance', async () => {
+test('hosts that repeatedly offer the correct chunks but send no data cannot force Nova to download from Glance', async () => {
   const image = unread.stalled;
   const blocks = range(32).map((at) => image.bytes.subarray(at * CHUNK_BYTES, (at + 1) * CHUNK_BYTES));
   const hosts = await Promise.all(range(5).map(() => world.hostile.join(world.seeder)));
@@ -153,7 +156,7 @@ test('hosts that offer the true chunks again and again, and send none, do not se
   await Promise.all(hosts.map((host) => host.network.close()));
 });
 
-test('requests reveal nothing without the key, delete nothing, and make the seeder read an image once', async () => {
+test('requests to the seeder reveal nothing without the image key, delete nothing, and cause at most one read from Glance', async () => {
   const host = await world.hostile.join(world.seeder);
   const ask = async (kind: 'await' | 'follow' | 'deleted', key: GlanceImage['key']) => {
     const { state, reason } = await askSeeder(host, world.seeder, { kind, key });
@@ -180,7 +183,7 @@ test('requests reveal nothing without the key, delete nothing, and make the seed
   await host.network.close();
 });
 
-test('a private image stays unreadable for a host that knows all its ids, and the proofs of another host', async () => {
+test("a host cannot read a private image even if it knows all of its IDs and another host's proofs", async () => {
   expect(await boots(node, secret)).toBe(true);
   const [reader, thief] = [await world.hostile.start(), await world.hostile.join(world.seeder)];
   const [{ record, manifest }, owned] = [await read(reader, secret), await read(thief, own)];
@@ -211,7 +214,7 @@ test('a private image stays unreadable for a host that knows all its ids, and th
   await Promise.all([world.seeder, node].map(attack));
 });
 
-test('all that Glance lists, and the id of the manifest, get a host neither the secret nor a record', async () => {
+test("a host cannot obtain an image's secret or record using only the Glance listing and the manifest ID", async () => {
   expect(await boots(node, secret)).toBe(true);
   const { record, manifest } = await read(await world.hostile.start(), secret);
   const thief = await world.hostile.join(world.seeder);
@@ -239,7 +242,7 @@ test('all that Glance lists, and the id of the manifest, get a host neither the 
   }
 });
 
-test('a tombstone that a host relays counts only if the seeder has signed it for this image', async () => {
+test('a relayed tombstone takes effect only if the seeder signed it for that image', async () => {
   for (const image of [open, secret, deleted]) expect(await boots(node, image)).toBe(true);
   const [host, seeder] = [await world.hostile.join(world.seeder), world.clusterKey];
   const tombstones = await forgedTombstones([open, secret], { hostile: host.identity, seeder, deleted });
@@ -250,7 +253,7 @@ test('a tombstone that a host relays counts only if the seeder has signed it for
   }
 });
 
-test('a host can neither set nor command anything: no limit, no ban, no pause', async () => {
+test('a malicious host cannot set limits, ban hosts or pause a daemon', async () => {
   const [host, seeder] = [await world.hostile.join(world.seeder), world.clusterKey];
   const before = await Promise.all([world.seeder, node].map(settingsOn));
   for (const daemon of [world.seeder, node]) {

@@ -49,20 +49,20 @@ async function packsOf(host: HostileHost, image: GlanceImage): Promise<PackDescr
   return await Promise.all(requested);
 }
 
-test('the secret of an image opens its own chunks, and none of an image with which it has blocks in common', async () => {
+test("an image's secret unlocks only its own chunks, not those of an image that shares some of its blocks", async () => {
   const opened = await packsOf(await world.hostile.start(), shared);
   const own = Array.from({ length: 32 }, (_, at) => digestOf(blockOf(shared, at)));
   expect(opened.map(({ digests }) => hexOf(digests))).toEqual([own.map(hexOf).join('')]);
 });
 
-test('a host that has the first image gets the common blocks of the second from its own disk', async () => {
+test('a host that holds one image reads the blocks shared with a second image from its local cache', async () => {
   const node = await world.startNode('node');
   expect([await boots(node, secret), await boots(node, shared), await originBytesOf(node)]).toEqual([true, true, 0]);
   const local = /^quarry_fetched_bytes_total\{via="gateway",source="local"\} (\d+)/m;
   await until(async () => Number(local.exec(await node.client.call(showMetrics))?.[1]) === common.length);
 });
 
-test('a seeder that gets an offer of guessed blocks asks for the right guess as for the wrong one', async () => {
+test('a seeder requests both correctly and incorrectly guessed blocks in an offer, so it does not reveal which guess is right', async () => {
   const host = await world.hostile.join(world.seeder);
   const known = await packsOf(host, shared);
   const { dedupScope } = known[0] as PackDescriptor;
@@ -73,7 +73,7 @@ test('a seeder that gets an offer of guessed blocks asks for the right guess as 
   expect(host.dataRequests.slice(0, 1).map(({ mask }) => chunksOfMask(mask))).toEqual([[0, 1]]);
 });
 
-test('no host keeps a deactivated image', async () => {
+test('all hosts delete a deactivated image, including a host that was stopped', async () => {
   const locked = newImage(2, 'private');
   await using watched = await createAttackedCluster([locked], { seeded: [], flags: ['--watch', '1s'] });
   const [running, stopped] = await Promise.all([watched.startNode('running'), watched.startNode('stopped')]);

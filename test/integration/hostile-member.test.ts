@@ -16,8 +16,10 @@ import { until } from './support/until.ts';
 
 const [image, unseeded] = [newImage(4), newImage(4)];
 
-describe('a hostile host', { retry: 1 }, () => {
-  test('is expelled by one ban on both ports, also with new keys, and by a host that was away', async ({ expect }) => {
+describe('a malicious cluster member', { retry: 1 }, () => {
+  test('is blocked on both ports by a single ban, even with new keys, and even by a host that was offline during the ban', async ({
+    expect,
+  }) => {
     await using world = await createAttackedCluster([image]);
     const { seeder, hostile } = world;
     const node = await world.startNode('node');
@@ -66,7 +68,9 @@ describe('a hostile host', { retry: 1 }, () => {
     await expect(learn(named, returned, image)).rejects.toThrow();
   });
 
-  test('that asks for everything gets one share of the limit, and another host still reads', async ({ expect }) => {
+  test('receives only one share when it requests the entire Glance read limit, so another host can still read', async ({
+    expect,
+  }) => {
     const RATE = 2e6;
     const flags = ['--origin-rate', '2MB/s', '--origin-reads', '2'];
     await using world = await createAttackedCluster([image, unseeded], { seeded: [image], flags });
@@ -85,7 +89,7 @@ describe('a hostile host', { retry: 1 }, () => {
     expect(granted.bytes + unseeded.bytes.length).toBeLessThan((RATE * (performance.now() - beganMs + 200)) / 1000);
   });
 
-  test('that claims to have an image does not make the seeder stop too early', async ({ expect }) => {
+  test('cannot make the seeder shut down early by claiming to hold an image', async ({ expect }) => {
     await using world = await createAttackedCluster([image], { flags: ['--upload-rate', '20kB/s', '--drain', '5m'] });
     const { seeder } = world;
     const node = await world.startNode('node');

@@ -42,8 +42,8 @@ async function prepare(bytesPerSecond: number, { bytes = image.bytes, hasRawImag
   };
 }
 
-describe('a source', { retry: 1 }, () => {
-  test.for([0, 30e3, 600e3])('that sends %i bytes per second is replaced', async (rate, { expect }) => {
+describe('a malicious source', { retry: 1 }, () => {
+  test.for([0, 30e3, 600e3])('replaces a source that sends %i bytes per second', async (rate, { expect }) => {
     await using world = await prepare(rate);
     await world.joinAsHolder();
     expect(await boots(world.victim, image)).toBe(true);
@@ -52,7 +52,7 @@ describe('a source', { retry: 1 }, () => {
     expect(await originBytesOf(world.victim)).toBe(0);
   });
 
-  test('that has a tenth of the speed of another one gets little work', async ({ expect }) => {
+  test('assigns little work to a source that is ten times slower than another', async ({ expect }) => {
     await using world = await prepare(300e3);
     expect(await boots(await world.startNode('honest', '--upload-rate', '3MB/s'), image)).toBe(true);
     await world.joinAsHolder();
@@ -62,7 +62,7 @@ describe('a source', { retry: 1 }, () => {
     expect(await originBytesOf(world.victim)).toBe(0);
   });
 
-  test('that sends wrong bytes is banned, and Nova gets none of them', async ({ expect }) => {
+  test('bans a source that sends corrupt data, and forwards none of that data to Nova', async ({ expect }) => {
     await using world = await prepare(50e6, { bytes: other.bytes });
     const { peer } = await world.joinAsHolder();
     expect(await boots(world.victim, image)).toBe(true);
@@ -71,22 +71,25 @@ describe('a source', { retry: 1 }, () => {
   });
 });
 
-describe('a reader', { retry: 1 }, () => {
+describe('a malicious reader', { retry: 1 }, () => {
   test.for<[string, (ms: number) => number]>([
     ['no progress', () => 0],
     ['quick progress', (ms) => ms],
     ['progress that never ends', (ms) => Math.min(999, 500 + ms / 200)],
-  ])('that passes nothing on from the seeder, and reports %s, is replaced', async ([, permilleAt], { expect }) => {
-    await using world = await prepare(0);
-    const host = await world.join();
-    const streams = pretendToRead(host, permilleAt);
-    host.update(segmentChannel, { ...noUpdate, needs: [needOf(world.pack, world.segments)] });
-    await until(() => streams.size > 0);
-    expect(await boots(world.victim, image)).toBe(true);
-    expect(await originBytesOf(world.victim)).toBe(0);
-  });
+  ])(
+    'replaces a reader that forwards nothing from the seeder while reporting %s',
+    async ([, permilleAt], { expect }) => {
+      await using world = await prepare(0);
+      const host = await world.join();
+      const streams = pretendToRead(host, permilleAt);
+      host.update(segmentChannel, { ...noUpdate, needs: [needOf(world.pack, world.segments)] });
+      await until(() => streams.size > 0);
+      expect(await boots(world.victim, image)).toBe(true);
+      expect(await originBytesOf(world.victim)).toBe(0);
+    },
+  );
 
-  test('that invents a slow stream from Glance is not waited for', async ({ expect }) => {
+  test('does not wait for a reader that fakes a slow stream from Glance', async ({ expect }) => {
     await using world = await prepare(0);
     const host = await world.join();
     host.update(
@@ -103,7 +106,9 @@ describe('a reader', { retry: 1 }, () => {
     expect(await originBytesOf(world.victim)).toBe(0);
   });
 
-  test('that complains from many addresses and sessions cannot have an honest host set aside', async ({ expect }) => {
+  test('does not suspend an honest host when one reader complains from many addresses and sessions', async ({
+    expect,
+  }) => {
     await using world = await prepare(0);
     const honest = await world.startNode('honest');
     expect(await boots(honest, image)).toBe(true);
@@ -130,10 +135,10 @@ describe('a reader', { retry: 1 }, () => {
   });
 });
 
-describeIf(missingForFuse, 'a source of a lazy file', () => {
-  test('that is silent, and comes back after each request, delays no read of a guest by 10 s', { retry: 1 }, async ({
-    expect,
-  }) => {
+describeIf(missingForFuse, 'a malicious source for a lazy file', () => {
+  test('completes every guest read within 10 s although a silent source reconnects after each request', {
+    retry: 1,
+  }, async ({ expect }) => {
     await using world = await prepare(0, { hasRawImage: true });
     await using guestHost = await startLazyHost(world, 'guest');
     // The rate limit keeps the image incomplete, so every read needs a source.

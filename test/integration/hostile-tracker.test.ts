@@ -39,8 +39,8 @@ async function takeOver(images: readonly GlanceImage[], ...flags: string[]) {
   return { ...world, victim, host, pack, sessions, session: sessions.at(-1) as Session };
 }
 
-describe('a hostile tracker', { retry: 1 }, () => {
-  test('deletes no image, changes no setting, and does not raise the limit', async ({ expect }) => {
+describe('a malicious tracker', { retry: 1 }, () => {
+  test('cannot delete images, change settings or raise the Glance read limit', async ({ expect }) => {
     await using world = await takeOver([cached, deleted], '--origin-rate', '8MB/s');
     const { victim, session } = world;
     const before = await settingsOn(victim);
@@ -55,7 +55,9 @@ describe('a hostile tracker', { retry: 1 }, () => {
     expect((await statusOf(victim)).originBudget).toMatchObject({ budget: { bytesPerSecond: 8e6 } });
   });
 
-  test('that answers nothing does not keep Nova from its image, or the node from its seeder', async ({ expect }) => {
+  test("cannot block Nova's download, or keep the node from returning to its seeder, by never responding", async ({
+    expect,
+  }) => {
     await using world = await takeOver([]);
     world.session.every(500, () => world.session.notify(segmentChannel, { ...noNotice, isSpreading: true }));
     expect(await boots(world.victim, wanted)).toBe(true);
@@ -63,7 +65,9 @@ describe('a hostile tracker', { retry: 1 }, () => {
     await usesTracker(world.victim, (await world.restartSeeder()).id);
   });
 
-  test('that floods a node with members, streams and tombstones neither stops it nor fills it', async ({ expect }) => {
+  test('cannot stall a node or exhaust its memory by flooding it with members, streams and tombstones', async ({
+    expect,
+  }) => {
     await using world = await takeOver([cached]);
     const { victim, pack, sessions } = world;
     const before = (await statusOf(victim)).memory.rssBytes;
@@ -93,7 +97,7 @@ describe('a hostile tracker', { retry: 1 }, () => {
     expect(memory.rssBytes - before).toBeLessThan(300e6);
   });
 
-  test('cannot keep a new node away from the seeder by calling that a node', async ({ expect }) => {
+  test('cannot keep a new node away from the seeder by listing the seeder as a node', async ({ expect }) => {
     await using world = await createAttackedCluster([cached]);
     await world.seeder.kill();
     const host = await world.hostile.start({ isGoodId: (peer) => peer < world.seeder.id });
@@ -105,7 +109,9 @@ describe('a hostile tracker', { retry: 1 }, () => {
     await expect.poll(async () => (await statusOf(victim)).tracker?.peer).toBe(world.seeder.id);
   });
 
-  test('cannot lower the limit with invented members, once the node has reached a seeder', async ({ expect }) => {
+  test('cannot lower the Glance read limit with fake members once the node has reached a seeder', async ({
+    expect,
+  }) => {
     await using world = await createAttackedCluster([wanted], { flags: ['--origin-rate', '8MB/s'] });
     await world.seeder.kill();
     const host = await world.hostile.start({ role: 'seeder' });

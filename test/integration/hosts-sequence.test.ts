@@ -23,7 +23,7 @@ interface Snapshot {
   readonly allowed: Set<string>;
 }
 
-test('private bytes reach only approved hosts of the right group, and leave a removed host', async () => {
+test('private data reaches only approved hosts in the correct group, and is deleted from a removed host', async () => {
   const site = await startSite();
   onTestFinished(() => site.stop());
   const { client } = site.seeder.member();

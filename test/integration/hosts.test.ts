@@ -48,7 +48,7 @@ beforeAll(async () => {
 });
 afterAll(() => site?.stop());
 
-test('hosts, status and audit show a certificate before its first use', async () => {
+test('hosts, status and audit show a host that has joined but has never connected', async () => {
   // The seeder prefers a different zone for the second replica.
   const machine = { flags: ['--zone', 'far'] };
   const { out, err } = await site.joinAs('stranger', machine);
@@ -62,7 +62,7 @@ test('hosts, status and audit show a certificate before its first use', async ()
   stranger = await site.start('stranger', machine);
 });
 
-test('an approval shows its hosts, and needs a yes on a seeder', async () => {
+test('hosts approve lists the affected hosts, requires confirmation, and runs only on a seeder', async () => {
   const { code, err } = await attempt('hosts', 'approve', '--all');
   expect(code).not.toBe(0);
   expect(err).toMatch(/This approves 4 hosts.*stranger +far +default.*Continue\?.*add --yes/s);
@@ -71,7 +71,7 @@ test('an approval shows its hosts, and needs a yes on a seeder', async () => {
   expect(new Set((await nodesOf(site.seeder)).map(({ state }) => state))).toEqual(new Set(['waiting']));
 });
 
-test('a host keeps its own snapshot, and only an approved host of its group gets a copy', async () => {
+test('a host retains its own snapshot, and only an approved host in its group receives a replica', async () => {
   await run('hosts', 'approve', 'shared', '--yes');
   disk = await site.shelve(bank1);
   await run('hosts', 'approve', 'bank-1', 'bank-2', '--group', 'bank', '--yes');
@@ -83,7 +83,7 @@ test('a host keeps its own snapshot, and only an approved host of its group gets
   expect(await statusText()).toMatch(/1 host waits for approval[^:]*: stranger/);
 });
 
-test('a prefetch leaves the group only for an approved host that the operator names', async () => {
+test('prefetch sends a snapshot outside its group only to an approved host that the operator specifies', async () => {
   await run('prefetch', disk, '--all-zones');
   const { code, out } = await attempt('prefetch', disk, '--hosts', 'stranger');
   expect(code).not.toBe(0);
@@ -94,7 +94,7 @@ test('a prefetch leaves the group only for an approved host that the operator na
   expect(await holdersOf(disk)).toEqual(['bank-1', 'bank-2', 'shared']);
 });
 
-test('a token cannot take the name of a connected host, or expel one that reboots', async () => {
+test("a join token cannot be used to take a connected host's name or to displace a host that is rebooting", async () => {
   const twin = { disk: 'twin' };
   expect(await site.joinAs('Bank-2.example', twin)).toMatchObject(refusal('a connected host has the name'));
   await site.powerOff(bank2);
@@ -104,7 +104,7 @@ test('a token cannot take the name of a connected host, or expel one that reboot
   expect(await run('hosts', 'approve', '--all', '--dry-run')).toMatch(/bank-2 .* still waits/);
 });
 
-test('a reinstalled host has its name at once, and its approval ends the old certificate', async () => {
+test('a reinstalled host can use its name immediately, and approving it revokes the old certificate', async () => {
   const old = bank2;
   await site.powerOff(old);
   bank2 = await site.start('bank-2', { disk: 'twin' });
@@ -120,7 +120,7 @@ test('a reinstalled host has its name at once, and its approval ends the old cer
   await until(() => hasPinned(bank2, disk));
 });
 
-test('a connected host deletes its private bytes at its removal', async () => {
+test('a connected host deletes its private images when it is removed', async () => {
   const own = await site.shelve(shared);
   expect(await holdersOf(own)).toEqual(['shared']);
 
@@ -131,7 +131,7 @@ test('a connected host deletes its private bytes at its removal', async () => {
   expect(await run('audit', '--host', 'shared')).toMatch(/joined.*was approved.*for a prefetch.*was removed/s);
 });
 
-test('a removed host comes back only with a new identity, which waits for approval', async () => {
+test('a removed host can rejoin only with a new identity, which requires approval', async () => {
   await shared.kill();
   expect(await site.joinAs('shared')).toMatchObject(refusal('has removed this host'));
   expect(await site.joinAs('shared', { flags: ['--force'] })).toMatchObject({ code: 0 });
@@ -141,7 +141,7 @@ test('a removed host comes back only with a new identity, which waits for approv
   await until(() => hasSavedVersion(bank1, shared));
 });
 
-test('join reports each refusal on a host that has joined before', async () => {
+test('join reports each reason for rejection on a host that has already joined', async () => {
   const machine = { disk: 'stranger', flags: ['--zone', 'far'] };
   const ended = await site.newToken();
   await run('join', '--revoke');
@@ -155,14 +155,14 @@ test('join reports each refusal on a host that has joined before', async () => {
   expect(await site.joinAs('renamed', machine)).toMatchObject(refusal('is banned'));
 });
 
-test('a ban frees the share of a host, and a removal ends the warning', async () => {
+test('banning a host releases its share of the read limit, and removing it clears the warning', async () => {
   await expect.poll(usableShare).toBe(1);
   expect(await statusText()).toContain('banned');
   await run('hosts', 'remove', 'renamed');
   expect(await statusText()).not.toMatch(/banned|absent|renamed|stranger/);
 });
 
-test('two seeders agree on the list, also after each has changed it while the other was down', async () => {
+test('two seeders converge on the same host list after each changes it while the other is down', async () => {
   second = await site.startSeeder('second', ...site.seeder.joining);
   await expect.poll(() => nodesOf(second)).toEqual(await nodesOf(site.seeder));
   await site.seeder.kill('SIGTERM');
@@ -181,7 +181,7 @@ test('two seeders agree on the list, also after each has changed it while the ot
   expect(await statusText()).not.toContain('banned');
 });
 
-test('audit and the removal of an absent host know the keys that another seeder gave out', async () => {
+test('audit and the removal of an offline host report the keys that another seeder issued', async () => {
   const keys = async (): Promise<string> => await runOn(second, 'audit', '--image', disk);
   await expect.poll(keys).toMatch(/bank-1 .*bank-2 .*to keep the shelved snapshot.*shared .*for a prefetch/s);
   await bank2.kill();
@@ -197,7 +197,7 @@ test('audit and the removal of an absent host know the keys that another seeder 
   await expect.poll(usableShare).toBe(1);
 });
 
-test('a seeder with only the cluster key gets the list back, and keeps the share of an absent host', async () => {
+test("a seeder restored from only the cluster key recovers the host list and reserves an offline host's share of the read limit", async () => {
   await site.powerOff(shared);
   const before = await nodesOf(site.seeder);
   const savedOn = async ({ directory }: { readonly directory: string }) =>

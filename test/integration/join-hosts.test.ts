@@ -63,12 +63,12 @@ describeWithNetwork('a storage host and two compute hosts', () => {
     await rm(directory, { recursive: true, force: true });
   });
 
-  test('the token names the address at which other hosts reach the seeder', () => {
+  test('the join token contains the address at which other hosts can reach the seeder', () => {
     const { addresses, seeder: peer } = parseJoinToken(token);
     expect(addresses).toEqual([`/ip4/${network.origin.address}/tcp/4747/p2p/${peer}`]);
   });
 
-  test('one command on each compute host is enough for an image', async () => {
+  test('a compute host can download an image after running only the join command', async () => {
     const image = await readFile(join(directory, 'images', 'disk.raw'));
     for (const place of network.hosts) {
       const node = await start(place, 'join', token);
@@ -79,7 +79,7 @@ describeWithNetwork('a storage host and two compute hosts', () => {
     }
   });
 
-  test('one command expels a host, and ends the token with which it could join again', async () => {
+  test('a ban expels a host and revokes the token that it could use to rejoin', async () => {
     const status = async (): Promise<DaemonStatus> => JSON.parse(await run(seeder, 'status', '--json')) as DaemonStatus;
     const [broken, honest] = network.hosts as [Place, Place];
     await until(async () => (await status()).members === 3);
@@ -91,7 +91,7 @@ describeWithNetwork('a storage host and two compute hosts', () => {
     ]);
   });
 
-  test('an address without a host is named', async () => {
+  test('join reports a seeder address that is unreachable', async () => {
     const right = parseJoinToken(token);
     const address = network.origin.address.replace(/\d+$/, '250');
     const bad = encodeJoinToken({ ...right, addresses: [`/ip4/${address}/tcp/4747`] });

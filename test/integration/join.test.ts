@@ -77,7 +77,7 @@ describe('quarry join', () => {
     await cluster.stop();
   });
 
-  test('takes one command on each host until all of them can get an image', async () => {
+  test('lets each host download an image after a single command', async () => {
     await writeFile(at('token'), `${token}\n`);
     for (const name of ['one', 'two']) {
       const { client } = await start(await configure(name), 'join', '--token-file', at('token'));
@@ -89,7 +89,7 @@ describe('quarry join', () => {
     }
   });
 
-  test('changes nothing when it runs again, and keeps the settings that it was given before', async () => {
+  test('changes nothing when run again, and preserves the settings from the first run', async () => {
     const config = await configure('again');
     const host = await start(config, 'join', token, '--zone', 'rack-07');
     const written = await readFile(at('again', 'quarry.d', 'join.toml'), 'utf8');
@@ -101,7 +101,7 @@ describe('quarry join', () => {
     await host.process.stop();
   });
 
-  test('turns fast unshelves on with the Nova API beside Glance, and changes nothing if it finds none', async () => {
+  test('enables fast unshelve using the Nova API on the Glance host, and changes nothing if it cannot find that API', async () => {
     await using server = createServer(({ url }, response) =>
       response.end(url === '/compute/v2.1/' ? JSON.stringify({ version: { id: 'v2.1' } }) : '{}'),
     );
@@ -121,7 +121,7 @@ describe('quarry join', () => {
     expect(moved).toMatchObject({ code: 2, err: expect.stringContaining('another Glance') });
   });
 
-  test('writes settings that the user of the daemon can read, whatever the umask is', async () => {
+  test("writes settings that the daemon's user can read, regardless of the umask", async () => {
     const config = await configure('strict');
     const umask = process.umask(0o077);
     onTestFinished(() => void process.umask(umask));
@@ -130,7 +130,7 @@ describe('quarry join', () => {
     expect((await stat(at('strict', 'quarry.d', 'join.toml'))).mode & 0o777).toBe(0o644);
   });
 
-  test('refuses a host of another cluster, unless it shall leave that', async () => {
+  test('rejects a host that belongs to another cluster unless --force is given', async () => {
     const config = await configure('foreign');
     await mkdir(at('foreign', 'data'), { mode: 0o700 });
     await copyFile(cluster.keyFile, at('foreign', 'data', 'cluster.key'));
@@ -147,7 +147,7 @@ describe('quarry join', () => {
   test.for([
     ['a closed port', 'the port is closed', { addresses: ['/ip4/127.0.0.1/tcp/1'] }],
     ['another seeder at the address', 'not the expected seeder', { seeder: undefined }],
-  ] as const)('names %s, and changes nothing', async ([name, message, wrong]) => {
+  ] as const)('reports %s and changes nothing', async ([name, message, wrong]) => {
     const right = parseJoinToken(token);
     const stranger = (await createIdentity(systemRandom)).peerId;
     const bad = encodeJoinToken({ ...right, ...wrong, seeder: 'seeder' in wrong ? stranger : right.seeder });
@@ -158,7 +158,7 @@ describe('quarry join', () => {
     expect(existsSync(at(name, 'data'))).toBe(false);
   });
 
-  test('tries again if the seeder is too busy to answer', async () => {
+  test('retries if the seeder is too busy to respond', async () => {
     const right = parseJoinToken(token);
     let connections = 0;
     const relay = createTcpServer((socket) => {
@@ -175,7 +175,7 @@ describe('quarry join', () => {
     expect(existsSync(at('patient', 'data', 'host.key'))).toBe(true);
   });
 
-  test('gives 1,000 hosts a certificate with one token', { timeout: 300_000 }, async ({ signal }) => {
+  test('issues certificates to 1,000 hosts with one token', { timeout: 300_000 }, async ({ signal }) => {
     const [parsed, config] = [parseJoinToken(token), loadConfig()];
     const keys = new Set<string | undefined>();
     const joinHosts = async (count: number): Promise<void> => {
@@ -186,7 +186,7 @@ describe('quarry join', () => {
     expect(keys.size).toBe(1000);
   });
 
-  test('another cluster is named by quarry doctor on both hosts, and by a download', async () => {
+  test('reports a cluster key mismatch in quarry doctor on both hosts and in the download error', async () => {
     const { addresses } = parseJoinToken(token);
     // Write the settings directly, as a tool such as Ansible would.
     const own = `clusterKeyFile = "${cluster.keyFile}"\nbootstrap = ${JSON.stringify(addresses)}\n`;
@@ -204,7 +204,7 @@ describe('quarry join', () => {
     await expect(download).rejects.toThrow('different clusters');
   });
 
-  test('a token ends when it expires or is revoked, and hosts that have joined stay', async () => {
+  test('rejects an expired or revoked token without affecting hosts that have already joined', async () => {
     const [early, late] = [await configure('early'), await configure('late')];
     const joinWith = (word: string, config: string) => runQuarry(['join', word, '--config', config, '--no-start']);
     const refusal = (why: string) => ({ code: 2, err: expect.stringContaining(why) });
@@ -234,7 +234,7 @@ describe('quarry join', () => {
   const usesTracker = ({ client }: Host, tracker: Host): Promise<void> =>
     until(async () => (await client.call(showStatus)).tracker?.peer === tracker.process.nodeId);
 
-  test('a cluster survives the loss of its only seeder with a backup of cluster.key', async () => {
+  test('recovers from the loss of the only seeder using a backup of cluster.key', async () => {
     const { first, node, startSeeder, data } = await startCluster('backup');
     const backup = await readFile(join(data, 'cluster.key'));
     await first.process.kill();
@@ -251,7 +251,7 @@ describe('quarry join', () => {
     await Promise.all([node, restored].map(({ process }) => process.stop()));
   });
 
-  test('a second seeder joins with a token for its role, and goes on without the first', async () => {
+  test('adds a second seeder with a seeder token, and keeps working after the first seeder fails', async () => {
     const { first, node } = await startCluster('second');
     const config = await configure('second-other');
     expect(await runQuarry(['join', await showToken(first, '--seeder'), '--config', config])).toMatchObject({
@@ -268,7 +268,7 @@ describe('quarry join', () => {
     await Promise.all([node, late, second].map(({ process }) => process.stop()));
   });
 
-  test('a node keeps the limit of its seeder over a restart, and forgets it with its cluster', async () => {
+  test("preserves the seeder's Glance read limit across a node restart, and discards it when the node joins another cluster", async () => {
     const { first, node } = await startCluster('limited', '--origin-rate', '1MB/s');
     const limitOf = async ({ client }: Host) => (await client.call(showStatus)).originBudget?.budget.bytesPerSecond;
     for (const name of ['orders.json', 'members.json']) await until(() => existsSync(at('limited-node', 'data', name)));
@@ -283,7 +283,7 @@ describe('quarry join', () => {
     await moved.process.stop();
   });
 
-  test('a ban ends the tokens that the banned host may have seen, and no local change lifts it', async () => {
+  test('revokes the tokens that a banned host may have seen, and does not let a local change lift the ban', async () => {
     const { first, node, startSeeder, data } = await startCluster('banned');
     const seen = await showToken(first);
     await runQuarry(['ban', node.process.nodeId, '--reason', 'broken into', '--cluster', '--config', first.config]);

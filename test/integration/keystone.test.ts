@@ -69,11 +69,11 @@ describeWithOpenStack('credentials for a real Keystone', () => {
     await rm(dir, { recursive: true, force: true });
   });
 
-  test('a token by password is renewed when Glance refuses it, and the list goes on', async () => {
+  test('renews a token obtained with a password when Glance rejects it, and continues listing images', async () => {
     expect(await listTwice(await openrc(password))).toEqual({ images: [1, 1], tokens: 2 });
   });
 
-  test('so is one by application credential', async () => {
+  test('renews a token obtained with an application credential when Glance rejects it', async () => {
     const made = await cloud.keystone.call(cloud.nova, 'POST', `/users/${cloud.nova.userId}/application_credentials`, {
       application_credential: { name: 'quarry' },
     });
@@ -88,13 +88,13 @@ describeWithOpenStack('credentials for a real Keystone', () => {
     expect(await listTwice(path)).toEqual({ images: [1, 1], tokens: 2 });
   });
 
-  test('a command takes its token from an openrc file, and reads a private image', async () => {
+  test('authenticates a command with an openrc file and reads a private image', async () => {
     const origin = ['--origin', 'glance', '--origin-url', cloud.glance.url];
     const { out, err } = await runQuarry(['scan', '--json', ...origin, '--origin-credentials', await openrc(password)]);
     expect(JSON.parse(out), err).toMatchObject({ readBytes: 1000 });
   });
 
-  test('a wrong password is called that, and is repeated nowhere', async () => {
+  test('reports an incorrect password as unauthorized without including the password in the error', async () => {
     const path = await openrc({ ...password, OS_PASSWORD: 'not-the-password' });
     const tokens = createKeystoneTokens({ clock: systemClock, read: () => readCredentials(path, {}) });
     const error = await tokens.token().catch((cause: unknown) => cause);

@@ -36,7 +36,7 @@ describe('a node killed by SIGKILL', () => {
   const random = createSeededRandom(Number(process.env.QUARRY_SEED ?? 20_260_102));
   const parts = Array.from({ length: KILLS }, () => random.next());
 
-  test.for(parts)('after a part of %f of the image', async (part) => {
+  test.for(parts)('fetches only the missing data after being killed at fraction %f of the download', async (part) => {
     const name = `victim-${part}`;
     const flags = ['--bootstrap', seeder.address];
     const destination = join(cluster.root, name, 'image.qcow2');

@@ -23,8 +23,8 @@ async function glanceOfNova(files: readonly string[]): Promise<string> {
   return stdout.trim();
 }
 
-describeWith(['python3-nova'], 'the settings for Kolla', () => {
-  test('send Nova to the gateway, although Kolla sets api_servers', async () => {
+describeWith(['python3-nova'], 'the Nova settings for Kolla', () => {
+  test('points Nova at the gateway even though Kolla sets api_servers', async () => {
     const directory = await mkdtemp(join(tmpdir(), 'quarry-kolla-'));
     onTestFinished(() => rm(directory, { recursive: true }));
     const ofKolla = join(directory, 'nova.conf');

@@ -64,7 +64,7 @@ async function boot({ client }: GatewayNode, { path }: LazyBase, disk: string): 
 
 // The result depends on the machine's speed, so this test is opt-in.
 test.runIf(HOSTS > 0)(
-  `the seeder sends at most ${MAX_COPIES} copies to ${HOSTS} hosts`,
+  `the seeder sends at most ${MAX_COPIES}x the image's data when ${HOSTS} hosts boot concurrently`,
   { timeout: TIMEOUT_MS },
   async () => {
     const cluster = await createCluster();

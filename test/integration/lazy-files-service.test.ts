@@ -79,7 +79,7 @@ describeIf(missingForFuse, 'quarry fuse', () => {
     await fs.rm(root, { recursive: true });
   });
 
-  test('readers get the true bytes while the service is killed and the daemon misbehaves', async () => {
+  test('returns correct data while the FUSE server is killed repeatedly and the daemon sends invalid responses', async () => {
     await announce();
     answer = (response, bytes) => {
       const fault = below(100);
@@ -108,7 +108,7 @@ describeIf(missingForFuse, 'quarry fuse', () => {
     expect((await fs.readFile(file)).equals(truth)).toBe(true);
   });
 
-  test('a read that waits survives a kill and broken settings, and holds up no other file', async () => {
+  test('keeps a pending read across a kill and an invalid configuration file, without blocking other files', async () => {
     await Promise.all([announce(), announce(600_000, otherName), complete(otherName)]);
     answer = () => {};
     await using handle = await fs.open(file, DIRECT);
@@ -126,7 +126,7 @@ describeIf(missingForFuse, 'quarry fuse', () => {
     expect(requests).toBe(3);
   });
 
-  test('the daemon cannot open a debugger in the service with a signal', async () => {
+  test('does not open a debugger port when the daemon sends SIGUSR1 to the FUSE server', async () => {
     await Promise.all([announce(), complete()]);
     const countSockets = async (): Promise<number> => {
       const fds = `/proc/${service.pid()}/fd`;
@@ -140,7 +140,7 @@ describeIf(missingForFuse, 'quarry fuse', () => {
     expect(await countSockets()).toBe(before);
   });
 
-  test('without its bytes a read fails after the timeout, which a restart does not begin again', async () => {
+  test('fails a read with EIO after the timeout, and does not reset the timeout when the server restarts', async () => {
     await announce(2500);
     answer = () => {};
     await using handle = await fs.open(file, DIRECT);
@@ -155,7 +155,7 @@ describeIf(missingForFuse, 'quarry fuse', () => {
     expect(systemClock.now() - startMs).toBeGreaterThan(2400);
   });
 
-  test('a reader can exit while its asynchronous read waits', async () => {
+  test('lets a reader exit while its asynchronous read is pending', async () => {
     await announce();
     answer = () => {};
     const [setup, submit] = process.arch === 'x64' ? [206, 209] : [0, 2];
@@ -170,7 +170,7 @@ os._exit(syscall(${submit}, context, c.c_long(1), c.byref(read)) - 1)`;
     expect(outcome).toEqual({ code: 0, output: '' });
   });
 
-  test('a read of a file that was released before it was complete fails without waiting for the timeout', async () => {
+  test('fails a read without waiting for the timeout if the file was released before it was complete', async () => {
     await announce();
     await using handle = await fs.open(file);
     answer = (response) => response.writeHead(404).end();
@@ -178,13 +178,13 @@ os._exit(syscall(${submit}, context, c.c_long(1), c.byref(read)) - 1)`;
     await expect(expectRead(handle, 0, 4096)).rejects.toMatchObject({ code: 'EIO' });
   });
 
-  test('a complete file that is too short gives an error, and no zeros', async () => {
+  test('returns EIO instead of zeros if the completed file is truncated', async () => {
     await announce();
     await put(lazyRawPath(directory, name), truth.subarray(0, 100_000));
     await expect(fs.readFile(file)).rejects.toMatchObject({ code: 'EIO' });
   });
 
-  test('a released file stays until its last handle is closed, also across restarts', async () => {
+  test('retains a released file until its last handle is closed, even across restarts', async () => {
     await announce();
     const handle = await fs.open(file, DIRECT);
     await complete().then(() => complete(otherName));
@@ -199,7 +199,7 @@ os._exit(syscall(${submit}, context, c.c_long(1), c.byref(read)) - 1)`;
     await until(() => !existsSync(lazyRawPath(directory, name)));
   });
 
-  test('Nova, libvirt and QEMU can use a file, and cannot change it', async () => {
+  test('lets Nova, libvirt and QEMU use a lazy file but not modify it', async () => {
     await announce();
     await fs.utimes(lazyInfoPath(directory, name), 1, 1);
     await fs.utimes(file, new Date(), new Date());
@@ -237,7 +237,7 @@ os._exit(syscall(${submit}, context, c.c_long(1), c.byref(read)) - 1)`;
   const runAs = (uid: number, script: string) =>
     host.run('setpriv', `--reuid=${uid}`, `--regid=${uid}`, '--clear-groups', 'sh', '-c', `cd ${directory}; ${script}`);
 
-  test('the daemon writes bytes and no names, and a change of all owners changes nothing', async () => {
+  test('lets the daemon write file contents but not change directory entries, even after a recursive chown', async () => {
     await Promise.all([announce(), complete()]);
     await using handle = await fs.open(file, DIRECT);
     expect(await runAs(NOVA, 'touch a.image')).toMatchObject({ code: 0 });
@@ -257,7 +257,7 @@ os._exit(syscall(${submit}, context, c.c_long(1), c.byref(read)) - 1)`;
     expect((await runAs(107, 'cat a.image')).output).toContain('Permission denied');
   });
 
-  test.for(['chmod -R go= .', 'rm *.raw'])('a guest keeps its complete file after "%s"', async (repair) => {
+  test.for(['chmod -R go= .', 'rm *.raw'])('keeps serving a completed file to a guest after "%s"', async (repair) => {
     await Promise.all([announce(), complete(), complete(otherName)]);
     await using handle = await fs.open(file, DIRECT);
     await fs.rm(lazyInfoPath(directory, name));
@@ -271,7 +271,7 @@ os._exit(syscall(${submit}, context, c.c_long(1), c.byref(read)) - 1)`;
     await expectRead(handle, 0, 4096);
   });
 
-  test('a read goes to the daemon, and waits for it, while a chmod has closed the directory', async () => {
+  test('forwards reads to the daemon and waits for it while a chmod has made the directory inaccessible', async () => {
     await announce();
     await using handle = await fs.open(file, DIRECT);
     await fs.chmod(directory, 0o700);
@@ -279,64 +279,79 @@ os._exit(syscall(${submit}, context, c.c_long(1), c.byref(read)) - 1)`;
     await expectRead(handle, 0, 4096);
   });
 
-  test.for(['755', 'g-w', 'go='])('the daemon can write again after "chmod -R %s" and its restart', async (mode) => {
-    await runAs(NOVA, `touch a.image a.raw; chmod 644 a.raw; ln a.raw ../base; chmod ${mode} . a.image`);
-    await createBaseDirectory(dirname(directory), NOBODY);
-    expect(await runAs(NOBODY, 'echo bytes > a.image')).toMatchObject({ code: 0 });
-    expect((await runAs(NOBODY, 'echo bytes > a.raw')).output).toContain('Permission denied');
-  });
+  test.for(['755', 'g-w', 'go='])(
+    'restores the daemon\'s write access when it restarts after "chmod -R %s"',
+    async (mode) => {
+      await runAs(NOVA, `touch a.image a.raw; chmod 644 a.raw; ln a.raw ../base; chmod ${mode} . a.image`);
+      await createBaseDirectory(dirname(directory), NOBODY);
+      expect(await runAs(NOBODY, 'echo bytes > a.image')).toMatchObject({ code: 0 });
+      expect((await runAs(NOBODY, 'echo bytes > a.raw')).output).toContain('Permission denied');
+    },
+  );
 
-  test.for([512, 4096, 65_536])('Nova inspects a file in steps of %i bytes without the daemon', async (step) => {
-    await announce();
-    await put(lazyHeadPath(directory, name), truth.subarray(0, 512 * 1024));
-    answer = () => {};
-    await using handle = await fs.open(file);
-    for (let offset = 0; offset <= 256 * 1024; offset += step) await expectRead(handle, offset, step);
-  });
+  test.for([512, 4096, 65_536])(
+    "lets Nova inspect a file's header in %i-byte reads without a response from the daemon",
+    async (step) => {
+      await announce();
+      await put(lazyHeadPath(directory, name), truth.subarray(0, 512 * 1024));
+      answer = () => {};
+      await using handle = await fs.open(file);
+      for (let offset = 0; offset <= 256 * 1024; offset += step) await expectRead(handle, offset, step);
+    },
+  );
 
-  test.for(['daemon', 'head', 'complete file'])('the %s cannot show the header of qcow2 to Nova', async (source) => {
-    const hostile = Buffer.from(truth).fill('QFI\xfb', 0, 4, 'latin1');
-    await announce();
-    if (source === 'daemon') answer = (response, bytes) => response.end(hostile.subarray(0, bytes.length));
-    else await put((source === 'head' ? lazyHeadPath : lazyRawPath)(directory, name), hostile);
-    for (const flags of [DIRECT, constants.O_RDONLY]) {
-      await using handle = await fs.open(file, flags);
-      await expect(handle.read(Buffer.alloc(512), 0, 512, 0)).rejects.toMatchObject({ code: 'EIO' });
-    }
-  });
+  test.for(['daemon', 'head', 'complete file'])(
+    'returns EIO instead of exposing a qcow2 header from the %s to Nova',
+    async (source) => {
+      const hostile = Buffer.from(truth).fill('QFI\xfb', 0, 4, 'latin1');
+      await announce();
+      if (source === 'daemon') answer = (response, bytes) => response.end(hostile.subarray(0, bytes.length));
+      else await put((source === 'head' ? lazyHeadPath : lazyRawPath)(directory, name), hostile);
+      for (const flags of [DIRECT, constants.O_RDONLY]) {
+        await using handle = await fs.open(file, flags);
+        await expect(handle.read(Buffer.alloc(512), 0, 512, 0)).rejects.toMatchObject({ code: 'EIO' });
+      }
+    },
+  );
 
-  test.for(['SIGKILL', 'SIGTERM'] as const)('%s ends a reader that waits, which is no I/O error', async (signal) => {
-    await announce();
-    answer = () => {};
-    const reader = host.spawn('dd', `if=${join(directory, 'lazy', name)}`, 'iflag=direct', 'bs=4096');
-    await until(() => requests === 1);
-    await service.restart('SIGKILL');
-    await until(async () => (await findLazyReaders([directory])).open.length === 1);
-    reader.kill(signal);
-    await once(reader, 'exit');
-    await expect.poll(() => findLazyReaders([directory])).toMatchObject({ open: [], failed: [] });
-  });
+  test.for(['SIGKILL', 'SIGTERM'] as const)(
+    'lets %s terminate a blocked reader, and does not report that as an I/O error',
+    async (signal) => {
+      await announce();
+      answer = () => {};
+      const reader = host.spawn('dd', `if=${join(directory, 'lazy', name)}`, 'iflag=direct', 'bs=4096');
+      await until(() => requests === 1);
+      await service.restart('SIGKILL');
+      await until(async () => (await findLazyReaders([directory])).open.length === 1);
+      reader.kill(signal);
+      await once(reader, 'exit');
+      await expect.poll(() => findLazyReaders([directory])).toMatchObject({ open: [], failed: [] });
+    },
+  );
 
-  test.for([true, false])('a copy to another host is whole, or is never begun. Complete: %s', async (isCompleted) => {
-    await announce();
-    const copy = join(root, 'copy');
-    const copier = host.spawn(
-      await disguise('/bin/dd', 'sftp-server'),
-      `if=${join(directory, 'lazy', name)}`,
-      `of=${copy}`,
-      'bs=1M',
-    );
-    const ended = once(copier, 'exit');
-    await until(async () => (await fs.readFile(`/proc/${copier.pid}/comm`, 'utf8')) === 'sftp-server\n');
-    await service.restart('SIGKILL');
-    await (isCompleted ? complete() : fs.rm(lazyInfoPath(directory, name)));
-    await ended;
-    expect([copier.exitCode === 0, existsSync(copy), requests]).toEqual([isCompleted, isCompleted, 0]);
-    if (isCompleted) expect((await fs.readFile(copy)).equals(truth)).toBe(true);
-  });
+  test.for([true, false])(
+    'allows a copy to another host to start only once the lazy file is complete (completes: %s)',
+    async (isCompleted) => {
+      await announce();
+      const copy = join(root, 'copy');
+      const copier = host.spawn(
+        await disguise('/bin/dd', 'sftp-server'),
+        `if=${join(directory, 'lazy', name)}`,
+        `of=${copy}`,
+        'bs=1M',
+      );
+      const ended = once(copier, 'exit');
+      await until(async () => (await fs.readFile(`/proc/${copier.pid}/comm`, 'utf8')) === 'sftp-server\n');
+      await service.restart('SIGKILL');
+      await (isCompleted ? complete() : fs.rm(lazyInfoPath(directory, name)));
+      await ended;
+      expect([copier.exitCode === 0, existsSync(copy), requests]).toEqual([isCompleted, isCompleted, 0]);
+      if (isCompleted) expect((await fs.readFile(copy)).equals(truth)).toBe(true);
+    },
+  );
 
   test.for(['a timeout', 'a new mount'])(
-    'a guest is named until it ends, also its I/O error after %s',
+    'reports a guest, and its I/O error after %s, until the guest exits',
     async (cause) => {
       await announce(100);
       answer = () => {};
@@ -362,7 +377,7 @@ os._exit(syscall(${submit}, context, c.c_long(1), c.byref(read)) - 1)`;
     },
   );
 
-  test('a handle is reported after its opener has ended', async () => {
+  test('reports an open handle after the process that opened it has exited', async () => {
     await announce();
     const gate = join(root, 'gate');
     await fs.writeFile(gate, '');
@@ -373,7 +388,7 @@ os._exit(syscall(${submit}, context, c.c_long(1), c.byref(read)) - 1)`;
     await expect.poll(() => findLazyReaders([directory])).toMatchObject({ open: [] });
   });
 
-  test('a stopped instance is named, and keeps its files, if the settings have lost its directory', async () => {
+  test('reports a stopped instance and retains its files when its directory is no longer in the configuration', async () => {
     const disk = join(root, 'instances', INSTANCE, 'disk');
     const base = join(directory, '..', 'c3'.repeat(20));
     await fs.mkdir(dirname(disk));
@@ -395,7 +410,7 @@ os._exit(syscall(${submit}, context, c.c_long(1), c.byref(read)) - 1)`;
     expect(await fs.readdir(dirname(directory))).toEqual([]);
   });
 
-  test('replaces a dead mount, and refuses a live one and a link', async () => {
+  test('replaces a stale mount, but refuses to mount over a live mount or through a symlink', async () => {
     await announce();
     expect((await host.run(...quarry, ...words())).output).toContain('MOUNT_EXISTS');
     await service.stop();

@@ -41,7 +41,7 @@ async function createCores() {
   return { root, open };
 }
 
-test('a host finishes a deleted raw image after a restart of the seeder, and no other host finds it', async () => {
+test('a host finishes downloading a deleted raw image after a seeder restart, while other hosts cannot find it', async () => {
   const { open } = await createCores();
   const openNode = (name: string) => open(name, { 'network.bootstrap': seeder.network.addresses() });
   let seeder = await open('seeder');
@@ -76,7 +76,7 @@ test('a host finishes a deleted raw image after a restart of the seeder, and no 
   await until(async () => seeder.cache.usage().cachedBytes === 0);
 });
 
-test('a stopped seeder names the host for which it keeps a raw image, until that host has released it', async () => {
+test('"quarry dependents" on a stopped seeder lists a host until that host releases its raw image', async () => {
   const { root, open } = await createCores();
   const findDependents = () => runQuarry(['dependents', '--data', join(root, 'seeder')]);
   let seeder = await open('seeder');

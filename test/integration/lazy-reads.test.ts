@@ -62,8 +62,8 @@ async function expectRead({ socket, name }: LazyBase, offset: number, length: nu
   expect(bytes.equals(disk.subarray(offset, offset + length))).toBe(true);
 }
 
-describeIf(missingForFuse, 'a lazy file', () => {
-  test('reads overtake the download, and the file becomes complete after kills, a purge and a lost seeder', async () => {
+describeIf(missingForFuse, 'lazy file', () => {
+  test('serves reads ahead of the background download, and completes despite node kills, a purge and a seeder outage', async () => {
     await using host = await startLazyHost(cluster, 'node');
     const startNode = () =>
       startGatewayNode(cluster, 'node', glance.url, ['--bootstrap', seeder.address, ...host.flags]);

@@ -8,7 +8,7 @@ import { countWrongBytes, makeImages } from '../../packages/storm/src/toolkit/im
 import { createCluster, runQuarry } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
 
-describe('a seeder that gets SIGTERM while nodes fetch', () => {
+describe('seeder shutdown on SIGTERM during downloads', () => {
   let cluster: Cluster;
   let seeder: Member;
   let image: { readonly name: string; readonly path: string };
@@ -42,7 +42,7 @@ describe('a seeder that gets SIGTERM while nodes fetch', () => {
   });
   afterAll(() => cluster.stop());
 
-  test('says what it waits for, goes when they can do without it, and they get it bit for bit', async () => {
+  test('reports what the seeder is waiting for, and stops it only when the nodes can finish with correct data', async () => {
     process.kill(seeder.process.pid, 'SIGTERM');
     let status: DaemonStatus;
     do {

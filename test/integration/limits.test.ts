@@ -10,7 +10,7 @@ import { showStatus } from '../../packages/daemon/src/control/control-api.ts';
 const IMAGE_BYTES = 8e6;
 const RATE = 4e6;
 
-describe('limits of a running daemon', () => {
+describe('runtime rate limits', () => {
   let cluster: Cluster;
   let seeder: Member;
   let node: Member;
@@ -44,7 +44,7 @@ describe('limits of a running daemon', () => {
   test.each([
     ['receives', 'one', () => node, '--download-rate'],
     ['sends', 'two', () => seeder, '--upload-rate'],
-  ])('what one %s is held below the rate that was set while it ran', async (_, image, member, flag) => {
+  ])('limits the data that a daemon %s to a rate set at runtime', async (_, image, member, flag) => {
     expect(JSON.parse((await limits(member())).out)).toEqual(none);
     const set = await limits(member(), flag, '4MB/s');
     expect(set).toMatchObject({ code: 0, err: '' });
@@ -55,7 +55,7 @@ describe('limits of a running daemon', () => {
     expect(JSON.parse((await limits(member(), flag, 'unlimited')).out)).toEqual(none);
   });
 
-  test('a limit that is lifted lets a fetch that waits under it go on at once', async () => {
+  test('speeds up a throttled fetch immediately when the limit is lifted', async () => {
     await limits(node, '--download-rate', '50kB/s'); // the fetch would take 160 s
     let began = (): void => {};
     const beginning = new Promise<void>((resolve) => {
@@ -72,7 +72,7 @@ describe('limits of a running daemon', () => {
     expect(status.limits).toEqual({ ...none, uploadBytesPerSecond: 125e6 });
   });
 
-  test('what is no rate is refused before anything changes, and who does not run has no limits', async () => {
+  test('rejects an invalid rate without changing any limit, and fails if no daemon is running', async () => {
     const refused = await limits(node, '--download-rate', 'fast', '--upload-rate', '5MB/s');
     expect(refused.code).toBe(2);
     expect(refused.err).toContain('--download-rate');

@@ -12,7 +12,7 @@ import { listBans, showStatus } from '../../packages/daemon/src/control/control-
 
 const IMAGE_BYTES = 6e6;
 
-describe('an operator', () => {
+describe('operator commands', () => {
   let cluster: Cluster;
   let seeder: Member;
   let one: Member;
@@ -52,7 +52,7 @@ describe('an operator', () => {
   });
   afterAll(() => cluster.stop());
 
-  test('limits the whole cluster from the seeder, and a node that is killed comes back with that limit', async () => {
+  test('sets a cluster-wide limit from the seeder, which a killed node still applies after its restart', async () => {
     const set = await done(seeder, 'limits', '--origin-rate', '50MB/s', '--cluster');
     expect(set).toMatchObject({ originBytesPerSecond: 50e6, cluster: { notTaken: [] } });
     expect((set.cluster as { taken: string[] }).taken.toSorted()).toEqual([one.id, two.id].toSorted());
@@ -67,7 +67,7 @@ describe('an operator', () => {
     expect((await two.client.call(showStatus)).limits.originBytesPerSecond).toBe(null);
   });
 
-  test('changes another node from a seeder, and no other way round', async () => {
+  test('accepts remote commands from a seeder, and rejects them from a node', async () => {
     const set = await done(seeder, 'limits', '--upload-rate', '7MB/s', '--node', one.id);
     expect(set.uploadBytesPerSecond).toBe(7e6);
     expect((await one.client.call(showStatus)).limits.uploadBytesPerSecond).toBe(7e6);
@@ -98,7 +98,7 @@ describe('an operator', () => {
     expect((await seeder.client.call(showStatus)).limits.originBytesPerSecond).toBe(null);
   });
 
-  test('pauses the seeder: nodes wait and get nothing, until it goes on', async () => {
+  test('sends no data while the seeder is paused, and completes the waiting download after it resumes', async () => {
     expect(await done(seeder, 'pause')).toMatchObject({ isPaused: true });
     const sent = (await seeder.client.call(showStatus)).network.bulk.sentBytes;
     let isOver = false;
@@ -116,7 +116,7 @@ describe('an operator', () => {
     await fetching;
   });
 
-  test('bans a member everywhere, sees it gone, and lets it come back', async () => {
+  test('disconnects a member that is banned cluster-wide, and readmits it when the ban is removed', async () => {
     const banned = await done(seeder, 'ban', two.id, '--reason', 'its disk lies', '--cluster');
     expect((banned.cluster as { taken: string[] }).taken).toContain(one.id);
     await connected(one, 1);
@@ -128,13 +128,13 @@ describe('an operator', () => {
     await connected(two, 2);
   });
 
-  test('expels a host only from a seeder', async () => {
+  test('rejects a cluster-wide ban that is issued on a node', async () => {
     const refused = await quarry(one, 'ban', two.id, '--reason', 'broken into', '--cluster');
     expect(refused).toMatchObject({ code: 2, err: expect.stringContaining('only on a seeder') });
     expect(await one.client.call(listBans)).toEqual([]);
   });
 
-  test('drains a node: it takes nothing new, and may go when the seeder has all that it holds', async () => {
+  test("drains a node: rejects new fetches, and finishes once the seeder stores all of the node's data", async () => {
     expect(await done(seeder, 'drain', '--dry-run', '--node', one.id)).toMatchObject({ images: [], bytes: 0 });
     expect((await one.client.call(showStatus)).control.isDraining).toBe(false);
     expect(await done(seeder, 'drain', '--node', one.id)).toMatchObject({ isWaiting: false, onlyInGlance: [] });
@@ -145,7 +145,7 @@ describe('an operator', () => {
     await fetched(one, 'base');
   });
 
-  test('does the same in the console, and sees it in the audit logs of both hosts', async () => {
+  test('applies a remote change from the console, and records it in the audit logs of both hosts', async () => {
     const signIn = async (name: string, role: string) => {
       const { address } = await done(seeder, 'console', '--name', name, '--role', role);
       const [url = '', token = ''] = String(address).split('#token=');

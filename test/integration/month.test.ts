@@ -7,7 +7,9 @@ import { expect, onTestFinished, test } from 'vitest';
 import type { Row } from '../../packages/storm/src/month/evaluate-month.ts';
 import { runQuarry } from './support/cluster.ts';
 
-test("last night's snapshots are ready in a cloud with a past, on full caches", { timeout: 900_000 }, async () => {
+test('the latest snapshots are ready after several shelve/unshelve cycles, even with full caches', {
+  timeout: 900_000,
+}, async () => {
   const directory = await mkdtemp(join(tmpdir(), 'quarry-month-test-'));
   onTestFinished(() => rm(directory, { recursive: true }));
   const json = join(directory, 'month.json');

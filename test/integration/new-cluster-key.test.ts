@@ -112,8 +112,8 @@ async function startSite() {
   };
 }
 
-describeWithOpenStack('after a new cluster key', () => {
-  test('a second copy alone serves an unshelve, and the doctor finds the forged base files', async () => {
+describeWithOpenStack('cluster key rotation', () => {
+  test('serves an unshelve from the second replica only, and the doctor detects the forged base files', async () => {
     const site = await startSite();
     const { cluster, at, baseOf, novaOn, startHost } = site;
     const old = await site.startSeeder();

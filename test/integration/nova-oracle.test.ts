@@ -101,7 +101,7 @@ async function findDifference(site: Site, steps: readonly Step[], tally: Tally):
   }
 }
 
-test('a seed gives the same steps on every machine', () => {
+test('generates the same steps from a seed on every machine', () => {
   const steps = JSON.stringify([1, 2, 3].map(generateSteps));
   expect(createHash('sha256').update(steps).digest('hex').slice(0, 16)).toBe('da0675c49e3408ec');
 });
@@ -160,14 +160,14 @@ function playSequences(isOwn: (index: number) => boolean, tallies: Record<Mode, 
 
     // These recovery scenarios read the image from the seeder, so it must fit in the seeder's cache.
     const repairs = seedsOf(mode) === USUAL_SEEDS.lazy && !isFull ? Object.entries(REPAIRS) : [];
-    test.for(repairs)('a lazy file is filled %s', { concurrent: false }, async ([, steps]) => {
+    test.for(repairs)('completes a lazy file %s', { concurrent: false }, async ([, steps]) => {
       const tally = newTally();
       expect(await findDifference(withQuarry, steps, tally)).toBeUndefined();
       expect(tally.whileLazy).toBe(1);
     });
 
     const seeds = seedsOf(mode).filter((_, index) => isOwn(index));
-    test.for(seeds)('seed %i leaves the disks that Nova alone makes', { concurrent: false }, async (seed) => {
+    test.for(seeds)('produces the same disks as stock Nova for seed %i', { concurrent: false }, async (seed) => {
       const steps = stepsOf(seed);
       const difference = await findDifference(withQuarry, steps, tallies[mode]);
       if (difference === undefined && seed % NOVA_ALONE_EVERY !== 0) return;
@@ -183,7 +183,7 @@ function playSequences(isOwn: (index: number) => boolean, tallies: Record<Mode, 
     if (mode !== 'whole') return;
     const tightHosts = missingForFuse.length === 0 ? tightHostsOf(seedsOf(mode)) : [];
     test.for(tightHosts.filter((_, index) => isOwn(index)))(
-      'whatever fits on the disk with Nova alone, fits with Quarry: $name, seed $seed',
+      'fits every workload that fits on the disk with stock Nova: $name, seed $seed',
       { concurrent: false },
       async ({ flags, prepared, seed }, { onTestFinished }) => {
         const { cloud, api, mounts, seeder, hosts } = withQuarry;
@@ -206,7 +206,9 @@ function playSequences(isOwn: (index: number) => boolean, tallies: Record<Mode, 
     );
 
     if (seedsOf(mode) !== USUAL_SEEDS.whole) return;
-    test('an action that begins in any outage of the node ends as with Nova alone', { concurrent: false }, async () => {
+    test('produces the same result as stock Nova for actions that start during each kind of node outage', {
+      concurrent: false,
+    }, async () => {
       const tally = newTally();
       const calm = generateSteps(11).map((step) => ({ ...step, fault: undefined }));
       expect(await findDifference(withQuarry, addOutages(calm, OUTAGES, createPrng(1)), tally)).toBeUndefined();
@@ -234,7 +236,7 @@ describeWithOpenStack('random actions and faults', () => {
   // Quarry may decline to prepare a disk, for example after a fault, so check the totals rather than each sequence.
   for (const mode of modes)
     describeMode(mode, () => {
-      test('the sequences include faults, and disks and base files that Quarry has placed', () => {
+      test('the sequences cover faults, prepared disks and base files written by Quarry', () => {
         const [seeds, tally] = [seedsOf(mode), tallies[mode]];
         process.stdout.write(`${mode}, ${seeds.length} sequences from seed ${seeds[0]}: ${JSON.stringify(tally)}\n`);
         if (seeds !== USUAL_SEEDS[mode] && seeds.length < MIN_FOR_TWO_SITES) return;

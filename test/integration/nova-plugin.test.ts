@@ -30,7 +30,7 @@ function reachableDirectory(): string {
   return [tmpdir(), '/tmp', '/var/tmp'].find((path) => existsSync(path) && isOpen(path)) ?? tmpdir();
 }
 
-describeWith([...glancePackages, 'python3-nova', 'python3-pip', 'python3-wheel'], 'the plug-in for Nova', () => {
+describeWith([...glancePackages, 'python3-nova', 'python3-pip', 'python3-wheel'], 'Nova plugin', () => {
   let root: string;
   let cluster: Cluster;
   let glance: Glance;
@@ -87,26 +87,26 @@ describeWith([...glancePackages, 'python3-nova', 'python3-pip', 'python3-wheel']
     return stderr;
   };
 
-  test('is loaded by nova-compute as by Ussuri, has images put at Nova’s path as another user, and lets Nova download when anything is wrong', async () => {
+  test("loads in current and Ussuri-style nova-compute, delivers images across users, and falls back to Nova's download on any error", async () => {
     expect(await unittest('tests.test_with_nova')).not.toContain('skipped');
   });
 
-  test('is asked by the scheme of the image’s location, where it is told to', async () => {
+  test('is invoked only for the configured image location schemes', async () => {
     const one = 'tests.test_with_nova.WithNovaTest.test_nova_compute_loads_it_and_downloads_with_it';
     await unittest(one, { QUARRY_NOVA_SCHEMES: 'file' });
     // Negative control: the plugin is not invoked for a scheme that no location uses.
     await expect(unittest(one, { QUARRY_NOVA_SCHEMES: 'rbd' })).rejects.toThrow('no logs of level INFO or higher');
   });
 
-  test('lets the scheduler prefer the host that shelved an instance', async () => {
+  test('makes the scheduler prefer the host that shelved an instance', async () => {
     await unittest('tests.test_weigher');
   });
 
-  test('works on green threads, and lets others go on', async () => {
+  test('runs on green threads without blocking other threads', async () => {
     await unittest('tests.test_green');
   });
 
-  test('writes the exact image as a sparse file, or leaves no file, whatever the gateway does', async () => {
+  test('writes either the exact image as a sparse file or no file at all, however the gateway misbehaves', async () => {
     expect(await unittest('tests.test_bad_gateway')).not.toContain('skipped');
   });
 });

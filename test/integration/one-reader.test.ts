@@ -34,7 +34,7 @@ async function manifestsOn({ directory }: Seeder, id: string): Promise<string[]>
   }
 }
 
-describeWithGlance('an unread image that three hosts want at once', () => {
+describeWithGlance('concurrent downloads of an uncached image on three hosts', () => {
   let services: Cluster;
   let glance: Glance;
 
@@ -78,7 +78,7 @@ describeWithGlance('an unread image that three hosts want at once', () => {
   const expectOneRead = async (id: string): Promise<void> =>
     expect(readsOfImageData(await readAccessLog(glance), id)).toMatchObject([{ status: 200 }]);
 
-  test('leaves Glance once, and lies on each host once', async () => {
+  test('reads the image from Glance once, and stores it once on each host', async () => {
     const cluster = await openCluster();
     const nodes = await startHosts(cluster, [await startGlanceSeeder(cluster, glance.url, { flags: NO_RAW_IMAGES })]);
     const image = await createImage('one seeder');
@@ -88,7 +88,7 @@ describeWithGlance('an unread image that three hosts want at once', () => {
     await glance.delete(image.id);
   });
 
-  test('leaves Glance once with two seeders that watch, and both sign the same manifest', async () => {
+  test('reads the image from Glance once when two seeders watch the store, and both sign the same manifest', async () => {
     const cluster = await openCluster();
     const flags = [...NO_RAW_IMAGES, '--watch', '1h'];
     const first = await startGlanceSeeder(cluster, glance.url, { name: 'seeder-1', flags });

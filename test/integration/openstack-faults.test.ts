@@ -21,7 +21,7 @@ const STALL_MS = 1_000;
 /** Exceeds the total size of the buffers between Glance and a client that is not reading. */
 const LARGE_BYTES = 48 * 2 ** 20;
 
-describeWithOpenStack('a façade before a Glance in trouble', () => {
+describeWithOpenStack('gateway during Glance failures', () => {
   let cluster: Cluster;
   let cloud: Cloud;
   let node: GatewayNode;
@@ -75,7 +75,7 @@ describeWithOpenStack('a façade before a Glance in trouble', () => {
     expect(bytes.equals(right.subarray(0, bytes.length))).toBe(true);
   };
 
-  test('Glance dies in the middle of a download: it is cut, and whole when Glance is back', async () => {
+  test('aborts a download when Glance dies midway, and serves the complete image after Glance restarts', async () => {
     const id = await makeImage(large);
     const answer = await open(id);
     await cloud.glance.stop();
@@ -85,7 +85,7 @@ describeWithOpenStack('a façade before a Glance in trouble', () => {
     expect(isWhole && bytes.equals(large)).toBe(true);
   });
 
-  test('Glance hangs in the middle of a download: it is cut after ten times the stall time', async () => {
+  test('aborts a download after ten times the stall timeout when Glance hangs midway', async () => {
     const bytes = Buffer.concat([large, small]);
     const answer = await open(await makeImage(bytes));
     await cloud.glance.pause();
@@ -96,7 +96,7 @@ describeWithOpenStack('a façade before a Glance in trouble', () => {
     }
   });
 
-  test('Glance hangs before its answer, or is gone: 503 with a Content-Type, which Nova asks again for', async () => {
+  test('responds with 503 and a Content-Type, so that Nova retries, when Glance is unresponsive or down', async () => {
     const id = await makeImage(makeBytes('never', 1_200_000));
     const caller = createHttpCaller(node.url);
     const request = async (): Promise<void> => {
@@ -115,7 +115,7 @@ describeWithOpenStack('a façade before a Glance in trouble', () => {
     expect(isWhole && bytes.equals(makeBytes('never', 1_200_000))).toBe(true);
   });
 
-  test('what a host has goes on when Glance dies after it has allowed the read', async () => {
+  test('continues to serve a cached image when Glance dies after authorizing the read', async () => {
     const { joining } = await startGlanceSeeder(cluster, cloud.glance.url, { token: cloud.nova.token });
     await node.kill();
     node = await startGatewayNode(cluster, 'node', cloud.glance.url, joining);

@@ -30,7 +30,7 @@ beforeEach(async () => {
 });
 afterEach(() => cluster.stop());
 
-test('the command refuses the store of Glance, says what to do, and creates nothing', async () => {
+test('"quarry seed" rejects the Glance store directory with advice, and creates no data directory', async () => {
   await symlink(at('glance/images'), at('link'));
   await symlink(at('glance/images', ID), at('debian.img'));
   for (const path of ['glance/images', 'link', 'debian.img']) {
@@ -40,7 +40,7 @@ test('the command refuses the store of Glance, says what to do, and creates noth
   expect(await readdir(cluster.root)).not.toContain('data');
 });
 
-test('a running daemon seeds no file of OpenStack, however it is named in the call', async () => {
+test('a running daemon does not seed OpenStack files, whether given directly, by symlink or by directory', async () => {
   const files = [
     at('glance/images', ID),
     await put(`staging/${ID}.raw`),
@@ -70,7 +70,7 @@ test('a running daemon seeds no file of OpenStack, however it is named in the ca
   expect(await offered(seeder)).toEqual(['debian.qcow2', 'disk', `ubuntu-${ID}.img`]);
 });
 
-test('a watched directory skips a file of Glance that appears later', async () => {
+test('the directory watcher skips a Glance file that is added later', async () => {
   await mkdir(at('empty'));
   const seeder = await cluster.startSeeder(
     [],
@@ -86,12 +86,12 @@ test('a watched directory skips a file of Glance that appears later', async () =
   expect(await offered(seeder)).toEqual([]);
 });
 
-test('a node does not publish a file of Glance when it downloads from its own origin', async () => {
+test('a node does not publish a Glance file when it downloads from its own origin', async () => {
   const node = await cluster.startNode('node', ['--origin', 'directory', '--origin-path', at('glance/images')]);
   await expect(fetchImage(node.client, { image: ID, destination: at('out') })).rejects.toThrow(ADVICE);
   expect(await offered(node)).toEqual([]);
 });
 
-test('files of Glance may be scanned', async () => {
+test('"quarry scan" accepts Glance files', async () => {
   expect((await cluster.run('scan', at('glance/images'))).code).toBe(0);
 });

@@ -17,7 +17,7 @@ const NODES = 4;
 const SNAPSHOTS = 12;
 const MIB = 2 ** 20;
 
-describeWithOpenStack('hosts with façades before a real Glance', () => {
+describeWithOpenStack('multiple gateways in front of a real Glance', () => {
   let cluster: Cluster;
   let cloud: Cloud;
   let nova: NovaClient;
@@ -88,7 +88,7 @@ describeWithOpenStack('hosts with façades before a real Glance', () => {
     await Promise.all([cloud?.stop(), nova?.stop()]);
   });
 
-  test('every host has the base, most of them from each other', async () => {
+  test('distributes the base image to every host, mostly from peers', async () => {
     await novaOn(nodeAt(0)).download(baseId, join(cluster.root, 'base'));
     await hasSigned(nodeAt(0), [baseId]);
     await Promise.all(nodes.map((node, i) => novaOn(node).download(baseId, join(cluster.root, `base-${i}`))));
@@ -97,7 +97,7 @@ describeWithOpenStack('hosts with façades before a real Glance', () => {
     expect(await sentByGlance([baseId])).toBeLessThan((NODES / 2) * base.length);
   });
 
-  test('what was shelved on one host is unshelved on another, and Glance sends none of it', async () => {
+  test('unshelves a snapshot on a different host without reading its data from Glance', async () => {
     const id = await shelve(nodeAt(0), 'one');
     await hasSigned(nodeAt(0), [id]);
     await unshelve(nodeAt(1), 'one', id);
@@ -105,7 +105,7 @@ describeWithOpenStack('hosts with façades before a real Glance', () => {
     await expect(cloud.as(cloud.alice).getImage(id)).rejects.toThrow('404'); // Nova has deleted it
   });
 
-  test('another project finds nothing of it at any host, also where its chunks are', async () => {
+  test('hides a snapshot from other projects on every host, including the host that stores its chunks', async () => {
     const id = await shelve(nodeAt(0), 'secret');
     await hasSigned(nodeAt(0), [id]);
     for (const node of [nodeAt(0), nodeAt(1)]) {
@@ -117,7 +117,7 @@ describeWithOpenStack('hosts with façades before a real Glance', () => {
     expect(await sentByGlance([id])).toBe(0);
   });
 
-  test(`${SNAPSHOTS} snapshots of one base, shelved through ${NODES} hosts, are unshelved on others at once without Glance`, async () => {
+  test(`unshelves ${SNAPSHOTS} snapshots from ${NODES} hosts concurrently on other hosts without reading from Glance`, async () => {
     const names = Array.from({ length: SNAPSHOTS }, (_, i) => `snapshot-${i}`);
     const ids = new Map<string, string>();
     await Promise.all(
@@ -142,7 +142,7 @@ describeWithOpenStack('hosts with façades before a real Glance', () => {
     expect(await sentByGlance([...ids.values()])).toBe(0);
   });
 
-  test('the seeder has what a dead host shelved, and Glance sends it only when the seeder dies, too', async () => {
+  test("serves a dead host's snapshots from the seeder, and reads from Glance only if the seeder also dies", async () => {
     const names = ['left-0', 'left-1'];
     const ids = await Promise.all(names.map((name) => shelve(nodeAt(0), name)));
     await hasSigned(nodeAt(0), ids);

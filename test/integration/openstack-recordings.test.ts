@@ -13,7 +13,7 @@ import { showMetrics } from '../../packages/daemon/src/control/control-api.ts';
 
 const imageSizeCap = 2_000_000;
 
-describeWithOpenStack('Quarry is not told from Glance', () => {
+describeWithOpenStack("gateway responses compared with Glance's", () => {
   let cloud: Cloud;
   let nova: NovaClient;
   let cluster: Cluster;
@@ -49,7 +49,7 @@ describeWithOpenStack('Quarry is not told from Glance', () => {
     });
   }
 
-  test('much of what was compared came from chunks', async () => {
+  test('serves many of the compared downloads from cached chunks', async () => {
     const served = /^quarry_gateway_served_images_total\{served="(\w+)"\} (\d+)$/gm;
     const counts = new Map(
       (await node.client.call(showMetrics)).matchAll(served).map(([, how, n]) => [how, Number(n)]),

@@ -13,7 +13,7 @@ const IMAGE_BYTES = 2 ** 22;
 const LONG_POLL = { timeout: 60_000, interval: 200 };
 const sum = (values: readonly number[]): number => values.reduce((total, value) => total + value, 0);
 
-test('"quarry console" shows the cluster at once, with the downloads before it, also after a restart', async () => {
+test('"quarry console" shows the cluster and its earlier downloads immediately, even after a restart', async () => {
   const cluster = await createCluster();
   onTestFinished(() => cluster.stop());
   const store = join(cluster.root, 'images');

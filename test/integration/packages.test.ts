@@ -49,8 +49,8 @@ afterAll(async () => {
   await rm(directory, { recursive: true, force: true });
 });
 
-describeIf(missing, 'the packages', () => {
-  test('have the same bytes when they are made again', async () => {
+describeIf(missing, 'distribution packages', () => {
+  test('builds a byte-identical Debian package twice', async () => {
     const again = await makeDeb(join(directory, 'two'), { isSmall: false });
     const digest = async (path: string): Promise<string> =>
       createHash('sha256')
@@ -59,7 +59,7 @@ describeIf(missing, 'the packages', () => {
     expect(await digest(again)).toBe(await digest(deb));
   });
 
-  test('are released with checksums, and with an SBOM and licences of what they contain', async () => {
+  test('releases the packages with checksums, an SBOM and the licenses of their components', async () => {
     const [release, files] = [dirname(deb), join(directory, 'unpacked')];
     const [, , sbom = ''] = completeRelease(deb, await makeRpm(release, { isSmall: false }));
     const { stdout: checked } = await run('sha256sum', ['--strict', '-c', 'SHA256SUMS'], { cwd: release });
@@ -95,7 +95,7 @@ describeIf(missing, 'the packages', () => {
     }
   });
 
-  test('have no error by lintian', async () => {
+  test('passes lintian without errors', async () => {
     // Skip the spelling check. It scans all of Node.js, which takes half of the total time, and never reports an error.
     const args = [
       '--allow-root',
@@ -112,7 +112,7 @@ describeIf(missing, 'the packages', () => {
     expect(stdout.split('\n').filter((line) => line.startsWith('E:'))).toEqual([]);
   });
 
-  test('has a manual of all commands and settings that man reads without a warning', async () => {
+  test('includes man pages for all commands and settings that render without warnings', async () => {
     const pages = join(directory, 'man');
     await mkdir(pages);
     await run('sh', [
@@ -127,7 +127,7 @@ describeIf(missing, 'the packages', () => {
     expect((await run('groff', words, { cwd: pages, env: { ...process.env, LC_ALL: 'C.UTF-8' } })).stderr).toBe('');
   });
 
-  test('installs into a clean system, serves a fetch, and leaves neither process nor file', async () => {
+  test('installs on a clean system, serves a fetch, and leaves no processes or files after a purge', async () => {
     const system = await cleanSystem;
     const before = await system.files();
     await system.run('dpkg', '-i', await system.bring(deb));
@@ -183,7 +183,7 @@ describeIf(missing, 'the packages', () => {
     expect(left.filter((file) => file.includes('quarry'))).toEqual([]);
   });
 
-  test('the RPM installs the same daemon, keeps changed settings in an upgrade, and keeps keys when it is removed', async () => {
+  test('the RPM installs the same daemon, preserves modified settings on upgrade, and preserves keys on removal', async () => {
     const system = await cleanSystem;
     const rpm = async (...words: readonly string[]): Promise<string> =>
       (await run('rpm', ['--root', system.root, '--dbpath', '/var/lib/rpm', ...words])).stdout;
@@ -223,7 +223,7 @@ describeIf(missing, 'the packages', () => {
     expect(system.read(settings)).toContain('rack-2');
   });
 
-  test('the units have no setting that systemd does not know, and leave the daemon little that it could break', async () => {
+  test('ships valid systemd units with a low security exposure level', async () => {
     const units = join(directory, 'units');
     await run('cp', ['-r', join(import.meta.dirname, '../../deploy/systemd'), units]);
     const names = readdirSync(units).filter((name) => /[.](?:service|socket|slice|timer)$/.test(name));

@@ -37,7 +37,7 @@ beforeAll(async () => {
 });
 afterAll(() => cluster.stop());
 
-test('an image goes to the nodes of a zone, each piece once over the store’s link, and a second time nothing goes', async () => {
+test('prefetches to the nodes of one zone, with the seeder sending each piece once and nothing on a second run', async () => {
   const [n1, n2, n3] = nodes as [Member, Member, Member];
   const outcome = await quarry(seeder, 'prefetch', 'base', '--zone', 'a');
   expect(outcome).toMatchObject({ code: 0, err: '' });
@@ -55,7 +55,7 @@ test('an image goes to the nodes of a zone, each piece once over the store’s l
   expect(bytesBySource).toEqual({ local: IMAGE_BYTES, peer: 0, seeder: 0, origin: 0 });
 });
 
-test('a node or zone that is not there is named, with those that are', async () => {
+test('reports an unknown node or zone, and lists the known ones', async () => {
   const outcome = await quarry(seeder, 'prefetch', 'base', '--zone', 'attic');
   expect(outcome.code).toBe(2);
   const { error } = JSON.parse(outcome.err);
@@ -65,7 +65,7 @@ test('a node or zone that is not there is named, with those that are', async () 
   expect((await quarry(seeder, 'prefetch', 'base', '--percent', '101')).code).toBe(2);
 });
 
-test('a seeder counts what its nodes requested, but not what was prefetched, and lists the pins of all hosts', async () => {
+test('a seeder counts node requests but not prefetches as demand, and lists the pins of all hosts', async () => {
   const [, n2] = nodes as [Member, Member, Member];
   for (const member of [n2, seeder]) {
     const images = JSON.parse((await quarry(member, 'images', '--by-demand')).out);
@@ -85,7 +85,7 @@ test('a seeder counts what its nodes requested, but not what was prefetched, and
   expect((await seeder.client.call(showStatus)).cache.pinnedPacks).toBe(1);
 });
 
-test('a purge on one host is of that host, and only a seeder may purge the cluster', async () => {
+test('purges only the local host by default, and allows only a seeder to purge the cluster', async () => {
   const [n1, n2, n3] = nodes as [Member, Member, Member];
   expect((await quarry(seeder, 'prefetch', 'base', 'other', '--hosts', `${n1.id},${n3.id}`)).code).toBe(0);
   expect(await Promise.all([n1, n2, n3].map(presentBytes))).toEqual([2 * IMAGE_BYTES, IMAGE_BYTES, 2 * IMAGE_BYTES]);
@@ -106,14 +106,14 @@ test('a purge on one host is of that host, and only a seeder may purge the clust
   expect((await seeder.client.call(showStatus)).cache.pinnedPacks).toBe(0);
 });
 
-test('the list of pins shows the first and the last end of an image', async () => {
+test('"quarry pin" shows the earliest and latest expiration of an image\'s pins', async () => {
   await quarry(seeder, 'prefetch', 'other', '--zone', 'a', '--for', '1h');
   await quarry(seeder, 'prefetch', 'other', '--zone', 'b');
   const { out } = await runQuarry(['pin', '--socket', join(seeder.directory, 'control.sock')]);
   expect(out).toMatch(/^other +prefetch .* first \S+Z, last \S+Z/m);
 });
 
-test('a host that is off is named by the removal of a prefetch in its zone, and by the list of pins', async () => {
+test('reports an offline host when a prefetch in its zone is removed, and in the list of pins', async () => {
   const [, n2] = nodes as [Member, Member, Member];
   expect((await quarry(seeder, 'prefetch', 'other')).code).toBe(0);
   await n2.kill();

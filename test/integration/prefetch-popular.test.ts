@@ -153,16 +153,16 @@ describeWithOpenStack('quarry prefetch --popular', () => {
     [['--popular', '2', '--shelved'], '--popular chooses the images'],
     [['--popular', '2', '--remove'], '--remove needs the names'],
     [['--popular', '2', '--for', 'ever'], '--for is "ever"'],
-  ] as const)('refuses %j', async ([words, message]) => {
+  ] as const)('rejects the arguments %j', async ([words, message]) => {
     expect(await prefetch(...words)).toEqual({ code: 2, out: '', err: expect.stringContaining(message) });
   });
 
-  test('is refused on a node', async () => {
+  test('rejects --popular on a node', async () => {
     const outcome = await runOn(hosts.c1, '--popular', '2');
     expect(outcome).toMatchObject({ code: 2, err: expect.stringContaining('on a seeder') });
   });
 
-  test('brings the two most requested public images to each host, for one copy of each from the store', async () => {
+  test('prefetches the two most requested public images to every host, reading each from the store once', async () => {
     const { c1, c2, c3 } = hosts;
     // debian-13 leads only in total: no single host requests it more often than c2 requests ubuntu-24.04.
     await request(c1, 'debian-13', 5);
@@ -189,7 +189,7 @@ describeWithOpenStack('quarry prefetch --popular', () => {
     }
   });
 
-  test('renews the pins in a second run, downloads nothing, and does not count itself as demand', async () => {
+  test('renews the pins on a second run without downloading anything or counting the prefetch as demand', async () => {
     const sentBefore = await sentBytes();
     expect(sentBefore[0]).toBeGreaterThan(0);
     const endsBefore = await endsOf('debian-13');
@@ -205,7 +205,7 @@ describeWithOpenStack('quarry prefetch --popular', () => {
     expect(await sentBytes()).toEqual(sentBefore);
   });
 
-  test('lets later boots read nothing from the store, and nothing from another host', async () => {
+  test('serves later boots locally, without reading from the store or from other hosts', async () => {
     const before = [await storeBytes(), await sentBytes()];
     for (const name of POPULAR) {
       for (const host of Object.values(hosts)) await request(host, name);
@@ -220,21 +220,21 @@ describeWithOpenStack('quarry prefetch --popular', () => {
     expect(await readMetric(hosts.c3, 'quarry_base_files_total{result="whole"}')).toBe(1);
   });
 
-  test('does not shorten the pin of a prefetch by name', async () => {
+  test('does not shorten a pin created by an explicit prefetch', async () => {
     await prefetchJson('debian-13', '--all-zones', '--for', '30d');
     await prefetchJson('--popular', '2', '--all-zones');
     const ends = await endsOf('debian-13');
     expect(ends.map((untilMs) => Math.round((untilMs - Date.now()) / DAY_MS))).toEqual([30, 30, 30]);
   });
 
-  test('names a host that is off', async () => {
+  test('reports an offline host', async () => {
     await hosts.c1.kill();
     await until(() => hasMembers(3));
     const { popular } = await prefetchJson('--popular', '2', '--all-zones');
     expect(popular.absent).toMatchObject([{ peer: hosts.c1.id }]);
   });
 
-  test('skips deleted and invented images, and takes no private one, whatever a host reports', async () => {
+  test('skips deleted, nonexistent and private images, even if a host reports forged demand', async () => {
     const invented = Array.from({ length: 900 }, () => randomUUID());
     const ids = [images['lab-desktop'].id, images['debian-13'].id, '../..', '', ...invented];
     const counts = [...ids.map((id) => [id, 1e300]), ...Array.from({ length: 15_000 }, () => [randomUUID(), 1e200])];

@@ -60,7 +60,7 @@ const listPins = async () => (await seeder.client.call(showPins)).pins;
 const copiedPart = async (): Promise<number> =>
   (await listPins()).reduce((sum, { presentBytes }) => sum + presentBytes, 0) / (NODES * IMAGE_BYTES);
 
-test('to twelve nodes, removed, repeated, and its seeder killed: every chunk is on all of them, and it does not start anew', async () => {
+test('a prefetch to twelve nodes can be removed and repeated, and completes after a seeder crash without starting over', async () => {
   const request = { images: ['base'], nodes: [], zones: [], percent: 100 };
   // At this rate, the transfers are still in progress when the prefetch is removed.
   await seeder.client.call(changeLimits, { uploadBytesPerSecond: IMAGE_BYTES / 200 });

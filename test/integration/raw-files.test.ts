@@ -58,49 +58,56 @@ async function writeChanges(
   await writeDisk({ path, virtualBytes, backingFile: undefined }, disk, {});
 }
 
-describeIf(isInstalled('xfsprogs') && (await canMount(XFS)) ? [] : ['root and xfsprogs'], 'on XFS', () => {
-  test('images share the blocks of their common chunks, at any offsets and in any order', async () => {
-    const host = await hostOn(XFS);
-    const baseImage = await publishRawImage(seeder, 'baseImage', numbers(1000, 128));
-    const changed = await publishRawImage(seeder, 'changed', [...numbers(2000, 8), ...numbers(1016, 96)]);
-    const snapshot = await publishRawImage(seeder, 'own', [...numbers(1000, 120), ...numbers(3000, 8)], 'project:a');
-    const before = await host.freeBytes();
-    for (const rawImage of [changed, baseImage, snapshot])
-      expect((await readFile(await host.place(rawImage, rawImage.record.ref))).equals(rawImage.bytes)).toBe(true);
-    // Without shared blocks, the files would take 22.5 MiB. The snapshot contains 24 chunks of the base image that are
-    // missing from the first file. Those are stored in the cache, on another file system, so both later files need
-    // their own copy.
-    expect(before - (await host.freeBytes())).toBeLessThan((128 + 8 + 8 + 24) * CHUNK + MIB);
-    expect((await host.cache.packs.verify()).badChunks).toEqual([]);
-  });
+describeIf(
+  isInstalled('xfsprogs') && (await canMount(XFS)) ? [] : ['root and xfsprogs'],
+  'base files and disks on XFS',
+  () => {
+    test('shares the blocks of common chunks between images, regardless of offset and order', async () => {
+      const host = await hostOn(XFS);
+      const baseImage = await publishRawImage(seeder, 'baseImage', numbers(1000, 128));
+      const changed = await publishRawImage(seeder, 'changed', [...numbers(2000, 8), ...numbers(1016, 96)]);
+      const snapshot = await publishRawImage(seeder, 'own', [...numbers(1000, 120), ...numbers(3000, 8)], 'project:a');
+      const before = await host.freeBytes();
+      for (const rawImage of [changed, baseImage, snapshot])
+        expect((await readFile(await host.place(rawImage, rawImage.record.ref))).equals(rawImage.bytes)).toBe(true);
+      // Without shared blocks, the files would take 22.5 MiB. The snapshot contains 24 chunks of the base image that are
+      // missing from the first file. Those are stored in the cache, on another file system, so both later files need
+      // their own copy.
+      expect(before - (await host.freeBytes())).toBeLessThan((128 + 8 + 8 + 24) * CHUNK + MIB);
+      expect((await host.cache.packs.verify()).badChunks).toEqual([]);
+    });
 
-  test('the disk of an unshelve is a clone of the chunks in the cache, and keeps them after their eviction', async () => {
-    const host = await hostOn(XFS, { hasCache: true });
-    const rawImage = await publishRawImage(seeder, 'snapshot', numbers(6000, 128), 'project:a');
-    const path = join(host.base, 'disk');
-    await writeChanges(host, rawImage, path);
-    const before = await host.freeBytes();
-    await writeChanges(host, rawImage, `${path}-2`);
-    expect(before - (await host.freeBytes())).toBeLessThan(MIB);
-    expect((await host.cache.packs.evict(0)).evictedPacks).toBeGreaterThan(0);
-    expect((await readFile(`${path}-2`)).equals(qcow2Of(Buffer.from(rawImage.bytes)))).toBe(true);
-  });
+    test('clones an unshelved disk from cached chunks, and keeps its data after the chunks are evicted', async () => {
+      const host = await hostOn(XFS, { hasCache: true });
+      const rawImage = await publishRawImage(seeder, 'snapshot', numbers(6000, 128), 'project:a');
+      const path = join(host.base, 'disk');
+      await writeChanges(host, rawImage, path);
+      const before = await host.freeBytes();
+      await writeChanges(host, rawImage, `${path}-2`);
+      expect(before - (await host.freeBytes())).toBeLessThan(MIB);
+      expect((await host.cache.packs.evict(0)).evictedPacks).toBeGreaterThan(0);
+      expect((await readFile(`${path}-2`)).equals(qcow2Of(Buffer.from(rawImage.bytes)))).toBe(true);
+    });
 
-  test.for([true, false])('a disk and a base file survive a power cut. They are clones: %s', async (hasCache) => {
-    const host = await hostOn(XFS, { hasCache });
-    const rawImage = await publishRawImage(seeder, 'snapshot', numbers(7000, 64), 'project:a');
-    const [disk, baseFile] = [join(host.base, 'disk'), join(host.base, 'base')];
-    await writeChanges(host, rawImage, disk);
-    await host.place(rawImage, 'base');
-    await syncDirectory(host.base);
-    await host.cutPower();
-    expect((await readFile(disk)).equals(qcow2Of(Buffer.from(rawImage.bytes)))).toBe(true);
-    expect((await readFile(baseFile)).equals(rawImage.bytes)).toBe(true);
-  });
-});
+    test.for([true, false])(
+      'preserves a disk and a base file across a power failure (cloned: %s)',
+      async (hasCache) => {
+        const host = await hostOn(XFS, { hasCache });
+        const rawImage = await publishRawImage(seeder, 'snapshot', numbers(7000, 64), 'project:a');
+        const [disk, baseFile] = [join(host.base, 'disk'), join(host.base, 'base')];
+        await writeChanges(host, rawImage, disk);
+        await host.place(rawImage, 'base');
+        await syncDirectory(host.base);
+        await host.cutPower();
+        expect((await readFile(disk)).equals(qcow2Of(Buffer.from(rawImage.bytes)))).toBe(true);
+        expect((await readFile(baseFile)).equals(rawImage.bytes)).toBe(true);
+      },
+    );
+  },
+);
 
-describeIf((await canMount(TMPFS)) ? [] : ['root'], 'on another, small file system', () => {
-  test('an image that does not fit leaves nothing, and the space returns when Nova deletes a file', async () => {
+describeIf((await canMount(TMPFS)) ? [] : ['root'], 'base files on a small, separate file system', () => {
+  test('leaves no files behind if an image does not fit, and reclaims space when Nova deletes a base file', async () => {
     const host = await hostOn(TMPFS);
     const one = await publishRawImage(seeder, 'one', numbers(4000, 64));
     const two = await publishRawImage(seeder, 'two', numbers(5000, 64));
@@ -113,7 +120,7 @@ describeIf((await canMount(TMPFS)) ? [] : ['root'], 'on another, small file syst
     expect((await readFile(await host.place(two, 'two'))).equals(two.bytes)).toBe(true);
   });
 
-  test('a disk that fills up during the download is an error, and the space returns', async () => {
+  test('fails and frees the space if the disk fills up during the download', async () => {
     const host = await hostOn(TMPFS);
     const rawImage = await publishRawImage(seeder, 'late', numbers(6000, 64));
     let isFilled = false;
@@ -127,7 +134,7 @@ describeIf((await canMount(TMPFS)) ? [] : ['root'], 'on another, small file syst
   });
 });
 
-test('after a kill at any moment, the cache and each base file are right, and the download continues', async () => {
+test('keeps the cache and base files intact after a kill at any point, and resumes the download', async () => {
   const rawImages = await publishRelatedRawImages(seeder);
   const script = join(import.meta.dirname, '../../packages/daemon/test/processes/place-until-killed.ts');
   for (const round of numbers(0, Number(process.env.QUARRY_RAW_KILLS ?? 4))) {

@@ -100,7 +100,7 @@ function withoutOldDescriptor(vmdk: Buffer): Buffer {
   return vmdk.fill(0, end, end + 8);
 }
 
-describeWith(['python3-nova', 'qemu-utils', 'Landlock'], 'raw images', () => {
+describeWith(['python3-nova', 'qemu-utils', 'Landlock'], 'raw image conversion compared with Nova', () => {
   let root: string;
   let seeder: SeederWithRawImages;
   let withoutQemu: SeederWithRawImages;
@@ -174,7 +174,7 @@ describeWith(['python3-nova', 'qemu-utils', 'Landlock'], 'raw images', () => {
     await rm(root, { recursive: true });
   });
 
-  test('all usual images get the bytes of Nova, and no image with a damaged header gets other bytes', async () => {
+  test("matches Nova's output for all common formats, and never produces different data for a corrupt header", async () => {
     const mutants = Array.from({ length: MUTANTS }, (_, index): Image => {
       const [name, format, bytes] = usual[index % usual.length] as Image;
       const [start, length] = HEADERS[format]?.[below(HEADERS[format].length)] ?? [0, 128];
@@ -230,12 +230,12 @@ describeWith(['python3-nova', 'qemu-utils', 'Landlock'], 'raw images', () => {
     return { isFixed: seeded.manifest.chunker.name === fixed64k.name, hasRawImage: rawImage !== undefined };
   }
 
-  test('each file that QEMU has written without compression gets its raw image from its tables', async () => {
+  test('builds the raw image from the qcow2 tables for every uncompressed file written by QEMU', async () => {
     for (let index = 0; index < MUTANTS; index += 1)
       expect((await checkFromTables(`written-${index}`, await drawWritten())).hasRawImage, `${index}`).toBe(true);
   });
 
-  test('so does each layout of clusters that is cut every 64 KiB', async () => {
+  test('builds the raw image from the qcow2 tables for every cluster layout that uses fixed 64 KiB chunking', async () => {
     let rawImages = 0;
     for (let index = 0; index < 3 * MUTANTS; index += 1) {
       const { isFixed, hasRawImage } = await checkFromTables(`layout-${index}`, drawLayout());
@@ -245,7 +245,7 @@ describeWith(['python3-nova', 'qemu-utils', 'Landlock'], 'raw images', () => {
     expect(rawImages).toBeGreaterThan(2 * MUTANTS);
   });
 
-  test('a damaged header or table gives a raw image only if qemu-img reads the same disk', async () => {
+  test('builds a raw image from a corrupt header or table only if qemu-img reads the same disk contents', async () => {
     const file = bytesOf('qcow2');
     const places = [
       [0, 128],
@@ -265,7 +265,7 @@ describeWith(['python3-nova', 'qemu-utils', 'Landlock'], 'raw images', () => {
     expect(rawImages).toBeGreaterThan(MUTANTS / 2);
   });
 
-  test('an image that names another file, or that Nova would not take as it is, gets none', async () => {
+  test('builds no raw image for an image that references another file or that Nova would not accept as is', async () => {
     const secret = join(root, 'secret');
     await writeFile(secret, Buffer.alloc(MIB, 'secret'));
     const [qcow2, vmdk, disk] = [bytesOf('qcow2'), bytesOf('vmdk'), bytesOf('raw')];
@@ -305,13 +305,13 @@ describeWith(['python3-nova', 'qemu-utils', 'Landlock'], 'raw images', () => {
     expect(Object.values(outcomes)).toEqual(cases.map(([reason]) => expect.stringContaining(reason)));
   });
 
-  test('a VHD of fixed size that is declared as raw keeps its footer, as in Nova', async () => {
+  test('keeps the footer of a fixed-size VHD that is declared as raw, as Nova does', async () => {
     const fixedVhd = await convert(bytesOf('raw'), 'vpc', '-o', 'subformat=fixed,force_size=on');
     expect(await compare([['vhd-as-raw', 'raw', fixedVhd]])).toEqual({ 'vhd-as-raw': PUBLISHED });
     expect(findFormatObstacle({ diskFormat: 'vhd' } as GlanceImage)).toBe('its format is vhd');
   });
 
-  test('the holes of a VHDX disk do not count as data, but a block that it repeats does', async () => {
+  test('counts repeated VHDX blocks toward the expanded size, but not holes', async () => {
     await run('qemu-img', 'create', '-f', 'vhdx', '-o', 'block_size=1M', 'thin', '512M');
     await run('qemu-io', '-c', 'write -P 1 0 64k', 'thin');
     const file = await readFile(join(root, 'thin'));
@@ -334,7 +334,7 @@ describeWith(['python3-nova', 'qemu-utils', 'Landlock'], 'raw images', () => {
     return bomb.fill(Buffer.from(bomb.subarray(l2, l2 + 8)), l2, l2 + 65_536);
   }
 
-  test('a sparse disk of 50 GiB has its data at the right places, and needs room only for that data', async () => {
+  test('converts a sparse 50 GiB disk with its data at the correct offsets, using cache space only for that data', async () => {
     const offsets = [65_536, 17 * MIB, 20_000 * MIB, 51_200 * MIB - 65_536];
     await run('qemu-img', 'create', '-f', 'qcow2', 'sparse', '50G');
     await run('qemu-io', ...offsets.flatMap((at, index) => ['-c', `write -P ${index + 1} ${at} 64k`]), 'sparse');

@@ -19,7 +19,7 @@ const hasIPv6 = spawnSync('unshare', ['--net', 'ip', 'addr', 'add', '2a00:1::1/6
 const SIX = hasIPv6 ? '2a00:1::3/64' : '11.0.0.3/24';
 const WITH_HOST_NAME = ['unshare', '--uts', 'sh', '-c', 'hostname "$0" && exec "$@"'];
 
-describeWithNetwork('a cluster in a real network', () => {
+describeWithNetwork('cluster on a real network', () => {
   const lifecycle = createLifecycle();
   const { signal } = lifecycle;
   const daemons = new Map<string, RunningProcess>();
@@ -101,7 +101,7 @@ describeWithNetwork('a cluster in a real network', () => {
     await rm(root, { recursive: true, force: true });
   });
 
-  test('hosts that share no IP version join with one token, and get the same image', async () => {
+  test('lets hosts with no IP version in common join with one token and fetch the same image', async () => {
     for (const host of ['four', 'six']) {
       await untilSeeder(host, 3);
       await expectImage(host, 0);
@@ -111,7 +111,7 @@ describeWithNetwork('a cluster in a real network', () => {
     expect(new Set(first)).toEqual(new Set(['11.0.0.2', SIX.split('/')[0]]));
   });
 
-  test('a clone of a node leaves the cluster with a warning, and the original stays', async () => {
+  test('disconnects a cloned node with a warning, and keeps the original in the cluster', async () => {
     await mkdir(join(root, 'clone'), { mode: 0o700 });
     await cp(join(root, 'four', 'host.key'), join(root, 'clone', 'host.key'));
     await start('clone', 'node', ...config('four'));
@@ -127,7 +127,7 @@ describeWithNetwork('a cluster in a real network', () => {
     await rm(join(root, 'clone'), { recursive: true });
   });
 
-  test('the hosts find a seeder that has new addresses', async () => {
+  test("reconnects the hosts after the seeder's addresses change", async () => {
     // The seeder dials its saved members. The clone may have replaced one of those entries, so wait for the original's
     // address.
     await untilSeeder('four', 3);

@@ -10,7 +10,7 @@ import type { RunningDaemon } from '../../packages/storm/src/toolkit/start-daemo
 import { createCluster, daemonScript } from './support/cluster.ts';
 import type { Cluster } from './support/cluster.ts';
 
-describe('a daemon with a configuration file', () => {
+describe('configuration reload and health check', () => {
   let cluster: Cluster;
   let daemon: RunningDaemon;
   let metricsListen: string;
@@ -33,7 +33,7 @@ describe('a daemon with a configuration file', () => {
     await cluster.stop();
   });
 
-  test('applies limits and pins on SIGHUP, and logs which settings need a restart', async () => {
+  test('applies limit and pin settings on SIGHUP, and logs the settings that require a restart', async () => {
     await configure('b', '[limits]\nuploadBytesPerSecond = "80Mbit/s"\n[pins]\nmaxBytes = "1GiB"\nrecentMs = "1d"\n');
     process.kill(daemon.pid, 'SIGHUP');
     const log = (): Promise<string> => readFile(at('log'), 'utf8');
@@ -43,7 +43,7 @@ describe('a daemon with a configuration file', () => {
     expect(await log()).toMatch(/"applied":\[[^\]]*"pins.maxBytes"/);
   });
 
-  test('keeps its settings if the new ones are wrong', async () => {
+  test('keeps the current settings if the new configuration is invalid', async () => {
     await configure('b', '[limits]\nuploadBytesPerSecond = "much"\n');
     process.kill(daemon.pid, 'SIGHUP');
     await expect
@@ -52,7 +52,7 @@ describe('a daemon with a configuration file', () => {
     expect(await daemon.client.call(changeLimits, {})).toMatchObject({ uploadBytesPerSecond: 10e6 });
   });
 
-  test('answers /healthz with 200 until it is drained', async () => {
+  test('responds to /healthz with 200 until the host is drained', async () => {
     const health = async () => {
       const answer = await fetch(`http://${metricsListen}/healthz`);
       return [answer.status, await answer.text()];

@@ -43,8 +43,8 @@ async function bootInstance() {
   return { site, home: home.node, base, disk };
 }
 
-describeWithOpenStack('a retired base image', () => {
-  test('costs its instances only their changes', async () => {
+describeWithOpenStack('retired base image', () => {
+  test('stores only the changed blocks of snapshots after their base image is deleted', async () => {
     const { site, home, base, disk } = await bootInstance();
     const { seeder, glance } = site;
     const remove = async (id: string): Promise<void> => {
@@ -87,7 +87,7 @@ describeWithOpenStack('a retired base image', () => {
     }
   });
 
-  test('leaves no pack in a base file if the operator purges it in the whole cluster', async () => {
+  test('leaves no pack in a base file after a cluster-wide purge of its image', async () => {
     const { site, home, base } = await bootInstance();
     expect(await countPresentBytes(home)).toBe(BASE_MIB * MIB);
     await site.seeder.member().client.call(purgeImages, { what: base, isClusterWide: true });

@@ -32,7 +32,7 @@ async function scan(...words: readonly string[]): Promise<Json> {
 }
 
 describe('quarry scan', () => {
-  test('of qcow2 images in a directory says what leaves the store, to the byte', async () => {
+  test('reports the exact bytes read from the store for a directory of qcow2 images', async () => {
     const report = await scan(join(dir, 'store'), '--storm', '4', '--link', '1Gbit/s');
     const paths = images.map(({ path }) => path);
     const { bytes: unique } = await uniqueBytes([], paths, 'fixed-64k');
@@ -43,7 +43,7 @@ describe('quarry scan', () => {
     expect(await readdir(join(dir, 'store'))).toHaveLength(4); // the scan created no files
   });
 
-  test('of raw files that are cut by content counts what a script counts', async () => {
+  test('counts the same unique bytes as a reference script for raw files with content-defined chunking', async () => {
     const raw = await makeImages({ dir: join(dir, 'raw'), seed: 6, baseBytes: 2 ** 21, snapshots: 2, format: 'raw' });
     const report = await scan(join(dir, 'raw'));
     expect(report.fixedImages).toBe(0);
@@ -52,14 +52,14 @@ describe('quarry scan', () => {
     expect(report.zeroBytes).toBeGreaterThan(0);
   });
 
-  test('of a link reads the file that it names', async () => {
+  test('follows a symbolic link to an image', async () => {
     const path = images[0]?.path ?? '';
     await symlink(path, join(dir, 'latest.qcow2'));
     const { readBytes, uniqueBytes: unique } = await scan(path);
     expect(await scan(join(dir, 'latest.qcow2'))).toMatchObject({ readBytes, uniqueBytes: unique });
   });
 
-  test('prints a table for people, never what is in an image', async () => {
+  test('prints a human-readable table without revealing image contents', async () => {
     const secret = 'secret-of-a-guest';
     await mkdir(join(dir, 'plain'));
     await writeFile(join(dir, 'plain', 'image.raw'), Buffer.from(secret.repeat(100)));
@@ -69,7 +69,7 @@ describe('quarry scan', () => {
     expect(outcome.out).not.toContain(secret);
   });
 
-  test('within a rate takes its time', async () => {
+  test('limits its read rate to --rate', async () => {
     const report = await scan(join(dir, 'store'), '--rate', '40MiB/s');
     expect(report.images.read).toBe(4);
     expect(report.readBytes / report.seconds).toBeLessThan(44 * 2 ** 20);
@@ -81,13 +81,13 @@ describe('quarry scan', () => {
     [['scan', '.', '--sample', '0%'], '--sample is "0%"', 2],
     [['scan', '.', '--hosts', '3'], '--storm', 2],
     [['scan', '--origin', 'glance', '--origin-url', 'http://127.0.0.1:1'], 'Check that it runs', 4],
-  ] as const)('%s says what is wrong', async ([words, message, code]) => {
+  ] as const)('explains the error and exits non-zero for the arguments %s', async ([words, message, code]) => {
     const outcome = await runQuarry(words);
     expect(outcome.err).toContain(message);
     expect(outcome.code).toBe(code);
   });
 
-  test('says that Glance refuses the token, and does not print it', async () => {
+  test('reports that Glance rejected the token, without printing the token', async () => {
     const server = createServer((_, response) => response.writeHead(401).end()).listen(0, '127.0.0.1');
     const token = join(dir, 'token');
     await writeFile(token, 'gAAAA-very-secret');
@@ -104,7 +104,7 @@ describe('quarry scan', () => {
   });
 });
 
-describeWithGlance('quarry scan of Glance', () => {
+describeWithGlance('quarry scan with a real Glance', () => {
   let glance: Glance;
   beforeAll(async () => {
     const policy = join(dir, 'policy.yaml');
@@ -122,7 +122,7 @@ describeWithGlance('quarry scan of Glance', () => {
   });
   afterAll(() => glance?.stop());
 
-  test('read through its API has a domain for each project', async () => {
+  test('reports one dedup scope per project when reading through the Glance API', async () => {
     const report = await scan('--origin', 'glance', '--origin-url', glance.url);
     const [base, red, ...blue] = images.map((image) => image.path) as [string, string, ...string[]];
     const countUnique = async (paths: readonly string[]): Promise<number> =>
@@ -138,7 +138,7 @@ describeWithGlance('quarry scan of Glance', () => {
     expect(report.uniqueBytes - report.behindBordersBytes).toBe(all);
   });
 
-  test('as a directory of files has one domain', async () => {
+  test("reports a single dedup scope when reading Glance's store as a directory", async () => {
     const report = await scan(glance.imagesDir);
     expect(report.scopes).toMatchObject([{ dedupScope: 'public', images: 4 }]);
   });

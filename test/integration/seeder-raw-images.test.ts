@@ -14,7 +14,7 @@ import { imageOfBytes, startSmallGlance, type GlanceImage } from './support/smal
 
 const DISK_BYTES = 2 ** 20;
 
-describeWith(['qemu-utils', 'Landlock'], 'a seeder that watches a compressed image', () => {
+describeWith(['qemu-utils', 'Landlock'], 'a seeder watching a Glance with a compressed image', () => {
   let cluster: Cluster;
   let image: GlanceImage;
   let glance: Awaited<ReturnType<typeof startSmallGlance>>;
@@ -38,7 +38,7 @@ describeWith(['qemu-utils', 'Landlock'], 'a seeder that watches a compressed ima
     glance.stop();
   });
 
-  test('makes its raw image from the cache after a restart, and deletes it with the image', async () => {
+  test('creates the raw image from its cache after a restart, and deletes it together with the image', async () => {
     const earlier = await start('--raw-images', 'false');
     await expect.poll(() => seeded(earlier)).toBe(1);
     const imageBytes = await presentBytes(earlier);

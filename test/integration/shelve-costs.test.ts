@@ -45,34 +45,39 @@ async function startCounting(process: RunningProcess): Promise<() => Promise<Cou
 test.for([
   { cache: 'room', flags: [] },
   { cache: 'no room', flags: ['--cache-size', '16MiB'] },
-])('a shelve is hashed once on its host, and passes no main thread of a seeder with $cache', async ({ flags }) => {
-  const hooks = ['hashes', 'copies'].map((what) => `--import=${join(import.meta.dirname, `support/count-${what}.ts`)}`);
-  const glance = await startSmallGlance([]);
-  onTestFinished(() => glance.stop());
-  const cluster = await createCluster({ command: [...hooks, daemonScript] });
-  onTestFinished(() => cluster.stop());
-  const seeder = await startGlanceSeeder(cluster, glance.url, { flags });
-  const host = await startGatewayNode(cluster, 'host', glance.url, seeder.joining);
-  const countHost = await startCounting(host.process);
-  const countSeeder = await startCounting(seeder.member().process);
+])(
+  'hashes a snapshot once on its host, and keeps its data off the main thread of a seeder with $cache',
+  async ({ flags }) => {
+    const hooks = ['hashes', 'copies'].map(
+      (what) => `--import=${join(import.meta.dirname, `support/count-${what}.ts`)}`,
+    );
+    const glance = await startSmallGlance([]);
+    onTestFinished(() => glance.stop());
+    const cluster = await createCluster({ command: [...hooks, daemonScript] });
+    onTestFinished(() => cluster.stop());
+    const seeder = await startGlanceSeeder(cluster, glance.url, { flags });
+    const host = await startGatewayNode(cluster, 'host', glance.url, seeder.joining);
+    const countHost = await startCounting(host.process);
+    const countSeeder = await startCounting(seeder.member().process);
 
-  const id = glance.queueSnapshot();
-  const body = randomBytes(IMAGE_BYTES);
-  body.set([0x55, 0xaa], 510); // a boot sector signature, so that the image is chunked as a disk
-  expect((await fetch(`${host.url}/v2/images/${id}/file`, { method: 'PUT', body })).status).toBe(204);
-  await hasSigned(host, [id]);
-  const onHost = await countHost();
-  const onSeeder = await countSeeder();
+    const id = glance.queueSnapshot();
+    const body = randomBytes(IMAGE_BYTES);
+    body.set([0x55, 0xaa], 510); // a boot sector signature, so that the image is chunked as a disk
+    expect((await fetch(`${host.url}/v2/images/${id}/file`, { method: 'PUT', body })).status).toBe(204);
+    await hasSigned(host, [id]);
+    const onHost = await countHost();
+    const onSeeder = await countSeeder();
 
-  expect(await seeder.countSigned()).toEqual({ offered: 1, adopted: 0, chunked: 0 });
-  expect.soft(onHost).toMatchObject({ sha512: 0, mainHashed: 0 });
-  expect.soft(onHost.hashed).toBeGreaterThanOrEqual(IMAGE_BYTES);
-  expect.soft(onHost.hashed).toBeLessThan(IMAGE_BYTES + OVERHEAD_BYTES);
-  expect.soft(onHost.mainRead).toBeGreaterThanOrEqual(IMAGE_BYTES);
-  expect.soft(onHost.mainCopied).toBeGreaterThan(0);
+    expect(await seeder.countSigned()).toEqual({ offered: 1, adopted: 0, chunked: 0 });
+    expect.soft(onHost).toMatchObject({ sha512: 0, mainHashed: 0 });
+    expect.soft(onHost.hashed).toBeGreaterThanOrEqual(IMAGE_BYTES);
+    expect.soft(onHost.hashed).toBeLessThan(IMAGE_BYTES + OVERHEAD_BYTES);
+    expect.soft(onHost.mainRead).toBeGreaterThanOrEqual(IMAGE_BYTES);
+    expect.soft(onHost.mainCopied).toBeGreaterThan(0);
 
-  expect.soft(onSeeder.sha512).toBe(IMAGE_BYTES);
-  expect.soft(onSeeder.mainHashed).toBeLessThan(OVERHEAD_BYTES);
-  expect.soft(onSeeder.mainRead).toBeLessThan(OVERHEAD_BYTES);
-  expect.soft(onSeeder.mainCopied).toBeLessThan(OVERHEAD_BYTES);
-});
+    expect.soft(onSeeder.sha512).toBe(IMAGE_BYTES);
+    expect.soft(onSeeder.mainHashed).toBeLessThan(OVERHEAD_BYTES);
+    expect.soft(onSeeder.mainRead).toBeLessThan(OVERHEAD_BYTES);
+    expect.soft(onSeeder.mainCopied).toBeLessThan(OVERHEAD_BYTES);
+  },
+);

@@ -137,7 +137,7 @@ describeWithOpenStack('a shelved snapshot', () => {
     };
   }
 
-  test('never leaves Glance, and its changes come from the shelving host', async () => {
+  test('fetches the changed blocks from the shelving host and never reads the snapshot from Glance', async () => {
     const { seeder, hosts, boot, shelve, unshelve } = await openCluster();
     for (const visibility of ['public', 'private'] as const) {
       const id = await shelve(await boot(visibility));
@@ -150,7 +150,7 @@ describeWithOpenStack('a shelved snapshot', () => {
     expect(await seeder.countSigned()).toEqual({ offered: 2, adopted: 0, chunked: 0 });
   });
 
-  test('takes the space of the changes, outlives a public base image, and shares nothing with a private one', async () => {
+  test('caches only the changed blocks of a public base image, survives its deletion, and shares nothing with a private one', async () => {
     const { seeder, hosts, boot, shelve, unshelve } = await openCluster();
     const shelveNew = async (visibility: Visibility) => {
       const base = await boot(visibility);
@@ -178,22 +178,25 @@ describeWithOpenStack('a shelved snapshot', () => {
   test.for([
     ['the host offers it first', 0],
     ['the seeder reads it from Glance first', 1],
-  ] as const)('comes from its host although that restarts and the seeder was away: %s', async ([, reads]) => {
-    const { seeder, hosts, boot, shelve, unshelve, restartShelving } = await openCluster();
-    const base = await boot('public');
-    await seeder.kill('SIGTERM');
-    const id = await shelve(base);
-    await hosts.shelving.kill('SIGTERM');
-    await seeder.start();
-    if (reads > 0) await seeder.seed(id, { getsRawImage: false });
-    await restartShelving();
-    await hasSigned(hosts.shelving, [id]);
+  ] as const)(
+    'serves the snapshot from its restarted host after a shelve while the seeder was down: %s',
+    async ([, reads]) => {
+      const { seeder, hosts, boot, shelve, unshelve, restartShelving } = await openCluster();
+      const base = await boot('public');
+      await seeder.kill('SIGTERM');
+      const id = await shelve(base);
+      await hosts.shelving.kill('SIGTERM');
+      await seeder.start();
+      if (reads > 0) await seeder.seed(id, { getsRawImage: false });
+      await restartShelving();
+      await hasSigned(hosts.shelving, [id]);
 
-    expectFromHost(await unshelve(id), CHANGED_BYTES);
-    expect(await readsOfGlance(id)).toBe(reads);
-  });
+      expectFromHost(await unshelve(id), CHANGED_BYTES);
+      expect(await readsOfGlance(id)).toBe(reads);
+    },
+  );
 
-  test('comes from Glance while no seeder runs, and "quarry status" says why', async () => {
+  test('falls back to Glance while no seeder is running, and reports the reason in "quarry status"', async () => {
     const { seeder, hosts, boot, shelve, unshelve, statusOf } = await openCluster();
     const base = await boot('public');
     await seeder.kill('SIGTERM');
@@ -204,7 +207,7 @@ describeWithOpenStack('a shelved snapshot', () => {
     expect(await statusOf(hosts.other)).toContain(`no seeder has signed image ${id} (no seeder is connected)`);
   });
 
-  test('comes from Glance while the seeder is frozen, "quarry status" says why, and it is signed later', async () => {
+  test('falls back to Glance while the seeder is frozen, reports the reason in "quarry status", and is signed later', async () => {
     const { seeder, hosts, boot, shelve, unshelve, statusOf } = await openCluster({}, ['--gateway-stall', '10s']);
     const base = await boot('public');
     const { process: frozen } = seeder.member();
@@ -220,7 +223,7 @@ describeWithOpenStack('a shelved snapshot', () => {
     await hasSigned(hosts.shelving, [id]);
   });
 
-  test('comes from Glance if the seeder may not read it, and "quarry status" says why', async () => {
+  test('falls back to Glance if the seeder is not allowed to read the snapshot, and reports the reason in "quarry status"', async () => {
     const { seeder, hosts, boot, shelve, unshelve, statusOf } = await openCluster({ token: cloud.bob.token });
     const id = await shelve(await boot('public'));
     await unshelve(id);

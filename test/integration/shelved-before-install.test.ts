@@ -5,8 +5,8 @@ import { describeWithGlance } from '../glance/describe-with-glance.ts';
 import { startReplicaSite } from './support/replica-site.ts';
 import { until } from './support/until.ts';
 
-describeWithGlance('snapshots from the time before Quarry', () => {
-  test('leave the store once in each format, and get prepared disks without a seeder', async () => {
+describeWithGlance('snapshots created before Quarry was installed', () => {
+  test('reads a snapshot of each format from the store once, and later prepares its disk without a seeder', async () => {
     const site = await startReplicaSite();
     const base = await site.publish('community');
     const snapshots = [];
@@ -27,7 +27,7 @@ describeWithGlance('snapshots from the time before Quarry', () => {
     }
   });
 
-  test('take the blocks of their base image from the file that Nova has made', async () => {
+  test("takes the base image's blocks from the base file that Nova created", async () => {
     const site = await startReplicaSite();
     const base = await site.publish('community');
     const snapshot = await site.shelve('without Quarry', base, 'qcow2');

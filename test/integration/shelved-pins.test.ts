@@ -18,7 +18,7 @@ import { showPins } from '../../packages/daemon/src/features/pins/api.ts';
 
 const IMAGE_BYTES = 4 * 2 ** 20;
 
-describeWithGlance('an instance that was shelved on a host that is gone', () => {
+describeWithGlance('a snapshot whose shelving host is offline', () => {
   let cluster: Cluster;
   let glance: Glance;
   let seeder: Member;
@@ -52,7 +52,7 @@ describeWithGlance('an instance that was shelved on a host that is gone', () => 
     await glance?.stop();
   });
 
-  test('comes from a host in another zone, which has copied it from the first host, until it is deleted', async () => {
+  test('is replicated to a host in another zone, which serves the snapshot until it is deleted', async () => {
     // Randomized placement selects two candidates besides the first host. With a third candidate, `far` would sometimes
     // not be selected.
     const first = await start('first');
@@ -89,7 +89,7 @@ describeWithGlance('an instance that was shelved on a host that is gone', () => 
     await again.kill();
   });
 
-  test('is no longer pinned after a deletion that no gateway has seen, also if the seeder does not watch', async () => {
+  test('is unpinned after a deletion that bypassed the gateways, even if the seeder does not poll Glance', async () => {
     const own = await createCluster();
     onTestFinished(() => own.stop());
     const unwatching = await startGlanceSeeder(own, glance.url, { flags: ['--watch', '0s', '--drain', '0s'] });
@@ -106,7 +106,7 @@ describeWithGlance('an instance that was shelved on a host that is gone', () => 
     await until(async () => (await unwatching.member().client.call(showStatus)).readiness?.snapshots === 0);
   });
 
-  test('comes from the seeder that has signed the offer, if no other host has a copy', async () => {
+  test('is served by the seeder that signed the offer if no other host has a replica', async () => {
     const killed = await start('killed');
     await until(async () => (await killed.client.call(showStatus)).members === 3);
     const image = await shelve(killed, 'copied');

@@ -37,8 +37,8 @@ async function startCloud() {
   return { cluster, snapshot, url: glance.url };
 }
 
-describeWith(['qemu-utils', 'Landlock'], 'the count of ready snapshots', () => {
-  test('has a compressed snapshot as ready only while no host prepares disks', async () => {
+describeWith(['qemu-utils', 'Landlock'], 'snapshot readiness', () => {
+  test('counts a prefetched compressed snapshot as ready only while no host prepares disks', async () => {
     const { cluster, snapshot, url } = await startCloud();
     const seeder = await startGlanceSeeder(cluster, url, { flags: ['--watch', '1m', '--shelved-replicas', '1'] });
     const readiness = async () => (await statusOf(seeder.member())).readiness;
@@ -54,7 +54,7 @@ describeWith(['qemu-utils', 'Landlock'], 'the count of ready snapshots', () => {
     expect(await seeder.member().client.call(showMetrics)).toMatch(/^quarry_shelved_count_is_exact 1$/m);
   });
 
-  test('has the whole size of a snapshot that no seeder has read', async () => {
+  test('counts the full size of a snapshot that no seeder has read as store reads', async () => {
     const { cluster, url } = await startCloud();
     const seeder = (await startGlanceSeeder(cluster, url)).member();
     await until(async () => (await statusOf(seeder)).readiness?.snapshots === 1);
@@ -83,7 +83,7 @@ async function startFullCloud(ageDays: number) {
   return { cluster, glance, snapshot, seeder, node, runOn, hasReason };
 }
 
-test('a seeder is not healthy while the hosts lack room for a recent snapshot, and says how much', async () => {
+test('warns on the seeder while no host has capacity for a recent snapshot, and reports how much cache is missing', async () => {
   const { snapshot, seeder, node, runOn, hasReason } = await startFullCloud(0);
   await until(() => hasReason('no-capacity'));
   const { out } = await runOn(seeder, 'status');
@@ -97,7 +97,7 @@ test('a seeder is not healthy while the hosts lack room for a recent snapshot, a
   expect((await runOn(node, 'shelved')).err).toContain('run this command on a seeder');
 });
 
-test('a snapshot that has aged out is no warning, and its remedy makes it ready', async () => {
+test('does not warn about a snapshot that is no longer recent, and makes it ready with the suggested fix', async () => {
   const { cluster, glance, snapshot, seeder, runOn, hasReason } = await startFullCloud(40);
   await until(() => hasReason('old'));
   const { out } = await runOn(seeder, 'status');
@@ -112,7 +112,7 @@ test('a snapshot that has aged out is no warning, and its remedy makes it ready'
   expect(glance.readsOf(snapshot)).toBe(1);
 });
 
-test('a snapshot with a new owner gets new copies with one read of the store, and its old ones end', async () => {
+test('replicates a snapshot again with a single store read when its owner changes, and releases the old replicas', async () => {
   const cluster = await createCluster();
   onTestFinished(() => cluster.stop());
   const glance = await startSmallGlance([]);

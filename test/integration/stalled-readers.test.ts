@@ -69,7 +69,7 @@ async function startNode(output: 'pipe' | number, wrapper: readonly string[] = [
   return { child, url: `http://127.0.0.1:${port}`, countDropped, stop };
 }
 
-test.each(Object.entries(STALLED))('a node whose log is %s starts, serves and stops', async (_, stall) => {
+test.each(Object.entries(STALLED))('starts, serves and stops a node whose log output is %s', async (_, stall) => {
   const script = `import fcntl, os, sys, termios; ${stall}
 os.set_inheritable(unread, True); os.dup2(out, 1); os.dup2(out, 2); os.execvp(sys.argv[1], sys.argv[1:])`;
   const node = await startNode('pipe', ['python3', '-c', script]);
@@ -79,8 +79,8 @@ os.set_inheritable(unread, True); os.dup2(out, 1); os.dup2(out, 2); os.execvp(sy
 
 const hasLoopDevice = process.getuid?.() === 0 && spawnSync('losetup', ['--find']).status === 0;
 
-describeIf(hasLoopDevice ? [] : ['permission to attach a loop device'], 'if the disk of the log hangs', () => {
-  test('a node starts, serves and stops, and its lines arrive later', async () => {
+describeIf(hasLoopDevice ? [] : ['permission to attach a loop device'], 'a hung log disk', () => {
+  test('does not keep a node from starting, serving and stopping, and receives the log lines later', async () => {
     const shell = (script: string): void => void execFileSync('sh', ['-ec', script], { cwd: cluster.root });
     shell('mkdir logs; truncate -s 8M disk; mkfs.ext4 -q disk; mount -o loop disk logs');
     onTestFinished(() => shell('umount --lazy logs'));
@@ -96,7 +96,7 @@ describeIf(hasLoopDevice ? [] : ['permission to attach a loop device'], 'if the 
   });
 });
 
-test('a node whose log is an unread socket serves, and reports the lines that it has dropped', async () => {
+test('keeps serving while nothing reads the log socket, and reports the number of dropped lines', async () => {
   const config = join(cluster.root, 'quarry.toml');
   await writeFile(config, '');
   const node = await startNode('pipe', [], ['-c', config]);
@@ -114,7 +114,7 @@ test('a node whose log is an unread socket serves, and reports the lines that it
   await node.stop();
 });
 
-test('a collector, and readers of metrics and of the console, hold no download and no stop if they stall', async () => {
+test('does not let a stalled trace collector, metrics client or console client block downloads or shutdown', async () => {
   const collector = createServer((socket) => socket.on('error', () => {}).resume()); // never responds
   await once(collector.listen(0, '127.0.0.1'), 'listening');
   onTestFinished(() => void collector.close());

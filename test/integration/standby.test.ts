@@ -45,19 +45,22 @@ async function isServedBy(node: Member, host: StandbyHost): Promise<boolean> {
 const warningsOf = async ({ client }: Member): Promise<string> =>
   (await client.call(showStatus)).warnings.map(({ message }) => message).join('\n');
 
-test.for([true, false])('node and standby take turns at one address (systemd holds it: %s)', async (hasSocket) => {
-  await using host = await createStandbyHost(cluster, `turns-${hasSocket}`, { hasSocket });
-  for (const signal of ['SIGTERM', 'SIGKILL'] as const) {
-    const node = await host.startNode(glance.url);
-    for (let turn = 0; turn < 5; turn += 1) expect(await isServedBy(node, host)).toBe(true);
-    await node.kill(signal);
-    // Without socket activation the port is closed briefly, in which case Nova retries.
-    if (!hasSocket) await expect.poll(() => query(host.url, '/', { headers })).toBeDefined();
-    await expectImage(host);
-  }
-});
+test.for([true, false])(
+  'hands the gateway address back and forth between node and standby (systemd holds the socket: %s)',
+  async (hasSocket) => {
+    await using host = await createStandbyHost(cluster, `turns-${hasSocket}`, { hasSocket });
+    for (const signal of ['SIGTERM', 'SIGKILL'] as const) {
+      const node = await host.startNode(glance.url);
+      for (let turn = 0; turn < 5; turn += 1) expect(await isServedBy(node, host)).toBe(true);
+      await node.kill(signal);
+      // Without socket activation the port is closed briefly, in which case Nova retries.
+      if (!hasSocket) await expect.poll(() => query(host.url, '/', { headers })).toBeDefined();
+      await expectImage(host);
+    }
+  },
+);
 
-test('wrong settings never replace the last good ones, also over a reboot, and the commands say so', async () => {
+test('keeps the last known good settings, even across a reboot, and reports invalid ones in status and doctor', async () => {
   await using host = await createStandbyHost(cluster, 'settings');
   await (await host.startNode(glance.url)).kill('SIGTERM');
   const nowhere = `http://127.0.0.1:${await findFreePort()}`;
@@ -80,7 +83,7 @@ test('wrong settings never replace the last good ones, also over a reboot, and t
   expect([code, out]).toEqual([2, expect.stringMatching(`${passthrough} settings are wrong.*maxBites`)]);
 });
 
-test('the standby follows a Glance that has really moved', async () => {
+test('switches the standby to a new Glance URL at which Glance responds', async () => {
   await using host = await createStandbyHost(cluster, 'moved');
   await (await host.startNode(`http://127.0.0.1:${await findFreePort()}`)).kill('SIGTERM');
   await (await host.startNode(glance.url)).kill('SIGTERM');
@@ -88,7 +91,7 @@ test('the standby follows a Glance that has really moved', async () => {
 });
 
 describeWith(['openssl'], 'the standby', () => {
-  test('reaches Glance over TLS after the file of its authority was moved', async () => {
+  test('reaches Glance over TLS after the original CA file is removed', async () => {
     const [key, cert] = [join(cluster.root, 'key.pem'), join(cluster.root, 'cert.pem')];
     const request = 'req -x509 -newkey ed25519 -nodes -subj /CN=glance -addext subjectAltName=IP:127.0.0.1';
     await runToEnd(['openssl', ...request.split(' '), '-keyout', key, '-out', cert]);
@@ -106,7 +109,7 @@ describeWith(['openssl'], 'the standby', () => {
   });
 });
 
-test('a frozen node loses new connections to the standby, and gets them again when it goes on', async () => {
+test('sends new connections to the standby while the node is frozen, and to the node again once it resumes', async () => {
   await using host = await createStandbyHost(cluster, 'frozen');
   const node = await host.startNode(glance.url);
   node.process.signal('SIGSTOP');
@@ -117,7 +120,7 @@ test('a frozen node loses new connections to the standby, and gets them again wh
   await node.kill();
 });
 
-test('a node that has crashed twice gets no requests, and one without a standby gets all', async () => {
+test('withholds requests from a node that has crashed twice, unless no standby is running', async () => {
   await using host = await createStandbyHost(cluster, 'crashing');
   for (let crash = 0; crash < 2; crash += 1) await (await host.startNode(glance.url)).kill();
   const node = await host.startNode(glance.url);
@@ -128,7 +131,7 @@ test('a node that has crashed twice gets no requests, and one without a standby 
   await node.kill();
 });
 
-test('the standby refuses a snapshot whose instance has a stale disk, and keeps the share of the limit', async () => {
+test("applies the host's share of the rate limit in the standby, and rejects a snapshot whose instance has a stale disk", async () => {
   await using host = await createStandbyHost(cluster, 'safe');
   const instances = join(cluster.root, 'instances');
   const node = await host.startNode(glance.url, ['--unshelve-instances', instances, '--origin-rate', '1MiB/s']);
@@ -145,7 +148,7 @@ test('the standby refuses a snapshot whose instance has a stale disk, and keeps 
   expect(String((await show()).body)).toContain('a failed unshelve has left a disk');
 });
 
-test("a download that began at the standby continues within the cluster's limit when the node is back", async () => {
+test("continues a download that started on the standby at the cluster's rate limit once the node is back", async () => {
   await using host = await createStandbyHost(cluster, 'limited');
   // At this share of the rate limit, the download would take four minutes.
   await (await host.startNode(glance.url, ['--origin-rate', '128KiB/s'])).kill('SIGTERM');
@@ -164,7 +167,7 @@ test("a download that began at the standby continues within the cluster's limit 
   await node.kill();
 });
 
-test('the standby stays small, and ends for an upgrade only when Nova does not use it', async () => {
+test("keeps the standby's memory use low, and exits the standby for an upgrade only when Nova is not using it", async () => {
   await using host = await createStandbyHost(cluster, 'upgraded');
   await (await host.startNode(glance.url)).kill('SIGTERM');
   host.standby().signal('SIGHUP');

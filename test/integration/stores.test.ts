@@ -33,7 +33,7 @@ function snapshotOf({ id }: Image): Record<string, string> {
 }
 
 for (const kind of (process.env.QUARRY_STORES ?? 'rbd').split(','))
-  describeWith(packagesOf(kind), `Glance with the store ${kind}`, () => {
+  describeWith(packagesOf(kind), `Glance with the ${kind} store`, () => {
     const hasRanges = kind === 'file';
     const lifecycle = createLifecycle();
     let store: Store;
@@ -43,7 +43,7 @@ for (const kind of (process.env.QUARRY_STORES ?? 'rbd').split(','))
     });
     afterAll(() => lifecycle.close());
 
-    test('sends one copy of a base image, and nothing of its snapshots, also if the seeder is full', async () => {
+    test("reads a base image once and its snapshots not at all, even if the seeder's cache is full", async () => {
       const site = await openStoreSite(store);
       const base = await site.upload(makeDisk(), PUBLIC);
       const seeder = await site.startSeeder(`--cache-size=${IMAGE_MIB + 12}MiB`);
@@ -67,14 +67,14 @@ for (const kind of (process.env.QUARRY_STORES ?? 'rbd').split(','))
       expect(day).toEqual(NOTHING);
     });
 
-    test('sends one copy of a raw image whose zeros exceed the cache of the seeder', async () => {
+    test("reads a sparse raw image once, although its zeros would not fit in the seeder's cache", async () => {
       const site = await openStoreSite(store);
       const hosts = await site.startHosts(await site.startSeeder('--cache-size=24MiB'));
       const sparse = Buffer.concat([makeDisk(4)], IMAGE_MIB * MIB);
       expect(await site.measure(async () => download(hosts, await site.upload(sparse, PUBLIC)))).toEqual(ONE_COPY);
     });
 
-    test('has a base image cut before its snapshots at the first start of a seeder', async () => {
+    test('chunks a base image before its snapshots when a seeder first starts', async () => {
       const site = await openStoreSite(store);
       const base = await site.upload(makeDisk(16), PUBLIC);
       const images = [base];
@@ -84,7 +84,7 @@ for (const kind of (process.env.QUARRY_STORES ?? 'rbd').split(','))
       expect((await seeder.client.call(showStatus)).cache.presentBytes / MIB).toBeLessThanOrEqual(16 + 3);
     });
 
-    test('repeats only what the broken connections of a seeder have lost', async () => {
+    test("rereads only the data lost when the seeder's connection to Glance breaks", async () => {
       const site = await openStoreSite(store);
       const seeder = await site.startSeeder();
       const hosts = await site.startHosts(seeder);
@@ -100,7 +100,7 @@ for (const kind of (process.env.QUARRY_STORES ?? 'rbd').split(','))
       }
     });
 
-    test('sends one copy to a host whose seeder has died, plus what a broken connection loses', async () => {
+    test('reads an image once for a host whose seeder has died, plus the data lost to a broken connection', async () => {
       const site = await openStoreSite(store);
       const signed = await site.upload(makeDisk(), PUBLIC);
       const seeder = await site.startSeeder();
@@ -121,7 +121,7 @@ for (const kind of (process.env.QUARRY_STORES ?? 'rbd').split(','))
 
     // Nova's snapshots of Ceph-backed disks have no hash.
     if (kind === 'rbd')
-      test('sends an image without a hash only to the hosts that download it', async () => {
+      test('reads an image without a hash only for the hosts that download it', async () => {
         const site = await openStoreSite(store);
         const image = await site.register(await site.upload(makeDisk(8)), { image_type: 'snapshot' });
         const used = await site.measure(async () => {

@@ -33,7 +33,7 @@ const why = whyNoTestNetwork();
 const contestants = [createDirect(), createAria2()];
 const missing = contestants.map(({ needs }) => needs.find((command) => findCommand(command) === undefined));
 
-describe('contestants', () => {
+describe('download methods of the load test', () => {
   const lifecycles: ReturnType<typeof createLifecycle>[] = [];
   afterEach(async () => {
     for (const lifecycle of lifecycles.splice(0)) await lifecycle.close();

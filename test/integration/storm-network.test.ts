@@ -8,7 +8,7 @@ import { canReach, sendContinuously, transfer } from '../../packages/storm/test/
 import { MBIT, stormOf } from '../../packages/storm/test/network/storm-of.ts';
 import type { SmallStorm } from '../../packages/storm/test/network/storm-of.ts';
 
-describeWithNetwork('a network of namespaces', () => {
+describeWithNetwork('the test network of namespaces', () => {
   const lifecycles: ReturnType<typeof createLifecycle>[] = [];
   afterEach(async () => {
     for (const lifecycle of lifecycles.splice(0)) await lifecycle.close();
@@ -20,7 +20,7 @@ describeWithNetwork('a network of namespaces', () => {
     return await createTestNetwork({ clock: systemClock, lifecycle }, options);
   };
 
-  it('limits links, what a rack shares, and a host that is slowed down', async ({ signal }) => {
+  it("limits the rate of host links, of a rack's shared uplink, and of a throttled host", async ({ signal }) => {
     const network = await make({ zones: [2, 1], mbit: 20, originMbit: 80, uplinkMbit: 24 });
     await network.shape({ signal });
     await network.setLinkFactor(2, 0.25, { signal });
@@ -47,7 +47,7 @@ describeWithNetwork('a network of namespaces', () => {
     }
   });
 
-  it('counts what leaves the origin, without headers', async ({ signal }) => {
+  it('counts the bytes that the origin sends, excluding packet headers', async ({ signal }) => {
     const network = await make({ zones: [2], mbit: 400, originMbit: 400 });
     const [a, b] = network.hosts as readonly [Place, Place];
     const bytes = 3_000_000;
@@ -60,7 +60,9 @@ describeWithNetwork('a network of namespaces', () => {
     expect(sent).toBeLessThan(bytes * 1.06); // allows for retransmissions
   });
 
-  it('cuts hosts off from all others, who reach each other, and heals', async ({ signal }) => {
+  it('partitions a group of hosts from the rest, keeps each side connected, and heals the partition', async ({
+    signal,
+  }) => {
     const network = await make({ zones: [2, 2], mbit: 20, originMbit: 60 });
     const [a, b, c, d] = network.hosts as readonly [Place, Place, Place, Place];
     const reached = async (): Promise<unknown> => {
@@ -87,7 +89,7 @@ describeWithNetwork('a network of namespaces', () => {
     expect(await reached()).toEqual(all);
   });
 
-  it('refuses a host that is not there, and a factor that is none', async ({ signal }) => {
+  it('rejects an unknown host and an invalid link factor', async ({ signal }) => {
     const network = await make({ zones: [1], mbit: 20, originMbit: 60 });
     await network.shape({ signal });
     for (const attempt of [

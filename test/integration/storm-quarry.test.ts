@@ -47,7 +47,7 @@ interface Played {
   unshelve(host: number, image?: number): Promise<number>;
 }
 
-describeWithNetwork('Quarry in a storm', () => {
+describeWithNetwork('Quarry in the load test', () => {
   let root: string;
   let lifecycle: Lifecycle;
 
@@ -88,7 +88,7 @@ describeWithNetwork('Quarry in a storm', () => {
   afterEach(() => lifecycle.close());
   afterAll(() => rm(root, { recursive: true, force: true, maxRetries: 3 }));
 
-  test('the same image everywhere: every byte is right, hosts send it to each other, and a killed host comes back', async () => {
+  test('delivers the same image correctly to all hosts with peer transfers, and recovers a killed host', async () => {
     const played = await prepare(stormOf(''));
     expect(await Promise.all([0, 1, 2, 3].map((host) => played.unshelve(host)))).toEqual([0, 0, 0, 0]);
     const { sources, explanation, causes } = await played.attempt.stats({ signal });
@@ -110,7 +110,7 @@ describeWithNetwork('Quarry in a storm', () => {
     expect(await played.unshelve(2)).toBe(0);
   });
 
-  test('with "quarry fetch", each host gets the right file, and the memory of the command counts', async () => {
+  test('writes the correct file on each host with "quarry fetch", and measures the command\'s memory', async () => {
     const played = await prepare(stormOf(''), 'file');
     expect(await Promise.all([0, 1].map((host) => played.unshelve(host)))).toEqual([0, 0]);
     const withCommand = played.attempt.processes().filter(({ clientRssMiB = 0 }) => clientRssMiB > 0);

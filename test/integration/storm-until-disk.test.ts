@@ -21,7 +21,7 @@ async function runStorm(words: readonly string[]): Promise<{ readonly code: numb
   return { code, ...written };
 }
 
-describeWithNetwork('a storm of a compressed image', () => {
+describeWithNetwork('a load test with a compressed image', () => {
   test.runIf(isInstalled('qemu-utils'))('measures the time until Quarry has placed the base files', async () => {
     const small = ['--scenario', 'same-image', '--hosts', '2', '--scale', '1/256', '--link', '1Gbit/s'];
     const { code, out, err } = await runStorm([...small, '--compressed', '--against', 'direct']);
@@ -31,9 +31,9 @@ describeWithNetwork('a storm of a compressed image', () => {
   });
 });
 
-describeWithNetwork('the default storm, with a tenth of its instances', () => {
+describeWithNetwork('the default load test with a tenth of the instances', () => {
   const canRun = isInstalled('qemu-utils') && isInstalled('e2fsprogs');
-  test.runIf(canRun)('prepares right disks from the chunks of other hosts', { timeout: 600_000 }, async () => {
+  test.runIf(canRun)('prepares correct disks from chunks cached on other hosts', { timeout: 600_000 }, async () => {
     await using directory = await mkdtempDisposable(join(tmpdir(), 'quarry-disk-'));
     const file = join(directory.path, 'reference-cloud.toml');
     const referenceCloud = await readFile(

@@ -92,7 +92,7 @@ function plain(attributes: readonly OtlpAttribute[]): Record<string, string | nu
 
 const IMAGE_BYTES = 6 * 2 ** 20;
 
-describe('traces', () => {
+describe('tracing', () => {
   let cluster: Cluster;
   let collector: Collector;
   let endpoint: string;
@@ -115,7 +115,7 @@ describe('traces', () => {
   const start = (name: string, ...flags: string[]): Promise<Member> =>
     cluster.startNode(name, ['--bootstrap', seeder.address, ...flags]);
 
-  test('of a download show how long each cause took', async () => {
+  test('records the time spent on each cause as a child span of the download', async () => {
     const node = await start('traced', '--trace-endpoint', endpoint);
     await fetchImage(node.client, { image: 'one', destination: at('one') });
     await collector.until((spans) => spans.some(({ name }) => name === 'download'));
@@ -142,7 +142,7 @@ describe('traces', () => {
     });
   });
 
-  test('of a read through the gateway continue the trace of the caller, if that is sampled', async () => {
+  test("continues the caller's trace for a read through the gateway if that trace is sampled", async () => {
     const image = 'b2c6a1de-3a5b-4a53-8f0e-0d4a6a1f2c11';
     const bytes = Buffer.from(createSeededRandom(11).bytes(3 * 2 ** 20));
     const record = {
@@ -205,7 +205,7 @@ describe('traces', () => {
     await new Promise((resolve) => glance.close(resolve));
   });
 
-  test('are made only by nodes with a collector, and only for the configured part of downloads', async () => {
+  test('exports spans only from nodes with a collector, and only for the configured fraction of downloads', async () => {
     const silent = await start('silent');
     await fetchImage(silent.client, { image: 'one', destination: at('two') });
     const none = await start(
@@ -222,7 +222,7 @@ describe('traces', () => {
     expect(collector.spans).toEqual([]);
   });
 
-  test('are lost and counted if the collector is down, and the daemon goes on', async () => {
+  test('drops and counts spans while the collector is down, and keeps the daemon running', async () => {
     const node = await start('orphan', '--trace-endpoint', 'http://127.0.0.1:9/v1/traces');
     await fetchImage(node.client, { image: 'one', destination: at('four') });
     await expect

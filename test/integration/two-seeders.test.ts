@@ -120,7 +120,7 @@ const troubles: Record<string, Trouble> = {
 
 describeWith(['qemu-utils', 'Landlock'], 'two seeders', () => {
   describeIf(missingForFuse, 'lazy files', () => {
-    test.for(Object.entries(troubles))('go on, and outlast a deletion, when %s', async ([, trouble]) => {
+    test.for(Object.entries(troubles))('remain readable, even after a purge, when %s', async ([, trouble]) => {
       const cloud = await startCloud();
       const { fail } = await trouble(cloud);
       await using host = await startLazyHost(cloud, 'node');
@@ -142,7 +142,7 @@ describeWith(['qemu-utils', 'Landlock'], 'two seeders', () => {
     });
   });
 
-  test('a download goes on with the seeder that has another manifest', async () => {
+  test('continues a download from the other seeder, which has a different manifest for the image', async () => {
     const cluster = await startCluster();
     const { first, second, joining } = await createSeederPair(cluster);
     const disk = newDisk();

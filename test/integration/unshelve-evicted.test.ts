@@ -24,8 +24,8 @@ async function readMetric({ client }: Member, name: string): Promise<number> {
 }
 
 describeWithOpenStack('an unshelve', () => {
-  describeIf(missingForFuse, 'whose changes only Glance has', () => {
-    test('gets a prepared disk from one copy, with a lazy base file if the changes fit into the cache', async () => {
+  describeIf(missingForFuse, 'with changed blocks that exist only in Glance', () => {
+    test('prepares the disk with at most one read of the snapshot, and uses a lazy base file if the changes fit in the cache', async () => {
       const site = await startUnshelveSite({
         nodeFlags: [],
         hasFuse: true,

@@ -24,8 +24,8 @@ async function writeEverywhere(disk: string, offsetMiB: number): Promise<void> {
   await run('qemu-io', '-f', 'qcow2', ...writes.flatMap((write) => ['-c', write]), disk);
 }
 
-describeWithOpenStack(`a host with ${INSTANCES} unshelves of ${DISK_GIB} GiB at once`, () => {
-  test('stays below the memory that the README names', { timeout: 900_000 }, async () => {
+describeWithOpenStack(`a host with ${INSTANCES} concurrent unshelves of ${DISK_GIB} GiB disks`, () => {
+  test('uses less memory than the README specifies', { timeout: 900_000 }, async () => {
     for (const [name, value] of Object.entries(daemonEnvironment)) vi.stubEnv(name, value);
     onTestFinished(() => void vi.unstubAllEnvs());
     const site = await startUnshelveSite({ nodeFlags: daemonFlags });

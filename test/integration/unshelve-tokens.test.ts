@@ -40,7 +40,9 @@ const CASES: readonly (readonly [what: string, answer: Answer, cause?: string])[
 
 describeWithOpenStack('an unshelve', () => {
   describeIf(missingForFuse, 'with a service token', () => {
-    test('gets a thin disk without the store, or has the cause in its record', { timeout: 600_000 }, async () => {
+    test('produces a thin disk without store reads, or records why the unshelve was slow', {
+      timeout: 600_000,
+    }, async () => {
       const site = await startUnshelveSite({ nodeFlags: [], hasFuse: true, serviceToken: randomUUID() });
       const baseImage = join(site.root, 'baseImage');
       await runToEnd(['qemu-img', 'create', '-f', 'qcow2', baseImage, `${DISK_MIB}M`]);

@@ -11,8 +11,8 @@ async function countSentBytes({ client }: Member): Promise<number> {
   return Number(/^quarry_origin_egress_bytes_total (\d+)$/m.exec(await client.call(showMetrics))?.[1]);
 }
 
-describeWithOpenStack('a shelved snapshot in each format', () => {
-  test('gets a prepared disk on any host with one of two seeders, and on its own hosts with none', async () => {
+describeWithOpenStack('shelved snapshots in each format', () => {
+  test('prepares disks on any host while one of two seeders is up, and on the replica hosts while both are down', async () => {
     const site = await startReplicaSite();
     const first = await site.startSeeder('first');
     const second = await site.startSeeder('second', first.joining);

@@ -35,7 +35,7 @@ const diskBytes = 64 * 2 ** 20;
 const dyingWriter = new URL('support/dying-writer.ts', import.meta.url).href;
 const { signal } = new AbortController();
 
-describeWithOpenStack('the disk of an unshelved instance', () => {
+describeWithOpenStack('disk preparation for an unshelve', () => {
   let cluster: Cluster;
   let cloud: Cloud;
   let nova: NovaClient;
@@ -196,24 +196,27 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
   test.for([
     ['four instances at once, if the base image is not on the host yet', 4],
     ['an instance, if the base image is on the host', 1],
-  ] as const)('is ready before Nova or Quarry has read a byte of the snapshot from Glance: %s', async ([, number]) => {
-    const here = novaOn(hosts()[1]);
-    const shelved = await Promise.all(Array.from({ length: number }, shelve));
-    const ready = await Promise.all(shelved.map((each) => here.unshelveDisk({ ...each, base, diskBytes })));
-    expect(await count()).toEqual({ ...counted, prepared: counted.prepared + number });
-    for (const { snapshot } of shelved) await expectExplained(snapshot);
-    for (const { path } of ready) await isSame(path, disks.snapshot);
-    const requests = await readAccessLog(cloud.glance);
-    expect(shelved.flatMap(({ snapshot }) => readsOfImageData(requests, snapshot))).toEqual([]);
+  ] as const)(
+    'prepares the disk without Nova or Quarry reading any of the snapshot from Glance: %s',
+    async ([, number]) => {
+      const here = novaOn(hosts()[1]);
+      const shelved = await Promise.all(Array.from({ length: number }, shelve));
+      const ready = await Promise.all(shelved.map((each) => here.unshelveDisk({ ...each, base, diskBytes })));
+      expect(await count()).toEqual({ ...counted, prepared: counted.prepared + number });
+      for (const { snapshot } of shelved) await expectExplained(snapshot);
+      for (const { path } of ready) await isSame(path, disks.snapshot);
+      const requests = await readAccessLog(cloud.glance);
+      expect(shelved.flatMap(({ snapshot }) => readsOfImageData(requests, snapshot))).toEqual([]);
 
-    for (const { snapshot } of shelved) await expectCachedAndClean(snapshot);
-    for (const { path } of ready) await isSame(path, disks.snapshot);
-  });
+      for (const { snapshot } of shelved) await expectCachedAndClean(snapshot);
+      for (const { path } of ready) await isSame(path, disks.snapshot);
+    },
+  );
 
   test.for([
     ['the base image is not on the host yet', true],
     ['the base image is on the host', false],
-  ] as const)('is ready in the same way if Nova reads Glance itself and has the plug-in: %s', async ([, isNew]) => {
+  ] as const)('prepares the disk if Nova uses Glance directly and has the plug-in: %s', async ([, isNew]) => {
     const own = join(instances, '_base', nameInBase(base));
     if (isNew) await rm(own, { force: true });
     const here = await startNovaWithPlugin();
@@ -228,7 +231,7 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
     await isSame(path, disks.snapshot);
   });
 
-  test('is ready although Nova uploaded the snapshot to Glance itself, which only the seeder then reads', async () => {
+  test('prepares the disk of a snapshot that Nova uploaded directly to Glance, with a single read by the seeder', async () => {
     const here = hosts()[1];
     const instance = randomUUID();
     const image = { path: disks.snapshot, base, name: 'web-shelved', instance, format: 'qcow2' } as const;
@@ -243,7 +246,7 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
   });
 
   test.for(['replace the download', 'name the disk', 'answer'])(
-    'is not there if the writer dies before it can %s, and the next unshelve succeeds',
+    'leaves no disk if the disk writer dies before it can %s, and the next unshelve succeeds',
     async (lastStep) => {
       const dying = await startWriter('qcow2', lastStep);
       const { instance, snapshot } = await shelve();
@@ -264,7 +267,7 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
   test.for([
     ['the snapshot names the instance', true],
     ['the user has changed the instance in the snapshot', false],
-  ] as const)('is new although a failed unshelve has left one, if %s', async ([, isNamed]) => {
+  ] as const)('moves aside a stale disk left by a failed unshelve if %s', async ([, isNamed]) => {
     const { instance: named, snapshot } = await shelve();
     const instance = isNamed ? named : randomUUID();
     startedFrom.set(instance, snapshot);
@@ -275,7 +278,7 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
     expect(await readdir(directory)).toContain('disk.quarry-stale');
   });
 
-  test('is there although the writer dies before it can answer, if Nova has the plug-in', async () => {
+  test('keeps the disk if the disk writer dies before it can respond and Nova has the plug-in', async () => {
     const here = await startNovaWithPlugin();
     const dying = await startWriter('qcow2', 'answer');
     const shelved = await shelve();
@@ -288,7 +291,7 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
     await rm(join(instances, '_base', nameInBase(shelved.snapshot)));
   });
 
-  test('is left alone if a user names the instance of another project in an image', async () => {
+  test("does not touch another project's instance that a user refers to in an image's metadata", async () => {
     const { instance } = await shelve();
     const directory = await beginSpawn(instance);
     // Bob snapshots their own instance with `instance_uuid` in its metadata, so Nova uploads it like a shelved
@@ -304,7 +307,7 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
     expect(await count()).toEqual({ ...counted, downloaded: counted.downloaded + 1 });
   });
 
-  test('is not prepared for a user who may not read the snapshot', async () => {
+  test('does not prepare a disk for a user who is not allowed to read the snapshot', async () => {
     const { instance, snapshot } = await shelve();
     const directory = await beginSpawn(instance);
     const download = novaOn(hosts()[1], cloud.bob).download(snapshot, join(cluster.root, 'refused'));
@@ -313,7 +316,7 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
     expect(await count()).toEqual(counted);
   });
 
-  test('leaves nothing behind if Nova dies, and Nova gets the snapshot the next time', async () => {
+  test('leaves nothing behind if Nova dies, and serves an ordinary download on the next attempt', async () => {
     const { instance, snapshot } = await shelve();
     const directory = await beginSpawn(instance);
     const lock = await acquireLock(join(instances, '_base', nameInBase(snapshot)), { clock: systemClock, signal });
@@ -330,7 +333,7 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
     expect(await count()).toEqual({ ...counted, downloaded: counted.downloaded + 1 });
   });
 
-  test('is slow if the policy of Nova hides the instance, which warns until a disk is prepared', async () => {
+  test("reports a slow unshelve if Nova's policy hides the instance, and warns until a disk is prepared", async () => {
     apiChanges.status = 403;
     await expectSlow(await shelveAndUnshelve(), 'nova-access', 'its policy forbids');
     expect(await findWarnings()).toEqual([expect.stringContaining('HTTP 403')]);
@@ -350,7 +353,7 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
     ['images_type of Nova is raw', 'raw'],
     ['images_type of Nova is flat', 'flat'],
     ['the writer does not run', undefined],
-  ] as const)('is not prepared if %s', async ([, imagesType]) => {
+  ] as const)('does not prepare a disk if %s', async ([, imagesType]) => {
     if (imagesType !== undefined) await startWriter(imagesType);
     else await writer?.stop();
     const { instance, snapshot } = await shelve();
@@ -364,7 +367,7 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
     else await expectSlow(snapshot, 'nova-settings', `images_type is ${imagesType}`);
   });
 
-  test('is slow if the seeder makes no raw images', async () => {
+  test('reports a slow unshelve if raw images are disabled on the seeder', async () => {
     await startWriter('qcow2');
     await seeder.kill('SIGTERM');
     await seeder.start(['--raw-images', 'false']);
@@ -372,7 +375,7 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
     await expectSlow(await shelveAndUnshelve(), 'seeder-settings', 'seeder.rawImages is off');
   });
 
-  test('is slow with a wrong host name, which a seeder can explain after a restart of the host', async () => {
+  test('reports a slow unshelve caused by a wrong host name, and explains it on a seeder after the host restarts', async () => {
     await startWriter('qcow2');
     apiChanges.server = { tenant_id: 'p', hostId: createHash('sha224').update('pc1.example').digest('hex') };
     const snapshot = await shelveAndUnshelve();
@@ -386,7 +389,7 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
     expect(JSON.stringify(findings)).not.toContain('whose name is not');
   });
 
-  test('is slow if nova.url names a server that is not the Nova API', async () => {
+  test('reports a slow unshelve if nova.url does not point to the Nova API', async () => {
     await startSecond(`${novaApi.url}/wrong`);
     await expectSlow(await shelveAndUnshelve(), 'nova-url', 'is not version 2.1 of the Nova API');
   });

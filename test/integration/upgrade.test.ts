@@ -30,8 +30,10 @@ type Name = 'seeder' | 'a' | 'b';
 type Build = 'previous' | 'current';
 type Host = Member & { readonly build: Build; readonly url: string };
 
-if (await hasPreviousCommit()) describeWithGlance('hosts that change their build one at a time', upgradeSuite);
-else describe('upgrades', () => test.skip(`this clone lacks ${previousCommit}: run "git fetch --unshallow"`, () => {}));
+if (await hasPreviousCommit()) describeWithGlance('rolling upgrades and downgrades', upgradeSuite);
+else
+  describe('upgrades', () =>
+    test.skip(`this clone is missing commit ${previousCommit}: run "git fetch --unshallow"`, () => {}));
 
 function upgradeSuite(): void {
   let cluster: Cluster;
@@ -148,7 +150,7 @@ function upgradeSuite(): void {
     await glance?.stop();
   });
 
-  test('a node is upgraded before its seeder, and status names the hosts that are behind', async () => {
+  test('upgrades a node before its seeder, and lists the outdated hosts in the status', async () => {
     await change('a', 'current');
     const status = (...words: string[]) => runQuarry(['status', '--data', hosts.a.directory, ...words]);
     expect(JSON.parse((await status('--json')).out)).toMatchObject({
@@ -160,13 +162,13 @@ function upgradeSuite(): void {
     expect((await status()).out).toContain(`${PREVIOUS_VERSION} on 2 hosts, behind: `);
   });
 
-  test('the seeder is upgraded before a node', () => change('seeder', 'current'));
+  test('upgrades the seeder while a node still runs the previous build', () => change('seeder', 'current'));
 
-  test('a node goes back to the previous build', () => change('a', 'previous'));
+  test('downgrades a node to the previous build', () => change('a', 'previous'));
 
-  test('the seeder goes back to the previous build', () => change('seeder', 'previous'));
+  test('downgrades the seeder to the previous build', () => change('seeder', 'previous'));
 
-  test('the command of each build shows the status of a daemon of the other', async () => {
+  test("shows the status of a daemon of either build with the other build's CLI", async () => {
     await change('b', 'current');
     for (const [{ directory }, script] of [
       [hosts.a, scripts.current],
@@ -175,7 +177,7 @@ function upgradeSuite(): void {
       expect((await runQuarry(['status', '--data', directory], { script })).out).toContain('with 2 other hosts');
   });
 
-  test('each setting of the previous build is accepted, or the error says that it no longer exists', async () => {
+  test('accepts every setting of the previous build, or reports that the setting no longer exists', async () => {
     const { out } = await runQuarry(['config', 'show'], { script: scripts.previous });
     const settings = out.split('\n').filter((line) => /^\w+\.\w+ = /.test(line));
     expect(settings.length).toBeGreaterThan(30);
@@ -191,7 +193,7 @@ function upgradeSuite(): void {
     }
   });
 
-  test('a node that finds a newer cache says so, and Nova gets its images from Glance', async () => {
+  test("reports a cache in a newer format, and forwards Nova's downloads to Glance", async () => {
     const { directory, url } = hosts.b;
     await hosts.b.kill('SIGTERM');
     await writeFile(join(directory, 'cache/FORMAT'), 'quarry-cache 99\n');

@@ -47,7 +47,7 @@ describe('an upload through a daemon', () => {
       bytes: [DATA],
     });
 
-  test('is in its chunks and with Glance', async () => {
+  test('stores the image both in Glance and as chunks in the cache', async () => {
     const host = await start();
     const { id } = glance.add();
     expect((await put(id, 'req-1')).status).toBe(204);
@@ -55,7 +55,7 @@ describe('an upload through a daemon', () => {
     await knows(host, [id]); // a busy host finishes caching after it responds
   });
 
-  test('that was cut off when the daemon was killed is not taken for a whole one by the next daemon', async () => {
+  test('rejects the remainder of an upload that was interrupted when the previous daemon was killed', async () => {
     const host = await start();
     const { id } = glance.add({ instance_uuid: 'vm', disk_format: 'qcow2' });
     await show(id, 'req-1');
@@ -83,7 +83,7 @@ describe('an upload through a daemon', () => {
   });
 });
 
-test('if an upload changes on its way to Glance, its host serves the bytes that Glance has', async () => {
+test('serves the data stored in Glance if an upload was modified between the host and Glance', async () => {
   const change = (bytes: Buffer): Buffer => bytes.fill('changed', 3 * MIB, 3 * MIB + 7);
   const glance = await startSmallGlance([], change);
   onTestFinished(() => glance.stop());

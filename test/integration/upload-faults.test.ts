@@ -32,7 +32,7 @@ type Outcome = 'whole' | 'failed' | 'damaged';
 /** Injects a fault. Returning `reset` also resets Nova's connections. */
 type Fault = () => Promise<'reset' | undefined | void>;
 
-describeWith([...glancePackages, 'nginx-light', 'python3-nova'], 'a shelve', () => {
+describeWith([...glancePackages, 'nginx-light', 'python3-nova'], 'a shelve with injected faults', () => {
   let cluster: Cluster;
   let glance: Glance;
   let nova: NovaClient;
@@ -136,12 +136,12 @@ describeWith([...glancePackages, 'nginx-light', 'python3-nova'], 'a shelve', () 
     expect(Object.values(outcomes)).toContain('failed');
   }
 
-  test('without Quarry is damaged by a reset', async () => {
+  test('stores a damaged snapshot after a connection reset without Quarry', async () => {
     const outcomes = await shelveDuring(glancePort(), async () => 'reset');
     expect(outcomes).toMatchObject({ 'qcow2 at 0': 'damaged', 'raw at 0': 'damaged' });
   });
 
-  test('without a fault is whole, however long it pauses', async () => {
+  test('stores a complete snapshot if the upload only pauses, for any length of time', async () => {
     const outcomes = await shelveDuring(await start('direct'), async () => {});
     expect(new Set(Object.values(outcomes))).toEqual(new Set(['whole']));
   });
@@ -150,7 +150,7 @@ describeWith([...glancePackages, 'nginx-light', 'python3-nova'], 'a shelve', () 
     ['direct', 'SIGKILL'],
     ['direct', 'SIGTERM'],
     ['nginx', 'SIGKILL'],
-  ] as const)('(%s) is whole or fails if the daemon restarts after %s', async ([setup, signal]) => {
+  ] as const)('(%s) stores a complete snapshot or fails if the daemon restarts after %s', async ([setup, signal]) => {
     const port = await start(setup);
     await expectNoDamage(port, async () => {
       await node?.kill(signal);
@@ -158,7 +158,7 @@ describeWith([...glancePackages, 'nginx-light', 'python3-nova'], 'a shelve', () 
     });
   });
 
-  test('is whole or fails if nginx restarts, and can be repeated', async () => {
+  test('stores a complete snapshot or fails if nginx restarts, and succeeds when retried', async () => {
     const port = await start('nginx');
     await expectNoDamage(port, async () => {
       await killProxy?.();
@@ -167,7 +167,7 @@ describeWith([...glancePackages, 'nginx-light', 'python3-nova'], 'a shelve', () 
     expect(await shelve(`http://127.0.0.1:${port}`, 'qcow2')).toBe('whole');
   });
 
-  test('is whole or fails if the standby takes over from a killed node, and if it is killed itself', async () => {
+  test('stores a complete snapshot or fails if the standby takes over from a killed node, or is itself killed', async () => {
     await using host = await createStandbyHost(cluster, 'killed');
     node = await host.startNode(glance.url);
     await expectNoDamage(host.port, async () => await node?.kill());
@@ -175,7 +175,7 @@ describeWith([...glancePackages, 'nginx-light', 'python3-nova'], 'a shelve', () 
     for (const format of FORMATS) expect(await shelve(host.url, format)).toBe('whole');
   });
 
-  test('is whole at any moment of the restarts of a node that has a standby', async () => {
+  test('always stores a complete snapshot while a node with a standby restarts', async () => {
     await using host = await createStandbyHost(cluster, 'restarted');
     node = await host.startNode(glance.url);
     const restarted = new AbortController();
@@ -191,11 +191,11 @@ describeWith([...glancePackages, 'nginx-light', 'python3-nova'], 'a shelve', () 
     await Promise.all([keepShelving(), restartTwice().finally(() => restarted.abort())]);
   });
 
-  test('is whole or fails if its connection is reset', async () => {
+  test('stores a complete snapshot or fails if the connection is reset', async () => {
     await expectNoDamage(await start('direct'), async () => 'reset');
   });
 
-  test('is whole or fails if Glance restarts', async () => {
+  test('stores a complete snapshot or fails if Glance restarts', async () => {
     await expectNoDamage(await start('direct'), async () => {
       await glance.stop();
       glance = await startGlance({ dir: join(cluster.root, 'glance'), port: glancePort(), ...PATIENT });

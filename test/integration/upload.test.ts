@@ -85,7 +85,7 @@ describeWithGlance('an upload through the gateway', () => {
     return (await client.getImage(id)).status;
   }
 
-  test('is what Glance has, and what this host has; a second one is a 409', async () => {
+  test('stores the same data in Glance and on the host, and rejects a second upload with 409', async () => {
     await open();
     const id = await createQueued();
     const sent = 9 * MIB + 11;
@@ -103,7 +103,7 @@ describeWithGlance('an upload through the gateway', () => {
     expect(images.forgotten.map(({ ref, imageBytes }) => [ref, imageBytes])).toEqual([[id, sent]]);
   });
 
-  test('that is refused is refused as straight by Glance', async () => {
+  test('returns the same errors as Glance does for rejected uploads', async () => {
     await open();
     const nobody = '1c6b6b63-6f37-4d4a-9d6e-2f0f8b2f6a10';
     const answers = async (to: string): Promise<unknown[]> => {
@@ -123,7 +123,7 @@ describeWithGlance('an upload through the gateway', () => {
     expect(images.published.size).toBe(1);
   });
 
-  test('whose image is deleted meanwhile is a 410', async () => {
+  test('returns 410 if the image is deleted during the upload', async () => {
     await open();
     const id = await createQueued();
     const bytes = async function* (): AsyncGenerator<Buffer> {
@@ -137,7 +137,7 @@ describeWithGlance('an upload through the gateway', () => {
     expect(images.published.size).toBe(0);
   });
 
-  test('that the client aborts leaves the image queued, and nothing here', async () => {
+  test('leaves the image queued and caches nothing if the client aborts', async () => {
     await open();
     const id = await createQueued();
     const headers = { 'Content-Type': 'application/octet-stream' };
@@ -153,9 +153,9 @@ describeWithGlance('an upload through the gateway', () => {
   });
 });
 
-describeWithGlance("glanceclient's upload with a service token", () => {
+describeWithGlance('a glanceclient upload with a service token', () => {
   // Without Quarry, both statuses lead to a retry that Glance accepts as an empty image.
-  test.for([401, 503] as const)('is not sent again after a %i', async (status) => {
+  test.for([401, 503] as const)('is not resent to Glance after a %i response', async (status) => {
     const { glance, url, close } = await startUploadGateway();
     try {
       const { id } = glance.add();

@@ -46,7 +46,7 @@ async function startHosts(linkBytesPerSecond?: number) {
 }
 
 test.each(['link', 'download limit', 'upload limit', 'quota'])(
-  'while background work fills the %s, fewer other bytes than urgent ones arrive before an urgent fetch ends',
+  'receives fewer background bytes than urgent bytes during an urgent fetch while the %s is saturated',
   async (bottleneck) => {
     const { seeder, node, signal } = await startHosts(bottleneck === 'link' ? BYTES_PER_SECOND : undefined);
     if (bottleneck === 'download limit')
@@ -72,7 +72,7 @@ test.each(['link', 'download limit', 'upload limit', 'quota'])(
   },
 );
 
-test('an urgent fetch gets its chunks in memory if the disk is full', async () => {
+test('delivers the chunks of an urgent fetch in memory if the disk is full', async () => {
   const { node } = await startHosts();
   const { id } = pack.descriptor;
   await symlink('/dev/full', join(node.directory, 'packs', id.slice(0, 2), `${id}.pack`));

@@ -21,7 +21,7 @@ const BYTES = 64 * 1024;
 const OWNER = 'alpha';
 const WITHIN_MS = 120_000;
 
-describeWithGlance('a seeder that watches a real Glance', () => {
+describeWithGlance('a seeder watching a real Glance', () => {
   let dir: string;
   let cluster: Cluster;
   let glance: Glance;
@@ -109,7 +109,7 @@ describeWithGlance('a seeder that watches a real Glance', () => {
     await rm(dir, { recursive: true, force: true });
   });
 
-  test('killed in the middle it goes on where it was; then it reads only what has changed, and drops what is gone', async () => {
+  test('resumes after being killed, then reads only changed images and drops deleted ones', async () => {
     const unfinished = await declare('late', { visibility: 'public' });
     const unwanted = await create('nobody-wants-it', { visibility: 'private', owner: OWNER });
     const begin = await logLength();

@@ -18,8 +18,8 @@ import { until } from './support/until.ts';
 const states = { 'OS-EXT-STS:vm_state': 'shelved_offloaded', 'OS-EXT-STS:task_state': 'spawning' };
 const answer = JSON.stringify({ version: { id: 'v2.1' }, server: { ...states, image: { id: snapshot } } });
 
-describeWith(['openssl', 'qemu-utils', 'python3'], 'the writer', () => {
-  test('asks a Nova API with a private certificate authority only if its configuration names both', async () => {
+describeWith(['openssl', 'qemu-utils', 'python3'], 'the disk writer', () => {
+  test('queries a Nova API with a private CA only once both the URL and the CA file are configured', async () => {
     const host = await createNovaHost();
     onTestFinished(() => host.remove());
     const at = (name: string): string => join(host.nova.instancesPath, name);

@@ -36,7 +36,7 @@ function suite(commandOf: (writer: readonly string[], socketPath: string) => rea
     await host.remove();
   });
 
-  test('places a disk, and leaves it to Nova when it stops', async () => {
+  test('places a disk, and leaves the disk in place for Nova when stopped', async () => {
     await host.spawn();
     expect(await writer.inspectDisks({ snapshot, instance })).toMatchObject({ isSpawning: true, suspects: [] });
     const raw = Buffer.alloc(2 ** 20, 'the disk');
@@ -49,7 +49,7 @@ function suite(commandOf: (writer: readonly string[], socketPath: string) => rea
     await expect(writer.status()).rejects.toMatchObject({ code: 'WRITER_UNREACHABLE' });
   });
 
-  test('ends a running request before it stops', async () => {
+  test('finishes a request in progress before stopping', async () => {
     await host.spawn();
     await host.lock(snapshot);
     const raw = Buffer.alloc(2 ** 20, 'the disk');
@@ -67,7 +67,7 @@ function suite(commandOf: (writer: readonly string[], socketPath: string) => rea
   });
 }
 
-describeWith(['systemd', 'qemu-utils', 'python3'], 'quarry writer in a socket of systemd', () =>
+describeWith(['systemd', 'qemu-utils', 'python3'], 'quarry writer with systemd socket activation', () =>
   suite((writer, path) => ['/usr/bin/systemd-socket-activate', `--listen=${path}`, '--fdname=writer', ...writer]),
 );
 describeWith(['qemu-utils', 'python3'], 'quarry writer --listen', () =>

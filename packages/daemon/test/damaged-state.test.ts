@@ -58,7 +58,7 @@ test.for([
   ['cut', async (path: string) => await truncate(path, Math.floor((await stat(path)).size / 2))],
   ['full of zeros', async (path: string) => await writeFile(path, Buffer.alloc((await stat(path)).size))],
   ['gone', (path: string) => rm(path)],
-] as const)('a node starts when every file that it wrote is %s, and says what it has lost', async ([, harm]) => {
+] as const)('a node starts and reports what it lost if all of its state files are %s', async ([, harm]) => {
   const files = await filesOfDaemon();
   expect(files.map((path) => relative(data(), path))).toEqual(
     expect.arrayContaining(['banned.json', 'identity.key', 'operator.json', 'orders.json', 'cache/FORMAT']),
@@ -74,7 +74,7 @@ test.for([
   await again.close();
 });
 
-test('a seeder with a damaged identity makes a new one, because hosts know it by its certificate', async () => {
+test('a seeder replaces a corrupt identity, because hosts recognize it by its certificate', async () => {
   await truncate(join(data(), 'identity.key'), 0);
   const seeder = await start('seeder');
   const { warnings } = await seeder.call(showStatus);

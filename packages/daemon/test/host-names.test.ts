@@ -7,7 +7,7 @@ const member = (peer: string, host: string, address: string, port = 4747) => ({
   addresses: [`/ip4/${address}/tcp/${port}/p2p/${peer}`],
 });
 
-test('a host has its name, or its address if it has no name or shares it', () => {
+test('displays a host by name, or by address if its name is missing or not unique', () => {
   const members = [
     member('a', 'compute-1', '10.0.0.1'),
     member('b', '', '10.0.0.2'),
@@ -17,7 +17,7 @@ test('a host has its name, or its address if it has no name or shares it', () =>
   expect([...hostNames(members).values()]).toEqual(['compute-1', '10.0.0.2', '10.0.0.3', '10.0.0.4']);
 });
 
-test('daemons on one host have its name with their ports', () => {
+test('displays daemons on the same host as name:port', () => {
   const members = [member('a', 'laptop', '127.0.0.1', 4001), member('b', 'laptop', '127.0.0.1', 4002)];
   expect([...hostNames(members).values()]).toEqual(['laptop:4001', 'laptop:4002']);
   const onNetwork = [member('a', 'big', '10.0.0.1', 4001), member('b', 'big', '10.0.0.1', 4002)];

@@ -26,7 +26,7 @@ function errorOf(work: () => unknown): { code: string; message: string } {
 }
 
 describe('configuration', () => {
-  test('without file or flags gives the defaults, with paths below the data directory', () => {
+  test('uses the defaults without a file or flags, with paths under the data directory', () => {
     const config = loadConfig();
     const { blocks, bsize } = statfsSync('/var/lib');
     expect(config.cache.maxBytes).toBe(Math.floor((blocks * bsize) / 4));
@@ -34,7 +34,7 @@ describe('configuration', () => {
     expect(config.network.clusterKeyFile).toBe('/var/lib/quarry/cluster.key');
   });
 
-  test('accepts pieces one port higher than all else, or where it is told to', () => {
+  test('defaults network.bulkListen to one port above network.listen, unless it is set explicitly', () => {
     const bulkListen = (listen: string, more: object = {}): readonly string[] =>
       loadConfig({ flags: { 'network.listen': listen, ...more } }).network.bulkListen;
     expect(loadConfig().network.bulkListen).toEqual(['/ip4/0.0.0.0/tcp/4748', '/ip6/::/tcp/4748']);
@@ -47,14 +47,14 @@ describe('configuration', () => {
     expect(tooHigh).toMatchObject({ code: 'CONFIG_BAD_VALUE', message: expect.stringContaining('network.bulkListen') });
   });
 
-  test('takes units from the file, and a flag wins over it', () => {
+  test('parses units in the configuration file, and lets a flag override the file', () => {
     const file = fileWith('[cache]\nmaxBytes = "2GiB"\n[limits]\nuploadBytesPerSecond = "1Gbit/s"\n');
     expect(loadConfig({ file }).cache.maxBytes).toBe(2 * 2 ** 30);
     expect(loadConfig({ file }).limits.uploadBytesPerSecond).toBe(125e6);
     expect(loadConfig({ file, flags: { 'cache.maxBytes': '3GiB' } }).cache.maxBytes).toBe(3 * 2 ** 30);
   });
 
-  test('takes settings from the directory beside the file, the last name wins', () => {
+  test('applies drop-in files over the main file in name order', () => {
     const file = join(directory, 'node.toml');
     mkdirSync(join(directory, 'node.d'));
     writeFileSync(join(directory, 'node.d', 'join.toml'), '[node]\nzone = "a"\n[cache]\nmaxBytes = "2GiB"\n');
@@ -65,7 +65,7 @@ describe('configuration', () => {
     expect(loadConfig({ file })).toMatchObject({ node: { zone: 'b' }, log: { level: 'debug' } });
   });
 
-  test('names the settings that changed', () => {
+  test('lists the settings that differ between two configurations', () => {
     const before = loadConfig();
     const after = loadConfig({ flags: { 'limits.uploadBytesPerSecond': '1Gbit/s', 'node.zone': 'b' } });
     expect(changedSettings(before, before)).toEqual([]);
@@ -73,7 +73,7 @@ describe('configuration', () => {
     expect(changedSettings(withSettings(before, after, ['node.zone']), after)).toEqual(['limits.uploadBytesPerSecond']);
   });
 
-  test('refuses an unknown key, naming the file and the key that was meant', () => {
+  test('rejects an unknown key, reports the file, and suggests the intended key', () => {
     const file = fileWith('[cache]\nmaxByte = 5\n');
     const error = errorOf(() => loadConfig({ file }));
     expect(error.code).toBe('CONFIG_UNKNOWN_KEY');
@@ -81,17 +81,17 @@ describe('configuration', () => {
     expect(error.message).toContain('cache.maxBytes');
   });
 
-  test('refuses a known key in the wrong section, naming the right one', () => {
+  test('rejects a known key in the wrong section, and suggests the correct section', () => {
     const error = errorOf(() => loadConfig({ file: fileWith('[node]\nlisten = ["/ip4/0.0.0.0/tcp/1"]\n') }));
     expect(error.message).toContain('network.listen');
   });
 
-  test('suggests only a key that is nearly the same', () => {
+  test('does not suggest a key if none is similar', () => {
     const error = errorOf(() => loadConfig({ file: fileWith('grantor = 1\n') }));
     expect(error).toMatchObject({ code: 'CONFIG_UNKNOWN_KEY', message: expect.not.stringContaining('mean') });
   });
 
-  test('takes --set like the file, and before all flags', () => {
+  test('validates --set like the configuration file, and gives it precedence over flags', () => {
     const set = ['cache.maxBytes=4GiB', 'network.announce=/dns/a/tcp/1,/dns/b/tcp/1'];
     const config = loadConfig({ flags: { 'cache.maxBytes': '3GiB' }, set });
     expect(config.cache.maxBytes).toBe(4 * 2 ** 30);
@@ -103,28 +103,28 @@ describe('configuration', () => {
   test.for([
     [['watch.everyMs=1m'], 'watch.everyMs'],
     [['origin.tokenFile=/token', 'origin.credentialsFile=/openrc'], 'both set'],
-  ] as const)('refuses settings that do not fit together: %j', ([set, named]) => {
+  ] as const)('rejects incompatible settings: %j', ([set, named]) => {
     expect(errorOf(() => loadConfig({ set })).message).toContain(named);
   });
 
-  test('refuses a small size without a unit, which was probably forgotten', () => {
+  test('rejects a small size without a unit, because the unit was probably forgotten', () => {
     expect(errorOf(() => loadConfig({ flags: { 'cache.maxBytes': '20' } })).message).toContain('20GiB');
     expect(loadConfig({ flags: { 'cache.maxBytes': '20000000000' } }).cache.maxBytes).toBe(2e10);
   });
 
-  test('refuses a value of the wrong kind, saying what is wanted', () => {
+  test('rejects a value of the wrong type, and describes the expected value', () => {
     const error = errorOf(() => loadConfig({ file: fileWith('[cache]\nmaxBytes = "much"\n') }));
     expect(error.code).toBe('CONFIG_BAD_VALUE');
     expect(error.message).toContain('a size such as');
     expect(errorOf(() => loadConfig({ flags: { 'log.level': 'loud' } })).message).toContain('--log-level');
   });
 
-  test('refuses what is not TOML, and a file that is not there, by name', () => {
+  test('rejects invalid TOML, and reports the path of a missing file', () => {
     expect(errorOf(() => loadConfig({ file: fileWith('[cache\n') })).code).toBe('CONFIG_UNREADABLE');
     expect(errorOf(() => loadConfig({ file: '/nowhere/quarry.toml' })).message).toContain('/nowhere/quarry.toml');
   });
 
-  test('refuses a half-configured origin with the reason', () => {
+  test('rejects an incomplete origin configuration, and reports the setting at fault', () => {
     expect(errorOf(() => loadConfig({ flags: { 'origin.kind': 'directory' } })).message).toContain('--origin-path');
     expect(
       errorOf(() => loadConfig({ flags: { 'origin.kind': 'glance', 'origin.url': 'not a url' } })).message,
@@ -132,12 +132,12 @@ describe('configuration', () => {
     expect(errorOf(() => loadConfig({ flags: { 'origin.path': '/images' } })).message).toContain('origin.kind');
   });
 
-  test('says that http:// is missing', () => {
+  test('reports that an origin URL must start with http://', () => {
     const flags = { 'origin.kind': 'glance', 'origin.url': 'controller:9292' };
     expect(errorOf(() => loadConfig({ flags })).message).toContain('http://');
   });
 
-  test('refuses a façade without a Glance behind it, at no address, or with certificates that cannot be read', () => {
+  test('rejects a gateway with no Glance URL, an invalid listen address or an unreadable CA file', () => {
     const listen = { 'gateway.listen': '127.0.0.1:9292' };
     const glance = { 'gateway.glance': 'http://controller:9292' };
     expect(errorOf(() => loadConfig({ flags: listen })).message).toContain('--glance');
@@ -156,18 +156,18 @@ describe('configuration', () => {
     'http://controller:9292/v2/',
     'http://controller:9292/',
     'http://controller:9292',
-  ])('takes %s, as service catalogs name Glance', (url) => {
+  ])('accepts %s as the Glance URL, as it may appear in a service catalog', (url) => {
     const gateway = { 'gateway.listen': '127.0.0.1:9292' };
     expect(loadConfig({ flags: { ...gateway, 'gateway.glance': url } }).gateway.glance).toBe('http://controller:9292');
     const { origin } = loadConfig({ flags: { 'origin.kind': 'glance', 'origin.url': url } });
     expect(origin.url).toBe('http://controller:9292');
   });
 
-  test.for(['z'.repeat(65), 'rack\n7'])('refuses a zone that no tracker would accept: %j', (zone) => {
+  test.for(['z'.repeat(65), 'rack\n7'])('rejects a zone that the tracker would not accept: %j', (zone) => {
     expect(errorOf(() => loadConfig({ flags: { 'node.zone': zone } }))).toMatchObject({ code: 'CONFIG_BAD_VALUE' });
   });
 
-  test('shows every default in a form that it reads back', () => {
+  test('prints every default in a form that parses back to the same value', () => {
     for (const key of configKeys) {
       const setting = settingOf(key);
       const displayed: unknown = JSON.parse(setting.kind.show(setting.default));
@@ -175,7 +175,7 @@ describe('configuration', () => {
     }
   });
 
-  test('gives every flag one name', () => {
+  test('gives every setting a unique flag', () => {
     const flags = configKeys.map((key) => settingOf(key).flag);
     expect(new Set(flags).size).toBe(flags.length);
   });
@@ -187,6 +187,6 @@ test.for([
   ['localhost', undefined],
   ['localhost:65536', undefined],
   ['http://localhost:9292', undefined],
-] as const)('the listen address %s is parsed as %o', ([text, address]) => {
+] as const)('parses the listen address %s as %o', ([text, address]) => {
   expect(parseHostAndPort(text)).toEqual(address);
 });

@@ -30,24 +30,31 @@ test.for([
   ['operator.json', '{"paused":[],"version":2}'],
   ['watch/state.json', '{"version":2}'],
   ['image-dates.json', '{"version":10}'],
-] as const)('a newer %s is refused with the version that wrote it, and no file changes', async ([name, text]) => {
-  const { list, start } = await createData({ [name]: text, 'last-version': '7.1.0\n', 'banned.json': 'a new format' });
-  const before = await list();
-  await expect(start()).rejects.toMatchObject({
-    code: 'CACHE_VERSION',
-    message: expect.stringMatching(/^Quarry 7\.1\.0 wrote .* Install the newer version again/),
-  });
-  expect(await list()).toEqual(before);
-});
+] as const)(
+  'refuses to start if %s has a newer format, reports the version that wrote it, and changes no files',
+  async ([name, text]) => {
+    const { list, start } = await createData({
+      [name]: text,
+      'last-version': '7.1.0\n',
+      'banned.json': 'a new format',
+    });
+    const before = await list();
+    await expect(start()).rejects.toMatchObject({
+      code: 'CACHE_VERSION',
+      message: expect.stringMatching(/^Quarry 7\.1\.0 wrote .* Install the newer version again/),
+    });
+    expect(await list()).toEqual(before);
+  },
+);
 
-test('a directory of a newer version with the same formats opens, and gets the version of this program', async () => {
+test("opens a newer version's data directory if the formats are unchanged, and records the running version", async () => {
   const { data, start } = await createData({ 'last-version': '7.1.0\n', 'new-feature.json': '{"version":1}' });
   await (await start()).close();
   expect(await readFile(join(data, 'last-version'), 'utf8')).toBe(`${version}\n`);
   expect(await readFile(join(data, 'new-feature.json'), 'utf8')).toBe('{"version":1}');
 });
 
-test('an older cache is deleted with the state that refers to it, the log says so, and the identity stays', async () => {
+test('deletes an older-format cache and its dependent state, logs a warning, and keeps the host identity', async () => {
   const { data, start } = await createData({});
   await (await start()).close();
   const identity = await readFile(join(data, 'identity.key'));

@@ -13,7 +13,7 @@ const SCRIPT = `
   if (process.getuid() === 0) process.setuid(65534);
   layersOf('quarry.toml');`;
 
-test('a directory of settings that the daemon may not list is an error, and is not ignored', async () => {
+test('fails on an unreadable drop-in directory instead of ignoring it', async () => {
   const directory = await mkdtemp(join(tmpdir(), 'quarry-settings-'));
   onTestFinished(() => rm(directory, { recursive: true }));
   await chmod(directory, 0o755);

@@ -35,19 +35,16 @@ async function createHost() {
   return { clock, start, isSaved: () => existsSync(join(directory, 'identity.key')) };
 }
 
-test.for(['ENOSPC', 'EROFS'])(
-  'a host that first starts with %s saves its identity later, and keeps it',
-  async (code) => {
-    const { clock, start, isSaved } = await createHost();
-    const first = await start(code);
-    expect(isSaved()).toBe(false);
-    await clock.advance(60_000);
-    await expect.poll(isSaved).toBe(true);
-    expect((await start()).identity.peerId).toBe(first.identity.peerId);
-  },
-);
+test.for(['ENOSPC', 'EROFS'])('a host whose first start hits %s saves the same identity later', async (code) => {
+  const { clock, start, isSaved } = await createHost();
+  const first = await start(code);
+  expect(isSaved()).toBe(false);
+  await clock.advance(60_000);
+  await expect.poll(isSaved).toBe(true);
+  expect((await start()).identity.peerId).toBe(first.identity.peerId);
+});
 
-test('a host does not start after another error, or if it must save its identity', async () => {
+test('a host fails to start on any other directory error, or if its identity must be saved immediately', async () => {
   const { start } = await createHost();
   await expect(start('ENOTDIR')).rejects.toMatchObject({ code: 'ENOTDIR' });
   await expect(start('ENOSPC', { mayBeUnsaved: false })).rejects.toMatchObject({ code: 'ENOSPC' });

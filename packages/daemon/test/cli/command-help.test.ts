@@ -14,9 +14,9 @@ const program = createProgram({
   },
 });
 
-describe('the help text', () => {
+describe('help text', () => {
   test.for([...allCommands(program)].map((command) => [fullName(command), command] as const))(
-    'of "%s" fits on a screen',
+    'the help for "%s" fits on one screen',
     ([, command]) => {
       const lines = helpText(command).trimEnd().split('\n');
       // The top-level help has a higher limit, which allows for a few more commands.
@@ -26,7 +26,7 @@ describe('the help text', () => {
   );
 
   test.for([...allCommands(program)].slice(1).map((command) => [fullName(command), command] as const))(
-    'of "%s" has one sentence and two examples',
+    'the help for "%s" has a one-sentence description and at least two examples',
     ([name, command]) => {
       expect(command.description()).toMatch(/^(?!.*\. ).*[^.]$/);
       expect(command.description().length).toBeLessThan(110);
@@ -37,7 +37,7 @@ describe('the help text', () => {
     },
   );
 
-  test('lists each option that an example uses', () => {
+  test('documents every option that an example uses', () => {
     for (const command of allCommands(program).filter(({ commands }) => commands.length === 0)) {
       const [options = '', examples = ''] = helpText(command).split('\nExamples:\n');
       const used = examples
@@ -48,7 +48,7 @@ describe('the help text', () => {
     }
   });
 
-  test('of quarry lists every command in one of five groups', () => {
+  test('the top-level help lists every command in one of five groups', () => {
     const listed = helpText(program).match(/(?<=^ {2}(?:[a-z]+, )?)[a-z][a-z-]+/gm);
     expect(listed).toEqual(program.commands.map((command) => command.name()));
     expect(new Set(program.commands.map((command) => command.helpGroup())).size).toBe(5);
@@ -66,7 +66,7 @@ printf '%s\\n' "\${COMPREPLY[@]}"`;
     .split('\n');
 }
 
-test('bash completes commands, their subcommands and their options', () => {
+test('bash completes commands, subcommands and options', () => {
   expect(complete('quarry', 'pr')).toEqual(['prefetch']);
   expect(complete('quarry', 'config', 's')).toEqual(['show']);
   expect(complete('quarry', 'config', 'show', '--js')).toEqual(['--json']);

@@ -9,14 +9,14 @@ test.each([
   ['\n', false],
   ['yes please\n', false],
   ['', false], // Ctrl-D
-])('the answer %j means %j', async (answer, isYes) => {
+])('the confirmation prompt interprets the input %j as %j', async (answer, isYes) => {
   const input = new PassThrough();
   const requesting = promptYesNo('Continue? ', { input, output: new PassThrough() });
   input.end(answer);
   expect(await requesting).toBe(isYes);
 });
 
-test('Ctrl-C ends the question', async () => {
+test('Ctrl-C cancels the confirmation prompt', async () => {
   const stop = new AbortController();
   const requesting = promptYesNo('Continue? ', {
     input: new PassThrough(),

@@ -21,11 +21,11 @@ describe('exit codes', () => {
     ['SWARM_OTHER_CLUSTER', 4],
     ['ENOSPC', 7],
     ['SOMETHING_ELSE', 1],
-  ])('%s ends with %i', (code, expected) => {
+  ])('maps the error %s to exit code %i', (code, expected) => {
     expect(exitCodeFor(new CodedError(code, 'message'))).toBe(expected);
   });
 
-  test('follow the daemon’s own code across the control socket', () => {
+  test("uses the daemon's error code for an error received over the control socket", () => {
     expect(
       exitCodeFor(
         new CodedError('CONTROL_REMOTE', 'message', {
@@ -35,17 +35,17 @@ describe('exit codes', () => {
     ).toBe(3);
   });
 
-  test('say why nobody has an image, where the origin refused or was silent', () => {
+  test('distinguishes an image that the origin refuses to serve from one that does not exist', () => {
     const forbidden = new CodedError('ORIGIN_FORBIDDEN', 'deactivated');
     expect(exitCodeFor(new CodedError('IMAGE_NOT_FOUND', 'nobody', { cause: forbidden }))).toBe(4);
     expect(exitCodeFor(new CodedError('IMAGE_NOT_FOUND', 'nobody'))).toBe(3);
   });
 
-  test('follow the cause where the error itself says nothing', () => {
+  test('derives the exit code from the cause if the error has no code', () => {
     expect(exitCodeFor(new Error('outer', { cause: new CodedError('CACHE_DISK_FULL', 'inner') }))).toBe(7);
   });
 
-  test('Ctrl-C ends with 130, also where it is only the cause', () => {
+  test('exits with 130 after Ctrl-C, even if the interruption is only the cause of another error', () => {
     expect(exitCodeFor(new Interrupted('SIGINT'))).toBe(130);
     expect(exitCodeFor(new Error('aborted', { cause: new Interrupted('SIGINT') }))).toBe(130);
   });

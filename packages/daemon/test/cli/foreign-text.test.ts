@@ -25,7 +25,7 @@ function printed(name: string, isJson: boolean): string {
   return text;
 }
 
-test('no name adds a line or a control character to the output, and JSON keeps its value', () => {
+test('an image name cannot inject lines or control characters into the output, and JSON output preserves the name', () => {
   fc.assert(
     fc.property(hostile, (name) => {
       expect(printed(name, false)).toMatch(/^([ -~]+\n){3}$/);
@@ -35,7 +35,7 @@ test('no name adds a line or a control character to the output, and JSON keeps i
   );
 });
 
-test('a name in one Unicode form finds the image in each other form, also as a pattern', () => {
+test('image names and glob patterns match regardless of their Unicode normalization form', () => {
   const form = fc.constantFrom('NFC', 'NFD', 'NFKC', 'NFKD');
   const text = fc.string({ unit: fc.constantFrom(...Array.from('üéÅ한がﬁ²ệa.')), minLength: 1 });
   fc.assert(
@@ -47,7 +47,7 @@ test('a name in one Unicode form finds the image in each other form, also as a p
   );
 });
 
-test('names that differ only in form both fit, but the exact name of a file selects that file', () => {
+test('a name matches all images that differ only in Unicode normalization, unless it is an exact file name', () => {
   const names = ['grün', 'grün'.normalize('NFD')];
   expect(
     matchImages(

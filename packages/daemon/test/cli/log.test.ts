@@ -26,32 +26,42 @@ async function logged(
   return (await promisify(execFile)('sh', ['-c', shell, 'sh', process.execPath, ...words], { cwd: root })).stderr;
 }
 
-describe('the log', () => {
-  test.each(['json', 'text'] as const)('has one line for each entry, whatever a name contains (%s)', async (format) => {
-    const name = JSON.stringify('a\u001b[2J\r\n<3>forged\u007f\u009b\u202e');
-    const text = await logged(format, 'info', `log.info(${name}, { name: ${name}, [${name}]: [new Error(${name})] });`);
-    expect(text).toMatch(/^[ -~]*forged[ -~]*\n$/);
-  });
+describe('daemon log', () => {
+  test.each(['json', 'text'] as const)(
+    'writes exactly one line per entry, even if a name contains control characters (%s)',
+    async (format) => {
+      const name = JSON.stringify('a\u001b[2J\r\n<3>forged\u007f\u009b\u202e');
+      const text = await logged(
+        format,
+        'info',
+        `log.info(${name}, { name: ${name}, [${name}]: [new Error(${name})] });`,
+      );
+      expect(text).toMatch(/^[ -~]*forged[ -~]*\n$/);
+    },
+  );
 
-  test.each(['json', 'text'] as const)('holds no secret, wherever somebody puts one (%s)', async (format) => {
-    const text = await logged(
-      format,
-      'debug',
-      `log.info('a', { token: TOKEN, image: 'one' });
+  test.each(['json', 'text'] as const)(
+    'redacts secrets in fields, nested objects, errors and child loggers (%s)',
+    async (format) => {
+      const text = await logged(
+        format,
+        'debug',
+        `log.info('a', { token: TOKEN, image: 'one' });
        log.debug('b', { request: { headers: { 'X-Auth-Token': TOKEN, Authorization: 'Bearer ' + TOKEN } } });
        log.warn('c', { error: Object.assign(new Error('cannot ask http://admin:hunter2@glance/ with ' + TOKEN), { code: 'X' }) });
        log.child({ serviceToken: TOKEN }).error('d', { list: [{ deep: { clusterKey: TOKEN, privateKey: new Uint8Array(32) } }] });
        log.info('e', { line: 'quarry-cluster-key-v1:abcdefghijklmnop', tokens: 3, isSecret: true, secret: { of: TOKEN } });`,
-    );
-    expect(text).not.toContain('nobody-may-see');
-    expect(text).not.toContain('hunter2');
-    expect(text).not.toContain('abcdefghijklmnop');
-    expect(text.trim().split('\n').length).toBeGreaterThanOrEqual(5);
-    expect(text).toMatch(format === 'json' ? /"tokens":3/ : /tokens=3/);
-    expect(text).toContain('http://[redacted]@glance/');
-  });
+      );
+      expect(text).not.toContain('nobody-may-see');
+      expect(text).not.toContain('hunter2');
+      expect(text).not.toContain('abcdefghijklmnop');
+      expect(text.trim().split('\n').length).toBeGreaterThanOrEqual(5);
+      expect(text).toMatch(format === 'json' ? /"tokens":3/ : /tokens=3/);
+      expect(text).toContain('http://[redacted]@glance/');
+    },
+  );
 
-  test('is one JSON object for each line, with time, level, message and fields that stay', async () => {
+  test('writes one JSON object per line, with the time, level, message and fields', async () => {
     const text = await logged(
       'json',
       'info',
@@ -62,35 +72,38 @@ describe('the log', () => {
     expect(new Date(String(line.time)).getTime()).toBeGreaterThan(0);
   });
 
-  test.each(['json', 'text'] as const)('has priorities in the journal, and only there (%s)', async (format) => {
-    const script = `log.debug('a'); log.info('b'); log.warn('c'); log.child({ peer: 'p' }).error('d');`;
-    const asJournal = `const { dev, ino } = process.getBuiltinModule('node:fs').fstatSync(2, { bigint: true });
+  test.each(['json', 'text'] as const)(
+    'adds syslog priority prefixes only when writing to the systemd journal (%s)',
+    async (format) => {
+      const script = `log.debug('a'); log.info('b'); log.warn('c'); log.child({ peer: 'p' }).error('d');`;
+      const asJournal = `const { dev, ino } = process.getBuiltinModule('node:fs').fstatSync(2, { bigint: true });
       process.env.JOURNAL_STREAM = dev + ':' + ino;`;
-    const lines = (await logged(format, 'debug', script, asJournal)).trimEnd().split('\n');
-    expect(lines.map((line) => line.slice(0, 3))).toEqual(['<7>', '<6>', '<4>', '<3>']);
-    expect(await logged(format, 'debug', script, `process.env.JOURNAL_STREAM = '1:1';`)).not.toContain('<');
-  });
+      const lines = (await logged(format, 'debug', script, asJournal)).trimEnd().split('\n');
+      expect(lines.map((line) => line.slice(0, 3))).toEqual(['<7>', '<6>', '<4>', '<3>']);
+      expect(await logged(format, 'debug', script, `process.env.JOURNAL_STREAM = '1:1';`)).not.toContain('<');
+    },
+  );
 
   describe.each([
     ['pipe', '"$@" 2>&1 | cat >&2'],
     ['file', 'file=$(mktemp); "$@" 2> "$file"; cat "$file" >&2; rm "$file"'],
-  ])('in a %s', (_, shell) => {
+  ])('log written to a %s', (_, shell) => {
     test.each([
       ['an exit', `log.info('the end'); process.exit();`],
       ['a fatal error', `void Promise.reject(new Error('the end'));`],
-    ])('has the last lines before %s', async (_, end) => {
+    ])('flushes the last log lines before %s', async (_, end) => {
       const burst = `log.info('x'.repeat(700_000));`; // more than the kernel accepts in one write
       const lines = (await logged('json', 'info', burst + end, '', shell)).trimEnd().split('\n');
       expect(lines.map((line) => line.includes('the end'))).toEqual([false, true]);
     });
   });
 
-  test('redacts a long text in linear time', () => {
+  test('redacts a long string in linear time', () => {
     const long = 'a.'.repeat(500_000); // a quadratic algorithm would take many minutes
     expect(withoutSecrets(`${long} x://user:secret@host`) === `${long} x://[redacted]@host`).toBe(true);
   });
 
-  test('keeps what is no secret as it is', () => {
+  test('leaves fields that are not secret unchanged', () => {
     const fields = {
       image: 'one',
       peer: '12D3',
@@ -103,7 +116,7 @@ describe('the log', () => {
   });
 
   // Consistent field names ensure that searching the log for an image finds every line about it.
-  test('calls an image, a peer, a manifest and an error by one name everywhere, and its messages are constant', () => {
+  test('all log calls use constant messages and consistent field names for images, peers, manifests and errors', () => {
     const sources = [
       'content',
       'daemon',

@@ -7,8 +7,8 @@ function recorder(isTTY: boolean): { written: string[]; write(text: string): voi
   return { written, isTTY, columns: 80, write: (text) => void written.push(text) };
 }
 
-describe('terminal', () => {
-  test('draws a bar on a terminal, and wipes it before the result', () => {
+describe('terminal output', () => {
+  test('draws a progress bar on a TTY and clears it before printing the result', () => {
     const [out, err] = [recorder(true), recorder(true)];
     const terminal = createTerminal({ out, err }, createVirtualClock(), { isJson: false });
     terminal.progress({ step: 'fetching', image: 'vm', doneBytes: 512, totalBytes: 1024 });
@@ -19,7 +19,7 @@ describe('terminal', () => {
     expect(out.written).toEqual(['done\n']);
   });
 
-  test('writes a line every 10 s and every 10 % when piped, and none for a quick command', async () => {
+  test('when piped, prints a progress line only after another 10 s and another 10% of progress', async () => {
     const [out, err] = [recorder(false), recorder(false)];
     const clock = createVirtualClock();
     const terminal = createTerminal({ out, err }, clock, { isJson: false });
@@ -34,7 +34,7 @@ describe('terminal', () => {
     expect(out.written).toEqual(['done\n']);
   });
 
-  test('redraws a text in place, cut to the screen', () => {
+  test('redraws text in place, truncated to the screen size', () => {
     const [out, err] = [{ ...recorder(true), rows: 3, columns: 5 }, recorder(true)];
     const terminal = createTerminal({ out, err }, createVirtualClock(), { isJson: false });
     terminal.redraw('too wide\nb\nc');
@@ -42,7 +42,7 @@ describe('terminal', () => {
     expect(out.written).toEqual(['too w\u001b[K\nb\u001b[K\n\u001b[J', '\u001b[2Ad\u001b[K\n\u001b[J']);
   });
 
-  test('with --json writes one object and nothing else', () => {
+  test('prints only the result object with --json', () => {
     const [out, err] = [recorder(true), recorder(true)];
     const terminal = createTerminal({ out, err }, createVirtualClock(), { isJson: true });
     terminal.progress({ step: 'fetching', doneBytes: 1, totalBytes: 2 });
@@ -52,7 +52,7 @@ describe('terminal', () => {
     expect(out.written.map((line) => JSON.parse(line) as unknown)).toEqual([{ a: 1 }]);
   });
 
-  test('a progress line never is wider than the terminal', () => {
+  test('keeps the progress line narrower than the terminal', () => {
     const progress = {
       step: 'writing',
       image: 'a-rather-long-name-of-an-image.qcow2',
@@ -64,7 +64,7 @@ describe('terminal', () => {
     expect(progressLine({ ...progress, totalBytes: 0, doneBytes: 0 }, 0, 100)).toContain('100 %');
   });
 
-  test('a table lines its columns up, numbers to the right', () => {
+  test('aligns table columns, with numbers right-aligned', () => {
     expect(
       textTable(
         ['image', 'size'],
@@ -76,7 +76,7 @@ describe('terminal', () => {
     ).toBe('image  size\nvm-1     5 MiB\nb      120 MiB');
   });
 
-  test('a table has no column without content', () => {
+  test('omits empty table columns', () => {
     const rows = [
       ['vm-1', '', '5 MiB'],
       ['b', '', '120 MiB'],

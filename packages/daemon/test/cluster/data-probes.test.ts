@@ -73,17 +73,20 @@ const faults: Readonly<Record<string, Links>> = {
   'port-closed': (_, source) => (source === 'h1' ? 'fallback' : 'ok'),
 };
 
-describe('probes', () => {
-  test.each(Object.entries(faults))('name only the host that %s, until it is repaired', async (problem, links) => {
-    for (const count of [3, 4, 9]) {
-      const { state, problemsAfter } = startCluster(count, links);
-      for (let step = 0; step < 20; step += 1) expect(await problemsAfter(7000)).toEqual({ h1: problem });
-      state.links = () => 'ok';
-      expect(await problemsAfter(31_000)).toEqual({});
-    }
-  });
+describe('data probes', () => {
+  test.each(Object.entries(faults))(
+    'reports %s only for the affected host, until the problem is fixed',
+    async (problem, links) => {
+      for (const count of [3, 4, 9]) {
+        const { state, problemsAfter } = startCluster(count, links);
+        for (let step = 0; step < 20; step += 1) expect(await problemsAfter(7000)).toEqual({ h1: problem });
+        state.links = () => 'ok';
+        expect(await problemsAfter(31_000)).toEqual({});
+      }
+    },
+  );
 
-  test('pause while the hosts lack CPU time, so that their timeouts load no seeder', async () => {
+  test('pauses probing while hosts are starved of CPU, so that probe timeouts do not add load to the seeder', async () => {
     const { state, problemsAfter } = startCluster(9, () => 'stalled');
     state.isBusy = true;
     expect(await problemsAfter(300_000)).toEqual({});
@@ -92,21 +95,21 @@ describe('probes', () => {
     expect(await problemsAfter(2000)).toEqual({ h1: 'port-closed' });
   });
 
-  test('notice a repair also while the host lacks CPU time', async () => {
+  test('detects that a problem is fixed even while the host is starved of CPU', async () => {
     const { state, problemsAfter } = startCluster(9, faults['receives-nothing'] as Links);
     expect(await problemsAfter(7000)).toEqual({ h1: 'receives-nothing' });
     [state.isBusy, state.links] = [true, () => 'ok'];
     expect(await problemsAfter(31_000)).toEqual({});
   });
 
-  test('do not blame a good node among many broken ones', async () => {
+  test('reports no problem for a healthy node among many broken ones', async () => {
     const isGood = (host: string): boolean => host === 'h0' || host === 'h1';
     const { problemsAfter } = startCluster(12, (a, b) => (isGood(a) && isGood(b) ? 'ok' : 'stalled'));
     expect(await problemsAfter(2000)).not.toHaveProperty('h1');
   });
 
   test.each(['unreachable', 'unknown'] as const)(
-    'do not believe two hostile hosts while all others are %s',
+    'two malicious hosts cannot get honest hosts blamed for stalled transfers while all other probes are %s',
     async (others) => {
       const isHostile = (host: string): boolean => host === 'h1' || host === 'h2';
       const { problemsAfter } = startCluster(8, (a, b) => (isHostile(a) || isHostile(b) ? 'stalled' : others));
@@ -118,32 +121,35 @@ describe('probes', () => {
     },
   );
 
-  test('ask the seeder, although hostile hosts claim that the data port is closed', async () => {
+  test('probes the seeder even if malicious hosts claim that the data port is closed', async () => {
     const { problemsAfter } = startCluster(6, (reader, source) =>
       reader === 'h0' || source === 'h0' ? 'ok' : reader === 'h1' ? 'stalled' : 'fallback',
     );
     expect((await problemsAfter(2000)).h1).not.toBe('receives-nothing');
   });
 
-  test('do not cut off nodes that reach only a seeder with a full link', async () => {
+  test('does not report receives-nothing for nodes that can reach only a seeder with a saturated link', async () => {
     const { problemsAfter } = startCluster(8, (_, source) => (source === 'h0' ? 'stalled' : 'unreachable'));
     expect(Object.values(await problemsAfter(2000))).not.toContain('receives-nothing');
   });
 
-  test.each(['stalled', 'unreachable'] as const)('blame no host if only other zones are %s', async (far) => {
-    const zoneOf = (host: string): string => `z${Number(host.slice(1)) % 10}`;
-    const { problemsAfter } = startCluster(40, (a, b) => (zoneOf(a) === zoneOf(b) ? 'ok' : far), zoneOf);
-    expect(await problemsAfter(2000)).toEqual({});
-  });
+  test.each(['stalled', 'unreachable'] as const)(
+    'reports no problem if only probes to other zones are %s',
+    async (far) => {
+      const zoneOf = (host: string): string => `z${Number(host.slice(1)) % 10}`;
+      const { problemsAfter } = startCluster(40, (a, b) => (zoneOf(a) === zoneOf(b) ? 'ok' : far), zoneOf);
+      expect(await problemsAfter(2000)).toEqual({});
+    },
+  );
 
-  test('name a node that reaches only the seeder', async () => {
+  test('reports a node that can reach only the seeder', async () => {
     const { problemsAfter } = startCluster(6, (reader, source) =>
       reader === 'h1' && source !== 'h0' ? 'unreachable' : 'ok',
     );
     expect(await problemsAfter(2000)).toEqual({ h1: 'reaches-no-node' });
   });
 
-  test('find nothing on a host alone, if the others do not answer, or while chunks arrive', async () => {
+  test('reports no problem if there are no other hosts, if they are unreachable, or while chunks are arriving', async () => {
     expect(await startCluster(1, () => 'stalled').problemsAfter(5000)).toEqual({});
     expect(await startCluster(2, () => 'unreachable').problemsAfter(5000)).toEqual({});
     const { state, problemsAfter } = startCluster(3, faults['receives-nothing'] as Links);
@@ -151,7 +157,7 @@ describe('probes', () => {
     expect(await problemsAfter(5000)).toEqual({});
   });
 
-  test('begin early if streams bring nothing', async () => {
+  test('starts a probe round early if active streams receive no data', async () => {
     const { state, problemsAfter } = startCluster(3, () => 'ok');
     await problemsAfter(6000);
     Object.assign(state, { links: faults['receives-nothing'], streams: 1 });
@@ -162,7 +168,7 @@ describe('probes', () => {
     ['ok', 2],
     ['fallback', 8],
   ] as const)(
-    'that are %s cost each of many hosts %i blocks in a round, and the seeder little',
+    'a probe round with result %s costs at most %i blocks per host in a large cluster, and few on the seeder',
     async (result, blocks) => {
       const { state, problemsAfter } = startCluster(200, () => result);
       await problemsAfter(1500);
@@ -172,14 +178,14 @@ describe('probes', () => {
   );
 });
 
-test('the list of broken hosts stays short', () => {
+test('truncates a long list of hosts with data transfer problems', () => {
   const members = Array.from({ length: 900 }, (_, at) => ({ peer: `h${at}`, dataProblem: 'sends-nothing' as const }));
   expect(dataProblemLines([{ peer: 'good' }, ...members])).toEqual([
     expect.stringContaining('each of h0, h1, h2, h3, h4 and 895 more cannot send data'),
   ]);
 });
 
-test('a download does not wait for other hosts while this host gets nothing from them', async () => {
+test('a download fails immediately instead of waiting for peers while this host cannot receive data from them', async () => {
   let problem = 'receives-nothing';
   const inner = { dataFinding: () => ({ problem, hosts: ['h0'] }), fetch: async () => 'fetched' };
   const { swarm } = unlessPartitioned(inner as unknown as QuarrySwarm);

@@ -4,7 +4,7 @@ import { memberOf } from '../support/member.ts';
 
 const named = (peer: string, host: string) => ({ ...memberOf(peer), host });
 
-test('100 absent hosts make one short warning, and its verbose form names all', () => {
+test('100 offline hosts produce one short warning, which lists all of them only in verbose mode', () => {
   const names = Array.from({ length: 100 }, (_, index) => `compute-${index + 1}`);
   const outages = findOutages({
     waiting: [],
@@ -18,7 +18,7 @@ test('100 absent hosts make one short warning, and its verbose form names all', 
   expect(outageFindings(outages, { isVerbose: true })).toMatchObject([{ message: `${problem}: ${names.join(', ')}` }]);
 });
 
-test('the old entry of a reinstalled host has its peer id, which the remedy needs', () => {
+test("the warning for a reinstalled host's old entry includes the peer ID that is needed to remove it", () => {
   const outages = findOutages({ waiting: [], connected: [named('new', 'c1')], absent: [named('old', 'c1')] });
   expect(outageFindings(outages)).toMatchObject([
     { message: expect.stringMatching(/: c1 \(old\)$/), advice: expect.stringContaining('use its peer id') },

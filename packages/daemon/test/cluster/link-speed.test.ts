@@ -22,8 +22,8 @@ function speed(name: string, text: string): void {
   writeFileSync(join(root, 'sys/class/net', name, 'speed'), text);
 }
 
-describe('the speed of the link', () => {
-  test('is that of the default route’s interface, the one with the lowest metric', async () => {
+describe('link speed detection', () => {
+  test('returns the speed of the interface whose default route has the lowest metric', async () => {
     routes(
       route('eth9', '000200C0', 0, '00FFFFFF'),
       route('eth0', '00000000', 100, '00000000'),
@@ -35,7 +35,7 @@ describe('the speed of the link', () => {
     expect(await findLinkSpeed(root)).toBe(25e9 / 8);
   });
 
-  test('is found over IPv6 where there is no other default route', async () => {
+  test('falls back to the IPv6 default route if there is no IPv4 default route', async () => {
     routes();
     const none = '0'.repeat(32);
     writeFileSync(
@@ -46,13 +46,16 @@ describe('the speed of the link', () => {
     expect(await findLinkSpeed(root)).toBe(10e9 / 8);
   });
 
-  test.each([['-1\n'], [''], ['unknown']])('is not known where the interface says %j', async (text) => {
-    routes(route('eth0', '00000000', 0, '00000000'));
-    speed('eth0', text);
-    expect(await findLinkSpeed(root)).toBeUndefined();
-  });
+  test.each([['-1\n'], [''], ['unknown']])(
+    'returns undefined if the interface reports its speed as %j',
+    async (text) => {
+      routes(route('eth0', '00000000', 0, '00000000'));
+      speed('eth0', text);
+      expect(await findLinkSpeed(root)).toBeUndefined();
+    },
+  );
 
-  test('is not known without a route, an interface, or Linux', async () => {
+  test('returns undefined if /proc, the default route or its interface is missing', async () => {
     expect(await findLinkSpeed(join(root, 'nowhere'))).toBeUndefined();
     routes(route('eth0', '000200C0', 0, '00FFFFFF'));
     expect(await findLinkSpeed(root)).toBeUndefined();

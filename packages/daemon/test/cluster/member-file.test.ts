@@ -9,7 +9,7 @@ import { memberOf } from '../support/member.ts';
 
 const member = memberOf('12D3KooWS1nvuJymAWF1E2mRysi357MEsyqpikMyp26NC1hxw4AS');
 
-test('members survive a restart, and whatever else the file contains is ignored', async () => {
+test('the member list survives a restart, and corrupt or foreign file contents are ignored', async () => {
   const directory = await mkdtemp(join(tmpdir(), 'quarry-members-'));
   onTestFinished(() => rm(directory, { recursive: true }));
   const config = loadConfig({ flags: { 'node.dataDirectory': directory } });

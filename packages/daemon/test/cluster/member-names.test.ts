@@ -14,11 +14,11 @@ test.each([
   ['10.0.0.1', '12D3KooWaaaaaa'],
   ['r1', '12D3KooWaaaaaa'],
   ['bbbbbb', '12D3KooWbbbbbb'],
-])('%s is a host', (text, peer) => {
+])('resolves %s to the matching host', (text, peer) => {
   expect(findMember(text, members)).toBe(peer);
 });
 
-test('the name of a daemon that shares its host with others fits, also without the others in the list', () => {
+test('resolves a host:port name even if the other daemons on that host are not in the member list', () => {
   const daemons = [5747, 5749].map((port) => ({
     peer: `peer-${port}`,
     zone: 'r1',
@@ -34,18 +34,18 @@ test('the name of a daemon that shares its host with others fits, also without t
 test.each([
   ['vm.example.org:4748', 'vm.example.org'],
   ['compute1', 'compute1.1dc.example'],
-])('%s is the host %s', (text, name) => {
+])('resolves %s to the host %s', (text, name) => {
   const names = ['vm', 'vm.example.org', 'compute1.1dc.example'];
   const hosts = names.map((host) => ({ peer: `id-${host}`, zone: '', host, addresses: ['/ip4/10.0.0.1/tcp/4748'] }));
   expect(findMember(text, hosts)).toBe(`id-${name}`);
 });
 
-test('a name with a domain that the certificate lacks finds no host', () => {
+test('a fully qualified name does not match a host whose certificate has only the short name', () => {
   const hosts = [{ peer: 'id', zone: '', host: 'c1', addresses: [] }];
   expect(() => findMember('c1.dc2.example', hosts)).toThrow('no host');
 });
 
-test('two hosts that fit are listed, also if one took the name of another', () => {
+test("rejects an ambiguous name and lists the matching hosts, even if one host claims another's name", () => {
   const lines = [expect.stringContaining('bbbbbb'), expect.stringContaining('cccccc')];
   expect(() => findMember('compute-2', members)).toThrow(
     expect.objectContaining({ details: { host: 'compute-2', lines } }),
@@ -54,13 +54,13 @@ test('two hosts that fit are listed, also if one took the name of another', () =
   expect(() => findMember('12D3Koo', members)).toThrow('3 hosts fit');
 });
 
-test('a host that is unknown is an error, and a few letters of a peer id are not enough', () => {
+test('rejects an unknown host name, and a peer ID fragment that is too short', () => {
   expect(() => findMember('compute-3', members)).toThrow('no host');
   expect(() => findMember('b', members)).toThrow('no host');
 });
 
 test.each(['compute-7', '10.0.0.7', 'bbbbbb', 'r2'])(
-  'a host that claims the address %s does not get its secrets',
+  "a malicious host cannot receive another host's secrets by announcing the address %s",
   (text) => {
     const hostile = { peer: '12D3KooWxxxxxx', zone: 'r1', host: 'vm', addresses: [`/dns4/${text}/tcp/1`] };
     expect(findMember(text, [hostile])).toBe(hostile.peer);

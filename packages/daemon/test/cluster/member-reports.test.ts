@@ -4,7 +4,7 @@ import { createMemberReports } from '../../src/cluster/member-reports.ts';
 
 const { signal } = new AbortController();
 
-test('an untrusted peer gets no answer, and the report is not computed', async () => {
+test('does not compute or return a report for an untrusted peer', async () => {
   let reads = 0;
   const reports = createMemberReports({ clock: createVirtualClock(), trusts: (peer) => peer === 'seeder' });
   reports.provide('fetches', () => (reads += 1));
@@ -14,7 +14,7 @@ test('an untrusted peer gets no answer, and the report is not computed', async (
   expect(await reports.answer('nothing', {}, { peer: 'seeder', signal })).toBeUndefined();
 });
 
-test('a trusted peer that asks without end is refused until time has passed', async () => {
+test('rate-limits report requests from a trusted peer', async () => {
   const clock = createVirtualClock();
   const reports = createMemberReports({ clock, trusts: () => true });
   reports.provide('names', () => 'told');
@@ -25,7 +25,7 @@ test('a trusted peer that asks without end is refused until time has passed', as
   expect(await request()).toBe('told');
 });
 
-test('one name has one reader', () => {
+test('rejects a second provider for the same report name', () => {
   const reports = createMemberReports({ clock: createVirtualClock(), trusts: () => true });
   reports.provide('names', () => 1);
   expect(() => reports.provide('names', () => 2)).toThrow(TypeError);

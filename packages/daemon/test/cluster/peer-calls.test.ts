@@ -31,8 +31,8 @@ async function start(handlers: Partial<PeerHandlers>) {
   return { clock, caller, target, curious };
 }
 
-describe('a report', () => {
-  test('is sent to an authorised peer, and other peers cannot tell a refused report from an unknown one', async () => {
+describe('report requests', () => {
+  test('sends a report only to an authorized peer, and makes refused and unknown reports indistinguishable', async () => {
     const { caller, target, curious } = await start({
       onReport: async (report, query, { peer }) =>
         peer === caller.peer && report === 'fetches' ? [query, 'Zürich'] : undefined,
@@ -51,7 +51,7 @@ describe('a report', () => {
       });
   });
 
-  test('that is too large is not sent, and an invalid query reaches no handler', async () => {
+  test('does not send an oversized report, and does not pass an invalid query to the handler', async () => {
     let calls = 0;
     const { caller, target } = await start({ onReport: async () => String((calls += 1)).padEnd(2 ** 20) });
     await expect(caller.requestReport(target.peer, 'fetches', 'x'.repeat(4095))).rejects.toThrow(RangeError);
@@ -65,7 +65,7 @@ describe('a report', () => {
     expect(calls).toBe(1);
   });
 
-  test('that is not JSON is an error', async () => {
+  test('rejects a report that is not valid JSON', async () => {
     const network = { dial: async () => {}, handle: () => () => {}, call: async () => Buffer.from('{"a"') };
     const deps = { clock: createVirtualClock() };
     const calls = createPeerCalls({ ...deps, network, client: { members: () => new Map() } });
@@ -73,7 +73,7 @@ describe('a report', () => {
   });
 });
 
-test("an operator's request is answered up to a limit for each peer, and is refused without a handler", async () => {
+test('operator requests are rate-limited per peer, and are refused by a host that has no handler', async () => {
   const { clock, caller, target, curious } = await start({ onMemberRequest: async ({ peer }) => Buffer.from(peer) });
   const send = async (from = caller, to = target) =>
     Buffer.from(await from.callMember(to.peer, Uint8Array.of(1))).toString();

@@ -9,7 +9,7 @@ function start(seconds = 10) {
   return { clock, ring, count: (more: number) => void (bytes += more) };
 }
 
-test('each second has what was counted in it', async () => {
+test('the rate ring averages the bytes counted in the most recent seconds', async () => {
   const { clock, ring, count } = start();
   for (const bytes of [5, 0, 7]) {
     count(bytes);
@@ -19,7 +19,7 @@ test('each second has what was counted in it', async () => {
   expect(ring.rate('bytes', 2)).toBe(3.5);
 });
 
-test('the oldest seconds go, and of a time that was not known there is nothing', async () => {
+test('the rate ring drops its oldest samples, and averages only over the seconds that it holds', async () => {
   const { clock, ring, count } = start(4);
   expect(ring.rate('bytes')).toBe(0);
   for (let second = 1; second <= 6; second += 1) {
@@ -29,7 +29,7 @@ test('the oldest seconds go, and of a time that was not known there is nothing',
   expect(ring.rate('bytes', 10)).toBe((3 + 4 + 5 + 6) / 4);
 });
 
-test('after it is stopped nothing is looked at', async () => {
+test('the rate ring takes no samples after it is stopped', async () => {
   const { clock, ring, count } = start();
   await clock.advance(1000);
   ring.stop();

@@ -21,12 +21,12 @@ async function drained(segmentsAt: (nowMs: number) => number | undefined) {
   return await leaving;
 }
 
-test('a seeder stops as soon as no segment is at risk', async () => {
+test('a draining seeder stops as soon as no segment is at risk', async () => {
   expect(await drained(() => 0)).toMatchObject({ mayLeave: true, waitedMs: 0 });
   expect(await drained((nowMs) => (nowMs < 5000 ? 7 : 0))).toMatchObject({ mayLeave: true, waitedMs: 5000 });
 });
 
-test('a seeder waits until its timeout while segments are at risk, or while no tracker answers', async () => {
+test('a draining seeder waits until its timeout while segments are at risk or no tracker responds', async () => {
   expect(await drained(() => 7)).toMatchObject({ mayLeave: false, waitedMs: 30_000, unsafeSegments: 7 });
   expect(await drained(() => undefined)).toMatchObject({ mayLeave: false, waitedMs: 30_000 });
 });

@@ -13,7 +13,7 @@ const LATEST_FIRST = [
   '',
 ];
 
-test('all hosts without the latest version are behind, in whatever order they are listed', () => {
+test('marks every version except the latest as outdated, regardless of the order of the hosts', () => {
   fc.assert(
     fc.property(fc.shuffledSubarray(LATEST_FIRST), (versions) => {
       const groups = groupByVersion(versions.map((version) => ({ host: 'a', version })));
@@ -24,7 +24,7 @@ test('all hosts without the latest version are behind, in whatever order they ar
   );
 });
 
-test('the text names only the first hosts that are behind', () => {
+test('lists only the first five outdated hosts by name', () => {
   const hosts = Array.from({ length: 100 }, (_, index) => ({ host: `c${index}`, version: index ? '0.1.0' : '0.2.0' }));
   expect(versionLines(groupByVersion(hosts))).toEqual([
     '0.2.0 on 1 host',

@@ -6,7 +6,7 @@ import { createOutputQueue, MAX_QUEUED_LENGTH } from '../../src/common/output-qu
 const MAX_LINE = MAX_QUEUED_LENGTH / 4;
 const step = fc.record({ length: fc.nat(MAX_LINE), readBytes: fc.oneof(fc.constant(0), fc.nat(MAX_LINE)) });
 
-test('at any speed of the reader, each line arrives whole and in order, or is reported as dropped', async () => {
+test('the output queue delivers each line intact and in order or reports it as dropped, at any reader speed', async () => {
   const property = fc.asyncProperty(fc.array(step, { minLength: 20, maxLength: 30 }), async (steps) => {
     const clock = createVirtualClock();
     const parts: Buffer[] = [];

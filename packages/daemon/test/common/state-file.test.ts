@@ -8,7 +8,7 @@ import { expect, onTestFinished, test } from 'vitest';
 import { openStateFile } from '../../src/common/state-file.ts';
 import { createWarnings } from '../../src/common/warnings.ts';
 
-test('two changes at the same time are both saved', async () => {
+test('saves both of two concurrent updates to a state file', async () => {
   const directory = await mkdtemp(join(tmpdir(), 'quarry-state-'));
   onTestFinished(() => rm(directory, { recursive: true }));
   const options = { absent: {}, schema: anyTable, loss: '', warnings: createWarnings({ logger: silentLogger }) };
@@ -21,7 +21,7 @@ test('two changes at the same time are both saved', async () => {
   expect((await open()).value).toEqual({ admitted: ['a'], isPaused: true });
 });
 
-test('a damaged file is set aside unchanged, and the warning names the key but not its value', async () => {
+test('moves a corrupt state file aside unchanged, and warns with the invalid key but not its value', async () => {
   const directory = await mkdtemp(join(tmpdir(), 'quarry-state-'));
   onTestFinished(() => rm(directory, { recursive: true }));
   const [path, text] = [join(directory, 'state.json'), '[1, "secret"]'];

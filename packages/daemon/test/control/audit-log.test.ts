@@ -43,7 +43,7 @@ const change = (log: AuditLog, what: unknown = { rate: 3 }): Promise<string> =>
     return 'made';
   });
 
-test('a change is written down before it is made, and again with what it changed when it was', async () => {
+test('records a change before it is applied, and again afterwards with the old and new values', async () => {
   const log = openLog();
   const seen: string[] = [];
   await log.record({ action: 'limits', who, what: { rate: 3 } }, async (note) => {
@@ -57,7 +57,7 @@ test('a change is written down before it is made, and again with what it changed
   expect((await stat(path)).mode & 0o777).toBe(0o600);
 });
 
-test('a change that fails is written down as failed, with why', async () => {
+test('records a failed change together with its error', async () => {
   const log = openLog();
   const failing = log.record({ action: 'purge', who, what: {} }, () => Promise.reject(new TypeError('no such image')));
   await expect(failing).rejects.toThrow('no such image');
@@ -65,7 +65,7 @@ test('a change that fails is written down as failed, with why', async () => {
   expect((await log.read(everything))[1]?.error?.message).toBe('no such image');
 });
 
-test('a change that cannot be written down is not made', async () => {
+test('does not apply a change that cannot be recorded in the audit log', async () => {
   await mkdir(path); // writes fail as on a full disk, even for root
   const log = openLog();
   let isMade = false;
@@ -79,7 +79,7 @@ test('a change that cannot be written down is not made', async () => {
   expect(await change(log)).toBe('made');
 });
 
-test('what a killed daemon left half written does not swallow the next line', async () => {
+test('a partial line left by a killed daemon does not corrupt the next audit entry', async () => {
   await change(openLog());
   await appendFile(path, '{"at":"2026-11-23T07:00:00.000Z","chan');
   const again = openLog();
@@ -87,7 +87,7 @@ test('what a killed daemon left half written does not swallow the next line', as
   expect((await again.read(everything)).map(({ what }) => what)).toEqual([{ rate: 3 }, { rate: 3 }, 'after', 'after']);
 });
 
-test('files that have grown get numbers, the oldest go, and reading goes back through them', async () => {
+test('rotates the audit log by size, deletes the oldest files, and reads across the rotated files', async () => {
   const log = openLog({ maxBytes: 700, keptFiles: 2 });
   for (let i = 0; i < 12; i += 1) await change(log, i);
   const names = (await readdir(directory)).toSorted();
@@ -100,7 +100,7 @@ test('files that have grown get numbers, the oldest go, and reading goes back th
   expect(await log.read({ sinceMs: 0, limit: 3 })).toEqual(entries.slice(-3));
 });
 
-test('only what happened since is read', async () => {
+test('returns only audit entries from the given time onward', async () => {
   const log = openLog();
   await change(log, 'early');
   await clock.advance(60_000);
@@ -109,7 +109,7 @@ test('only what happened since is read', async () => {
   expect((await log.read({ sinceMs, limit: 10 })).map(({ what }) => what)).toEqual(['late', 'late']);
 });
 
-test('changes at the same time are lines of their own, in pairs', async () => {
+test('records each concurrent change as its own pair of audit entries', async () => {
   const log = openLog();
   await Promise.all(Array.from({ length: 20 }, (_, i) => change(log, i)));
   const entries = await log.read(everything);
@@ -117,14 +117,14 @@ test('changes at the same time are lines of their own, in pairs', async () => {
   expect(new Set(entries.map(({ change: number }) => number)).size).toBe(20);
 });
 
-test('a file that others may read is closed to them before anything is written', async () => {
+test('restricts a world-readable audit log to its owner before writing to it', async () => {
   await writeFile(path, '');
   await chmod(path, 0o644);
   await change(openLog());
   expect((await stat(path)).mode & 0o777).toBe(0o600);
 });
 
-test('refused attempts are recorded, and repeating them does not fill the log', async () => {
+test('records refused attempts, but limits repeats so that they cannot fill the audit log', async () => {
   const log = openLog();
   const lena: Caller = { via: 'console', name: 'lena', role: 'read' };
   const error = new ControlError('CONTROL_ROLE_FORBIDDEN', 'the token "lena" may look, not change');
@@ -141,7 +141,7 @@ test('refused attempts are recorded, and repeating them does not fill the log', 
   expect((await log.read({ sinceMs: atMs, limit: 10 })).map(({ action }) => action)).toEqual(['purge']);
 });
 
-test('a route that changes something is recorded without saying so, and what it returns is not', async () => {
+test('audits a state-changing route automatically, without recording its response', async () => {
   const log = openLog();
   const route = audited(
     routeOf(openConsole, () => ({ port: 1, token: 'secret', expiresAtMs: 0 })),
@@ -157,7 +157,7 @@ test('a route that changes something is recorded without saying so, and what it 
   expect(text).not.toContain('secret');
 });
 
-test('a file that hangs refuses changes and queries, occupies one thread, and does not hold the stop', async () => {
+test('a hung audit log file fails changes and queries, occupies only one thread, and does not block shutdown', async () => {
   execFileSync('mkfifo', [path]);
   // A read from the named pipe blocks its thread until this writer is closed.
   const writer = openSync(path, 'r+');

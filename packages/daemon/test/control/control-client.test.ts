@@ -21,24 +21,30 @@ async function serve(answer: RequestListener): Promise<string> {
   return socket;
 }
 
-test.each(ANSWER_TYPES)('a call that is aborted within %s rejects with the reason of the signal', async (type) => {
-  const socket = await serve((_, response) => void response.setHeader('content-type', type).write('{'));
-  const timeout = new AbortController();
-  const reason = new Error('too slow');
-  const onHeaders = (): void => void setImmediate(() => timeout.abort(reason));
-  subscribe('http.client.response.finish', onHeaders);
-  onTestFinished(() => void unsubscribe('http.client.response.finish', onHeaders));
+test.each(ANSWER_TYPES)(
+  'a control call aborted partway through an %s response rejects with the abort reason',
+  async (type) => {
+    const socket = await serve((_, response) => void response.setHeader('content-type', type).write('{'));
+    const timeout = new AbortController();
+    const reason = new Error('too slow');
+    const onHeaders = (): void => void setImmediate(() => timeout.abort(reason));
+    subscribe('http.client.response.finish', onHeaders);
+    onTestFinished(() => void unsubscribe('http.client.response.finish', onHeaders));
 
-  await expect(createControlClient(socket).call(showStatus, {}, { signal: timeout.signal })).rejects.toBe(reason);
-});
+    await expect(createControlClient(socket).call(showStatus, {}, { signal: timeout.signal })).rejects.toBe(reason);
+  },
+);
 
-test.each(ANSWER_TYPES)('a call names the daemon that stops within %s', async (type) => {
-  const socket = await serve((_, response) => {
-    response.setHeader('content-type', type).write('{', () => response.destroy());
-  });
+test.each(ANSWER_TYPES)(
+  "a control call reports the daemon's socket if the daemon stops partway through an %s response",
+  async (type) => {
+    const socket = await serve((_, response) => {
+      response.setHeader('content-type', type).write('{', () => response.destroy());
+    });
 
-  await expect(createControlClient(socket).call(showStatus)).rejects.toMatchObject({
-    code: 'CONTROL_LOST',
-    message: `the daemon at ${socket} stopped before it answered`,
-  });
-});
+    await expect(createControlClient(socket).call(showStatus)).rejects.toMatchObject({
+      code: 'CONTROL_LOST',
+      message: `the daemon at ${socket} stopped before it answered`,
+    });
+  },
+);

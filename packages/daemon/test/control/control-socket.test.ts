@@ -42,19 +42,19 @@ function request(headers: Readonly<Record<string, string>>): Promise<number | un
   });
 }
 
-test('a second daemon does not take the socket, and a path that is too long is refused', async () => {
+test('rejects a control socket path that another daemon is using or that is too long', async () => {
   const serve = (name: string) => serveControl(createRouteTable([]), join(directory, name), lifecycle);
   await expect(serve('s')).rejects.toThrow('another daemon uses');
   await expect(serve('s'.repeat(108))).rejects.toThrow('longer than 107 bytes');
   expect(await request({})).toBe(200);
 });
 
-test('a program is answered', async () => {
+test('the control socket accepts requests from non-browser clients', async () => {
   expect(await request({})).toBe(200);
   expect(await request({ host: 'quarry' })).toBe(200);
 });
 
-test('so is the console in a browser, through a forwarded port', async () => {
+test('the control socket accepts requests from the web console through a forwarded port', async () => {
   const headers = { host: 'localhost:8080', origin: 'http://localhost:8080', 'sec-fetch-site': 'same-origin' };
   expect(await request(headers)).toBe(200);
   expect(await request({ host: '[::1]:8080', 'sec-fetch-site': 'none' })).toBe(200);
@@ -67,11 +67,11 @@ test.each([
   ['a page without an origin', { host: 'localhost:8080', origin: 'null' }],
   ['a name that leads here', { host: 'evil.example', origin: 'http://evil.example', 'sec-fetch-site': 'same-origin' }],
   ['the same where the browser says nothing of it: over plain HTTP, reading', { host: 'evil.example:8080' }],
-])('%s is refused', async (_, headers) => {
+])('the control socket rejects %s', async (_, headers) => {
   expect(await request(headers)).toBe(403);
 });
 
-test('nobody else can open the socket, not even in the moment before its mode is set', async () => {
+test('the control socket is inaccessible to other users from the moment it is created', async () => {
   const path = join(directory, 'new');
   const server = http.createServer();
   const umask = process.umask(0);
@@ -89,12 +89,15 @@ test('nobody else can open the socket, not even in the moment before its mode is
 test.each([
   { ofDirectory: 0o777, ofSocket: 0o700 },
   { ofDirectory: 0o2777, ofSocket: 0o770 },
-])("only a setgid directory opens the writer's socket to its group (%#)", async ({ ofDirectory, ofSocket }) => {
-  const server = http.createServer();
-  const path = join(directory, 'writer');
-  await chmod(directory, ofDirectory);
-  await listenForGroup(server, path);
-  const { mode } = await stat(path);
-  await closeServer(server);
-  expect(mode & 0o777).toBe(ofSocket);
-});
+])(
+  "the disk writer's socket is accessible to its group only in a setgid directory (%#)",
+  async ({ ofDirectory, ofSocket }) => {
+    const server = http.createServer();
+    const path = join(directory, 'writer');
+    await chmod(directory, ofDirectory);
+    await listenForGroup(server, path);
+    const { mode } = await stat(path);
+    await closeServer(server);
+    expect(mode & 0o777).toBe(ofSocket);
+  },
+);

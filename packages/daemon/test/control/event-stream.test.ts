@@ -14,14 +14,14 @@ async function read(parts: readonly Buffer[]): Promise<unknown[]> {
   return events;
 }
 
-test('the events are the same, wherever the stream is cut', async () => {
+test('parses the same events regardless of where the stream is split', async () => {
   const expected = await read([whole]);
   expect(expected).toMatchObject([{ event: 'progress' }, { event: 'done', result: 'Grüße' }]);
   for (let at = 1; at < whole.length; at += 1)
     expect(await read([whole.subarray(0, at), whole.subarray(at)])).toEqual(expected);
 });
 
-test('a stream that is cut off ends without a last event', async () => {
+test('yields no "done" event from a truncated stream', async () => {
   for (const length of [10, 70, whole.length - 1])
     expect(await read([whole.subarray(0, length)])).not.toContainEqual(expect.objectContaining({ event: 'done' }));
 });

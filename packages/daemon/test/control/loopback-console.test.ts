@@ -42,7 +42,7 @@ async function statusOf(
   return answer.statusCode;
 }
 
-test('a token works at once, also through a tunnel with another port, and only within its role', async () => {
+test('a console token works immediately, including through a tunnel on another port, but only within its role', async () => {
   const daemon = start();
   const [looker, changer] = await Promise.all([daemon.open('a', 'read'), daemon.open('b', 'control')]);
   expect(changer.port).toBe(looker.port);
@@ -55,7 +55,7 @@ test('a token works at once, also through a tunnel with another port, and only w
   expect(daemon.refusals).toMatchObject([{ action: 'gc', who: { name: 'a' } }]);
 });
 
-test('other users, other sites and other addresses get no data', async () => {
+test('the console rejects unauthenticated and cross-site requests, and listens only on 127.0.0.1', async () => {
   const session = await start().open('a', 'control');
   const { port } = session;
   expect(await statusOf({ port })).toBe(401);
@@ -71,7 +71,7 @@ test('other users, other sites and other addresses get no data', async () => {
   await expect(once(connect(port, '127.0.0.2'), 'connect')).rejects.toThrow('ECONNREFUSED');
 });
 
-test('without a valid token, nothing changes, and no answer shows whether a path exists', async () => {
+test('without a valid token, a console request changes nothing and does not reveal whether its path exists', async () => {
   const daemon = start();
   const { port } = await daemon.open('a', 'control');
   for (const authorization of [
@@ -85,7 +85,7 @@ test('without a valid token, nothing changes, and no answer shows whether a path
   expect(daemon.changes).toEqual([]);
 });
 
-test('a request that is too large, or no JSON object, changes nothing', async () => {
+test('the console rejects a request body that is too large or is not a JSON object', async () => {
   const daemon = start();
   const session = await daemon.open('a', 'control');
   const post = (body: string) => statusOf(session, 'POST /v1/gc', {}, body);
@@ -95,7 +95,7 @@ test('a request that is too large, or no JSON object, changes nothing', async ()
   expect(daemon.changes).toEqual([]);
 });
 
-test('the page may load nothing from elsewhere, and other sites may not read it', async () => {
+test("the console's security headers block external resources and cross-origin reads", async () => {
   const { port } = await start().open('a', 'read');
   const { headers } = await fetch(`http://127.0.0.1:${port}/`, { headers: { connection: 'close' } });
   expect(headers.get('content-security-policy')).toContain("default-src 'none'");
@@ -104,13 +104,13 @@ test('the page may load nothing from elsewhere, and other sites may not read it'
   expect(headers.get('access-control-allow-origin')).toBeNull();
 });
 
-test('a second daemon gets another port, and refuses the tokens of the first', async () => {
+test("a second daemon serves its console on another port and rejects the first daemon's tokens", async () => {
   const [first, second] = [await start().open('a', 'read'), await start().open('a', 'read')];
   expect(await statusOf(second)).toBe(200);
   expect(await statusOf({ ...second, token: first.token })).toBe(401);
 });
 
-test('a token ends after 12 hours, or after 64 later ones', async () => {
+test('a console token expires after 12 hours, or once 64 newer tokens have been issued', async () => {
   const daemon = start();
   const oldest = await daemon.open('a', 'read');
   expect(await statusOf(oldest)).toBe(200);

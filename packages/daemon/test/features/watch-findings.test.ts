@@ -5,7 +5,7 @@ import { watchFindings } from '../../src/features/watch/index.ts';
 const pass = { isWhole: true, atMs: 0, tookMs: 1, listed: 0, added: 0, changed: 0, dropped: 0, error: undefined };
 const queued = (attempts: number) => ({ ref: 'one', attempts, reason: 'reading failed: HTTP 503' }) as WatchedImage;
 
-test('a seeder is healthy only while it follows its origin', () => {
+test('a seeder warns about failed polls, repeatedly failed reads and suspended deletions', () => {
   expect(watchFindings({ suspended: undefined, lastPass: undefined, images: [] })).toEqual([]);
   expect(watchFindings({ suspended: undefined, lastPass: pass, images: [queued(0), queued(1)] })).toEqual([]);
   const suspended = { images: 9, ofKnown: 10, reason: '' };

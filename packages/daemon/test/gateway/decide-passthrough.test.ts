@@ -20,7 +20,7 @@ const crashAt = (history: NodeHistory, atMs: number) => afterDisconnect(afterHea
 const decideForNewNode = (history: NodeHistory, atMs: number) =>
   decidePassthrough(afterHeartbeat(history, 'ready', atMs), atMs);
 
-test('after any history, the standby passes within 9 s of silence, and a node that runs serves within a minute', () => {
+test('after any history, the standby takes over within 9 s of silence, and a running node serves within a minute', () => {
   fc.assert(
     fc.property(anyHistory, (history) => {
       expect(decidePassthrough(history, 9000)).toBeDefined();
@@ -29,7 +29,7 @@ test('after any history, the standby passes within 9 s of silence, and a node th
   );
 });
 
-test('after any history, a node that the operator has restarted serves at once', () => {
+test('after any history, a node that an operator has restarted serves requests immediately', () => {
   fc.assert(
     fc.property(anyHistory, (history) => {
       expect(decideForNewNode(afterDisconnect(afterHeartbeat(history, 'stopping', 0), 0), 1)).toBeUndefined();
@@ -37,7 +37,7 @@ test('after any history, a node that the operator has restarted serves at once',
   );
 });
 
-test('one crash costs nothing, and a node that goes on crashing never gets a request', () => {
+test('a node serves immediately after one crash, but receives no requests while it keeps crashing', () => {
   fc.assert(
     fc.property(fc.array(fc.nat(MINUTE_MS - 1)), (uptimesMs) => {
       let history = crashAt({}, 0);

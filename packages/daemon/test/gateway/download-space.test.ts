@@ -35,17 +35,20 @@ test.for([
   [40, [true, true]],
   [30, [true, false]],
   [25, [false, false]],
-] as const)('with %i MB of room, two downloads use the cache: %j', async ([space, expected]) => {
-  const { open } = start(space * MB);
-  const downloads = [await open(), await open()];
-  expect(downloads.map(({ usesCache }) => usesCache())).toEqual(expected);
-});
+] as const)(
+  'with %i MB of free space, two concurrent downloads use the cache as follows: %j',
+  async ([space, expected]) => {
+    const { open } = start(space * MB);
+    const downloads = [await open(), await open()];
+    expect(downloads.map(({ usesCache }) => usesCache())).toEqual(expected);
+  },
+);
 
-test('a pinned image needs no further room', async () => {
+test('downloading a pinned image needs no additional cache space', async () => {
   expect((await start(11 * MB).open({ chunkBytes: 0 })).usesCache()).toBe(true);
 });
 
-test('a conversion keeps its room for a while', async () => {
+test("the space for Nova's conversion stays reserved for some time after the download", async () => {
   const { state, open } = start(25 * MB);
   await Array.fromAsync((await open({ isConverted: true })).bytes);
   const early = await open();
@@ -54,7 +57,7 @@ test('a conversion keeps its room for a while', async () => {
   expect([early.usesCache(), (await open()).usesCache()]).toEqual([false, true]);
 });
 
-test('the cache evicts only for a conversion that follows', async () => {
+test('evicts for a conversion only after a completed download that Nova will convert', async () => {
   const { state, open } = start(100 * MB);
   for await (const _ of (await open({ isConverted: true })).bytes) break;
   for (const isConverted of [false, true]) await Array.fromAsync((await open({ isConverted })).bytes);

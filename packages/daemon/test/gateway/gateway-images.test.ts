@@ -97,7 +97,7 @@ const collect = async (opened: { readonly bytes: AsyncIterable<Uint8Array> }): P
 const upload = (images: ImageService, uploaded: Uint8Array, hash: ImageHash): Promise<void> =>
   images.ingest(image, () => inBlocks(uploaded), { signal, confirm: async () => hash });
 
-test('an image that no seeder signs comes from Glance, and is not stored', async () => {
+test('reads an unsigned image from Glance and does not cache it', async () => {
   const { images, disk } = service([createSigner().publicKey]);
   const opened = await images.open(image, opening);
   expect((await collect(opened)).equals(bytes)).toBe(true);
@@ -105,7 +105,7 @@ test('an image that no seeder signs comes from Glance, and is not stored', async
   expect([...disk.cache.inventory()]).toEqual([]);
 });
 
-test('the error of Glance before the first byte is passed on', async () => {
+test('propagates a Glance error that occurs before the first byte', async () => {
   const open = (): never => {
     throw new Error('Glance is down');
   };
@@ -115,16 +115,19 @@ test('the error of Glance before the first byte is passed on', async () => {
 test.for([
   ['the same', bytes],
   ['other', bytes.toReversed()],
-] as const)("an upload is an offer with Glance's hash, which its host does not believe: %s bytes", async ([, sent]) => {
-  const { images, disk } = service([createSigner().publicKey]);
-  await upload(images, sent, image.hash);
-  expect(await disk.catalog.findRecords(image.ref)).toMatchObject([{ hash: image.hash, imageBytes: bytes.length }]);
-  const opened = await images.open(image, opening);
-  expect((await collect(opened)).equals(bytes)).toBe(true);
-  expect(opened).toMatchObject({ isSigned: false, isFromCluster: false });
-});
+] as const)(
+  "stores an upload as an offer with Glance's hash, but does not serve downloads from it: %s bytes",
+  async ([, sent]) => {
+    const { images, disk } = service([createSigner().publicKey]);
+    await upload(images, sent, image.hash);
+    expect(await disk.catalog.findRecords(image.ref)).toMatchObject([{ hash: image.hash, imageBytes: bytes.length }]);
+    const opened = await images.open(image, opening);
+    expect((await collect(opened)).equals(bytes)).toBe(true);
+    expect(opened).toMatchObject({ isSigned: false, isFromCluster: false });
+  },
+);
 
-test("a seeder signs its own upload only if that has Glance's hash", async () => {
+test("a seeder signs its own upload only if the data matches Glance's hash", async () => {
   const authority = createSigner();
   const { images, disk } = service([authority.publicKey], {}, { ...createSigner(), authority });
   const hash = { algorithm: 'sha512', value: createHash('sha512').update(bytes).digest('hex') } as const;
@@ -134,14 +137,17 @@ test("a seeder signs its own upload only if that has Glance's hash", async () =>
   expect(await disk.catalog.findRecords(image.ref)).toMatchObject([{ hash }]);
 });
 
-test('Nova gets its image from Glance if the limit itself fails', async () => {
+test('still serves the image from Glance if the read limiter fails', async () => {
   const { images } = service([], { openOriginRead: () => Promise.reject(new Error('the limit is broken')) });
   expect((await collect(await images.open(image, opening))).equals(bytes)).toBe(true);
   expect((await collect({ bytes: images.limit(inBlocks(), { signal }) })).equals(bytes)).toBe(true);
 });
 
-test.for([0, 1])('a false record of a node gives Nova no wrong byte (%i trusted seeders)', async (length) => {
-  const { images, lie } = service(Array.from({ length }, () => createSigner().publicKey));
-  await lie();
-  expect((await collect(await images.open(image, opening))).equals(bytes)).toBe(true);
-});
+test.for([0, 1])(
+  'a false record from a node never causes Nova to receive incorrect data (%i trusted seeders)',
+  async (length) => {
+    const { images, lie } = service(Array.from({ length }, () => createSigner().publicKey));
+    await lie();
+    expect((await collect(await images.open(image, opening))).equals(bytes)).toBe(true);
+  },
+);

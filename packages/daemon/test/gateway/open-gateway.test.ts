@@ -66,7 +66,7 @@ async function starting(flags: Record<string, string> = {}): Promise<{
   return { gateway, url: `http://127.0.0.1:${String(port)}/v2/images/${ID}`, probed: probed.promise };
 }
 
-test('a gateway answers before its node is up, and serves the downloads that have waited for it', async () => {
+test('the gateway responds before its node has started, and serves the waiting downloads once it has', async () => {
   const { gateway, url, probed } = await starting();
   expect((await fetch(url)).status).toBe(200);
   const download = fetch(`${url}/file`).then((response) => response.arrayBuffer());
@@ -96,7 +96,7 @@ test('a gateway answers before its node is up, and serves the downloads that hav
   await expect(fetch(url)).rejects.toThrow();
 });
 
-test('the gateway of a node that does not start is closed', async () => {
+test('closes the gateway if its node fails to start', async () => {
   const { gateway, url, probed } = await starting();
   const download = fetch(`${url}/file`);
   download.catch(() => {});
@@ -106,7 +106,7 @@ test('the gateway of a node that does not start is closed', async () => {
   await expect(fetch(url)).rejects.toThrow();
 });
 
-test('downloads do not wait for a node that waits for its disk', async () => {
+test('serves downloads from Glance while the node is waiting for its disk', async () => {
   const { gateway, url, probed } = await starting();
   onTestFinished(() => gateway.giveUp());
   const download = fetch(`${url}/file`).then((response) => response.bytes());
@@ -115,7 +115,7 @@ test('downloads do not wait for a node that waits for its disk', async () => {
   expect(Buffer.from(await download).equals(BYTES)).toBe(true);
 });
 
-test("a download that did not wait for its node continues within the cluster's limit", async () => {
+test('a download that began before the node started continues under the cluster-wide Glance read limit', async () => {
   const { gateway, url } = await starting({ 'limits.originBytesPerSecond': '1MiB/s' });
   gateway.stopWaiting();
   const answer = await fetch(`${url}/file`);

@@ -13,11 +13,11 @@ test.for([
   ['what the disk has beyond the part for others', 200, 250, 350],
   ['less than it has, when others took the room', 200, 40, 140],
   ['nothing, when even that is not enough', 20, 40, 0],
-] as const)('the cache may take %s', ([, cachedBytes, freeBytes, allowed]) => {
+] as const)('the allowed cache size is %s', ([, cachedBytes, freeBytes, allowed]) => {
   expect(allowedBytes(cachedBytes, { freeBytes, totalBytes: 1000 }, limits)).toBe(allowed);
 });
 
-test('images are evicted while other programs fill the disk, and a disk that stays full is a warning until it has room', async () => {
+test('evicts images as other programs fill the disk, and warns for as long as the disk stays full', async () => {
   const clock = createVirtualClock();
   const warnings = createWarnings({ logger: silentLogger });
   const disk = { freeBytes: 700, totalBytes: 1000 };
@@ -65,7 +65,7 @@ test('images are evicted while other programs fill the disk, and a disk that sta
 test.for([
   { until: 'a seeder has had time to decide', waitMs: 31_000, freeBytes: 900 },
   { until: 'guests need the disk', waitMs: 0, freeBytes: 99 },
-])('an upload evicts no pinned copy until $until', async ({ waitMs, freeBytes }) => {
+])('an upload does not evict pinned replicas until $until', async ({ waitMs, freeBytes }) => {
   const clock = createVirtualClock();
   const cache = createMemoryPackCache();
   const packs = [1, 2, 3].map((seed) => samplePack({ seed, chunkCount: 1, chunkBytes: () => 16_384 }));

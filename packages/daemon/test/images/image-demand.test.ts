@@ -44,7 +44,7 @@ async function during(
   await lifecycle.close();
 }
 
-test('a steady rate is found after a day as after a month, and one request a minute ago is one per day', () => {
+test('estimates a steady request rate after a day or a month, and counts a single recent request as one per day', () => {
   for (const days of [1, 3, 30]) {
     const counts = createRequestCounts(0);
     for (let hour = 0; hour < days * 24; hour += 1) for (const _ of [1, 2]) counts.note('base', hour * 3_600_000);
@@ -55,7 +55,7 @@ test('a steady rate is found after a day as after a month, and one request a min
   expect(young.perDay('new', 60_000)).toBeLessThan(1.3);
 });
 
-test('a count halves in three days, also if the clock was set back or the host restarted', () => {
+test('request counts have a half-life of three days, even across a backward clock step or a restart', () => {
   const counts = createRequestCounts(0);
   for (let i = 0; i < 8; i += 1) counts.note('image', 100 * DAY);
   counts.note('image', 99 * DAY);
@@ -66,7 +66,7 @@ test('a count halves in three days, also if the clock was set back or the host r
   expect(again.state(130 * DAY).counts).toEqual([]);
 });
 
-test('a clock that jumps from 1970 to now keeps the counts usable', () => {
+test('request counts remain usable after the clock jumps from 1970 to the present', () => {
   const counts = createRequestCounts(0);
   counts.note('early', 0);
   counts.note('image', 20_000 * DAY);
@@ -75,7 +75,7 @@ test('a clock that jumps from 1970 to now keeps the counts usable', () => {
   expect(counts.state(20_003 * DAY).counts).toEqual([['image', 1.5]]);
 });
 
-test('requests survive a restart, and a damaged file is renamed', async () => {
+test('request counts survive a restart, and a corrupt file is moved aside', async () => {
   let before = 0;
   await during((demand) => {
     demand.note(base);
@@ -88,7 +88,7 @@ test('requests survive a restart, and a damaged file is renamed', async () => {
   expect(await readFile(join(directory, 'demand.json.damaged'), 'utf8')).toBe('{"version":1,"im');
 });
 
-test('a seeder adds up the requests on all hosts, ignores malformed ones, and names the hosts that fail', async () => {
+test('a seeder sums the request counts of all hosts, ignores malformed entries, and reports unreachable hosts', async () => {
   await during(
     async (demand) => {
       expect(await demand.refresh({})).toEqual({ unreachable: ['n4'] });

@@ -21,17 +21,17 @@ async function during(use: (labels: ImageLabels) => void): Promise<void> {
   await lifecycle.close();
 }
 
-test('names are known after a restart', async () => {
+test('image names survive a restart', async () => {
   await during((labels) => labels.note(imageRef('base'), { name: 'Base' }));
   await during((labels) => expect(labels.of(imageRef('base'))).toEqual({ name: 'Base' }));
 });
 
-test("a user's image is still a user's after a restart", async () => {
+test('an image is still marked as user-owned after a restart', async () => {
   await during((labels) => labels.note(imageRef('base'), { name: 'Base', isOfUser: true }));
   await during((labels) => expect(labels.of(imageRef('base')).isOfUser).toBe(true));
 });
 
-test('a damaged file is renamed, and names are learnt again', async () => {
+test('moves a corrupt image names file aside and starts without names', async () => {
   const path = join(directory, 'image-names.json');
   await writeFile(path, '[["base",7]]');
   await during((labels) => expect(labels.of(imageRef('base')).name).toBe('base'));

@@ -63,7 +63,7 @@ async function host(images: Readonly<Record<string, string>>, seeder?: Host): Pr
   return { records, labels, memberReports, names };
 }
 
-test('an image is found by its name, its id, and the first characters of its id', async () => {
+test('finds an image by name, ID or ID prefix', async () => {
   const { names } = await host({ [DEBIAN]: 'debian-12', [UBUNTU]: 'ubuntu', 'disk.img': 'disk.img' });
   expect(await names.find('debian-12', {})).toBe(DEBIAN);
   expect(await names.find(DEBIAN, {})).toBe(DEBIAN);
@@ -71,7 +71,7 @@ test('an image is found by its name, its id, and the first characters of its id'
   expect(await names.find('disk', {})).toBe('disk.img');
 });
 
-test('two images that fit are listed with id, name and size', async () => {
+test('rejects an ambiguous image name, and lists the matches with ID, name and size', async () => {
   const { names } = await host({ [DEBIAN]: 'debian-12', [OTHER_DEBIAN]: 'debian-12' });
   for (const text of ['debian-12', '0a77']) {
     const error: unknown = await names.find(text, {}).catch((thrown: unknown) => thrown);
@@ -83,7 +83,7 @@ test('two images that fit are listed with id, name and size', async () => {
   expect(await names.find('0a770', {})).toBe(DEBIAN);
 });
 
-test('a node learns the names of public images from a seeder that it trusts', async () => {
+test('a node learns the names of public images from a trusted seeder', async () => {
   const seeder = await host({ [DEBIAN]: 'debian-12' });
   const node = await host({}, seeder);
   expect(await node.names.find('debian-12', { isLocal: true })).toBe('debian-12');
@@ -91,7 +91,7 @@ test('a node learns the names of public images from a seeder that it trusts', as
   expect(node.labels.of(imageRef(DEBIAN)).name).toBe('debian-12');
 });
 
-test("the name of a user's image selects nothing, on a seeder and on a node", async () => {
+test('a user-owned image cannot be selected by name, on either a seeder or a node', async () => {
   const seeder = await host({ [DEBIAN]: 'debian-12', [OTHER_DEBIAN]: '', [UBUNTU]: '' });
   seeder.labels.note(imageRef(OTHER_DEBIAN), { name: 'debian-12', isOfUser: true });
   seeder.labels.note(imageRef(UBUNTU), { name: 'ubuntu', isOfUser: true });
@@ -102,19 +102,19 @@ test("the name of a user's image selects nothing, on a seeder and on a node", as
   }
 });
 
-test('images of users do not displace the labels of other images', () => {
+test('user-owned images do not evict the labels of other images', () => {
   const labels = createImageLabels([[DEBIAN, 'debian-12']]);
   for (let i = 0; i < 66_000; i++) labels.note(imageRef(`${i}`), { name: 'x', isOfUser: true });
   expect(labels.all()).toHaveLength(65_537);
   expect(labels.all()[0]).toEqual([DEBIAN, 'debian-12', false]);
 });
 
-test('an unknown name is returned as it is, because Glance may know it', async () => {
+test('returns an unknown image name unchanged, because Glance may know it', async () => {
   const { names } = await host({ [DEBIAN]: 'debian-12' });
   expect(await names.find('windows', {})).toBe('windows');
 });
 
-test('an id wins over a name, and a name over the first characters of an id', () => {
+test('an exact ID takes precedence over a name, and a name over an ID prefix', () => {
   const images = [
     { image: 'a', name: 'b', imageBytes: 1 },
     { image: 'b', name: 'a', imageBytes: 1 },
@@ -125,14 +125,14 @@ test('an id wins over a name, and a name over the first characters of an id', ()
   expect([found('a'), found('abd'), found('ab'), found('q')]).toEqual([['a'], ['abc'], ['abc', 'abde'], []]);
 });
 
-test('a node learns all names, also if they need several answers', async () => {
+test('a node learns all image names, even if they span several responses', async () => {
   const images = Array.from({ length: 2100 }, (_, i) => [crypto.randomUUID(), `${i}`.padEnd(255, '検')] as const);
   const node = await host({}, await host(Object.fromEntries(images)));
   await node.names.learn({});
   expect(node.labels.all()).toHaveLength(images.length);
 });
 
-test('a file of a directory is found by its name in either Unicode form', async () => {
+test('finds a file in a directory origin by its name in either NFC or NFD form', async () => {
   const directory = await mkdtemp(join(tmpdir(), 'quarry-names-'));
   onTestFinished(() => rm(directory, { recursive: true }));
   const origin = openDirectory(directory);
@@ -143,6 +143,9 @@ test('a file of a directory is found by its name in either Unicode form', async 
   expect(await nameInOrigin(origin, 'thé.raw', { signal })).toBe('thé.raw');
 });
 
-test.for(['', 'sha256', 'md5:00', `sha256:${'0'.repeat(63)}`, `sha256:${'g'.repeat(64)}`])('%j is no hash', (text) => {
-  expect(() => parseImageHash(text)).toThrow('not a hash');
-});
+test.for(['', 'sha256', 'md5:00', `sha256:${'0'.repeat(63)}`, `sha256:${'g'.repeat(64)}`])(
+  'rejects %j as an image hash',
+  (text) => {
+    expect(() => parseImageHash(text)).toThrow('not a hash');
+  },
+);

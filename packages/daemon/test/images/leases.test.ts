@@ -77,7 +77,7 @@ async function createWorld() {
   };
 }
 
-test('a deleted image goes within ten minutes with its raw image and its pin, and a living one stays for ever', async () => {
+test('removes a deleted image with its raw image and pin within ten minutes, and retains a live image indefinitely', async () => {
   const { add, restart, left, glance, pins, cache, clock, facts } = await createWorld();
   const living = await add(['rawImage']);
   const pinned = await add();
@@ -91,7 +91,7 @@ test('a deleted image goes within ten minutes with its raw image and its pin, an
   }
 });
 
-test('a new connection deletes what the host has missed, as soon as no unshelve reads it', async () => {
+test('after reconnecting, removes an image whose deletion the host missed as soon as it is no longer in use', async () => {
   const { add, restart, left, glance, clock, facts } = await createWorld();
   const { ref } = await add();
   const leases = await restart();
@@ -105,24 +105,27 @@ test('a new connection deletes what the host has missed, as soon as no unshelve 
   expect(await left()).toEqual([]);
 });
 
-test.for([1, 5, 13])('without a seeder, private images go after 14 days with a restart every %i days', async (step) => {
-  const { add, restart, left, catalog, clock, facts } = await createWorld();
-  const open = { ...sourceKey(9), dedupScope: publicScope, manifest: sampleManifest(1).id, publishedAtMs: 0 };
-  await catalog.putRecord(await signImageRecord(open, createSigner()));
-  await add();
-  await restart();
-  await add(['rawImage']); // the host crashes before it saves a lease for this image
-  await add(['image'], createSigner());
-  facts.isPartitioned = true;
-  for (facts.day = step; facts.day < 14; facts.day += step) await restart();
-  await restart();
-  expect(await left()).toHaveLength(4);
-  if (step === 1) await restart();
-  else await clock.advance(10 * MINUTE_MS);
-  expect(await left()).toEqual([open.ref]);
-});
+test.for([1, 5, 13])(
+  'without a seeder, private images expire after 14 days even if the host restarts every %i days',
+  async (step) => {
+    const { add, restart, left, catalog, clock, facts } = await createWorld();
+    const open = { ...sourceKey(9), dedupScope: publicScope, manifest: sampleManifest(1).id, publishedAtMs: 0 };
+    await catalog.putRecord(await signImageRecord(open, createSigner()));
+    await add();
+    await restart();
+    await add(['rawImage']); // the host crashes before it saves a lease for this image
+    await add(['image'], createSigner());
+    facts.isPartitioned = true;
+    for (facts.day = step; facts.day < 14; facts.day += step) await restart();
+    await restart();
+    expect(await left()).toHaveLength(4);
+    if (step === 1) await restart();
+    else await clock.advance(10 * MINUTE_MS);
+    expect(await left()).toEqual([open.ref]);
+  },
+);
 
-test('after a jump of the clock a late seeder saves the images, and a jump back makes no lease longer', async () => {
+test('a slow seeder can still renew leases after a forward clock jump, and a backward jump does not extend them', async () => {
   const { add, restart, left, clock, facts } = await createWorld();
   await add();
   const offer = await add(['image'], createSigner());
@@ -140,7 +143,7 @@ test('after a jump of the clock a late seeder saves the images, and a jump back 
   expect(await left()).toEqual([]);
 });
 
-test('a host keeps what Glance hides or has lost, and everything while Glance fails', async () => {
+test('retains an image that Glance hides or has lost, and retains all images while Glance is failing', async () => {
   const { add, restart, left, glance, foundHidden, clock } = await createWorld();
   const { ref } = await add();
   glance.hidden.add(ref);
@@ -153,7 +156,7 @@ test('a host keeps what Glance hides or has lost, and everything while Glance fa
   expect(await left()).toEqual([ref]);
 });
 
-test('the first seeder that knows decides, and a node that poses as one does not', async () => {
+test('follows the first seeder that returns a definite verdict, and ignores a node that poses as a seeder', async () => {
   const { add, restart, left, serve, glance, facts, clock } = await createWorld();
   const living = await add();
   glance.remove((await add()).ref);
@@ -166,7 +169,7 @@ test('the first seeder that knows decides, and a node that poses as one does not
   expect(await left()).toEqual([living.ref]);
 });
 
-test('a host without the secret learns nothing about an image, and costs Glance nothing', async () => {
+test("a lease request without the image's secret reveals nothing about the image and causes no Glance request", async () => {
   const world = await createWorld();
   const deleted = await world.add([]);
   const keys = [deleted, await world.add([]), sourceKey(9), { ...deleted, ref: imageRef('../x') }];

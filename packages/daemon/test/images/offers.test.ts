@@ -55,7 +55,7 @@ async function start(fields: Record<string, unknown> = {}) {
   };
 }
 
-test('an offer ends with the signed record of the same manifest, and Glance sends nothing', async () => {
+test('an offer is replaced by a signed record of the same manifest, without reading from the Glance store', async () => {
   const { seeder, host, link, records, shelve, run, untilEnded } = await start();
   await run();
   const { manifest, ref } = await shelve();
@@ -68,20 +68,23 @@ test('an offer ends with the signed record of the same manifest, and Glance send
   expect(link.requests).toBe(requests);
 });
 
-test.for(['silent', 'no seeder'] as const)('an offer survives a restart while the link has: %s', async (state) => {
-  const { seeder, host, link, records, shelve, run, untilEnded } = await start();
-  link.state = state;
-  const first = await run();
-  const offer = await shelve();
-  await host.clock.advance(60_000);
-  await first.close();
-  await run();
-  await host.clock.advance(60_000);
-  expect(await records()).toEqual([offer]);
-  link.state = 'up';
-  await untilEnded();
-  expect(await records()).toMatchObject([{ manifest: offer.manifest, publisher: seeder.signer.publicKey }]);
-});
+test.for(['silent', 'no seeder'] as const)(
+  'an offer survives a restart while it cannot be delivered (%s)',
+  async (state) => {
+    const { seeder, host, link, records, shelve, run, untilEnded } = await start();
+    link.state = state;
+    const first = await run();
+    const offer = await shelve();
+    await host.clock.advance(60_000);
+    await first.close();
+    await run();
+    await host.clock.advance(60_000);
+    expect(await records()).toEqual([offer]);
+    link.state = 'up';
+    await untilEnded();
+    expect(await records()).toMatchObject([{ manifest: offer.manifest, publisher: seeder.signer.publicKey }]);
+  },
+);
 
 test.for([
   ['ORIGIN_NOT_FOUND', 45],
@@ -89,7 +92,7 @@ test.for([
   ['saving', 600],
   ['queued', 600],
 ] as const)(
-  'an offer is signed without the store although the seeder gets %s for %i s',
+  'an offer is signed without reading from the Glance store, even if Glance reports %s to the seeder for %i s',
   async ([fault, faultSeconds]) => {
     const { seeder, host, key, records, shelve, run, untilEnded } = await start({ image_type: 'snapshot' });
     const { glance } = seeder;
@@ -115,7 +118,7 @@ test.for([
   },
 );
 
-test('an offer of an image that Glance has deleted ends, and its chunks go', async () => {
+test('withdraws the offer of an image that was deleted from Glance, and removes its chunks', async () => {
   const { seeder, host, key, records, shelve, run, untilEnded } = await start();
   await shelve();
   seeder.glance.remove(key.ref);
@@ -125,7 +128,7 @@ test('an offer of an image that Glance has deleted ends, and its chunks go', asy
   expect([...host.cache.inventory()]).toEqual([]);
 });
 
-test('an image that the host has deleted is not offered any more', async () => {
+test('stops offering an image that the host has deleted', async () => {
   const { host, key, link, shelve, run } = await start();
   link.state = 'silent';
   await run();
@@ -138,7 +141,7 @@ test('an image that the host has deleted is not offered any more', async () => {
   expect(link.requests).toBe(requests);
 });
 
-test('a refused offer stays, and is repeated rarely', async () => {
+test('keeps a refused offer and retries it infrequently', async () => {
   const { seeder, host, key, link, records, shelve, run } = await start();
   seeder.glance.hidden.add(key.ref);
   const offer = await shelve();
@@ -148,7 +151,7 @@ test('a refused offer stays, and is repeated rarely', async () => {
   expect(await records()).toEqual([offer]);
 });
 
-test('if the seeder has signed another manifest, the host copies its chunks into that one', async () => {
+test("if the seeder has signed a different manifest, the host copies its chunks into that manifest's packs", async () => {
   const { seeder, host, key, records, shelve, run, untilEnded } = await start();
   await seeder.ask({ kind: 'await', key });
   await idle(seeder.watcher);

@@ -60,7 +60,7 @@ function node() {
 
 const bytes = createSeededRandom(1).bytes(MIB);
 
-test('chunks count when the latest record is of another host', async () => {
+test("counts an image's cached chunks even if its latest record comes from another host", async () => {
   const { catalog, read, localBytes } = node();
   await read(bytes);
   const other = node();
@@ -70,7 +70,7 @@ test('chunks count when the latest record is of another host', async () => {
   expect(await localBytes()).toBe(MIB);
 });
 
-test('a purge leaves no chunk of a record that was replaced', async () => {
+test('a purge also deletes the chunks of a superseded record', async () => {
   const { cache, read, purge, preview } = node();
   await read(bytes);
   expect(await preview()).toEqual({ images: [{ image: ref, name: ref, bytes: MIB }], bytes: MIB });
@@ -80,7 +80,7 @@ test('a purge leaves no chunk of a record that was replaced', async () => {
   expect(cache.usage().presentBytes).toBe(0);
 });
 
-test('a purge leaves the chunks of an ingest that is under way', async () => {
+test('a purge retains the chunks of an ingest in progress', async () => {
   const { cache, read, purge } = node();
   await read(bytes);
   const packs = Array.from(cache.inventory(), ({ pack }) => pack);
@@ -90,7 +90,7 @@ test('a purge leaves the chunks of an ingest that is under way', async () => {
   expect(Array.from(cache.inventory(), ({ pack }) => pack)).toEqual(packs);
 });
 
-test('an image that is published during a cleanup keeps its chunks', async () => {
+test('an image that is published during the orphan sweep keeps its chunks', async () => {
   const { cache, catalog, read } = node();
   await read(bytes);
   await catalog.removeRecords(ref); // its chunks are now orphaned

@@ -47,10 +47,10 @@ async function hostWith(parts: readonly ('image' | 'rawImage')[]) {
   return { ...host, images, tombstoned, packs, left, pinByHand };
 }
 
-describe.each([[['rawImage']], [['image', 'rawImage']]] as const)('a host that has %j', (parts) => {
+describe.each([[['rawImage']], [['image', 'rawImage']]] as const)('a host that caches %j', (parts) => {
   const all = [parts.length, parts.length];
 
-  test('deletes the raw image with its image despite a pin, but not with another image of the same id', async () => {
+  test('deletes a pinned raw image with its source image, but not with a different image that has the same ID', async () => {
     const host = await hostWith(parts);
     await host.pinByHand();
     await host.images.forget(ref, 'deleted', isOfImage(sourceKey(2)));
@@ -59,7 +59,7 @@ describe.each([[['rawImage']], [['image', 'rawImage']]] as const)('a host that h
     expect(await host.left()).toEqual([0, 0]);
   });
 
-  test('lists, pins and purges one image', async () => {
+  test('lists, pins and purges an image and its raw image as a single image', async () => {
     const host = await hostWith(parts);
     const others = { trust: { keys: [] }, peerOfKey: () => 'peer', listRecords: async () => [] };
     expect(await listImages({ ...host, ...others }, {})).toMatchObject([
@@ -87,7 +87,7 @@ test('deleting only the raw image keeps the image and its pin', async () => {
   expect([await host.left(), (await host.cache.pins()).size]).toEqual([[1, 1], 1]);
 });
 
-test('no file and no upload gets the name of a raw image', async () => {
+test('rejects origin files and uploads whose name is reserved for raw images', async () => {
   const names = [imageRef('a.img'), rawImageRef(ref), imageRef('raw-image:')];
   const origin = withoutRawImageNames({
     describe: async (name: string) => ({ ref: name }),

@@ -15,7 +15,7 @@ import { createRetiredPacks, RETIRED_MS } from '../../src/images/retired-packs.t
 const retired = samplePack({ seed: 1, chunkCount: 4 });
 const secret = samplePack({ seed: 2, chunkCount: 4, dedupScope: dedupScope('project:a') });
 
-test('a seeder keeps only the public descriptors, until no host has had their chunks for a week', async () => {
+test('a seeder retains only public pack descriptors, and only until no host has held their chunks for a week', async () => {
   const directory = await mkdtemp(join(tmpdir(), 'quarry-retired-'));
   onTestFinished(() => rm(directory, { recursive: true }));
   const disk = await createDiskCache(

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 import { createSkippedItems } from '../../src/images/skipped-items.ts';
 
-test('what a listing skips is told once, and forgotten when the next listing does not skip it', async () => {
+test('reports a skipped item once, and forgets it when a later listing no longer skips it', async () => {
   const notified: string[] = [];
   const skipped = createSkippedItems(({ name, reason }) => notified.push(`${name}: ${reason}`));
   const list = async (...reasons: string[]): Promise<void> => {

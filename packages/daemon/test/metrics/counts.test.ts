@@ -6,8 +6,8 @@ import { createEventLoopMonitor, createStreamTally } from '../../src/metrics/ope
 import { createBoundedLabel } from '../../src/gateway/gateway-observer.ts';
 import { streamEvent } from '../../../download/test/records/stream-event.ts';
 
-describe('the watch of the event loop', () => {
-  test('reports the longest delay of the last 30 to 60 seconds', async () => {
+describe('event loop monitor', () => {
+  test('reports the longest event loop delay in the last 30 to 60 seconds', async () => {
     const clock = createVirtualClock();
     let lateMs = 0;
     const late: Clock = { ...clock, now: () => clock.now(), after: (ms, then) => clock.after(ms + lateMs, then) };
@@ -27,7 +27,7 @@ describe('the watch of the event loop', () => {
   });
 });
 
-test('streams are counted by source and outcome, with the time that they waited', async () => {
+test('counts streams by source and outcome, and sums their disk wait time', async () => {
   const [tally, metrics] = [createStreamTally(), createMetrics()];
   tally.observe(streamEvent(0, 900, { outcome: 'failed', limitMs: 11 }));
   tally.observe(streamEvent(0, 900, { outcome: 'failed', writeMs: 250 }));
@@ -42,8 +42,8 @@ test('streams are counted by source and outcome, with the time that they waited'
   );
 });
 
-describe('a label with values from outside', () => {
-  test('keeps some words, and neither more of them nor text', () => {
+describe('bounded metric label', () => {
+  test('accepts a limited number of short identifiers, and maps all other values to "other"', () => {
     const label = createBoundedLabel(2);
     expect(['GATEWAY_STALLED', 'no-hash', 'third', 'GATEWAY_STALLED'].map(label)).toEqual([
       'GATEWAY_STALLED',
@@ -56,8 +56,8 @@ describe('a label with values from outside', () => {
   });
 });
 
-describe('metrics that are updated at each scrape', () => {
-  test('are as they are then, and one that cannot be read does not take the others with it', async () => {
+describe('metrics that are updated on each scrape', () => {
+  test('reports current values on each scrape, even if another metric cannot be read', async () => {
     const errors: unknown[] = [];
     const metrics = createMetrics(undefined, (error) => errors.push(error));
     let peers = 1;
@@ -72,7 +72,7 @@ describe('metrics that are updated at each scrape', () => {
   });
 });
 
-test('any number of readers cause one read of a disk that hangs', async () => {
+test('concurrent scrapes share a single read of a hung disk', async () => {
   const metrics = createMetrics();
   const disk = Promise.withResolvers<void>();
   let reads = 0;

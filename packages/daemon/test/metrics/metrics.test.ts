@@ -3,14 +3,14 @@ import { metricCatalog } from '../../src/catalogs.ts';
 import { createMetrics } from '../../src/metrics/metrics.ts';
 
 describe('metrics', () => {
-  test('have the names that Prometheus wants: what only grows ends in _total, nothing else does', () => {
+  test('metric names follow the Prometheus convention that counters, and only counters, end in _total', () => {
     for (const [name, spec] of Object.entries(metricCatalog)) {
       expect(name).toMatch(/^(quarry|process)_[a-z_]+$/);
       expect(name.endsWith('_total'), name).toBe(spec.type === 'counter');
     }
   });
 
-  test('count, set and observe what they are told', async () => {
+  test('exports the values of counters, gauges and histograms', async () => {
     const metrics = createMetrics();
     metrics.count('quarry_fetched_bytes_total', 5, { source: 'peer' });
     metrics.count('quarry_fetched_bytes_total', 7, { source: 'peer' });

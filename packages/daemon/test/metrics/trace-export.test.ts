@@ -3,7 +3,7 @@ import type { DownloadRecord } from '@quarry/download/records';
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { createTraceExport } from '../../src/metrics/trace-export.ts';
 
-test('a collector whose name server hangs costs one lookup, and its spans are counted as lost', async () => {
+test('performs only one DNS lookup for a trace collector whose name server hangs, and counts the spans as lost', async () => {
   const answer = Promise.withResolvers<never>();
   const lookups = [
     vi.spyOn(dns, 'lookup').mockImplementation(() => {}),

@@ -2,7 +2,7 @@ import { rawImageRef, imageRef } from '@quarry/content';
 import { expect, test } from 'vitest';
 import { describeOutlived } from '../../src/node/connect-pins.ts';
 
-test('the warning about deleted images names each image once, and the first five hosts', () => {
+test('the warning about deleted images that lazy files still need lists each image once, and at most five hosts', () => {
   const image = rawImageRef(imageRef('deleted'));
   const pins = Array.from({ length: 7 }, (_, i) => ({ image, requester: `peer-${i}` }));
   const names = new Map([['peer-0', 'compute-0']]);

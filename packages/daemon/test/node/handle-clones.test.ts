@@ -19,21 +19,24 @@ function findClone(role: Role, clone: Clone) {
   return { clock, warnings, leaveCluster };
 }
 
-test('the node that started later leaves the cluster, and warns until its restart', async () => {
+test('of two nodes with the same identity, the one that started later leaves the cluster and warns until restarted', async () => {
   const { clock, warnings, leaveCluster } = findClone('node', { isThisHost: true });
   await clock.advance(HOUR_MS);
   expect(leaveCluster).toHaveBeenCalledOnce();
   expect(warnings.all).toMatchObject([{ message: expect.stringContaining('quarry join --force') }]);
 });
 
-test('the node that started first stays, and does not warn', () => {
+test('of two nodes with the same identity, the one that started first stays and does not warn', () => {
   const { warnings, leaveCluster } = findClone('node', { isThisHost: false });
   expect([warnings.all, leaveCluster.mock.calls]).toEqual([[], []]);
 });
 
-test.for([false, true])('a seeder stays, and warns for some time (it started later: %s)', async (isThisHost) => {
-  const { clock, warnings, leaveCluster } = findClone('seeder', { isThisHost });
-  expect(warnings.all).toMatchObject([{ message: expect.stringContaining('delete /data/identity.key') }]);
-  await clock.advance(HOUR_MS);
-  expect([warnings.all, leaveCluster.mock.calls]).toEqual([[], []]);
-});
+test.for([false, true])(
+  'a seeder with a duplicate identity stays in the cluster and warns temporarily (started later: %s)',
+  async (isThisHost) => {
+    const { clock, warnings, leaveCluster } = findClone('seeder', { isThisHost });
+    expect(warnings.all).toMatchObject([{ message: expect.stringContaining('delete /data/identity.key') }]);
+    await clock.advance(HOUR_MS);
+    expect([warnings.all, leaveCluster.mock.calls]).toEqual([[], []]);
+  },
+);

@@ -17,7 +17,7 @@ function create(execArgv = ['--max-semi-space-size=1', '--optimize-for-size']) {
 const busy = ['--no-optimize-for-size', '--heap-growing-percent=200'];
 const idle = ['--optimize-for-size', '--heap-growing-percent=0'];
 
-test('the heap may grow from the first piece until ten seconds after the last', async () => {
+test('allows heap growth from the first piece until ten seconds after the last', async () => {
   const { clock, piece, take } = create();
   piece();
   await clock.advance(9000);
@@ -30,7 +30,7 @@ test('the heap may grow from the first piece until ten seconds after the last', 
   expect(take()).toEqual(busy);
 });
 
-test('a process that was started with the usual heap gets that one back', async () => {
+test('restores the default heap flags in a process that was started with them', async () => {
   const { clock, piece, take } = create([]);
   piece();
   await clock.advance(10_000);

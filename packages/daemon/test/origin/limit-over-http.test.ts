@@ -14,7 +14,7 @@ async function originWith(openOriginRead: ImageReads['openOriginRead']) {
   return limitedOrigin(origin, { openOriginRead });
 }
 
-test('the limit counts the bytes that are discarded before a range', async () => {
+test('the read limit counts the bytes that are discarded before the requested range', async () => {
   const counted = { bytes: 0, openReads: 0 };
   const origin = await originWith(async () => {
     counted.openReads += 1;
@@ -25,7 +25,7 @@ test('the limit counts the bytes that are discarded before a range', async () =>
   expect(counted).toEqual({ bytes: BYTES.length, openReads: 0 });
 });
 
-test('a description does not wait for the limit', async () => {
+test('an image metadata request does not wait for the read limit', async () => {
   const origin = await originWith(() => Promise.reject(new Error('paused')));
   expect(await origin.describe(REF)).toMatchObject({ imageBytes: BYTES.length });
 });

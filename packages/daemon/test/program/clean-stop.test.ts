@@ -9,7 +9,7 @@ function create() {
   return { clock, ends: () => ends, ...createCleanStop(clock, () => (ends += 1)) };
 }
 
-test('a command that is allowed a longer stop runs as long as it likes before anyone stops it', async () => {
+test('an extended shutdown timeout starts only when the command is told to stop', async () => {
   const { clock, ends, allow, stop, signal } = create();
   allow(10_000);
   await clock.advance(3_600_000);
@@ -22,7 +22,7 @@ test('a command that is allowed a longer stop runs as long as it likes before an
   expect(ends()).toBe(1);
 });
 
-test('a stop that has begun can be given more time', async () => {
+test('the shutdown timeout can be extended after the shutdown has started', async () => {
   const { clock, ends, allow, stop } = create();
   stop('SIGTERM');
   await clock.advance(1_000);
@@ -33,7 +33,7 @@ test('a stop that has begun can be given more time', async () => {
   expect(ends()).toBe(1);
 });
 
-test('a second signal ends the process at once, and the first gives exit code 130', () => {
+test('the first signal results in exit code 130, and a second signal ends the process immediately', () => {
   const { ends, stop, signal } = create();
   stop('SIGINT');
   stop('SIGINT');

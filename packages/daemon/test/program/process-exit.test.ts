@@ -21,13 +21,13 @@ const SCRIPT = `
   await new Promise(() => {});
 `;
 
-test('a stop reports a step that hangs with no open handle', async () => {
+test('reports a hung shutdown step even if no open handle keeps the process alive', async () => {
   const args = ['--conditions=source', '--input-type=module', '--eval', SCRIPT];
   const { stdout } = await run(process.execPath, args, { cwd: import.meta.dirname });
   expect(stdout).toBe('the stop was not complete\n');
 });
 
-test('a second signal ends a process whose read of a file hangs', async () => {
+test('a second signal ends a process that is blocked in a file read', async () => {
   await using directory = await mkdtempDisposable(join(tmpdir(), 'quarry-exit-'));
   const keyFile = join(directory.path, 'key');
   await run('mkfifo', ['--mode=600', keyFile]);
@@ -52,25 +52,28 @@ const inShell = (script: string, ...words: string[]) =>
 test.concurrent.each([
   ['result', ['config', 'docs']],
   ['error', ['nonsense']],
-])('a slow reader gets the whole %s of a command that has finished', async (_, words) => {
+])('a slow reader receives the complete %s of a command that has already finished', async (_, words) => {
   const slow = await inShell(`(head -c ${PIPE_BYTES} /dev/zero; "$@" 2>&1) | (sleep 10; cat)`, ...words);
   const fast = await inShell('"$@" 2>&1 | cat', ...words);
   expect(slow.stdout.slice(PIPE_BYTES)).toBe(fast.stdout);
 });
 
-test('a command fails if its output is on a full disk', async () => {
+test('a command fails if its standard output is on a full disk', async () => {
   await expect(inShell('"$@" > /dev/full', 'config', 'docs')).rejects.toMatchObject({
     code: 7,
     stderr: expect.stringMatching(/^quarry: cannot write the output: ENOSPC.*\[CLI_OUTPUT_LOST]\n$/),
   });
 });
 
-test.each(['config docs', '--help'])('%s fails if a file takes only a part of its output', async (command) => {
-  await using directory = await mkdtempDisposable(join(tmpdir(), 'quarry-exit-'));
-  const result = inShell(`ulimit -f 1; "$@" > ${directory.path}/output`, ...command.split(' '));
-  await expect(result).rejects.toMatchObject({ code: 7, stderr: expect.stringContaining('CLI_OUTPUT_LOST') });
-});
+test.each(['config docs', '--help'])(
+  '%s fails if only part of its output can be written to a file',
+  async (command) => {
+    await using directory = await mkdtempDisposable(join(tmpdir(), 'quarry-exit-'));
+    const result = inShell(`ulimit -f 1; "$@" > ${directory.path}/output`, ...command.split(' '));
+    await expect(result).rejects.toMatchObject({ code: 7, stderr: expect.stringContaining('CLI_OUTPUT_LOST') });
+  },
+);
 
-test('a command keeps its exit code if it cannot print its error', async () => {
+test('a command keeps its exit code if it cannot print its error message', async () => {
   await expect(inShell('"$@" 2> /dev/full', 'nonsense')).rejects.toMatchObject({ code: 2 });
 });

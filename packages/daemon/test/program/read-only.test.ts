@@ -14,8 +14,8 @@ const daemonScript = fileURLToPath(new URL('../../src/main.ts', import.meta.url)
 const withReadOnly = ['--map-root-user', '--mount', 'sh', '-c', 'mount -t tmpfs -o ro tmpfs "$0" && exec "$@"'];
 const canMount = spawnSync('unshare', [...withReadOnly, '/tmp', 'true']).status === 0;
 
-describeIf(canMount ? [] : ['permission to mount a file system'], 'on a read-only file system', () => {
-  test('a daemon says so, also if several directories are missing', async () => {
+describeIf(canMount ? [] : ['permission to mount a file system'], 'data directory on a read-only file system', () => {
+  test('the daemon reports a read-only file system, even if several directory levels are missing', async () => {
     const directory = await mkdtemp(join(tmpdir(), 'quarry-read-only-'));
     onTestFinished(() => rm(directory, { recursive: true }));
     const data = join(directory, 'quarry', 'data');

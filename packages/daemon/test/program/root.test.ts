@@ -8,20 +8,20 @@ import { refusePlantedLinks } from '../../src/program/data-directory.ts';
 
 const USER = 65_534;
 let directory: string;
-describeIf(process.getuid?.() === 0 ? [] : ['root'], 'a file that root makes', () => {
+describeIf(process.getuid?.() === 0 ? [] : ['root'], 'writing to the data directory as root', () => {
   beforeEach(async () => {
     directory = await mkdtemp(join(tmpdir(), 'quarry-root-'));
     await chown(directory, USER, USER);
   });
   afterEach(() => rm(directory, { recursive: true }));
 
-  test('is not written into a data directory that has a link of another user', async () => {
+  test('refuses a data directory that contains a symbolic link owned by another user', async () => {
     await symlink('/etc', join(directory, 'link'));
     await lchown(join(directory, 'link'), USER, USER);
     await expect(refusePlantedLinks(directory)).rejects.toMatchObject({ code: 'DAEMON_DIRECTORY_UNUSABLE' });
   });
 
-  test('the owner of a directory cannot hide its links behind a path that is too long', async () => {
+  test('refuses a data directory whose owner could hide symbolic links behind a path that is too long', async () => {
     // Each half is within the system's path length limit, but the combined path exceeds it.
     const half = join(...Array.from({ length: 10 }, () => 'x'.repeat(250)));
     const lower = join(directory, 'lower');

@@ -5,7 +5,7 @@ import { createServiceManager } from '../../src/common/systemd.ts';
 
 const quiet: Logger = { debug() {}, info() {}, warn() {}, error() {}, child: () => quiet };
 
-describe('messages to systemd', () => {
+describe('systemd notifications', () => {
   const start = (
     environment: Readonly<Record<string, string>>,
     isAlive: () => Promise<unknown> = async () => undefined,
@@ -17,7 +17,7 @@ describe('messages to systemd', () => {
   };
   const watched = { NOTIFY_SOCKET: '/run/systemd/notify', WATCHDOG_USEC: '60000000' };
 
-  test('are not sent without systemd', async () => {
+  test('sends no notifications when not running under systemd', async () => {
     const { clock, said, service } = start({ WATCHDOG_USEC: '60000000' });
     await service.ready('ready');
     await clock.advance(120_000);
@@ -25,7 +25,7 @@ describe('messages to systemd', () => {
     expect(said).toEqual([]);
   });
 
-  test('report the start and the stop, and ping twice in each watchdog interval', async () => {
+  test('reports startup and shutdown, and pings the watchdog twice per interval', async () => {
     const { clock, said, service } = start(watched);
     await service.ready('ready');
     await clock.advance(30_000);
@@ -35,13 +35,13 @@ describe('messages to systemd', () => {
     expect(said).toEqual(['--ready --status=ready', 'WATCHDOG=1', 'WATCHDOG=1', 'STOPPING=1 STATUS=stopping']);
   });
 
-  test('ask for the time of the drain, which the installed unit may not allow', async () => {
+  test("extends the stop timeout to cover a drain, because the installed unit's timeout may be too short", async () => {
     const { said, service } = start(watched);
     await service.stopping(480_000);
     expect(said).toEqual(['STOPPING=1 STATUS=stopping EXTEND_TIMEOUT_USEC=540000000']);
   });
 
-  test('do not ping while the daemon is stuck', async () => {
+  test('does not ping the watchdog while the daemon is unresponsive', async () => {
     let isStuck = true;
     const { clock, said, service } = start(watched, () => (isStuck ? new Promise(() => {}) : Promise.resolve()));
     await service.ready('ready');
@@ -53,7 +53,7 @@ describe('messages to systemd', () => {
     expect(said.at(-1)).toBe('WATCHDOG=1');
   });
 
-  test('can fail without harm', async () => {
+  test('tolerates a failure to notify systemd', async () => {
     const clock = createVirtualClock();
     const sendState = async (): Promise<void> => {
       throw new Error('there is no systemd-notify');

@@ -23,14 +23,14 @@ async function startWhileLocked(freeAtMs: number) {
   return { result, notes, tookMs: clock.now() };
 }
 
-test('a daemon that starts while another one stops waits for the cache, but not for ever', async () => {
+test('a starting daemon waits a limited time for a stopping daemon to release the cache', async () => {
   expect((await startWhileLocked(2000)).result).toBe('started');
   const { result, tookMs } = await startWhileLocked(Infinity);
   expect(result).toMatchObject({ code: 'CACHE_LOCKED' });
   expect(tookMs).toBeLessThan(15_000);
 });
 
-test('a start that must wait names the process at once, and only once', async () => {
+test('a daemon that waits for the cache lock reports the holding process immediately and only once', async () => {
   expect((await startWhileLocked(0)).notes).toEqual([]);
   expect((await startWhileLocked(Infinity)).notes).toEqual([
     { atMs: 0, text: 'Waiting for process 4711, which uses the same data directory ...\n' },

@@ -21,7 +21,7 @@ async function run(...words: string[]): Promise<{ code: number; out: string; err
   return { code, ...printed };
 }
 
-describe('wrong words end with 2 and a message that names them', () => {
+describe('invalid command-line arguments', () => {
   test.each([
     [['frobnicate'], 'frobnicate'],
     [['fetch', 'x'], 'dest'],
@@ -37,12 +37,12 @@ describe('wrong words end with 2 and a message that names them', () => {
     [['scan', '/tmp', '--storm', 'many'], '--storm'],
     [['seed', '/no/such/file'], '/no/such/file'],
     [['config', 'show', '--config', '/no/such.toml'], '/no/such.toml'],
-  ])('%j', async (words, named) => {
+  ])('exits with code 2 and identifies the invalid argument in %j', async (words, named) => {
     expect(await run(...words)).toEqual({ code: 2, out: '', err: expect.stringContaining(named) });
   });
 });
 
-test('a command without a daemon says how to start one, and creates nothing', async () => {
+test('a command that needs a daemon reports that none is running, and creates no files', async () => {
   const directory = await mkdtemp(join(tmpdir(), 'quarry-idle-'));
   onTestFinished(() => rm(directory, { recursive: true }));
   const data = join(directory, 'data');
@@ -54,7 +54,7 @@ test('a command without a daemon says how to start one, and creates nothing', as
   expect(await readdir(directory)).toEqual([]);
 });
 
-test('a daemon without a certificate says how to get one', async () => {
+test('a daemon without a certificate explains how to obtain one', async () => {
   const directory = await mkdtemp(join(tmpdir(), 'quarry-keyless-'));
   onTestFinished(() => rm(directory, { recursive: true }));
   const { code, err } = await run('node', '--data', directory, '--listen', '/ip4/127.0.0.1/tcp/0');
@@ -62,7 +62,7 @@ test('a daemon without a certificate says how to get one', async () => {
   expect(err).toContain('quarry join --show');
 });
 
-test('base-directory creates its directory only for a host that needs it, and keeps it from then on', async () => {
+test('base-directory creates the directory only if the host needs it, and keeps it afterwards', async () => {
   const directory = await mkdtemp(join(tmpdir(), 'quarry-base-'));
   onTestFinished(() => rm(directory, { recursive: true }));
   const link = join(directory, 'link');

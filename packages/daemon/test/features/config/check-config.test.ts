@@ -7,17 +7,17 @@ const check = async (...set: string[]): Promise<string[]> =>
   await checkConfig(loadConfig({ set }), { clock: systemClock, signal: new AbortController().signal });
 
 test.for(['network.listen', 'network.bootstrap', 'control.metricsListen', 'watch.hours', 'watch.policyFile'])(
-  'a wrong %s is found without a daemon',
+  'the configuration check detects an invalid %s without a running daemon',
   (key) => expect(check(`${key}=nonsense`)).rejects.toThrow('nonsense'),
 );
 
-test('the gateway cannot be its own Glance', async () => {
+test('the configuration check rejects a gateway.glance that points to the gateway itself', async () => {
   await expect(check('gateway.listen=127.0.0.1:9292', 'gateway.glance=http://localhost:9292/v2')).rejects.toThrow(
     'itself',
   );
 });
 
-test('a Glance that does not answer is only a warning', async () => {
+test('the configuration check only warns about an unreachable Glance', async () => {
   expect(await check()).toEqual([]);
   expect(await check('gateway.glance=http://127.0.0.1:1')).toEqual([expect.stringContaining('ECONNREFUSED')]);
 });

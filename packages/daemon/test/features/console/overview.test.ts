@@ -81,42 +81,45 @@ function addHost({ clock, add }: LocalCluster, name: string, options: HostOption
   return { download, totals, received, kill, overview: () => overviewOf(clock, table, absent()) };
 }
 
-test.each([10, 900, 2500, 20_000])('downloads of %i ms are counted once, also by the next tracker', async (ms) => {
-  const cluster = createLocalCluster();
-  const { clock, random } = cluster;
-  const first = addHost(cluster, 'A', { role: 'seeder' });
-  const second = addHost(cluster, 'B', { role: 'seeder' });
-  const nodes = [addHost(cluster, 'c'), addHost(cluster, 'd')];
-  await clock.advance(5000);
-  for (const node of nodes)
-    for (let count = 0; count < 3; count += 1) clock.after(random.next() * 3000, () => void node.download(ms));
-  await clock.advance(ms + 7000);
+test.each([10, 900, 2500, 20_000])(
+  'the overview counts each %i ms download exactly once, even after a tracker failover',
+  async (ms) => {
+    const cluster = createLocalCluster();
+    const { clock, random } = cluster;
+    const first = addHost(cluster, 'A', { role: 'seeder' });
+    const second = addHost(cluster, 'B', { role: 'seeder' });
+    const nodes = [addHost(cluster, 'c'), addHost(cluster, 'd')];
+    await clock.advance(5000);
+    for (const node of nodes)
+      for (let count = 0; count < 3; count += 1) clock.after(random.next() * 3000, () => void node.download(ms));
+    await clock.advance(ms + 7000);
 
-  const { store, saved, hosts } = first.overview();
-  expect(sum(store.sentBytes)).toBeCloseTo(6 * 3e6, -2);
-  expect(sum(store.deliveredBytes)).toBeCloseTo(6 * 6e6, -2);
-  expect(saved?.today).toMatchObject({ sentBytes: 18e6, bytesBySource: { local: 6e6, peer: 12e6, origin: 18e6 } });
-  expect(saved?.today.runningBytes).toBe(0);
-  const bottleneck = ms < 500 ? 'other' : 'store'; // a fast download has no bottleneck
-  const each = { downloads: { running: 0, done: 3, failed: 0 }, totalBytes: 18e6, bottleneck };
-  expect(hosts).toMatchObject([each, each]);
-  for (const { elapsedMs } of hosts) expect(Math.abs(elapsedMs - ms - 1500)).toBeLessThanOrEqual(1500);
+    const { store, saved, hosts } = first.overview();
+    expect(sum(store.sentBytes)).toBeCloseTo(6 * 3e6, -2);
+    expect(sum(store.deliveredBytes)).toBeCloseTo(6 * 6e6, -2);
+    expect(saved?.today).toMatchObject({ sentBytes: 18e6, bytesBySource: { local: 6e6, peer: 12e6, origin: 18e6 } });
+    expect(saved?.today.runningBytes).toBe(0);
+    const bottleneck = ms < 500 ? 'other' : 'store'; // a fast download has no bottleneck
+    const each = { downloads: { running: 0, done: 3, failed: 0 }, totalBytes: 18e6, bottleneck };
+    expect(hosts).toMatchObject([each, each]);
+    for (const { elapsedMs } of hosts) expect(Math.abs(elapsedMs - ms - 1500)).toBeLessThanOrEqual(1500);
 
-  first.totals.addSent({ sentBytes: 5, plainSentBytes: 0 });
-  await clock.advance(2000);
-  first.kill();
-  await clock.advance(10_000);
-  expect(second.overview()).toMatchObject({ saved: { today: { ...saved?.today, sentBytes: 18e6 + 5 } }, hosts });
-  expect(second.overview().attention).toMatchObject([
-    { message: '1 seeder is absent: A' },
-    { check: 'host-warnings', message: expect.stringMatching(/c, d.*: for example, secret is kept on \w$/) },
-  ]);
-  const { length } = second.received;
-  await clock.advance(30_000);
-  expect(second.received).toHaveLength(length);
-});
+    first.totals.addSent({ sentBytes: 5, plainSentBytes: 0 });
+    await clock.advance(2000);
+    first.kill();
+    await clock.advance(10_000);
+    expect(second.overview()).toMatchObject({ saved: { today: { ...saved?.today, sentBytes: 18e6 + 5 } }, hosts });
+    expect(second.overview().attention).toMatchObject([
+      { message: '1 seeder is absent: A' },
+      { check: 'host-warnings', message: expect.stringMatching(/c, d.*: for example, secret is kept on \w$/) },
+    ]);
+    const { length } = second.received;
+    await clock.advance(30_000);
+    expect(second.received).toHaveLength(length);
+  },
+);
 
-test('prefetches and signing take bytes from the store and deliver none; a later storm replaces them', async () => {
+test('prefetches and signing count as Glance store reads but not as deliveries, and later downloads replace them', async () => {
   const cluster = createLocalCluster();
   const seeder = addHost(cluster, 'A', { role: 'seeder' });
   const [early, late] = [addHost(cluster, 'c'), addHost(cluster, 'd')];
@@ -141,23 +144,26 @@ test('prefetches and signing take bytes from the store and deliver none; a later
   );
 });
 
-test.each([true, false])('a tracker learns names of images only if it is a seeder (%s)', async (isTrusted) => {
-  const cluster = createLocalCluster();
-  const tracker = addHost(cluster, 'A', {
-    role: isTrusted ? 'seeder' : 'node',
-    claimedRole: 'seeder',
-    bootstrap: ['c'] as never[],
-  });
-  const node = addHost(cluster, 'c', { bootstrap: ['A'] as never[] });
-  void node.download(100, 'gateway', { result: 'failed', message: `no host has secret\n${'€'.repeat(999)}` });
-  await cluster.clock.advance(8000);
-  expect(tracker.overview().attention).toContainEqual(
-    expect.objectContaining({ message: 'c: 1 download failed today' }),
-  );
-  expect(JSON.stringify(tracker.received).includes('secret')).toBe(isTrusted);
-});
+test.each([true, false])(
+  'hosts report image names to the tracker only if it is a seeder (seeder: %s)',
+  async (isTrusted) => {
+    const cluster = createLocalCluster();
+    const tracker = addHost(cluster, 'A', {
+      role: isTrusted ? 'seeder' : 'node',
+      claimedRole: 'seeder',
+      bootstrap: ['c'] as never[],
+    });
+    const node = addHost(cluster, 'c', { bootstrap: ['A'] as never[] });
+    void node.download(100, 'gateway', { result: 'failed', message: `no host has secret\n${'€'.repeat(999)}` });
+    await cluster.clock.advance(8000);
+    expect(tracker.overview().attention).toContainEqual(
+      expect.objectContaining({ message: 'c: 1 download failed today' }),
+    );
+    expect(JSON.stringify(tracker.received).includes('secret')).toBe(isTrusted);
+  },
+);
 
-test('impossible figures of a host change nothing, and its possible ones can be taken back', async () => {
+test('ignores implausible statistics from a host, and lets a later report correct plausible ones', async () => {
   const clock = createVirtualClock();
   const table = createReportTable(clock, []);
   const notify = (report: Partial<HostReport>): void =>
@@ -173,7 +179,7 @@ test('impossible figures of a host change nothing, and its possible ones can be 
 });
 
 test.each([1, 5, 15])(
-  'a pause of %i s does not make the remaining time longer than the average says',
+  'after a stall of %i s, the estimated remaining time is based on the average rate',
   async (pause) => {
     const clock = createVirtualClock();
     let peer = 0;

@@ -5,7 +5,7 @@ import { createClusterSummary, permissionsOf } from '../../../src/features/conso
 
 const self = { peer: 'me', host: 'storage-1', zone: 'z', role: 'seeder' } as const;
 
-describe('the cluster', () => {
+describe('cluster summary', () => {
   const stats = {
     state: 'ok' as MemberStats['state'],
     version: '1',
@@ -19,7 +19,7 @@ describe('the cluster', () => {
     rssBytes: 1,
   };
 
-  test('a member that disappeared is shown as silent for a while, and a banned one as banned', async () => {
+  test('shows a disconnected member as silent for a limited time, and a banned member as banned', async () => {
     const clock = createVirtualClock();
     let members = [
       {
@@ -61,7 +61,7 @@ describe('the cluster', () => {
   });
 });
 
-test('only a token with the role control may change anything in the console', () => {
+test('only a token with the control role can make changes in the console', () => {
   const mayControl = (role: 'read' | 'control' | 'public'): boolean =>
     permissionsOf({ via: 'console', name: 't', role }).mayControl;
   expect([mayControl('read'), mayControl('control'), mayControl('public')]).toEqual([false, true, false]);

@@ -21,7 +21,7 @@ import type { Ward } from './patients.ts';
 
 const PEER = '12D3KooWQYhTNQdmr3ArTeUHRYzFg94BKyTkoWBDWez9kSCVe2Xo';
 
-describe('the doctor', () => {
+describe('quarry doctor', () => {
   let ward: Ward;
   beforeAll(async () => {
     ward = await createWard();
@@ -37,7 +37,7 @@ describe('the doctor', () => {
     ...more,
   });
 
-  test('trusts origin.caFile when no daemon runs', async () => {
+  test('trusts origin.caFile when no daemon is running', async () => {
     const certFile = join(ward.directory, 'glance.crt');
     const keyFile = join(ward.directory, 'glance.key');
     const request = 'req -x509 -newkey ed25519 -nodes -subj /CN=glance -addext subjectAltName=IP:127.0.0.1'.split(' ');
@@ -53,7 +53,7 @@ describe('the doctor', () => {
     expect(await probe({ ...glance, 'origin.caFile': certFile })).toMatchObject({ kind: 'answered', status: 300 });
   });
 
-  test('names an image directory that hangs before status stops waiting', async () => {
+  test('reports a hung image directory before "quarry status" times out', async () => {
     const hung = Promise.withResolvers<void>();
     onTestFinished(() => hung.resolve());
     for (let i = 0; i < 4; i += 1) void inForeignDirectory(ward.directory, () => hung.promise);
@@ -66,13 +66,13 @@ describe('the doctor', () => {
     expect(await found).toMatchObject([{ level: 'warning', message: expect.stringContaining('does not answer') }]);
   });
 
-  test('also runs the checks of other features', async () => {
+  test('runs the checks contributed by other features', async () => {
     const finding = { check: 'of-a-feature', level: 'warning', message: 'a problem', advice: 'Solve it.' } as const;
     const daemon = healthyDaemon({ checks: new Map([['of-a-feature', async () => [finding]]]) });
     expect(await findingsFor(ward.patient({}, { daemon }), 'of-a-feature')).toEqual([finding]);
   });
 
-  test('finds nothing wrong with a host that is well, and each finding has its name, what was seen and no advice', async () => {
+  test('finds no problems on a healthy host, and gives each passed check a name and a message but no advice', async () => {
     const glance = await ward.serve((_, response) => response.writeHead(300).end('{"versions":[]}'));
     const daemon = healthyDaemon({
       version,
@@ -106,7 +106,7 @@ describe('the doctor', () => {
   test.each([
     [0o644, 'other users may read'],
     [0o600, 'has not joined a cluster'],
-  ])('finds a cluster key that is not as it must be (mode %o)', async (mode, message) => {
+  ])('reports a cluster key file that is world-readable or missing (mode %o)', async (mode, message) => {
     const file = join(ward.directory, `key-${mode}`);
     if (mode === 0o644) {
       await writeFile(file, 'quarry-cluster-key-v1:whatever');
@@ -118,7 +118,7 @@ describe('the doctor', () => {
     expect(finding?.message + finding!.advice).not.toContain('whatever');
   });
 
-  test.each([false, true])('warns about a node that has the cluster key (it has joined: %s)', async (hasJoined) => {
+  test.each([false, true])('warns about a node that holds the cluster key (joined: %s)', async (hasJoined) => {
     const data = join(ward.directory, `joined-${hasJoined}`);
     await mkdir(data, { mode: 0o700 });
     if (hasJoined) await writeFile(join(data, 'host.key'), encodeHostKey(await newCredentials()), { mode: 0o600 });
@@ -127,7 +127,7 @@ describe('the doctor', () => {
     expect(findings.map(({ level }) => level)).toEqual(['ok', 'warning']);
   });
 
-  test('finds an identity that others may read', async () => {
+  test('reports an identity file that other users can read', async () => {
     const data = join(ward.directory, 'loose');
     await mkdir(data, { mode: 0o700 });
     await writeFile(join(data, 'identity.key'), 'x', { mode: 0o644 });
@@ -135,7 +135,7 @@ describe('the doctor', () => {
     expect(finding).toMatchObject({ level: 'error', message: expect.stringContaining('mode 644') });
   });
 
-  test('finds a port that is in use, and a daemon that does not answer', async () => {
+  test('reports a port that is already in use, and a running daemon that is unreachable on its port', async () => {
     const other = createServer();
     await new Promise<void>((resolve) => other.listen(0, '127.0.0.1', resolve));
     const { port } = other.address() as AddressInfo;
@@ -154,7 +154,7 @@ describe('the doctor', () => {
     ]);
   });
 
-  test('finds that there is no Glance, and one whose store of tokens has another opinion, without telling the token', async () => {
+  test('reports an unreachable Glance and a rejected token, without revealing the token', async () => {
     const gone = await findingsFor(
       ward.patient({ 'origin.kind': 'glance', 'origin.url': 'http://127.0.0.1:9' }),
       'glance',
@@ -177,7 +177,7 @@ describe('the doctor', () => {
     expect(lost).toMatchObject([{ level: 'error', message: expect.stringContaining('origin.tokenFile') }]);
   });
 
-  test('finds a Glance that hangs, and does not hang with it', async () => {
+  test('reports a hung Glance and still completes the other checks', async () => {
     const url = await ward.serve(() => {});
     // Shorten the Glance timeout, and lengthen all others.
     const after = (ms: number, then: () => void) => systemClock.after(ms < 10_000 ? ms / 50 : 10 * ms, then);
@@ -195,7 +195,7 @@ describe('the doctor', () => {
     [2000, 'ok'],
     [9000, 'warning'],
     [-40_000, 'error'],
-  ] as const)('finds a clock that is %i ms off Glance’s and the members’: %s', async (aheadMs, level) => {
+  ] as const)('rates a clock skew of %i ms from Glance and the other hosts as %s', async (aheadMs, level) => {
     const url = await ward.serve((_, response) => response.writeHead(300).end());
     const clock = { ...systemClock, wallMs: () => systemClock.wallMs() + aheadMs };
     const members = [1, 2, 3].map(() => member({ clockAheadMs: aheadMs }));
@@ -208,7 +208,7 @@ describe('the doctor', () => {
     expect((await findingsFor(patient, 'clock')).map((finding) => finding.level)).toEqual([level, level]);
   });
 
-  test('finds what is missing among the members: everybody, a zone, a grantor, a publisher, a version', async () => {
+  test('reports missing peers, a default zone, mixed versions, and a Glance read limit that no host grants', async () => {
     const bootstrap = { 'network.bootstrap': `/ip4/127.0.0.1/tcp/9/p2p/${PEER}` };
     expect(await findingsFor(ward.patient(bootstrap, { daemon: healthyDaemon() }), 'members')).toMatchObject([
       { level: 'error', message: 'no other host is connected' },
@@ -242,13 +242,16 @@ describe('the doctor', () => {
     ['seeder', ['node'], true],
     ['seeder', ['seeder'], false],
     ['node', ['seeder', 'seeder'], false],
-  ] as const)('advises a second seeder without a warning, on a %s beside %j: %s', async ([role, others, isAdvised]) => {
-    const daemon = healthyDaemon({ members: others.map((other) => member({ role: other })) });
-    const advice = { level: 'ok', advice: expect.stringContaining('second seeder') };
-    expect(await findingsFor(ward.patient({}, { daemon, role }), 'seeders')).toMatchObject(isAdvised ? [advice] : []);
-  });
+  ] as const)(
+    'recommends a second seeder without raising a warning, on a %s with the peers %j: %s',
+    async ([role, others, isAdvised]) => {
+      const daemon = healthyDaemon({ members: others.map((other) => member({ role: other })) });
+      const advice = { level: 'ok', advice: expect.stringContaining('second seeder') };
+      expect(await findingsFor(ward.patient({}, { daemon, role }), 'seeders')).toMatchObject(isAdvised ? [advice] : []);
+    },
+  );
 
-  test('names the tracker, and warns if it is a node in place of a seeder, or has set a host aside', async () => {
+  test('identifies the tracker, and warns if it is a fallback node or has suspended a host as a source', async () => {
     const tracker = { peer: PEER, host: 'compute-3', isFallback: false };
     const found = (more: object, check: string) =>
       findingsFor(ward.patient({}, { daemon: healthyDaemon({ members: [member({})], tracker, ...more }) }), check);
@@ -259,7 +262,7 @@ describe('the doctor', () => {
     ]);
   });
 
-  test('names the hosts that cannot connect because they belong to another cluster, in both directions', async () => {
+  test('reports incoming and outgoing connections that fail because the peer belongs to another cluster', async () => {
     const otherKey = new SwarmError('SWARM_OTHER_CLUSTER', 'x');
     const daemon = healthyDaemon({
       unreachable: new Map([['/ip4/10.0.0.5/tcp/4747/p2p/x', otherKey]]),
@@ -275,7 +278,7 @@ describe('the doctor', () => {
     ]);
   });
 
-  test('takes a limit that was set while the daemon runs for what it is, and for no mistake', async () => {
+  test('does not treat a Glance read limit that was set at run time as a misconfiguration', async () => {
     const daemon = healthyDaemon({
       limits: { originBytesPerSecond: 10e6, originReads: null },
       originBudget: {
@@ -290,7 +293,7 @@ describe('the doctor', () => {
     ]);
   });
 
-  test('finds members that cannot be reached, and a data port that is closed', async () => {
+  test('reports unreachable cluster members and bootstrap addresses', async () => {
     const members = Array.from({ length: 6 }, (_, index) =>
       member({ peer: `p${index}`, addresses: ['/ip4/127.0.0.1/tcp/9/p2p/x'] }),
     );
@@ -305,7 +308,7 @@ describe('the doctor', () => {
     expect(await findingsFor(ward.patient(bootstrap), 'bootstrap', true)).toMatchObject([{ level: 'error' }]);
   });
 
-  test('finds settings that do not go together or are open to others', async () => {
+  test('reports implausible limits and insecure gateway settings', async () => {
     const flags = {
       'gateway.listen': '0.0.0.0:9292',
       'gateway.glance': 'http://glance.example.net:9292',
@@ -331,23 +334,26 @@ describe('the doctor', () => {
     [null, 100e6, 'ok', '95.4 MiB/s'],
     [null, 5000, 'warning', 'may read only 4.88 KiB/s'],
     [50e6, 100e6, 'warning', '47.7 MiB/s on this host'],
-  ])('judges the limit of the cluster on a node whose own one is %s (%i)', async (own, signed, level, text) => {
-    const budget = { bytesPerSecond: signed, reads: null };
-    const originBudget = { budget, grantor: 'seeder' } as DaemonFacts['originBudget'];
-    const daemon = healthyDaemon({ limits: { originBytesPerSecond: own, originReads: null }, originBudget });
-    expect(await checkBudget(ward.patient({}, { daemon }))).toMatchObject([
-      { level, message: expect.stringContaining(text) },
-    ]);
-  });
+  ])(
+    'checks the Glance read limit on a node whose own limit is %s and whose cluster-wide limit is %i',
+    async (own, signed, level, text) => {
+      const budget = { bytesPerSecond: signed, reads: null };
+      const originBudget = { budget, grantor: 'seeder' } as DaemonFacts['originBudget'];
+      const daemon = healthyDaemon({ limits: { originBytesPerSecond: own, originReads: null }, originBudget });
+      expect(await checkBudget(ward.patient({}, { daemon }))).toMatchObject([
+        { level, message: expect.stringContaining(text) },
+      ]);
+    },
+  );
 
-  test('finds an origin that is not there', async () => {
+  test('reports a missing origin directory', async () => {
     const flags = { 'origin.kind': 'directory', 'origin.path': join(ward.directory, 'unmounted') };
     expect(await findingsFor(ward.patient(flags), 'origin')).toMatchObject([
       { level: 'error', message: expect.stringContaining('ENOENT') },
     ]);
   });
 
-  test('is told to stop, and stops', async () => {
+  test('rejects with the abort reason if the signal is aborted', async () => {
     const reason = new Error('enough');
     await expect(examine(ward.patient(), { isThorough: false, signal: AbortSignal.abort(reason) })).rejects.toBe(
       reason,

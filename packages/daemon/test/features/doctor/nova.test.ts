@@ -27,7 +27,7 @@ test.for([
   'endpoint_override = http://127.0.0.1:9292',
   'endpoint_override = "http://localhost:9292/"',
   'endpoint_override=http://127.0.0.1:9292/v2\napi_servers =',
-])('%j is correct', async (lines) => {
+])('accepts the [glance] settings %j', async (lines) => {
   await write('nova.conf', `[glance]\n${lines}`);
   expect(await check()).toMatchObject([{ level: 'ok' }]);
   expect(await check({ ...GATEWAY, 'gateway.listen': '0.0.0.0:9292' })).toMatchObject([{ level: 'ok' }]);
@@ -43,14 +43,17 @@ test.for([
   ['endpoint_override = https://127.0.0.1:9292', 'error', 'the gateway is at'],
   [`${ADVICE}/image`, 'error', 'the gateway is at'],
   ['endpoint_override = http://127.0.0.1:1', 'error', 'ECONNREFUSED'],
-] as const)('%j is found, with the line that repairs it', async ([lines, level, message]) => {
-  await write('nova.conf', `[glance]\n${lines}`);
-  expect(await check()).toMatchObject([
-    { level, message: expect.stringContaining(message), advice: expect.stringContaining(ADVICE) },
-  ]);
-});
+] as const)(
+  'reports the [glance] settings %j, and suggests the correct endpoint_override',
+  async ([lines, level, message]) => {
+    await write('nova.conf', `[glance]\n${lines}`);
+    expect(await check()).toMatchObject([
+      { level, message: expect.stringContaining(message), advice: expect.stringContaining(ADVICE) },
+    ]);
+  },
+);
 
-test('a removal names the line by which Nova reaches the gateway, also through a proxy, and no other line', async () => {
+test('the removal check reports only the nova.conf line that points to the gateway, directly or through a proxy', async () => {
   const proxy = await ward.serve((_, response) =>
     response.writeHead(200, { 'content-type': 'text/plain', 'content-length': 0 }).end(),
   );
@@ -65,13 +68,13 @@ test('a removal names the line by which Nova reaches the gateway, also through a
     expect(await findUse(lines)).toEqual([]);
 });
 
-test('a later file of Nova wins', async () => {
+test('a file in nova.conf.d overrides nova.conf', async () => {
   await write('nova.conf', '[glance]\nendpoint_override = http://127.0.0.1:1');
   await write('nova.conf.d/quarry.conf', `[glance]\n${ADVICE}`);
   expect(await check()).toMatchObject([{ level: 'ok' }]);
 });
 
-test('another address is correct if it leads to a gateway, and not if Glance answers there', async () => {
+test('accepts a different endpoint if it reaches a gateway, and warns if it reaches Glance directly', async () => {
   const proxy = await ward.serve((_, response) =>
     response.writeHead(200, { 'content-type': 'text/plain', 'content-length': 0 }).end(),
   );
@@ -84,11 +87,11 @@ test('another address is correct if it leads to a gateway, and not if Glance ans
   expect(await check()).toMatchObject([{ level: 'ok' }]);
 });
 
-test('a Nova that cannot be found is never ok', async () => {
+test('warns instead of passing if Nova cannot be found', async () => {
   expect(await check()).toMatchObject([{ level: 'warning', message: expect.stringContaining('cannot check') }]);
 });
 
-test('a nova-compute in a container is checked with its own files, and another process hides no finding', async () => {
+test('checks a containerized nova-compute against its own files, and does not let a second process mask a finding', async () => {
   await write('nova.conf', `[glance]\n${ADVICE}`);
   const addNova = async (pid: number, lines: string): Promise<void> => {
     await write(`../../proc/${pid}/cmdline`, '/var/lib/kolla/venv/bin/python3\0/var/lib/kolla/venv/bin/nova-compute\0');
@@ -114,14 +117,14 @@ test('a nova-compute in a container is checked with its own files, and another p
   expect(await check()).toMatchObject([{ level: 'ok' }, { message: expect.stringMatching(/guard .* is off/) }]);
 });
 
-test('a host with the plug-in or without a gateway needs no endpoint_override', async () => {
+test('does not require endpoint_override on a host that uses the plug-in or has no gateway', async () => {
   await write('nova.conf', '');
   await write('quarry.conf', '[quarry]');
   expect(await check()).toMatchObject([{ level: 'ok' }]);
   expect(await check({})).toEqual([]);
 });
 
-test('a file that cannot be read is reported, and not taken for a missing setting', async () => {
+test('reports an unreadable nova.conf instead of treating the setting as missing', async () => {
   await write('nova.conf/a-directory-is-unreadable-for-root-too', '');
   await write('nova-compute.conf', '');
   expect(await check()).toMatchObject([{ level: 'warning', advice: expect.stringContaining('as root') }]);
@@ -132,12 +135,15 @@ test.for([
   { settings: 'reserved_host_disk_mb = 1023', level: 'warning' },
   { settings: 'reserved_host_disk_mb = 1024', level: undefined },
   { settings: '[libvirt]\nimages_type = rbd', level: undefined },
-])("a cache beside the instances needs room in Nova's scheduler: $settings", async ({ settings, level }) => {
-  await write('../../proc/7/cmdline', 'nova-compute\0');
-  await write('../../proc/7/environ', '');
-  await write('../../proc/7/status', 'Uid:\t0\t0\n');
-  await write('../../proc/7/root/etc/nova/nova.conf', `[glance]\n${ADVICE}\n[DEFAULT]\n${settings}`);
-  for (const directory of ['nova/instances', 'quarry']) await write(`../../var/lib/${directory}/file`, '');
-  const findings = await check({ ...GATEWAY, 'cache.maxBytes': '1GiB', 'node.dataDirectory': '/var/lib/quarry' });
-  expect(findings.find(({ advice }) => advice.includes('"reserved_host_disk_mb = 1024"'))?.level).toBe(level);
-});
+])(
+  "a cache on the instances' disk requires reserved space in Nova's scheduler: $settings",
+  async ({ settings, level }) => {
+    await write('../../proc/7/cmdline', 'nova-compute\0');
+    await write('../../proc/7/environ', '');
+    await write('../../proc/7/status', 'Uid:\t0\t0\n');
+    await write('../../proc/7/root/etc/nova/nova.conf', `[glance]\n${ADVICE}\n[DEFAULT]\n${settings}`);
+    for (const directory of ['nova/instances', 'quarry']) await write(`../../var/lib/${directory}/file`, '');
+    const findings = await check({ ...GATEWAY, 'cache.maxBytes': '1GiB', 'node.dataDirectory': '/var/lib/quarry' });
+    expect(findings.find(({ advice }) => advice.includes('"reserved_host_disk_mb = 1024"'))?.level).toBe(level);
+  },
+);

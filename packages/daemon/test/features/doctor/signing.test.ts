@@ -31,27 +31,30 @@ test.for([
   ['a member with its own images', 403, ['service', 'service', null], ['warning']],
   ['an account with a policy for all images', 403, ['red', 'blue'], ['ok']],
   ['any account of a Glance without tasks', 404, [], []],
-] as const)('before any host has asked, the doctor of a seeder judges %s', async ([, status, owners, levels]) => {
-  const seeder = ward.patient(await glanceWith(status, owners), { role: 'seeder' });
-  expect((await findingsFor(seeder, 'account')).map(({ level }) => level)).toEqual(levels);
-});
+] as const)(
+  "checks the seeder's Glance permissions before any image is requested, for %s",
+  async ([, status, owners, levels]) => {
+    const seeder = ward.patient(await glanceWith(status, owners), { role: 'seeder' });
+    expect((await findingsFor(seeder, 'account')).map(({ level }) => level)).toEqual(levels);
+  },
+);
 
 test.for([
   ['a token that Glance accepts', async (): Promise<string> => 'token', 'ok', ''],
   ['a token that Glance rejects', async (): Promise<string> => 'other', 'error', 'service_type'],
   ['no token', () => Promise.reject(new Error('Keystone rejects the credentials')), 'error', 'origin.credentialsFile'],
-] as const)('the doctor checks the credentials of a seeder that gets %s', async ([, readToken, level, advice]) => {
+] as const)('checks the credentials of a seeder that obtains %s', async ([, readToken, level, advice]) => {
   const settings = { ...(await glanceWith(200)), 'origin.tokenFile': '' };
   const seeder = ward.patient(settings, { role: 'seeder', daemon: healthyDaemon({ readToken }) });
   expect(await findingsFor(seeder, 'glance-token')).toMatchObject([{ level, advice: expect.stringContaining(advice) }]);
 });
 
-test('a node needs neither such an account nor a watch', async () => {
+test('skips the Glance account and polling checks on a node', async () => {
   const node = ward.patient(await glanceWith(403), { role: 'node' });
   for (const check of ['account', 'deletions']) expect(await findingsFor(node, check)).toEqual([]);
 });
 
-test('a seeder of Glance must list it, or deleted images stay', async () => {
+test('warns if a seeder does not poll its Glance origin, because deleted images would stay cached', async () => {
   const glance = await glanceWith(200);
   const found = (flags: object) => findingsFor(ward.patient(flags, { role: 'seeder' }), 'deletions');
   expect(await found(glance)).toMatchObject([{ level: 'warning', advice: expect.stringContaining('watch.everyMs') }]);
@@ -63,7 +66,7 @@ test.for([
   [UNSIGNED_TOPIC, 'a seeder runs'],
   [HIDDEN_TOPIC, 'context_is_admin'],
   [QEMU_IMG_TOPIC, 'seeder.rawImages'],
-] as const)('the warning "%s" is a finding with advice, until it ends', async ([topic, advice]) => {
+] as const)('reports the warning "%s" as a finding with advice until it expires', async ([topic, advice]) => {
   const clock = createVirtualClock();
   const warnings = createWarnings({ clock, logger: silentLogger });
   warnings.set('another topic', 'only for the status');

@@ -3,7 +3,7 @@ import { createVirtualClock } from '@quarry/runtime';
 import { expect, test } from 'vitest';
 import { parseRemoteDownload, parseRemoteDownloads } from '../../../src/features/explain/remote-downloads.ts';
 
-test('answers of other nodes are validated, and control characters are removed', () => {
+test('validates download records from other nodes and strips control characters from them', () => {
   const downloads = createDownloadTable({ clock: createVirtualClock() });
   downloads.begin({ image: 'one', via: 'file', totalBytes: 1000 }).end({ result: 'ok', durationMs: 900 });
   const answer = downloads.explain('one');

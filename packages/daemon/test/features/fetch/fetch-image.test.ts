@@ -55,7 +55,7 @@ async function startHost(seeders: readonly TestNode[], origin?: Origin) {
   return { ...deps, swarm, directory, destination, fetch };
 }
 
-test('the file has the bytes of the image, and takes space only for its data, from a seeder or the origin', async () => {
+test("writes a sparse file with the image's exact contents, whether it comes from a seeder or the origin", async () => {
   const runs = fc.array(fc.record({ isData: fc.boolean(), chunks: fc.constantFrom(1, 3, 17) }), { maxLength: 5 });
   const check = fc.asyncProperty(runs, fc.boolean(), async (chosen, isSigned) => {
     const parts = chosen.map(({ isData, chunks }) =>
@@ -79,14 +79,14 @@ test('the file has the bytes of the image, and takes space only for its data, fr
   await fc.assert(check, { examples, numRuns: examples.length + propertyRuns(12) });
 });
 
-test('all ranges of an image come from one fetch of the swarm', async () => {
+test('serves all ranges of an image from a single swarm fetch', async () => {
   const host = await startHost([await seederOf(sparse)]);
   await host.fetch();
   expect(sparse.equals(await readFile(host.destination))).toBe(true);
   expect(host.swarm.fetch).toHaveBeenCalledOnce();
 });
 
-test('wrong bytes of the origin leave no file, and the daemon records why', async () => {
+test('leaves no file if the origin sends corrupt data, and records the error in the daemon', async () => {
   const origin = originOf(sparse);
   const open: Origin['open'] = () => ReadableStream.from([Buffer.alloc(sparse.length, 1)]);
   const host = await startHost([], { ...origin, open });
@@ -95,7 +95,7 @@ test('wrong bytes of the origin leave no file, and the daemon records why', asyn
   await expect.poll(() => host.downloads.recent()).toMatchObject([{ isOk: false, error: 'IMAGE_HASH_MISMATCH' }]);
 });
 
-test('the command reports the error of a download that fails after its first bytes', async () => {
+test('reports the error of a download that fails after its first bytes', async () => {
   const origin = originOf(sparse);
   async function* open(): AsyncGenerator<Uint8Array> {
     yield sparse.subarray(0, CHUNK);
@@ -107,7 +107,7 @@ test('the command reports the error of a download that fails after its first byt
   expect(await readdir(host.directory)).toEqual(['socket']);
 });
 
-test('--check-hash needs a hash', async () => {
+test("rejects --check-hash if the image's hash is unknown", async () => {
   const host = await startHost([await seederOf(sparse)]);
   await expect(host.fetch({ checkHash: true })).rejects.toMatchObject({ code: 'DAEMON_BAD_REQUEST' });
 });

@@ -47,25 +47,25 @@ async function fetchMissing(facts: {
   return await fetching;
 }
 
-test('an image that nobody has is reported within seconds', async () => {
+test('fails within seconds if no host has the image', async () => {
   expect(await fetchMissing({ peers: 0, expectsPeers: false })).toEqual({ exitCode: 3, tookMs: 0 });
   const requested = await fetchMissing({ peers: 2, expectsPeers: true });
   expect(requested.exitCode).toBe(3);
   expect(requested.tookMs).toBeLessThan(6_000);
 });
 
-test('if no peer answers at all, the exit code says that a later attempt may succeed', async () => {
+test('exits with the code for a temporary failure if no peer is reachable', async () => {
   const alone = await fetchMissing({ peers: 0, expectsPeers: true });
   expect(alone.exitCode).toBe(4);
   expect(alone.tookMs).toBeLessThan(10_000);
 });
 
-test('a host that is banned reports at once that it is not connected', async () => {
+test('fails immediately on a banned host, because it cannot connect to any peer', async () => {
   const banned = await fetchMissing({ peers: 0, expectsPeers: true, isRefused: true });
   expect(banned).toEqual({ exitCode: 4, tookMs: 0 });
 });
 
-test('a banned host with a part of the image does not wait for the rest', async () => {
+test('does not wait for the rest of a partially cached image on a banned host', async () => {
   const [cache, catalog, signer] = [createMemoryPackCache(), createMemoryImageCatalog(), createSigner()];
   const bytes = (async function* all() {
     yield createSeededRandom(2).bytes(100_000);

@@ -12,7 +12,7 @@ function downloadOf(blockBytes: number) {
   return { bytes: read(), recycle: ({ buffer }: Uint8Array) => void new Uint8Array(buffer).fill(0) };
 }
 
-test('each range has the right bytes, and only one that goes back opens the download again', async () => {
+test('returns the correct bytes for each range, and reopens the download only to seek backward', async () => {
   const ranges = fc.array(fc.record({ offset: fc.nat(29), length: fc.integer({ min: 1, max: 11 }) }));
   const check = fc.asyncProperty(fc.integer({ min: 1, max: 9 }), ranges, async (blockBytes, wanted) => {
     let reopened = 0;

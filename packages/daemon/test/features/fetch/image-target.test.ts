@@ -32,11 +32,11 @@ async function put(destination: string, mayOverwrite = false): Promise<Buffer> {
   return Buffer.concat(out);
 }
 
-test('standard output gets all zeros', async () => {
+test('writes the image to standard output with its holes filled with zeros', async () => {
   expect((await put('-')).equals(image)).toBe(true);
 });
 
-test('a file is whole, sparse, and only there when everything has arrived', async () => {
+test('writes a complete sparse file that appears only after all data has arrived', async () => {
   const destination = join(directory, 'image');
   expect(await put(destination)).toHaveLength(0);
   expect((await readFile(destination)).equals(image)).toBe(true);
@@ -49,7 +49,7 @@ test('a file is whole, sparse, and only there when everything has arrived', asyn
   expect(await readdir(directory)).toEqual(['image']);
 });
 
-test('a missing directory is named before anything is downloaded', async () => {
+test('reports a missing destination directory before downloading anything', async () => {
   const missing = join(directory, 'missing');
   const opening = openImageTarget(join(missing, 'image'), { mayOverwrite: false, writeOut: async () => {} });
   const error: unknown = await opening.catch((thrown: unknown) => thrown);
@@ -58,7 +58,7 @@ test('a missing directory is named before anything is downloaded', async () => {
 });
 
 test.for(['mkdir it', 'mkfifo it', 'touch file && ln -s file it', 'ln -s nothing it', 'ln -s /dev/null it'])(
-  'the result of "%s" is refused, and stays as it is',
+  'rejects a destination created by "%s" and leaves it unchanged',
   async (command) => {
     execFileSync('sh', ['-c', command], { cwd: directory });
     const destination = join(directory, 'it');

@@ -20,14 +20,14 @@ const joining = (name: string, isOnSeederMachine = false) => ({
   isOnSeederMachine: () => isOnSeederMachine,
 });
 
-test('a token takes no form of the name of a connected host, but a reinstalled host gets its name', () => {
+test("a joining host cannot take any form of a connected host's name, but a reinstalled host can reuse its own", () => {
   for (const name of ['c1', 'C1', 'c1.example.org'])
     expect(findJoinRefusal(joining(name, true), [connected(old)])).toBe('name-taken');
   expect(findJoinRefusal(joining('c1'), [old])).toBeUndefined();
   expect(findJoinRefusal(joining('c1.west'), [connected({ ...old, name: 'c1.east' })])).toBeUndefined();
 });
 
-test('only a node on the machine of a seeder gets the name of that seeder', () => {
+test("a joining node can take a seeder's name only if it runs on that seeder's machine", () => {
   const hosts = [connected({ ...old, role: 'seeder' })];
   expect([true, false].map((isOnSeederMachine) => findJoinRefusal(joining('c1', isOnSeederMachine), hosts))).toEqual([
     undefined,
@@ -35,18 +35,21 @@ test('only a node on the machine of a seeder gets the name of that seeder', () =
   ]);
 });
 
-test('a token cannot fill the list', () => {
+test('refuses joins once too many hosts are awaiting approval', () => {
   const hosts = Array.from({ length: MAX_UNAPPROVED_HOSTS }, (_, index) => hostOf(`p${index}`));
   expect([hosts, hosts.slice(1)].map((some) => findJoinRefusal(joining('c2'), some))).toEqual(['too-many', undefined]);
 });
 
-test.for([true, false])('a successor gets the group of the certificate that it ends (connected: %s)', (isConnected) => {
-  const host = hostOf('new', { isConnected });
-  for (const request of [{ hosts: ['c1'] }, { hosts: [], isAll: true }])
-    expect(planApproval(request, [old, host]).approvals).toEqual([{ host, group: 'bank', replaces: [old] }]);
-});
+test.for([true, false])(
+  'a replacement host inherits the group of the certificate that it revokes (connected: %s)',
+  (isConnected) => {
+    const host = hostOf('new', { isConnected });
+    for (const request of [{ hosts: ['c1'] }, { hosts: [], isAll: true }])
+      expect(planApproval(request, [old, host]).approvals).toEqual([{ host, group: 'bank', replaces: [old] }]);
+  },
+);
 
-test('a machine that took a name during a reboot gets no approval while the host is back', () => {
+test("a machine that took a host's name during a reboot cannot be approved while that host is connected again", () => {
   const hosts = [connected(old), connected(hostOf('other'))];
   expect(planApproval({ hosts: [], isAll: true }, hosts)).toMatchObject({
     approvals: [],
@@ -58,28 +61,28 @@ test('a machine that took a name during a reboot gets no approval while the host
   ]);
 });
 
-test('a name keeps its last group over a removal, also without its domain', () => {
+test('a host name keeps its most recent group after removal, even if it rejoins without its DNS domain', () => {
   const removed: KnownHost = { ...old, name: 'c1.example.org', state: 'removed' };
   const hosts = [hostOf('older', { state: 'removed', group: 'default', approvedAtMs: 1 }), removed, hostOf('new')];
   expect(planApproval({ hosts: ['c1'] }, hosts).approvals).toMatchObject([{ group: 'bank', replaces: [] }]);
 });
 
-test('--all gives the place of an absent host to no machine with another address', () => {
+test('approve --all does not replace an offline host with a machine that joined from another address', () => {
   const hosts = [old, connected(hostOf('other', { address: '10.0.0.99' }))];
   expect(planApproval({ hosts: [], isAll: true }, hosts).approvals).toEqual([]);
   expect(planApproval({ hosts: ['c1'] }, hosts).approvals).toMatchObject([{ replaces: [old] }]);
 });
 
-test('a host that calls itself like the id of another one does not get its approval', () => {
+test("a host named after another host's peer ID cannot receive that host's approval", () => {
   const hosts = [hostOf('12D3abcdefgh'), connected(hostOf('other', { name: 'abcdefgh' }))];
   expect(() => planApproval({ hosts: ['abcdefgh'] }, hosts)).toThrow('2 hosts fit');
 });
 
-test('a zone is no name of a host', () => {
+test('does not accept a zone as the name of a host to approve', () => {
   expect(() => planApproval({ hosts: ['c2'] }, [hostOf('other', { zone: 'c2' })])).toThrow('no host');
 });
 
-test('--all leaves each name that it approves with one certificate, and ends none that is connected', () => {
+test('approve --all leaves one certificate per approved name, and never revokes that of a connected host', () => {
   const facts = fc.record({
     name: fc.constantFrom('c1', 'C1', 'c2', 'c3'),
     state: fc.constantFrom('waiting', 'approved'),
@@ -98,7 +101,7 @@ test('--all leaves each name that it approves with one certificate, and ends non
   );
 });
 
-test('a node changes its entry only in the version, and only every ten minutes', () => {
+test('a node can update only the version in its host list entry, and at most once every ten minutes', () => {
   const known = { ...old, issuedAtMs: 0 };
   const shown = { ...old, name: 'c2', version: '2' };
   expect(findNewEntry(known, shown, 599_999)).toBeUndefined();

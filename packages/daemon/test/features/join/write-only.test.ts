@@ -36,7 +36,7 @@ async function createHost() {
   return { data: join(directory, 'data'), file, seeder, network, joinWith };
 }
 
-test('a join without a start names the file that it wrote, and the command that uses it', async () => {
+test('join --no-start prints the configuration file that it wrote and the command that starts the daemon', async () => {
   const { data, file, seeder, joinWith } = await createHost();
   const text = await joinWith('--data', data);
   const written = /written to (.+)\.\n/.exec(text)?.[1] ?? '';
@@ -44,14 +44,14 @@ test('a join without a start names the file that it wrote, and the command that 
   expect(text).toContain(`quarry node -c ${file}\n`);
 });
 
-test('relative paths are written as absolute paths', async () => {
+test('join writes relative paths to the configuration as absolute paths', async () => {
   const { data, file, joinWith } = await createHost();
   const socket = join(data, 'other.sock');
   await joinWith('--data', relative('.', data), '--socket', relative('.', socket));
   expect(await readJoinedSettings(file)).toMatchObject({ node: { dataDirectory: data }, control: { socket } });
 });
 
-test('--glance turns the gateway on, but keeps an address that was chosen before', async () => {
+test('join --glance enables the gateway, but keeps a previously chosen listen address', async () => {
   const { data, file, joinWith } = await createHost();
   await joinWith('--data', data, '--glance', 'http://old:9292');
   expect((await readJoinedSettings(file)).gateway?.listen).toBe('127.0.0.1:9292');
@@ -60,7 +60,7 @@ test('--glance turns the gateway on, but keeps an address that was chosen before
   expect((await readJoinedSettings(file)).gateway).toEqual({ listen: '127.0.0.1:9393', glance: 'http://new:9292' });
 });
 
-test('a host that has joined keeps its key while the seeder is down, and --force gives it a new one', async () => {
+test('rejoining keeps the host key, even while the seeder is down, unless --force is given', async () => {
   const { data, network, joinWith } = await createHost();
   const keyAfter = async (...flags: string[]): Promise<string> => {
     await joinWith('--data', data, ...flags);

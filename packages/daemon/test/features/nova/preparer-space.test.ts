@@ -4,7 +4,7 @@ import { samplePack } from '@quarry/content/conformance';
 import { createTestNode } from '../../../../image/test/support/test-node.ts';
 import { createPreparerSpace } from '../../../src/features/nova/preparer-space.ts';
 
-test('unshelves share the part of a full cache that is not pinned', async () => {
+test('concurrent unshelves share the unpinned space of a full cache', async () => {
   const { cache } = createTestNode();
   const pinned = samplePack({ seed: 1, chunkCount: 4 });
   const unused = samplePack({ seed: 2, chunkCount: 4 });
@@ -31,7 +31,7 @@ test('unshelves share the part of a full cache that is not pinned', async () => 
   expect(cache.usage().cachedBytes).toBe(pinned.bytes.length + capacityBytes);
 });
 
-test('a disk that Nova does not use keeps its reserve', async () => {
+test("does not use the free space reserve of a cache disk that is separate from Nova's", async () => {
   const cacheBudget = { reachableBytes: async () => 100, freeBytes: async () => 10 };
   const space = createPreparerSpace(
     { ...createTestNode(), cacheBudget, stayWithinBudget: async () => {} },

@@ -63,7 +63,7 @@ const histories: Record<string, (rawImage: RawImage) => Promise<unknown>> = {
 };
 for (const [history, before] of Object.entries(histories))
   test.each(rawImages)(
-    `the file of $record.ref is sparse, and has the only copy of new chunks, if ${history}`,
+    `the base file of $record.ref is sparse and holds the only copy of new chunks if ${history}`,
     async (rawImage) => {
       await before(rawImage);
       const earlierBytes = await dataBytesBelow(join(root, 'cache'));
@@ -82,7 +82,7 @@ for (const [history, before] of Object.entries(histories))
     },
   );
 
-test('concurrent calls get the same file', async () => {
+test('concurrent requests for a base file share one inode', async () => {
   const paths = await Promise.all(['a', 'b', 'c'].map((name) => host.place(debian, name)));
   expect(new Set(await Promise.all(paths.map(async (path) => (await stat(path)).ino))).size).toBe(1);
 });
@@ -93,18 +93,21 @@ test.each([
   [debian, snapshot, 0],
   [update, snapshot, 10],
   [snapshot, update, 4],
-])('of related images, only chunks that the first file lacks are also cached (%#)', async (first, second, cached) => {
-  const paths = [await host.place(first, 'a'), await host.place(second, 'b')];
-  const sizes = await Promise.all(paths.map(async (path) => 512 * (await stat(path)).blocks));
-  const fileBytes = (sizes[0] ?? 0) + (sizes[1] ?? 0);
-  expect(await dataBytesBelow(root)).toBe(fileBytes + cached * CHUNK);
-  expect([isServed(first), isServed(second)]).toEqual([true, true]);
-  await host.cache.packs.evict(0);
-  expect(await dataBytesBelow(root)).toBe(fileBytes);
-  expect(isServed(first)).toBe(true);
-});
+])(
+  'for related images, additionally caches only the chunks that are missing from the first base file (%#)',
+  async (first, second, cached) => {
+    const paths = [await host.place(first, 'a'), await host.place(second, 'b')];
+    const sizes = await Promise.all(paths.map(async (path) => 512 * (await stat(path)).blocks));
+    const fileBytes = (sizes[0] ?? 0) + (sizes[1] ?? 0);
+    expect(await dataBytesBelow(root)).toBe(fileBytes + cached * CHUNK);
+    expect([isServed(first), isServed(second)]).toEqual([true, true]);
+    await host.cache.packs.evict(0);
+    expect(await dataBytesBelow(root)).toBe(fileBytes);
+    expect(isServed(first)).toBe(true);
+  },
+);
 
-test('a file counts for the budget, and is evicted, only after Nova has deleted its name', async () => {
+test('a base file counts toward the cache size and can be evicted only after Nova has deleted its link', async () => {
   const path = await host.place(debian, 'base');
   await restart();
   expect(host.cache.packs.usage().cachedBytes).toBe(0);
@@ -114,7 +117,7 @@ test('a file counts for the budget, and is evicted, only after Nova has deleted 
   expect(await readdir(host.directory)).toEqual([]);
 });
 
-test('a damaged file is not repaired, and not handed over again', async () => {
+test('a corrupt base file is neither repaired in place nor given to Nova again', async () => {
   const path = await host.place(debian, 'base');
   await using file = await open(path, 'r+');
   await file.write('damage', 5 * CHUNK);
@@ -124,7 +127,7 @@ test('a damaged file is not repaired, and not handed over again', async () => {
   expect((await readFile(path)).equals(damaged)).toBe(true);
 });
 
-test('the cache gives up the file of a deleted private image, and keeps the pinned packs that were in it', async () => {
+test('deleting a private image releases its base file but retains the pinned packs that were stored in it', async () => {
   await host.read(debian, [0]);
   await host.cache.packs.pin(debian.manifest.packs, 'an operator');
   const path = await host.place(snapshot, 'base');
@@ -135,7 +138,7 @@ test('the cache gives up the file of a deleted private image, and keeps the pinn
   expect(debian.bytes.subarray(4 * CHUNK, 12 * CHUNK).equals(bytes)).toBe(true);
 });
 
-test('an unfinished file is private, and a start removes only the leftovers of the cache', async () => {
+test("an incomplete base file is readable only by its owner, and startup removes only the cache's own leftovers", async () => {
   await host.begin(snapshot);
   const [name = ''] = await readdir(host.directory);
   expect((await stat(join(host.directory, name))).mode & 0o777).toBe(0o600);
@@ -146,7 +149,7 @@ test('an unfinished file is private, and a start removes only the leftovers of t
   expect((await readdir(host.directory)).sort()).toEqual(['a.json', 'a.raw', 'lazy']);
 });
 
-test('a missing directory is a clear error, and harms neither the cache nor Nova’s file', async () => {
+test("a missing base file directory causes a clear error and damages neither the cache nor Nova's file", async () => {
   const path = await host.place(debian, 'base');
   await rm(host.directory, { recursive: true });
   await expect(host.place(debian, 'again')).rejects.toMatchObject({
@@ -160,41 +163,44 @@ test('a missing directory is a clear error, and harms neither the cache nor Nova
 
 const SEQUENCES = Number(process.env.QUARRY_RAW_SEQUENCES ?? 4);
 
-test.each(numbers(1, SEQUENCES))('random actions, three at once, never write to a placed file (%i)', async (seed) => {
-  const random = createSeededRandom(seed);
-  const pick = <T>(items: readonly T[]): T => items[Math.floor(random.next() * items.length)] as T;
-  const placed = new Map<string, RawImage>();
-  const place = async (rawImage: RawImage): Promise<void> => {
-    const path = await host.place(rawImage, `base-${random.next()}`);
-    await expectBytes(path, rawImage);
-    await utimes(path, 1, 1);
-    placed.set(path, rawImage);
-  };
-  const actions: ((rawImage: RawImage) => Promise<unknown>)[] = [
-    place,
-    place,
-    async (rawImage) => {
-      const reference = host.cache.packs.reference(rawImage.manifest.packs);
-      await host.begin(rawImage).finally(() => reference.release());
-    },
-    async (rawImage) => {
-      const [chunk, reference] = [pick(chunksOf(rawImage)), host.cache.packs.reference(rawImage.manifest.packs)];
-      const bytes = await host.read(rawImage, [chunk]).finally(() => reference.release());
-      expect(bytes.equals(rawImage.bytes.subarray(chunk * CHUNK, (chunk + 1) * CHUNK))).toBe(true);
-    },
-    () => host.cache.packs.evict(0),
-  ];
-  const drop = async ({ manifest }: RawImage): Promise<void> => {
-    const pack = pick(manifest.packs);
-    await host.cache.packs.dropChunks(pack, fullChunkSet(host.cache.packs.present(pack)?.chunkCount ?? 1));
-  };
-  for (let round = 0; round < 5; round += 1) {
-    await Promise.all(numbers(0, 3).map(() => pick(actions)(pick(rawImages))));
-    expect((await host.cache.packs.verify()).badChunks).toEqual([]);
-    await pick([restart, remove, drop])(pick(rawImages));
-  }
-  for (const [path, rawImage] of placed) {
-    expect((await stat(path)).mtimeMs).toBe(1000);
-    await expectBytes(path, rawImage);
-  }
-});
+test.each(numbers(1, SEQUENCES))(
+  'random operations, three at a time, never modify a base file that was given to Nova (seed %i)',
+  async (seed) => {
+    const random = createSeededRandom(seed);
+    const pick = <T>(items: readonly T[]): T => items[Math.floor(random.next() * items.length)] as T;
+    const placed = new Map<string, RawImage>();
+    const place = async (rawImage: RawImage): Promise<void> => {
+      const path = await host.place(rawImage, `base-${random.next()}`);
+      await expectBytes(path, rawImage);
+      await utimes(path, 1, 1);
+      placed.set(path, rawImage);
+    };
+    const actions: ((rawImage: RawImage) => Promise<unknown>)[] = [
+      place,
+      place,
+      async (rawImage) => {
+        const reference = host.cache.packs.reference(rawImage.manifest.packs);
+        await host.begin(rawImage).finally(() => reference.release());
+      },
+      async (rawImage) => {
+        const [chunk, reference] = [pick(chunksOf(rawImage)), host.cache.packs.reference(rawImage.manifest.packs)];
+        const bytes = await host.read(rawImage, [chunk]).finally(() => reference.release());
+        expect(bytes.equals(rawImage.bytes.subarray(chunk * CHUNK, (chunk + 1) * CHUNK))).toBe(true);
+      },
+      () => host.cache.packs.evict(0),
+    ];
+    const drop = async ({ manifest }: RawImage): Promise<void> => {
+      const pack = pick(manifest.packs);
+      await host.cache.packs.dropChunks(pack, fullChunkSet(host.cache.packs.present(pack)?.chunkCount ?? 1));
+    };
+    for (let round = 0; round < 5; round += 1) {
+      await Promise.all(numbers(0, 3).map(() => pick(actions)(pick(rawImages))));
+      expect((await host.cache.packs.verify()).badChunks).toEqual([]);
+      await pick([restart, remove, drop])(pick(rawImages));
+    }
+    for (const [path, rawImage] of placed) {
+      expect((await stat(path)).mtimeMs).toBe(1000);
+      await expectBytes(path, rawImage);
+    }
+  },
+);

@@ -29,7 +29,7 @@ function expectTop(chosen: readonly PopularImage[], candidates: readonly Request
   expect(new Set(chosen.map(({ image }) => image)).size).toBe(chosen.length);
 }
 
-test('the most requested signed public images are taken, and those of projects are only listed', () => {
+test('selects the most requested signed public images, and only lists project images', () => {
   fc.assert(
     fc.property(imageLists, counts, (images, count) => {
       const { taken, ofProjects } = rankPopular(images, count);
@@ -40,7 +40,7 @@ test('the most requested signed public images are taken, and those of projects a
   );
 });
 
-test('the order of the list does not change the result', () => {
+test('the popularity ranking does not depend on the input order', () => {
   fc.assert(
     fc.property(imageLists, counts, (images, count) => {
       expect(rankPopular(images.toReversed(), count)).toEqual(rankPopular(images, count));
@@ -48,7 +48,7 @@ test('the order of the list does not change the result', () => {
   );
 });
 
-test('no demand for other images displaces a public one', () => {
+test('demand for ineligible images never displaces a signed public image from the selection', () => {
   fc.assert(
     fc.property(imageLists, counts, demands, (images, count, perDay) => {
       const invented = images.map((image) => (mayBeTaken(image) ? image : { ...image, perDay }));
@@ -57,7 +57,7 @@ test('no demand for other images displaces a public one', () => {
   );
 });
 
-test('the output names an unsigned image that would have had a place, and the hosts that did not answer', () => {
+test('the output lists unsigned images that would have been selected, and hosts that did not respond', () => {
   const imageOf = (name: string, perDay: number, isSignedAsPublic: boolean): RequestedImage => {
     return { ref: imageRef(`id-${name}`), name, imageBytes: 1024, perDay, isSignedAsPublic };
   };

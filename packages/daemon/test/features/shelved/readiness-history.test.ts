@@ -8,7 +8,7 @@ import { forecastOf, readinessOf } from '../../support/forecasts.ts';
 
 const DAY_MS = 86_400_000;
 
-test('a seeder keeps the samples of one week, also across a restart', async () => {
+test('a seeder retains one week of snapshot readiness samples, including across a restart', async () => {
   const directory = await mkdtemp(join(tmpdir(), 'quarry-history-'));
   onTestFinished(() => rm(directory, { recursive: true }));
   const clock = createVirtualClock();

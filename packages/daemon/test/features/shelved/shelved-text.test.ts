@@ -5,7 +5,7 @@ import { forecastOf } from '../../support/forecasts.ts';
 const DAY_MS = 86_400_000;
 const ready = forecastOf();
 
-test('lists the snapshots that are not ready, and then the remedies', () => {
+test('lists the snapshots that are not ready, followed by the fix for each reason', () => {
   const snapshots = [
     ready,
     forecastOf({ reason: 'replication-failed', detail: 'its disk fails' }, { name: 'db-shelved', ageMs: 300_000 }),
@@ -24,12 +24,12 @@ test('lists the snapshots that are not ready, and then the remedies', () => {
   `);
 });
 
-test('lists a ready snapshot only on request', () => {
+test('lists ready snapshots only on request', () => {
   expect(shelvedText([ready], { listsAll: false })).toBe('1 of 1 snapshot can be unshelved without the store.');
   expect(shelvedText([ready], { listsAll: true })).toMatch(/^web-shelved +6f1c2a4e\S+ +9 h +ready +0 B$/m);
 });
 
-test('a long name does not widen the table', () => {
+test('a long snapshot name does not widen the table beyond 100 columns', () => {
   const lines = shelvedText([forecastOf(undefined, { name: 'x'.repeat(255) })], { listsAll: true }).split('\n');
   for (const line of lines) expect(line.length).toBeLessThanOrEqual(100);
 });

@@ -12,7 +12,7 @@ import { forecastOf, readinessOf } from '../../support/forecasts.ts';
 const GIB = 2 ** 30;
 const oneOfEach = unreadyReasons.map((reason) => forecastOf({ reason }));
 
-test('copies that run, a reboot, and what the operator has chosen are no warning', () => {
+test('does not warn about snapshots that are replicating, on offline hosts, or unreplicated by configuration', () => {
   const quiet = oneOfEach.filter((forecast) => shelvedFindings(summarizeReasons([forecast])).length === 0);
   expect(quiet.map(({ unready }) => unready?.reason)).toEqual([
     'replicating',
@@ -22,22 +22,25 @@ test('copies that run, a reboot, and what the operator has chosen are no warning
   ]);
 });
 
-test.for(unreadyReasons)('a snapshot that has aged out is no warning, and asks for no cache: %s', (reason) => {
-  const summary = summarizeReadiness(
-    readinessOf([forecastOf({ reason, missingCacheBytes: GIB }, { isRecent: false })]),
-  );
-  expect(summary).toMatchObject({ recentSnapshots: 0, missingCacheBytes: 0, reasons: [{ reason: 'old' }] });
-  expect(shelvedFindings(summary.reasons)).toEqual([]);
-});
+test.for(unreadyReasons)(
+  'an old snapshot raises no warning and needs no extra cache capacity, whatever its reason: %s',
+  (reason) => {
+    const summary = summarizeReadiness(
+      readinessOf([forecastOf({ reason, missingCacheBytes: GIB }, { isRecent: false })]),
+    );
+    expect(summary).toMatchObject({ recentSnapshots: 0, missingCacheBytes: 0, reasons: [{ reason: 'old' }] });
+    expect(shelvedFindings(summary.reasons)).toEqual([]);
+  },
+);
 
-test('a reason names its most frequent detail', () => {
+test('the summary of an unready reason includes its most frequent detail', () => {
   const failed = ['no space', 'timeout', 'timeout'].map((detail) =>
     forecastOf({ reason: 'replication-failed', detail }),
   );
   expect(summarizeReasons(failed)).toMatchObject([{ message: expect.stringContaining('For example: timeout.') }]);
 });
 
-test('each remedy names only commands, options and settings that exist', () => {
+test('the suggested fixes mention only commands, options and settings that exist', () => {
   const program = createProgram({
     clock: createVirtualClock(),
     signal: new AbortController().signal,
@@ -55,7 +58,7 @@ test('each remedy names only commands, options and settings that exist', () => {
   }
 });
 
-test('the metric of a reason returns to 0', async () => {
+test('the metric for an unready reason returns to 0 once no snapshot has that reason', async () => {
   const metrics = createMetrics();
   setReadiness(metrics, readinessOf([forecastOf({ reason: 'no-capacity', missingCacheBytes: 5 })]));
   expect(await metrics.text()).toContain('quarry_shelved_unready_snapshots{reason="no-capacity"} 1\n');

@@ -65,7 +65,7 @@ const well: StatusReport['health'] = { level: 'ok', findings: [] };
 const textOf = (status: DaemonStatus, health: StatusReport['health'] = well, isVerbose = false): string =>
   statusText({ status, health }, { isVerbose });
 
-test('a healthy new node', () => {
+test('renders the status of a healthy new node', () => {
   expect(textOf(newNode)).toBe(`\
 compute-07 is healthy. Node in zone rack-2, running for 90.0 s, with 2 other hosts.
 
@@ -109,7 +109,7 @@ const busyNode: DaemonStatus = {
   },
 };
 
-test('a node with a download', () => {
+test('renders the status of a node with an active download', () => {
   expect(textOf(busyNode)).toBe(`\
 compute-07 is healthy. Node in zone rack-2, running for 90.0 s, with 2 other hosts.
 
@@ -130,7 +130,7 @@ quarry status --verbose shows addresses, limits and the other hosts.`);
   );
 });
 
-test('a seeder that reads an image', () => {
+test('renders the status of a seeder that is reading an image', () => {
   const seeder: DaemonStatus = {
     ...newNode,
     host: 'storage-1',
@@ -159,7 +159,7 @@ Console    run "quarry console" to open it in a browser
 quarry status --verbose shows addresses, limits and the other hosts.`);
 });
 
-test('a node in trouble shows errors first, with what to do', () => {
+test('lists errors before warnings, each with its advice', () => {
   const health: StatusReport['health'] = {
     level: 'error',
     findings: [
@@ -195,7 +195,7 @@ Console    run "quarry console" to open it in a browser
 quarry status --verbose shows addresses, limits and the other hosts.`);
 });
 
-test('a problem that the daemon and the health check report is shown once', () => {
+test('shows a problem only once if both the daemon and the health check report it', () => {
   const message = '192.0.2.2:4747 refuses the connection: the port is closed';
   const advice = 'Start the seeder on that host.';
   const alone: DaemonStatus = {
@@ -228,23 +228,23 @@ test.for([
   [null, 'none yet'],
   [{ peer: ownId, host: 'compute-07', isFallback: false }, 'this host\n'],
   [{ peer: otherId, host: 'compute-09', isFallback: true }, 'compute-09, until a seeder can be reached'],
-] as const)('the tracker is named: %j', ([tracker, text]) => {
+] as const)('shows which host is the tracker: %j', ([tracker, text]) => {
   expect(textOf({ ...newNode, tracker })).toContain(`Tracker    ${text}`);
 });
 
-test('peer ids and addresses are only shown with --verbose', () => {
+test('shows peer IDs and addresses only with --verbose', () => {
   expect(textOf(newNode)).not.toContain('12D3');
   const text = textOf(newNode, well, true);
   for (const displayed of [ownId, otherId, '/ip4/10.0.0.7/tcp/4747', 'storage-1', 'Glance: no limit'])
     expect(text).toContain(displayed);
 });
 
-test('every line fits on a screen of 100 columns, except addresses and ids', () => {
+test('wraps the default status output at 100 columns', () => {
   const status = { ...busyNode, warnings: [{ topic: 'long', message: 'a long warning '.repeat(30).trim() }] };
   for (const line of textOf(status).split('\n')) expect(line.length).toBeLessThanOrEqual(100);
 });
 
-test('a seeder with full hosts warns once, and names each reason with its remedy', () => {
+test('a seeder whose hosts are full warns once, and lists each unready reason with its fix', () => {
   const readiness = summarizeReadiness({
     ...readinessOf([
       ...Array.from({ length: 240 }, () => forecastOf()),

@@ -6,14 +6,14 @@ import { emptyState } from '@quarry/seeder';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { createWatchFile } from '../../../src/features/watch/open-watcher.ts';
 
-describe('the file of a watched store', () => {
+describe('watcher state file', () => {
   let directory: string;
   beforeAll(async () => {
     directory = await mkdtemp(join(tmpdir(), 'quarry-watch-file-'));
   });
   afterAll(() => rm(directory, { recursive: true }));
 
-  test('holds the latest of many states that were saved at once', async () => {
+  test('holds the latest state after many concurrent saves', async () => {
     const path = join(directory, 'many', 'state.json');
     const file = createWatchFile({ logger: silentLogger }, path);
     let markMs = 0;
@@ -25,7 +25,7 @@ describe('the file of a watched store', () => {
     expect((await file.load()).markMs).toBe(19);
   });
 
-  test('a file half written beside it, as a killed process leaves it, changes nothing', async () => {
+  test('ignores a partial temporary file left by a killed process', async () => {
     const path = join(directory, 'killed.json');
     const file = createWatchFile({ logger: silentLogger }, path);
     await file.save(() => ({ ...emptyState, markMs: 7 }));
@@ -33,7 +33,7 @@ describe('the file of a watched store', () => {
     expect((await file.load()).markMs).toBe(7);
   });
 
-  test('one that is none is put aside, and watching begins anew', async () => {
+  test('moves a corrupt state file aside and starts with an empty state', async () => {
     const path = join(directory, 'bad.json');
     await writeFile(path, 'rubbish');
     expect(await createWatchFile({ logger: silentLogger }, path).load()).toEqual(emptyState);
