@@ -48,11 +48,11 @@ function openClients(url: string, caFile: string | undefined): Record<string, ()
   const get = { method: 'GET', path: `/v2/images/${ID}/file`, rawHeaders: [], signal: new AbortController().signal };
   const put = () => ({ ...get, method: 'PUT', body: Readable.from([Buffer.of(1)]) });
   return {
-    'a request of Nova': async () => await buffer((await upstream.request(get)).body),
+    'a forwarded Nova request': async () => await buffer((await upstream.request(get)).body),
     'a download': async () => await buffer((await upstream.request({ ...get, isData: true })).body),
     'an upload': async () => await buffer((await upstream.request(put())).body),
-    'a request of the gateway': async () => await buffer((await upstream.get(get)).body),
-    'a read of the seeder': async () => await buffer(origin.open(await origin.describe(imageRef(ID)), {})),
+    'a request from the gateway itself': async () => await buffer((await upstream.get(get)).body),
+    'a read by the seeder': async () => await buffer(origin.open(await origin.describe(imageRef(ID)), {})),
     Keystone: () => keystone.token('token'),
     'the Nova API': () => nova.check({}),
   };
@@ -93,8 +93,8 @@ describeWith(['openssl'], 'OpenStack clients', () => {
   test.for([
     ['is appended to caFile', false, appendFileSync],
     ['replaces caFile', false, replaceFile],
-    ['is added to the directory of caFile', false, addToDirectory],
-    ['replaces the file of the host', true, replaceFile],
+    ['is added to the caFile directory', false, addToDirectory],
+    ['replaces the system CA bundle', true, replaceFile],
   ] as const)('all clients trust a new CA only once it %s', async ([name, isOfHost, trust]) => {
     const path = join(root, name);
     trust(path, old.pem);

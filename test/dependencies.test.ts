@@ -38,7 +38,10 @@ test('package-lock.json lists the optional packages for all platforms, as npm ci
   const missing = libraries.flatMap(([path, { optionalDependencies = {} }]) =>
     Object.keys(optionalDependencies).filter((name) => !lookUp(path, name)),
   );
-  expect(missing, 'npm leaves out what its mirror lacks. Choose a version that is complete').toEqual([]);
+  expect(
+    missing,
+    'npm omits packages that its mirror does not have. Choose a version that is available for all platforms',
+  ).toEqual([]);
 });
 
 test.for(['arm64', 'x64'])('every library with a Linux binary also has a macOS binary on %s', (processor) => {

@@ -28,7 +28,7 @@ test.each(examples.filter((name) => name.startsWith('examples/seeder')))(
 
 test("the documentation and the compute host's systemd units state the same memory requirement", () => {
   const read = (path: string): string => readFileSync(join(deploy, '..', path), 'utf8');
-  const [memory = 'no figure'] = /\d+ MiB of memory/.exec(read('README.md')) ?? [];
+  const [memory = 'README.md states no memory requirement'] = /\d+ MiB of memory/.exec(read('README.md')) ?? [];
   const units = ['node', 'writer', 'fuse'].map((name) => `deploy/systemd/quarry-${name}.service`);
   for (const path of ['docs/sizing.md', 'benchmarks/README.md', ...units]) expect(read(path), path).toContain(memory);
 });

@@ -30,7 +30,7 @@ const program = createProgram({
   signal: new AbortController().signal,
   extendShutdownTimeout: () => {},
   terminal() {
-    throw new TypeError('No command runs here.');
+    throw new TypeError('this test must not run a command');
   },
 });
 
@@ -59,17 +59,18 @@ function errorIn(text: string): string | undefined {
     const flag = /^--[a-z][a-z-]*/.exec(word)?.[0];
     if (flag !== undefined) {
       const option = lineage.flatMap(({ options }) => options).find(({ long }) => long === flag);
-      if (!option && flag !== '--help') return `${at.name()} has no ${flag}`;
+      if (!option && flag !== '--help') return `${at.name()} has no option ${flag}`;
       if (option?.required === true && !word.includes('=')) words.shift();
       continue;
     }
     const next = at.commands.find((command) => command.name() === word);
-    if (next && !isListed(next, at)) return `--help or the reference does not list ${word}`;
+    if (next && !isListed(next, at)) return `${word} is missing from --help or the command reference`;
     if (next) lineage.push(next);
-    else if (at === program && /^[a-z]/.test(word)) return `there is no command ${word}`;
+    else if (at === program && /^[a-z]/.test(word)) return `unknown command ${word}`;
     else if (/^\w/.test(word)) given += 1;
     const takes = at.registeredArguments;
-    if (!next && takes.at(-1)?.variadic !== true && given > takes.length) return `${at.name()} takes no ${word}`;
+    if (!next && takes.at(-1)?.variadic !== true && given > takes.length)
+      return `${at.name()} does not accept the argument ${word}`;
   }
   return undefined;
 }
@@ -77,9 +78,9 @@ function errorIn(text: string): string | undefined {
 test('the documentation check detects an unknown command, option or argument', () => {
   const text = 'run `quarry nonsense`, `quarry status --nonsense`\n\nquarry key a b\nquarry fetch IMAGE FILE --json';
   expect(commandsIn(text).map(errorIn)).toEqual([
-    'there is no command nonsense',
-    'status has no --nonsense',
-    'key takes no b',
+    'unknown command nonsense',
+    'status has no option --nonsense',
+    'key does not accept the argument b',
     undefined,
   ]);
 });

@@ -18,9 +18,9 @@ test('detects dead links, dead anchors and pages that the start page does not li
     'docs/install.md': '# Yes',
   });
   expect(findLinkErrors(repository)).toEqual([
-    'docs/README.md: there is no file gone.md',
-    'docs/README.md: there is no heading #no',
-    'docs/README.md: there is no file lost.md',
+    'docs/README.md: link target not found: gone.md',
+    'docs/README.md: heading not found: #no',
+    'docs/README.md: link target not found: lost.md',
     'docs/install.md: add this page to a list in docs/README.md',
   ]);
 });

@@ -46,7 +46,7 @@ function specOf(metric: string): MetricSpec & { readonly isBucket?: boolean } {
   if (known[metric]) return known[metric];
   const [, name = '', part] = /^(.*)_(bucket|sum|count)$/.exec(metric) ?? [];
   const histogram = known[name];
-  if (histogram?.type !== 'histogram') throw new Error(`the catalogue has no metric ${metric}`);
+  if (histogram?.type !== 'histogram') throw new Error(`the metric ${metric} is not in the catalog`);
   return { ...histogram, type: 'counter', labels: part === 'bucket' ? [...histogram.labels, 'le'] : histogram.labels };
 }
 
@@ -66,8 +66,8 @@ describe('dashboard and alerts', () => {
       const grows = ['rate', 'irate', 'increase', 'resets'];
       // Counters must be queried through a rate function, and gauges must not. Other range functions are valid on
       // gauges, such as changes in process_start_time_seconds or a maximum.
-      if (type === 'counter') expect(grows, `${metric} grows for ever: take its rate`).toContain(rangeOf);
-      else expect(grows, `${metric} goes up and down: it has no rate`).not.toContain(rangeOf);
+      if (type === 'counter') expect(grows, `${metric} is a counter: query its rate`).toContain(rangeOf);
+      else expect(grows, `${metric} is a gauge: it has no rate`).not.toContain(rangeOf);
     }
     const known = new Set([...scrapeLabels, ...selectors.flatMap(({ metric }) => specOf(metric).labels)]);
     for (const label of groupedBy) expect([...known]).toContain(label);
@@ -86,14 +86,7 @@ describe('dashboard and alerts', () => {
 
   test('the dashboard has the expected rows, and no panels overlap', () => {
     const rows = dashboard.panels.filter(({ type }) => type === 'row').map(({ title }) => title);
-    expect(rows).toEqual([
-      'Storage team: what leaves the store',
-      'The storm',
-      "Nova's gateway",
-      'Nodes',
-      'Shelved instances',
-      'Health',
-    ]);
+    expect(rows).toEqual(['Glance store load', 'Downloads', "Nova's gateway", 'Nodes', 'Shelved instances', 'Health']);
     expect(new Set(dashboard.panels.map(({ id }) => id)).size).toBe(dashboard.panels.length);
     for (const [index, { gridPos: a, title }] of dashboard.panels.entries()) {
       expect(a.x + a.w, title).toBeLessThanOrEqual(24);

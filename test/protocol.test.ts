@@ -49,8 +49,8 @@ function messageIn(type: FieldType<unknown>): AnyMessage | undefined {
 
 function protoFile(): string {
   const lines = [
-    '// The messages between hosts. Generated from the tables in the named files, which also have the limits and the',
-    '// meaning of each field. To update it, run "npm test -- test/protocol -u".',
+    '// The messages that hosts exchange. Generated from the definitions in the files listed below, which also document',
+    '// the limits and meaning of each field. To regenerate this file, run "npm test -- test/protocol -u".',
     'syntax = "proto3";',
     '',
     'package quarry;',
@@ -149,7 +149,7 @@ test.for([...messages.keys()].map((message) => [message.proto, message] as const
       }
       const encoded = message.encode(value);
       if (Buffer.compare(message.encode(message.decode(encoded)), encoded) !== 0)
-        throw new Error(`the value of ${Buffer.from(bytes).toString('hex')} changes when it is sent on`);
+        throw new Error(`the value decoded from ${Buffer.from(bytes).toString('hex')} changes in a round trip`);
       return true;
     };
     const samples = Array.from({ length: 20 }, () => sampleOf(message, random)).filter(isValid);

@@ -37,13 +37,13 @@ function commandsPage(): string {
     signal: new AbortController().signal,
     extendShutdownTimeout: () => {},
     terminal() {
-      throw new TypeError('No command runs here.');
+      throw new TypeError('this test must not run a command');
     },
   });
   const sections = program.commands
     .flatMap(allCommands)
     .map((command) => `## ${pathOf(command)}\n\n${block(helpOf(command))}`);
-  return `# Commands\n\nThe output of \`--help\`.\n\n${block(helpOf(program))}\n${sections.join('\n')}`;
+  return `# Commands\n\nThis page contains the \`--help\` output of every command.\n\n${block(helpOf(program))}\n${sections.join('\n')}`;
 }
 
 function pathOf(command: Command): string {
@@ -82,18 +82,18 @@ function errorsPage(): string {
     .sort();
   return `# Errors
 
-A message ends with its code, for example \`[CACHE_DISK_FULL]\`. Codes do not change; messages may. With \`--json\`, errors
-are printed as \`{"error":{"code","message","details"}}\`.
+Every error message ends with an error code, for example \`[CACHE_DISK_FULL]\`. Error codes are stable, but the wording
+of messages can change. With \`--json\`, errors are printed as \`{"error":{"code","message","details"}}\`.
 
 ## Exit codes
 
-${exitTable('Commands of `quarry`; `quarry doctor` returns 1 for warnings and 2 for errors', exitCodes)}
-${exitTable('`npm run simulate` and `npm run storm`', labExitCodes)}
-## Codes
+${exitTable('Exit codes of `quarry` commands (`quarry doctor` exits with 1 for warnings and 2 for errors)', exitCodes)}
+${exitTable('Exit codes of `npm run simulate` and `npm run storm`', labExitCodes)}
+## Error codes
 
-If a code has no exit code, the cause of the error decides.
+If no exit code is listed for an error, the exit code is determined by the error's underlying cause.
 
-| code | exit code | meaning |
+| Error code | Exit code | Meaning |
 |---|---|---|
 ${rows.join('\n')}
 `;
@@ -101,7 +101,7 @@ ${rows.join('\n')}
 
 function exitTable(title: string, codes: ExitCodes): string {
   const rows = Object.values(codes).map(({ code, doc }) => `| ${code} | ${doc} |\n`);
-  return `${title}:\n\n| exit code | meaning |\n|---|---|\n${rows.join('')}`;
+  return `${title}:\n\n| Exit code | Meaning |\n|---|---|\n${rows.join('')}`;
 }
 
 interface Alert {
@@ -122,37 +122,38 @@ function alertsPage(): string {
         .replace(/\{\{ \$labels\.(instance|host) \}\}/, 'a host')
         .replace(': {{ $labels.problem }}', '');
       // Including the link means that the link check also covers the runbook URLs in alerts.yml.
-      const link = `[Troubleshooting](${annotations.runbook_url.replace('docs/', '../')}) explains it.`;
+      const link = `See [Troubleshooting](${annotations.runbook_url.replace('docs/', '../')}) for details.`;
       return `## ${alert}\n\n**${labels.severity}**: ${summary.replace(/^./, (first) => first.toUpperCase())}. ${link}\n\n${annotations.runbook}`;
     });
   return `# Alerts
 
-The alerts of [alerts.yml](../../deploy/prometheus/alerts.yml), and what to do. \`page\` needs a person now, \`ticket\` within a
-day.
+This page lists the alerts in [alerts.yml](../../deploy/prometheus/alerts.yml) and how to respond to them. An alert with
+severity \`page\` needs immediate attention, and one with severity \`ticket\` should be handled within a day.
 
 ${sections.join('\n')}`;
 }
 
 function scenariosPage(): string {
-  const top = keyTable('At the top of the file', 'Before all tables.', topKeys);
+  const top = keyTable('Top-level keys', 'These keys must appear before the first table.', topKeys);
   const named = Object.entries(tables).map(([name, { isList, isRequired, doc, keys }]) => {
     const single = isRequired ? 'Required.' : 'Optional.';
-    const list = isRequired ? 'At least one.' : 'Any number.';
+    const list = isRequired ? 'At least one is required.' : 'Optional and repeatable.';
     return keyTable(isList ? `[[${name}]]` : `[${name}]`, `${doc} ${isList ? list : single}`, keys);
   });
   const kinds = Object.entries(faults).map(([kind, { doc, keys }]) =>
-    keyTable(`[[faults]] with kind = "${kind}"`, `${doc} Any number.`, keys),
+    keyTable(`[[faults]] with kind = "${kind}"`, `${doc} Optional and repeatable.`, keys),
   );
   return `# Scenario keys
 
-[The load harness](../load-harness.md) has two examples. An unknown key is an error.
+This page lists the keys of a scenario file. An unknown key is an error. See [the load harness](../load-harness.md) for
+two example scenarios.
 
-| value | written as | meaning |
+| Value type | Examples | Notes |
 |---|---|---|
-| rate | \`"1Gbit/s"\`, \`"100MiB/s"\`, \`"4x"\`, \`"unlimited"\` | \`4x\` is four times the link of a host |
-| time | \`"200ms"\`, \`"2s"\`, \`"0.5F"\`, \`"0.5T"\` | F: time to send the largest image over the link of one host. T: the shortest possible time of the storm without faults |
-| size | \`"64MiB"\`, \`"1024 pieces"\` | a multiple of 64 KiB; a piece has 1 MiB |
-| part | \`"25%"\` | of the hosts: at least one |
+| rate | \`"1Gbit/s"\`, \`"100MiB/s"\`, \`"4x"\`, \`"unlimited"\` | \`4x\` is four times the host link rate |
+| duration | \`"200ms"\`, \`"2s"\`, \`"0.5F"\`, \`"0.5T"\` | F is the time needed to send the largest image over one host link. T is the lower bound on the scenario's completion time without faults |
+| size | \`"64MiB"\`, \`"1024 pieces"\` | Must be a multiple of 64 KiB. One piece is 1 MiB |
+| percentage | \`"25%"\` | A percentage of the hosts always selects at least one host |
 
 ${[top, ...named, ...kinds].join('\n')}`;
 }
@@ -162,5 +163,5 @@ function keyTable(title: string, doc: string, keys: object): string {
     const absent = key.default === undefined ? (key.absent ?? 'required') : `\`${JSON.stringify(key.default)}\``;
     return `| \`${name}\` | ${getDescription(key.schema)} | ${absent} | ${key.doc} |\n`;
   });
-  return `## ${title}\n\n${doc}\n\n| key | value | default | meaning |\n|---|---|---|---|\n${rows.join('')}`;
+  return `## ${title}\n\n${doc}\n\n| Key | Value | Default | Meaning |\n|---|---|---|---|\n${rows.join('')}`;
 }

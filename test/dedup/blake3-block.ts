@@ -18,7 +18,7 @@ const quarters = [
 const flags = 1 | 2 | 8;
 
 export function blake3OfBlock(input: Uint8Array): Buffer {
-  if (input.length > 64) throw new RangeError(`one block has at most 64 bytes, not ${input.length}`);
+  if (input.length > 64) throw new RangeError(`the input must be at most 64 bytes long, but is ${input.length}`);
   const block = Buffer.alloc(64);
   block.set(input);
   let message = Array.from({ length: 16 }, (_, i) => block.readUInt32LE(i * 4));

@@ -132,7 +132,7 @@ describeWithOpenStack('base files', () => {
       const disks = await Promise.all(ids.map((instance) => novaOn().spawnDisk({ instance, image: images[name].id })));
       expect([await count('whole'), await reads()]).toEqual([before + 1, readsBefore]);
       const listed = (await node.client.call(listImages, {})).find(({ image }) => image === images[name].id);
-      expect(listed?.perDay, 'it counts as a request').toBeGreaterThan(0);
+      expect(listed?.perDay, 'writing a base file counts as a request for the image').toBeGreaterThan(0);
       const downloads = (await expectSameBytesEverywhere(node)).filter(({ image }) => image === images[name].id);
       const bytesBySource = { local: 0, peer: 0, seeder: 3 * MIB + 1536, origin: 0 };
       expect(downloads).toMatchObject([{ via: 'base', isOk: true, bytesBySource }]);

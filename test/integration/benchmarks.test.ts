@@ -90,8 +90,8 @@ describe('npm run bench', () => {
   });
 
   test.for([
-    ['has another byte', 'abd', 'differ'],
-    ['ends early', 'ab', 'EOF'],
+    ['differs in one byte', 'abd', 'differ'],
+    ['is truncated', 'ab', 'EOF'],
   ] as const)('detects a received image that %s', async ([, received, message]) => {
     const paths = [join(directory, 'sent'), join(directory, 'received')] as const;
     writeFileSync(paths[0], 'abc');

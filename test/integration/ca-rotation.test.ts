@@ -44,14 +44,14 @@ describeWith(['openssl'], 'a cloud with a private CA', () => {
     const doctor = await host.run('doctor', '--quick');
     expect(doctor.code).toBe(2);
     expect(doctor.out.replaceAll(/\s+/g, ' ')).toContain(
-      `the gateway answers Nova with HTTP 503: Glance at ${front.url} ${UNTRUSTED}`,
+      `the gateway returns HTTP 503 to Nova: Glance at ${front.url} ${UNTRUSTED}`,
     );
-    await expect.poll(async () => (await host.run('status')).out).toContain('the gateway answers Nova with HTTP 503');
+    await expect.poll(async () => (await host.run('status')).out).toContain('the gateway returns HTTP 503 to Nova');
 
     await appendFile(caFile, next.pem);
     await seeder.seed(second.id, { getsRawImage: false });
     expect(second.bytes.equals((await download(second)).body)).toBe(true);
-    expect((await host.run('doctor', '--quick')).out).not.toContain('the gateway answers');
+    expect((await host.run('doctor', '--quick')).out).not.toContain('the gateway returns');
 
     await node.kill();
     expect(first.bytes.equals((await download(first)).body)).toBe(true);
@@ -62,7 +62,7 @@ describeWith(['openssl'], 'a cloud with a private CA', () => {
     const { token } = await seeder.member().client.call(showJoinToken, {});
     const files = ['--config', join(cluster.root, 'new.toml'), '--data', join(cluster.root, 'new')];
     const joined = await cluster.run('join', token, ...files, '--no-start', '--glance', front.url, '--fast-unshelve');
-    expect(joined.err).toMatch(/does not trust the certificate.*\n.*ECONNREFUSED.*\n.*unable to verify/);
+    expect(joined.err).toMatch(/does not trust the TLS certificate.*\n.*ECONNREFUSED.*\n.*unable to verify/);
     expect(joined.err + doctor.out).not.toContain('--use-system-ca');
   });
 });

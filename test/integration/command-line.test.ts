@@ -24,12 +24,12 @@ describe('the command line', () => {
 
   test('fetch downloads an image, and reports its data sources with --json', async () => {
     const [, , vm] = images;
-    const outcome = await runQuarry(['fetch', vm?.name ?? '', at('alone.qcow2'), '--json', '--data', node.directory]);
+    const outcome = await runQuarry(['fetch', vm?.name ?? '', at('fetched.qcow2'), '--json', '--data', node.directory]);
     expect(outcome).toMatchObject({ code: 0, err: '' });
     const report = JSON.parse(outcome.out) as { bytesBySource: Record<string, number>; imageBytes: number };
     expect(report.imageBytes).toBe(vm?.sizeBytes);
     expect(report.bytesBySource.seeder).toBeGreaterThan(0);
-    expect(await countWrongBytes(vm?.path ?? '', at('alone.qcow2'))).toBe(0);
+    expect(await countWrongBytes(vm?.path ?? '', at('fetched.qcow2'))).toBe(0);
   });
 
   test('fetch refuses to replace an existing file without --overwrite', async () => {
@@ -76,7 +76,7 @@ describe('the command line', () => {
       keptBytes: 0,
     });
     const health = await runQuarry(['doctor', '--quick', '--verify', '--verbose', ...socket]);
-    expect(health.out).toContain('0 bad chunks');
+    expect(health.out).toContain('0 corrupt chunks');
   });
 
   test('fetch resolves an image ID prefix, and lists the matches if it is ambiguous', async () => {

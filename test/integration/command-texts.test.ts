@@ -46,7 +46,7 @@ afterAll(() => cluster.stop());
 
 test('watch shows the last poll and the images in a given stage', async () => {
   const text = await on(seeder, 'watch', '--stage', 'seeded');
-  expect(text).toMatch(/^listed +\d{4}-.*: 2 in /m);
+  expect(text).toMatch(/^last poll +\d{4}-.*: 2 listed in /m);
   expect(text).toMatch(/two.raw +1.00 MiB +seeded/);
 });
 
@@ -59,7 +59,7 @@ test('images lists a downloaded image, and explain shows the download and its pu
 
 test('scan estimates the cost of an unshelve storm', async () => {
   const text = await textOf('scan', at('images'), '--storm', '10', '--hosts', '5');
-  expect(text).toMatch(/10 unshelves at once on 5 hosts.*today +10.0 MiB/s);
+  expect(text).toMatch(/10 concurrent unshelves on 5 hosts.*without Quarry +10.0 MiB/s);
 });
 
 test('scan extrapolates to all images when it reads only a sample', async () => {
@@ -92,13 +92,13 @@ const withFetch = (script: string) =>
 test.each([0, 1000, 2047])('fetch fails if standard output accepts only %i of 2048 blocks', async (blocks) => {
   await expect(withFetch(`ulimit -f ${blocks}; "$@" > ${at('short.raw')}`)).rejects.toMatchObject({
     code: 7,
-    stderr: expect.stringMatching(/^quarry: standard output cannot be written: EFBIG.*\n$/),
+    stderr: expect.stringMatching(/^quarry: cannot write to standard output: EFBIG.*\n$/),
   });
 });
 
 test('fetch fails with EPIPE if the reader closes the pipe', async () => {
   const { stderr } = await withFetch('("$@"; echo "exit code $?" >&2) | head -c 1 > /dev/null');
-  expect(stderr).toMatch(/^quarry: standard output cannot be written: .*EPIPE.*\nexit code 7\n$/);
+  expect(stderr).toMatch(/^quarry: cannot write to standard output: .*EPIPE.*\nexit code 7\n$/);
 });
 
 /** Fetches two.raw in a new directory that contains a symlink and a `file` with the text "old". */
@@ -130,7 +130,9 @@ test.each(['- >> file 2>&1', "''", "$'caf\\351'"])(
   async (rest) => {
     const { code, file } = await fetchRedirected(rest);
     expect(code).toBe('2\n');
-    expect(file.toString()).toMatch(/^old(quarry: .* would get both the image and messages: .*\n)?$/);
+    expect(file.toString()).toMatch(
+      /^old(quarry: the image and messages would both be written to standard output: .*\n)?$/,
+    );
   },
 );
 
@@ -186,7 +188,7 @@ test('purge and gc report how much space they freed', async () => {
 
 test('limits and ban print their changes, and audit lists them', async () => {
   expect(await on(seeder, 'limits', '--upload-rate', '5MiB/s')).toContain('5.00 MiB/s');
-  expect(await on(seeder, 'ban')).toBe('No host is banned.\n');
+  expect(await on(seeder, 'ban')).toBe('No hosts are banned.\n');
   await on(seeder, 'ban', node.id, '--reason', 'broken disk');
   expect(await on(seeder, 'ban')).toMatch(new RegExp(`${node.id} .* broken disk`));
   const audit = await on(seeder, 'audit');

@@ -96,7 +96,9 @@ describeIf(canRun ? [] : ['root, Landlock and xfsprogs'], 'quarry compact', () =
     const { code, out } = await site.start().ended;
     await upload.close();
     expect(code).toBe(7);
-    expect(out).toMatch(/2 compacted now.*Skipped +1 file that.*snapshot-3: it belongs to user 0.*Freed +16\.0 MiB/s);
+    expect(out).toMatch(
+      /2 compacted in this run.*Skipped +1 file that.*snapshot-3: it belongs to user 0.*Freed +16\.0 MiB/s,
+    );
     await chown(join(site.path, 'snapshot-3'), OWNER, OWNER);
     expect(await site.compact()).toMatchObject({ compactedFiles: 2, duplicateBytes: 2 * BASE_BYTES });
   });
@@ -119,15 +121,15 @@ describeIf(canRun ? [] : ['root, Landlock and xfsprogs'], 'quarry compact', () =
   test.for([
     { reason: 'on ext4', mount: onLoopDevice('mkfs.ext4') },
     { reason: 'on btrfs', mount: onLoopDevice('mkfs.btrfs') },
-    { reason: 'without reflinks', mount: onLoopDevice('mkfs.xfs -m reflink=0') },
+    { reason: 'without reflink support', mount: onLoopDevice('mkfs.xfs -m reflink=0') },
     { reason: 'mounted read-only', change: 'mount -o remount,ro "$0"' },
-    { reason: 'may not write the index', change: 'chown root "$0"' },
+    { reason: 'permission to write the index', change: 'chown root "$0"' },
     { reason: `belong to user ${OWNER}`, user: asUser(OWNER + 1) },
-    { reason: 'you may not read it', change: 'chmod 700 "$0"', user: asUser(OWNER + 1) },
+    { reason: 'not have permission to read it', change: 'chmod 700 "$0"', user: asUser(OWNER + 1) },
   ])(
     'rejects an unusable directory without changing it: $reason',
     async ({ reason, mount = XFS, change = 'true', user }, { skip }) => {
-      skip(!(await canMount(mount)), 'the kernel lacks this file system');
+      skip(!(await canMount(mount)), 'the kernel does not support this file system');
       const site = await siteWith(2, mount);
       await site.run(change);
       const describe = async () => [await site.freeBytes(), await readdir(site.path)];

@@ -65,7 +65,7 @@ async function open<T>(
   page.on('pageerror', (error) => complaints.push(String(error)));
   page.on('request', (request) => {
     if (!request.url().startsWith('data:') && new URL(request.url()).origin !== origin)
-      complaints.push(`asks ${request.url()}`);
+      complaints.push(`requested ${request.url()}`);
   });
   try {
     await page.goto(url);
@@ -153,7 +153,7 @@ describeWithChromium('the console', () => {
         expect(new URL(page.url()).hash).toBe('');
         await page.locator('header', { hasText: /seeder/i }).waitFor();
         await page.locator('text=limit: 19.1').waitFor();
-        await page.getByRole('img', { name: /with Quarry: at most [1-9]/ }).waitFor();
+        await page.getByRole('img', { name: /with Quarry: peak [1-9]/ }).waitFor();
         await page.locator('.verdict', { hasText: /Slowest host: .* done/ }).waitFor();
         await page.locator('summary', { hasText: 'checks passed' }).click();
         await page.locator('details code').first().waitFor();
@@ -179,7 +179,7 @@ describeWithChromium('the console', () => {
     test('allows a token with the control role to set a limit, but not a token with the read role', async () => {
       await open({ url: urls.read }, async (page) => {
         await show(page, 'limits');
-        await page.locator('text=can only read').waitFor();
+        await page.locator('text=is read-only').waitFor();
         expect(await page.locator('main input:enabled, main button:enabled').count()).toBe(0);
       });
       await open({ url: urls.control }, async (page) => {
@@ -239,7 +239,7 @@ describeWithChromium('the console', () => {
           await show(page, 'audit');
           await page.getByText(`${peer.slice(-8)}) ${event}`).waitFor();
         };
-        await expectRows(/waiting, absent.*never/, 'joined from 127.0.0.1');
+        await expectRows(/waiting, offline.*never/, 'joined from 127.0.0.1');
         await seeder.client.call(approveHosts, { hosts: [peer], group: 'bank' });
         await expectRows(/bank/, 'was approved into the group "bank"');
         await seeder.client.call(removeHost, { host: peer });
@@ -253,7 +253,7 @@ describeWithChromium('the console', () => {
           (await seeder.client.call(listImages)).find(({ image }) => image === 'base')?.localBytes;
         await show(page, 'images');
         await page.getByRole('button', { name: 'base', exact: true }).click();
-        await page.locator('p', { hasText: 'each part of this image: 1 or more' }).waitFor();
+        await page.locator('p', { hasText: 'Replicas of each chunk on other compute hosts: 1 or more' }).waitFor();
         page.once('dialog', (dialog) => void dialog.dismiss());
         await page.getByRole('button', { name: 'Delete from this host' }).click();
         expect(await localBytes()).toBe(IMAGE_BYTES);
@@ -270,7 +270,7 @@ describeWithChromium('the console', () => {
       await open({ url, expected: /status of 401/ }, async (page) => {
         await page.getByLabel('Token').fill('quarry_guess');
         await page.getByLabel('Token').press('Enter');
-        await page.getByRole('alert').filter({ hasText: 'is wrong' }).waitFor();
+        await page.getByRole('alert').filter({ hasText: 'the token is invalid' }).waitFor();
         await page.getByLabel('Token').fill(token);
         await page.getByLabel('Token').press('Enter');
         await page.locator('.tile-value').first().waitFor();
@@ -307,7 +307,7 @@ describeWithChromium('the console', () => {
         await show(page, 'images');
         await page.locator('tbody tr').first().waitFor();
         expect(await page.evaluate<number>("document.querySelectorAll('*').length")).toBeLessThan(1600);
-        await page.getByLabel('Find').fill('debian-13-generic-4995');
+        await page.getByLabel('Search').fill('debian-13-generic-4995');
         await expect.poll(() => page.locator('tbody tr').count()).toBe(1);
       });
     });
@@ -347,7 +347,7 @@ describeWithChromium('the console', () => {
       await open({ url: made.url }, async (page) => {
         await page.locator('summary', { hasText: '2 checks passed' }).waitFor();
         expect(await page.locator('.verdict').innerText()).toMatch(
-          /^The store is not the bottleneck.*of its limit\.\s+Slowest host: compute-0 .* slow disk of this host\.\s+340 of 500 shelved .* 3\.13\sTiB from it\.$/,
+          /^The store is not the bottleneck.*of its limit\.\s+Slowest host: compute-0 .* slow disk on this host\.\s+340 of 500 shelved .* would read 3\.13\sTiB\.$/,
         );
         expect(await page.evaluate<number>('document.body.scrollHeight')).toBeLessThanOrEqual(900);
         await expect.poll(() => page.evaluate<boolean>(HAS_PEER_COLOUR), { timeout: 30_000 }).toBe(true);
@@ -367,8 +367,8 @@ describeWithChromium('the console', () => {
     await open({ url: pathToFileURL(file).href }, async (page) => {
       const verdict = await page.locator('.verdict').innerText();
       for (const text of ['The store was the bottleneck', 'Slowest host: h0', hostile]) expect(verdict).toContain(text);
-      await page.getByText('2.0 times as fast').waitFor();
-      await page.getByRole('img', { name: /Glance alone, measured/ }).waitFor();
+      await page.getByText('2.0x as fast').waitFor();
+      await page.getByRole('img', { name: /measured without Quarry/ }).waitFor();
       await page.getByRole('slider').fill('0');
       await page.getByText('slow host h1').waitFor();
       await expect.poll(() => page.evaluate<boolean>(HAS_PEER_COLOUR), { timeout: 30_000 }).toBe(true);
@@ -387,13 +387,13 @@ describeWithChromium('the console', () => {
       // The header makes its own request, which may complete after those of the tiles.
       await page.locator('header', { hasText: 'live' }).waitFor();
       await first.close();
-      await page.locator('text=No answer. Data from').waitFor();
+      await page.locator('text=No response. Data from').waitFor();
       expect(await page.locator('.verdict').innerText()).toContain('compute-0');
       const again = await serveSampleConsole({ ...settings, port: Number(new URL(url).port) });
       try {
         const live = page.locator('header', { hasText: 'live' });
         // The page also retries automatically. If it reconnects first, the button disappears.
-        await Promise.race([page.getByRole('button', { name: 'Try now' }).click(), live.waitFor()]);
+        await Promise.race([page.getByRole('button', { name: 'Retry now' }).click(), live.waitFor()]);
         await live.waitFor();
       } finally {
         await again.close();

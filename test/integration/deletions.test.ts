@@ -96,8 +96,8 @@ describeWithOpenStack('deletions in a real Glance', () => {
   });
 
   test.for([
-    ['that the seeder has signed', 'nova'],
-    ['that the seeder may not read', 'bob'],
+    ['signed by the seeder', 'nova'],
+    ['that the seeder is not allowed to read', 'bob'],
   ] as const)('removes deleted snapshots %s from all hosts, including hosts that were down', async ([, account]) => {
     const cluster = await createCluster();
     onTestFinished(() => cluster.stop());

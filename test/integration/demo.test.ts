@@ -18,7 +18,7 @@ test('the demo unshelves from peers while the Glance store stays idle, and clean
   const script = resolve(import.meta.dirname, '../../tools/demo.ts');
   const outcome = await runQuarry(['--size', '4MiB', '--link', '100Mbit/s', '--json', json], { script, env });
   expect(outcome.code, outcome.err).toBe(0);
-  expect(outcome.out).toContain('wrong bytes');
+  expect(outcome.out).toContain('corrupt bytes');
   const { imageBytes, withoutQuarry, withQuarry, ...report } = JSON.parse(await readFile(json, 'utf8')) as DemoReport;
   expect(report).toMatchObject({ hosts: 3, images: 9, wrongBytes: 0 });
   expect(withoutQuarry.storeBytes).toBeGreaterThanOrEqual(imageBytes);

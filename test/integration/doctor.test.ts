@@ -35,13 +35,13 @@ describe('quarry doctor', () => {
     const health = seen(outcome);
     const ofMachine = ['disk-space', 'file-descriptors', 'file-system'];
     expect(health.findings.filter(({ check, level }) => level !== 'ok' && !ofMachine.includes(check))).toMatchObject([
-      { check: 'key', message: expect.stringContaining('this node has the cluster key') },
+      { check: 'key', message: expect.stringContaining('this node holds the cluster key') },
     ]);
     expect(outcome.code).toBe({ ok: 0, warning: 1, error: 2 }[health.level]);
     expect(of(health, 'members')).toMatchObject([{ message: expect.stringContaining('1 other host') }]);
     expect(of(health, 'versions')).toMatchObject([{ message: expect.stringContaining('all hosts') }]);
     expect(of(health, 'clock')).toMatchObject([
-      { message: expect.stringContaining('agrees with the clock of the other host') },
+      { message: expect.stringContaining("is in sync with the other host's clock") },
     ]);
     expect(of(health, 'reachability')).toMatchObject([{ message: expect.stringContaining('1 of 1 other host') }]);
     expect((await readdir(node.directory)).filter((name) => name.startsWith('.doctor'))).toEqual([]);
@@ -75,7 +75,7 @@ describe('quarry doctor', () => {
     expect(out).toContain('ERROR   key: ');
     expect(out).toContain('chmod 640');
     expect(out).toMatch(/ERROR {3}ports: cannot listen on 127\.0\.0\.1:\d+ \(network\.listen\): EADDRINUSE/);
-    expect(out).toContain('WARNING daemon: no daemon uses');
+    expect(out).toContain('WARNING daemon: no daemon is running');
     expect(out).not.toContain('ok      ');
   });
 

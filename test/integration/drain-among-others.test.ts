@@ -34,7 +34,7 @@ test('drain reports an image whose only other replica is on another drained host
   await runOn(site.seeder, 'prefetch', image, '--hosts', 'c1,c2');
   await restartSeeder(() => rm(join(site.seeder.directory, 'cache'), { recursive: true }));
 
-  await until(async () => (await runOn(c1, 'drain', '--yes')).includes('No image depends on its cache'));
+  await until(async () => (await runOn(c1, 'drain', '--yes')).includes("No images depend on this host's cache"));
   expect(await runOn(c2, 'drain', '--yes')).toContain(image);
   expect(await runOn(c1, 'drain', '--yes')).toContain(image);
 });
@@ -47,5 +47,5 @@ test('drain reports that a newly started seeder is waiting for offline hosts', a
   await site.seeder.start();
   await awaitReturn(site, c1);
 
-  expect(await runOn(c1, 'drain', '--yes', '--no-wait')).toContain('waits up to 10 minutes for absent hosts');
+  expect(await runOn(c1, 'drain', '--yes', '--no-wait')).toContain('is waiting up to 10 minutes for offline hosts');
 });

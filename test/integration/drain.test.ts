@@ -29,14 +29,17 @@ beforeAll(async () => {
 afterAll(() => site?.stop());
 
 test('draining a seeder moves no data and finishes immediately', async () => {
-  expect(await drain(site.seeder)).toMatchObject({ code: 0, out: 'Drained. No image depends on its cache.\n' });
+  expect(await drain(site.seeder)).toMatchObject({ code: 0, out: "Drained. No images depend on this host's cache.\n" });
   await runOn(site.seeder, 'undrain');
 });
 
 test('drain fails and reports the snapshot, which stays on the host, if no other host has capacity', async () => {
   const { code, out, err } = await drain(leaving);
-  expect(out).toMatch(new RegExp(`1 image will be only in Glance:\\n.*${snapshot}`));
-  expect({ code, err }).toEqual({ code: 4, err: expect.stringContaining('no other host can take 1 shelved snapshot') });
+  expect(out).toMatch(new RegExp(`1 image will be stored only in Glance:\\n.*${snapshot}`));
+  expect({ code, err }).toEqual({
+    code: 4,
+    err: expect.stringContaining('no other host can take over 1 shelved snapshot'),
+  });
   expect(await hasPinned(leaving, snapshot)).toBe(true);
   expect(await findOnDisks(snapshot, [leaving, full])).toEqual(['leaving']);
 });
@@ -65,6 +68,6 @@ test('drain fails and reports that replicas cannot be moved if no seeder is runn
   await site.seeder.kill();
   await until(async () => (await roomy.client.call(showStatus)).tracker?.isFallback !== false);
   const { code, out, err } = await drain(roomy);
-  expect(out).toMatch(new RegExp(`2 images may be only in Glance:.*${snapshot}`, 's'));
-  expect({ code, err }).toEqual({ code: 4, err: expect.stringContaining('no seeder answers') });
+  expect(out).toMatch(new RegExp(`2 images may be stored only in Glance:.*${snapshot}`, 's'));
+  expect({ code, err }).toEqual({ code: 4, err: expect.stringContaining('no seeder is responding') });
 });

@@ -32,7 +32,9 @@ test('a node downloads an identical image from a seeder, and finds no corruption
   const socket = ['--socket', join(node.directory, 'control.sock')];
   expect(await cluster.run('fetch', 'disk.raw', at('disk.raw'), ...socket)).toMatchObject({ code: 0, err: '' });
   expect(await isWhole(at('disk.raw'))).toBe(true);
-  expect((await cluster.run('doctor', '--quick', '--verify', '--verbose', ...socket)).out).toContain('0 bad chunks');
+  expect((await cluster.run('doctor', '--quick', '--verify', '--verbose', ...socket)).out).toContain(
+    '0 corrupt chunks',
+  );
 });
 
 test.each(['SIGKILL', 'SIGTERM'] as const)(

@@ -40,7 +40,8 @@ beforeAll(async () => {
   cluster = await createCluster();
   await mkdir(at('store'));
   const random = createSeededRandom(71);
-  for (const name of ['disk', 'link', 'lies', 'origin']) await writeFile(at('store', name), random.bytes(IMAGE_BYTES));
+  for (const name of ['disk', 'link', 'corrupted', 'origin'])
+    await writeFile(at('store', name), random.bytes(IMAGE_BYTES));
   seeder = await cluster.startSeeder([at('store')]);
 });
 afterAll(() => cluster.stop());
@@ -49,7 +50,7 @@ test('explain identifies a slow disk', async () => {
   const node = await start('slow-disk', [], [await writeSlowDisk(at('slow-disk.mjs'), MIB)]);
   await fetchTo(node, 'disk');
   const notified = await explain(node, 'disk');
-  expect(notified.cause).toContain('slow disk of this host');
+  expect(notified.cause).toContain('slow disk on this host');
   expect(sumOf(notified)).toBeCloseTo(notified.durationMs, -1);
   await node.kill();
 });
@@ -58,7 +59,7 @@ test('explain identifies a local rate limit, both on the host and from a trusted
   const node = await start('slow-link', ['--download-rate', '1MiB/s']);
   await fetchTo(node, 'link');
   const notified = await explain(node, 'link');
-  expect(notified).toMatchObject({ cause: 'slow link of this host', bottleneck: 'other' });
+  expect(notified).toMatchObject({ cause: 'slow network link on this host', bottleneck: 'other' });
   expect(notified.bytesBySource).toEqual({ local: 0, peer: 0, seeder: IMAGE_BYTES, origin: 0 });
   expect(sumOf(notified)).toBeCloseTo(notified.durationMs, -1);
   expect(await explain(seeder, `link@${node.id.slice(-10)}`)).toEqual(notified);
@@ -67,7 +68,7 @@ test('explain identifies a local rate limit, both on the host and from a trusted
   expect(refused.code).not.toBe(0);
   expect(refused.err).toContain('DAEMON_READ_REFUSED');
   const people = await runQuarry(['explain', notified.fetch, '--socket', join(node.directory, 'control.sock')]);
-  expect(people.out).toContain('Main reason for the time: slow link of this host');
+  expect(people.out).toContain('Main cause of the duration: slow network link on this host');
   await node.kill();
   const again = await start('slow-link');
   // Compare only some fields, because the node's name includes its port, which has changed.
@@ -76,13 +77,13 @@ test('explain identifies a local rate limit, both on the host and from a trusted
 });
 
 test('explain identifies a peer that sent corrupt data by name', async () => {
-  const liar = await start('liar', [], [await writeLiar(at('liar.mjs'))]);
-  await fetchTo(liar, 'lies');
+  const liar = await start('malicious', [], [await writeLiar(at('malicious.mjs'))]);
+  await fetchTo(liar, 'corrupted');
   await seeder.client.call(changeLimits, { uploadBytesPerSecond: MIB });
-  const node = await start('lied-to');
-  await fetchTo(node, 'lies');
-  const notified = await explain(node, 'lies');
-  expect(notified.cause).toBe(`wrong data from ${hostname()}:${liar.address.split('/')[4]}`);
+  const node = await start('victim');
+  await fetchTo(node, 'corrupted');
+  const notified = await explain(node, 'corrupted');
+  expect(notified.cause).toBe(`corrupt data from ${hostname()}:${liar.address.split('/')[4]}`);
   await Promise.all([liar.kill(), node.kill()]);
 });
 

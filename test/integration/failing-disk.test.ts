@@ -113,7 +113,7 @@ test('downloads from a seeder, Glance or the cache succeed despite an error inje
     await download(isNew ? next++ : below(next), fault);
   }
   await download(0, 'EIO 0 0');
-  await expect.poll(() => warningsOf(node)).not.toContain('the cache does not work');
+  await expect.poll(() => warningsOf(node)).not.toContain('the cache is unavailable');
 });
 
 test('a node reports a cache that cannot be opened, and recovers it with its images intact', async () => {
@@ -122,9 +122,9 @@ test('a node reports a cache that cannot be opened, and recovers it with its ima
   await first.kill('SIGTERM');
   const node = await startNode('returning', `EROFS 0 ${FOREVER}`);
   await download(0, `EROFS 0 ${FOREVER}`);
-  expect(await warningsOf(node)).toMatch(/the cache does not work.*read-only/i);
+  expect(await warningsOf(node)).toMatch(/the cache is unavailable.*read-only/i);
   await download(0, 'EIO 0 0');
-  await expect.poll(() => warningsOf(node)).not.toContain('the cache does not work');
+  await expect.poll(() => warningsOf(node)).not.toContain('the cache is unavailable');
   expect((await node.client.call(showStatus, {})).cache.presentBytes).toBeGreaterThan(0);
   expect(await download(0, 'EIO 0 0')).toBe(false);
 });
@@ -133,10 +133,10 @@ test('a node reports and bypasses a disk that hangs in any call, and survives an
   const node = await startNode('hanging', 'EIO 0 0', ['--gateway-stall', '9s']);
   for (const [index, calls] of [2, 9].entries()) {
     await download(0, 'EIO 0 0');
-    await expect.poll(() => warningsOf(node)).not.toContain('the cache does not work');
+    await expect.poll(() => warningsOf(node)).not.toContain('the cache is unavailable');
     await download(2 * index, `HANG ${calls} ${FOREVER}`);
     await download(1, `HANG 0 ${FOREVER}`);
-    await expect.poll(() => warningsOf(node)).toContain('the disk has not answered');
+    await expect.poll(() => warningsOf(node)).toContain('the disk has not responded');
     expect(await download(0, `HANG 0 ${FOREVER}`)).toBe(true);
   }
   await download(0, 'THROW 0 0');

@@ -34,7 +34,7 @@ async function start(host: NovaHost, words: readonly string[], variables: object
     expect(output).toMatch(pattern);
     return pattern.exec(output)?.[1];
   };
-  await waitFor(/this process cannot read the disks/);
+  await waitFor(/instance disks are hidden from this process/);
   return { child, closed, waitFor };
 }
 

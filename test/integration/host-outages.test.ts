@@ -75,13 +75,13 @@ test('seeders report a frozen, crashed or stopped node until it returns or is re
   first = await startSeeder('first');
   const text = await statusText(first);
   expect(text).not.toContain('is healthy');
-  expect(text.match(/1 \w+ is absent/g)).toEqual(['1 host is absent', '1 seeder is absent']);
+  expect(text.match(/1 \w+ is offline/g)).toEqual(['1 host is offline', '1 seeder is offline']);
   second = await startSeeder('second', '--bootstrap', first.address);
   await expectOnBoth(node.id, ABSENT);
 
   await cluster.run('hosts', 'remove', node.id, '--data', first.directory);
   await expectOnBoth(node.id, { checks: [] });
-  for (const seeder of [first, second]) expect(await statusText(seeder)).not.toMatch(/absent|banned/);
+  for (const seeder of [first, second]) expect(await statusText(seeder)).not.toMatch(/absent|offline|banned/);
 });
 
 test('a node in passthrough mode is reported both locally and by the seeders until it serves Nova again', async () => {
@@ -103,8 +103,10 @@ test('a node in passthrough mode is reported both locally and by the seeders unt
     for (const [kind, topic] of Object.entries({ gateway: PASSTHROUGH_TOPIC, cache: CACHE_TOPIC })) {
       warnings.set(topic, 'the cause');
       await expectOnBoth(node.nodeId, { ...PASSING, kind });
-      expect(await ownView()).toEqual({ hasFinding: true, healthz: expect.stringContaining('only passes') });
-      expect(await statusText(first)).toContain("warning: 1 host only passes Nova's requests on to Glance");
+      expect(await ownView()).toEqual({ hasFinding: true, healthz: expect.stringContaining('is in passthrough mode') });
+      expect(await statusText(first)).toContain(
+        "warning: 1 host is in passthrough mode and only forwards Nova's requests to Glance",
+      );
       warnings.set(topic, undefined);
       expect(await ownView()).toEqual({ hasFinding: false, healthz: 'ready\n' });
     }

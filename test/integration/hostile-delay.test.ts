@@ -38,7 +38,7 @@ async function timeDownloads(nodes: readonly GatewayNode[], image: GlanceImage) 
   const areRight = (await Promise.race([all, late])).every(Boolean);
   const wallSeconds = areRight ? (performance.now() - beganMs) / 1000 : Infinity;
   const seconds = wallSeconds - (runQueueSeconds(nodes) - queuedBefore);
-  return { seconds, text: `${seconds.toFixed(1)} s (${wallSeconds.toFixed(1)} s on the clock)` };
+  return { seconds, text: `${seconds.toFixed(1)} s (${wallSeconds.toFixed(1)} s wall time)` };
 }
 
 describe('downloads during an attack', { retry: 1 }, () => {

@@ -57,7 +57,7 @@ describe('a malicious cluster member', { retry: 1 }, () => {
     const open = await Promise.all([seeder, node].map((daemon) => connect(named, daemon)));
     for (const connection of open) expect(await getsChunk(connection)).toBe(true);
 
-    await seeder.client.call(ban, { peer: named.peer, reason: 'broken into', isClusterWide: true });
+    await seeder.client.call(ban, { peer: named.peer, reason: 'compromised', isClusterWide: true });
     for (const connection of open) expect(await connection.read(1)).toHaveLength(0);
     expect(await access(await hostile.start({ credentials, address: '127.0.0.2' }))).toEqual(none);
     expect((await statusOf(seeder)).swarm.members.map(({ peer }) => peer)).toEqual([node.id]);

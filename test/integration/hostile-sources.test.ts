@@ -74,8 +74,8 @@ describe('a malicious source', { retry: 1 }, () => {
 describe('a malicious reader', { retry: 1 }, () => {
   test.for<[string, (ms: number) => number]>([
     ['no progress', () => 0],
-    ['quick progress', (ms) => ms],
-    ['progress that never ends', (ms) => Math.min(999, 500 + ms / 200)],
+    ['fast progress', (ms) => ms],
+    ['progress that never completes', (ms) => Math.min(999, 500 + ms / 200)],
   ])(
     'replaces a reader that forwards nothing from the seeder while reporting %s',
     async ([, permilleAt], { expect }) => {

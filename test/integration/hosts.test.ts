@@ -54,9 +54,9 @@ test('hosts, status and audit show a host that has joined but has never connecte
   const { out, err } = await site.joinAs('stranger', machine);
   expect(out + err).toContain('quarry hosts approve stranger');
   const table = await run('hosts');
-  expect(table).toMatch(/host +state +zone +group +version +last contact +keeps for others/i);
+  expect(table).toMatch(/host +state +zone +group +version +last contact +stored for others/i);
   expect(table).toMatch(/stranger +waiting +far +- +- +never/);
-  expect(await statusText()).toMatch(/4 hosts wait for approval.*: bank-1, bank-2, shared, stranger/);
+  expect(await statusText()).toMatch(/4 hosts are awaiting approval.*: bank-1, bank-2, shared, stranger/);
   expect(await run('audit')).toMatch(/stranger .* joined from 127.0.0.1/);
   await expect.poll(usableShare).toBe(1);
   stranger = await site.start('stranger', machine);
@@ -65,7 +65,7 @@ test('hosts, status and audit show a host that has joined but has never connecte
 test('hosts approve lists the affected hosts, requires confirmation, and runs only on a seeder', async () => {
   const { code, err } = await attempt('hosts', 'approve', '--all');
   expect(code).not.toBe(0);
-  expect(err).toMatch(/This approves 4 hosts.*stranger +far +default.*Continue\?.*add --yes/s);
+  expect(err).toMatch(/This will approve 4 hosts.*stranger +far +default.*Continue\?.*add --yes/s);
   const onNode = await runQuarry(['hosts', 'approve', '--all', '--yes', '--data', stranger.directory]);
   expect(onNode).toMatchObject(refusal('on a seeder'));
   expect(new Set((await nodesOf(site.seeder)).map(({ state }) => state))).toEqual(new Set(['waiting']));
@@ -80,14 +80,14 @@ test('a host retains its own snapshot, and only an approved host in its group re
   const table = await run('hosts');
   expect(table).toMatch(new RegExp(`bank-1 +approved +default +bank +${RegExp.escape(version)} +now +0 B`));
   expect(table).toMatch(/bank-2 +approved .* 256.0 KiB/);
-  expect(await statusText()).toMatch(/1 host waits for approval[^:]*: stranger/);
+  expect(await statusText()).toMatch(/1 host is awaiting approval[^:]*: stranger/);
 });
 
 test('prefetch sends a snapshot outside its group only to an approved host that the operator specifies', async () => {
   await run('prefetch', disk, '--all-zones');
   const { code, out } = await attempt('prefetch', disk, '--hosts', 'stranger');
   expect(code).not.toBe(0);
-  expect(out).toContain('waits for approval');
+  expect(out).toContain('is awaiting approval');
   expect(await holdersOf(disk)).toEqual(['bank-1', 'bank-2']);
   expect(await run('audit', '--image', disk)).not.toMatch(/shared|stranger/);
   await run('prefetch', disk, '--hosts', 'shared');
@@ -96,12 +96,12 @@ test('prefetch sends a snapshot outside its group only to an approved host that 
 
 test("a join token cannot be used to take a connected host's name or to displace a host that is rebooting", async () => {
   const twin = { disk: 'twin' };
-  expect(await site.joinAs('Bank-2.example', twin)).toMatchObject(refusal('a connected host has the name'));
+  expect(await site.joinAs('Bank-2.example', twin)).toMatchObject(refusal('a connected host already has the name'));
   await site.powerOff(bank2);
   expect(await site.joinAs('bank-2', twin)).toMatchObject({ code: 0 });
   bank2 = await site.start('bank-2');
   expect(await entryOf(bank2)).toMatchObject({ state: 'approved', group: 'bank' });
-  expect(await run('hosts', 'approve', '--all', '--dry-run')).toMatch(/bank-2 .* still waits/);
+  expect(await run('hosts', 'approve', '--all', '--dry-run')).toMatch(/bank-2 .* is still awaiting approval/);
 });
 
 test('a reinstalled host can use its name immediately, and approving it revokes the old certificate', async () => {
@@ -109,12 +109,12 @@ test('a reinstalled host can use its name immediately, and approving it revokes 
   await site.powerOff(old);
   bank2 = await site.start('bank-2', { disk: 'twin' });
   await run('limits', '--node', 'bank-2');
-  expect(await attempt('ban', 'bank-2', '--reason', 'reinstalled', '--cluster')).toMatchObject(refusal('peer id'));
+  expect(await attempt('ban', 'bank-2', '--reason', 'reinstalled', '--cluster')).toMatchObject(refusal('peer ID'));
   expect(await entryOf(old)).toMatchObject({ state: 'approved', lastContactMs: expect.any(Number) });
   await expect.poll(usableShare).toBeCloseTo(5 / 6);
   expect(await holdersOf(disk)).not.toContain('bank-2');
 
-  expect(await run('hosts', 'approve', 'bank-2', '--yes')).toContain('has ended');
+  expect(await run('hosts', 'approve', 'bank-2', '--yes')).toContain('has been revoked');
   expect([await entryOf(old), await entryOf(bank2)]).toMatchObject([{ state: 'removed' }, { group: 'bank' }]);
   await expect.poll(usableShare).toBe(1);
   await until(() => hasPinned(bank2, disk));
@@ -124,7 +124,7 @@ test('a connected host deletes its private images when it is removed', async () 
   const own = await site.shelve(shared);
   expect(await holdersOf(own)).toEqual(['shared']);
 
-  expect(await run('hosts', 'remove', 'shared')).toContain('It has deleted 2 private images');
+  expect(await run('hosts', 'remove', 'shared')).toContain('The host deleted 2 private images');
   expect([await holdersOf(own), await holdersOf(disk)]).toEqual([[], ['bank-1', 'bank-2']]);
   await expect.poll(usableShare).toBe(1);
   expect(await statusText()).not.toContain('shared');
@@ -133,7 +133,7 @@ test('a connected host deletes its private images when it is removed', async () 
 
 test('a removed host can rejoin only with a new identity, which requires approval', async () => {
   await shared.kill();
-  expect(await site.joinAs('shared')).toMatchObject(refusal('has removed this host'));
+  expect(await site.joinAs('shared')).toMatchObject(refusal('an operator removed this host'));
   expect(await site.joinAs('shared', { flags: ['--force'] })).toMatchObject({ code: 0 });
   shared = await site.start('shared');
   expect(await entryOf(shared)).toMatchObject({ state: 'waiting' });
@@ -148,8 +148,8 @@ test('join reports each reason for rejection on a host that has already joined',
   await site.powerOff(stranger);
   const repeated = await site.joinAs('stranger', machine, ended);
   expect([repeated.code, repeated.out + repeated.err]).toEqual([0, expect.stringContaining('was revoked')]);
-  expect(await site.joinAs('renamed', machine, ended)).toMatchObject(refusal('stays "stranger"'));
-  expect(await site.joinAs('bank-1', machine)).toMatchObject(refusal('a connected host has the name'));
+  expect(await site.joinAs('renamed', machine, ended)).toMatchObject(refusal('keeps the name "stranger"'));
+  expect(await site.joinAs('bank-1', machine)).toMatchObject(refusal('a connected host already has the name'));
   expect(await site.joinAs('renamed', machine)).toMatchObject({ code: 0 });
   await run('ban', 'renamed', '--reason', 'unknown', '--cluster');
   expect(await site.joinAs('renamed', machine)).toMatchObject(refusal('is banned'));
@@ -159,7 +159,7 @@ test('banning a host releases its share of the read limit, and removing it clear
   await expect.poll(usableShare).toBe(1);
   expect(await statusText()).toContain('banned');
   await run('hosts', 'remove', 'renamed');
-  expect(await statusText()).not.toMatch(/banned|absent|renamed|stranger/);
+  expect(await statusText()).not.toMatch(/banned|absent|\d \w+ (is|are) offline|renamed|stranger/);
 });
 
 test('two seeders converge on the same host list after each changes it while the other is down', async () => {
@@ -183,7 +183,9 @@ test('two seeders converge on the same host list after each changes it while the
 
 test('audit and the removal of an offline host report the keys that another seeder issued', async () => {
   const keys = async (): Promise<string> => await runOn(second, 'audit', '--image', disk);
-  await expect.poll(keys).toMatch(/bank-1 .*bank-2 .*to keep the shelved snapshot.*shared .*for a prefetch/s);
+  await expect
+    .poll(keys)
+    .toMatch(/bank-1 .*bank-2 .*to hold a replica of the shelved snapshot.*shared .*for a prefetch/s);
   await bank2.kill();
   await until(async () => (await site.list(second)).some(({ peer, isConnected }) => peer === bank2.id && !isConnected));
   expect(await runOn(second, 'hosts', 'remove', 'bank-2')).toMatch(
@@ -192,7 +194,7 @@ test('audit and the removal of an offline host report the keys that another seed
   await expect.poll(() => entryOf(bank2)).toMatchObject({ state: 'removed' });
 
   await second.kill('SIGTERM');
-  expect((await attempt('audit', '--image', disk)).err).toContain('did not answer');
+  expect((await attempt('audit', '--image', disk)).err).toContain('did not respond');
   await run('hosts', 'remove', second.id);
   await expect.poll(usableShare).toBe(1);
 });
@@ -209,7 +211,7 @@ test("a seeder restored from only the cluster key recovers the host list and res
   await expect.poll(() => nodesOf(site.seeder)).toEqual(before);
   await expect.poll(usableShare).toBeCloseTo(2 / 3);
   const status = await statusText();
-  expect(status).toMatch(/1 host is absent[^:]*: shared/);
+  expect(status).toMatch(/1 host is offline[^:]*: shared/);
   expect(status).not.toMatch(/banned|approval/);
-  expect(await site.joinAs('bank-2')).toMatchObject(refusal('has removed this host'));
+  expect(await site.joinAs('bank-2')).toMatchObject(refusal('an operator removed this host'));
 });

@@ -83,7 +83,7 @@ describeWithNetwork('a storage host and two compute hosts', () => {
     const status = async (): Promise<DaemonStatus> => JSON.parse(await run(seeder, 'status', '--json')) as DaemonStatus;
     const [broken, honest] = network.hosts as [Place, Place];
     await until(async () => (await status()).members === 3);
-    await run(seeder, 'ban', broken.address, '--reason', 'broken into', '--cluster');
+    await run(seeder, 'ban', broken.address, '--reason', 'compromised', '--cluster');
     const joining = runToEnd([...bareHost(broken.name), ...quarry, 'join', token], { signal, prefix: broken.prefix });
     await expect(joining).rejects.toThrow('was revoked');
     expect((await status()).swarm.members).toMatchObject([
@@ -97,6 +97,6 @@ describeWithNetwork('a storage host and two compute hosts', () => {
     const bad = encodeJoinToken({ ...right, addresses: [`/ip4/${address}/tcp/4747`] });
     const { name, prefix } = network.hosts[0] as Place;
     const joining = runToEnd([...bareHost(name), ...quarry, 'join', bad], { signal, prefix });
-    await expect(joining).rejects.toThrow(/does not answer|there is no route/);
+    await expect(joining).rejects.toThrow(/is not responding|there is no route/);
   });
 });

@@ -118,7 +118,7 @@ describe('quarry join', () => {
     await runQuarry([...words, '--unshelve-nova', 'http://nova:8774/v2.1', '--unshelve-base-files', 'lazy']);
     expect(await written()).toContain('[nova]\nurl = "http://nova:8774/v2.1"\nbaseFiles = "lazy"');
     const moved = await runQuarry([...words, '--glance', 'http://other:9292']);
-    expect(moved).toMatchObject({ code: 2, err: expect.stringContaining('another Glance') });
+    expect(moved).toMatchObject({ code: 2, err: expect.stringContaining('the Glance endpoint is changing') });
   });
 
   test("writes settings that the daemon's user can read, regardless of the umask", async () => {
@@ -146,7 +146,7 @@ describe('quarry join', () => {
 
   test.for([
     ['a closed port', 'the port is closed', { addresses: ['/ip4/127.0.0.1/tcp/1'] }],
-    ['another seeder at the address', 'not the expected seeder', { seeder: undefined }],
+    ['a different seeder at the address', 'not the expected seeder', { seeder: undefined }],
   ] as const)('reports %s and changes nothing', async ([name, message, wrong]) => {
     const right = parseJoinToken(token);
     const stranger = (await createIdentity(systemRandom)).peerId;
@@ -197,7 +197,7 @@ describe('quarry join', () => {
     expect(await findings(seeder, 'connections')).toMatchObject([
       {
         level: 'warning',
-        message: expect.stringContaining('127.0.0.1 tried to connect without a certificate of this cluster'),
+        message: expect.stringMatching(/127\.0\.0\.1 tried to connect .* ago without a certificate for this cluster/),
       },
     ]);
     const download = fetchImage(host.client, { image: 'disk.raw', destination: at('other-key', 'copy') });
@@ -286,7 +286,7 @@ describe('quarry join', () => {
   test('revokes the tokens that a banned host may have seen, and does not let a local change lift the ban', async () => {
     const { first, node, startSeeder, data } = await startCluster('banned');
     const seen = await showToken(first);
-    await runQuarry(['ban', node.process.nodeId, '--reason', 'broken into', '--cluster', '--config', first.config]);
+    await runQuarry(['ban', node.process.nodeId, '--reason', 'compromised', '--cluster', '--config', first.config]);
     const again = await runQuarry(['join', seen, '--config', node.config, '--force', '--no-start']);
     expect(again).toMatchObject({ code: 2, err: expect.stringContaining('was revoked') });
     const unban = await runQuarry(['ban', node.process.nodeId, '--remove', '--config', first.config]);

@@ -24,7 +24,7 @@ describeWithOpenStack('credentials for a real Keystone', () => {
   const revoke = async (token: string): Promise<void> => {
     const headers = { 'x-auth-token': cloud.nova.token, 'x-subject-token': token };
     const response = await fetch(`${cloud.keystone.url}/auth/tokens`, { method: 'DELETE', headers });
-    if (!response.ok) throw new Error(`a token could not be revoked: ${response.status}`);
+    if (!response.ok) throw new Error(`cannot revoke the token: HTTP ${response.status}`);
   };
   /**
    * Lists the images, revokes the token, and lists them again. Returns both image counts and the number of tokens used.

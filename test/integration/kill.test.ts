@@ -26,7 +26,7 @@ describe('a node killed by SIGKILL', () => {
     cluster = await createCluster();
     const store = join(cluster.root, 'store');
     const [made] = await makeImages({ dir: store, seed: 7, baseBytes: BASE_BYTES, snapshots: 0 });
-    if (!made) throw new Error('no image was made');
+    if (!made) throw new Error('no image was generated');
     image = made;
     uniqueBytes = (await countUniqueBytes([], image.path, 'fixed-64k')).bytes;
     seeder = await cluster.startSeeder([store], ['--upload-rate', `${RATE_BYTES_PER_SECOND}`]);

@@ -93,7 +93,7 @@ test.runIf(HOSTS > 0)(
       /^quarry_sent_uncompressed_bytes_total (\d+)$/m.exec(await seeder.member().client.call(showMetrics))?.[1],
     );
     const copies = sentBytes / rangesOf('data').reduce((sum, { length }) => sum + length, 0);
-    process.stdout.write(`${HOSTS} hosts: the seeder has sent ${copies.toFixed(3)} copies\n`);
+    process.stdout.write(`${HOSTS} hosts: the seeder sent ${copies.toFixed(3)}x the image's data\n`);
     expect(copies).toBeGreaterThanOrEqual(1);
     expect(copies).toBeLessThanOrEqual(MAX_COPIES);
   },

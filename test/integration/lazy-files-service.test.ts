@@ -350,7 +350,7 @@ os._exit(syscall(${submit}, context, c.c_long(1), c.byref(read)) - 1)`;
     },
   );
 
-  test.for(['a timeout', 'a new mount'])(
+  test.for(['a timeout', 'a remount'])(
     'reports a guest, and its I/O error after %s, until the guest exits',
     async (cause) => {
       await announce(100);

@@ -69,7 +69,7 @@ describeIf(missingForFuse, 'lazy file', () => {
       startGatewayNode(cluster, 'node', glance.url, ['--bootstrap', seeder.address, ...host.flags]);
     let node = await startNode();
     const file = await host.open(node, image.id);
-    expect((await stat(file.socket)).mode & 0o77, 'only the user of the daemon may read').toBe(0);
+    expect((await stat(file.socket)).mode & 0o77, "only the daemon's user may access the socket").toBe(0);
     const anywhere = (): number => Math.floor(random.next() * (disk.length - 70_000));
 
     for (const trouble of ['none', 'kill', 'purge', 'kill']) {

@@ -22,7 +22,7 @@ describe('seeder shutdown on SIGTERM during downloads', () => {
     cluster = await createCluster();
     const store = join(cluster.root, 'store');
     const [base] = await makeImages({ dir: store, seed: 7, baseBytes: 8 * 2 ** 20, snapshots: 0 });
-    if (!base) throw new Error('no image was made');
+    if (!base) throw new Error('no image was created');
     image = base;
     seeder = await cluster.startSeeder([store], ['--upload-rate', '100kB/s', '--drain', '5m']);
     const flags = ['--bootstrap', seeder.address];

@@ -117,20 +117,20 @@ describe('operator commands', () => {
   });
 
   test('disconnects a member that is banned cluster-wide, and readmits it when the ban is removed', async () => {
-    const banned = await done(seeder, 'ban', two.id, '--reason', 'its disk lies', '--cluster');
+    const banned = await done(seeder, 'ban', two.id, '--reason', 'corrupt disk', '--cluster');
     expect((banned.cluster as { taken: string[] }).taken).toContain(one.id);
     await connected(one, 1);
     await connected(seeder, 1);
     const bans = await one.client.call(listBans);
-    expect(bans).toMatchObject([{ peer: two.id, reason: 'its disk lies' }]);
+    expect(bans).toMatchObject([{ peer: two.id, reason: 'corrupt disk' }]);
     await done(seeder, 'ban', '--remove', two.id, '--cluster');
     expect(await one.client.call(listBans)).toEqual([]);
     await connected(two, 2);
   });
 
   test('rejects a cluster-wide ban that is issued on a node', async () => {
-    const refused = await quarry(one, 'ban', two.id, '--reason', 'broken into', '--cluster');
-    expect(refused).toMatchObject({ code: 2, err: expect.stringContaining('only on a seeder') });
+    const refused = await quarry(one, 'ban', two.id, '--reason', 'compromised', '--cluster');
+    expect(refused).toMatchObject({ code: 2, err: expect.stringContaining('can only be used on a seeder') });
     expect(await one.client.call(listBans)).toEqual([]);
   });
 

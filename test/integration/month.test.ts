@@ -20,6 +20,6 @@ test('the latest snapshots are ready after several shelve/unshelve cycles, even 
   expect(code, err + out).toBe(0);
   const { rows } = JSON.parse(await readFile(json, 'utf8')) as { readonly rows: readonly Row[] };
   expect(rows.map(({ isMet }) => isMet)).toEqual(Array(6).fill(true));
-  expect(out, 'each cache must be full').not.toContain('NEVER');
+  expect(out, 'every cache must fill up').not.toContain('NEVER');
   expect((await readFile(report, 'utf8')).match(/<rect /g)).toHaveLength(2 * 4);
 });

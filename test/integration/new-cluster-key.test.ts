@@ -85,7 +85,7 @@ async function startSite() {
   await mkdir(baseDirectory, { recursive: true });
   const ofNova = ['--unshelve-nova', api.url];
   const words = ['writer', '--listen', at('writer'), '--nova-set', `instances_path=${at('instances')}`, ...ofNova];
-  stoppedLater(startProcess('the writer', [process.execPath, daemonScript, ...words]));
+  stoppedLater(startProcess('the disk writer', [process.execPath, daemonScript, ...words]));
   return {
     cluster,
     glance,
@@ -176,8 +176,8 @@ describeWithOpenStack('cluster key rotation', () => {
       code: 2,
       lines: [
         `error: ${baseOf(forged)} differs from the signed image ${forged}. Instances that use it: ${victim}`,
-        'ok: found the signed image in 4 of 6 files',
-        expect.stringMatching(`^warning: could not check ${baseOf(forgedOfProject)} .* is false or incomplete`),
+        'ok: verified 4 of 6 files against the signed image',
+        expect.stringMatching(`^warning: could not check ${baseOf(forgedOfProject)} .* is corrupt or incomplete`),
       ],
     });
     for (const image of [forged, forgedOfProject]) {
@@ -187,7 +187,7 @@ describeWithOpenStack('cluster key rotation', () => {
     // With `force_raw_images = false`, Nova uses the file from Glance as the base file without converting it.
     await rm(baseOf(ofProject));
     await copyFile(at('of-project'), baseOf(ofProject));
-    expect((await site.verify(compute)).lines).toEqual(['ok: found the signed image in 6 of 6 files']);
+    expect((await site.verify(compute)).lines).toEqual(['ok: verified 6 of 6 files against the signed image']);
 
     // Only images for which no host had the authentic file were read from the Glance store, and each only once.
     const log = (await readAccessLog(site.glance)).slice(earlierRequests);

@@ -48,8 +48,8 @@ const NOVA_ALONE_EVERY = 5;
 const MIN_FOR_TWO_SITES = 12;
 
 const TIGHT_HOSTS = [
-  { name: 'a gateway', flags: ['--min-free', '0.01', '--unshelve-nova', ''], prepared: 0, seed: 1 },
-  { name: 'fast unshelves, while the reserve is not free', flags: ['--min-free', '0.4'], prepared: 1, seed: 2 },
+  { name: 'gateway only', flags: ['--min-free', '0.01', '--unshelve-nova', ''], prepared: 0, seed: 1 },
+  { name: 'fast unshelves with less free space than the reserve', flags: ['--min-free', '0.4'], prepared: 1, seed: 2 },
 ];
 
 /** In longer runs, every nth seed is also used for a low-disk-space test, alternating between the TIGHT_HOSTS. */
@@ -62,8 +62,8 @@ function tightHostsOf(seeds: readonly number[]): typeof TIGHT_HOSTS {
 }
 
 const REPAIRS = {
-  'from Glance after all data directories were wiped': withSnapshot('wipe-all'),
-  'after its image was deleted and its host was wiped': withDeletedImage('wipe-host'),
+  'from Glance after all data directories are wiped': withSnapshot('wipe-all'),
+  'after its image is deleted and its host is wiped': withDeletedImage('wipe-host'),
 };
 
 /**
@@ -175,9 +175,9 @@ function playSequences(isOwn: (index: number) => boolean, tallies: Record<Mode, 
       const withoutFaults = steps.map((step) => ({ ...step, fault: undefined, outage: undefined }));
       const ofModel = await findDifference(novaAlone, withoutFaults, newTally());
       const variables = `QUARRY_ORACLE_MODE=${mode} QUARRY_ORACLE_SEED=${seed} QUARRY_ORACLE_SEQUENCES=1`;
-      const repeat = `Repeat it: ${variables} npm test -- nova-oracle`;
-      if (ofModel !== undefined) throw new Error(`The model differs from Nova alone in ${ofModel}\n${repeat}`);
-      if (difference !== undefined) throw new Error(`Quarry differs from Nova alone in ${difference}\n${repeat}`);
+      const repeat = `To reproduce: ${variables} npm test -- nova-oracle`;
+      if (ofModel !== undefined) throw new Error(`The model differs from stock Nova at ${ofModel}\n${repeat}`);
+      if (difference !== undefined) throw new Error(`Quarry differs from stock Nova at ${difference}\n${repeat}`);
     });
 
     if (mode !== 'whole') return;

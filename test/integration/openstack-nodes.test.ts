@@ -29,7 +29,7 @@ describeWithOpenStack('multiple gateways in front of a real Glance', () => {
   const novaOn = (node: GatewayNode): NovaImages => nova.at(node.url, cloud.alice);
   const nodeAt = (i: number): GatewayNode => {
     const node = nodes[i % NODES];
-    if (node === undefined) throw new Error(`there is no node ${i}`);
+    if (node === undefined) throw new Error(`node ${i} does not exist`);
     return node;
   };
   /** Returns the base image plus the guest's writes: 64 KiB in the middle and 1 MiB at the end. */
@@ -48,7 +48,7 @@ describeWithOpenStack('multiple gateways in front of a real Glance', () => {
   const unshelve = async (node: GatewayNode, name: string, id: string, how?: { delete: boolean }): Promise<void> => {
     const path = join(cluster.root, `${name}-${node.url.slice(-5)}.unshelved`);
     await novaOn(node).unshelve(id, path, how);
-    if (!(await readFile(path)).equals(snapshotOf(name))) throw new Error(`${name} came back with other bytes`);
+    if (!(await readFile(path)).equals(snapshotOf(name))) throw new Error(`${name} was unshelved with incorrect data`);
     await rm(path);
   };
   /** Downloads the snapshot over plain HTTP, and rejects if the data is incorrect. */
@@ -58,7 +58,8 @@ describeWithOpenStack('multiple gateways in front of a real Glance', () => {
     expect(await (await fetch(url, { headers })).json()).toMatchObject({ id, status: 'active' });
     const data = await fetch(`${url}/file`, { headers });
     expect(data.status).toBe(200);
-    if (!snapshotOf(name).equals(Buffer.from(await data.arrayBuffer()))) throw new Error(`${name} has other bytes`);
+    if (!snapshotOf(name).equals(Buffer.from(await data.arrayBuffer())))
+      throw new Error(`${name} was downloaded with incorrect data`);
   };
   /**
    * Returns the bytes of these images that Glance has sent according to its access log, skipping the first `from`

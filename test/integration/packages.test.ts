@@ -340,7 +340,7 @@ async function createSystem(root: string): Promise<CleanSystem> {
           for (;;) {
             const found = heard.find((object) => object.event === event);
             if (found) return found;
-            if (isOver) throw new Error(`${words.join(' ')} ended before it said ${event}: ${errors}`);
+            if (isOver) throw new Error(`${words.join(' ')} exited before it reported ${event}: ${errors}`);
             await new Promise<void>((resolve) => {
               wake = resolve;
             });

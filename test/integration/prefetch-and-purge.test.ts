@@ -80,7 +80,7 @@ test('a seeder counts node requests but not prefetches as demand, and lists the 
   const prefetched = { ...whole, owner: 'prefetch', untilMs: expect.any(Number) };
   expect(pins).toMatchObject([{ ...whole, owner: 'operator', host: seeder.id, untilMs: null }, prefetched, prefetched]);
   const { out } = await runQuarry(['pin', '--socket', join(seeder.directory, 'control.sock')]);
-  expect(out).toMatch(/^base +prefetch +\S+, \S+ +100 % of 6(\.0+)? MiB +\d{4}-\d\d-\d\dT/m);
+  expect(out).toMatch(/^base +prefetch +\S+, \S+ +100% of 6(\.0+)? MiB +\d{4}-\d\d-\d\dT/m);
   expect((await quarry(seeder, 'prefetch')).code).toBe(2);
   expect((await seeder.client.call(showStatus)).cache.pinnedPacks).toBe(1);
 });
@@ -110,7 +110,7 @@ test('"quarry pin" shows the earliest and latest expiration of an image\'s pins'
   await quarry(seeder, 'prefetch', 'other', '--zone', 'a', '--for', '1h');
   await quarry(seeder, 'prefetch', 'other', '--zone', 'b');
   const { out } = await runQuarry(['pin', '--socket', join(seeder.directory, 'control.sock')]);
-  expect(out).toMatch(/^other +prefetch .* first \S+Z, last \S+Z/m);
+  expect(out).toMatch(/^other +prefetch .* earliest \S+Z, latest \S+Z/m);
 });
 
 test('reports an offline host when a prefetch in its zone is removed, and in the list of pins', async () => {
@@ -124,6 +124,6 @@ test('reports an offline host when a prefetch in its zone is removed, and in the
   expect(JSON.parse(removed.out)).toMatchObject({ unconfirmed: [], absent: [{ peer: n2.id }] });
   for (const words of [['pin'], ['prefetch', 'other', '--remove']]) {
     const { out } = await runQuarry([...words, '--socket', join(seeder.directory, 'control.sock')]);
-    expect(out).toMatch(/^These hosts are not connected, .*: \S+$/m);
+    expect(out).toMatch(/^These hosts are offline and .*: \S+$/m);
   }
 });

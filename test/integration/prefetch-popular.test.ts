@@ -146,12 +146,12 @@ describeWithOpenStack('quarry prefetch --popular', () => {
   });
 
   test.for([
-    [['--popular', '0'], '--popular is "0", but must be a whole number from 1'],
+    [['--popular', '0'], '--popular is "0", but must be a positive integer'],
     [['--popular', 'many'], '--popular is "many"'],
-    [['--popular', '2', 'debian-13'], '--popular chooses the images'],
-    [['--popular', '2', '--images', 'debian-13'], '--popular chooses the images'],
-    [['--popular', '2', '--shelved'], '--popular chooses the images'],
-    [['--popular', '2', '--remove'], '--remove needs the names'],
+    [['--popular', '2', 'debian-13'], '--popular cannot be combined with other images'],
+    [['--popular', '2', '--images', 'debian-13'], '--popular cannot be combined with other images'],
+    [['--popular', '2', '--shelved'], '--popular cannot be combined with other images'],
+    [['--popular', '2', '--remove'], '--remove requires image names'],
     [['--popular', '2', '--for', 'ever'], '--for is "ever"'],
   ] as const)('rejects the arguments %j', async ([words, message]) => {
     expect(await prefetch(...words)).toEqual({ code: 2, out: '', err: expect.stringContaining(message) });

@@ -272,33 +272,33 @@ describeWith(['python3-nova', 'qemu-utils', 'Landlock'], 'raw image conversion c
     const descriptor = `version=1\nCID=1\ncreateType="monolithicFlat"\nRW 2048 FLAT "${secret}" 0\n`;
     const withDataFile = await create('qcow2', '-o', `data_file=${join(root, 'data')}`);
     const cases: readonly (readonly [reason: string, format: string, bytes: Buffer])[] = [
-      ['backing file', 'qcow2', await create('qcow2', '-b', secret, '-F', 'raw')],
-      ['external data file', 'qcow2', withDataFile],
-      ['names another file', 'qcow2', patched(withDataFile, 79, '\0')],
-      ['does not know', 'qcow2', await create('qcow2', '-o', 'extended_l2=on')],
+      ['has a backing file', 'qcow2', await create('qcow2', '-b', secret, '-F', 'raw')],
+      ['has an external data file', 'qcow2', withDataFile],
+      ['references a backing file or an external data file', 'qcow2', patched(withDataFile, 79, '\0')],
+      ['does not recognize', 'qcow2', await create('qcow2', '-o', 'extended_l2=on')],
       ['encrypted', 'qcow2', patched(qcow2, 35, '\x01')],
       ['version 1', 'qcow2', await create('qcow')],
       ['both qcow2 and iso', 'qcow2', patched(qcow2, 32_769, 'CD001')],
-      ['partition table in its header', 'qcow2', patched(qcow2, 510, '\x55\xaa')],
+      ['partition table in its qcow2 header', 'qcow2', patched(qcow2, 510, '\x55\xaa')],
       ['qemu-img info failed', 'qcow2', patched(qcow2, 36, '\x7f\xff\xff\xff')],
       ['content is qcow2', 'raw', qcow2],
       ['content is raw', 'qcow2', disk],
       ['content is raw', 'ami', disk],
       ['content is vmdk', 'raw', Buffer.from(descriptor.padEnd(1024))],
       ['content is parallels', 'raw', await create('parallels')],
-      ['format is qed', 'qed', await create('qed')],
-      ['format is parallels', 'parallels', await create('parallels')],
-      ['format is vhd', 'vhd', await create('vpc')],
-      ['format is vhd', 'vhd', patched(await create('vpc'), 63, '\x04')], // has a parent file
+      ['format qed is not supported', 'qed', await create('qed')],
+      ['format parallels is not supported', 'parallels', await create('parallels')],
+      ['format vhd is not supported', 'vhd', await create('vpc')],
+      ['format vhd is not supported', 'vhd', patched(await create('vpc'), 63, '\x04')], // has a parent file
       ['content is raw', 'vhd', await create('vpc', '-o', 'subformat=fixed')],
-      ['format is iso', 'iso', patched(disk, 32_769, 'CD001')],
-      ['names other files', 'vmdk', Buffer.from(descriptor.padEnd(1024))],
-      ['names other files', 'vmdk', patched(patched(vmdk, 12, '\0'.repeat(8)), 512, descriptor)],
+      ['format iso is not supported', 'iso', patched(disk, 32_769, 'CD001')],
+      ['references other files', 'vmdk', Buffer.from(descriptor.padEnd(1024))],
+      ['references other files', 'vmdk', patched(patched(vmdk, 12, '\0'.repeat(8)), 512, descriptor)],
       ['parent file', 'vmdk', patched(patched(vmdk, 36, '\x01'), 2048, `parentFileNameHint="${secret}"`)],
-      ['type of VMDK', 'vmdk', patched(vmdk, vmdk.indexOf('monolithicSparse'), 'vmfs')],
-      ['looks like an image of the format qcow2', 'qcow2', await convert(qcow2, 'qcow2')],
-      ['looks like an image of the format iso', 'qcow2', await convert(patched(disk, 32_769, 'CD001'), 'qcow2')],
-      ['with its partition table', 'qcow2', await convert(patched(disk, 446, '\x01'), 'qcow2')],
+      ['VMDK type is neither', 'vmdk', patched(vmdk, vmdk.indexOf('monolithicSparse'), 'vmfs')],
+      ['looks like an image in qcow2 format', 'qcow2', await convert(qcow2, 'qcow2')],
+      ['looks like an image in iso format', 'qcow2', await convert(patched(disk, 32_769, 'CD001'), 'qcow2')],
+      ['because of its partition table', 'qcow2', await convert(patched(disk, 446, '\x01'), 'qcow2')],
       ['would expand', 'qcow2', await makeBomb()],
     ];
     const outcomes = await compare(cases.map(([, format, bytes], index) => [`hostile-${index}`, format, bytes]));
@@ -308,7 +308,7 @@ describeWith(['python3-nova', 'qemu-utils', 'Landlock'], 'raw image conversion c
   test('keeps the footer of a fixed-size VHD that is declared as raw, as Nova does', async () => {
     const fixedVhd = await convert(bytesOf('raw'), 'vpc', '-o', 'subformat=fixed,force_size=on');
     expect(await compare([['vhd-as-raw', 'raw', fixedVhd]])).toEqual({ 'vhd-as-raw': PUBLISHED });
-    expect(findFormatObstacle({ diskFormat: 'vhd' } as GlanceImage)).toBe('its format is vhd');
+    expect(findFormatObstacle({ diskFormat: 'vhd' } as GlanceImage)).toBe("the image's format is vhd");
   });
 
   test('counts repeated VHDX blocks toward the expanded size, but not holes', async () => {

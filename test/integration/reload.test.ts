@@ -37,7 +37,7 @@ describe('configuration reload and health check', () => {
     await configure('b', '[limits]\nuploadBytesPerSecond = "80Mbit/s"\n[pins]\nmaxBytes = "1GiB"\nrecentMs = "1d"\n');
     process.kill(daemon.pid, 'SIGHUP');
     const log = (): Promise<string> => readFile(at('log'), 'utf8');
-    await expect.poll(log, { timeout: 60_000 }).toContain('need a restart');
+    await expect.poll(log, { timeout: 60_000 }).toContain('require a restart');
     expect(await log()).toMatch(/"settings":\["node.zone","pins.recentMs"\]/);
     expect(await daemon.client.call(changeLimits, {})).toMatchObject({ uploadBytesPerSecond: 10e6 });
     expect(await log()).toMatch(/"applied":\[[^\]]*"pins.maxBytes"/);

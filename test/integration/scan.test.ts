@@ -76,11 +76,11 @@ describe('quarry scan', () => {
   });
 
   test.for([
-    [['scan'], 'name files or directories', 2],
-    [['scan', '/no/such/directory'], 'there is no file or directory /no/such/directory', 2],
+    [['scan'], 'specify image files or directories', 2],
+    [['scan', '/no/such/directory'], 'no such file or directory: /no/such/directory', 2],
     [['scan', '.', '--sample', '0%'], '--sample is "0%"', 2],
     [['scan', '.', '--hosts', '3'], '--storm', 2],
-    [['scan', '--origin', 'glance', '--origin-url', 'http://127.0.0.1:1'], 'Check that it runs', 4],
+    [['scan', '--origin', 'glance', '--origin-url', 'http://127.0.0.1:1'], 'Check that the server is running', 4],
   ] as const)('explains the error and exits non-zero for the arguments %s', async ([words, message, code]) => {
     const outcome = await runQuarry(words);
     expect(outcome.err).toContain(message);

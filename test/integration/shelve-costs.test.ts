@@ -43,8 +43,8 @@ async function startCounting(process: RunningProcess): Promise<() => Promise<Cou
 }
 
 test.for([
-  { cache: 'room', flags: [] },
-  { cache: 'no room', flags: ['--cache-size', '16MiB'] },
+  { cache: 'enough space', flags: [] },
+  { cache: 'no space', flags: ['--cache-size', '16MiB'] },
 ])(
   'hashes a snapshot once on its host, and keeps its data off the main thread of a seeder with $cache',
   async ({ flags }) => {

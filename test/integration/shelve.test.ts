@@ -176,8 +176,8 @@ describeWithOpenStack('a shelved snapshot', () => {
   });
 
   test.for([
-    ['the host offers it first', 0],
-    ['the seeder reads it from Glance first', 1],
+    ['the host offers the snapshot first', 0],
+    ['the seeder reads the snapshot from Glance first', 1],
   ] as const)(
     'serves the snapshot from its restarted host after a shelve while the seeder was down: %s',
     async ([, reads]) => {
@@ -217,7 +217,7 @@ describeWithOpenStack('a shelved snapshot', () => {
     await unshelve(id);
     expect(await readsOfGlance(id)).toBe(1);
     // A seeder that stays unresponsive for long enough is dropped from the cluster, so either reason is possible.
-    const reason = '(seeder \\S+ it does not answer|no seeder is connected)';
+    const reason = '(seeder \\S+ not responding|no seeder is connected)';
     expect(await statusOf(hosts.other)).toMatch(new RegExp(`no seeder has signed image ${id} \\(${reason}`));
     frozen.signal('SIGCONT');
     await hasSigned(hosts.shelving, [id]);
@@ -228,8 +228,8 @@ describeWithOpenStack('a shelved snapshot', () => {
     const id = await shelve(await boot('public'));
     await unshelve(id);
     expect(await readsOfGlance(id)).toBe(1);
-    const reason = 'seeder \\S+ Glance does not show this image to its account';
+    const reason = "seeder \\S+ Glance hides this image from the seeder's account";
     expect(await statusOf(hosts.other)).toMatch(new RegExp(`no seeder has signed image ${id} \\(${reason}`));
-    expect(await statusOf(seeder.member())).toContain(`Glance hides image ${id} from the account of this seeder`);
+    expect(await statusOf(seeder.member())).toContain(`image ${id} is not visible to this seeder's Glance account`);
   });
 });

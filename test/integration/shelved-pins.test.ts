@@ -79,7 +79,9 @@ describeWithGlance('a snapshot whose shelving host is offline', () => {
     await far.kill();
     await until(async () => (await readiness())?.readySnapshots === 0);
     const { out } = await runQuarry(['status', '--socket', join(seeder.directory, 'control.sock')]);
-    expect(out).toMatch(/Shelved +0 of 1 snapshot can be unshelved without the store\. The others need 0 B/); // the seeder has it
+    expect(out).toMatch(
+      /Shelved +0 of 1 snapshot can be unshelved without reading from the Glance store\. The others\s+would\s+read\s+0 B/,
+    ); // the seeder has it
 
     const again = await start('far', '--zone', 'far');
     await until(async () => (await pinnedOn()).length === 1);

@@ -108,7 +108,7 @@ test('keeps serving while nothing reads the log socket, and reports the number o
   await download(node.url);
   let log = '';
   node.child.stderr?.on('data', (part: Buffer) => (log += part.toString()));
-  const reported = (): number => Number(/"lines":(\d+),"msg":"log lines were dropped/.exec(log)?.[1]);
+  const reported = (): number => Number(/"lines":(\d+),"msg":"dropped log lines/.exec(log)?.[1]);
   await expect.poll(reported).toBeGreaterThan(0);
   expect(await node.countDropped()).toBe(reported());
   await node.stop();

@@ -64,23 +64,23 @@ test('keeps the last known good settings, even across a reboot, and reports inva
   await using host = await createStandbyHost(cluster, 'settings');
   await (await host.startNode(glance.url)).kill('SIGTERM');
   const nowhere = `http://127.0.0.1:${await findFreePort()}`;
-  await expect(host.startNode(nowhere, ['--listen', 'nonsense'])).rejects.toThrow('not a valid address');
+  await expect(host.startNode(nowhere, ['--listen', 'nonsense'])).rejects.toThrow('invalid address');
   const node = await host.startNode(nowhere);
-  expect(await warningsOf(node)).toContain(`no Glance answers at ${nowhere}`);
+  expect(await warningsOf(node)).toContain(`cannot find Glance at ${nowhere}`);
   await expectImage(host);
   await node.kill();
   await host.restartStandby();
   await expectImage(host);
 
-  const passthrough = "only passes Nova's requests on to Glance, because its";
+  const passthrough = "is in passthrough mode, forwarding Nova's requests to Glance, because";
   expect(await host.run('status')).toMatchObject({
     code: 4,
-    err: expect.stringContaining(`${passthrough} node does not run`),
+    err: expect.stringContaining(`${passthrough} the node daemon is not running`),
   });
   const file = join(cluster.root, 'wrong.toml');
   await writeFile(file, '[cache]\nmaxBites = "1GiB"\n');
   const { code, out } = await host.run('doctor', '--json', '--config', file);
-  expect([code, out]).toEqual([2, expect.stringMatching(`${passthrough} settings are wrong.*maxBites`)]);
+  expect([code, out]).toEqual([2, expect.stringMatching(`${passthrough} its settings are invalid.*maxBites`)]);
 });
 
 test('switches the standby to a new Glance URL at which Glance responds', async () => {
@@ -114,7 +114,7 @@ test('sends new connections to the standby while the node is frozen, and to the 
   const node = await host.startNode(glance.url);
   node.process.signal('SIGSTOP');
   await expectImage(host);
-  expect((await host.run('status')).err).toContain('its node does not respond');
+  expect((await host.run('status')).err).toContain('the node daemon is not responding');
   node.process.signal('SIGCONT');
   await expect.poll(() => isServedBy(node, host)).toBe(true);
   await node.kill();
@@ -140,12 +140,12 @@ test("applies the host's share of the rate limit in the standby, and rejects a s
   expect((await show()).status).toBe(200);
   const beganMs = performance.now();
   await expectImage(host);
-  expect(performance.now() - beganMs, 'a slower machine only takes longer').toBeGreaterThan(1000);
+  expect(performance.now() - beganMs, 'a slower machine can only increase this time').toBeGreaterThan(1000);
 
   await mkdir(join(instances, instance), { recursive: true });
   await writeFile(join(instances, instance, 'disk'), 'old');
   await utimes(join(instances, instance, 'disk'), 1, 1);
-  expect(String((await show()).body)).toContain('a failed unshelve has left a disk');
+  expect(String((await show()).body)).toContain('a failed unshelve left a stale disk');
 });
 
 test("continues a download that started on the standby at the cluster's rate limit once the node is back", async () => {
@@ -162,7 +162,9 @@ test("continues a download that started on the standby at the cluster's rate lim
     const grants = (await readFile(log, 'utf8')).match(/(?<=grantedBytes\D+)\d+/g) ?? [];
     return grants.reduce((sum, bytes) => sum + Number(bytes), 0);
   };
-  await expect.poll(countGranted, { message: 'the node has counted them' }).toBeGreaterThan(large.bytes.length / 2);
+  await expect
+    .poll(countGranted, { message: 'the node accounted for the bytes' })
+    .toBeGreaterThan(large.bytes.length / 2);
   expect(glance.readsOf(large)).toBe(1);
   await node.kill();
 });

@@ -96,7 +96,9 @@ for (const kind of (process.env.QUARRY_STORES ?? 'rbd').split(','))
           await awaitStage(seeder, 'seeded', image);
         });
         const lostMib = hasRanges ? 0 : breaksMib.reduce((sum, mib) => sum + mib);
-        expect(sent, `breaks after ${breaksMib.join(' and ')} MiB`).toBeLessThanOrEqual(IMAGE_MIB + lostMib + 2);
+        expect(sent, `connection breaks after ${breaksMib.join(' and ')} MiB`).toBeLessThanOrEqual(
+          IMAGE_MIB + lostMib + 2,
+        );
       }
     });
 

@@ -41,7 +41,7 @@ describe('download methods of the load test', () => {
 
   for (const [i, contestant] of contestants.entries()) {
     const whyNot = why ?? missing[i];
-    const title = `${contestant.name} brings an image to every host, twice to one, byte for byte`;
+    const title = `${contestant.name} delivers an identical image to every host, and twice to one host`;
     if (whyNot !== undefined) {
       it.skip(`needs ${whyNot.replaceAll(',', ';')}`, () => {});
       continue;
@@ -57,7 +57,7 @@ describe('download methods of the load test', () => {
       const images = await makeSourceImages(storm, options);
       const network = await createTestNetwork({ clock: systemClock, lifecycle }, { storm, signal });
       const running = createLifecycle();
-      lifecycle.onClose('what runs', () => running.close());
+      lifecycle.onClose('the running processes', () => running.close());
       const stage = {
         storm,
         network,

@@ -92,12 +92,12 @@ type Cloud = Awaited<ReturnType<typeof startCloud>>;
 type Trouble = (cloud: Cloud) => Promise<{ readonly fail: () => Promise<Member> }>;
 
 const troubles: Record<string, Trouble> = {
-  async 'the seeder dies whose manifests the other one has adopted'({ first, second, ids, earlier }) {
+  async 'a seeder dies after the other seeder adopted its manifests'({ first, second, ids, earlier }) {
     const dying = await first.start([earlier, ...ids]);
     const spare = await second.start(ids);
     return { fail: () => dying.kill().then(() => spare) };
   },
-  async 'the seeder dies, and the other one has cut the images while they were apart'({ first, second, ids, earlier }) {
+  async 'a seeder dies and the other seeder chunked the images independently'({ first, second, ids, earlier }) {
     await (await second.start(ids)).kill('SIGTERM');
     const dying = await first.start([earlier, ...ids]);
     const fail = async (): Promise<Member> => {
@@ -107,7 +107,7 @@ const troubles: Record<string, Trouble> = {
     };
     return { fail };
   },
-  async 'the only seeder loses its cache, and reads the images again'({ first, ids, earlier }) {
+  async 'the only seeder loses its cache and reads the images again'({ first, ids, earlier }) {
     const dying = await first.start([earlier, ...ids]);
     const fail = async (): Promise<Member> => {
       await dying.kill();

@@ -107,7 +107,7 @@ describeWithOpenStack('an unshelve', () => {
           const after = await count();
 
           const sizes = `with a base image of ${baseImageMiB} MiB and ${changedMiB} MiB of changes`;
-          expectAbout(`MiB from the store ${sizes}`, after.store - before.store, 0);
+          expectAbout(`MiB read from the store ${sizes}`, after.store - before.store, 0);
           // The changed blocks are written to the cache, and then from the cache to the disk.
           expectAbout(`MiB written ${sizes}`, after.written - before.written, 2 * changedMiB);
           // Changed blocks that arrive during the scan of the base file are hashed again before the disk writer copies

@@ -47,7 +47,7 @@ describeWithOpenStack(`a host with ${INSTANCES} concurrent unshelves of ${DISK_G
     await Promise.all(shelved.map((instance) => site.unshelve(instance, DISK_GIB * 2 ** 30)));
 
     const peakMiB = await measureHostMemory([writer, node.process].map(({ pid }) => ({ pid, host: 0 })));
-    process.stdout.write(`node and writer had at most ${Math.round(peakMiB)} MiB\n`);
+    process.stdout.write(`peak memory of the node and the disk writer: ${Math.round(peakMiB)} MiB\n`);
     const readme = await readFile(join(import.meta.dirname, '../../README.md'), 'utf8');
     expect(await node.client.call(showMetrics)).toContain(`unshelve_disks_total{result="prepared"} ${INSTANCES}\n`);
     expect(peakMiB).toBeGreaterThan(100);

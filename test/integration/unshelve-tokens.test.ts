@@ -31,11 +31,11 @@ type Answer = (request: ApiRequest) => number | Promise<number>;
 
 const CASES: readonly (readonly [what: string, answer: Answer, cause?: string])[] = [
   ['the service token expires', ({ isWritten, hasServiceToken }) => (isWritten && hasServiceToken ? 401 : 200)],
-  ["the user's token has expired before", ({ hasServiceToken }) => (hasServiceToken ? 200 : 401)],
+  ["the user's token has already expired", ({ hasServiceToken }) => (hasServiceToken ? 200 : 401)],
   ['both tokens expire', ({ isWritten }) => (isWritten ? 401 : 200), 'nova-token'],
-  ['the API needs 12 s', ({ isWritten }) => systemClock.sleep(isWritten ? 0 : 12_000).then(() => 200)],
-  ['the proxy of the API fails two of three requests', ({ number }) => [200, 502, 504][number % 3] ?? 0],
-  ['the API fails when the writer asks', ({ isWritten }) => (isWritten ? 503 : 200), 'nova-busy'],
+  ['the API takes 12 s to respond', ({ isWritten }) => systemClock.sleep(isWritten ? 0 : 12_000).then(() => 200)],
+  ["the API's proxy fails two out of three requests", ({ number }) => [200, 502, 504][number % 3] ?? 0],
+  ['the API fails when the disk writer queries it', ({ isWritten }) => (isWritten ? 503 : 200), 'nova-busy'],
 ];
 
 describeWithOpenStack('an unshelve', () => {

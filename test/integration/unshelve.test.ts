@@ -194,8 +194,8 @@ describeWithOpenStack('disk preparation for an unshelve', () => {
   });
 
   test.for([
-    ['four instances at once, if the base image is not on the host yet', 4],
-    ['an instance, if the base image is on the host', 1],
+    ['four concurrent instances whose base image is not on the host yet', 4],
+    ['one instance whose base image is on the host', 1],
   ] as const)(
     'prepares the disk without Nova or Quarry reading any of the snapshot from Glance: %s',
     async ([, number]) => {
@@ -241,11 +241,11 @@ describeWithOpenStack('disk preparation for an unshelve', () => {
     expect(await count()).toEqual({ ...counted, prepared: counted.prepared + 1 });
     await isSame(path, disks.snapshot);
     expect(readsOfImageData(await readAccessLog(cloud.glance), snapshot)).toHaveLength(1);
-    await expectSlow(snapshot, 'not-ready', 'a seeder read it from the store');
+    await expectSlow(snapshot, 'not-ready', 'a seeder read it from the Glance store');
     await novaOn(here).delete(snapshot);
   });
 
-  test.for(['replace the download', 'name the disk', 'answer'])(
+  test.for(['replace the download', 'link the disk', 'respond'])(
     'leaves no disk if the disk writer dies before it can %s, and the next unshelve succeeds',
     async (lastStep) => {
       const dying = await startWriter('qcow2', lastStep);
@@ -265,8 +265,8 @@ describeWithOpenStack('disk preparation for an unshelve', () => {
   );
 
   test.for([
-    ['the snapshot names the instance', true],
-    ['the user has changed the instance in the snapshot', false],
+    ["the snapshot's metadata identifies the instance", true],
+    ["the user has changed the instance ID in the snapshot's metadata", false],
   ] as const)('moves aside a stale disk left by a failed unshelve if %s', async ([, isNamed]) => {
     const { instance: named, snapshot } = await shelve();
     const instance = isNamed ? named : randomUUID();
@@ -280,7 +280,7 @@ describeWithOpenStack('disk preparation for an unshelve', () => {
 
   test('keeps the disk if the disk writer dies before it can respond and Nova has the plug-in', async () => {
     const here = await startNovaWithPlugin();
-    const dying = await startWriter('qcow2', 'answer');
+    const dying = await startWriter('qcow2', 'respond');
     const shelved = await shelve();
     const { path } = await here.unshelveDisk({ ...shelved, base, diskBytes });
     await expect(dying.ended).rejects.toThrow('SIGKILL');
@@ -335,7 +335,7 @@ describeWithOpenStack('disk preparation for an unshelve', () => {
 
   test("reports a slow unshelve if Nova's policy hides the instance, and warns until a disk is prepared", async () => {
     apiChanges.status = 403;
-    await expectSlow(await shelveAndUnshelve(), 'nova-access', 'its policy forbids');
+    await expectSlow(await shelveAndUnshelve(), 'nova-access', "Nova's policy forbids the request");
     expect(await findWarnings()).toEqual([expect.stringContaining('HTTP 403')]);
     expect(await hosts()[1].client.call(showMetrics)).toContain('slow_unshelves_total{cause="nova-access"} 1\n');
     const seederNamesHost = async (): Promise<boolean> => {
@@ -350,9 +350,9 @@ describeWithOpenStack('disk preparation for an unshelve', () => {
   });
 
   test.for([
-    ['images_type of Nova is raw', 'raw'],
-    ['images_type of Nova is flat', 'flat'],
-    ['the writer does not run', undefined],
+    ["Nova's images_type is raw", 'raw'],
+    ["Nova's images_type is flat", 'flat'],
+    ['the disk writer is not running', undefined],
   ] as const)('does not prepare a disk if %s', async ([, imagesType]) => {
     if (imagesType !== undefined) await startWriter(imagesType);
     else await writer?.stop();
@@ -383,7 +383,7 @@ describeWithOpenStack('disk preparation for an unshelve', () => {
     await startSecond(novaApi.url);
     expect(await findWarnings()).toContainEqual(expect.stringContaining('whose name is not'));
     const words = ['explain', `${snapshot}@${hosts()[1].id}`, '--socket', join(seeder.directory, 'control.sock')];
-    await until(async () => (await cluster.run(...words)).out.includes('Remedy: Start the writer with'));
+    await until(async () => (await cluster.run(...words)).out.includes('Fix: Start the disk writer with'));
     await startWriter('qcow2', undefined, ['host=c1.example']);
     const { findings } = await hosts()[1].client.call(examineHost, { isThorough: false });
     expect(JSON.stringify(findings)).not.toContain('whose name is not');

@@ -159,7 +159,7 @@ function upgradeSuite(): void {
         { version: PREVIOUS_VERSION, isBehind: true, hosts: [expect.any(String), expect.any(String)] },
       ],
     });
-    expect((await status()).out).toContain(`${PREVIOUS_VERSION} on 2 hosts, behind: `);
+    expect((await status()).out).toContain(`${PREVIOUS_VERSION} on 2 hosts, outdated: `);
   });
 
   test('upgrades the seeder while a node still runs the previous build', () => change('seeder', 'current'));
@@ -174,7 +174,7 @@ function upgradeSuite(): void {
       [hosts.a, scripts.current],
       [hosts.b, scripts.previous],
     ] as const)
-      expect((await runQuarry(['status', '--data', directory], { script })).out).toContain('with 2 other hosts');
+      expect((await runQuarry(['status', '--data', directory], { script })).out).toMatch(/with\s2\sother\shosts/);
   });
 
   test('accepts every setting of the previous build, or reports that the setting no longer exists', async () => {

@@ -28,7 +28,7 @@ const FORMATS = ['qcow2', 'raw'] as const;
 const PATIENT = { workers: MOMENTS.length * FORMATS.length + 1, socketTimeoutS: 600 };
 
 type Setup = 'direct' | 'nginx';
-type Outcome = 'whole' | 'failed' | 'damaged';
+type Outcome = 'complete' | 'failed' | 'damaged';
 /** Injects a fault. Returning `reset` also resets Nova's connections. */
 type Fault = () => Promise<'reset' | undefined | void>;
 
@@ -109,7 +109,7 @@ describeWith([...glancePackages, 'nginx-light', 'python3-nova'], 'a shelve with 
     const image = await glance.getImage(await readFile(created, 'utf8'));
     if (hasFailed && image.status !== 'active') return 'failed';
     if (image.os_hash_value !== SHA512) return 'damaged';
-    return hasFailed ? 'failed' : 'whole';
+    return hasFailed ? 'failed' : 'complete';
   }
 
   /**
@@ -143,7 +143,7 @@ describeWith([...glancePackages, 'nginx-light', 'python3-nova'], 'a shelve with 
 
   test('stores a complete snapshot if the upload only pauses, for any length of time', async () => {
     const outcomes = await shelveDuring(await start('direct'), async () => {});
-    expect(new Set(Object.values(outcomes))).toEqual(new Set(['whole']));
+    expect(new Set(Object.values(outcomes))).toEqual(new Set(['complete']));
   });
 
   test.for([
@@ -164,7 +164,7 @@ describeWith([...glancePackages, 'nginx-light', 'python3-nova'], 'a shelve with 
       await killProxy?.();
       await startProxy();
     });
-    expect(await shelve(`http://127.0.0.1:${port}`, 'qcow2')).toBe('whole');
+    expect(await shelve(`http://127.0.0.1:${port}`, 'qcow2')).toBe('complete');
   });
 
   test('stores a complete snapshot or fails if the standby takes over from a killed node, or is itself killed', async () => {
@@ -172,7 +172,7 @@ describeWith([...glancePackages, 'nginx-light', 'python3-nova'], 'a shelve with 
     node = await host.startNode(glance.url);
     await expectNoDamage(host.port, async () => await node?.kill());
     await expectNoDamage(host.port, () => host.restartStandby());
-    for (const format of FORMATS) expect(await shelve(host.url, format)).toBe('whole');
+    for (const format of FORMATS) expect(await shelve(host.url, format)).toBe('complete');
   });
 
   test('always stores a complete snapshot while a node with a standby restarts', async () => {
@@ -186,7 +186,7 @@ describeWith([...glancePackages, 'nginx-light', 'python3-nova'], 'a shelve with 
       }
     };
     const keepShelving = async (): Promise<void> => {
-      while (!restarted.signal.aborted) expect(await shelve(host.url, 'qcow2')).toBe('whole');
+      while (!restarted.signal.aborted) expect(await shelve(host.url, 'qcow2')).toBe('complete');
     };
     await Promise.all([keepShelving(), restartTwice().finally(() => restarted.abort())]);
   });

@@ -39,7 +39,7 @@ describeWith(['openssl', 'qemu-utils', 'python3'], 'the disk writer', () => {
     onTestFinished(() => running.kill());
     await Promise.race([until(() => existsSync(at('socket'))), running.fails]);
     const writer = createWriterClient({ socketPath: at('socket') });
-    await expect(writer.checkApi()).rejects.toThrow('no nova.url');
+    await expect(writer.checkApi()).rejects.toThrow('nova.url is not set');
     const url = `nova.url = "https://127.0.0.1:${(api.address() as AddressInfo).port}/v2.1"`;
     await writeFile(at('quarry.toml'), url);
     await expect(writer.checkApi()).rejects.toThrow('self-signed certificate');
@@ -49,8 +49,11 @@ describeWith(['openssl', 'qemu-utils', 'python3'], 'the disk writer', () => {
     const raw = Buffer.alloc(2 ** 16, 'the disk');
     await Promise.all([host.spawn(), host.lock(snapshot), writeFile(host.base(baseImage), raw)]);
     const placement = { ...(await placementOf(host.nova, raw)), disk: { ...flatDiskOf(raw), baseImage } };
-    await writer.place({ ...placement, tokens: { 'x-auth-token': 'hers' } }, { onBuilt: () => void host.download() });
+    await writer.place(
+      { ...placement, tokens: { 'x-auth-token': 'user-token' } },
+      { onBuilt: () => void host.download() },
+    );
     expect(await readBackingFile(host.disk)).toBe(host.base(baseImage));
-    expect(seenTokens).toEqual([undefined, 'hers']);
+    expect(seenTokens).toEqual([undefined, 'user-token']);
   });
 });

@@ -55,9 +55,9 @@ async function filesOfDaemon(): Promise<string[]> {
 
 test.for([
   ['empty', (path: string) => truncate(path, 0)],
-  ['cut', async (path: string) => await truncate(path, Math.floor((await stat(path)).size / 2))],
-  ['full of zeros', async (path: string) => await writeFile(path, Buffer.alloc((await stat(path)).size))],
-  ['gone', (path: string) => rm(path)],
+  ['truncated', async (path: string) => await truncate(path, Math.floor((await stat(path)).size / 2))],
+  ['zeroed', async (path: string) => await writeFile(path, Buffer.alloc((await stat(path)).size))],
+  ['deleted', (path: string) => rm(path)],
 ] as const)('a node starts and reports what it lost if all of its state files are %s', async ([, harm]) => {
   const files = await filesOfDaemon();
   expect(files.map((path) => relative(data(), path))).toEqual(
@@ -79,5 +79,5 @@ test('a seeder replaces a corrupt identity, because hosts recognize it by its ce
   const seeder = await start('seeder');
   const { warnings } = await seeder.call(showStatus);
   await seeder.close();
-  expect(warnings.map(({ message }) => message)).toContainEqual(expect.stringContaining('identity.key was damaged'));
+  expect(warnings.map(({ message }) => message)).toContainEqual(expect.stringContaining('identity.key was corrupt'));
 });

@@ -41,7 +41,7 @@ test.for([
     const before = await list();
     await expect(start()).rejects.toMatchObject({
       code: 'CACHE_VERSION',
-      message: expect.stringMatching(/^Quarry 7\.1\.0 wrote .* Install the newer version again/),
+      message: expect.stringMatching(/^Quarry 7\.1\.0 wrote .* Reinstall the newer version/),
     });
     expect(await list()).toEqual(before);
   },

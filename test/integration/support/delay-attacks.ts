@@ -41,7 +41,7 @@ export type Attack = (scene: Scene) => Promise<() => number>;
 const RETRY_MS = 20;
 
 export const attacks: Readonly<Record<string, Attack>> = {
-  async 'reads from all hosts over many connections, and calls it urgent'(scene) {
+  async 'reads from all hosts over many connections, and marks every request as urgent'(scene) {
     const { host, ports, pack, descriptor } = await spy(scene, scene.cached);
     const answerBytes = chunkOffset(descriptor, 8);
     let reads = 0;
@@ -57,7 +57,7 @@ export const attacks: Readonly<Record<string, Attack>> = {
     return () => reads;
   },
 
-  async 'asks all hosts for packs that they lack, in the smallest pieces'(scene) {
+  async 'floods all hosts with tiny requests for packs that they do not have'(scene) {
     const { host, ports } = await spy(scene, scene.cached);
     let answers = 0;
     for (const port of ports)
@@ -75,11 +75,11 @@ export const attacks: Readonly<Record<string, Attack>> = {
     return () => answers;
   },
 
-  'offers the image, sends nothing, and comes back from a new address': (scene) => offer(scene, 0, 2000),
-  'offers the image, and sends at a tenth of the speed': (scene) => offer(scene, scene.bytesPerSecond / 10),
-  'offers the image, and sends at a third of the speed': (scene) => offer(scene, scene.bytesPerSecond / 3),
+  'advertises the image, sends nothing, and reconnects from a new address': (scene) => offer(scene, 0, 2000),
+  'advertises the image, and sends at a tenth of the link speed': (scene) => offer(scene, scene.bytesPerSecond / 10),
+  'advertises the image, and sends at a third of the link speed': (scene) => offer(scene, scene.bytesPerSecond / 3),
 
-  async 'has the tracker assign the image, and passes nothing on'(scene) {
+  async "accepts the tracker's assignments for the image, and never forwards any data"(scene) {
     const { credentials, pack, segments } = await spyAndLeave(scene);
     let streams = 0;
     inSessions(scene, { credentials }, 3000, (host) => {
@@ -90,7 +90,7 @@ export const attacks: Readonly<Record<string, Attack>> = {
     return () => streams;
   },
 
-  async 'floods the tracker, and comes back from a new address'(scene) {
+  async 'floods the tracker, and reconnects from a new address'(scene) {
     const { credentials } = await spyAndLeave(scene);
     const kinds = Object.values(floods);
     let sent = 0;
@@ -98,7 +98,7 @@ export const attacks: Readonly<Record<string, Attack>> = {
     return () => sent;
   },
 
-  async 'begins handshakes on all ports, from ever new addresses and with new keys'(scene) {
+  async 'starts handshakes on all ports, from constantly changing addresses and with new keys'(scene) {
     const { host, ports } = await spy(scene, scene.cached);
     const invented = await inventCredentials(host.credentials);
     const openings = [
@@ -120,7 +120,7 @@ export const attacks: Readonly<Record<string, Attack>> = {
     return () => answers;
   },
 
-  async 'offers unknown protocols without end, before and after its handshakes'(scene) {
+  async 'endlessly proposes unknown protocols, before and after its handshakes'(scene) {
     const { credentials } = await spyAndLeave(scene);
     const { libp2p } = await startRawNode(credentials);
     const offers = Buffer.from('\u0002a\n'.repeat(80_000));
@@ -137,7 +137,7 @@ export const attacks: Readonly<Record<string, Attack>> = {
         (await openUnnamedStream(connection)).send(offers);
         streams += 1;
         await sleep(2000);
-        connection.abort(new Error('the next one'));
+        connection.abort(new Error('reconnecting'));
       });
     }
     return () => streams;

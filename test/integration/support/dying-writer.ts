@@ -8,9 +8,9 @@ type Call = (...args: readonly unknown[]) => unknown;
 const functions = fs as unknown as Record<string, Call>;
 let isNamed = false;
 const steps: Readonly<Record<string, (name: string, target: string) => boolean>> = {
-  'name the disk': (name, target) => name === 'link' && target.endsWith('/disk'),
+  'link the disk': (name, target) => name === 'link' && target.endsWith('/disk'),
   'replace the download': (name, target) => name === 'rename' && target.endsWith('.part'),
-  answer: () => isNamed,
+  respond: () => isNamed,
 };
 const isLast = steps[process.env.QUARRY_LAST_STEP ?? ''];
 

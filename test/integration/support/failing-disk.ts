@@ -30,8 +30,8 @@ function setPlan(text = 'EIO 0 0'): void {
   const [code = '', first, count] = text.split(' ');
   plan.set([CODES.indexOf(code), 0, Number(first), Number(count)]);
   if (code !== 'HANG') for (const resume of hanging.splice(0)) resume();
-  if (code === 'THROW') setTimeout(() => JSON.parse('a timer throws'));
-  if (code === 'THROW') void Promise.reject(new Error('a task rejects'));
+  if (code === 'THROW') setTimeout(() => JSON.parse('injected timer exception'));
+  if (code === 'THROW') void Promise.reject(new Error('injected unhandled rejection'));
 }
 
 function isInCache(target: unknown): boolean {

@@ -77,7 +77,7 @@ export async function createFuseHost(): Promise<FuseHost> {
       if (child.stdout) createInterface(child.stdout).on('line', (line) => pids.push(Number(line)));
       const started = async (count: number): Promise<void> => {
         await until(() => pids.length >= count || child.exitCode !== null);
-        if (child.exitCode !== null) throw new Error(`the service has failed: ${output()}`);
+        if (child.exitCode !== null) throw new Error(`the service failed: ${output()}`);
       };
       await started(1);
       const pid = (): number => pids.at(-1) ?? Number.NaN;

@@ -65,7 +65,7 @@ export async function startGlanceSeeder(
     member: () => member,
     async seed(id, { getsRawImage }) {
       const { failures } = await member.client.call(seedImages, { what: [id] });
-      if (failures[0]) throw new Error(`the seeder failed: ${failures[0].message}`);
+      if (failures[0]) throw new Error(`seeding failed: ${failures[0].message}`);
       if (getsRawImage) await until(() => hasRawImage(id));
     },
     hasRawImage,

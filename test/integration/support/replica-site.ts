@@ -116,7 +116,7 @@ async function startHost(
   const socket = join(root, `${name}-writer`);
   await mkdir(join(instances, '_base'), { recursive: true });
   const words = ['writer', '--listen', socket, '--nova-set', `instances_path=${instances}`, '--unshelve-nova', novaUrl];
-  stoppedLater(startProcess('the writer', [process.execPath, daemonScript, ...words]));
+  stoppedLater(startProcess('the disk writer', [process.execPath, daemonScript, ...words]));
   const flags = ['--unshelve-nova', novaUrl, '--unshelve-instances', instances, '--unshelve-writer', socket];
   const startNode = () => startGatewayNode(cluster, name, glanceUrl, [...joining, ...flags]);
   let node = await startNode();

@@ -4,7 +4,7 @@ import { vi } from 'vitest';
 export async function until(holds: () => boolean | Promise<boolean>): Promise<void> {
   await vi.waitFor(
     async () => {
-      if (!(await holds())) throw new Error(`still not so: ${String(holds)}`);
+      if (!(await holds())) throw new Error(`condition not met: ${String(holds)}`);
     },
     { timeout: 120_000, interval: 50 },
   );

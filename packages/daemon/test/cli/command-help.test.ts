@@ -10,7 +10,7 @@ const program = createProgram({
   signal: new AbortController().signal,
   extendShutdownTimeout: () => {},
   terminal() {
-    throw new TypeError('no command runs here');
+    throw new TypeError('this test must not run a command');
   },
 });
 

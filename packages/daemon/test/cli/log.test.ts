@@ -89,7 +89,7 @@ describe('daemon log', () => {
     ['file', 'file=$(mktemp); "$@" 2> "$file"; cat "$file" >&2; rm "$file"'],
   ])('log written to a %s', (_, shell) => {
     test.each([
-      ['an exit', `log.info('the end'); process.exit();`],
+      ['process.exit()', `log.info('the end'); process.exit();`],
       ['a fatal error', `void Promise.reject(new Error('the end'));`],
     ])('flushes the last log lines before %s', async (_, end) => {
       const burst = `log.info('x'.repeat(700_000));`; // more than the kernel accepts in one write

@@ -14,7 +14,7 @@ describe('terminal output', () => {
     terminal.progress({ step: 'fetching', image: 'vm', doneBytes: 512, totalBytes: 1024 });
     terminal.result({ a: 1 }, () => 'done');
     expect(err.written[0]).toContain('downloading vm');
-    expect(err.written[0]).toContain('50 %');
+    expect(err.written[0]).toContain('50%');
     expect(err.written.at(-1)).toBe('\r\u001b[K');
     expect(out.written).toEqual(['done\n']);
   });
@@ -29,7 +29,7 @@ describe('terminal output', () => {
     }
     terminal.result({ a: 1 }, () => 'done');
     expect(err.written).toEqual(
-      [20, 40, 60, 80, 100].map((percent) => `downloading vm ${percent} % of 100.0 MiB, 2.00 MiB/s\n`),
+      [20, 40, 60, 80, 100].map((percent) => `downloading vm ${percent}% of 100.0 MiB, 2.00 MiB/s\n`),
     );
     expect(out.written).toEqual(['done\n']);
   });
@@ -61,7 +61,7 @@ describe('terminal output', () => {
     };
     for (const columns of [20, 40, 60, 80, 200])
       expect(progressLine(progress, 1e9, columns).length).toBeLessThan(columns);
-    expect(progressLine({ ...progress, totalBytes: 0, doneBytes: 0 }, 0, 100)).toContain('100 %');
+    expect(progressLine({ ...progress, totalBytes: 0, doneBytes: 0 }, 0, 100)).toContain('100%');
   });
 
   test('aligns table columns, with numbers right-aligned', () => {

@@ -11,7 +11,7 @@ test('100 offline hosts produce one short warning, which lists all of them only 
     connected: [],
     absent: names.toReversed().map((name) => named(`id-${name}`, name)),
   });
-  const problem = '100 hosts are absent, so their Nova gets no images from the cluster';
+  const problem = '100 hosts are offline, so Nova on those hosts receives no images from the cluster';
   expect(outageFindings(outages)).toMatchObject([
     { message: `${problem}: ${names.slice(0, 10).join(', ')} and 90 more`, advice: expect.stringMatching('--verbose') },
   ]);
@@ -21,6 +21,6 @@ test('100 offline hosts produce one short warning, which lists all of them only 
 test("the warning for a reinstalled host's old entry includes the peer ID that is needed to remove it", () => {
   const outages = findOutages({ waiting: [], connected: [named('new', 'c1')], absent: [named('old', 'c1')] });
   expect(outageFindings(outages)).toMatchObject([
-    { message: expect.stringMatching(/: c1 \(old\)$/), advice: expect.stringContaining('use its peer id') },
+    { message: expect.stringMatching(/: c1 \(old\)$/), advice: expect.stringContaining('use its peer ID') },
   ]);
 });

@@ -28,7 +28,7 @@ test('resolves a host:port name even if the other daemons on that host are not i
   expect([...hostNames(daemons).values()]).toEqual(['vm:5747', 'vm:5749']);
   expect(findMember('vm:5749', daemons)).toBe('peer-5749');
   expect(findMember('vm:5749', daemons.slice(1))).toBe('peer-5749');
-  expect(() => findMember('vm:5747', daemons.slice(1))).toThrow('no host');
+  expect(() => findMember('vm:5747', daemons.slice(1))).toThrow('no host in this cluster matches');
 });
 
 test.each([
@@ -42,7 +42,7 @@ test.each([
 
 test('a fully qualified name does not match a host whose certificate has only the short name', () => {
   const hosts = [{ peer: 'id', zone: '', host: 'c1', addresses: [] }];
-  expect(() => findMember('c1.dc2.example', hosts)).toThrow('no host');
+  expect(() => findMember('c1.dc2.example', hosts)).toThrow('no host in this cluster matches');
 });
 
 test("rejects an ambiguous name and lists the matching hosts, even if one host claims another's name", () => {
@@ -50,13 +50,13 @@ test("rejects an ambiguous name and lists the matching hosts, even if one host c
   expect(() => findMember('compute-2', members)).toThrow(
     expect.objectContaining({ details: { host: 'compute-2', lines } }),
   );
-  expect(() => findMember('r2', members)).toThrow('2 hosts fit');
-  expect(() => findMember('12D3Koo', members)).toThrow('3 hosts fit');
+  expect(() => findMember('r2', members)).toThrow('2 hosts match');
+  expect(() => findMember('12D3Koo', members)).toThrow('3 hosts match');
 });
 
 test('rejects an unknown host name, and a peer ID fragment that is too short', () => {
-  expect(() => findMember('compute-3', members)).toThrow('no host');
-  expect(() => findMember('b', members)).toThrow('no host');
+  expect(() => findMember('compute-3', members)).toThrow('no host in this cluster matches');
+  expect(() => findMember('b', members)).toThrow('no host in this cluster matches');
 });
 
 test.each(['compute-7', '10.0.0.7', 'bbbbbb', 'r2'])(
@@ -64,7 +64,7 @@ test.each(['compute-7', '10.0.0.7', 'bbbbbb', 'r2'])(
   (text) => {
     const hostile = { peer: '12D3KooWxxxxxx', zone: 'r1', host: 'vm', addresses: [`/dns4/${text}/tcp/1`] };
     expect(findMember(text, [hostile])).toBe(hostile.peer);
-    expect(() => findMember(text, [withoutIpAddresses(hostile)])).toThrow('no host');
+    expect(() => findMember(text, [withoutIpAddresses(hostile)])).toThrow('no host in this cluster matches');
     for (const name of ['vm', 'vm:1', 'r1', 'xxxxxx'])
       expect(findMember(name, [withoutIpAddresses(hostile)])).toBe(hostile.peer);
   },

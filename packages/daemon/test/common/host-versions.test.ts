@@ -28,6 +28,6 @@ test('lists only the first five outdated hosts by name', () => {
   const hosts = Array.from({ length: 100 }, (_, index) => ({ host: `c${index}`, version: index ? '0.1.0' : '0.2.0' }));
   expect(versionLines(groupByVersion(hosts))).toEqual([
     '0.2.0 on 1 host',
-    '0.1.0 on 99 hosts, behind: c1, c2, c3, c4, c5 and 94 more',
+    '0.1.0 on 99 hosts, outdated: c1, c2, c3, c4, c5 and 94 more',
   ]);
 });

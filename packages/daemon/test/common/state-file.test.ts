@@ -27,9 +27,14 @@ test('moves a corrupt state file aside unchanged, and warns with the invalid key
   const [path, text] = [join(directory, 'state.json'), '[1, "secret"]'];
   await writeFile(path, text);
   const warnings = createWarnings({ logger: silentLogger });
-  const file = await openStateFile(path, { absent: [], schema: v.array(v.number()), loss: 'all is lost', warnings });
+  const file = await openStateFile(path, {
+    absent: [],
+    schema: v.array(v.number()),
+    loss: 'the state was lost',
+    warnings,
+  });
   expect([file.value, await readFile(`${path}.damaged`, 'utf8')]).toEqual([[], text]);
   expect(warnings.all.map(({ message }) => message)).toEqual([
-    `${path} was damaged, and was renamed to ${path}.damaged: all is lost. The damage: [1] must be a number`,
+    `${path} was corrupt and has been renamed to ${path}.damaged: the state was lost. Error: [1] must be a number`,
   ]);
 });

@@ -127,7 +127,7 @@ test('restricts a world-readable audit log to its owner before writing to it', a
 test('records refused attempts, but limits repeats so that they cannot fill the audit log', async () => {
   const log = openLog();
   const lena: Caller = { via: 'console', name: 'lena', role: 'read' };
-  const error = new ControlError('CONTROL_ROLE_FORBIDDEN', 'the token "lena" may look, not change');
+  const error = new ControlError('CONTROL_ROLE_FORBIDDEN', 'this token is read-only');
   for (let i = 0; i < 1000; i += 1) log.refused({ action: 'purge', who: lena, error });
   log.refused({ action: 'ban', who: lena, error });
   const entries = await log.read(everything);

@@ -44,7 +44,7 @@ test.each(ANSWER_TYPES)(
 
     await expect(createControlClient(socket).call(showStatus)).rejects.toMatchObject({
       code: 'CONTROL_LOST',
-      message: `the daemon at ${socket} stopped before it answered`,
+      message: `the daemon at ${socket} stopped before it responded`,
     });
   },
 );

@@ -44,7 +44,7 @@ function request(headers: Readonly<Record<string, string>>): Promise<number | un
 
 test('rejects a control socket path that another daemon is using or that is too long', async () => {
   const serve = (name: string) => serveControl(createRouteTable([]), join(directory, name), lifecycle);
-  await expect(serve('s')).rejects.toThrow('another daemon uses');
+  await expect(serve('s')).rejects.toThrow('another daemon is using');
   await expect(serve('s'.repeat(108))).rejects.toThrow('longer than 107 bytes');
   expect(await request({})).toBe(200);
 });
@@ -61,12 +61,15 @@ test('the control socket accepts requests from the web console through a forward
 });
 
 test.each([
-  ['another web site', { host: 'localhost:8080', 'sec-fetch-site': 'cross-site' }],
-  ['a page of another port', { host: 'localhost:8080', 'sec-fetch-site': 'same-site' }],
-  ['a browser that says only where its page is from', { host: 'localhost:8080', origin: 'https://evil.example' }],
-  ['a page without an origin', { host: 'localhost:8080', origin: 'null' }],
-  ['a name that leads here', { host: 'evil.example', origin: 'http://evil.example', 'sec-fetch-site': 'same-origin' }],
-  ['the same where the browser says nothing of it: over plain HTTP, reading', { host: 'evil.example:8080' }],
+  ['a cross-site request', { host: 'localhost:8080', 'sec-fetch-site': 'cross-site' }],
+  ['a request from a page on another port', { host: 'localhost:8080', 'sec-fetch-site': 'same-site' }],
+  [
+    'a cross-origin request without a Sec-Fetch-Site header',
+    { host: 'localhost:8080', origin: 'https://evil.example' },
+  ],
+  ['a request from a page with a null origin', { host: 'localhost:8080', origin: 'null' }],
+  ['a DNS rebinding request', { host: 'evil.example', origin: 'http://evil.example', 'sec-fetch-site': 'same-origin' }],
+  ['a DNS rebinding read over plain HTTP, which has no Origin or Sec-Fetch-Site header', { host: 'evil.example:8080' }],
 ])('the control socket rejects %s', async (_, headers) => {
   expect(await request(headers)).toBe(403);
 });

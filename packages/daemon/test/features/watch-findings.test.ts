@@ -3,7 +3,7 @@ import { expect, test } from 'vitest';
 import { watchFindings } from '../../src/features/watch/index.ts';
 
 const pass = { isWhole: true, atMs: 0, tookMs: 1, listed: 0, added: 0, changed: 0, dropped: 0, error: undefined };
-const queued = (attempts: number) => ({ ref: 'one', attempts, reason: 'reading failed: HTTP 503' }) as WatchedImage;
+const queued = (attempts: number) => ({ ref: 'one', attempts, reason: 'read failed: HTTP 503' }) as WatchedImage;
 
 test('a seeder warns about failed polls, repeatedly failed reads and suspended deletions', () => {
   expect(watchFindings({ suspended: undefined, lastPass: undefined, images: [] })).toEqual([]);

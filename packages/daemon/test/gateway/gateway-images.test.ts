@@ -36,9 +36,9 @@ function service(
     findRecords: async () => [],
     findManifest: async () => undefined,
     findDescriptor: async () => undefined,
-    fetch: () => Promise.reject(new Error('nothing is to be fetched')),
+    fetch: () => Promise.reject(new Error('unexpected swarm fetch')),
     openOriginRead: async () => ({ take: async () => {}, release: () => {} }),
-    awaitSignature: () => Promise.reject(new CodedError('SWARM_NOT_SIGNED', 'no seeder runs')),
+    awaitSignature: () => Promise.reject(new CodedError('SWARM_NOT_SIGNED', 'no seeder is running')),
     reportNoSource() {},
   };
   const disk = { cache: createMemoryPackCache(), catalog: createMemoryImageCatalog() };
@@ -138,7 +138,7 @@ test("a seeder signs its own upload only if the data matches Glance's hash", asy
 });
 
 test('still serves the image from Glance if the read limiter fails', async () => {
-  const { images } = service([], { openOriginRead: () => Promise.reject(new Error('the limit is broken')) });
+  const { images } = service([], { openOriginRead: () => Promise.reject(new Error('the limiter is broken')) });
   expect((await collect(await images.open(image, opening))).equals(bytes)).toBe(true);
   expect((await collect({ bytes: images.limit(inBlocks(), { signal }) })).equals(bytes)).toBe(true);
 });

@@ -20,7 +20,7 @@ const BYTES = randomBytes(8 * 2 ** 20);
 
 const clusterLimit = {
   originLimit: () => Infinity,
-  openOriginRead: () => Promise.reject(new Error('no standby runs')),
+  openOriginRead: () => Promise.reject(new Error('no standby is running')),
 };
 
 /**
@@ -62,7 +62,7 @@ async function starting(flags: Record<string, string> = {}): Promise<{
   let port: unknown;
   const logger = { ...silentLogger, info: (_: string, fields?: LogFields) => void (port ??= fields?.port) };
   const gateway = await openGateway(config, { clock: systemClock, logger, warnings: createWarnings({ logger }) });
-  if (!gateway) throw new Error('no gateway');
+  if (!gateway) throw new Error('the gateway was not opened');
   return { gateway, url: `http://127.0.0.1:${String(port)}/v2/images/${ID}`, probed: probed.promise };
 }
 

@@ -9,10 +9,10 @@ import { createMetrics } from '../../src/metrics/metrics.ts';
 const limits = { maxBytes: 500, minFree: 0.1 };
 
 test.for([
-  ['its limit, where the disk has room', 200, 700, 500],
-  ['what the disk has beyond the part for others', 200, 250, 350],
-  ['less than it has, when others took the room', 200, 40, 140],
-  ['nothing, when even that is not enough', 20, 40, 0],
+  ['cache.maxBytes if the disk has enough free space', 200, 700, 500],
+  ['its current size plus the free space above the reserve', 200, 250, 350],
+  ['less than its current size if other programs have used the reserve', 200, 40, 140],
+  ['zero if even an empty cache would not restore the reserve', 20, 40, 0],
 ] as const)('the allowed cache size is %s', ([, cachedBytes, freeBytes, allowed]) => {
   expect(allowedBytes(cachedBytes, { freeBytes, totalBytes: 1000 }, limits)).toBe(allowed);
 });
@@ -54,7 +54,7 @@ test('evicts images as other programs fill the disk, and warns for as long as th
   disk.freeBytes = -100;
   await clock.advance(20_000);
   expect(cachedBytes).toBe(0);
-  expect(warnings.all).toMatchObject([{ message: expect.stringContaining('the disk of the cache is nearly full') }]);
+  expect(warnings.all).toMatchObject([{ message: expect.stringContaining('the cache disk is nearly full') }]);
 
   disk.freeBytes = 500;
   await clock.advance(20_000);
@@ -64,7 +64,7 @@ test('evicts images as other programs fill the disk, and warns for as long as th
 
 test.for([
   { until: 'a seeder has had time to decide', waitMs: 31_000, freeBytes: 900 },
-  { until: 'guests need the disk', waitMs: 0, freeBytes: 99 },
+  { until: 'guests need the disk space', waitMs: 0, freeBytes: 99 },
 ])('an upload does not evict pinned replicas until $until', async ({ waitMs, freeBytes }) => {
   const clock = createVirtualClock();
   const cache = createMemoryPackCache();
@@ -74,7 +74,7 @@ test.for([
     await cache.writePiece(pack.piece(0));
   }
   const ids = packs.map(({ descriptor }) => descriptor.id);
-  await cache.pin(ids.slice(0, 1), 'copy', { isWeak: true });
+  await cache.pin(ids.slice(0, 1), 'replica', { isWeak: true });
   cache.reference(ids.slice(2));
   const disk = { freeBytes: 900, totalBytes: 1000 };
   const parts = { clock, cache, logger: silentLogger, metrics: createMetrics(), readCapacity: async () => disk };

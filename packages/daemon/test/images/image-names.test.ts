@@ -146,6 +146,6 @@ test('finds a file in a directory origin by its name in either NFC or NFD form',
 test.for(['', 'sha256', 'md5:00', `sha256:${'0'.repeat(63)}`, `sha256:${'g'.repeat(64)}`])(
   'rejects %j as an image hash',
   (text) => {
-    expect(() => parseImageHash(text)).toThrow('not a hash');
+    expect(() => parseImageHash(text)).toThrow('invalid hash');
   },
 );

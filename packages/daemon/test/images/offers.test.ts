@@ -20,7 +20,7 @@ async function start(fields: Record<string, unknown> = {}) {
   const link = { state: 'up' as 'up' | 'silent' | 'no seeder', requests: 0 };
   const swarm: OffersDeps['swarm'] = {
     ...createCacheBackedSwarm(host.cache, [seeder]),
-    fetch: () => expect.fail('the host has all chunks'),
+    fetch: () => expect.fail('unexpected fetch: the host already has all chunks'),
     seedersFor: () => (link.state === 'no seeder' ? [] : ['seeder' as PeerId]),
     reportUpload: (ref) => seeder.watcher.noteUpload(ref),
     async askSeeder(_, request: SignRequest) {

@@ -11,7 +11,7 @@ test('performs only one DNS lookup for a trace collector whose name server hangs
   ];
   onTestFinished(() => {
     for (const lookup of lookups) lookup.mockRestore();
-    answer.reject(new Error('no answer'));
+    answer.reject(new Error('no response'));
   });
   let lost = 0;
   const endpoint = 'http://collector.invalid/v1/traces';

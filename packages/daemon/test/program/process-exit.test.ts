@@ -40,7 +40,7 @@ test('a second signal ends a process that is blocked in a file read', async () =
   // Opening the named pipe blocks until the seeder opens the other end. The seeder's read then blocks indefinitely.
   await using _writer = await open(keyFile, 'w');
   seeder.kill('SIGTERM');
-  await expect.poll(() => errors).toContain('stopped before everything was closed');
+  await expect.poll(() => errors).toContain('exited before shutdown was complete');
   seeder.kill('SIGTERM');
   expect(await closed).toEqual([null, 'SIGTERM']);
 });
@@ -61,7 +61,7 @@ test.concurrent.each([
 test('a command fails if its standard output is on a full disk', async () => {
   await expect(inShell('"$@" > /dev/full', 'config', 'docs')).rejects.toMatchObject({
     code: 7,
-    stderr: expect.stringMatching(/^quarry: cannot write the output: ENOSPC.*\[CLI_OUTPUT_LOST]\n$/),
+    stderr: expect.stringMatching(/^quarry: cannot write to standard output: ENOSPC.*\[CLI_OUTPUT_LOST]\n$/),
   });
 });
 

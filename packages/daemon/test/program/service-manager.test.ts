@@ -56,7 +56,7 @@ describe('systemd notifications', () => {
   test('tolerates a failure to notify systemd', async () => {
     const clock = createVirtualClock();
     const sendState = async (): Promise<void> => {
-      throw new Error('there is no systemd-notify');
+      throw new Error('systemd-notify not found');
     };
     const service = createServiceManager({
       clock,

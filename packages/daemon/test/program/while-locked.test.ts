@@ -33,6 +33,6 @@ test('a starting daemon waits a limited time for a stopping daemon to release th
 test('a daemon that waits for the cache lock reports the holding process immediately and only once', async () => {
   expect((await startWhileLocked(0)).notes).toEqual([]);
   expect((await startWhileLocked(Infinity)).notes).toEqual([
-    { atMs: 0, text: 'Waiting for process 4711, which uses the same data directory ...\n' },
+    { atMs: 0, text: 'Waiting for process 4711, which is using the same data directory ...\n' },
   ]);
 });

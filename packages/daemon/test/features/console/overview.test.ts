@@ -110,7 +110,7 @@ test.each([10, 900, 2500, 20_000])(
     await clock.advance(10_000);
     expect(second.overview()).toMatchObject({ saved: { today: { ...saved?.today, sentBytes: 18e6 + 5 } }, hosts });
     expect(second.overview().attention).toMatchObject([
-      { message: '1 seeder is absent: A' },
+      { message: '1 seeder is offline: A' },
       { check: 'host-warnings', message: expect.stringMatching(/c, d.*: for example, secret is kept on \w$/) },
     ]);
     const { length } = second.received;
@@ -140,7 +140,9 @@ test('prefetches and signing count as Glance store reads but not as deliveries, 
   await cluster.clock.advance(2000);
   expect(seeder.overview().hosts).toMatchObject([{ downloads: { running: 0, failed: 1 } }]);
   expect(seeder.overview().attention).toContainEqual(
-    expect.objectContaining({ message: '1 host is absent, so its Nova gets no images from the cluster: d' }),
+    expect.objectContaining({
+      message: '1 host is offline, so Nova on that host receives no images from the cluster: d',
+    }),
   );
 });
 
@@ -167,7 +169,7 @@ test('ignores implausible statistics from a host, and lets a later report correc
   const clock = createVirtualClock();
   const table = createReportTable(clock, []);
   const notify = (report: Partial<HostReport>): void =>
-    table.handle({ peer: 'liar', host: '', zone: '', role: 'node' }, { ...quiet, ...report });
+    table.handle({ peer: 'malicious', host: '', zone: '', role: 'node' }, { ...quiet, ...report });
   const day = (later: number, sentBytes: number) => ({ ...sumDays([]), day: dayOf(clock.wallMs()) + later, sentBytes });
   await clock.advance(5000);
   notify({ traffic: [{ ms: 2 ** 50, sentBytes: 2 ** 50, deliveredBytes: 0 }], days: [day(0, 2 ** 50)] });

@@ -53,7 +53,7 @@ describe('cluster summary', () => {
     members = members.slice(0, 1);
     await clock.advance(5000);
     expect(states()).toEqual({ me: 'ok', a: 'draining', b: 'silent' });
-    banned = [{ peer: 'a', reason: 'lied', sinceMs: 0 }];
+    banned = [{ peer: 'a', reason: 'sent corrupt data', sinceMs: 0 }];
     members = [];
     await clock.advance(1_000_000);
     expect(states()).toEqual({ me: 'ok', a: 'banned' });

@@ -63,11 +63,11 @@ describe('quarry doctor', () => {
       clock,
     });
     await clock.advance(2500);
-    expect(await found).toMatchObject([{ level: 'warning', message: expect.stringContaining('does not answer') }]);
+    expect(await found).toMatchObject([{ level: 'warning', message: expect.stringContaining('is not responding') }]);
   });
 
   test('runs the checks contributed by other features', async () => {
-    const finding = { check: 'of-a-feature', level: 'warning', message: 'a problem', advice: 'Solve it.' } as const;
+    const finding = { check: 'of-a-feature', level: 'warning', message: 'a problem', advice: 'Fix it.' } as const;
     const daemon = healthyDaemon({ checks: new Map([['of-a-feature', async () => [finding]]]) });
     expect(await findingsFor(ward.patient({}, { daemon }), 'of-a-feature')).toEqual([finding]);
   });
@@ -104,7 +104,7 @@ describe('quarry doctor', () => {
   });
 
   test.each([
-    [0o644, 'other users may read'],
+    [0o644, 'other users can read'],
     [0o600, 'has not joined a cluster'],
   ])('reports a cluster key file that is world-readable or missing (mode %o)', async (mode, message) => {
     const file = join(ward.directory, `key-${mode}`);
@@ -186,7 +186,7 @@ describe('quarry doctor', () => {
     const { findings } = await examine(patient, { isThorough: false });
     expect(findings.filter(({ check }) => ['glance', 'clock'].includes(check))).toMatchObject([
       { check: 'clock', level: 'ok' },
-      { level: 'warning', message: expect.stringContaining('has not answered') },
+      { level: 'warning', message: expect.stringContaining('did not respond') },
     ]);
     expect(findings.find(({ check }) => check === 'key')).toMatchObject({ level: 'ok' });
   });
@@ -211,7 +211,7 @@ describe('quarry doctor', () => {
   test('reports missing peers, a default zone, mixed versions, and a Glance read limit that no host grants', async () => {
     const bootstrap = { 'network.bootstrap': `/ip4/127.0.0.1/tcp/9/p2p/${PEER}` };
     expect(await findingsFor(ward.patient(bootstrap, { daemon: healthyDaemon() }), 'members')).toMatchObject([
-      { level: 'error', message: 'no other host is connected' },
+      { level: 'error', message: 'no other hosts are connected' },
     ]);
     expect(
       await findingsFor(ward.patient(bootstrap, { daemon: healthyDaemon({ uptimeMs: 3000 }) }), 'members'),
@@ -232,7 +232,7 @@ describe('quarry doctor', () => {
     const warnings = findings.filter(({ level }) => level === 'warning').map(({ check }) => check);
     expect(warnings).toEqual(expect.arrayContaining(['zone', 'versions']));
     expect(findings.filter(({ check }) => check === 'budget').map(({ message }) => message)).toEqual([
-      expect.stringContaining('no host assigns'),
+      expect.stringContaining('no host is granting'),
       expect.stringContaining('4.77 MiB/s'),
     ]);
   });
@@ -258,7 +258,7 @@ describe('quarry doctor', () => {
     expect(await found({}, 'tracker')).toMatchObject([{ level: 'ok', message: 'compute-3 is the tracker' }]);
     expect(await found({ tracker: { ...tracker, isFallback: true } }, 'tracker')).toMatchObject([{ level: 'warning' }]);
     expect(await found({ setAside: [{ host: 'compute-9', reason: 'it is slow' }] }, 'set-aside')).toMatchObject([
-      { level: 'warning', message: 'compute-9 is not used for now: it is slow' },
+      { level: 'warning', message: 'compute-9 is temporarily suspended as a source: it is slow' },
     ]);
   });
 
@@ -274,7 +274,7 @@ describe('quarry doctor', () => {
     const found = await findingsFor(ward.patient({}, { daemon }), 'connections');
     expect(found).toMatchObject([
       { level: 'error', message: 'the seeder at 10.0.0.5:4747 and this host belong to different clusters' },
-      { level: 'warning', message: '10.0.0.7 tried to connect without a certificate of this cluster 12.0 s ago' },
+      { level: 'warning', message: '10.0.0.7 tried to connect 12.0 s ago without a certificate for this cluster' },
     ]);
   });
 
@@ -289,7 +289,7 @@ describe('quarry doctor', () => {
       },
     });
     expect(await findingsFor(ward.patient({}, { daemon }), 'budget')).toMatchObject([
-      { level: 'ok', message: expect.stringContaining('all hosts together may read 9.54 MiB/s') },
+      { level: 'ok', message: expect.stringContaining('the cluster-wide limit on reads from Glance is 9.54 MiB/s') },
     ]);
   });
 
@@ -332,7 +332,7 @@ describe('quarry doctor', () => {
 
   test.each([
     [null, 100e6, 'ok', '95.4 MiB/s'],
-    [null, 5000, 'warning', 'may read only 4.88 KiB/s'],
+    [null, 5000, 'warning', 'the cluster-wide limit on reads from Glance is only 4.88 KiB/s'],
     [50e6, 100e6, 'warning', '47.7 MiB/s on this host'],
   ])(
     'checks the Glance read limit on a node whose own limit is %s and whose cluster-wide limit is %i',

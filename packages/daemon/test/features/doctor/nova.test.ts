@@ -82,7 +82,9 @@ test('accepts a different endpoint if it reaches a gateway, and warns if it reac
   expect(await check()).toMatchObject([{ level: 'ok' }]);
   const glance = await ward.serve((_, response) => response.writeHead(300).end('{"versions":[]}'));
   await write('nova.conf', `[glance]\nendpoint_override = ${glance}`);
-  expect(await check()).toMatchObject([{ level: 'warning', message: expect.stringContaining('another server') }]);
+  expect(await check()).toMatchObject([
+    { level: 'warning', message: expect.stringContaining('is not a Quarry gateway') },
+  ]);
   await write('quarry.conf', '[quarry]');
   expect(await check()).toMatchObject([{ level: 'ok' }]);
 });
@@ -114,7 +116,10 @@ test('checks a containerized nova-compute against its own files, and does not le
   expect(await check()).toMatchObject([{ level: 'ok' }, { advice: 'Restart nova-compute.' }]);
   await startSecondsAgo(0);
   await addNova(7, `${ADVICE}\n[DEFAULT]\ninstances_path = /volume`);
-  expect(await check()).toMatchObject([{ level: 'ok' }, { message: expect.stringMatching(/guard .* is off/) }]);
+  expect(await check()).toMatchObject([
+    { level: 'ok' },
+    { message: expect.stringMatching(/stale disks .* cannot be detected/) },
+  ]);
 });
 
 test('does not require endpoint_override on a host that uses the plug-in or has no gateway', async () => {

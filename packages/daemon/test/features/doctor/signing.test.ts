@@ -28,9 +28,9 @@ async function glanceWith(tasksStatus: number, owners: readonly (string | null)[
 test.for([
   ['an administrator in an empty cloud', 200, [], ['ok']],
   ['a member in an empty cloud', 403, [], ['warning']],
-  ['a member with its own images', 403, ['service', 'service', null], ['warning']],
-  ['an account with a policy for all images', 403, ['red', 'blue'], ['ok']],
-  ['any account of a Glance without tasks', 404, [], []],
+  ['a member that sees only its own images', 403, ['service', 'service', null], ['warning']],
+  ['an account that the policy allows to see all images', 403, ['red', 'blue'], ['ok']],
+  ['any account if Glance has no tasks API', 404, [], []],
 ] as const)(
   "checks the seeder's Glance permissions before any image is requested, for %s",
   async ([, status, owners, levels]) => {
@@ -42,7 +42,12 @@ test.for([
 test.for([
   ['a token that Glance accepts', async (): Promise<string> => 'token', 'ok', ''],
   ['a token that Glance rejects', async (): Promise<string> => 'other', 'error', 'service_type'],
-  ['no token', () => Promise.reject(new Error('Keystone rejects the credentials')), 'error', 'origin.credentialsFile'],
+  [
+    'no token from Keystone',
+    () => Promise.reject(new Error('Keystone rejected the credentials')),
+    'error',
+    'origin.credentialsFile',
+  ],
 ] as const)('checks the credentials of a seeder that obtains %s', async ([, readToken, level, advice]) => {
   const settings = { ...(await glanceWith(200)), 'origin.tokenFile': '' };
   const seeder = ward.patient(settings, { role: 'seeder', daemon: healthyDaemon({ readToken }) });
@@ -63,13 +68,13 @@ test('warns if a seeder does not poll its Glance origin, because deleted images 
 });
 
 test.for([
-  [UNSIGNED_TOPIC, 'a seeder runs'],
+  [UNSIGNED_TOPIC, 'a seeder is running'],
   [HIDDEN_TOPIC, 'context_is_admin'],
   [QEMU_IMG_TOPIC, 'seeder.rawImages'],
 ] as const)('reports the warning "%s" as a finding with advice until it expires', async ([topic, advice]) => {
   const clock = createVirtualClock();
   const warnings = createWarnings({ clock, logger: silentLogger });
-  warnings.set('another topic', 'only for the status');
+  warnings.set('another topic', 'shown only in the status');
   warnings.set(topic, 'the reason', { forMs: 1000 });
   expect(checkWarnings(warnings)).toMatchObject([
     { level: 'warning', message: 'the reason', advice: expect.stringContaining(advice) },

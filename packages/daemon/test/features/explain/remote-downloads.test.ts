@@ -7,7 +7,7 @@ test('validates download records from other nodes and strips control characters 
   const downloads = createDownloadTable({ clock: createVirtualClock() });
   downloads.begin({ image: 'one', via: 'file', totalBytes: 1000 }).end({ result: 'ok', durationMs: 900 });
   const answer = downloads.explain('one');
-  const unreadable = 'cannot read the list of downloads';
+  const unreadable = 'cannot parse the download list';
   expect(parseRemoteDownload(JSON.parse(JSON.stringify(answer)))).toEqual(answer);
   expect(parseRemoteDownload({ ...answer, words: ['\x1b[2J'] }).words).toEqual([' [2J']);
   expect(() => parseRemoteDownload({ ...answer, waits: [{ cause: 1, ms: 'x' }] })).toThrow(unreadable);

@@ -33,7 +33,7 @@ async function fetchMissing(facts: {
   const fetching = createInProcessClient(routes)
     .call(startFetch, { id: '1', image: 'nothing.img' })
     .then(
-      () => expect.fail('the image does not exist'),
+      () => expect.fail('the fetch should have failed'),
       (error: unknown) => {
         // The download record must have the same error and duration as the command.
         const { message } = error as Error;

@@ -55,7 +55,7 @@ test("a machine that took a host's name during a reboot cannot be approved while
     approvals: [],
     skipped: [{ host: hosts[1] }],
   });
-  expect(() => planApproval({ hosts: ['other'] }, hosts)).toThrow('an approved host with this name is connected');
+  expect(() => planApproval({ hosts: ['other'] }, hosts)).toThrow('an approved host with the same name is connected');
   expect(planApproval({ hosts: ['c1'] }, hosts).approvals).toEqual([
     { host: hosts[0], group: 'bank', replaces: [hosts[1]] },
   ]);
@@ -75,7 +75,7 @@ test('approve --all does not replace an offline host with a machine that joined 
 
 test("a host named after another host's peer ID cannot receive that host's approval", () => {
   const hosts = [hostOf('12D3abcdefgh'), connected(hostOf('other', { name: 'abcdefgh' }))];
-  expect(() => planApproval({ hosts: ['abcdefgh'] }, hosts)).toThrow('2 hosts fit');
+  expect(() => planApproval({ hosts: ['abcdefgh'] }, hosts)).toThrow('2 hosts match');
 });
 
 test('does not accept a zone as the name of a host to approve', () => {

@@ -39,7 +39,7 @@ async function createHost() {
 test('join --no-start prints the configuration file that it wrote and the command that starts the daemon', async () => {
   const { data, file, seeder, joinWith } = await createHost();
   const text = await joinWith('--data', data);
-  const written = /written to (.+)\.\n/.exec(text)?.[1] ?? '';
+  const written = /Wrote the configuration to (.+)\.\n/.exec(text)?.[1] ?? '';
   expect(await readFile(written, 'utf8')).toContain(seeder);
   expect(text).toContain(`quarry node -c ${file}\n`);
 });

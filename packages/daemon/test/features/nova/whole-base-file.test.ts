@@ -43,20 +43,20 @@ const remove = ({ record }: RawImage): Promise<unknown> =>
   removeImage({ cache: host.cache.packs, catalog: host.cache.images }, record.ref);
 
 const histories: Record<string, (rawImage: RawImage) => Promise<unknown>> = {
-  'nothing was here': async () => {},
-  'a prefetch has brought it': (rawImage) => host.read(rawImage, chunksOf(rawImage)),
-  'some chunks were here': (rawImage) => host.read(rawImage, [1, 2, 7]),
-  'a lazy file was begun before a restart': async (rawImage) => {
+  'nothing was cached': async () => {},
+  'the image was prefetched': (rawImage) => host.read(rawImage, chunksOf(rawImage)),
+  'some chunks were cached': (rawImage) => host.read(rawImage, [1, 2, 7]),
+  'a lazy file was started before a restart': async (rawImage) => {
     await host.begin(rawImage);
     await host.read(rawImage, [1, 2, 7]);
     await restart();
   },
-  'an unfinished file was deleted': async (rawImage) => {
+  'an incomplete file was deleted': async (rawImage) => {
     await host.begin(rawImage);
     await host.read(rawImage, [1, 2, 7]);
     for (const name of await readdir(host.directory)) await rm(join(host.directory, name));
   },
-  'Nova has used an earlier file, and deleted it': async (rawImage) => {
+  'Nova used and deleted an earlier file': async (rawImage) => {
     await utimes(await host.place(rawImage, 'old'), 1, 1);
     await rm(join(root, '_base', 'old'));
   },

@@ -64,6 +64,6 @@ test('the output lists unsigned images that would have been selected, and hosts 
   const ranked = rankPopular([imageOf('rare', 1, false), imageOf('next', 5, true), imageOf('top', 9, false)], 1);
   const absent = [{ peer: 'p2', host: 'c2', zone: 'a', role: 'node' }] as const;
   const text = popularText({ ...ranked, unreachable: ['p1'], absent }, { host: (peer) => `host-${peer}` });
-  expect(text).toMatch(/public images:\n.*\nnext +id-next .* 5\.0\n\nSkipped, .*\n.*\ntop +id-top .* 9\.0\n\n/);
-  expect(text).toMatch(/^These hosts did not answer, .*: host-p1, c2$/m);
+  expect(text).toMatch(/public images:\n.*\nnext +id-next .* 5\.0\n\nSkipped because .*\n.*\ntop +id-top .* 9\.0\n\n/);
+  expect(text).toMatch(/^These hosts did not respond, .*: host-p1, c2$/m);
 });

@@ -8,24 +8,26 @@ const ready = forecastOf();
 test('lists the snapshots that are not ready, followed by the fix for each reason', () => {
   const snapshots = [
     ready,
-    forecastOf({ reason: 'replication-failed', detail: 'its disk fails' }, { name: 'db-shelved', ageMs: 300_000 }),
+    forecastOf({ reason: 'replication-failed', detail: 'its disk is failing' }, { name: 'db-shelved', ageMs: 300_000 }),
     forecastOf({ reason: 'old' }, { name: 'lab-shelved', ageMs: 90 * DAY_MS, isRecent: false }),
   ];
   expect(shelvedText(snapshots, { listsAll: false })).toMatchInlineSnapshot(`
-    "name         id                                    age      state        from the store  detail
-    lab-shelved  6f1c2a4e-0000-4000-8000-000000000000  90 days  old                20.0 GiB
-    db-shelved   6f1c2a4e-0000-4000-8000-000000000000    5 min  replication-failed        20.0 GiB  its disk fails
+    "name         id                                    age      state               from store  detail
+    lab-shelved  6f1c2a4e-0000-4000-8000-000000000000  90 days  old                   20.0 GiB
+    db-shelved   6f1c2a4e-0000-4000-8000-000000000000    5 min  replication-failed    20.0 GiB  its disk is failing
 
-    1 of 3 snapshots can be unshelved without the store.
-    1 replication-failed (20.0 GiB): A host cannot complete its copy. Cause: its disk fails.
-      Find the host with "quarry pin", and run "quarry doctor" there.
-    1 old (20.0 GiB): A snapshot that is older than pins.recentMs gets no new copy.
-      If you expect its unshelve, run "quarry prefetch IMAGE --hosts HOST"."
+    1 of 3 snapshots can be unshelved without reading from the Glance store.
+    1 replication-failed (20.0 GiB): A host cannot complete its replica. Cause: its disk is failing.
+      Find the host with "quarry pin", then run "quarry doctor" on it.
+    1 old (20.0 GiB): No new replicas are created for snapshots older than pins.recentMs.
+      If you expect the instance to be unshelved, run "quarry prefetch IMAGE --hosts HOST"."
   `);
 });
 
 test('lists ready snapshots only on request', () => {
-  expect(shelvedText([ready], { listsAll: false })).toBe('1 of 1 snapshot can be unshelved without the store.');
+  expect(shelvedText([ready], { listsAll: false })).toBe(
+    '1 of 1 snapshot can be unshelved without reading from the Glance store.',
+  );
   expect(shelvedText([ready], { listsAll: true })).toMatch(/^web-shelved +6f1c2a4e\S+ +9 h +ready +0 B$/m);
 });
 

@@ -67,7 +67,7 @@ const textOf = (status: DaemonStatus, health: StatusReport['health'] = well, isV
 
 test('renders the status of a healthy new node', () => {
   expect(textOf(newNode)).toBe(`\
-compute-07 is healthy. Node in zone rack-2, running for 90.0 s, with 2 other hosts.
+compute-07 is healthy. Node in zone rack-2, up for 90.0 s, with 2 other hosts.
 
 Now        no downloads
 Today      no images downloaded yet
@@ -76,7 +76,7 @@ Versions   0.1.0 on all 2 hosts
 Problems   none
 Console    run "quarry console" to open it in a browser
 
-quarry status --verbose shows addresses, limits and the other hosts.`);
+Run "quarry status --verbose" to see addresses, limits and the other hosts.`);
 });
 
 const busyNode: DaemonStatus = {
@@ -111,22 +111,22 @@ const busyNode: DaemonStatus = {
 
 test('renders the status of a node with an active download', () => {
   expect(textOf(busyNode)).toBe(`\
-compute-07 is healthy. Node in zone rack-2, running for 90.0 s, with 2 other hosts.
+compute-07 is healthy. Node in zone rack-2, up for 90.0 s, with 2 other hosts.
 
-Now        downloads 1 image at 128.0 MiB/s, sends 20.0 MiB/s to other hosts
-           debian-12 [##########----------]  50 % of 2.50 GiB, 10.0 s left
-Today      9 images downloaded, 83.0 GiB: 50.0 GiB from this disk, 30.0 GiB from other hosts,
+Now        downloading 1 image at 128.0 MiB/s, sending 20.0 MiB/s to other hosts
+           debian-12 [##########----------]  50% of 2.50 GiB, 10.0 s left
+Today      9 images downloaded, 83.0 GiB: 50.0 GiB from the local cache, 30.0 GiB from other hosts,
            2.00 GiB from the seeder, 1.00 GiB from Glance
-           saved 80.0 GiB (96 %) of reads from the store
-           1 download failed: "quarry explain" lists them
+           saved 80.0 GiB (96%) of reads from the Glance store
+           1 download failed: run "quarry explain" to list them
 Tracker    storage-1
 Versions   0.1.0 on all 2 hosts
 Problems   none
 Console    run "quarry console" to open it in a browser
 
-quarry status --verbose shows addresses, limits and the other hosts.`);
+Run "quarry status --verbose" to see addresses, limits and the other hosts.`);
   expect(statusLine({ status: busyNode, health: well })).toBe(
-    'compute-07 is healthy. Now: downloads 1 image at 128.0 MiB/s, sends 20.0 MiB/s to other hosts',
+    'compute-07 is healthy. Now: downloading 1 image at 128.0 MiB/s, sending 20.0 MiB/s to other hosts',
   );
 });
 
@@ -146,36 +146,36 @@ test('renders the status of a seeder that is reading an image', () => {
     network: { ...newNode.network, bulk: { sentBytes: 84 * GIB, receivedBytes: 0 } },
   };
   expect(textOf(seeder)).toBe(`\
-storage-1 is healthy. Seeder in zone store, running for 3.0 h, with 2 other hosts.
+storage-1 is healthy. Seeder in zone store, up for 3.0 h, with 2 other hosts.
 
-Now        reads 1 image from Glance, sends 900.0 MiB/s to other hosts
-           ubuntu-24.04 [#####---------------]  25 % of 1.00 GiB
-Sent       84.0 GiB to other hosts since the start 3.0 h ago
+Now        reading 1 image from Glance, sending 900.0 MiB/s to other hosts
+           ubuntu-24.04 [#####---------------]  25% of 1.00 GiB
+Sent       84.0 GiB to other hosts since startup 3.0 h ago
 Tracker    storage-1
 Versions   0.1.0 on all 2 hosts
 Problems   none
 Console    run "quarry console" to open it in a browser
 
-quarry status --verbose shows addresses, limits and the other hosts.`);
+Run "quarry status --verbose" to see addresses, limits and the other hosts.`);
 });
 
 test('lists errors before warnings, each with its advice', () => {
   const health: StatusReport['health'] = {
     level: 'error',
     findings: [
-      { check: 'clock', level: 'ok', message: 'the clock is right', advice: '' },
-      { check: 'zone', level: 'warning', message: 'no other host is in the zone "rack-2"', advice: 'Check node.zone.' },
+      { check: 'clock', level: 'ok', message: 'the clock is in sync', advice: '' },
+      { check: 'zone', level: 'warning', message: 'no other host is in zone "rack-2"', advice: 'Check node.zone.' },
       { check: 'disk-space', level: 'error', message: 'the disk is full', advice: 'Run "quarry gc --max SIZE".' },
     ],
   };
   const status: DaemonStatus = {
     ...newNode,
     control: { ...newNode.control, isPaused: true },
-    offenders: [{ peer: otherId, host: 'compute-09', isBanned: true, problem: 'sent wrong data' }],
+    offenders: [{ peer: otherId, host: 'compute-09', isBanned: true, problem: 'sent corrupt data' }],
     skipped: [{ name: 'notes.txt', reason: 'it is not a disk image' }],
   };
   expect(textOf(status, health)).toBe(`\
-compute-07 has 1 error and 4 warnings. Node in zone rack-2, running for 90.0 s, with 2 other hosts.
+compute-07 has 1 error and 4 warnings. Node in zone rack-2, up for 90.0 s, with 2 other hosts.
 
 Now        no downloads
 Today      no images downloaded yet
@@ -183,28 +183,28 @@ Tracker    storage-1
 Versions   0.1.0 on all 2 hosts
 Problems   ERROR: the disk is full
              Run "quarry gc --max SIZE".
-           warning: no other host is in the zone "rack-2"
+           warning: no other host is in zone "rack-2"
              Check node.zone.
-           warning: compute-09 is banned: sent wrong data
-             When it is repaired, run "quarry ban --remove compute-09".
-           warning: an operator paused reads from Glance
-             To continue, run "quarry resume".
+           warning: compute-09 is banned: sent corrupt data
+             Once the host is fixed, run "quarry ban --remove compute-09".
+           warning: an operator has paused reads from Glance
+             To resume, run "quarry resume".
            warning: 1 file or image cannot be used: notes.txt: it is not a disk image
 Console    run "quarry console" to open it in a browser
 
-quarry status --verbose shows addresses, limits and the other hosts.`);
+Run "quarry status --verbose" to see addresses, limits and the other hosts.`);
 });
 
 test('shows a problem only once if both the daemon and the health check report it', () => {
-  const message = '192.0.2.2:4747 refuses the connection: the port is closed';
+  const message = '192.0.2.2:4747 refused the connection: the port is closed';
   const advice = 'Start the seeder on that host.';
   const alone: DaemonStatus = {
     ...newNode,
     warnings: [
       { topic: 'isolated', message: `${message}. ${advice}` },
-      { topic: 'index', message: 'the index of the cache was damaged' },
+      { topic: 'index', message: 'the cache index was corrupt' },
     ],
-    offenders: [{ peer: otherId, host: 'compute-09', isBanned: true, problem: 'sent wrong data' }],
+    offenders: [{ peer: otherId, host: 'compute-09', isBanned: true, problem: 'sent corrupt data' }],
   };
   const text = textOf(alone, {
     level: 'error',
@@ -213,21 +213,21 @@ test('shows a problem only once if both the daemon and the health check report i
       {
         check: 'banned',
         level: 'warning',
-        message: '1 banned host, the last one because: sent wrong data',
+        message: '1 banned host; reason for the latest ban: sent corrupt data',
         advice: '',
       },
     ],
   });
-  expect(text.split('refuses the connection')).toHaveLength(2);
-  expect(text.split('sent wrong data')).toHaveLength(2);
-  expect(text).toContain('warning: the index of the cache was damaged');
+  expect(text.split('refused the connection')).toHaveLength(2);
+  expect(text.split('sent corrupt data')).toHaveLength(2);
+  expect(text).toContain('warning: the cache index was corrupt');
   expect(textOf(alone, undefined)).toContain(`warning: ${message}`);
 });
 
 test.for([
   [null, 'none yet'],
   [{ peer: ownId, host: 'compute-07', isFallback: false }, 'this host\n'],
-  [{ peer: otherId, host: 'compute-09', isFallback: true }, 'compute-09, until a seeder can be reached'],
+  [{ peer: otherId, host: 'compute-09', isFallback: true }, 'compute-09 (fallback until a seeder is reachable)'],
 ] as const)('shows which host is the tracker: %j', ([tracker, text]) => {
   expect(textOf({ ...newNode, tracker })).toContain(`Tracker    ${text}`);
 });
@@ -235,7 +235,7 @@ test.for([
 test('shows peer IDs and addresses only with --verbose', () => {
   expect(textOf(newNode)).not.toContain('12D3');
   const text = textOf(newNode, well, true);
-  for (const displayed of [ownId, otherId, '/ip4/10.0.0.7/tcp/4747', 'storage-1', 'Glance: no limit'])
+  for (const displayed of [ownId, otherId, '/ip4/10.0.0.7/tcp/4747', 'storage-1', 'Glance: unlimited'])
     expect(text).toContain(displayed);
 });
 
@@ -256,27 +256,28 @@ test('a seeder whose hosts are full warns once, and lists each unready reason wi
   });
   const health = { level: 'warning', findings: shelvedFindings(readiness.reasons) } as const;
   expect(textOf({ ...newNode, host: 'storage-2', role: 'seeder', readiness }, health)).toMatchInlineSnapshot(`
-    "storage-2 works, with 1 warning. Seeder in zone rack-2, running for 90.0 s, with 2 other hosts.
+    "storage-2 is running, with 1 warning. Seeder in zone rack-2, up for 90.0 s, with 2 other hosts.
 
-    Now        waits for requests
-    Sent       0 B to other hosts since the start 90.0 s ago
-    Shelved    240 of 400 snapshots can be unshelved without the store. The others need 3.13 TiB from it
-               Recent and ready: 240 of 300
-               48 no-capacity (960.0 GiB): No host that may get a copy has room for it.
-                 Add 1.17 TiB of cache: raise cache.maxBytes on the compute hosts, and check their free
-                 disk space and pins.maxBytes. Or lower pins.recentMs on the seeders.
-               100 old (1.95 TiB): A snapshot that is older than pins.recentMs gets no new copy.
-                 If you expect its unshelve, run "quarry prefetch IMAGE --hosts HOST".
-               12 replicating (240.0 GiB): A copy runs, or waits for its turn.
-                 Wait. "quarry pin" shows the progress. watch.hours and watch.bytesPerSecond limit reads
-                 from the store.
-               Read unasked from the store: 310.0 GiB since the start, now 50.0 MiB/s
+    Now        waiting for requests
+    Sent       0 B to other hosts since startup 90.0 s ago
+    Shelved    240 of 400 snapshots can be unshelved without reading from the Glance store. The others
+               would read 3.13 TiB
+               Recent snapshots that are ready: 240 of 300
+               48 no-capacity (960.0 GiB): No eligible host has enough capacity for a replica.
+                 Add 1.17 TiB of cache: increase cache.maxBytes on the compute hosts, and check their
+                 free disk space and pins.maxBytes. Alternatively, lower pins.recentMs on the seeders.
+               100 old (1.95 TiB): No new replicas are created for snapshots older than pins.recentMs.
+                 If you expect the instance to be unshelved, run "quarry prefetch IMAGE --hosts HOST".
+               12 replicating (240.0 GiB): Replication is in progress or queued.
+                 Wait for it to finish. "quarry pin" shows the progress. Reads from the Glance store are
+                 limited by watch.hours and watch.bytesPerSecond.
+               Background reads from Glance: 310.0 GiB since startup, currently 50.0 MiB/s
     Tracker    storage-1
     Versions   0.1.0 on all 2 hosts
     Problems   warning: 48 recent shelved snapshots cannot become ready: 48 no-capacity
-                 "quarry shelved" lists the snapshots, and the remedy for each reason.
+                 "quarry shelved" lists the snapshots and the fix for each reason.
     Console    run "quarry console" to open it in a browser
 
-    quarry status --verbose shows addresses, limits and the other hosts."
+    Run "quarry status --verbose" to see addresses, limits and the other hosts."
   `);
 });
