@@ -11,7 +11,7 @@ import { listNow } from '../packages/daemon/src/features/watch/api.ts';
 import { shelveSnapshot } from '../packages/storm/src/glance/nova-requests.ts';
 import { createCluster } from '../test/integration/support/cluster.ts';
 import type { Member } from '../test/integration/support/cluster.ts';
-import { knows, startGatewayNode } from '../test/integration/support/gateway-node.ts';
+import { awaitListed, startGatewayNode } from '../test/integration/support/gateway-node.ts';
 import type { GatewayNode } from '../test/integration/support/gateway-node.ts';
 import { startGlanceSeeder } from '../test/integration/support/glance-seeder.ts';
 import type { Seeder } from '../test/integration/support/glance-seeder.ts';
@@ -75,7 +75,7 @@ async function shelve(
     ids.push(await shelveSnapshot(curl, { name: randomUUID(), file, glanceUrl, token, uploadUrl: host.url }));
     await rm(file);
   }
-  await knows(host, ids);
+  await awaitListed(host, ids);
 }
 
 interface Stats {

@@ -44,13 +44,13 @@ test('package-lock.json lists the optional packages for all platforms, as npm ci
   ).toEqual([]);
 });
 
-test.for(['arm64', 'x64'])('every library with a Linux binary also has a macOS binary on %s', (processor) => {
+test.for(['arm64', 'x64'])('every library with a Linux binary also has a macOS binary on %s', (arch) => {
   const librariesFor = (system: string): string[] =>
     libraries
       .filter(([path, { optionalDependencies = {} }]) =>
         Object.keys(optionalDependencies)
           .map((name) => lookUp(path, name))
-          .some((entry) => entry?.os?.includes(system) && entry.cpu?.includes(processor)),
+          .some((entry) => entry?.os?.includes(system) && entry.cpu?.includes(arch)),
       )
       .map(([path]) => path);
   expect(librariesFor('darwin')).toContain('node_modules/esbuild');
@@ -63,8 +63,8 @@ test('the installed packages match package-lock.json, so that commands do not re
 });
 
 test('.node-version matches the Node.js version in package-lock.json', () => {
-  for (const processor of ['x64', 'arm64'])
-    expect(read('.node-version')).toBe(`${packages[`node_modules/node-linux-${processor}`]?.version}\n`);
+  for (const arch of ['x64', 'arm64'])
+    expect(read('.node-version')).toBe(`${packages[`node_modules/node-linux-${arch}`]?.version}\n`);
 });
 
 test('the installer runs no lifecycle scripts, even if .npmrc and the environment allow them', async () => {

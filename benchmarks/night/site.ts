@@ -7,7 +7,7 @@ import type { Abortable, Lifecycle } from '@quarry/runtime';
 import { pollUntilSolved, runToEnd, startProcess } from '@quarry/storm';
 import type { RunningProcess } from '@quarry/storm';
 import { basePathOf } from '../../packages/storm/src/nova-compute.ts';
-import { createCluster, flagWords } from '../../test/integration/support/cluster.ts';
+import { createCluster, flagArgs } from '../../test/integration/support/cluster.ts';
 import { startGatewayNode } from '../../test/integration/support/gateway-node.ts';
 import type { GatewayNode } from '../../test/integration/support/gateway-node.ts';
 import { startGlanceSeeder } from '../../test/integration/support/glance-seeder.ts';
@@ -103,7 +103,7 @@ export async function startSite(base: Disk, options: SiteOptions): Promise<Site>
   await namespace.findLine((line) => line === 'ready', { signal });
   const prefix = ['nsenter', `--mount=/proc/${namespace.pid}/ns/mnt`];
   const startService = (name: string, flags: Readonly<Record<string, string>>): RunningProcess => {
-    const service = startProcess(name, [process.execPath, ...command, name, ...flagWords(flags)], { prefix, signal });
+    const service = startProcess(name, [process.execPath, ...command, name, ...flagArgs(flags)], { prefix, signal });
     lifecycle.onClose(name, () => service.stop());
     return service;
   };
@@ -116,7 +116,7 @@ export async function startSite(base: Disk, options: SiteOptions): Promise<Site>
     if (hasBaseFile) await writeFile(baseFile, dataOf(base));
     const nova = { 'unshelve-nova': `${url}/v2.1` };
     const writer = startService('writer', { ...nova, listen: socket, 'nova-set': `instances_path=${instances}` });
-    const flags = flagWords({ ...nova, 'unshelve-instances': instances, 'unshelve-writer': socket });
+    const flags = flagArgs({ ...nova, 'unshelve-instances': instances, 'unshelve-writer': socket });
     const startNode = () => startGatewayNode(cluster, name, url, [...seeder.joining, ...FLAGS, ...flags]);
     let node = await startNode();
     const files = startService('fuse', { data: node.directory, 'unshelve-instances': instances });

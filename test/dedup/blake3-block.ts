@@ -24,7 +24,7 @@ export function blake3OfBlock(input: Uint8Array): Buffer {
   let message = Array.from({ length: 16 }, (_, i) => block.readUInt32LE(i * 4));
   const v = Uint32Array.from([...iv, ...iv.slice(0, 4), 0, 0, input.length, flags]);
   const word = (at: number): number => v[at] ?? 0;
-  const turn = (at: number, mixed: number, bits: number): void => {
+  const xorRotate = (at: number, mixed: number, bits: number): void => {
     const x = word(at) ^ mixed;
     v[at] = (x >>> bits) | (x << (32 - bits));
   };
@@ -35,9 +35,9 @@ export function blake3OfBlock(input: Uint8Array): Buffer {
         [1, 8, 7],
       ] as const) {
         v[a] = word(a) + word(b) + (message[2 * i + half] ?? 0);
-        turn(d, word(a), first);
+        xorRotate(d, word(a), first);
         v[c] = word(c) + word(d);
-        turn(b, word(c), second);
+        xorRotate(b, word(c), second);
       }
     }
     message = permutation.map((from) => message[from] ?? 0);

@@ -23,13 +23,13 @@ export async function* cdcChunks(path: string): AsyncGenerator<Buffer> {
     rest = Buffer.concat([rest, block]);
     // With fewer than `maxBytes` buffered, the next chunk could extend into data that has not been read yet.
     while (rest.length >= maxBytes) {
-      const length = firstCut(rest);
+      const length = firstChunkLength(rest);
       yield rest.subarray(0, length);
       rest = rest.subarray(length);
     }
   }
   while (rest.length > 0) {
-    const length = firstCut(rest);
+    const length = firstChunkLength(rest);
     yield rest.subarray(0, length);
     rest = rest.subarray(length);
   }
@@ -39,7 +39,7 @@ export async function* cdcChunks(path: string): AsyncGenerator<Buffer> {
  * Returns the length of the first chunk in `bytes`, which must hold at least `maxBytes` or extend to the end of the
  * image.
  */
-function firstCut(bytes: Buffer): number {
+function firstChunkLength(bytes: Buffer): number {
   const end = Math.min(bytes.length, maxBytes);
   let hash = 0;
   for (let length = minBytes; length <= end; length += 1) {

@@ -8,8 +8,8 @@ import { describeWith } from '../setup/describe-with.ts';
 
 const PROMTOOL = '/usr/bin/promtool';
 const directory = new URL('../../deploy/prometheus/', import.meta.url).pathname;
-const promtool = async (...words: string[]): Promise<{ readonly code: number; readonly text: string }> =>
-  await promisify(execFile)(PROMTOOL, words).then(
+const promtool = async (...args: string[]): Promise<{ readonly code: number; readonly text: string }> =>
+  await promisify(execFile)(PROMTOOL, args).then(
     ({ stdout, stderr }) => ({ code: 0, text: stdout + stderr }),
     (error: { code: number; stdout: string; stderr: string }) => ({
       code: error.code,
@@ -18,22 +18,22 @@ const promtool = async (...words: string[]): Promise<{ readonly code: number; re
   );
 
 describeWith(['prometheus'], 'Prometheus alert rules', () => {
-  let copy: string;
+  let workDirectory: string;
   beforeEach(async () => {
-    copy = await mkdtemp(join(tmpdir(), 'quarry-alerts-'));
-    await cp(directory, copy, { recursive: true });
+    workDirectory = await mkdtemp(join(tmpdir(), 'quarry-alerts-'));
+    await cp(directory, workDirectory, { recursive: true });
   });
-  afterEach(() => rm(copy, { recursive: true }));
+  afterEach(() => rm(workDirectory, { recursive: true }));
 
   test('promtool accepts the alert rules and the example scrape configuration', async () => {
-    expect(await promtool('check', 'rules', join(copy, 'alerts.yml'))).toMatchObject({ code: 0 });
-    const scrape = await readFile(join(copy, 'scrape.yml'), 'utf8');
-    const local = scrape.replace('/etc/prometheus/quarry-alerts.yml', join(copy, 'alerts.yml'));
-    await writeFile(join(copy, 'prometheus.yml'), local);
-    expect(await promtool('check', 'config', join(copy, 'prometheus.yml'))).toMatchObject({ code: 0 });
+    expect(await promtool('check', 'rules', join(workDirectory, 'alerts.yml'))).toMatchObject({ code: 0 });
+    const scrape = await readFile(join(workDirectory, 'scrape.yml'), 'utf8');
+    const local = scrape.replace('/etc/prometheus/quarry-alerts.yml', join(workDirectory, 'alerts.yml'));
+    await writeFile(join(workDirectory, 'prometheus.yml'), local);
+    expect(await promtool('check', 'config', join(workDirectory, 'prometheus.yml'))).toMatchObject({ code: 0 });
   });
 
   test('fires each alert when it should, and none in a busy but healthy cluster', async () => {
-    expect(await promtool('test', 'rules', join(copy, 'alerts.test.yml'))).toMatchObject({ code: 0 });
+    expect(await promtool('test', 'rules', join(workDirectory, 'alerts.test.yml'))).toMatchObject({ code: 0 });
   });
 });

@@ -18,7 +18,7 @@ const playbook = resolve(import.meta.dirname, '../../deploy/ansible/site.yml');
 async function addHost(name: string, dataDirectory: string): Promise<string> {
   const bin = `${dataDirectory}-bin`;
   const quarry = nodeCommand(daemonScript)
-    .map((word) => `'${word}'`)
+    .map((arg) => `'${arg}'`)
     .join(' ');
   const scripts = {
     quarry: `command=$1\nshift\nexec ${quarry} "$command" --data '${dataDirectory}' "$@"`,
@@ -65,9 +65,9 @@ describeWith(['ansible-core'], 'the Ansible role', () => {
     await writeFile(path('image'), 'an image');
     const seeder = await cluster.startSeeder([path('image')]);
     const { token } = await seeder.client.call(showJoinToken, {});
-    for (const name of ['quarry', 'stranger'])
+    for (const name of ['quarry', 'outsider'])
       await writeFile(path(`${name}.toml`), '[network]\nlisten = ["/ip4/127.0.0.1/tcp/0"]\n');
-    const flags = ['--config', path('stranger.toml'), '--data', path('stranger')];
+    const flags = ['--config', path('outsider.toml'), '--data', path('outsider')];
     expect(await cluster.run('join', token, '--no-start', ...flags)).toMatchObject({ code: 0 });
     const inventory = [
       await addHost('node', path('node')),
@@ -86,9 +86,9 @@ describeWith(['ansible-core'], 'the Ansible role', () => {
         path('play.yml'),
         JSON.stringify([{ hosts: 'node', gather_facts: false, tasks: [...tasks, end] }]),
       );
-      const words = ['-i', path('inventory'), '-e', `quarry_config_directory=${cluster.root}`, path('play.yml')];
+      const args = ['-i', path('inventory'), '-e', `quarry_config_directory=${cluster.root}`, path('play.yml')];
       const env = { ...process.env, ANSIBLE_NOCOLOR: 'true', ANSIBLE_STDOUT_CALLBACK: 'default' };
-      return (await promisify(execFile)('/usr/bin/ansible-playbook', words, { env })).stdout;
+      return (await promisify(execFile)('/usr/bin/ansible-playbook', args, { env })).stdout;
     };
 
     const joining = await play('join', [{}, {}]);

@@ -92,8 +92,8 @@ describeWithOpenStack('base files', () => {
     instances = join(await realpath(cluster.root), 'instances');
     await mkdir(instances);
     fuse = missingForFuse.length === 0 ? await createFuseHost() : undefined;
-    const words = ['writer', '--listen', at('writer'), '--nova-set', `instances_path=${instances}`];
-    writer = startProcess('writer', [...(fuse?.prefix ?? []), ...quarry, ...words]);
+    const args = ['writer', '--listen', at('writer'), '--nova-set', `instances_path=${instances}`];
+    writer = startProcess('writer', [...(fuse?.prefix ?? []), ...quarry, ...args]);
     [cloud, nova] = await Promise.all([
       startCloud({ dir: cluster.root }),
       startNovaClient(cluster.root, {}, fuse?.prefix),

@@ -108,10 +108,10 @@ describe('npm run bench', () => {
     const ended = once(child, 'exit');
     // Keep reading until the child exits, because it would fail if it wrote to a closed pipe.
     const hasMeasured = new Promise<void>((resolve) => {
-      let said = '';
+      let output = '';
       child.stderr.on('data', (part) => {
-        said += String(part);
-        if (said.includes('took')) resolve();
+        output += String(part);
+        if (output.includes('took')) resolve();
       });
     });
     await Promise.race([hasMeasured, ended]);

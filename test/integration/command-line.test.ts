@@ -90,7 +90,7 @@ describe('the command line', () => {
   });
 
   test('a node shuts down cleanly on Ctrl-C', async () => {
-    const words = [
+    const args = [
       'node',
       '--data',
       at('stopped'),
@@ -101,7 +101,7 @@ describe('the command line', () => {
       '--bootstrap',
       seeder.address,
     ];
-    const child = spawn(process.execPath, ['--conditions=source', daemonScript, ...words], {
+    const child = spawn(process.execPath, ['--conditions=source', daemonScript, ...args], {
       stdio: ['ignore', 'pipe', 'pipe'],
     });
     const ended = new Promise<number | null>((resolve) => child.on('close', resolve));
@@ -132,9 +132,9 @@ describe('the command line', () => {
     const hash = createHash('sha512')
       .update(await readFile(base?.path ?? ''))
       .digest('hex');
-    const words = ['fetch', base?.name ?? '', at('hashed.qcow2'), '--socket', join(node.directory, 'control.sock')];
-    expect((await runQuarry([...words, '--expect-hash', `sha512:${'0'.repeat(128)}`])).code).toBe(5);
+    const args = ['fetch', base?.name ?? '', at('hashed.qcow2'), '--socket', join(node.directory, 'control.sock')];
+    expect((await runQuarry([...args, '--expect-hash', `sha512:${'0'.repeat(128)}`])).code).toBe(5);
     await expect(stat(at('hashed.qcow2'))).rejects.toThrow();
-    expect((await runQuarry([...words, '--expect-hash', `sha512:${hash}`])).code).toBe(0);
+    expect((await runQuarry([...args, '--expect-hash', `sha512:${hash}`])).code).toBe(0);
   });
 });

@@ -20,14 +20,14 @@ let node: Member;
 const at = (...path: string[]): string => join(cluster.root, ...path);
 
 /** Runs a command that must succeed, and returns its output. */
-async function textOf(...words: string[]): Promise<string> {
-  const { code, out, err } = await cluster.run(...words);
+async function textOf(...args: string[]): Promise<string> {
+  const { code, out, err } = await cluster.run(...args);
   expect(code, err).toBe(0);
   expect(out).not.toMatch(/undefined|NaN|\[object /);
   return out;
 }
 
-const on = (member: Member, ...words: string[]): Promise<string> => textOf(...words, '--data', member.directory);
+const on = (member: Member, ...args: string[]): Promise<string> => textOf(...args, '--data', member.directory);
 
 beforeAll(async () => {
   cluster = await createCluster();
@@ -79,8 +79,8 @@ test('status --watch prints lines until it is interrupted', async () => {
 });
 
 test('fetch writes an image to a pipe and its summary to standard error', async () => {
-  const [file = '', ...words] = nodeCommand(daemonScript, 'fetch', 'two.raw', '-', '--data', node.directory);
-  const { stdout, stderr } = await run(file, words, { encoding: 'buffer', maxBuffer: 2 ** 21 });
+  const [file = '', ...args] = nodeCommand(daemonScript, 'fetch', 'two.raw', '-', '--data', node.directory);
+  const { stdout, stderr } = await run(file, args, { encoding: 'buffer', maxBuffer: 2 ** 21 });
   expect(stdout.equals(await readFile(at('images', 'two.raw')))).toBe(true);
   expect(String(stderr)).toContain('1.00 MiB');
 });

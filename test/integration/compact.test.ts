@@ -9,7 +9,7 @@ import { describeWithGlance } from '../glance/describe-with-glance.ts';
 import { startGlance } from '../glance/start-glance.ts';
 import { describeIf, hasLandlock, isInstalled } from '../setup/describe-with.ts';
 import { asUser, BASE_BYTES, createCompactSite, makeSnapshot, MIB, OWNER } from './support/compact-site.ts';
-import { canMount, CUT_POWER, onLoopDevice, REMOUNT, XFS } from './support/private-mount.ts';
+import { canMount, POWER_FAILURE, onLoopDevice, REMOUNT, XFS } from './support/private-mount.ts';
 import { until } from './support/until.ts';
 
 type Site = Awaited<ReturnType<typeof createCompactSite>>;
@@ -164,10 +164,10 @@ describeIf(canRun ? [] : ['root, Landlock and xfsprogs'], 'quarry compact', () =
       const killed = await pauseInTheMiddle(site);
       killed.child.kill('SIGKILL');
       await killed.ended;
-      const cut = await pauseInTheMiddle(site);
-      await site.run(CUT_POWER);
-      cut.child.kill('SIGCONT');
-      expect((await cut.ended).code).toBe(7);
+      const interrupted = await pauseInTheMiddle(site);
+      await site.run(POWER_FAILURE);
+      interrupted.child.kill('SIGCONT');
+      expect((await interrupted.ended).code).toBe(7);
       await site.run(`${REMOUNT} && umount "$0" && xfs_repair -n "$0.img" && mount -o loop "$0.img" "$0"`);
       expect(await site.describeImages()).toEqual(images);
 
@@ -180,8 +180,8 @@ describeIf(canRun ? [] : ['root, Landlock and xfsprogs'], 'quarry compact', () =
       // of the base image.
       expect(empty - (await site.freeBytes())).toBeLessThan(2 * BASE_BYTES + 12 * MIB);
       for (const { id, os_hash_value } of others) {
-        const answer = await fetch(`${glance.url}/v2/images/${id}/file`);
-        expect(hash('sha512', await answer.bytes())).toBe(os_hash_value);
+        const response = await fetch(`${glance.url}/v2/images/${id}/file`);
+        expect(hash('sha512', await response.bytes())).toBe(os_hash_value);
       }
     });
   });

@@ -31,7 +31,7 @@ const SLOW_BYTES_PER_SECOND = 80e3;
 const CONTROLS = `[...document.querySelectorAll('a[href], button:enabled:not([tabindex="-1"]), input:enabled, select:enabled, summary, [tabindex="0"]')].filter((each) => each.checkVisibility())`;
 
 /** A browser expression that is true if the hosts chart contains a pixel in the color used for data from peers. */
-const HAS_PEER_COLOUR = `{
+const HAS_PEER_COLOR = `{
   const canvas = document.querySelector('.chart.tall canvas');
   new Uint32Array(canvas.getContext('2d').getImageData(0, 0, canvas.width, canvas.height).data.buffer).includes(0xffe9b456);
 }`;
@@ -54,7 +54,7 @@ async function open<T>(
     widthPx = 1280,
     expected = /^$/,
   }: Partial<Screen> & { readonly url: string; readonly expected?: RegExp },
-  look: (page: Page) => Promise<T>,
+  inspect: (page: Page) => Promise<T>,
 ): Promise<T> {
   const { origin } = new URL(url);
   const page = await context.newPage();
@@ -69,7 +69,7 @@ async function open<T>(
   });
   try {
     await page.goto(url);
-    const seen = await look(page);
+    const seen = await inspect(page);
     expect(complaints.filter((complaint) => !expected.test(complaint))).toEqual([]);
     return seen;
   } finally {
@@ -78,12 +78,12 @@ async function open<T>(
 }
 
 /** Resolves once the member has discovered the peer. */
-async function meets(member: Member, peer: string): Promise<void> {
-  const late = AbortSignal.timeout(30_000);
+async function awaitPeer(member: Member, peer: string): Promise<void> {
+  const deadline = AbortSignal.timeout(30_000);
   for (;;) {
-    const hosts = (await member.client.call(showStatus, {}, { signal: late })).swarm.members;
+    const hosts = (await member.client.call(showStatus, {}, { signal: deadline })).swarm.members;
     if (hosts.some((each) => each.peer === peer)) return;
-    await systemClock.sleep(50, { signal: late });
+    await systemClock.sleep(50, { signal: deadline });
   }
 }
 
@@ -104,10 +104,10 @@ describeWithChromium('the console', () => {
     const urls = { read: '', control: '', node: '' };
 
     /** Runs `quarry --json` with the named daemon's data directory, and returns the parsed output. */
-    async function say(name: string, ...words: string[]): Promise<Readonly<Record<string, unknown>>> {
-      const said = await cluster.run(...words, '--json', '--data', join(cluster.root, name));
-      expect(said).toMatchObject({ code: 0 });
-      return JSON.parse(said.out) as Readonly<Record<string, unknown>>;
+    async function runJson(name: string, ...args: string[]): Promise<Readonly<Record<string, unknown>>> {
+      const output = await cluster.run(...args, '--json', '--data', join(cluster.root, name));
+      expect(output).toMatchObject({ code: 0 });
+      return JSON.parse(output.out) as Readonly<Record<string, unknown>>;
     }
 
     beforeAll(async () => {
@@ -118,11 +118,11 @@ describeWithChromium('the console', () => {
       for (const name of ['base', 'other']) await writeFile(join(store, name), random.bytes(IMAGE_BYTES));
       seeder = await cluster.startSeeder([store]);
       for (const role of ['read', 'control'] as const)
-        urls[role] = String((await say('seeder', 'console', '--name', role, '--role', role)).address);
+        urls[role] = String((await runJson('seeder', 'console', '--name', role, '--role', role)).address);
       const joins = ['--bootstrap', seeder.address];
       const node = await cluster.startNode('node', [...joins, '--zone', 'rack-1']);
       const other = await cluster.startNode('other', [...joins, '--zone', 'rack-2']);
-      for (const member of [node, other]) await meets(member, seeder.id);
+      for (const member of [node, other]) await awaitPeer(member, seeder.id);
       await fetchImage(other.client, { image: 'base', destination: join(cluster.root, 'base.img') });
       await node.client.call(changeLimits, { downloadBytesPerSecond: SLOW_BYTES_PER_SECOND });
       let began = (): void => {};
@@ -136,7 +136,7 @@ describeWithChromium('the console', () => {
       ).catch(() => {});
       await beginning;
       await seeder.client.call(changeLimits, { originBytesPerSecond: 20e6 });
-      urls.node = String((await say('node', 'console')).address);
+      urls.node = String((await runJson('node', 'console')).address);
     });
     afterAll(async () => {
       stopFetching.abort(new Error('the test is over'));
@@ -227,10 +227,10 @@ describeWithChromium('the console', () => {
     });
 
     test('shows the join, approval and removal of a host in the host list and the audit log', async () => {
-      const { token } = await say('seeder', 'join', '--show');
+      const { token } = await runJson('seeder', 'join', '--show');
       const config = join(cluster.root, 'new.toml');
       await writeFile(config, '');
-      await say('new', 'join', String(token), '--no-start', '--zone', 'rack-3', '--config', config);
+      await runJson('new', 'join', String(token), '--no-start', '--zone', 'rack-3', '--config', config);
       const peer = (await seeder.client.call(listHosts)).find(({ zone }) => zone === 'rack-3')?.peer ?? '';
       await open({ url: urls.control }, async (page) => {
         const expectRows = async (host: RegExp, event: string): Promise<void> => {
@@ -279,15 +279,15 @@ describeWithChromium('the console', () => {
   });
 
   describe('a cluster with 1,000 members and 5,000 images', () => {
-    let made: SampleConsole;
+    let sample: SampleConsole;
     beforeAll(async () => {
-      made = await serveSampleConsole({ members: 1000, images: 5000, transfers: 40, fetches: 200, mayControl: true });
-      await open({ url: made.url }, async (page) => await page.locator('.tile-value').first().waitFor());
+      sample = await serveSampleConsole({ members: 1000, images: 5000, transfers: 40, fetches: 200, mayControl: true });
+      await open({ url: sample.url }, async (page) => await page.locator('.tile-value').first().waitFor());
     });
-    afterAll(() => made?.close());
+    afterAll(() => sample?.close());
 
     test.for(SCREENS)('has no axe violations and no horizontal scrolling: $scheme, $widthPx px', async (screen) => {
-      await open({ url: made.url, ...screen }, async (page) => {
+      await open({ url: sample.url, ...screen }, async (page) => {
         for (const section of SECTIONS) {
           await show(page, section);
           if (section === 'hosts' || section === 'images') await page.locator('tbody button').first().click();
@@ -303,7 +303,7 @@ describeWithChromium('the console', () => {
     });
 
     test('renders only part of a long list, and searches the rows that are not rendered', async () => {
-      await open({ url: made.url }, async (page) => {
+      await open({ url: sample.url }, async (page) => {
         await show(page, 'images');
         await page.locator('tbody tr').first().waitFor();
         expect(await page.evaluate<number>("document.querySelectorAll('*').length")).toBeLessThan(1600);
@@ -313,7 +313,7 @@ describeWithChromium('the console', () => {
     });
 
     test('makes every control reachable with the Tab key', async () => {
-      await open({ url: made.url }, async (page) => {
+      await open({ url: sample.url }, async (page) => {
         for (const section of SECTIONS) {
           await show(page, section);
           await page.evaluate('document.activeElement?.blur(); scrollTo(0, 0)');
@@ -335,7 +335,7 @@ describeWithChromium('the console', () => {
   test.for([1, 20, 300])(
     'fits the overview for %i hosts in the window, with the verdict, the slowest host and snapshot readiness',
     async (hosts) => {
-      const made = await serveSampleConsole({
+      const sample = await serveSampleConsole({
         members: 3,
         hosts,
         images: 1,
@@ -343,14 +343,14 @@ describeWithChromium('the console', () => {
         fetches: 1,
         mayControl: false,
       });
-      onTestFinished(() => made.close());
-      await open({ url: made.url }, async (page) => {
+      onTestFinished(() => sample.close());
+      await open({ url: sample.url }, async (page) => {
         await page.locator('summary', { hasText: '2 checks passed' }).waitFor();
         expect(await page.locator('.verdict').innerText()).toMatch(
           /^The store is not the bottleneck.*of its limit\.\s+Slowest host: compute-0 .* slow disk on this host\.\s+340 of 500 shelved .* would read 3\.13\sTiB\.$/,
         );
         expect(await page.evaluate<number>('document.body.scrollHeight')).toBeLessThanOrEqual(900);
-        await expect.poll(() => page.evaluate<boolean>(HAS_PEER_COLOUR), { timeout: 30_000 }).toBe(true);
+        await expect.poll(() => page.evaluate<boolean>(HAS_PEER_COLOR), { timeout: 30_000 }).toBe(true);
       });
     },
   );
@@ -371,7 +371,7 @@ describeWithChromium('the console', () => {
       await page.getByRole('img', { name: /measured without Quarry/ }).waitFor();
       await page.getByRole('slider').fill('0');
       await page.getByText('slow host h1').waitFor();
-      await expect.poll(() => page.evaluate<boolean>(HAS_PEER_COLOUR), { timeout: 30_000 }).toBe(true);
+      await expect.poll(() => page.evaluate<boolean>(HAS_PEER_COLOR), { timeout: 30_000 }).toBe(true);
       expect((await axeViolations(page)).map(({ id }) => id)).toEqual([]);
     });
   });

@@ -42,11 +42,11 @@ describeWithGlance('a seeder with images that share chunks', () => {
   });
 
   const seeded = async (count: number): Promise<void> => {
-    const late = AbortSignal.timeout(60_000);
+    const deadline = AbortSignal.timeout(60_000);
     for (;;) {
-      const { counts, reads } = await seeder.client.call(showWatch, { limit: 0 }, { signal: late });
+      const { counts, reads } = await seeder.client.call(showWatch, { limit: 0 }, { signal: deadline });
       if (counts.seeded === count && reads.length === 0) return;
-      await systemClock.sleep(20, { signal: late });
+      await systemClock.sleep(20, { signal: deadline });
     }
   };
   /** Downloads an image on a new node with an empty cache. */

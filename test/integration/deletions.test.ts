@@ -16,7 +16,7 @@ import { startCloud } from '../openstack/start-cloud.ts';
 import type { Cloud } from '../openstack/start-cloud.ts';
 import { createCluster } from './support/cluster.ts';
 import type { Member } from './support/cluster.ts';
-import { hasSigned, knows, startGatewayNode } from './support/gateway-node.ts';
+import { hasSigned, awaitListed, startGatewayNode } from './support/gateway-node.ts';
 import { startGlanceSeeder } from './support/glance-seeder.ts';
 import { until } from './support/until.ts';
 
@@ -111,7 +111,7 @@ describeWithOpenStack('deletions in a real Glance', () => {
       const bytes = Buffer.concat([common, randomBytes(MIB)]);
       const gateway = createGlanceClient(uploader.url, cloud.alice.token);
       const { id } = await gateway.createImage({ name: 'shelved', diskFormat: 'raw', bytes });
-      await knows(uploader, [id]);
+      await awaitListed(uploader, [id]);
       expect(await isOnDisk(uploader, bytes)).toBe(true);
       return { id, bytes };
     };
@@ -123,8 +123,8 @@ describeWithOpenStack('deletions in a real Glance', () => {
     };
     for (const { id, bytes } of [unshelved, missed]) {
       const headers = { 'x-auth-token': cloud.alice.token };
-      const answer = await fetch(`${other.url}/v2/images/${id}/file`, { headers });
-      expect(Buffer.from(await answer.arrayBuffer()).equals(bytes)).toBe(true);
+      const response = await fetch(`${other.url}/v2/images/${id}/file`, { headers });
+      expect(Buffer.from(await response.arrayBuffer()).equals(bytes)).toBe(true);
     }
 
     await createGlanceClient(other.url, cloud.alice.token).delete(unshelved.id);
@@ -147,10 +147,10 @@ describeWithOpenStack('deletions in a real Glance', () => {
     await cloud.as(cloud.nova).reactivate(kept.id);
     await seeder.member().client.call(listNow);
     for (const host of [other, uploader]) {
-      const answer = await fetch(`${host.url}/v2/images/${kept.id}/file`, {
+      const response = await fetch(`${host.url}/v2/images/${kept.id}/file`, {
         headers: { 'x-auth-token': cloud.alice.token },
       });
-      expect(kept.bytes.equals(await answer.bytes())).toBe(true);
+      expect(kept.bytes.equals(await response.bytes())).toBe(true);
       await hasSigned(host, [kept.id]);
     }
   });

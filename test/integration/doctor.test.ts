@@ -91,14 +91,14 @@ describe('quarry doctor', () => {
   describeIf(canMount ? [] : ['permission to mount a small disk'], 'a full disk', () => {
     test('reports a full disk as an error', async () => {
       await mkdir(at('disk'));
-      const words = ['doctor', '--json', '--data', at('disk'), '--cluster-key-file', cluster.keyFile];
+      const args = ['doctor', '--json', '--data', at('disk'), '--cluster-key-file', cluster.keyFile];
       const { stdout, status } = spawnSync('unshare', [
         ...small,
         at('disk'),
         process.execPath,
         '--conditions=source',
         daemonScript,
-        ...words,
+        ...args,
       ]);
       const health = JSON.parse(String(stdout)) as HealthSummary;
       expect(status).toBe(2);

@@ -73,8 +73,8 @@ async function download(node: GatewayNode, kind: Kind, { id, bytes }: GlanceImag
     const { zone } = await node.client.call(showStatus);
     expect(await cluster.run('prefetch', id, '--zone', zone, '--data', seeder.directory)).toMatchObject({ code: 0 });
   } else {
-    const answer = await fetch(`${node.url}/v2/images/${id}/file`, { headers: { 'x-auth-token': 'any' } });
-    expect(bytes.equals(await answer.bytes())).toBe(true);
+    const response = await fetch(`${node.url}/v2/images/${id}/file`, { headers: { 'x-auth-token': 'any' } });
+    expect(bytes.equals(await response.bytes())).toBe(true);
   }
 }
 
@@ -127,12 +127,12 @@ describeIf(missingForFuse, 'download records', () => {
   });
 
   test('records the bytes sent by Glance on a host without a seeder', async () => {
-    const alone = await startGatewayNode(cluster, 'isolated', glance.url);
-    onTestFinished(() => alone.kill());
-    await download(alone, 'gateway', unsigned);
+    const isolated = await startGatewayNode(cluster, 'isolated', glance.url);
+    onTestFinished(() => isolated.kill());
+    await download(isolated, 'gateway', unsigned);
     const bytesBySource = { local: 0, peer: 0, seeder: 0, origin: unsigned.bytes.length };
-    expect(await awaitRecords(alone, unsigned, ['gateway'])).toMatchObject([{ isOk: true, bytesBySource }]);
-    expect(await readMetric(alone, 'quarry_origin_egress_bytes_total')).toBe(unsigned.bytes.length);
+    expect(await awaitRecords(isolated, unsigned, ['gateway'])).toMatchObject([{ isOk: true, bytesBySource }]);
+    expect(await readMetric(isolated, 'quarry_origin_egress_bytes_total')).toBe(unsigned.bytes.length);
     expect(glance.readsOf(unsigned)).toBe(1);
   });
 });

@@ -11,7 +11,7 @@ import { until } from './support/until.ts';
 let site: Site;
 let leaving: NamedHost;
 let full: NamedHost;
-let roomy: NamedHost;
+let target: NamedHost;
 let snapshot: string;
 
 const drain = ({ directory }: { readonly directory: string }, ...flags: string[]) =>
@@ -48,12 +48,12 @@ test('a drained host moves the only replica to a host with capacity, and then de
   const { client } = site.seeder.member();
   await client.call(evictPacks, { maxBytes: 0 });
   expect((await client.call(showStatus)).cache.presentBytes).toBe(0);
-  roomy = await site.add('roomy');
-  await runOn(site.seeder, 'hosts', 'approve', 'roomy', '--yes');
+  target = await site.add('target');
+  await runOn(site.seeder, 'hosts', 'approve', 'target', '--yes');
   // The seeder recomputes placement every few seconds, so its first response can predate the approval.
   await until(async () => (await drain(site.seeder, '--node', 'leaving')).code === 0);
-  expect([await hasPinned(leaving, snapshot), await hasPinned(roomy, snapshot)]).toEqual([false, true]);
-  await expect.poll(() => findOnDisks(snapshot, [leaving, full, roomy])).toEqual(['roomy']);
+  expect([await hasPinned(leaving, snapshot), await hasPinned(target, snapshot)]).toEqual([false, true]);
+  await expect.poll(() => findOnDisks(snapshot, [leaving, full, target])).toEqual(['target']);
   expect((await client.call(showStatus)).cache.presentBytes).toBe(0);
 });
 
@@ -61,13 +61,13 @@ test('drain waits for a snapshot that the host has just uploaded', async () => {
   const late = await site.upload(leaving);
   const { code, out } = await drain(leaving, '--json');
   expect({ code, ...(JSON.parse(out) as DrainSummary) }).toMatchObject({ code: 0, stayingReplicas: [] });
-  expect(await hasPinned(roomy, late)).toBe(true);
+  expect(await hasPinned(target, late)).toBe(true);
 });
 
 test('drain fails and reports that replicas cannot be moved if no seeder is running', async () => {
   await site.seeder.kill();
-  await until(async () => (await roomy.client.call(showStatus)).tracker?.isFallback !== false);
-  const { code, out, err } = await drain(roomy);
+  await until(async () => (await target.client.call(showStatus)).tracker?.isFallback !== false);
+  const { code, out, err } = await drain(target);
   expect(out).toMatch(new RegExp(`2 images may be stored only in Glance:.*${snapshot}`, 's'));
   expect({ code, err }).toEqual({ code: 4, err: expect.stringContaining('no seeder is responding') });
 });

@@ -68,8 +68,8 @@ test.each(['SIGKILL', 'SIGTERM'] as const)(
 test('a node with a different cluster key cannot download an image', async () => {
   await cluster.run('key', at('other.key'));
   const own = ['--cluster-key-file', at('other.key'), '--give-up', '3s'];
-  const stranger = await cluster.startNode('stranger', [...own, ...joining()]);
-  const outcome = await cluster.run('fetch', 'disk.raw', at('stolen.raw'), '--data', stranger.directory);
+  const outsider = await cluster.startNode('outsider', [...own, ...joining()]);
+  const outcome = await cluster.run('fetch', 'disk.raw', at('stolen.raw'), '--data', outsider.directory);
   expect([3, 4]).toContain(outcome.code);
   expect(existsSync(at('stolen.raw'))).toBe(false);
 });

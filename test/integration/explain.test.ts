@@ -9,7 +9,7 @@ import { createSeededRandom } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { createCluster, daemonScript, runQuarry } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
-import { writeLiar, writeSlowDisk } from './support/planted-fault.ts';
+import { writeCorruptingDaemon, writeSlowDisk } from './support/inject-fault.ts';
 import { fetchImage } from '../../packages/daemon/src/features/fetch/fetch-image.ts';
 import { changeLimits } from '../../packages/daemon/src/control/control-api.ts';
 import { nodeCommand } from '../../packages/storm/src/toolkit/processes.ts';
@@ -21,8 +21,8 @@ const IMAGE_BYTES = 4 * MIB;
 let cluster: Cluster;
 let seeder: Member;
 const at = (...path: string[]): string => join(cluster.root, ...path);
-const quarry = (member: Member, ...words: string[]): ReturnType<typeof runQuarry> =>
-  runQuarry([...words, '--json', '--socket', join(member.directory, 'control.sock')]);
+const quarry = (member: Member, ...args: string[]): ReturnType<typeof runQuarry> =>
+  runQuarry([...args, '--json', '--socket', join(member.directory, 'control.sock')]);
 
 async function explain(member: Member, what: string): Promise<DownloadExplanation> {
   const outcome = await quarry(member, 'explain', what);
@@ -49,42 +49,42 @@ afterAll(() => cluster.stop());
 test('explain identifies a slow disk', async () => {
   const node = await start('slow-disk', [], [await writeSlowDisk(at('slow-disk.mjs'), MIB)]);
   await fetchTo(node, 'disk');
-  const notified = await explain(node, 'disk');
-  expect(notified.cause).toContain('slow disk on this host');
-  expect(sumOf(notified)).toBeCloseTo(notified.durationMs, -1);
+  const explanation = await explain(node, 'disk');
+  expect(explanation.cause).toContain('slow disk on this host');
+  expect(sumOf(explanation)).toBeCloseTo(explanation.durationMs, -1);
   await node.kill();
 });
 
 test('explain identifies a local rate limit, both on the host and from a trusted seeder, and after a restart', async () => {
   const node = await start('slow-link', ['--download-rate', '1MiB/s']);
   await fetchTo(node, 'link');
-  const notified = await explain(node, 'link');
-  expect(notified).toMatchObject({ cause: 'slow network link on this host', bottleneck: 'other' });
-  expect(notified.bytesBySource).toEqual({ local: 0, peer: 0, seeder: IMAGE_BYTES, origin: 0 });
-  expect(sumOf(notified)).toBeCloseTo(notified.durationMs, -1);
-  expect(await explain(seeder, `link@${node.id.slice(-10)}`)).toEqual(notified);
+  const explanation = await explain(node, 'link');
+  expect(explanation).toMatchObject({ cause: 'slow network link on this host', bottleneck: 'other' });
+  expect(explanation.bytesBySource).toEqual({ local: 0, peer: 0, seeder: IMAGE_BYTES, origin: 0 });
+  expect(sumOf(explanation)).toBeCloseTo(explanation.durationMs, -1);
+  expect(await explain(seeder, `link@${node.id.slice(-10)}`)).toEqual(explanation);
   // A node is not allowed to query another host's downloads.
   const refused = await quarry(node, 'explain', `@${seeder.id}`);
   expect(refused.code).not.toBe(0);
   expect(refused.err).toContain('DAEMON_READ_REFUSED');
-  const people = await runQuarry(['explain', notified.fetch, '--socket', join(node.directory, 'control.sock')]);
-  expect(people.out).toContain('Main cause of the duration: slow network link on this host');
+  const asText = await runQuarry(['explain', explanation.fetch, '--socket', join(node.directory, 'control.sock')]);
+  expect(asText.out).toContain('Main cause of the duration: slow network link on this host');
   await node.kill();
   const again = await start('slow-link');
   // Compare only some fields, because the node's name includes its port, which has changed.
-  expect(await explain(again, notified.fetch)).toMatchObject({ fetch: notified.fetch, waits: notified.waits });
+  expect(await explain(again, explanation.fetch)).toMatchObject({ fetch: explanation.fetch, waits: explanation.waits });
   await again.kill();
 });
 
 test('explain identifies a peer that sent corrupt data by name', async () => {
-  const liar = await start('malicious', [], [await writeLiar(at('malicious.mjs'))]);
-  await fetchTo(liar, 'corrupted');
+  const malicious = await start('malicious', [], [await writeCorruptingDaemon(at('malicious.mjs'))]);
+  await fetchTo(malicious, 'corrupted');
   await seeder.client.call(changeLimits, { uploadBytesPerSecond: MIB });
   const node = await start('victim');
   await fetchTo(node, 'corrupted');
-  const notified = await explain(node, 'corrupted');
-  expect(notified.cause).toBe(`corrupt data from ${hostname()}:${liar.address.split('/')[4]}`);
-  await Promise.all([liar.kill(), node.kill()]);
+  const explanation = await explain(node, 'corrupted');
+  expect(explanation.cause).toBe(`corrupt data from ${hostname()}:${malicious.address.split('/')[4]}`);
+  await Promise.all([malicious.kill(), node.kill()]);
 });
 
 test('explain identifies a slow seeder', async () => {
@@ -92,10 +92,10 @@ test('explain identifies a slow seeder', async () => {
   const node = await start('origin');
   await fetchTo(node, 'origin');
   const outcome = await quarry(node, 'explain');
-  const [notified] = JSON.parse(outcome.out) as DownloadSummary[];
-  expect(notified).toMatchObject({ image: 'origin', isOk: true, imageBytes: IMAGE_BYTES });
-  expect(notified?.cause).toContain('waiting for the seeder');
-  expect(notified?.bottleneck).toBe('store');
+  const [explanation] = JSON.parse(outcome.out) as DownloadSummary[];
+  expect(explanation).toMatchObject({ image: 'origin', isOk: true, imageBytes: IMAGE_BYTES });
+  expect(explanation?.cause).toContain('waiting for the seeder');
+  expect(explanation?.bottleneck).toBe('store');
 });
 
 test('explain reports why fetch could not write its destination file', async () => {

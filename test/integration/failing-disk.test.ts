@@ -65,13 +65,13 @@ afterAll(async () => {
 });
 
 async function startNode(name: string, fault = 'EIO 0 0', more: readonly string[] = []): Promise<Member> {
-  const [script, planter] = [at('daemon.mjs'), fileURLToPath(new URL('support/failing-disk.ts', import.meta.url))];
+  const [script, injector] = [at('daemon.mjs'), fileURLToPath(new URL('support/failing-disk.ts', import.meta.url))];
   const environment = { QUARRY_FAULT: fault, QUARRY_FAULT_LOG: at(`${name}.faults`) };
   await writeFile(script, `Object.assign(process.env, ${JSON.stringify(environment)});`);
   const node = await cluster.startNode(
     name,
     [...flags, ...more],
-    ['--import', script, '--import', planter, daemonScript],
+    ['--import', script, '--import', injector, daemonScript],
   );
   onTestFinished(() => node.kill());
   return node;
@@ -90,7 +90,7 @@ async function download(index: number, fault: string): Promise<boolean> {
   const path = `/v2/images/${image?.id}/file`;
   readFromGlance.delete(path);
   const headers = { 'x-auth-token': 'token', 'x-fault': fault, connection: 'close' };
-  const bytes = await fetch(url + path, { headers }).then((answer) => answer.bytes());
+  const bytes = await fetch(url + path, { headers }).then((response) => response.bytes());
   expect(sha512(bytes), `image ${index} with the fault ${fault}`).toBe(image?.sha512);
   return readFromGlance.has(path);
 }

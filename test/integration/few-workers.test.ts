@@ -57,8 +57,8 @@ describeWithGlance('a Glance with two workers', () => {
 
     expect((await fetch(`${glance.url}/v2/images`)).status).toBe(200);
     const awaited = publicImages.find(({ id }) => id !== slow);
-    const answer = await fetch(`${node.url}/v2/images/${awaited?.id}/file`);
-    expect(awaited?.bytes.equals(await answer.bytes())).toBe(true);
+    const response = await fetch(`${node.url}/v2/images/${awaited?.id}/file`);
+    expect(awaited?.bytes.equals(await response.bytes())).toBe(true);
     await expect.poll(() => seeder.countSigned()).toEqual({ offered: 0, adopted: 0, chunked: 1 });
 
     await seeder.kill();

@@ -22,8 +22,8 @@ const CACHE_BYTES = Math.round(1.4 * BASE.length);
 const SNAPSHOTS = [1, 2, 3, 4, 5, 6].map((seed) => Buffer.concat([BASE, diskImage(24, seed)]));
 
 async function expectOn(node: GatewayNode, id: string, bytes: Buffer | undefined): Promise<void> {
-  const answer = await fetch(`${node.url}/v2/images/${id}/file`);
-  expect(bytes?.equals(Buffer.from(await answer.arrayBuffer()))).toBe(true);
+  const response = await fetch(`${node.url}/v2/images/${id}/file`);
+  expect(bytes?.equals(Buffer.from(await response.arrayBuffer()))).toBe(true);
 }
 
 /** Returns the total image bytes that a seeder has read from Glance or sent to other hosts. */

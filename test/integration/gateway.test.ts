@@ -65,16 +65,16 @@ describeWithOpenStack('the gateway in front of a real Glance', () => {
   async function requestBoth(request: string): Promise<{ readonly glance: string; readonly quarry: string }> {
     const text = `${request}\r\nHost: glance.example:9292\r\nUser-Agent: python-glanceclient\r\nAccept-Encoding: gzip, deflate\r\nConnection: close\r\n`;
     const send = async (port: number): Promise<string> => {
-      const answer = (await requestRaw(port, `${text}\r\n`))
+      const response = (await requestRaw(port, `${text}\r\n`))
         .replaceAll(/req-[0-9a-f-]{36}/g, 'req-ID')
         .replace(/Transfer-Encoding: chunked\r\n\r\n0\r\n\r\n$/, '\r\n'); // uWSGI closes to end an empty body
-      const end = answer.indexOf('\r\n\r\n') + 4;
+      const end = response.indexOf('\r\n\r\n') + 4;
       // The gateway adds a Date header, which uWSGI omits, and sets its own Connection header.
-      const head = answer
+      const head = response
         .slice(0, end)
         .replaceAll(/^[\w-]+:/gm, (name) => name.toLowerCase())
         .replaceAll(/^(date|connection): .*\r\n/gm, '');
-      const body = Buffer.from(answer.slice(end), 'latin1');
+      const body = Buffer.from(response.slice(end), 'latin1');
       return head + (body.length < 4_000 ? body.toString() : createHash('sha256').update(body).digest('hex'));
     };
     return { glance: await send(glancePort()), quarry: await send(gateway.port) };
@@ -131,7 +131,7 @@ describeWithOpenStack('the gateway in front of a real Glance', () => {
   test('returns the same response as Glance for every proxied request', async () => {
     for (const [what, request] of Object.entries(requests())) {
       const { glance, quarry } = await requestBoth(request);
-      expect.soft({ what, answer: quarry }).toEqual({ what, answer: glance });
+      expect.soft({ what, response: quarry }).toEqual({ what, response: glance });
     }
   });
 
@@ -142,7 +142,7 @@ describeWithOpenStack('the gateway in front of a real Glance', () => {
       // Glance returns 204 for this request, but Quarry can still serve the data that Glance has lost.
       if (what === 'an image whose data is lost') continue;
       const { glance, quarry } = await requestBoth(request);
-      expect.soft({ what, answer: quarry }).toEqual({ what, answer: glance });
+      expect.soft({ what, response: quarry }).toEqual({ what, response: glance });
     }
     const own = gateway.served.filter(({ served }) => served === 'quarry');
     expect(own.length).toBe(10); // the other requests are proxied to Glance
@@ -150,8 +150,8 @@ describeWithOpenStack('the gateway in front of a real Glance', () => {
   });
 
   test('never writes a token to the log or the audit records', () => {
-    const notified = JSON.stringify([gateway.log, gateway.served]);
-    for (const { token } of [cloud.alice, cloud.bob, cloud.nova]) expect(notified).not.toContain(token);
+    const logged = JSON.stringify([gateway.log, gateway.served]);
+    for (const { token } of [cloud.alice, cloud.bob, cloud.nova]) expect(logged).not.toContain(token);
   });
 
   test("looks up a token's expiry time in Keystone on behalf of its owner", async () => {
@@ -186,8 +186,8 @@ describeWithOpenStack('the gateway in front of a real Glance', () => {
     };
     const headers = { 'x-auth-token': cloud.alice.token };
     onTestFinished(() => waiting.close());
-    const answer = await query(waiting.url, `/v2/images/${id}/file`, { headers });
-    expect([answer.isWhole, answer.body.equals(large)]).toEqual([true, true]);
+    const response = await query(waiting.url, `/v2/images/${id}/file`, { headers });
+    expect([response.isWhole, response.body.equals(large)]).toEqual([true, true]);
     await until(() => overflow.usedBytes === 0);
   });
 
@@ -199,13 +199,13 @@ describeWithOpenStack('the gateway in front of a real Glance', () => {
       download: { originStallMs: 3000, idleTimeoutMs: 20_000 },
     });
     try {
-      const answer = await requestRaw(
+      const response = await requestRaw(
         impatient.port,
         `GET /v2/images/${id}/file HTTP/1.1\r\nHost: g\r\nX-Auth-Token: ${cloud.alice.token}\r\n\r\n`,
       );
-      const body = Buffer.from(answer.slice(answer.indexOf('\r\n\r\n') + 4), 'latin1');
-      expect(answer).toMatch(/^HTTP\/1.1 200 OK\r\n/);
-      expect(answer).toContain(`Content-Length: ${bytes.length}\r\n`);
+      const body = Buffer.from(response.slice(response.indexOf('\r\n\r\n') + 4), 'latin1');
+      expect(response).toMatch(/^HTTP\/1.1 200 OK\r\n/);
+      expect(response).toContain(`Content-Length: ${bytes.length}\r\n`);
       expect(body.equals(bytes.subarray(0, 100_000))).toBe(true);
       expect(impatient.served).toMatchObject([{ served: 'interrupted', sentBytes: 100_000 }]);
       expect(impatient.images.taken).toEqual([]);

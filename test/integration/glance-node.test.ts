@@ -76,16 +76,16 @@ describeWithGlance('nodes with a real Glance as their origin', () => {
   test('exits with the matching code for a deactivated, deleted or unknown image, and times out if Glance hangs', async () => {
     const path = join(cluster.root, 'tiny');
     await writeFile(path, 'tiny');
-    const made = await glance.createImage({ name: 'tiny', path, diskFormat: 'raw' });
+    const created = await glance.createImage({ name: 'tiny', path, diskFormat: 'raw' });
     const codeOf = async (image: string, node = first): Promise<{ code: string; exit: number | null }> => {
       const flags = ['--socket', join(node.directory, 'control.sock'), '--json'];
       const { err, code } = await runQuarry(['fetch', image, join(cluster.root, 'never'), ...flags]);
       return { code: (JSON.parse(err) as { error: { code: string } }).error.code, exit: code };
     };
-    await glance.deactivate(made.id);
-    expect((await codeOf(made.id)).exit).toBe(4);
-    await glance.delete(made.id);
-    expect((await codeOf(made.id)).exit).toBe(3);
+    await glance.deactivate(created.id);
+    expect((await codeOf(created.id)).exit).toBe(4);
+    await glance.delete(created.id);
+    expect((await codeOf(created.id)).exit).toBe(3);
     expect((await codeOf('00000000-0000-4000-8000-000000000000')).exit).toBe(3);
     const impatient = await cluster.startNode('impatient', [...originFlags(), '--origin-idle-timeout', '1s']);
     await glance.pause();

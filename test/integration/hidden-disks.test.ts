@@ -18,9 +18,9 @@ async function createSite() {
   return { cluster, host: await createNovaHost(cluster.root), other: await mkdtemp(join(cluster.root, 'other-')) };
 }
 
-async function start(host: NovaHost, words: readonly string[], variables: object, prefix: readonly string[] = []) {
+async function start(host: NovaHost, args: readonly string[], variables: object, prefix: readonly string[] = []) {
   const flags = ['--hide-disks', '--unshelve-instances', host.nova.instancesPath];
-  const [program = '', ...rest] = [...prefix, process.execPath, '--import', intruder, daemonScript, ...words, ...flags];
+  const [program = '', ...rest] = [...prefix, process.execPath, '--import', intruder, daemonScript, ...args, ...flags];
   const child = spawn(program, rest, { env: { ...process.env, ...variables } });
   const closed = once(child, 'close');
   onTestFinished(async () => {
@@ -55,9 +55,9 @@ describeIf(missing, '--hide-disks', () => {
         `/proc/${process.pid}/root${host.disk}`,
       ];
       const ofNode = ['--json', '--cluster-key-file', cluster.keyFile, '--listen', '/ip4/127.0.0.1/tcp/0'];
-      const words = command === 'node' ? [command, ...ofNode, '--data', join(instancesPath, 'cache')] : [command];
+      const args = command === 'node' ? [command, ...ofNode, '--data', join(instancesPath, 'cache')] : [command];
       const variables = { QUARRY_STANDBY_DIRECTORY: other, QUARRY_TEST_PATHS: paths.join(':') };
-      const { child, waitFor } = await start(host, words, variables, prefix);
+      const { child, waitFor } = await start(host, args, variables, prefix);
       if (command === 'node') await waitFor(/"event":\s*"ready"/);
       await host.spawn();
       await Promise.all([writeFile(host.disk, 'private'), writeFile(host.base(baseImage), 'public')]);

@@ -50,9 +50,9 @@ async function expectOnBoth(peer: string, view: object): Promise<void> {
   for (const seeder of [first, second]) await expect.poll(() => viewOf(seeder, peer), { interval: 250 }).toEqual(view);
 }
 
-const WELL = { checks: [], state: 'ok' };
+const HEALTHY = { checks: [], state: 'ok' };
 const ABSENT = { kind: 'absent-node', checks: ['absent', 'absent'], state: 'silent', metric: 'quarry_host_absent' };
-const PASSING = {
+const PASSTHROUGH = {
   checks: ['passthrough-hosts', 'passthrough-hosts'],
   state: 'passthrough',
   metric: 'quarry_host_passthrough',
@@ -60,14 +60,14 @@ const PASSING = {
 
 test('seeders report a frozen, crashed or stopped node until it returns or is removed', async () => {
   let node = await startNode();
-  await expectOnBoth(node.id, WELL);
+  await expectOnBoth(node.id, HEALTHY);
   node.process.signal('SIGSTOP');
   await expectOnBoth(node.id, ABSENT).finally(() => node.process.signal('SIGCONT'));
-  await expectOnBoth(node.id, WELL);
+  await expectOnBoth(node.id, HEALTHY);
   await node.kill();
   await expectOnBoth(node.id, ABSENT);
   node = await startNode();
-  await expectOnBoth(node.id, WELL);
+  await expectOnBoth(node.id, HEALTHY);
   await node.kill('SIGTERM');
   await expectOnBoth(node.id, ABSENT);
 
@@ -102,7 +102,7 @@ test('a node in passthrough mode is reported both locally and by the seeders unt
   try {
     for (const [kind, topic] of Object.entries({ gateway: PASSTHROUGH_TOPIC, cache: CACHE_TOPIC })) {
       warnings.set(topic, 'the cause');
-      await expectOnBoth(node.nodeId, { ...PASSING, kind });
+      await expectOnBoth(node.nodeId, { ...PASSTHROUGH, kind });
       expect(await ownView()).toEqual({ hasFinding: true, healthz: expect.stringContaining('is in passthrough mode') });
       expect(await statusText(first)).toContain(
         "warning: 1 host is in passthrough mode and only forwards Nova's requests to Glance",
@@ -110,7 +110,7 @@ test('a node in passthrough mode is reported both locally and by the seeders unt
       warnings.set(topic, undefined);
       expect(await ownView()).toEqual({ hasFinding: false, healthz: 'ready\n' });
     }
-    await expectOnBoth(node.nodeId, WELL);
+    await expectOnBoth(node.nodeId, HEALTHY);
   } finally {
     await node.close();
   }

@@ -84,8 +84,8 @@ async function startHost(): Promise<{ readonly host: NovaHost; readonly writer: 
   execFileSync('chown', ['-R', `${NOVA}:${NOVA}`, instancesPath]);
 
   const socketPath = join(instancesPath, 'writer.sock');
-  const words = ['writer', '--listen', socketPath, '--unshelve-nova', api.url];
-  const quarry = [process.execPath, daemonScript, ...words, '--nova-set', `instances_path=${instancesPath}`];
+  const args = ['writer', '--listen', socketPath, '--unshelve-nova', api.url];
+  const quarry = [process.execPath, daemonScript, ...args, '--nova-set', `instances_path=${instancesPath}`];
   // Grant read access, because the checkout may be in a private directory.
   const prefix = [...asUser(NOVA), '--inh-caps=+dac_read_search', '--ambient-caps=+dac_read_search'];
   const running = startProcess('writer', quarry, { prefix });
@@ -97,13 +97,13 @@ async function startHost(): Promise<{ readonly host: NovaHost; readonly writer: 
 /** Returns a function that sends a command to hostile-daemon.py. */
 function startDaemonUser(): (command: object, content: Buffer) => Promise<unknown> {
   const script = readFileSync(new URL('support/hostile-daemon.py', import.meta.url), 'utf8');
-  const [program, ...words] = [...asUser(DAEMON), '/usr/bin/python3', '-c', script];
-  const child = spawn(program, words, { cwd: '/', stdio: ['pipe', 'pipe', 'inherit'] });
+  const [program, ...args] = [...asUser(DAEMON), '/usr/bin/python3', '-c', script];
+  const child = spawn(program, args, { cwd: '/', stdio: ['pipe', 'pipe', 'inherit'] });
   onTestFinished(async () => void (child.stdin.end() && (await once(child, 'close'))));
-  const answers = createInterface({ input: child.stdout })[Symbol.asyncIterator]();
+  const responses = createInterface({ input: child.stdout })[Symbol.asyncIterator]();
   return (command, content) => {
     child.stdin.write(`${JSON.stringify({ ...command, hex: content.toString('hex') })}\n`);
-    return answers.next();
+    return responses.next();
   };
 }
 
@@ -162,9 +162,9 @@ function createAttacker(seed: number, host: NovaHost, writer: DiskWriter): () =>
    * If the daemon keeps the file open, it writes a qcow2 header after the disk writer has had time to accept the file.
    */
   const offer = async (send: (taken: string) => Promise<unknown>): Promise<void> => {
-    const answered = send(await prepareFile()).catch(() => {}); // the call may be rejected
-    if (isKeeping) await Promise.race([answered, systemClock.sleep(PATIENCE_MS)]).then(attack);
-    await answered;
+    const responded = send(await prepareFile()).catch(() => {}); // the call may be rejected
+    if (isKeeping) await Promise.race([responded, systemClock.sleep(PATIENCE_MS)]).then(attack);
+    await responded;
   };
   const calls: readonly (() => Promise<unknown>)[] = [
     () => writer.setAside(instance(), { 'x-auth-token': pick([user.token, user.token, 'wrong']) }),

@@ -7,7 +7,13 @@
 import { readFileSync } from 'node:fs';
 import { describe, test } from 'vitest';
 import { changeLimits } from '../../packages/daemon/src/control/control-api.ts';
-import { boots, createAttackedCluster, newImage, originBytesOf, range } from './support/attacked-cluster.ts';
+import {
+  downloadsCorrectly,
+  createAttackedCluster,
+  newImage,
+  originBytesOf,
+  range,
+} from './support/attacked-cluster.ts';
 import type { GlanceImage } from './support/attacked-cluster.ts';
 import type { Member } from './support/cluster.ts';
 import { attacks } from './support/delay-attacks.ts';
@@ -33,9 +39,9 @@ function runQueueSeconds(daemons: readonly Member[]): number {
 async function timeDownloads(nodes: readonly GatewayNode[], image: GlanceImage) {
   const beganMs = performance.now();
   const queuedBefore = runQueueSeconds(nodes);
-  const late = new Promise<boolean[]>((resolve) => setTimeout(resolve, MAX_DOWNLOAD_MS, [false]).unref());
-  const all = Promise.all(nodes.map((node) => boots(node, image).catch(() => false)));
-  const areRight = (await Promise.race([all, late])).every(Boolean);
+  const deadline = new Promise<boolean[]>((resolve) => setTimeout(resolve, MAX_DOWNLOAD_MS, [false]).unref());
+  const all = Promise.all(nodes.map((node) => downloadsCorrectly(node, image).catch(() => false)));
+  const areRight = (await Promise.race([all, deadline])).every(Boolean);
   const wallSeconds = areRight ? (performance.now() - beganMs) / 1000 : Infinity;
   const seconds = wallSeconds - (runQueueSeconds(nodes) - queuedBefore);
   return { seconds, text: `${seconds.toFixed(1)} s (${wallSeconds.toFixed(1)} s wall time)` };
@@ -49,7 +55,7 @@ describe('downloads during an attack', { retry: 1 }, () => {
       await using world = await createAttackedCluster([cached, wanted]);
       await world.seeder.client.call(changeLimits, { originBytesPerSecond: BYTES_PER_SECOND, isClusterWide: true });
       const nodes = await Promise.all(range(NODES).map((at) => world.startNode(`node-${at}`, ...flags)));
-      const calm = await timeDownloads(nodes, cached);
+      const baseline = await timeDownloads(nodes, cached);
 
       const ending = new AbortController();
       using _ = { [Symbol.dispose]: () => ending.abort() };
@@ -59,10 +65,10 @@ describe('downloads during an attack', { retry: 1 }, () => {
       const attacked = await timeDownloads(nodes, wanted);
       ending.abort();
 
-      console.log(`${calm.text}, and ${attacked.text} with a host that ${name}`);
+      console.log(`${baseline.text}, and ${attacked.text} with a host that ${name}`);
       expect(countActs()).toBeGreaterThan(0);
-      expect(calm.seconds).toBeLessThan(Infinity);
-      expect(attacked.seconds).toBeLessThan(1.5 * calm.seconds + 10);
+      expect(baseline.seconds).toBeLessThan(Infinity);
+      expect(attacked.seconds).toBeLessThan(1.5 * baseline.seconds + 10);
       expect(await Promise.all(nodes.map(originBytesOf))).toEqual(nodes.map(() => 0));
     },
   );

@@ -6,7 +6,14 @@ import { createSeededRandom } from '@quarry/runtime';
 import { segmentChannel } from '@quarry/tracker/decisions';
 import { describe, test } from 'vitest';
 import { AT_RISK_CALL, atRiskQuery } from '../../packages/tracker/src/segments/query-messages.ts';
-import { boots, createAttackedCluster, learn, newImage, noUpdate, range } from './support/attacked-cluster.ts';
+import {
+  downloadsCorrectly,
+  createAttackedCluster,
+  readPublicMetadata,
+  newImage,
+  noUpdate,
+  range,
+} from './support/attacked-cluster.ts';
 import { originBytesOf, statusOf } from './support/attacked-cluster.ts';
 import type { Member } from './support/cluster.ts';
 import { floods, largeNeedOf, newId } from './support/hostile-acts.ts';
@@ -33,7 +40,7 @@ describe("a seeder's tracker under a flood", () => {
       await sleep(500);
       most = Math.max(most, (await statusOf(seeder)).memory.rssBytes);
     }
-    expect(await boots(node, image)).toBe(true);
+    expect(await downloadsCorrectly(node, image)).toBe(true);
     expect(most - before).toBeLessThan(400e6);
     expect(await originBytesOf(node)).toBe(0);
   });
@@ -53,7 +60,7 @@ describe("a seeder's tracker under a flood", () => {
       host.update(segmentChannel, { ...noUpdate, needs: [largeNeedOf(pack, [])] });
       await sleep(200);
     }
-    expect(await boots(node, image)).toBe(true);
+    expect(await downloadsCorrectly(node, image)).toBe(true);
     const [spentMs, tookMs] = [(await cpuMsOf(seeder)) - cpuMs, performance.now() - beganMs];
     expect(spentMs).toBeLessThan(3000 + tookMs / 5);
     expect(await originBytesOf(node)).toBe(0);
@@ -71,7 +78,7 @@ describe("a seeder's tracker under a flood", () => {
     const { seeder } = world;
     const node = await world.startNode('node');
     const hosts = await Promise.all(range(4).map(() => world.hostile.join(seeder)));
-    const { pack: real } = await learn(hosts[0] as HostileHost, seeder, image);
+    const { pack: real } = await readPublicMetadata(hosts[0] as HostileHost, seeder, image);
     const random = createSeededRandom(47);
     const pick = <T>(items: readonly T[]): T => items[(random.bytes(1)[0] ?? 0) % items.length] as T;
     const some = <T>(make: () => T): T[] => range(pick([0, 0, 1, 3])).map(make);
@@ -98,7 +105,7 @@ describe("a seeder's tracker under a flood", () => {
     // An error in one of the tracker's services would have closed a session.
     expect(hosts.map((host) => host.isOpen())).toEqual([true, true, true, true]);
     await world.hostile.close();
-    expect(await boots(node, image)).toBe(true);
+    expect(await downloadsCorrectly(node, image)).toBe(true);
     expect(await originBytesOf(node)).toBe(0);
   });
 });

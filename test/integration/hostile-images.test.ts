@@ -20,7 +20,7 @@ import { settingsChannel } from '../../packages/tracker/src/settings/settings-me
 import { PLAIN } from '../../packages/transfer/src/records.ts';
 import { absentRecord, encodeRequest } from '../../packages/transfer/test/support/raw-peer.ts';
 import {
-  boots,
+  downloadsCorrectly,
   createAttackedCluster,
   originBytesOf,
   range,
@@ -30,7 +30,7 @@ import {
 } from './support/attacked-cluster.ts';
 import type { AttackedCluster } from './support/attacked-cluster.ts';
 import type { Member } from './support/cluster.ts';
-import { askSeeder, offer, pretendBlocks, signAs } from './support/false-offers.ts';
+import { askSeeder, offer, pretendBlocks, signAs } from './support/forged-offers.ts';
 import { forgedSettings, forgedTombstones, imageIdsOf, settingsOn } from './support/forgeries.ts';
 import type { GatewayNode } from './support/gateway-node.ts';
 import type { HostileHost } from './support/hostile-host.ts';
@@ -73,7 +73,7 @@ async function misdescribe(host: HostileHost, image: GlanceImage, wrong: GlanceI
 
 /** Asserts that the node receives the correct image from the seeder, which has read it from Glance exactly once. */
 async function expectSigned(image: GlanceImage): Promise<void> {
-  expect(await boots(node, image)).toBe(true);
+  expect(await downloadsCorrectly(node, image)).toBe(true);
   expect([await originBytesOf(node), world.glance.readsOf(image)]).toEqual([0, 1]);
 }
 
@@ -172,8 +172,8 @@ test('requests to the seeder reveal nothing without the image key, delete nothin
   expect(world.glance.readsOf(image)).toBe(0);
 
   await until(async () => {
-    const answers = await Promise.all(range(8).map((at) => ask(at % 2 === 0 ? 'await' : 'deleted', image.key)));
-    return answers.every(({ state }) => state === 'signed');
+    const responses = await Promise.all(range(8).map((at) => ask(at % 2 === 0 ? 'await' : 'deleted', image.key)));
+    return responses.every(({ state }) => state === 'signed');
   });
   for (const one of [image, open, secret]) {
     for (const kind of ['await', 'deleted'] as const)
@@ -184,7 +184,7 @@ test('requests to the seeder reveal nothing without the image key, delete nothin
 });
 
 test("a host cannot read a private image even if it knows all of its IDs and another host's proofs", async () => {
-  expect(await boots(node, secret)).toBe(true);
+  expect(await downloadsCorrectly(node, secret)).toBe(true);
   const [reader, thief] = [await world.hostile.start(), await world.hostile.join(world.seeder)];
   const [{ record, manifest }, owned] = [await read(reader, secret), await read(thief, own)];
   const pack = manifest.packs[0] as PackId;
@@ -199,8 +199,8 @@ test("a host cannot read a private image even if it knows all of its IDs and ano
     };
     expect((await firstRecord(reader, packProof(reader.peer)))[0]).toBe(PLAIN);
     const packProofs = [new Uint8Array(), packProof(reader.peer), packProof(thief.peer, ownSecret)];
-    const answers = await Promise.all(packProofs.map((proof) => firstRecord(thief, proof)));
-    expect(answers).toEqual(packProofs.map(() => absentRecord(8)));
+    const responses = await Promise.all(packProofs.map((proof) => firstRecord(thief, proof)));
+    expect(responses).toEqual(packProofs.map(() => absentRecord(8)));
     for (const proof of packProofs)
       expect(await thief.sendQuery(holder, 'descriptor', { id: pack, proof })).toHaveLength(0);
     for (const proof of [undefined, await proofOf(secret, reader.peer, holder), await proofOf(own, thief.peer, holder)])
@@ -215,7 +215,7 @@ test("a host cannot read a private image even if it knows all of its IDs and ano
 });
 
 test("a host cannot obtain an image's secret or record using only the Glance listing and the manifest ID", async () => {
-  expect(await boots(node, secret)).toBe(true);
+  expect(await downloadsCorrectly(node, secret)).toBe(true);
   const { record, manifest } = await read(await world.hostile.start(), secret);
   const thief = await world.hostile.join(world.seeder);
   expect(await requestSecret(thief, world.seeder, secret, LISTING_TOKEN)).toHaveLength(0);
@@ -243,7 +243,7 @@ test("a host cannot obtain an image's secret or record using only the Glance lis
 });
 
 test('a relayed tombstone takes effect only if the seeder signed it for that image', async () => {
-  for (const image of [open, secret, deleted]) expect(await boots(node, image)).toBe(true);
+  for (const image of [open, secret, deleted]) expect(await downloadsCorrectly(node, image)).toBe(true);
   const [host, seeder] = [await world.hostile.join(world.seeder), world.clusterKey];
   const tombstones = await forgedTombstones([open, secret], { hostile: host.identity, seeder, deleted });
   host.update(imageChannel, { ...noImages, tombstones });

@@ -5,10 +5,16 @@ import type { PackDescriptor, PeerId } from '@quarry/content';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { showMetrics } from '../../packages/daemon/src/control/control-api.ts';
 import { chunksOfMask } from '../../packages/transfer/src/segment-messages.ts';
-import { boots, createAttackedCluster, originBytesOf, readWithToken, statusOf } from './support/attacked-cluster.ts';
+import {
+  downloadsCorrectly,
+  createAttackedCluster,
+  originBytesOf,
+  readWithToken,
+  statusOf,
+} from './support/attacked-cluster.ts';
 import type { AttackedCluster } from './support/attacked-cluster.ts';
 import type { Member } from './support/cluster.ts';
-import { offer, pretendBlocks } from './support/false-offers.ts';
+import { offer, pretendBlocks } from './support/forged-offers.ts';
 import type { HostileHost } from './support/hostile-host.ts';
 import { imageOfBytes, newImage, type GlanceImage } from './support/small-glance.ts';
 import { until } from './support/until.ts';
@@ -57,7 +63,11 @@ test("an image's secret unlocks only its own chunks, not those of an image that 
 
 test('a host that holds one image reads the blocks shared with a second image from its local cache', async () => {
   const node = await world.startNode('node');
-  expect([await boots(node, secret), await boots(node, shared), await originBytesOf(node)]).toEqual([true, true, 0]);
+  expect([
+    await downloadsCorrectly(node, secret),
+    await downloadsCorrectly(node, shared),
+    await originBytesOf(node),
+  ]).toEqual([true, true, 0]);
   const local = /^quarry_fetched_bytes_total\{via="gateway",source="local"\} (\d+)/m;
   await until(async () => Number(local.exec(await node.client.call(showMetrics))?.[1]) === common.length);
 });
@@ -78,7 +88,7 @@ test('all hosts delete a deactivated image, including a host that was stopped', 
   await using watched = await createAttackedCluster([locked], { seeded: [], flags: ['--watch', '1s'] });
   const [running, stopped] = await Promise.all([watched.startNode('running'), watched.startNode('stopped')]);
   for (const node of [running, stopped]) {
-    expect(await boots(node, locked)).toBe(true);
+    expect(await downloadsCorrectly(node, locked)).toBe(true);
     await until(async () => (await statusOf(node)).cache.presentBytes === locked.bytes.length);
   }
   await stopped.kill('SIGTERM');

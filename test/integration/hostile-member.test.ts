@@ -8,7 +8,14 @@ import { describe, test } from 'vitest';
 import { ban, changeLimits, listBans } from '../../packages/daemon/src/control/control-api.ts';
 import { PLAIN } from '../../packages/transfer/src/records.ts';
 import { encodeRequest } from '../../packages/transfer/test/support/raw-peer.ts';
-import { boots, createAttackedCluster, learn, newImage, noUpdate, range } from './support/attacked-cluster.ts';
+import {
+  downloadsCorrectly,
+  createAttackedCluster,
+  readPublicMetadata,
+  newImage,
+  noUpdate,
+  range,
+} from './support/attacked-cluster.ts';
 import { originBytesOf, statusOf } from './support/attacked-cluster.ts';
 import type { Member } from './support/cluster.ts';
 import type { HostileHost } from './support/hostile-host.ts';
@@ -23,12 +30,12 @@ describe('a malicious cluster member', { retry: 1 }, () => {
     await using world = await createAttackedCluster([image]);
     const { seeder, hostile } = world;
     const node = await world.startNode('node');
-    await boots(node, image);
-    const away = await world.startNode('away');
-    await boots(away, image);
-    await away.kill('SIGTERM'); // a clean shutdown saves the host list
+    await downloadsCorrectly(node, image);
+    const offline = await world.startNode('offline');
+    await downloadsCorrectly(offline, image);
+    await offline.kill('SIGTERM'); // a clean shutdown saves the host list
     const named = await hostile.join(seeder);
-    const { pack, descriptor } = await learn(named, seeder, image);
+    const { pack, descriptor } = await readPublicMetadata(named, seeder, image);
     const connect = (host: HostileHost, { id }: Member) =>
       host.connectData({ peer: id as PeerId, dataAddresses: [], ...named.members.get(id) });
     const getsChunk = async (connection: Awaited<ReturnType<typeof connect>>): Promise<boolean> => {
@@ -42,7 +49,10 @@ describe('a malicious cluster member', { retry: 1 }, () => {
     const access = (host: HostileHost): Promise<boolean[]> =>
       Promise.all(
         [seeder, node]
-          .flatMap((daemon) => [learn(host, daemon, image).then(Boolean), connect(host, daemon).then(getsChunk)])
+          .flatMap((daemon) => [
+            readPublicMetadata(host, daemon, image).then(Boolean),
+            connect(host, daemon).then(getsChunk),
+          ])
           .map((attempt) => attempt.catch(() => false)),
       );
     const [all, none] = [range(4).map(() => true), range(4).map(() => false)];
@@ -63,9 +73,9 @@ describe('a malicious cluster member', { retry: 1 }, () => {
     expect((await statusOf(seeder)).swarm.members.map(({ peer }) => peer)).toEqual([node.id]);
 
     await seeder.kill();
-    const returned = await world.launchNode('away');
+    const returned = await world.launchNode('offline');
     await expect.poll(() => returned.client.call(listBans), { timeout: 60_000 }).toMatchObject([{ peer: named.peer }]);
-    await expect(learn(named, returned, image)).rejects.toThrow();
+    await expect(readPublicMetadata(named, returned, image)).rejects.toThrow();
   });
 
   test('receives only one share when it requests the entire Glance read limit, so another host can still read', async ({
@@ -84,7 +94,7 @@ describe('a malicious cluster member', { retry: 1 }, () => {
     const reads = range(256).map((id) => ({ id, hasSlot: true }));
     host.update(quotaChannel, { totalBytes: 2 ** 50, reads });
     await until(() => granted.slots > 0 && granted.bytes > 0);
-    expect(await boots(node, unseeded)).toBe(true);
+    expect(await downloadsCorrectly(node, unseeded)).toBe(true);
     expect(granted.slots).toBeLessThanOrEqual(2);
     expect(granted.bytes + unseeded.bytes.length).toBeLessThan((RATE * (performance.now() - beganMs + 200)) / 1000);
   });
@@ -94,7 +104,7 @@ describe('a malicious cluster member', { retry: 1 }, () => {
     const { seeder } = world;
     const node = await world.startNode('node');
     const hosts = [await world.hostile.join(seeder, { role: 'seeder' })];
-    const { pack, descriptor } = await learn(hosts[0] as HostileHost, seeder, image);
+    const { pack, descriptor } = await readPublicMetadata(hosts[0] as HostileHost, seeder, image);
     const segments = range(segmentCount(descriptor.chunkCount));
     // The malicious host has the tracker assign it all segments, and immediately reports them as received.
     for (const host of hosts) {
@@ -110,7 +120,7 @@ describe('a malicious cluster member', { retry: 1 }, () => {
       host.update(segmentChannel, { ...noUpdate, needs: [need] });
       await until(() => left.size === 0);
     }
-    const booting = boots(node, image);
+    const booting = downloadsCorrectly(node, image);
     await until(() => hosts.some(({ dataRequests }) => dataRequests.length > 0));
     seeder.process.signal('SIGTERM');
     await expect.poll(async () => (await statusOf(seeder)).leaving).toMatchObject({ needers: [node.id] });

@@ -7,7 +7,14 @@ import { describe, test } from 'vitest';
 import { listBans } from '../../packages/daemon/src/control/control-api.ts';
 import { readLazy } from '../../packages/files/test/lazy/read-lazy.ts';
 import { describeIf } from '../setup/describe-with.ts';
-import { boots, createAttackedCluster, learn, newImage, noUpdate, range } from './support/attacked-cluster.ts';
+import {
+  downloadsCorrectly,
+  createAttackedCluster,
+  readPublicMetadata,
+  newImage,
+  noUpdate,
+  range,
+} from './support/attacked-cluster.ts';
 import { originBytesOf, statusOf } from './support/attacked-cluster.ts';
 import { missingForFuse } from './support/fuse-host.ts';
 import { needOf, pretendToRead, serveAt } from './support/hostile-acts.ts';
@@ -22,7 +29,7 @@ async function prepare(bytesPerSecond: number, { bytes = image.bytes, hasRawImag
   const world = await createAttackedCluster([image], { flags: ['--raw-images', String(hasRawImage)] });
   const victim = await world.startNode('victim');
   const scout = await world.hostile.start();
-  const { pack, descriptor } = await learn(scout, world.seeder, image);
+  const { pack, descriptor } = await readPublicMetadata(scout, world.seeder, image);
   const { serve, sent } = serveAt(bytesPerSecond, descriptor, bytes);
   const segments = range(segmentCount(descriptor.chunkCount));
   const join = () => world.hostile.join(world.seeder, { serve });
@@ -46,7 +53,7 @@ describe('a malicious source', { retry: 1 }, () => {
   test.for([0, 30e3, 600e3])('replaces a source that sends %i bytes per second', async (rate, { expect }) => {
     await using world = await prepare(rate);
     await world.joinAsHolder();
-    expect(await boots(world.victim, image)).toBe(true);
+    expect(await downloadsCorrectly(world.victim, image)).toBe(true);
     expect(world.sent.requests).toBeGreaterThan(0);
     expect(world.sent.bytes).toBeLessThanOrEqual(20 * rate);
     expect(await originBytesOf(world.victim)).toBe(0);
@@ -54,9 +61,9 @@ describe('a malicious source', { retry: 1 }, () => {
 
   test('assigns little work to a source that is ten times slower than another', async ({ expect }) => {
     await using world = await prepare(300e3);
-    expect(await boots(await world.startNode('honest', '--upload-rate', '3MB/s'), image)).toBe(true);
+    expect(await downloadsCorrectly(await world.startNode('honest', '--upload-rate', '3MB/s'), image)).toBe(true);
     await world.joinAsHolder();
-    expect(await boots(world.victim, image)).toBe(true);
+    expect(await downloadsCorrectly(world.victim, image)).toBe(true);
     // On a busy machine, the tracker may drop the slow host before any request reaches it.
     expect(world.sent.bytes).toBeLessThan(image.bytes.length / 4);
     expect(await originBytesOf(world.victim)).toBe(0);
@@ -65,7 +72,7 @@ describe('a malicious source', { retry: 1 }, () => {
   test('bans a source that sends corrupt data, and forwards none of that data to Nova', async ({ expect }) => {
     await using world = await prepare(50e6, { bytes: other.bytes });
     const { peer } = await world.joinAsHolder();
-    expect(await boots(world.victim, image)).toBe(true);
+    expect(await downloadsCorrectly(world.victim, image)).toBe(true);
     expect(await world.victim.client.call(listBans)).toMatchObject([{ peer }]);
     expect(await originBytesOf(world.victim)).toBe(0);
   });
@@ -84,7 +91,7 @@ describe('a malicious reader', { retry: 1 }, () => {
       const streams = pretendToRead(host, permilleAt);
       host.update(segmentChannel, { ...noUpdate, needs: [needOf(world.pack, world.segments)] });
       await until(() => streams.size > 0);
-      expect(await boots(world.victim, image)).toBe(true);
+      expect(await downloadsCorrectly(world.victim, image)).toBe(true);
       expect(await originBytesOf(world.victim)).toBe(0);
     },
   );
@@ -102,7 +109,7 @@ describe('a malicious reader', { retry: 1 }, () => {
     );
     const invented = { pack: world.pack, segment: 0, source: undefined, isWhole: false };
     pretendToRead(host, (ms) => Math.min(999, 500 + ms / 250), [invented]);
-    expect(await boots(world.victim, image)).toBe(true);
+    expect(await downloadsCorrectly(world.victim, image)).toBe(true);
     expect(await originBytesOf(world.victim)).toBe(0);
   });
 
@@ -111,7 +118,7 @@ describe('a malicious reader', { retry: 1 }, () => {
   }) => {
     await using world = await prepare(0);
     const honest = await world.startNode('honest');
-    expect(await boots(honest, image)).toBe(true);
+    expect(await downloadsCorrectly(honest, image)).toBe(true);
     const { credentials } = world.scout;
     await world.scout.network.close();
     for (const address of ['127.0.0.2', '127.0.0.3', '127.0.0.4']) {
@@ -126,10 +133,10 @@ describe('a malicious reader', { retry: 1 }, () => {
       });
       host.update(segmentChannel, { ...noUpdate, needs: [needOf(world.pack, world.segments)] });
       await until(() => hasAccused);
-      await learn(host, world.seeder, image); // ensures that the seeder has received the complaint
+      await readPublicMetadata(host, world.seeder, image); // ensures that the seeder has received the complaint
       await host.network.close();
     }
-    expect(await boots(world.victim, image)).toBe(true);
+    expect(await downloadsCorrectly(world.victim, image)).toBe(true);
     expect((await statusOf(world.seeder)).offenders).toEqual([]);
     expect((await statusOf(honest)).network.bulk.sentBytes).toBeGreaterThan(image.bytes.length / 2);
   });
@@ -153,7 +160,7 @@ describeIf(missingForFuse, 'a malicious source for a lazy file', () => {
         ...noUpdate,
         holdings: [{ pack: world.pack, whole: world.segments, partial: [] }],
       });
-      await learn(host, world.seeder, image); // ensures that the seeder has received the holdings
+      await readPublicMetadata(host, world.seeder, image); // ensures that the seeder has received the holdings
       const first = image.bytes.length - (round + 1) * 2 ** 21;
       const bytes = await readLazy(socket, { name, offset: first, length: 4096 }, AbortSignal.timeout(10_000));
       expect(image.bytes.subarray(first, first + 4096).equals(bytes)).toBe(true);

@@ -9,7 +9,14 @@ import { quotaChannel, segmentChannel } from '@quarry/tracker/decisions';
 import { describe, test } from 'vitest';
 import { settingsChannel } from '../../packages/tracker/src/settings/settings-messages.ts';
 import { memberChannel } from '../../packages/tracker/src/stream-messages.ts';
-import { boots, createAttackedCluster, learn, newImage, range, statusOf } from './support/attacked-cluster.ts';
+import {
+  downloadsCorrectly,
+  createAttackedCluster,
+  readPublicMetadata,
+  newImage,
+  range,
+  statusOf,
+} from './support/attacked-cluster.ts';
 import { originBytesOf, usesTracker } from './support/attacked-cluster.ts';
 import type { GlanceImage } from './support/attacked-cluster.ts';
 import { forgedSettings, forgedTombstones, imageIdsOf, settingsOn } from './support/forgeries.ts';
@@ -19,7 +26,7 @@ import { until } from './support/until.ts';
 
 const [cached, deleted, wanted] = [newImage(2), newImage(2), newImage(4)];
 const noNotice = { cancelled: [], assigned: [], unavailable: [], isSpreading: false };
-const invented = (at: number): string => `Fake${String(at).replaceAll('0', 'z')}`;
+const fakePeerId = (at: number): string => `Fake${String(at).replaceAll('0', 'z')}`;
 
 /**
  * Starts a node that holds the given images, and kills its seeder. `session` is the node's first session with the
@@ -28,9 +35,9 @@ const invented = (at: number): string => `Fake${String(at).replaceAll('0', 'z')}
 async function takeOver(images: readonly GlanceImage[], ...flags: string[]) {
   const world = await createAttackedCluster([cached, deleted, wanted], { flags });
   const victim = await world.startNode('victim', '--gateway-stall', '10s');
-  for (const image of images) await boots(victim, image);
+  for (const image of images) await downloadsCorrectly(victim, image);
   const host = await world.hostile.join(world.seeder, { isGoodId: (peer) => peer < victim.id });
-  const { pack } = await learn(host, world.seeder, wanted);
+  const { pack } = await readPublicMetadata(host, world.seeder, wanted);
   const sessions: Session[] = [];
   host.beTracker((session) => sessions.push(session));
   await until(async () => (await statusOf(victim)).members === 3);
@@ -60,7 +67,7 @@ describe('a malicious tracker', { retry: 1 }, () => {
   }) => {
     await using world = await takeOver([]);
     world.session.every(500, () => world.session.notify(segmentChannel, { ...noNotice, isSpreading: true }));
-    expect(await boots(world.victim, wanted)).toBe(true);
+    expect(await downloadsCorrectly(world.victim, wanted)).toBe(true);
     expect(await originBytesOf(world.victim)).toBe(wanted.bytes.length);
     await usesTracker(world.victim, (await world.restartSeeder()).id);
   });
@@ -75,10 +82,10 @@ describe('a malicious tracker', { retry: 1 }, () => {
     const dataAddresses = [':0', ':99999', '[::]:-1', `${'x'.repeat(200)}:1`];
     const { signed } = await signTombstone(cached.key, Math.floor(systemClock.wallMs()), world.host.identity);
     const tombstones = range(1024).map(() => ({ locator: imageLocator(cached.key), signed: signed.with(-1, 0) }));
-    const booting = boots(victim, wanted);
+    const booting = downloadsCorrectly(victim, wanted);
     for (let round = 0; round < 40; round += 1) {
       const session = sessions.at(-1) as Session;
-      const joined = range(512).map((at) => memberOf(invented(512 * round + at), { addresses, dataAddresses }));
+      const joined = range(512).map((at) => memberOf(fakePeerId(512 * round + at), { addresses, dataAddresses }));
       const rest = { left: undefined, absent: undefined, isComplete: false };
       session.notify(memberChannel, ...joined.map((one) => ({ ...rest, joined: one })));
       const assigned = joined.map(({ peer }, at) => {
@@ -117,7 +124,7 @@ describe('a malicious tracker', { retry: 1 }, () => {
     const host = await world.hostile.start({ role: 'seeder' });
     host.beTracker(
       () => {},
-      range(4000).map((at) => memberOf(invented(at), { role: 'seeder' })),
+      range(4000).map((at) => memberOf(fakePeerId(at), { role: 'seeder' })),
     );
     const victim = await world.launchNode('victim', '--bootstrap', host.member.addresses[0] as string);
     await until(async () => (await statusOf(victim)).tracker !== null);
@@ -128,6 +135,6 @@ describe('a malicious tracker', { retry: 1 }, () => {
     await seeder.kill();
     await host.network.close();
     // With a 1/4,000 share of the limit, the download would take half an hour.
-    expect(await boots(victim, wanted)).toBe(true);
+    expect(await downloadsCorrectly(victim, wanted)).toBe(true);
   });
 });

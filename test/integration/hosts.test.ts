@@ -17,16 +17,16 @@ let second: Seeder;
 let bank1: NamedHost;
 let bank2: NamedHost;
 let shared: NamedHost;
-let stranger: NamedHost;
+let unvetted: NamedHost;
 /** The snapshot that `bank1` shelved. */
 let disk: string;
 
-const run = (...words: string[]) => runOn(site.seeder, ...words);
-const attempt = (...words: string[]) => runQuarry([...words, '--data', site.seeder.directory]);
+const run = (...args: string[]) => runOn(site.seeder, ...args);
+const attempt = (...args: string[]) => runQuarry([...args, '--data', site.seeder.directory]);
 const refusal = (why: string) => ({ code: 2, err: expect.stringContaining(why) });
 const statusText = async (): Promise<string> => (await attempt('status')).out.replaceAll(/\s+/g, ' ');
 const entryOf = async ({ id }: NamedHost) => (await site.list()).find(({ peer }) => peer === id);
-const holdersOf = (snapshot: string) => findOnDisks(snapshot, [bank1, bank2, shared, stranger]);
+const holdersOf = (snapshot: string) => findOnDisks(snapshot, [bank1, bank2, shared, unvetted]);
 /** Returns the fraction of the Glance read limit that is available to the connected hosts. */
 const usableShare = async (): Promise<number> =>
   Number(/^quarry_origin_budget_granting_ratio (.+)$/m.exec(await site.seeder.member().client.call(showMetrics))?.[1]);
@@ -51,22 +51,22 @@ afterAll(() => site?.stop());
 test('hosts, status and audit show a host that has joined but has never connected', async () => {
   // The seeder prefers a different zone for the second replica.
   const machine = { flags: ['--zone', 'far'] };
-  const { out, err } = await site.joinAs('stranger', machine);
-  expect(out + err).toContain('quarry hosts approve stranger');
+  const { out, err } = await site.joinAs('unvetted', machine);
+  expect(out + err).toContain('quarry hosts approve unvetted');
   const table = await run('hosts');
   expect(table).toMatch(/host +state +zone +group +version +last contact +stored for others/i);
-  expect(table).toMatch(/stranger +waiting +far +- +- +never/);
-  expect(await statusText()).toMatch(/4 hosts are awaiting approval.*: bank-1, bank-2, shared, stranger/);
-  expect(await run('audit')).toMatch(/stranger .* joined from 127.0.0.1/);
+  expect(table).toMatch(/unvetted +waiting +far +- +- +never/);
+  expect(await statusText()).toMatch(/4 hosts are awaiting approval.*: bank-1, bank-2, shared, unvetted/);
+  expect(await run('audit')).toMatch(/unvetted .* joined from 127.0.0.1/);
   await expect.poll(usableShare).toBe(1);
-  stranger = await site.start('stranger', machine);
+  unvetted = await site.start('unvetted', machine);
 });
 
 test('hosts approve lists the affected hosts, requires confirmation, and runs only on a seeder', async () => {
   const { code, err } = await attempt('hosts', 'approve', '--all');
   expect(code).not.toBe(0);
-  expect(err).toMatch(/This will approve 4 hosts.*stranger +far +default.*Continue\?.*add --yes/s);
-  const onNode = await runQuarry(['hosts', 'approve', '--all', '--yes', '--data', stranger.directory]);
+  expect(err).toMatch(/This will approve 4 hosts.*unvetted +far +default.*Continue\?.*add --yes/s);
+  const onNode = await runQuarry(['hosts', 'approve', '--all', '--yes', '--data', unvetted.directory]);
   expect(onNode).toMatchObject(refusal('on a seeder'));
   expect(new Set((await nodesOf(site.seeder)).map(({ state }) => state))).toEqual(new Set(['waiting']));
 });
@@ -80,16 +80,16 @@ test('a host retains its own snapshot, and only an approved host in its group re
   const table = await run('hosts');
   expect(table).toMatch(new RegExp(`bank-1 +approved +default +bank +${RegExp.escape(version)} +now +0 B`));
   expect(table).toMatch(/bank-2 +approved .* 256.0 KiB/);
-  expect(await statusText()).toMatch(/1 host is awaiting approval[^:]*: stranger/);
+  expect(await statusText()).toMatch(/1 host is awaiting approval[^:]*: unvetted/);
 });
 
 test('prefetch sends a snapshot outside its group only to an approved host that the operator specifies', async () => {
   await run('prefetch', disk, '--all-zones');
-  const { code, out } = await attempt('prefetch', disk, '--hosts', 'stranger');
+  const { code, out } = await attempt('prefetch', disk, '--hosts', 'unvetted');
   expect(code).not.toBe(0);
   expect(out).toContain('is awaiting approval');
   expect(await holdersOf(disk)).toEqual(['bank-1', 'bank-2']);
-  expect(await run('audit', '--image', disk)).not.toMatch(/shared|stranger/);
+  expect(await run('audit', '--image', disk)).not.toMatch(/shared|unvetted/);
   await run('prefetch', disk, '--hosts', 'shared');
   expect(await holdersOf(disk)).toEqual(['bank-1', 'bank-2', 'shared']);
 });
@@ -142,13 +142,13 @@ test('a removed host can rejoin only with a new identity, which requires approva
 });
 
 test('join reports each reason for rejection on a host that has already joined', async () => {
-  const machine = { disk: 'stranger', flags: ['--zone', 'far'] };
+  const machine = { disk: 'unvetted', flags: ['--zone', 'far'] };
   const ended = await site.newToken();
   await run('join', '--revoke');
-  await site.powerOff(stranger);
-  const repeated = await site.joinAs('stranger', machine, ended);
+  await site.powerOff(unvetted);
+  const repeated = await site.joinAs('unvetted', machine, ended);
   expect([repeated.code, repeated.out + repeated.err]).toEqual([0, expect.stringContaining('was revoked')]);
-  expect(await site.joinAs('renamed', machine, ended)).toMatchObject(refusal('keeps the name "stranger"'));
+  expect(await site.joinAs('renamed', machine, ended)).toMatchObject(refusal('keeps the name "unvetted"'));
   expect(await site.joinAs('bank-1', machine)).toMatchObject(refusal('a connected host already has the name'));
   expect(await site.joinAs('renamed', machine)).toMatchObject({ code: 0 });
   await run('ban', 'renamed', '--reason', 'unknown', '--cluster');
@@ -159,7 +159,7 @@ test('banning a host releases its share of the read limit, and removing it clear
   await expect.poll(usableShare).toBe(1);
   expect(await statusText()).toContain('banned');
   await run('hosts', 'remove', 'renamed');
-  expect(await statusText()).not.toMatch(/banned|absent|\d \w+ (is|are) offline|renamed|stranger/);
+  expect(await statusText()).not.toMatch(/banned|absent|\d \w+ (is|are) offline|renamed|unvetted/);
 });
 
 test('two seeders converge on the same host list after each changes it while the other is down', async () => {

@@ -37,16 +37,16 @@ describeWithNetwork('a storage host and two compute hosts', () => {
   let token: string;
 
   /** Starts a command that runs until it is stopped, and resolves when its daemon is ready. */
-  const start = async ({ name, prefix }: Place, ...words: readonly string[]): Promise<RunningProcess> => {
-    const daemon = startProcess(name, [...bareHost(name), ...quarry, ...words], { signal, prefix });
+  const start = async ({ name, prefix }: Place, ...args: readonly string[]): Promise<RunningProcess> => {
+    const daemon = startProcess(name, [...bareHost(name), ...quarry, ...args], { signal, prefix });
     lifecycle.onClose(name, () => daemon.stop());
     await daemon.findLine((line) => line.startsWith('ready'));
     return daemon;
   };
   /** Runs a command to completion on the same host as a daemon. */
-  const run = async ({ pid }: RunningProcess, ...words: readonly string[]): Promise<string> => {
+  const run = async ({ pid }: RunningProcess, ...args: readonly string[]): Promise<string> => {
     const prefix = ['nsenter', `--target=${pid}`, '--mount', '--net'];
-    return (await runToEnd([...quarry, ...words], { signal, prefix })).stdout.trim();
+    return (await runToEnd([...quarry, ...args], { signal, prefix })).stdout.trim();
   };
 
   beforeAll(async () => {
@@ -72,9 +72,9 @@ describeWithNetwork('a storage host and two compute hosts', () => {
     const image = await readFile(join(directory, 'images', 'disk.raw'));
     for (const place of network.hosts) {
       const node = await start(place, 'join', token);
-      const copy = join(directory, place.name);
-      await run(node, 'fetch', 'disk.raw', copy);
-      expect((await readFile(copy)).equals(image)).toBe(true);
+      const destination = join(directory, place.name);
+      await run(node, 'fetch', 'disk.raw', destination);
+      expect((await readFile(destination)).equals(image)).toBe(true);
       expect(await run(node, 'config', 'show')).toContain(`/ip4/${network.origin.address}/tcp/4747`);
     }
   });

@@ -53,8 +53,8 @@ describe('quarry join', () => {
     await writeFile(config, `[node]\ndataDirectory = "${at(name, 'data')}"\n[network]\n${listen}\n${more}`);
     return config;
   };
-  const start = async (config: string, ...words: readonly string[]): Promise<Host> => {
-    const daemon = await startDaemon(config, nodeCommand(daemonScript, ...words, '--config', config, '--json'), {
+  const start = async (config: string, ...args: readonly string[]): Promise<Host> => {
+    const daemon = await startDaemon(config, nodeCommand(daemonScript, ...args, '--config', config, '--json'), {
       onStart: (started) => processes.push(started),
     });
     return { config, client: daemon.client, process: daemon };
@@ -107,17 +107,17 @@ describe('quarry join', () => {
     );
     await once(server.listen(0, '127.0.0.1'), 'listening');
     const origin = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
-    const words = ['join', token, '--config', await configure('fast'), '--no-start', '--fast-unshelve'];
-    expect(await runQuarry(words)).toMatchObject({ code: 2, err: expect.stringContaining('--glance') });
-    const refused = await runQuarry([...words, '--glance', 'http://127.0.0.1:1']);
+    const args = ['join', token, '--config', await configure('fast'), '--no-start', '--fast-unshelve'];
+    expect(await runQuarry(args)).toMatchObject({ code: 2, err: expect.stringContaining('--glance') });
+    const refused = await runQuarry([...args, '--glance', 'http://127.0.0.1:1']);
     expect(refused).toMatchObject({ code: 2, err: expect.stringContaining('--unshelve-nova') });
     expect(existsSync(at('fast', 'quarry.d'))).toBe(false);
     const written = (): Promise<string> => readFile(at('fast', 'quarry.d', 'join.toml'), 'utf8');
-    await runQuarry([...words, '--glance', `${origin}/image`]);
+    await runQuarry([...args, '--glance', `${origin}/image`]);
     expect(await written()).toContain(`[nova]\nurl = "${origin}/compute/v2.1"`);
-    await runQuarry([...words, '--unshelve-nova', 'http://nova:8774/v2.1', '--unshelve-base-files', 'lazy']);
+    await runQuarry([...args, '--unshelve-nova', 'http://nova:8774/v2.1', '--unshelve-base-files', 'lazy']);
     expect(await written()).toContain('[nova]\nurl = "http://nova:8774/v2.1"\nbaseFiles = "lazy"');
-    const moved = await runQuarry([...words, '--glance', 'http://other:9292']);
+    const moved = await runQuarry([...args, '--glance', 'http://other:9292']);
     expect(moved).toMatchObject({ code: 2, err: expect.stringContaining('the Glance endpoint is changing') });
   });
 
@@ -149,8 +149,8 @@ describe('quarry join', () => {
     ['a different seeder at the address', 'not the expected seeder', { seeder: undefined }],
   ] as const)('reports %s and changes nothing', async ([name, message, wrong]) => {
     const right = parseJoinToken(token);
-    const stranger = (await createIdentity(systemRandom)).peerId;
-    const bad = encodeJoinToken({ ...right, ...wrong, seeder: 'seeder' in wrong ? stranger : right.seeder });
+    const otherPeer = (await createIdentity(systemRandom)).peerId;
+    const bad = encodeJoinToken({ ...right, ...wrong, seeder: 'seeder' in wrong ? otherPeer : right.seeder });
     const config = await configure(name);
     const { code, err } = await runQuarry(['join', bad, '--config', config]);
     expect({ code, err }).toEqual({ code: 4, err: expect.stringContaining(message) });
@@ -170,8 +170,8 @@ describe('quarry join', () => {
     await once(relay.listen(0, '127.0.0.1'), 'listening');
     onTestFinished(() => void relay.close());
     const addresses = [`/ip4/127.0.0.1/tcp/${(relay.address() as AddressInfo).port}`];
-    const words = ['join', encodeJoinToken({ ...right, addresses }), '--config', await configure('patient')];
-    expect(await runQuarry([...words, '--no-start'])).toMatchObject({ code: 0 });
+    const args = ['join', encodeJoinToken({ ...right, addresses }), '--config', await configure('patient')];
+    expect(await runQuarry([...args, '--no-start'])).toMatchObject({ code: 0 });
     expect(existsSync(at('patient', 'data', 'host.key'))).toBe(true);
   });
 
@@ -206,7 +206,8 @@ describe('quarry join', () => {
 
   test('rejects an expired or revoked token without affecting hosts that have already joined', async () => {
     const [early, late] = [await configure('early'), await configure('late')];
-    const joinWith = (word: string, config: string) => runQuarry(['join', word, '--config', config, '--no-start']);
+    const joinWith = (joinToken: string, config: string) =>
+      runQuarry(['join', joinToken, '--config', config, '--no-start']);
     const refusal = (why: string) => ({ code: 2, err: expect.stringContaining(why) });
     expect(await joinWith(await showToken(seeder, '--expires', '1ms'), late)).toMatchObject(refusal('has expired'));
     expect(await joinWith(token, early)).toMatchObject({ code: 0 });
@@ -274,9 +275,9 @@ describe('quarry join', () => {
     for (const name of ['orders.json', 'members.json']) await until(() => existsSync(at('limited-node', 'data', name)));
     await Promise.all([first, node].map(({ process }) => process.kill()));
     expect(await readSavedShare(loadConfig({ file: node.config }))).toBe(1e6 / 2);
-    const alone = await start(node.config, 'node');
-    expect(await limitOf(alone)).toBe(1e6);
-    await alone.process.stop();
+    const isolated = await start(node.config, 'node');
+    expect(await limitOf(isolated)).toBe(1e6);
+    await isolated.process.stop();
     const moved = await start(node.config, 'join', await showToken(seeder), '--force');
     await usesTracker(moved, seeder);
     expect(await limitOf(moved)).toBeUndefined();

@@ -74,11 +74,16 @@ describeWithOpenStack('credentials for a real Keystone', () => {
   });
 
   test('renews a token obtained with an application credential when Glance rejects it', async () => {
-    const made = await cloud.keystone.call(cloud.nova, 'POST', `/users/${cloud.nova.userId}/application_credentials`, {
-      application_credential: { name: 'quarry' },
-    });
+    const created = await cloud.keystone.call(
+      cloud.nova,
+      'POST',
+      `/users/${cloud.nova.userId}/application_credentials`,
+      {
+        application_credential: { name: 'quarry' },
+      },
+    );
     const { id, secret } = (
-      made as { readonly application_credential: { readonly id: string; readonly secret: string } }
+      created as { readonly application_credential: { readonly id: string; readonly secret: string } }
     ).application_credential;
     const path = await openrc({
       OS_AUTH_URL: cloud.keystone.url,

@@ -23,7 +23,7 @@ interface Range {
 
 const HOSTS = Number(process.env.QUARRY_BOOT_HOSTS ?? 0);
 const TIMEOUT_MS = 100_000 * HOSTS;
-const MAX_COPIES = 1.2;
+const MAX_AMPLIFICATION = 1.2;
 const SECTOR_BYTES = 512;
 const recording = await readFile(new URL('support/debian-boot.txt', import.meta.url), 'utf8');
 
@@ -64,7 +64,7 @@ async function boot({ client }: GatewayNode, { path }: LazyBase, disk: string): 
 
 // The result depends on the machine's speed, so this test is opt-in.
 test.runIf(HOSTS > 0)(
-  `the seeder sends at most ${MAX_COPIES}x the image's data when ${HOSTS} hosts boot concurrently`,
+  `the seeder sends at most ${MAX_AMPLIFICATION}x the image's data when ${HOSTS} hosts boot concurrently`,
   { timeout: TIMEOUT_MS },
   async () => {
     const cluster = await createCluster();
@@ -92,9 +92,9 @@ test.runIf(HOSTS > 0)(
     const sentBytes = Number(
       /^quarry_sent_uncompressed_bytes_total (\d+)$/m.exec(await seeder.member().client.call(showMetrics))?.[1],
     );
-    const copies = sentBytes / rangesOf('data').reduce((sum, { length }) => sum + length, 0);
-    process.stdout.write(`${HOSTS} hosts: the seeder sent ${copies.toFixed(3)}x the image's data\n`);
-    expect(copies).toBeGreaterThanOrEqual(1);
-    expect(copies).toBeLessThanOrEqual(MAX_COPIES);
+    const amplification = sentBytes / rangesOf('data').reduce((sum, { length }) => sum + length, 0);
+    process.stdout.write(`${HOSTS} hosts: the seeder sent ${amplification.toFixed(3)}x the image's data\n`);
+    expect(amplification).toBeGreaterThanOrEqual(1);
+    expect(amplification).toBeLessThanOrEqual(MAX_AMPLIFICATION);
   },
 );

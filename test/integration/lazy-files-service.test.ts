@@ -24,7 +24,7 @@ const DIRECT = constants.O_RDONLY | constants.O_DIRECT;
 const [name, otherName] = ['a1'.repeat(32), 'b2'.repeat(32)];
 const random = createSeededRandom(49);
 const below = (end: number): number => Math.floor(random.next() * end);
-const truth = Buffer.from(random.bytes(24 * 2 ** 20 + 1234));
+const imageData = Buffer.from(random.bytes(24 * 2 ** 20 + 1234));
 
 describeIf(missingForFuse, 'quarry fuse', () => {
   let [root, directory, file] = ['', '', ''];
@@ -34,7 +34,7 @@ describeIf(missingForFuse, 'quarry fuse', () => {
   let answer: (response: ServerResponse, bytes: Buffer) => void;
   let requests = 0;
 
-  const words = (): string[] => ['fuse', '--config', join(root, 'quarry.toml')];
+  const args = (): string[] => ['fuse', '--config', join(root, 'quarry.toml')];
   /** Writes a file the way the disk writer does: atomically, and owned by Nova's user. */
   const put = async (path: string, content: string | Buffer): Promise<void> => {
     await fs.writeFile(`${path}.new`, content);
@@ -42,11 +42,11 @@ describeIf(missingForFuse, 'quarry fuse', () => {
     await fs.rename(`${path}.new`, path);
   };
   const announce = (timeoutMs = 600_000, which = name): Promise<void> =>
-    put(lazyInfoPath(directory, which), JSON.stringify({ bytes: truth.length, timeoutMs }));
-  const complete = (which = name): Promise<void> => put(lazyRawPath(directory, which), truth);
+    put(lazyInfoPath(directory, which), JSON.stringify({ bytes: imageData.length, timeoutMs }));
+  const complete = (which = name): Promise<void> => put(lazyRawPath(directory, which), imageData);
   const expectRead = async (handle: fs.FileHandle, offset: number, length: number): Promise<void> => {
     const { buffer, bytesRead } = await handle.read(Buffer.alloc(length), 0, length, offset);
-    const isRight = buffer.subarray(0, bytesRead).equals(truth.subarray(offset, offset + length));
+    const isRight = buffer.subarray(0, bytesRead).equals(imageData.subarray(offset, offset + length));
     expect({ offset, length, isRight }).toEqual({ offset, length, isRight: true });
   };
 
@@ -65,12 +65,12 @@ describeIf(missingForFuse, 'quarry fuse', () => {
       const [, first, last] = /^bytes=(\d+)-(\d+)$/.exec(request.headers.range ?? '') ?? [];
       response.statusCode = 206;
       requests += 1;
-      answer(response, truth.subarray(Number(first), Number(last) + 1));
+      answer(response, imageData.subarray(Number(first), Number(last) + 1));
     });
     await new Promise<void>((resolve) => daemon.listen(join(root, 'data/lazy.sock'), resolve));
     await fs.chown(join(root, 'data/lazy.sock'), NOBODY, NOBODY);
     host = await createFuseHost();
-    service = await host.startService(...words());
+    service = await host.startService(...args());
     file = host.path(join(directory, 'lazy', name));
   });
   afterEach(async () => {
@@ -93,7 +93,7 @@ describeIf(missingForFuse, 'quarry fuse', () => {
       await using kept = await fs.open(file, flags);
       while (!isDone) {
         await using again = isReopened ? await fs.open(file, flags) : undefined;
-        await expectRead(again ?? kept, below(truth.length + 9000), 1 + below(2 ** below(22)));
+        await expectRead(again ?? kept, below(imageData.length + 9000), 1 + below(2 ** below(22)));
       }
     };
     const kill = async (): Promise<void> => {
@@ -105,7 +105,7 @@ describeIf(missingForFuse, 'quarry fuse', () => {
     };
     const killed = kill().finally(() => (isDone = true));
     await Promise.all([killed, read(DIRECT, false), read(DIRECT, true), read(constants.O_RDONLY, false)]);
-    expect((await fs.readFile(file)).equals(truth)).toBe(true);
+    expect((await fs.readFile(file)).equals(imageData)).toBe(true);
   });
 
   test('keeps a pending read across a kill and an invalid configuration file, without blocking other files', async () => {
@@ -180,7 +180,7 @@ os._exit(syscall(${submit}, context, c.c_long(1), c.byref(read)) - 1)`;
 
   test('returns EIO instead of zeros if the completed file is truncated', async () => {
     await announce();
-    await put(lazyRawPath(directory, name), truth.subarray(0, 100_000));
+    await put(lazyRawPath(directory, name), imageData.subarray(0, 100_000));
     await expect(fs.readFile(file)).rejects.toMatchObject({ code: 'EIO' });
   });
 
@@ -205,7 +205,7 @@ os._exit(syscall(${submit}, context, c.c_long(1), c.byref(read)) - 1)`;
     await fs.utimes(file, new Date(), new Date());
     await fs.chown(file, 107, 107).then(() => fs.chmod(file, 0o600));
     const { size, mode, uid, mtimeMs } = await fs.stat(file);
-    expect([size, mode & 0o777, uid, mtimeMs > 2000]).toEqual([truth.length, 0o644, NOVA, true]);
+    expect([size, mode & 0o777, uid, mtimeMs > 2000]).toEqual([imageData.length, 0o644, NOVA, true]);
     await expect(fs.open(file, 'r+')).rejects.toMatchObject({ code: 'EROFS' });
     await expect(fs.truncate(file)).rejects.toMatchObject({ code: 'EROFS' });
     await expect(fs.open(file, constants.O_RDONLY | constants.O_TRUNC)).rejects.toMatchObject({ code: 'EROFS' });
@@ -213,7 +213,7 @@ os._exit(syscall(${submit}, context, c.c_long(1), c.byref(read)) - 1)`;
     expect([(await runAs(NOVA, 'ls lazy')).code, (await runAs(107, 'ls lazy')).code]).toEqual([0, 2]);
     expect(await fs.readFile(`/proc/${service.pid()}/status`, 'utf8')).toMatch(/^Uid:\s65534\s65534\s65533\s/m);
 
-    await fs.writeFile(join(root, 'truth'), truth, { mode: 0o644 });
+    await fs.writeFile(join(root, 'truth'), imageData, { mode: 0o644 });
     const compare = [
       'qemu-img',
       'compare',
@@ -293,7 +293,7 @@ os._exit(syscall(${submit}, context, c.c_long(1), c.byref(read)) - 1)`;
     "lets Nova inspect a file's header in %i-byte reads without a response from the daemon",
     async (step) => {
       await announce();
-      await put(lazyHeadPath(directory, name), truth.subarray(0, 512 * 1024));
+      await put(lazyHeadPath(directory, name), imageData.subarray(0, 512 * 1024));
       answer = () => {};
       await using handle = await fs.open(file);
       for (let offset = 0; offset <= 256 * 1024; offset += step) await expectRead(handle, offset, step);
@@ -303,7 +303,7 @@ os._exit(syscall(${submit}, context, c.c_long(1), c.byref(read)) - 1)`;
   test.for(['daemon', 'head', 'complete file'])(
     'returns EIO instead of exposing a qcow2 header from the %s to Nova',
     async (source) => {
-      const hostile = Buffer.from(truth).fill('QFI\xfb', 0, 4, 'latin1');
+      const hostile = Buffer.from(imageData).fill('QFI\xfb', 0, 4, 'latin1');
       await announce();
       if (source === 'daemon') answer = (response, bytes) => response.end(hostile.subarray(0, bytes.length));
       else await put((source === 'head' ? lazyHeadPath : lazyRawPath)(directory, name), hostile);
@@ -346,7 +346,7 @@ os._exit(syscall(${submit}, context, c.c_long(1), c.byref(read)) - 1)`;
       await (isCompleted ? complete() : fs.rm(lazyInfoPath(directory, name)));
       await ended;
       expect([copier.exitCode === 0, existsSync(copy), requests]).toEqual([isCompleted, isCompleted, 0]);
-      if (isCompleted) expect((await fs.readFile(copy)).equals(truth)).toBe(true);
+      if (isCompleted) expect((await fs.readFile(copy)).equals(imageData)).toBe(true);
     },
   );
 
@@ -359,14 +359,14 @@ os._exit(syscall(${submit}, context, c.c_long(1), c.byref(read)) - 1)`;
       const guest = host.spawn(await disguise('/bin/sh', 'qemu-kvm'), '-c', script, '-uuid', INSTANCE);
       const named = [`instance ${INSTANCE}`];
       const readers = () => expect.poll(() => findLazyReaders([directory]));
-      const dependents = () => host.run(...quarry, 'dependents', ...words().slice(1));
+      const dependents = () => host.run(...quarry, 'dependents', ...args().slice(1));
       await readers().toEqual({ open: named, unserved: [], failed: [] });
       expect(await dependents()).toMatchObject({ code: 6, output: expect.stringContaining(INSTANCE) });
       if (cause === 'a timeout') guest.stdin?.write('\n');
       else {
         await service.stop();
         await readers().toMatchObject({ unserved: named });
-        service = await host.startService(...words());
+        service = await host.startService(...args());
       }
       await readers().toMatchObject({ failed: named });
       await service.restart('SIGKILL');
@@ -398,7 +398,7 @@ os._exit(syscall(${submit}, context, c.c_long(1), c.byref(read)) - 1)`;
     await fs.writeFile(join(root, 'data/cache/directories'), `\n${directory}\n`);
     await put(join(directory, 'a.image'), 'chunks');
     await fs.writeFile(join(root, 'quarry.toml'), `[node]\ndataDirectory = "${root}/data"\n`);
-    const run = (command: string) => host.run(...quarry, command, ...words().slice(1));
+    const run = (command: string) => host.run(...quarry, command, ...args().slice(1));
     expect(await run('dependents')).toMatchObject({ code: 6, output: expect.stringContaining(INSTANCE) });
 
     await service.stop();
@@ -412,16 +412,16 @@ os._exit(syscall(${submit}, context, c.c_long(1), c.byref(read)) - 1)`;
 
   test('replaces a stale mount, but refuses to mount over a live mount or through a symlink', async () => {
     await announce();
-    expect((await host.run(...quarry, ...words())).output).toContain('MOUNT_EXISTS');
+    expect((await host.run(...quarry, ...args())).output).toContain('MOUNT_EXISTS');
     await service.stop();
     await expect(fs.readFile(file)).rejects.toMatchObject({ code: 'ENOTCONN' });
-    service = await host.startService(...words());
+    service = await host.startService(...args());
     await using handle = await fs.open(file);
     await expectRead(handle, 0, 100);
 
     await fs.rename(directory, join(root, 'elsewhere'));
     await fs.symlink(join(root, 'data'), directory);
-    expect((await host.run(...quarry, ...words())).code).not.toBe(0);
+    expect((await host.run(...quarry, ...args())).code).not.toBe(0);
     expect(await fs.readdir(join(root, 'data'))).toEqual(['lazy.sock']);
   });
 });

@@ -55,7 +55,7 @@ afterAll(async () => {
 });
 
 const startSeeder = (...flags: string[]) => cluster.startSeeder([image.id], [...seederFlags, ...flags]);
-const quarry = (node: Member, ...words: string[]) => runQuarry([...words, '--socket', node.process.socket]);
+const quarry = (node: Member, ...args: string[]) => runQuarry([...args, '--socket', node.process.socket]);
 
 async function expectRead({ socket, name }: LazyBase, offset: number, length: number): Promise<void> {
   const bytes = await readLazy(socket, { name, offset, length });
@@ -72,9 +72,9 @@ describeIf(missingForFuse, 'lazy file', () => {
     expect((await stat(file.socket)).mode & 0o77, "only the daemon's user may access the socket").toBe(0);
     const anywhere = (): number => Math.floor(random.next() * (disk.length - 70_000));
 
-    for (const trouble of ['none', 'kill', 'purge', 'kill']) {
-      if (trouble === 'purge') await node.client.call(purgeImages, { what: 'all', isClusterWide: false });
-      if (trouble === 'kill') node = await node.kill().then(startNode);
+    for (const disruption of ['none', 'kill', 'purge', 'kill']) {
+      if (disruption === 'purge') await node.client.call(purgeImages, { what: 'all', isClusterWide: false });
+      if (disruption === 'kill') node = await node.kill().then(startNode);
       await Promise.all([expectRead(file, anywhere(), 512), expectRead(file, anywhere(), 70_000)]);
     }
     const { lazyFiles } = await node.client.call(showStatus);

@@ -2,7 +2,7 @@
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
-import { boots, statusOf, usesTracker } from './support/attacked-cluster.ts';
+import { downloadsCorrectly, statusOf, usesTracker } from './support/attacked-cluster.ts';
 import { createCluster, wipeData } from './support/cluster.ts';
 import type { Member } from './support/cluster.ts';
 import { hasSigned, startGatewayNode } from './support/gateway-node.ts';
@@ -25,7 +25,7 @@ test('a host deletes an image that no other daemon knows, and all remaining imag
   await usesTracker(node, seeder.id);
   for (const image of [deleted, living]) {
     await seeder.seed(image.id, { getsRawImage: false });
-    expect(await boots(node, image)).toBe(true);
+    expect(await downloadsCorrectly(node, image)).toBe(true);
   }
   await hasSigned(node, [deleted.id, living.id]);
 

@@ -15,8 +15,8 @@ describe('runtime rate limits', () => {
   let seeder: Member;
   let node: Member;
   const at = (...path: string[]): string => join(cluster.root, ...path);
-  const limits = (member: Member, ...words: string[]): ReturnType<typeof runQuarry> =>
-    runQuarry(['limits', ...words, '--json', '--socket', join(member.directory, 'control.sock')]);
+  const limits = (member: Member, ...args: string[]): ReturnType<typeof runQuarry> =>
+    runQuarry(['limits', ...args, '--json', '--socket', join(member.directory, 'control.sock')]);
   const none = {
     uploadBytesPerSecond: null,
     downloadBytesPerSecond: null,

@@ -18,13 +18,13 @@ describe('operator commands', () => {
   let one: Member;
   let two: Member;
   const at = (...path: string[]): string => join(cluster.root, ...path);
-  const quarry = async (member: Member, ...words: string[]): Promise<Outcome> => {
-    const [command = '', ...rest] = words;
+  const quarry = async (member: Member, ...args: string[]): Promise<Outcome> => {
+    const [command = '', ...rest] = args;
     return await cluster.run(command, ...rest, '--json', '--data', member.directory);
   };
-  const done = async (member: Member, ...words: string[]): Promise<Record<string, unknown>> => {
-    const outcome = await quarry(member, ...words);
-    expect(outcome, words.join(' ')).toMatchObject({ code: 0 });
+  const done = async (member: Member, ...args: string[]): Promise<Record<string, unknown>> => {
+    const outcome = await quarry(member, ...args);
+    expect(outcome, args.join(' ')).toMatchObject({ code: 0 });
     return JSON.parse(outcome.out) as Record<string, unknown>;
   };
   const started = (name: string): Promise<Member> =>
@@ -73,13 +73,13 @@ describe('operator commands', () => {
     expect((await one.client.call(showStatus)).limits.uploadBytesPerSecond).toBe(7e6);
     expect((await seeder.client.call(showStatus)).limits.uploadBytesPerSecond).toBe(null);
     await done(seeder, 'limits', '--upload-rate', 'unlimited', '--node', one.id);
-    for (const words of [
+    for (const args of [
       ['limits', '--upload-rate', '1MB/s'],
       ['pause'],
       ['drain', '--no-wait'],
       ['ban', two.id, '--reason', 'x'],
     ]) {
-      const refused = await quarry(one, ...words, '--node', seeder.id);
+      const refused = await quarry(one, ...args, '--node', seeder.id);
       expect(refused.code, refused.out).toBe(4);
       expect(refused.err).toContain('only from seeders');
     }

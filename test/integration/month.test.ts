@@ -15,8 +15,8 @@ test('the latest snapshots are ready after several shelve/unshelve cycles, even 
   const json = join(directory, 'month.json');
   const report = join(directory, 'month.html');
   const script = resolve(import.meta.dirname, '../../packages/storm/src/main.ts');
-  const words = ['month', '--days', '4', '--hosts', '4', '--json', json, '--report', report];
-  const { code, out, err } = await runQuarry(words, { script });
+  const args = ['month', '--days', '4', '--hosts', '4', '--json', json, '--report', report];
+  const { code, out, err } = await runQuarry(args, { script });
   expect(code, err + out).toBe(0);
   const { rows } = JSON.parse(await readFile(json, 'utf8')) as { readonly rows: readonly Row[] };
   expect(rows.map(({ isMet }) => isMet)).toEqual(Array(6).fill(true));

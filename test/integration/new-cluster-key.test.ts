@@ -84,8 +84,8 @@ async function startSite() {
   const baseDirectory = at('instances/_base');
   await mkdir(baseDirectory, { recursive: true });
   const ofNova = ['--unshelve-nova', api.url];
-  const words = ['writer', '--listen', at('writer'), '--nova-set', `instances_path=${at('instances')}`, ...ofNova];
-  stoppedLater(startProcess('the disk writer', [process.execPath, daemonScript, ...words]));
+  const args = ['writer', '--listen', at('writer'), '--nova-set', `instances_path=${at('instances')}`, ...ofNova];
+  stoppedLater(startProcess('the disk writer', [process.execPath, daemonScript, ...args]));
   return {
     cluster,
     glance,

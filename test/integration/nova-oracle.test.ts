@@ -33,17 +33,17 @@ import type { FuseHost } from './support/fuse-host.ts';
 import { startGlanceSeeder } from './support/glance-seeder.ts';
 
 /** The seeds used when neither QUARRY_ORACLE_SEED nor QUARRY_ORACLE_SEQUENCES is set. */
-const USUAL_SEEDS: Record<Mode, readonly number[]> = { whole: [1, 2, 11], joined: [4, 15, 22], lazy: [6, 22] };
+const DEFAULT_SEEDS: Record<Mode, readonly number[]> = { whole: [1, 2, 11], joined: [4, 15, 22], lazy: [6, 22] };
 const { QUARRY_ORACLE_MODE: chosenMode, QUARRY_ORACLE_SEED: first, QUARRY_ORACLE_SEQUENCES: count } = process.env;
 const modes = MODES.filter((mode) => mode === (chosenMode ?? mode));
 if (modes.length === 0) throw new Error(`QUARRY_ORACLE_MODE must be one of ${MODES.join(', ')}`);
 const seedsOf = (mode: Mode): readonly number[] =>
   first === undefined && count === undefined
-    ? USUAL_SEEDS[mode]
-    : Array.from({ length: Number(count ?? USUAL_SEEDS[mode].length) }, (_, index) => Number(first ?? 1) + index);
+    ? DEFAULT_SEEDS[mode]
+    : Array.from({ length: Number(count ?? DEFAULT_SEEDS[mode].length) }, (_, index) => Number(first ?? 1) + index);
 const hasFullSeeder = (mode: Mode): boolean => mode === 'joined' || process.env.QUARRY_ORACLE_FULL === '1';
 /** Every nth sequence also runs on stock Nova to validate the model, as does every sequence that fails with Quarry. */
-const NOVA_ALONE_EVERY = 5;
+const STOCK_NOVA_EVERY = 5;
 /** A sequence uses one core. With at least this many sequences, two run in parallel. */
 const MIN_FOR_TWO_SITES = 12;
 
@@ -56,7 +56,7 @@ const TIGHT_HOSTS = [
 const TIGHT_EVERY = 8;
 
 function tightHostsOf(seeds: readonly number[]): typeof TIGHT_HOSTS {
-  if (seeds === USUAL_SEEDS.whole) return TIGHT_HOSTS;
+  if (seeds === DEFAULT_SEEDS.whole) return TIGHT_HOSTS;
   const chosen = seeds.filter((seed) => seed % TIGHT_EVERY === 0);
   return chosen.map((seed) => ({ ...itemOf(TIGHT_HOSTS, (seed / TIGHT_EVERY) % TIGHT_HOSTS.length), seed }));
 }
@@ -71,7 +71,7 @@ const REPAIRS = {
  * separate test covers all of them.
  */
 function stepsOf(seed: number): readonly Step[] {
-  if (Object.values(USUAL_SEEDS).flat().includes(seed)) return generateSteps(seed);
+  if (Object.values(DEFAULT_SEEDS).flat().includes(seed)) return generateSteps(seed);
   const draws = createPrng(seed, 2);
   const drawOutage = () => itemOf(OUTAGES, draws.below(OUTAGES.length));
   return addOutages(generateSteps(seed), [drawOutage(), drawOutage()], draws);
@@ -86,16 +86,16 @@ const newTally = (): Tally => {
 /** Returns the first difference from the model and the steps that led to it, or undefined if there is none. */
 async function findDifference(site: Site, steps: readonly Step[], tally: Tally): Promise<string | undefined> {
   const world = new World(site);
-  const played: string[] = [];
+  const executed: string[] = [];
   try {
     for (const step of steps) {
-      played.push(`  ${played.length + 1}. ${JSON.stringify(step).replaceAll('"', '')}`);
+      executed.push(`  ${executed.length + 1}. ${JSON.stringify(step).replaceAll('"', '')}`);
       await runStep(world, step, tally);
     }
     tally.links += await world.check({ isChecked: async () => false });
     return undefined;
   } catch (error) {
-    return [`step ${played.length}: ${messageOf(error)}`, ...played].join('\n');
+    return [`step ${executed.length}: ${messageOf(error)}`, ...executed].join('\n');
   } finally {
     await world.clear();
   }
@@ -119,9 +119,9 @@ function stoppedAfterAll(): <Service extends { stop(): Promise<void> }>(service:
 }
 
 /** Runs one site's sequences serially. Each site has its own services. */
-function playSequences(isOwn: (index: number) => boolean, tallies: Record<Mode, Tally>): void {
+function runSequences(isOwn: (index: number) => boolean, tallies: Record<Mode, Tally>): void {
   const started = stoppedAfterAll();
-  let novaAlone: Site;
+  let stockNova: Site;
   let fuse: FuseHost | undefined;
 
   beforeAll(async () => {
@@ -133,24 +133,24 @@ function playSequences(isOwn: (index: number) => boolean, tallies: Record<Mode, 
     const cloud = started(await startCloud({ dir: cluster.root }));
     const api = started(await startServersApi([cloud.alice, cloud.bob]));
     const hosts = await createPlainHosts(cluster, cloud.glance.url);
-    novaAlone = { cloud, nova, api, mounts, hosts, scratch: join(cluster.root, 'scratch') };
+    stockNova = { cloud, nova, api, mounts, hosts, scratch: join(cluster.root, 'scratch') };
   });
 
-  const playMode = (mode: Mode): void => {
+  const runMode = (mode: Mode): void => {
     const startedInMode = stoppedAfterAll();
     const isFull = hasFullSeeder(mode);
     let withQuarry: Site;
     let cluster: Cluster;
 
     beforeAll(async () => {
-      const { cloud, api } = novaAlone;
+      const { cloud, api } = stockNova;
       cluster = startedInMode(await createCluster());
       const flags = isFull ? ['--cache-size', '1KiB'] : [];
       const seeder = await startGlanceSeeder(cluster, cloud.glance.url, { token: cloud.nova.token, flags });
       const options = { mode, glanceUrl: cloud.glance.url, novaUrl: api.url, seeder, fuse };
       const create = async (name: string) => startedInMode(await createQuarryHost(cluster, name, options));
       withQuarry = {
-        ...novaAlone,
+        ...stockNova,
         seeder,
         isSeederFull: isFull,
         hosts: [await create('host-0'), await create('host-1')],
@@ -159,7 +159,7 @@ function playSequences(isOwn: (index: number) => boolean, tallies: Record<Mode, 
     });
 
     // These recovery scenarios read the image from the seeder, so it must fit in the seeder's cache.
-    const repairs = seedsOf(mode) === USUAL_SEEDS.lazy && !isFull ? Object.entries(REPAIRS) : [];
+    const repairs = seedsOf(mode) === DEFAULT_SEEDS.lazy && !isFull ? Object.entries(REPAIRS) : [];
     test.for(repairs)('completes a lazy file %s', { concurrent: false }, async ([, steps]) => {
       const tally = newTally();
       expect(await findDifference(withQuarry, steps, tally)).toBeUndefined();
@@ -170,10 +170,10 @@ function playSequences(isOwn: (index: number) => boolean, tallies: Record<Mode, 
     test.for(seeds)('produces the same disks as stock Nova for seed %i', { concurrent: false }, async (seed) => {
       const steps = stepsOf(seed);
       const difference = await findDifference(withQuarry, steps, tallies[mode]);
-      if (difference === undefined && seed % NOVA_ALONE_EVERY !== 0) return;
+      if (difference === undefined && seed % STOCK_NOVA_EVERY !== 0) return;
       // Stock Nova runs without faults, because it would boot the stale disk left by a failed unshelve.
       const withoutFaults = steps.map((step) => ({ ...step, fault: undefined, outage: undefined }));
-      const ofModel = await findDifference(novaAlone, withoutFaults, newTally());
+      const ofModel = await findDifference(stockNova, withoutFaults, newTally());
       const variables = `QUARRY_ORACLE_MODE=${mode} QUARRY_ORACLE_SEED=${seed} QUARRY_ORACLE_SEQUENCES=1`;
       const repeat = `To reproduce: ${variables} npm test -- nova-oracle`;
       if (ofModel !== undefined) throw new Error(`The model differs from stock Nova at ${ofModel}\n${repeat}`);
@@ -205,7 +205,7 @@ function playSequences(isOwn: (index: number) => boolean, tallies: Record<Mode, 
       },
     );
 
-    if (seedsOf(mode) !== USUAL_SEEDS.whole) return;
+    if (seedsOf(mode) !== DEFAULT_SEEDS.whole) return;
     test('produces the same result as stock Nova for actions that start during each kind of node outage', {
       concurrent: false,
     }, async () => {
@@ -215,7 +215,7 @@ function playSequences(isOwn: (index: number) => boolean, tallies: Record<Mode, 
       expect(new Set(Object.keys(tally.outages))).toEqual(new Set(OUTAGES));
     });
   };
-  for (const mode of modes) describeMode(mode, () => playMode(mode));
+  for (const mode of modes) describeMode(mode, () => runMode(mode));
 }
 
 function describeMode(mode: Mode, suite: () => void): void {
@@ -230,7 +230,7 @@ describeWithOpenStack('random actions and faults', () => {
 
   for (const site of sites)
     describe(`site ${site}`, { concurrent: true }, () =>
-      playSequences((index) => index % sites.length === site, tallies),
+      runSequences((index) => index % sites.length === site, tallies),
     );
 
   // Quarry may decline to prepare a disk, for example after a fault, so check the totals rather than each sequence.
@@ -239,14 +239,14 @@ describeWithOpenStack('random actions and faults', () => {
       test('the sequences cover faults, prepared disks and base files written by Quarry', () => {
         const [seeds, tally] = [seedsOf(mode), tallies[mode]];
         process.stdout.write(`${mode}, ${seeds.length} sequences from seed ${seeds[0]}: ${JSON.stringify(tally)}\n`);
-        if (seeds !== USUAL_SEEDS[mode] && seeds.length < MIN_FOR_TWO_SITES) return;
+        if (seeds !== DEFAULT_SEEDS[mode] && seeds.length < MIN_FOR_TWO_SITES) return;
         expect(tally.faults).toBeGreaterThan(0);
         if (mode !== 'joined') expect(tally.operations).toBeGreaterThan(0);
         expect(tally.refused).toBeGreaterThan(0);
         // Longer runs also shelve during outages. Such a snapshot can bypass the nodes, and a seeder with a full cache
         // cannot read it.
-        const preparedPart = hasFullSeeder(mode) && seeds !== USUAL_SEEDS[mode] ? 1 / 3 : 1 / 2;
-        expect(tally.prepared).toBeGreaterThan(tally.unshelves * preparedPart);
+        const preparedFraction = hasFullSeeder(mode) && seeds !== DEFAULT_SEEDS[mode] ? 1 / 3 : 1 / 2;
+        expect(tally.prepared).toBeGreaterThan(tally.unshelves * preparedFraction);
         expect(tally[mode === 'lazy' ? 'lazy' : 'whole']).toBeGreaterThan(tally.needed / 2);
         if (mode !== 'lazy') expect([tally.lazy, tally.damaged > 0]).toEqual([0, true]);
         expect(tally.links > 0).toBe(mode !== 'whole');

@@ -77,9 +77,9 @@ describeWith([...glancePackages, 'python3-nova', 'python3-pip', 'python3-wheel']
 
   /** Resolves to the output of unittest. If a test fails, rejects with an error that includes the output. */
   const unittest = async (tests: string, more: Readonly<Record<string, string>> = {}): Promise<string> => {
-    const words = [python, '-m', 'unittest', '-v', tests];
+    const args = [python, '-m', 'unittest', '-v', tests];
     const asNobody = isRoot ? [`--reuid=${NOBODY}`, `--regid=${NOBODY}`, '--clear-groups'] : [];
-    const { stderr } = await run('/usr/bin/setpriv', ['--pdeathsig', 'KILL', ...asNobody, ...words], {
+    const { stderr } = await run('/usr/bin/setpriv', ['--pdeathsig', 'KILL', ...asNobody, ...args], {
       cwd: root,
       env: { ...environment, ...more },
     });

@@ -70,8 +70,8 @@ describeWithGlance('concurrent downloads of an uncached image on three hosts', (
   };
   const downloadOnAll = async (nodes: readonly GatewayNode[], { id, bytes }: { id: string; bytes: Buffer }) => {
     const reads = nodes.map(async ({ url }) => {
-      const answer = await fetch(`${url}/v2/images/${id}/file`);
-      return bytes.equals(Buffer.from(await answer.arrayBuffer()));
+      const response = await fetch(`${url}/v2/images/${id}/file`);
+      return bytes.equals(Buffer.from(await response.arrayBuffer()));
     });
     expect(await Promise.all(reads)).toEqual([true, true, true]);
   };

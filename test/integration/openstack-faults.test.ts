@@ -53,23 +53,23 @@ describeWithOpenStack('gateway during Glance failures', () => {
     });
   /** Retries after a 503, as Nova does, because a newly started or busy Glance can exceed the gateway's timeout. */
   const open = async (id: string, moreTries = 10): Promise<IncomingMessage> => {
-    const answer = await openOnce(id);
-    if (answer.statusCode !== 503 || moreTries === 0) return answer;
-    answer.resume();
+    const response = await openOnce(id);
+    if (response.statusCode !== 503 || moreTries === 0) return response;
+    response.resume();
     return open(id, moreTries - 1);
   };
   /** Reads as much of the body as arrives, and reports whether the response was complete. */
-  const readAll = async (answer: IncomingMessage): Promise<{ bytes: Buffer; isWhole: boolean }> => {
+  const readAll = async (response: IncomingMessage): Promise<{ bytes: Buffer; isWhole: boolean }> => {
     const parts: Buffer[] = [];
     try {
-      for await (const part of answer) parts.push(part as Buffer);
+      for await (const part of response) parts.push(part as Buffer);
     } catch {
       // The connection was interrupted, which `complete` reports.
     }
-    return { bytes: Buffer.concat(parts), isWhole: answer.complete };
+    return { bytes: Buffer.concat(parts), isWhole: response.complete };
   };
-  const expectCut = async (answer: IncomingMessage, right: Buffer): Promise<void> => {
-    const { bytes, isWhole } = await readAll(answer);
+  const expectTruncated = async (response: IncomingMessage, right: Buffer): Promise<void> => {
+    const { bytes, isWhole } = await readAll(response);
     expect(isWhole).toBe(false);
     expect(bytes.length).toBeLessThan(right.length);
     expect(bytes.equals(right.subarray(0, bytes.length))).toBe(true);
@@ -77,9 +77,9 @@ describeWithOpenStack('gateway during Glance failures', () => {
 
   test('aborts a download when Glance dies midway, and serves the complete image after Glance restarts', async () => {
     const id = await makeImage(large);
-    const answer = await open(id);
+    const response = await open(id);
     await cloud.glance.stop();
-    await expectCut(answer, large);
+    await expectTruncated(response, large);
     await cloud.restartGlance();
     const { bytes, isWhole } = await readAll(await open(id));
     expect(isWhole && bytes.equals(large)).toBe(true);
@@ -87,10 +87,10 @@ describeWithOpenStack('gateway during Glance failures', () => {
 
   test('aborts a download after ten times the stall timeout when Glance hangs midway', async () => {
     const bytes = Buffer.concat([large, small]);
-    const answer = await open(await makeImage(bytes));
+    const response = await open(await makeImage(bytes));
     await cloud.glance.pause();
     try {
-      await expectCut(answer, bytes);
+      await expectTruncated(response, bytes);
     } finally {
       cloud.glance.resume();
     }
@@ -100,9 +100,9 @@ describeWithOpenStack('gateway during Glance failures', () => {
     const id = await makeImage(makeBytes('never', 1_200_000));
     const caller = createHttpCaller(node.url);
     const request = async (): Promise<void> => {
-      const answer = await caller.call('GET', `/v2/images/${id}/file`, { headers: headers() });
-      expect(answer.status).toBe(503);
-      expect(answer.headers['content-type']).toMatch(/^text\/plain/);
+      const response = await caller.call('GET', `/v2/images/${id}/file`, { headers: headers() });
+      expect(response.status).toBe(503);
+      expect(response.headers['content-type']).toMatch(/^text\/plain/);
     };
     await cloud.glance.pause();
     await request();
@@ -124,9 +124,9 @@ describeWithOpenStack('gateway during Glance failures', () => {
     const id = await makeImage(bytes);
     await readAll(await open(id));
     await hasSigned(node, [id]);
-    const answer = await open(id);
+    const response = await open(id);
     await cloud.glance.stop();
-    const { bytes: read, isWhole } = await readAll(answer);
+    const { bytes: read, isWhole } = await readAll(response);
     expect(isWhole && read.equals(bytes)).toBe(true);
   });
 });

@@ -41,11 +41,11 @@ describeWithOpenStack("gateway responses compared with Glance's", () => {
 
   for (const scenario of scenarios) {
     test(scenario.title, async () => {
-      const play = (recorder: Recorder): Promise<ScenarioResult> =>
+      const record = (recorder: Recorder): Promise<ScenarioResult> =>
         runScenario(scenario, { cloud, nova, recorder, dir: cluster.root, imageSizeCap });
-      const straight = await play(toGlance);
+      const straight = await record(toGlance);
       expect(straight.statuses).toBe(scenario.statuses);
-      expect((await play(throughQuarry)).transcript).toEqual(straight.transcript);
+      expect((await record(throughQuarry)).transcript).toEqual(straight.transcript);
     });
   }
 

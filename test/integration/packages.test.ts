@@ -77,10 +77,10 @@ describeIf(missing, 'distribution packages', () => {
     expect(names.filter((name) => /^(esbuild|vitest|@types\/|@quarry\/)/.test(name))).toEqual([]);
 
     await run('dpkg-deb', ['--extract', deb, files]);
-    const { stdout: licences } = await run('zcat', [join(files, 'usr/share/doc/quarry/modules.LICENSES.gz')]);
-    expect(licences).toContain('The LevelDB Authors');
+    const { stdout: licenses } = await run('zcat', [join(files, 'usr/share/doc/quarry/modules.LICENSES.gz')]);
+    expect(licenses).toContain('The LevelDB Authors');
     for (const { type, name, version, hashes } of components) {
-      if (type === 'library') expect(licences).toContain(`==== ${name} ${version}: `);
+      if (type === 'library') expect(licenses).toContain(`==== ${name} ${version}: `);
       if (type === 'file')
         expect(hashes[0]?.content).toBe(
           createHash('sha256')
@@ -123,8 +123,8 @@ describeIf(missing, 'distribution packages', () => {
     for (const word of ['quarry\\-fetch', 'originBytesPerSecond', '.SH EXIT STATUS']) expect(text).toContain(word);
     expect(readdirSync(pages)).toContain('quarry-config-show.1');
     // The command that `man --warnings` runs, but invoked once for all pages.
-    const words = ['-k', '-mandoc', '-wmac', '-Tutf8', '-rLL=97n', '-z', ...readdirSync(pages)];
-    expect((await run('groff', words, { cwd: pages, env: { ...process.env, LC_ALL: 'C.UTF-8' } })).stderr).toBe('');
+    const argv = ['-k', '-mandoc', '-wmac', '-Tutf8', '-rLL=97n', '-z', ...readdirSync(pages)];
+    expect((await run('groff', argv, { cwd: pages, env: { ...process.env, LC_ALL: 'C.UTF-8' } })).stderr).toBe('');
   });
 
   test('installs on a clean system, serves a fetch, and leaves no processes or files after a purge', async () => {
@@ -147,15 +147,15 @@ describeIf(missing, 'distribution packages', () => {
       `[node]\ndataDirectory = "${data}"\n[network]\nlisten = ["/ip4/127.0.0.1/tcp/0"]\nclusterKeyFile = "/etc/quarry/cluster.key"\n${more}`;
     await system.write('/etc/quarry/seeder.toml', settings('/var/lib/quarry/seeder'));
     const { node = [], seeder = [] } = units;
-    const giving = system.start([...seeder, '--json', '/srv/images']);
-    const ready = await giving.said('ready');
-    await giving.said('seeded');
+    const seederDaemon = system.start([...seeder, '--json', '/srv/images']);
+    const ready = await seederDaemon.waitForEvent('ready');
+    await seederDaemon.waitForEvent('seeded');
     await system.write(
       '/etc/quarry/quarry.toml',
       settings('/var/lib/quarry', `bootstrap = ["${String(ready.addresses)}"]\n`),
     );
-    const taking = system.start([...node, '--json']);
-    await taking.said('ready');
+    const nodeDaemon = system.start([...node, '--json']);
+    await nodeDaemon.waitForEvent('ready');
     await system.asQuarry(
       'quarry',
       'fetch',
@@ -168,7 +168,7 @@ describeIf(missing, 'distribution packages', () => {
 
     // Both daemons are still running. Removing the package must stop them.
     await system.run('dpkg', '-r', 'quarry');
-    await Promise.all([giving.ended, taking.ended]);
+    await Promise.all([seederDaemon.ended, nodeDaemon.ended]);
     expect(existsSync(join(system.root, 'etc/quarry/quarry.toml'))).toBe(true);
     const cached = (await system.files()).filter((file) => /^\/var\/lib\/quarry\/.*cache\//.test(file));
     expect(cached.map((file) => basename(file))).toEqual(['FORMAT', 'FORMAT']);
@@ -185,8 +185,8 @@ describeIf(missing, 'distribution packages', () => {
 
   test('the RPM installs the same daemon, preserves modified settings on upgrade, and preserves keys on removal', async () => {
     const system = await cleanSystem;
-    const rpm = async (...words: readonly string[]): Promise<string> =>
-      (await run('rpm', ['--root', system.root, '--dbpath', '/var/lib/rpm', ...words])).stdout;
+    const rpm = async (...argv: readonly string[]): Promise<string> =>
+      (await run('rpm', ['--root', system.root, '--dbpath', '/var/lib/rpm', ...argv])).stdout;
     const [older, newer] = [await makeRpmAt(1_700_000_000), await makeRpmAt(1_800_000_000)];
     const settings = '/etc/quarry/quarry.toml';
 
@@ -259,10 +259,10 @@ interface CleanSystem {
   write(path: string, content: string | Uint8Array): Promise<void>;
   /** Copies a file into the system and returns its path there. */
   bring(path: string): Promise<string>;
-  run(...words: readonly string[]): Promise<string>;
-  asQuarry(...words: readonly string[]): Promise<string>;
+  run(...argv: readonly string[]): Promise<string>;
+  asQuarry(...argv: readonly string[]): Promise<string>;
   /** Starts a long-running command as the daemon's user. */
-  start(words: readonly string[]): Daemon;
+  start(argv: readonly string[]): Daemon;
   /** Lists every path in the system. */
   files(): Promise<readonly string[]>;
 }
@@ -271,7 +271,7 @@ interface Daemon {
   readonly process: ChildProcess;
   readonly ended: Promise<unknown>;
   /** Resolves to the first JSON object on standard output with this `event`. Rejects if the daemon exits first. */
-  said(event: string): Promise<Readonly<Record<string, unknown>>>;
+  waitForEvent(event: string): Promise<Readonly<Record<string, unknown>>>;
 }
 
 /** Creates a Debian system that contains only the essential and required packages. */
@@ -285,12 +285,12 @@ async function createSystem(root: string): Promise<CleanSystem> {
   });
   running.add(holder);
   await once(holder.stdout, 'data');
-  const enter = (user: string | undefined, words: readonly string[]): string[] => [
+  const enter = (user: string | undefined, argv: readonly string[]): string[] => [
     `--mount=/proc/${holder.pid}/ns/mnt`,
     'chroot',
     ...(user === undefined ? [] : [`--userspec=${user}`]),
     root,
-    ...words,
+    ...argv,
   ];
   const env = {
     PATH: '/usr/sbin:/usr/bin:/sbin:/bin',
@@ -299,8 +299,8 @@ async function createSystem(root: string): Promise<CleanSystem> {
     HOME: '/',
     NODE_V8_COVERAGE: '', // otherwise the daemons would leave coverage reports in the system
   };
-  const inside = async (user: string | undefined, words: readonly string[]): Promise<string> =>
-    (await run('nsenter', enter(user, words), { env })).stdout;
+  const inside = async (user: string | undefined, argv: readonly string[]): Promise<string> =>
+    (await run('nsenter', enter(user, argv), { env })).stdout;
   return {
     root,
     read: (path) => readFileSync(join(root, path), 'utf8'),
@@ -312,17 +312,17 @@ async function createSystem(root: string): Promise<CleanSystem> {
       await run('cp', [path, join(root, 'var/cache/apt/archives/it.deb')]);
       return '/var/cache/apt/archives/it.deb';
     },
-    run: (...words) => inside(undefined, words),
-    asQuarry: (...words) => inside('quarry:quarry', words),
-    start(words) {
-      const child = spawn('nsenter', enter('quarry:quarry', words), { env, stdio: ['ignore', 'pipe', 'pipe'] });
+    run: (...argv) => inside(undefined, argv),
+    asQuarry: (...argv) => inside('quarry:quarry', argv),
+    start(argv) {
+      const child = spawn('nsenter', enter('quarry:quarry', argv), { env, stdio: ['ignore', 'pipe', 'pipe'] });
       running.add(child);
-      const heard: Readonly<Record<string, unknown>>[] = [];
+      const events: Readonly<Record<string, unknown>>[] = [];
       let errors = '';
       let wake = (): void => {};
       child.stderr.on('data', (text: Buffer) => (errors += text.toString()));
       createInterface(child.stdout).on('line', (line) => {
-        if (line.startsWith('{')) heard.push(JSON.parse(line) as Readonly<Record<string, unknown>>);
+        if (line.startsWith('{')) events.push(JSON.parse(line) as Readonly<Record<string, unknown>>);
         wake();
       });
       let isOver = false;
@@ -336,11 +336,11 @@ async function createSystem(root: string): Promise<CleanSystem> {
       return {
         process: child,
         ended,
-        async said(event) {
+        async waitForEvent(event) {
           for (;;) {
-            const found = heard.find((object) => object.event === event);
+            const found = events.find((object) => object.event === event);
             if (found) return found;
-            if (isOver) throw new Error(`${words.join(' ')} exited before it reported ${event}: ${errors}`);
+            if (isOver) throw new Error(`${argv.join(' ')} exited before it reported ${event}: ${errors}`);
             await new Promise<void>((resolve) => {
               wake = resolve;
             });

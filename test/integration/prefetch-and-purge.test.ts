@@ -17,8 +17,8 @@ let cluster: Cluster;
 let seeder: Member;
 let nodes: readonly Member[];
 const at = (...path: string[]): string => join(cluster.root, ...path);
-const quarry = (member: Member, ...words: string[]): ReturnType<typeof runQuarry> =>
-  runQuarry([...words, '--json', '--socket', join(member.directory, 'control.sock')]);
+const quarry = (member: Member, ...args: string[]): ReturnType<typeof runQuarry> =>
+  runQuarry([...args, '--json', '--socket', join(member.directory, 'control.sock')]);
 const presentBytes = async (member: Member): Promise<number> =>
   (await member.client.call(showStatus)).cache.presentBytes;
 const sentBytes = async (): Promise<number> =>
@@ -122,8 +122,8 @@ test('reports an offline host when a prefetch in its zone is removed, and in the
   const removed = await quarry(seeder, 'prefetch', 'other', '--remove');
   expect(removed.code).toBe(4);
   expect(JSON.parse(removed.out)).toMatchObject({ unconfirmed: [], absent: [{ peer: n2.id }] });
-  for (const words of [['pin'], ['prefetch', 'other', '--remove']]) {
-    const { out } = await runQuarry([...words, '--socket', join(seeder.directory, 'control.sock')]);
+  for (const args of [['pin'], ['prefetch', 'other', '--remove']]) {
+    const { out } = await runQuarry([...args, '--socket', join(seeder.directory, 'control.sock')]);
     expect(out).toMatch(/^These hosts are offline and .*: \S+$/m);
   }
 });

@@ -58,11 +58,11 @@ describeWithOpenStack('quarry prefetch --popular', () => {
   const images = {} as Record<Name, { readonly id: string; readonly path: string; readonly bytes: number }>;
 
   const at = (...path: string[]): string => join(cluster.root, ...path);
-  const runOn = (member: Member, ...words: string[]) =>
-    cluster.run('prefetch', ...words, '--socket', join(member.directory, 'control.sock'));
-  const prefetch = (...words: string[]) => runOn(seeder.member(), ...words);
-  const prefetchJson = async (...words: string[]): Promise<PrefetchReport & { popular: ShownPopular }> => {
-    const outcome = await prefetch(...words, '--json');
+  const runOn = (member: Member, ...args: string[]) =>
+    cluster.run('prefetch', ...args, '--socket', join(member.directory, 'control.sock'));
+  const prefetch = (...args: string[]) => runOn(seeder.member(), ...args);
+  const prefetchJson = async (...args: string[]): Promise<PrefetchReport & { popular: ShownPopular }> => {
+    const outcome = await prefetch(...args, '--json');
     expect(outcome).toMatchObject({ code: 0, err: '' });
     return JSON.parse(outcome.out);
   };
@@ -88,7 +88,7 @@ describeWithOpenStack('quarry prefetch --popular', () => {
     const { pins } = await seeder.member().client.call(showPins);
     return pins.filter(({ owner }) => owner === 'prefetch');
   };
-  const endsOf = async (name: Name): Promise<number[]> =>
+  const expirationsOf = async (name: Name): Promise<number[]> =>
     (await listPins()).flatMap(({ image, untilMs }) => (image === images[name].id ? (untilMs ?? Infinity) : []));
   const createImage = async (name: Name): Promise<void> => {
     const { visibility, isCompressed } = IMAGES[name];
@@ -111,8 +111,8 @@ describeWithOpenStack('quarry prefetch --popular', () => {
     cluster = await createCluster();
     instances = join(await realpath(cluster.root), 'instances');
     await mkdir(instances);
-    const words = ['writer', '--listen', at('writer'), '--nova-set', `instances_path=${instances}`];
-    writer = startProcess('writer', [...quarry, ...words]);
+    const args = ['writer', '--listen', at('writer'), '--nova-set', `instances_path=${instances}`];
+    writer = startProcess('writer', [...quarry, ...args]);
     [cloud, nova] = await Promise.all([startCloud({ dir: cluster.root }), startNovaClient(cluster.root)]);
     const names = Object.keys(IMAGES) as Name[];
     await Promise.all(names.map(createImage));
@@ -153,8 +153,8 @@ describeWithOpenStack('quarry prefetch --popular', () => {
     [['--popular', '2', '--shelved'], '--popular cannot be combined with other images'],
     [['--popular', '2', '--remove'], '--remove requires image names'],
     [['--popular', '2', '--for', 'ever'], '--for is "ever"'],
-  ] as const)('rejects the arguments %j', async ([words, message]) => {
-    expect(await prefetch(...words)).toEqual({ code: 2, out: '', err: expect.stringContaining(message) });
+  ] as const)('rejects the arguments %j', async ([args, message]) => {
+    expect(await prefetch(...args)).toEqual({ code: 2, out: '', err: expect.stringContaining(message) });
   });
 
   test('rejects --popular on a node', async () => {
@@ -192,7 +192,7 @@ describeWithOpenStack('quarry prefetch --popular', () => {
   test('renews the pins on a second run without downloading anything or counting the prefetch as demand', async () => {
     const sentBefore = await sentBytes();
     expect(sentBefore[0]).toBeGreaterThan(0);
-    const endsBefore = await endsOf('debian-13');
+    const endsBefore = await expirationsOf('debian-13');
     expect(Math.max(...endsBefore)).toBeLessThan(Date.now() + 7 * DAY_MS + 60_000);
     const readDemand = async () => (await prefetchJson('--popular', '2', '--all-zones')).popular.taken[0]?.perDay ?? 0;
     const demandBefore = await readDemand();
@@ -201,7 +201,7 @@ describeWithOpenStack('quarry prefetch --popular', () => {
     expect(code).toBe(0);
     expect(out).toMatch(new RegExp(`^debian-13 +${images['debian-13'].id} .* \\d+\\.\\d$`, 'm'));
     expect(out).toMatch(new RegExp(`^lab-desktop +${images['lab-desktop'].id} .*\n.*\n.*"quarry prefetch ID `, 'm'));
-    expect(Math.min(...(await endsOf('debian-13')))).toBeGreaterThan(Math.max(...endsBefore) + DAY_MS / 2);
+    expect(Math.min(...(await expirationsOf('debian-13')))).toBeGreaterThan(Math.max(...endsBefore) + DAY_MS / 2);
     expect(await sentBytes()).toEqual(sentBefore);
   });
 
@@ -223,7 +223,7 @@ describeWithOpenStack('quarry prefetch --popular', () => {
   test('does not shorten a pin created by an explicit prefetch', async () => {
     await prefetchJson('debian-13', '--all-zones', '--for', '30d');
     await prefetchJson('--popular', '2', '--all-zones');
-    const ends = await endsOf('debian-13');
+    const ends = await expirationsOf('debian-13');
     expect(ends.map((untilMs) => Math.round((untilMs - Date.now()) / DAY_MS))).toEqual([30, 30, 30]);
   });
 

@@ -57,7 +57,7 @@ async function startNode(index: number): Promise<RunningDaemon> {
 }
 
 const listPins = async () => (await seeder.client.call(showPins)).pins;
-const copiedPart = async (): Promise<number> =>
+const copiedFraction = async (): Promise<number> =>
   (await listPins()).reduce((sum, { presentBytes }) => sum + presentBytes, 0) / (NODES * IMAGE_BYTES);
 
 test('a prefetch to twelve nodes can be removed and repeated, and completes after a seeder crash without starting over', async () => {
@@ -66,16 +66,16 @@ test('a prefetch to twelve nodes can be removed and repeated, and completes afte
   await seeder.client.call(changeLimits, { uploadBytesPerSecond: IMAGE_BYTES / 200 });
   expect(await seeder.client.call(startPrefetch, { ...request, watch: false })).toMatchObject({ state: 'running' });
   await until(async () => (await listPins()).filter(({ wantedBytes }) => wantedBytes > 0).length === NODES);
-  expect(await copiedPart()).toBeLessThan(0.6);
+  expect(await copiedFraction()).toBeLessThan(0.6);
   expect(await seeder.client.call(removePrefetch, request)).toEqual({ unconfirmed: [] });
   expect(await listPins()).toEqual([]);
   await until(async () => !(await anyFetches()));
   await seeder.client.call(changeLimits, { uploadBytesPerSecond: IMAGE_BYTES / 4 });
   await seeder.client.call(startPrefetch, { ...request, watch: false });
-  await until(async () => (await copiedPart()) >= 0.5);
+  await until(async () => (await copiedFraction()) >= 0.5);
   await seeder.kill();
   seeder = await cluster.startSeeder([], seederFlags);
-  await until(async () => (await copiedPart()) === 1);
+  await until(async () => (await copiedFraction()) === 1);
   const report = await seeder.client.call(startPrefetch, request);
   expect(report.state).toBe('complete');
   expect(report.coverage).toMatchObject([{ all: 1, zones: { a: 1, b: 1 } }]);

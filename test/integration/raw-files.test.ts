@@ -12,7 +12,7 @@ import { writeDisk } from '../../packages/nova/src/writer/write-disk.ts';
 import { flatDiskOf, qcow2Of } from '../../packages/nova/test/support/nova-host.ts';
 import { nodeCommand, startProcess } from '../../packages/storm/src/toolkit/processes.ts';
 import { describeIf, isInstalled } from '../setup/describe-with.ts';
-import { canMount, CUT_POWER, mountPrivately, REMOUNT, XFS } from './support/private-mount.ts';
+import { canMount, POWER_FAILURE, mountPrivately, REMOUNT, XFS } from './support/private-mount.ts';
 
 const MIB = 2 ** 20;
 const seeder = createTestNode();
@@ -36,7 +36,7 @@ async function hostOn(mount: string, { hasCache = false } = {}) {
   const host = await openRawFileHost(seeder, hasCache ? base : root, base);
   closers.push(() => host.cache.close().catch(() => {})); // fails after a power failure
   const cutPower = async (): Promise<void> => {
-    await disk.run(CUT_POWER);
+    await disk.run(POWER_FAILURE);
     await host.cache.close().catch(() => {}); // its disk is no longer available
     await disk.run(REMOUNT);
   };

@@ -60,7 +60,7 @@ function diskBytes(): Buffer {
  * Generates a cluster of data, zeros or both. A few chunks recur in many files, so that raw images also reference parts
  * of other images' packs.
  */
-function drawCluster(clusterBytes: number): Buffer {
+function randomCluster(clusterBytes: number): Buffer {
   const cluster = Buffer.alloc(clusterBytes);
   for (let count = below(4); count > 0; count -= 1) {
     const bytes = below(2) ? random.bytes(CHUNK) : Buffer.alloc(CHUNK, 1 + below(5));
@@ -72,17 +72,17 @@ function drawCluster(clusterBytes: number): Buffer {
 /**
  * Generates a qcow2 file with its clusters and tables in random order. Both the disk and the file can end mid-cluster.
  */
-function drawLayout(): Buffer {
+function randomLayout(): Buffer {
   const clusterBytes = CHUNK * 2 ** (below(2) ? 0 : below(6));
   const count = 1 + below(clusterBytes === CHUNK && below(2) ? 20_000 : 12);
-  const drawNumber = (): number => (below(3) ? below(count) : count - 1);
-  const numbers = Array.from({ length: 1 + below(6) }, drawNumber);
-  const clusters = new Map(numbers.map((number) => [number, drawCluster(clusterBytes)]));
+  const randomClusterNumber = (): number => (below(3) ? below(count) : count - 1);
+  const numbers = Array.from({ length: 1 + below(6) }, randomClusterNumber);
+  const clusters = new Map(numbers.map((number) => [number, randomCluster(clusterBytes)]));
   const virtualBytes = count * clusterBytes - below(2) * below(clusterBytes / 512) * 512;
-  const zeroed = Array.from({ length: below(3) }, drawNumber);
+  const zeroed = Array.from({ length: below(3) }, randomClusterNumber);
   const file = writeQcow2({ virtualBytes, clusters, zeroed, clusterBytes, tablesAfter: below(2) * below(4) });
-  const cuts = [0, count * clusterBytes - virtualBytes, below(clusterBytes)];
-  return file.subarray(0, file.length - (cuts[below(cuts.length)] ?? 0));
+  const truncations = [0, count * clusterBytes - virtualBytes, below(clusterBytes)];
+  return file.subarray(0, file.length - (truncations[below(truncations.length)] ?? 0));
 }
 
 function patched(bytes: Buffer, at: number, text: string): Buffer {
@@ -105,7 +105,7 @@ describeWith(['python3-nova', 'qemu-utils', 'Landlock'], 'raw image conversion c
   let seeder: SeederWithRawImages;
   let withoutQemu: SeederWithRawImages;
   let usual: Image[];
-  const run = (file: string, ...words: string[]) => promisify(execFile)(file, words, { cwd: root });
+  const run = (file: string, ...args: string[]) => promisify(execFile)(file, args, { cwd: root });
   const convert = async (disk: Buffer, format: string, ...options: string[]): Promise<Buffer> => {
     await writeFile(join(root, 'disk'), disk);
     await run('qemu-img', 'convert', '-f', 'raw', '-O', format, ...options, 'disk', 'made');
@@ -188,7 +188,7 @@ describeWith(['python3-nova', 'qemu-utils', 'Landlock'], 'raw image conversion c
   });
 
   /** Generates a qcow2 file as QEMU leaves it after guest writes, or as Nova then extracts it for a snapshot. */
-  async function drawWritten(): Promise<Buffer> {
+  async function randomWrittenFile(): Promise<Buffer> {
     const clusterBytes = CHUNK * 2 ** (below(2) ? 0 : below(6));
     const variants = ['compat=1.1', 'compat=0.10', 'preallocation=metadata', 'preallocation=full', 'lazy_refcounts=on'];
     const options = `cluster_size=${clusterBytes},${variants[below(variants.length)]}`;
@@ -232,13 +232,13 @@ describeWith(['python3-nova', 'qemu-utils', 'Landlock'], 'raw image conversion c
 
   test('builds the raw image from the qcow2 tables for every uncompressed file written by QEMU', async () => {
     for (let index = 0; index < MUTANTS; index += 1)
-      expect((await checkFromTables(`written-${index}`, await drawWritten())).hasRawImage, `${index}`).toBe(true);
+      expect((await checkFromTables(`written-${index}`, await randomWrittenFile())).hasRawImage, `${index}`).toBe(true);
   });
 
   test('builds the raw image from the qcow2 tables for every cluster layout that uses fixed 64 KiB chunking', async () => {
     let rawImages = 0;
     for (let index = 0; index < 3 * MUTANTS; index += 1) {
-      const { isFixed, hasRawImage } = await checkFromTables(`layout-${index}`, drawLayout());
+      const { isFixed, hasRawImage } = await checkFromTables(`layout-${index}`, randomLayout());
       expect(hasRawImage, `${index}`).toBe(isFixed);
       rawImages += Number(hasRawImage);
     }

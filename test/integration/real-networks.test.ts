@@ -45,20 +45,20 @@ describeWithNetwork('cluster on a real network', () => {
     );
     await ip('switch', `link set to-${host} master br0 up`);
   };
-  const command = (host: string, ...words: string[]) => [
+  const command = (host: string, ...args: string[]) => [
     'nsenter',
     netOption(net + host),
     ...WITH_HOST_NAME,
     host,
-    ...nodeCommand(daemonScript, ...words, '--data', join(root, host)),
+    ...nodeCommand(daemonScript, ...args, '--data', join(root, host)),
   ];
-  const run = async (host: string, ...words: string[]) => (await runToEnd(command(host, ...words), { signal })).stdout;
-  const start = async (host: string, ...words: string[]): Promise<void> => {
+  const run = async (host: string, ...args: string[]) => (await runToEnd(command(host, ...args), { signal })).stdout;
+  const start = async (host: string, ...args: string[]): Promise<void> => {
     // Hide systemd from the daemon, because under systemd a clone does not restart itself.
     const env = { ...process.env, NOTIFY_SOCKET: undefined };
-    const daemon = startProcess(host, command(host, ...words), { signal, env });
+    const daemon = startProcess(host, command(host, ...args), { signal, env });
     daemons.set(host, daemon);
-    await daemon.findLine((line) => line.startsWith(words[0] === 'seed' ? 'seeded' : 'ready'));
+    await daemon.findLine((line) => line.startsWith(args[0] === 'seed' ? 'seeded' : 'ready'));
   };
   const status = async (host: string) => JSON.parse(await run(host, 'status', '--json')) as DaemonStatus;
   const untilSeeder = (host: string, members: number) =>

@@ -54,8 +54,8 @@ describe('configuration reload and health check', () => {
 
   test('responds to /healthz with 200 until the host is drained', async () => {
     const health = async () => {
-      const answer = await fetch(`http://${metricsListen}/healthz`);
-      return [answer.status, await answer.text()];
+      const response = await fetch(`http://${metricsListen}/healthz`);
+      return [response.status, await response.text()];
     };
     expect(await health()).toEqual([200, 'ready\n']);
     await daemon.client.call(drain, {});

@@ -27,7 +27,7 @@ async function countPresentBytes({ client }: Member): Promise<number> {
   return (await client.call(showStatus)).cache.presentBytes;
 }
 
-function forgets({ client }: Member, id: string): Promise<unknown> {
+function waitUntilUnlisted({ client }: Member, id: string): Promise<unknown> {
   return until(async () => (await client.call(listImages, {})).every(({ image }) => image !== id));
 }
 
@@ -50,7 +50,7 @@ describeWithOpenStack('retired base image', () => {
     const remove = async (id: string): Promise<void> => {
       await glance.delete(id);
       await seeder.member().client.call(listNow);
-      for (const member of [seeder.member(), home, site.node]) await forgets(member, id);
+      for (const member of [seeder.member(), home, site.node]) await waitUntilUnlisted(member, id);
     };
     const shelve = async (): Promise<Shelved> => {
       const path = join(site.root, randomUUID());

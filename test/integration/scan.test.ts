@@ -25,8 +25,8 @@ afterAll(() => rm(dir, { recursive: true }));
 
 type Json = ScanReport & { readonly storm: StormEstimate | null };
 
-async function scan(...words: readonly string[]): Promise<Json> {
-  const outcome = await runQuarry(['scan', '--json', ...words]);
+async function scan(...args: readonly string[]): Promise<Json> {
+  const outcome = await runQuarry(['scan', '--json', ...args]);
   expect(outcome).toMatchObject({ code: 0, err: '' });
   return JSON.parse(outcome.out) as Json;
 }
@@ -81,8 +81,8 @@ describe('quarry scan', () => {
     [['scan', '.', '--sample', '0%'], '--sample is "0%"', 2],
     [['scan', '.', '--hosts', '3'], '--storm', 2],
     [['scan', '--origin', 'glance', '--origin-url', 'http://127.0.0.1:1'], 'Check that the server is running', 4],
-  ] as const)('explains the error and exits non-zero for the arguments %s', async ([words, message, code]) => {
-    const outcome = await runQuarry(words);
+  ] as const)('explains the error and exits non-zero for the arguments %s', async ([args, message, code]) => {
+    const outcome = await runQuarry(args);
     expect(outcome.err).toContain(message);
     expect(outcome.code).toBe(code);
   });
@@ -93,8 +93,8 @@ describe('quarry scan', () => {
     await writeFile(token, 'gAAAA-very-secret');
     try {
       const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
-      const words = ['scan', '--origin', 'glance', '--origin-url', url, '--origin-token-file', token];
-      const outcome = await runQuarry(words);
+      const args = ['scan', '--origin', 'glance', '--origin-url', url, '--origin-token-file', token];
+      const outcome = await runQuarry(args);
       expect(outcome.code).toBe(4);
       expect(outcome.err).toContain('ORIGIN_UNAUTHORIZED');
       expect(outcome.err).not.toContain('very-secret');

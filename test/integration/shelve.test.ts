@@ -13,7 +13,7 @@ import { encodeImage } from '../oracle/disk-files.ts';
 import { MIB } from '../oracle/model.ts';
 import { createCluster } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
-import { hasSigned, knows, startGatewayNode } from './support/gateway-node.ts';
+import { hasSigned, awaitListed, startGatewayNode } from './support/gateway-node.ts';
 import type { GatewayNode } from './support/gateway-node.ts';
 import { startGlanceSeeder } from './support/glance-seeder.ts';
 import type { SeederOptions } from './support/glance-seeder.ts';
@@ -67,8 +67,8 @@ describeWithOpenStack('a shelved snapshot', () => {
   const presentBytes = async ({ client }: Member): Promise<number> =>
     (await client.call(showStatus)).cache.presentBytes;
   const download = async ({ url }: GatewayNode, id: string): Promise<Buffer> => {
-    const answer = await fetch(`${url}/v2/images/${id}/file`, { headers: { 'x-auth-token': cloud.alice.token } });
-    return Buffer.from(await answer.arrayBuffer());
+    const response = await fetch(`${url}/v2/images/${id}/file`, { headers: { 'x-auth-token': cloud.alice.token } });
+    return Buffer.from(await response.arrayBuffer());
   };
   const readsOfGlance = async (id: string): Promise<number> =>
     readsOfImageData(await readAccessLog(cloud.glance), id).length;
@@ -117,7 +117,7 @@ describeWithOpenStack('a shelved snapshot', () => {
         const created = await createGlanceClient(hosts.shelving.url, cloud.alice.token).createImage(upload);
         expect(created).toMatchObject({ status: 'active', size: snapshot.length });
         snapshots.set(created.id, snapshot);
-        await knows(hosts.shelving, [created.id]);
+        await awaitListed(hosts.shelving, [created.id]);
         return created.id;
       },
       /** Downloads the snapshot on the other host, verifies every byte, and resolves to the byte count per source. */

@@ -11,7 +11,7 @@ import { createCluster, runQuarry } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
 import { startGlanceSeeder } from './support/glance-seeder.ts';
 import { until } from './support/until.ts';
-import { knows, startGatewayNode } from './support/gateway-node.ts';
+import { awaitListed, startGatewayNode } from './support/gateway-node.ts';
 import type { GatewayNode } from './support/gateway-node.ts';
 import { evictPacks, showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { showPins } from '../../packages/daemon/src/features/pins/api.ts';
@@ -112,7 +112,7 @@ describeWithGlance('a snapshot whose shelving host is offline', () => {
     const killed = await start('killed');
     await until(async () => (await killed.client.call(showStatus)).members === 3);
     const image = await shelve(killed, 'copied');
-    await knows(seeder, [image.id]);
+    await awaitListed(seeder, [image.id]);
     expect(await presentBytes(seeder)).toBe(IMAGE_BYTES);
     expect(await presentBytes(other)).toBe(0);
     await killed.kill();

@@ -76,8 +76,8 @@ async function startFullCloud(ageDays: number) {
   const seeder = await startGlanceSeeder(cluster, glance.url, { flags: ['--watch', '1m'] });
   const node = await cluster.startNode('full', [...seeder.joining, '--cache-size', '4MiB']);
   await until(async () => (await statusOf(seeder.member())).members === 2);
-  const runOn = ({ directory }: { directory: string }, ...words: string[]) =>
-    cluster.run(...words, '--socket', join(directory, 'control.sock'));
+  const runOn = ({ directory }: { directory: string }, ...args: string[]) =>
+    cluster.run(...args, '--socket', join(directory, 'control.sock'));
   const hasReason = async (reason: string): Promise<boolean> =>
     (await statusOf(seeder.member())).readiness?.reasons[0]?.reason === reason;
   return { cluster, glance, snapshot, seeder, node, runOn, hasReason };
@@ -105,9 +105,9 @@ test('does not warn about a snapshot that is no longer recent, and makes it read
   expect(out).not.toMatch(/cannot become ready|of cache/);
   expect((await runOn(seeder, 'doctor', '--quick')).out).not.toContain('WARNING shelved:');
 
-  const roomy = await cluster.startNode('roomy', seeder.joining);
+  const largeHost = await cluster.startNode('roomy', seeder.joining);
   await until(async () => (await statusOf(seeder.member())).members === 3);
-  expect(await runOn(seeder, 'prefetch', snapshot.id, '--hosts', roomy.id)).toMatchObject({ code: 0 });
+  expect(await runOn(seeder, 'prefetch', snapshot.id, '--hosts', largeHost.id)).toMatchObject({ code: 0 });
   await until(async () => (await statusOf(seeder.member())).readiness?.readySnapshots === 1);
   expect(glance.readsOf(snapshot)).toBe(1);
 });

@@ -10,7 +10,7 @@ import { openConsole } from '../../packages/daemon/src/control/control-api.ts';
 import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
 import { nodeCommand } from '../../packages/storm/src/toolkit/processes.ts';
 import { describeIf } from '../setup/describe-with.ts';
-import { createCluster, daemonScript, flagWords } from './support/cluster.ts';
+import { createCluster, daemonScript, flagArgs } from './support/cluster.ts';
 import type { Cluster } from './support/cluster.ts';
 import { startGatewayNode } from './support/gateway-node.ts';
 import { newImage, startSmallGlance } from './support/small-glance.ts';
@@ -44,7 +44,7 @@ async function download(url: string): Promise<void> {
 async function startNode(output: 'pipe' | number, wrapper: readonly string[] = [], more: readonly string[] = []) {
   const port = await findFreePort();
   const metricsAddress = `127.0.0.1:${await findFreePort()}`;
-  const flags = flagWords({
+  const flags = flagArgs({
     data: join(cluster.root, String(port)),
     'cluster-key-file': cluster.keyFile,
     listen: '/ip4/127.0.0.1/tcp/0',
@@ -119,7 +119,7 @@ test('does not let a stalled trace collector, metrics client or console client b
   await once(collector.listen(0, '127.0.0.1'), 'listening');
   onTestFinished(() => void collector.close());
   const metricsPort = await findFreePort();
-  const flags = flagWords({
+  const flags = flagArgs({
     'metrics-listen': `127.0.0.1:${metricsPort}`,
     'trace-endpoint': `http://127.0.0.1:${(collector.address() as AddressInfo).port}/v1/traces`,
   });

@@ -95,8 +95,8 @@ describeWith(['openssl'], 'the standby', () => {
     const [key, cert] = [join(cluster.root, 'key.pem'), join(cluster.root, 'cert.pem')];
     const request = 'req -x509 -newkey ed25519 -nodes -subj /CN=glance -addext subjectAltName=IP:127.0.0.1';
     await runToEnd(['openssl', ...request.split(' '), '-keyout', key, '-out', cert]);
-    await using server = createServer({ key: await readFile(key), cert: await readFile(cert) }, (_, answer) =>
-      answer.end(),
+    await using server = createServer({ key: await readFile(key), cert: await readFile(cert) }, (_, response) =>
+      response.end(),
     );
     const port = await findFreePort();
     server.listen(port, '127.0.0.1');
@@ -152,8 +152,8 @@ test("continues a download that started on the standby at the cluster's rate lim
   await using host = await createStandbyHost(cluster, 'limited');
   // At this share of the rate limit, the download would take four minutes.
   await (await host.startNode(glance.url, ['--origin-rate', '128KiB/s'])).kill('SIGTERM');
-  const answer = await fetch(`${host.url}/v2/images/${large.id}/file`);
-  const body = answer.arrayBuffer();
+  const response = await fetch(`${host.url}/v2/images/${large.id}/file`);
+  const body = response.arrayBuffer();
   const log = join(cluster.root, 'limited.log');
   const node = await host.startNode(glance.url, ['--origin-rate', '16MiB/s', '--log-level', 'info'], log);
   expect(large.bytes.equals(Buffer.from(await body))).toBe(true);

@@ -25,16 +25,16 @@ describeWithNetwork('the test network of namespaces', () => {
     await network.shape({ signal });
     await network.setLinkFactor(2, 0.25, { signal });
     const stop = await sendContinuously(network.origin, network.hosts);
-    const look = async (): Promise<Look> => {
+    const sample = async (): Promise<Sample> => {
       const fromMs = systemClock.now();
       const bytes = await Promise.all(network.hosts.map(receivedBy));
       return { fromMs, bytes, toMs: systemClock.now() };
     };
-    const first = await look();
-    const rise = (look: Look, hosts: readonly number[]): number =>
-      hosts.reduce((sum, host) => sum + (look.bytes[host] ?? 0) - (first.bytes[host] ?? 0), 0);
+    const first = await sample();
+    const rise = (sample: Sample, hosts: readonly number[]): number =>
+      hosts.reduce((sum, host) => sum + (sample.bytes[host] ?? 0) - (first.bytes[host] ?? 0), 0);
     let last = first;
-    while (rise(last, [0, 1]) < 5e6) last = await look();
+    while (rise(last, [0, 1]) < 5e6) last = await sample();
     await stop();
     // Even on a busy machine, all counted bytes arrived between the start of the first sample and the end of the last.
     const mostSeconds = (last.toMs - first.fromMs) / 1000;
@@ -102,7 +102,7 @@ describeWithNetwork('the test network of namespaces', () => {
   });
 });
 
-interface Look {
+interface Sample {
   readonly fromMs: number;
   readonly toMs: number;
   /** Bytes received by each host. */

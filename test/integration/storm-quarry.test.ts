@@ -38,7 +38,7 @@ ${more}`;
   return expandScenario(scenarioFrom(text, 'small.toml'), { seed: 1 });
 };
 
-interface Played {
+interface PreparedRun {
   readonly attempt: MethodRun;
   readonly images: SourceImages;
   readonly network: TestNetwork;
@@ -51,7 +51,7 @@ describeWithNetwork('Quarry in the load test', () => {
   let root: string;
   let lifecycle: Lifecycle;
 
-  const prepare = async (storm: Storm, via?: 'file'): Promise<Played> => {
+  const prepare = async (storm: Storm, via?: 'file'): Promise<PreparedRun> => {
     const directory = await mkdtemp(join(root, 'q-'));
     const network = await createTestNetwork({ clock: systemClock, lifecycle }, { storm, signal });
     const images = await makeSourceImages(storm, { directory: join(directory, 'images'), seed: 1, signal });
@@ -89,9 +89,9 @@ describeWithNetwork('Quarry in the load test', () => {
   afterAll(() => rm(root, { recursive: true, force: true, maxRetries: 3 }));
 
   test('delivers the same image correctly to all hosts with peer transfers, and recovers a killed host', async () => {
-    const played = await prepare(stormOf(''));
-    expect(await Promise.all([0, 1, 2, 3].map((host) => played.unshelve(host)))).toEqual([0, 0, 0, 0]);
-    const { sources, explanation, causes } = await played.attempt.stats({ signal });
+    const prepared = await prepare(stormOf(''));
+    expect(await Promise.all([0, 1, 2, 3].map((host) => prepared.unshelve(host)))).toEqual([0, 0, 0, 0]);
+    const { sources, explanation, causes } = await prepared.attempt.stats({ signal });
     const total = Object.values(sources ?? {}).reduce((sum, bytes) => sum + bytes, 0);
     expect(total).toBe(4 * 4 * 2 ** 20);
     expect(sources?.peer).toBeGreaterThan(0);
@@ -101,20 +101,20 @@ describeWithNetwork('Quarry in the load test', () => {
     expect(causes?.map(({ host, image }) => `${host} ${image}`).toSorted()).toEqual(
       [0, 1, 2, 3].map((host) => `${host} image`),
     );
-    const hosts = new Set(played.attempt.processes().map(({ host }) => host));
+    const hosts = new Set(prepared.attempt.processes().map(({ host }) => host));
     expect(hosts).toEqual(new Set([0, 1, 2, 3, undefined])); // undefined is the seeder
 
-    await played.attempt.fault({ kind: 'kill', host: 2, atMs: 0 }, { signal });
-    expect(played.attempt.processes().some(({ host }) => host === 2)).toBe(false);
-    await played.attempt.fault({ kind: 'restart', host: 2, atMs: 0, tornChunks: 0 }, { signal });
-    expect(await played.unshelve(2)).toBe(0);
+    await prepared.attempt.fault({ kind: 'kill', host: 2, atMs: 0 }, { signal });
+    expect(prepared.attempt.processes().some(({ host }) => host === 2)).toBe(false);
+    await prepared.attempt.fault({ kind: 'restart', host: 2, atMs: 0, tornChunks: 0 }, { signal });
+    expect(await prepared.unshelve(2)).toBe(0);
   });
 
   test('writes the correct file on each host with "quarry fetch", and measures the command\'s memory', async () => {
-    const played = await prepare(stormOf(''), 'file');
-    expect(await Promise.all([0, 1].map((host) => played.unshelve(host)))).toEqual([0, 0]);
-    const withCommand = played.attempt.processes().filter(({ clientRssMiB = 0 }) => clientRssMiB > 0);
+    const prepared = await prepare(stormOf(''), 'file');
+    expect(await Promise.all([0, 1].map((host) => prepared.unshelve(host)))).toEqual([0, 0]);
+    const withCommand = prepared.attempt.processes().filter(({ clientRssMiB = 0 }) => clientRssMiB > 0);
     expect(withCommand.map(({ host }) => host).toSorted((a = 0, b = 0) => a - b)).toEqual([0, 1]);
-    expect((await played.attempt.stats({ signal })).causes).toHaveLength(2);
+    expect((await prepared.attempt.stats({ signal })).causes).toHaveLength(2);
   });
 });

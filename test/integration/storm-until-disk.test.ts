@@ -10,9 +10,9 @@ import type { MethodResult, LoadTestResult } from '../../packages/storm/src/run/
 import { describeWithNetwork } from '../../packages/storm/test/network/describe-with-network.ts';
 import { isInstalled } from '../setup/describe-with.ts';
 
-async function runStorm(words: readonly string[]): Promise<{ readonly code: number; out: string; err: string }> {
+async function runStorm(args: readonly string[]): Promise<{ readonly code: number; out: string; err: string }> {
   const written = { out: '', err: '' };
-  const code = await loadTestCli([...words, '--until', 'disk'], {
+  const code = await loadTestCli([...args, '--until', 'disk'], {
     out: { write: (text) => (written.out += text) },
     err: { write: (text) => (written.err += text) },
     clock: systemClock,
@@ -48,9 +48,9 @@ describeWithNetwork('the default load test with a tenth of the instances', () =>
     const [quarry, direct] = contestants as readonly MethodResult[];
     expect(played.join('\n')).toMatch(/30 different images.*30 snapshots.*ext4.*have shelved 30 snapshots/s);
     expect(err).toContain('quarry prepared 30 of 30 disks');
-    for (const contestant of [quarry, direct]) {
-      expect(contestant).toMatchObject({ right: 30, wrongBytes: 0 });
-      expect(contestant?.ratio).toBeGreaterThanOrEqual(1);
+    for (const method of [quarry, direct]) {
+      expect(method).toMatchObject({ right: 30, wrongBytes: 0 });
+      expect(method?.ratio).toBeGreaterThanOrEqual(1);
     }
     // Without Quarry, Glance sends all 30 snapshots. Over the whole day, Quarry reads less than the size of three,
     // regardless of how many there are.

@@ -57,7 +57,7 @@ class Collector {
             for (const span of spans) this.spans.push({ ...span, node, attributes: plain(span.attributes) });
         }
         response.writeHead(200, { 'content-type': 'application/json' }).end('{}');
-        for (const look of this.waiting) look();
+        for (const check of this.waiting) check();
       });
     });
   }
@@ -71,12 +71,12 @@ class Collector {
   async until(isThere: (spans: readonly Span[]) => boolean): Promise<void> {
     if (isThere(this.spans)) return;
     await new Promise<void>((resolve) => {
-      const look = (): void => {
+      const check = (): void => {
         if (!isThere(this.spans)) return;
-        this.waiting.delete(look);
+        this.waiting.delete(check);
         resolve();
       };
-      this.waiting.add(look);
+      this.waiting.add(check);
     });
   }
 }

@@ -89,21 +89,21 @@ type Cloud = Awaited<ReturnType<typeof startCloud>>;
  * Starts the seeders. `fail` is called while a node is reading, and resolves to the seeder that is running after the
  * failure.
  */
-type Trouble = (cloud: Cloud) => Promise<{ readonly fail: () => Promise<Member> }>;
+type FailureCase = (cloud: Cloud) => Promise<{ readonly fail: () => Promise<Member> }>;
 
-const troubles: Record<string, Trouble> = {
+const failureCases: Record<string, FailureCase> = {
   async 'a seeder dies after the other seeder adopted its manifests'({ first, second, ids, earlier }) {
     const dying = await first.start([earlier, ...ids]);
-    const spare = await second.start(ids);
-    return { fail: () => dying.kill().then(() => spare) };
+    const survivor = await second.start(ids);
+    return { fail: () => dying.kill().then(() => survivor) };
   },
   async 'a seeder dies and the other seeder chunked the images independently'({ first, second, ids, earlier }) {
     await (await second.start(ids)).kill('SIGTERM');
     const dying = await first.start([earlier, ...ids]);
     const fail = async (): Promise<Member> => {
-      const spare = await second.start(ids);
+      const survivor = await second.start(ids);
       await dying.kill();
-      return spare;
+      return survivor;
     };
     return { fail };
   },
@@ -120,9 +120,9 @@ const troubles: Record<string, Trouble> = {
 
 describeWith(['qemu-utils', 'Landlock'], 'two seeders', () => {
   describeIf(missingForFuse, 'lazy files', () => {
-    test.for(Object.entries(troubles))('remain readable, even after a purge, when %s', async ([, trouble]) => {
+    test.for(Object.entries(failureCases))('remain readable, even after a purge, when %s', async ([, setUpCase]) => {
       const cloud = await startCloud();
-      const { fail } = await trouble(cloud);
+      const { fail } = await setUpCase(cloud);
       await using host = await startLazyHost(cloud, 'node');
       const node = await cloud.startNode('node', [...host.flags, ...SLOW]);
       const opened = [];

@@ -26,13 +26,13 @@ const CASES = [
     baseImageMiB: 16,
     diskGiB: 1,
     unshelves: [
-      { changedMiB: 8, isTouched: false, hasPass: true },
+      { changedMiB: 8, isTouched: false, hasScan: true },
       // The overhead allowance is less than 2% of this size.
-      { changedMiB: 160, isTouched: false, hasPass: false },
-      { changedMiB: 8, isTouched: true, hasPass: true },
+      { changedMiB: 160, isTouched: false, hasScan: false },
+      { changedMiB: 8, isTouched: true, hasScan: true },
     ],
   },
-  { baseImageMiB: 96, diskGiB: 20, unshelves: [{ changedMiB: 8, isTouched: false, hasPass: true }] },
+  { baseImageMiB: 96, diskGiB: 20, unshelves: [{ changedMiB: 8, isTouched: false, hasScan: true }] },
 ];
 
 async function hashedBytesOf(process: RunningProcess, report: number): Promise<number> {
@@ -93,7 +93,7 @@ describeWithOpenStack('an unshelve', () => {
         const base = await site.publish(baseImage);
         await site.compute.spawnDisk({ instance: randomUUID(), image: base });
         const baseFile = join(site.root, 'instances/_base', createHash('sha1').update(base).digest('hex'));
-        for (const { changedMiB, isTouched, hasPass } of unshelves) {
+        for (const { changedMiB, isTouched, hasScan } of unshelves) {
           if (isTouched) await runToEnd(['touch', baseFile]);
           const disk = `${baseImage}.changed`;
           await copyFile(baseImage, disk);
@@ -112,8 +112,8 @@ describeWithOpenStack('an unshelve', () => {
           expectAbout(`MiB written ${sizes}`, after.written - before.written, 2 * changedMiB);
           // Changed blocks that arrive during the scan of the base file are hashed again before the disk writer copies
           // them.
-          const [passMiB, earlyMiB] = hasPass ? [baseImageMiB, changedMiB] : [0, 0];
-          expectAbout(`MiB hashed ${sizes}`, after.hashed - before.hashed, passMiB + changedMiB, earlyMiB);
+          const [scanMiB, earlyMiB] = hasScan ? [baseImageMiB, changedMiB] : [0, 0];
+          expectAbout(`MiB hashed ${sizes}`, after.hashed - before.hashed, scanMiB + changedMiB, earlyMiB);
           // Skip the first unshelve, in which the main threads also load code.
           if (isWarm) expectAbout(`MiB through the main threads ${sizes}`, after.main - before.main, 0);
           isWarm = true;

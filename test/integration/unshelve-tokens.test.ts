@@ -27,9 +27,9 @@ interface ApiRequest {
 }
 
 /** Returns the HTTP status that the Nova API responds with. */
-type Answer = (request: ApiRequest) => number | Promise<number>;
+type Responder = (request: ApiRequest) => number | Promise<number>;
 
-const CASES: readonly (readonly [what: string, answer: Answer, cause?: string])[] = [
+const CASES: readonly (readonly [what: string, respond: Responder, cause?: string])[] = [
   ['the service token expires', ({ isWritten, hasServiceToken }) => (isWritten && hasServiceToken ? 401 : 200)],
   ["the user's token has already expired", ({ hasServiceToken }) => (hasServiceToken ? 200 : 401)],
   ['both tokens expire', ({ isWritten }) => (isWritten ? 401 : 200), 'nova-token'],
@@ -69,13 +69,13 @@ describeWithOpenStack('an unshelve', () => {
         return { isThin: size < (CHANGED_MIB + 1) * MIB, cause: (await findRecord())?.slowUnshelve?.cause };
       };
 
-      for (const [what, answer, cause] of CASES) {
+      for (const [what, respond, cause] of CASES) {
         const shelved = await shelve();
         let requests = 0;
         site.apiChanges.findStatus = (headers) => {
           requests += 1;
           const isWritten = existsSync(join(site.root, 'instances', shelved.instance, 'disk.quarry'));
-          return answer({ number: requests, hasServiceToken: 'x-service-token' in headers, isWritten });
+          return respond({ number: requests, hasServiceToken: 'x-service-token' in headers, isWritten });
         };
         expect(await unshelve(shelved), what).toEqual({ isThin: true, cause });
         site.apiChanges.findStatus = undefined;

@@ -60,10 +60,10 @@ describeWithOpenStack('disk preparation for an unshelve', () => {
   ): Promise<RunningProcess> => {
     await writer?.stop();
     const settings = [`instances_path=${instances}`, `libvirt.images_type=${imagesType}`, ...more];
-    const words = ['writer', '--listen', socket(), '--unshelve-nova', novaApi.url];
-    words.push(...settings.flatMap((setting) => ['--nova-set', setting]));
+    const args = ['writer', '--listen', socket(), '--unshelve-nova', novaApi.url];
+    args.push(...settings.flatMap((setting) => ['--nova-set', setting]));
     const preloaded = lastStep === undefined ? [] : ['--import', dyingWriter];
-    const started = startProcess('writer', [process.execPath, ...preloaded, daemonScript, ...words], {
+    const started = startProcess('writer', [process.execPath, ...preloaded, daemonScript, ...args], {
       env: { ...process.env, QUARRY_LAST_STEP: lastStep },
     });
     writer = started;
@@ -168,7 +168,7 @@ describeWithOpenStack('disk preparation for an unshelve', () => {
     [cloud, nova, disks] = await Promise.all([
       startCloud({ dir: cluster.root }),
       startNovaClient(cluster.root),
-      makeGuestDisks(cluster.root, { sizeBytes: diskBytes, changedPart: 0.25, signal }),
+      makeGuestDisks(cluster.root, { sizeBytes: diskBytes, changedFraction: 0.25, signal }),
     ]);
     const account = { token: cloud.nova.token };
     seeder = await startGlanceSeeder(cluster, cloud.glance.url, account);
@@ -382,8 +382,8 @@ describeWithOpenStack('disk preparation for an unshelve', () => {
     await expectSlow(snapshot, 'host-name', 'whose name is not');
     await startSecond(novaApi.url);
     expect(await findWarnings()).toContainEqual(expect.stringContaining('whose name is not'));
-    const words = ['explain', `${snapshot}@${hosts()[1].id}`, '--socket', join(seeder.directory, 'control.sock')];
-    await until(async () => (await cluster.run(...words)).out.includes('Fix: Start the disk writer with'));
+    const args = ['explain', `${snapshot}@${hosts()[1].id}`, '--socket', join(seeder.directory, 'control.sock')];
+    await until(async () => (await cluster.run(...args)).out.includes('Fix: Start the disk writer with'));
     await startWriter('qcow2', undefined, ['host=c1.example']);
     const { findings } = await hosts()[1].client.call(examineHost, { isThorough: false });
     expect(JSON.stringify(findings)).not.toContain('whose name is not');

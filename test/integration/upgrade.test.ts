@@ -20,9 +20,9 @@ import { startGlance } from '../glance/start-glance.ts';
 import type { Glance } from '../glance/start-glance.ts';
 import { readAccessLog, readsOfImageData } from '../openstack/access-log.ts';
 import { makeBytes } from '../openstack/scenarios/make-bytes.ts';
-import { createCluster, daemonScript, flagWords, runQuarry } from './support/cluster.ts';
+import { createCluster, daemonScript, flagArgs, runQuarry } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
-import { knows } from './support/gateway-node.ts';
+import { awaitListed } from './support/gateway-node.ts';
 import { until } from './support/until.ts';
 
 const IMAGE_BYTES = 2 ** 20 + 4321;
@@ -47,14 +47,14 @@ function upgradeSuite(): void {
   async function start(name: Name, build: Build): Promise<void> {
     const command = [scripts[build]];
     if (name === 'seeder') {
-      const seederFlags = flagWords({ listen, origin: 'glance', 'origin-url': glance.url });
+      const seederFlags = flagArgs({ listen, origin: 'glance', 'origin-url': glance.url });
       hosts.seeder = { ...(await cluster.startSeeder([], seederFlags, command)), build, url: '' };
       return;
     }
     const gateway = `127.0.0.1:${await findFreePort()}`;
     const { address: bootstrap } = hosts.seeder;
     // On a busy machine, a download can stall for seconds. That must not make the node fall back to Glance.
-    const flags = flagWords({ bootstrap, gateway, glance: glance.url, 'gateway-stall': '60s' });
+    const flags = flagArgs({ bootstrap, gateway, glance: glance.url, 'gateway-stall': '60s' });
     hosts[name] = { ...(await cluster.startNode(name, flags, command)), build, url: `http://${gateway}` };
   }
 
@@ -80,8 +80,8 @@ function upgradeSuite(): void {
   /** Runs `quarry fetch` from the same build as the host's daemon. */
   async function fetchPublic({ build, directory }: Host, image: string) {
     const destination = join(cluster.root, `fetched-${directory.at(-1)}-${image}`);
-    const words = ['fetch', image, destination, '--overwrite', '--json', '--data', directory];
-    const { stdout } = await promisify(execFile)(process.execPath, ['--conditions=source', scripts[build], ...words]);
+    const args = ['fetch', image, destination, '--overwrite', '--json', '--data', directory];
+    const { stdout } = await promisify(execFile)(process.execPath, ['--conditions=source', scripts[build], ...args]);
     const { bytesBySource } = JSON.parse(stdout) as FetchToFileReport;
     expect(bytesOf.get(image)?.equals(await readFile(destination))).toBe(true);
     return bytesBySource;
@@ -91,11 +91,11 @@ function upgradeSuite(): void {
     const bytes = randomBytes(IMAGE_BYTES);
     const more = { visibility: 'private', owner: 'alpha' };
     const { id } = await createGlanceClient(from.url).createImage({ name: 'web', diskFormat: 'raw', bytes, more });
-    await knows(from, [id]);
+    await awaitListed(from, [id]);
     const listed = (await from.client.call(api.listImages, {})).find((one) => one.image === id);
     expect(listed?.dedupScope).toMatch(/^project:/);
-    const answer = await fetch(`${to.url}/v2/images/${id}/file`);
-    expect(bytes.equals(Buffer.from(await answer.arrayBuffer()))).toBe(true);
+    const response = await fetch(`${to.url}/v2/images/${id}/file`);
+    expect(bytes.equals(Buffer.from(await response.arrayBuffer()))).toBe(true);
     return readsOfImageData(await readAccessLog(glance), id).every(({ status }) => status >= 300);
   }
 
@@ -152,7 +152,7 @@ function upgradeSuite(): void {
 
   test('upgrades a node before its seeder, and lists the outdated hosts in the status', async () => {
     await change('a', 'current');
-    const status = (...words: string[]) => runQuarry(['status', '--data', hosts.a.directory, ...words]);
+    const status = (...args: string[]) => runQuarry(['status', '--data', hosts.a.directory, ...args]);
     expect(JSON.parse((await status('--json')).out)).toMatchObject({
       versions: [
         { version, isBehind: false, hosts: [expect.any(String)] },
@@ -201,10 +201,10 @@ function upgradeSuite(): void {
     const bytes = makeBytes('direct', IMAGE_BYTES);
     const { id } = await createGlanceClient(glance.url).createImage({ name: 'direct', diskFormat: 'raw', bytes });
     const flags = { data: directory, 'cluster-key-file': cluster.keyFile, gateway: new URL(url).host };
-    const node = startProcess('b', nodeCommand(daemonScript, 'node', ...flagWords({ ...flags, glance: glance.url })));
+    const node = startProcess('b', nodeCommand(daemonScript, 'node', ...flagArgs({ ...flags, glance: glance.url })));
     onTestFinished(() => node.stop());
     await until(async () => (await runQuarry(['status', '--data', directory])).err.includes('Quarry 7.0.0 wrote'));
-    const answer = await fetch(`${url}/v2/images/${id}/file`);
-    expect(bytes.equals(Buffer.from(await answer.arrayBuffer()))).toBe(true);
+    const response = await fetch(`${url}/v2/images/${id}/file`);
+    expect(bytes.equals(Buffer.from(await response.arrayBuffer()))).toBe(true);
   });
 }

@@ -7,7 +7,7 @@ import { blocks } from '../../packages/gateway/test/upload/support/upload-gatewa
 import { uploadLikeNova, type RawResponse } from '../../packages/gateway/test/upload/support/upload-like-nova.ts';
 import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
 import { createCluster, type Cluster, type Member } from './support/cluster.ts';
-import { hasSigned, knows, startGatewayNode } from './support/gateway-node.ts';
+import { hasSigned, awaitListed, startGatewayNode } from './support/gateway-node.ts';
 import { startGlanceSeeder } from './support/glance-seeder.ts';
 import { startSmallGlance } from './support/small-glance.ts';
 
@@ -52,7 +52,7 @@ describe('an upload through a daemon', () => {
     const { id } = glance.add();
     expect((await put(id, 'req-1')).status).toBe(204);
     expect(glance.data.get(id)?.equals(DATA)).toBe(true);
-    await knows(host, [id]); // a busy host finishes caching after it responds
+    await awaitListed(host, [id]); // a busy host finishes caching after it responds
   });
 
   test('rejects the remainder of an upload that was interrupted when the previous daemon was killed', async () => {
@@ -98,7 +98,7 @@ test('serves the data stored in Glance if an upload was modified between the hos
   const inGlance = change(Buffer.from(DATA));
 
   expect((await fetch(url, { method: 'PUT', headers, body: DATA })).status).toBe(204);
-  await knows(host, [id]);
+  await awaitListed(host, [id]);
   expect((await download()).equals(inGlance)).toBe(true);
   await seeder.seed(id, { getsRawImage: false });
   expect((await download()).equals(inGlance)).toBe(true);

@@ -11,9 +11,9 @@ import { glancePackages } from '../glance/describe-with-glance.ts';
 import { startGlance, type Glance } from '../glance/start-glance.ts';
 import { NovaError, startNovaClient, type NovaClient } from '../openstack/nova-client.ts';
 import { describeWith } from '../setup/describe-with.ts';
-import { createCluster, flagWords, type Cluster, type Member } from './support/cluster.ts';
+import { createCluster, flagArgs, type Cluster, type Member } from './support/cluster.ts';
 import { createStandbyHost } from './support/standby-host.ts';
-import { startUploadBrake } from './support/upload-brake.ts';
+import { startPausingRelay } from './support/pausing-relay.ts';
 
 const MIB = 2 ** 20;
 /** Glance stores the virtual size from this header, and fails if a random value overflows its database column. */
@@ -22,10 +22,10 @@ const HEADER = Buffer.alloc(512).fill('QFI\xfb', 0, 4, 'latin1');
 const DATA = Buffer.concat([HEADER, randomBytes(8 * MIB)]);
 const SHA512 = createHash('sha512').update(DATA).digest('hex');
 /** Request bytes sent before the fault: none, half of the headers, a little data, a lot of data, and everything. */
-const MOMENTS = [0, 100, 100_000, 3 * MIB, Infinity];
+const FAULT_POINTS = [0, 100, 100_000, 3 * MIB, Infinity];
 const FORMATS = ['qcow2', 'raw'] as const;
 /** Each paused shelve occupies a Glance worker for as long as a restart takes on this machine. */
-const PATIENT = { workers: MOMENTS.length * FORMATS.length + 1, socketTimeoutS: 600 };
+const PATIENT = { workers: FAULT_POINTS.length * FORMATS.length + 1, socketTimeoutS: 600 };
 
 type Setup = 'direct' | 'nginx';
 type Outcome = 'complete' | 'failed' | 'damaged';
@@ -61,7 +61,7 @@ describeWith([...glancePackages, 'nginx-light', 'python3-nova'], 'a shelve with 
 
   async function startNode(): Promise<void> {
     const flags = { gateway: `127.0.0.1:${gatewayPort}`, glance: glance.url };
-    node = await cluster.startNode('host', flagWords({ ...flags, 'gateway-drain': '1ms' }));
+    node = await cluster.startNode('host', flagArgs({ ...flags, 'gateway-drain': '1ms' }));
   }
 
   /** By default, nginx buffers the whole request and then forwards it with a Content-Length. */
@@ -119,14 +119,14 @@ describeWith([...glancePackages, 'nginx-light', 'python3-nova'], 'a shelve with 
   async function shelveDuring(port: number, fault: Fault): Promise<Record<string, Outcome>> {
     const shelves = [];
     for (const format of FORMATS)
-      for (const atBytes of MOMENTS) {
-        const brake = await startUploadBrake(port, atBytes);
-        const outcome = shelve(brake.url, format).finally(() => brake.close());
-        shelves.push({ name: `${format} at ${atBytes}`, brake, outcome });
-        await Promise.race([brake.held, outcome]);
+      for (const atBytes of FAULT_POINTS) {
+        const relay = await startPausingRelay(port, atBytes);
+        const outcome = shelve(relay.url, format).finally(() => relay.close());
+        shelves.push({ name: `${format} at ${atBytes}`, relay, outcome });
+        await Promise.race([relay.held, outcome]);
       }
     const how = await fault();
-    for (const { brake } of shelves) brake.release(how ?? undefined);
+    for (const { relay } of shelves) relay.release(how ?? undefined);
     return Object.fromEntries(await Promise.all(shelves.map(async ({ name, outcome }) => [name, await outcome])));
   }
 

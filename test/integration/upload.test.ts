@@ -106,7 +106,7 @@ describeWithGlance('an upload through the gateway', () => {
   test('returns the same errors as Glance does for rejected uploads', async () => {
     await open();
     const nobody = '1c6b6b63-6f37-4d4a-9d6e-2f0f8b2f6a10';
-    const answers = async (to: string): Promise<unknown[]> => {
+    const responses = async (to: string): Promise<unknown[]> => {
       const id = await createQueued();
       const all = [
         await put(to, id, MIB, { 'Content-Type': 'text/plain' }),
@@ -117,9 +117,9 @@ describeWithGlance('an upload through the gateway', () => {
       ];
       return all.map(({ status, body, headers }) => [status, body.replaceAll(id, 'ID'), headers['content-type']]);
     };
-    const straight = await answers(glance.url);
-    expect(await answers(url)).toEqual(straight);
-    expect(straight.map((answer) => (answer as unknown[])[0])).toEqual([415, 404, 413, 204, 409]);
+    const direct = await responses(glance.url);
+    expect(await responses(url)).toEqual(direct);
+    expect(direct.map((answer) => (answer as unknown[])[0])).toEqual([415, 404, 413, 204, 409]);
     expect(images.published.size).toBe(1);
   });
 

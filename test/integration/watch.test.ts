@@ -54,12 +54,12 @@ describeWithGlance('a seeder watching a real Glance', () => {
   // With a longer polling interval, the seeder would query Glance for each snapshot whose lease it renews.
   const startSeeder = (every = '10m'): Promise<Member> =>
     cluster.startSeeder([], ['--origin', 'glance', '--origin-url', glance.url, '--watch', every]);
-  const until = async (seeder: Member, isSo: (summary: WatchSummary) => boolean): Promise<WatchSummary> => {
-    const late = AbortSignal.timeout(WITHIN_MS);
+  const until = async (seeder: Member, predicate: (summary: WatchSummary) => boolean): Promise<WatchSummary> => {
+    const deadline = AbortSignal.timeout(WITHIN_MS);
     for (;;) {
-      const summary = await seeder.client.call(showWatch, { limit: 0 }, { signal: late });
-      if (isSo(summary)) return summary;
-      await systemClock.sleep(20, { signal: late });
+      const summary = await seeder.client.call(showWatch, { limit: 0 }, { signal: deadline });
+      if (predicate(summary)) return summary;
+      await systemClock.sleep(20, { signal: deadline });
     }
   };
   const isDone = ({ lastPass, counts, reads }: WatchSummary): boolean =>

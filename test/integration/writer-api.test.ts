@@ -34,8 +34,8 @@ describeWith(['openssl', 'qemu-utils', 'python3'], 'the disk writer', () => {
     await once(api.listen(0, '127.0.0.1'), 'listening');
 
     await writeFile(at('quarry.toml'), '');
-    const words = ['--listen', at('socket'), '--config', at('quarry.toml'), '--nova-set', `instances_path=${at('')}`];
-    const running = startProcess('writer', [process.execPath, daemonScript, 'writer', ...words]);
+    const args = ['--listen', at('socket'), '--config', at('quarry.toml'), '--nova-set', `instances_path=${at('')}`];
+    const running = startProcess('writer', [process.execPath, daemonScript, 'writer', ...args]);
     onTestFinished(() => running.kill());
     await Promise.race([until(() => existsSync(at('socket'))), running.fails]);
     const writer = createWriterClient({ socketPath: at('socket') });

@@ -22,8 +22,8 @@ function suite(commandOf: (writer: readonly string[], socketPath: string) => rea
     host = await createNovaHost();
     const socketPath = join(host.nova.instancesPath, 'writer.sock');
     const quarry = [process.execPath, '--conditions=source', process.env.QUARRY_TEST_DAEMON ?? ''];
-    const words = ['writer', '--nova-set', `instances_path=${host.nova.instancesPath}`];
-    const [program = '', ...rest] = commandOf([...quarry, ...words], socketPath);
+    const args = ['writer', '--nova-set', `instances_path=${host.nova.instancesPath}`];
+    const [program = '', ...rest] = commandOf([...quarry, ...args], socketPath);
     child = spawn(program, rest, { stdio: 'ignore' });
     writer = createWriterClient({ socketPath });
     await until(async () => (await host.files()).includes('writer.sock'));

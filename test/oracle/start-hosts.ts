@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { startProcess } from '@quarry/storm';
 import type { RunningProcess } from '@quarry/storm';
 import { listImages, showMetrics } from '../../packages/daemon/src/control/control-api.ts';
-import { daemonScript, flagWords } from '../integration/support/cluster.ts';
+import { daemonScript, flagArgs } from '../integration/support/cluster.ts';
 import type { Cluster } from '../integration/support/cluster.ts';
 import type { FuseHost, FuseService } from '../integration/support/fuse-host.ts';
 import type { GatewayNode } from '../integration/support/gateway-node.ts';
@@ -108,7 +108,7 @@ export async function createQuarryHost(cluster: Cluster, name: string, options: 
     await Promise.race([until(() => isListening(socket)), writer.fails]);
   };
   const startDaemon = async (moreFlags: readonly string[]): Promise<void> => {
-    const flags = flagWords({
+    const flags = flagArgs({
       'unshelve-nova': novaUrl,
       'unshelve-instances': instancesPath,
       'unshelve-writer': socket,

@@ -58,12 +58,12 @@ test.for([
   ['truncated', async (path: string) => await truncate(path, Math.floor((await stat(path)).size / 2))],
   ['zeroed', async (path: string) => await writeFile(path, Buffer.alloc((await stat(path)).size))],
   ['deleted', (path: string) => rm(path)],
-] as const)('a node starts and reports what it lost if all of its state files are %s', async ([, harm]) => {
+] as const)('a node starts and reports what it lost if all of its state files are %s', async ([, damage]) => {
   const files = await filesOfDaemon();
   expect(files.map((path) => relative(data(), path))).toEqual(
     expect.arrayContaining(['banned.json', 'identity.key', 'operator.json', 'orders.json', 'cache/FORMAT']),
   );
-  for (const path of files) await harm(path);
+  for (const path of files) await damage(path);
   const node = await start('node');
   const { warnings } = await node.call(showStatus);
   await node.close();

@@ -83,13 +83,13 @@ export const usesTracker = (daemon: Member, peer: string): Promise<void> =>
 /**
  * Downloads an image as Nova does. Resolves to whether the data is correct, and rejects if the download is interrupted.
  */
-export async function boots({ url }: GatewayNode, { id, bytes }: GlanceImage): Promise<boolean> {
-  const answer = await fetch(`${url}/v2/images/${id}/file`, { headers: { 'x-auth-token': 'token' } });
-  return bytes.equals(Buffer.from(await answer.arrayBuffer()));
+export async function downloadsCorrectly({ url }: GatewayNode, { id, bytes }: GlanceImage): Promise<boolean> {
+  const response = await fetch(`${url}/v2/images/${id}/file`, { headers: { 'x-auth-token': 'token' } });
+  return bytes.equals(Buffer.from(await response.arrayBuffer()));
 }
 
 /** Reads the metadata of a public image that every host in the cluster is allowed to see. */
-export async function learn(host: HostileHost, holder: Member, { key }: GlanceImage) {
+export async function readPublicMetadata(host: HostileHost, holder: Member, { key }: GlanceImage) {
   const topic = topicOfRef(key.ref);
   const record = recordsAnswer.decode(await host.sendQuery(holder, 'records', { topic })).records[0] as ImageRecord;
   const manifest = decodeManifest(await host.sendQuery(holder, 'manifest', { topic, id: record.manifest }));

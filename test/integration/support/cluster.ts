@@ -28,7 +28,7 @@ export interface Cluster {
     options?: StartProcessOptions,
   ): Promise<Member>;
   /** Runs a `quarry` command to completion. */
-  run(...words: string[]): Promise<Outcome>;
+  run(...cliArgs: string[]): Promise<Outcome>;
   stop(): Promise<void>;
 }
 
@@ -61,7 +61,7 @@ export const mainScript: string = fileURLToPath(new URL('../../../packages/daemo
 export const daemonScript: string = process.env.QUARRY_TEST_DAEMON ?? mainScript;
 
 /** Converts an object to command-line arguments: `{ data: '/d', json: true }` becomes `--data /d --json`. */
-export function flagWords(flags: Readonly<Record<string, string | true>>): string[] {
+export function flagArgs(flags: Readonly<Record<string, string | true>>): string[] {
   return Object.entries(flags).flatMap(([name, value]) => (value === true ? [`--${name}`] : [`--${name}`, value]));
 }
 
@@ -78,29 +78,29 @@ export async function createCluster({
   const root = await mkdtemp(join(directory, 'quarry-it-'));
   const keyFile = join(root, 'cluster.key');
   const processes = new Set<RunningProcess>();
-  const run: Cluster['run'] = (...words) => {
+  const run: Cluster['run'] = (...cliArgs) => {
     const [script = daemonScript, ...leading] = usual;
-    return runQuarry([...leading, ...words], { script });
+    return runQuarry([...leading, ...cliArgs], { script });
   };
   await writeFile(keyFile, `${generateClusterKey(systemRandom)}\n`, { mode: 0o600 });
 
   const start = async (
     name: string,
-    words: readonly string[],
+    cliArgs: readonly string[],
     flags: readonly string[],
     [script = daemonScript, ...leading]: readonly string[],
     options: StartProcessOptions = {},
   ): Promise<Member> => {
     const directory = join(root, name);
     await mkdir(directory, { recursive: true, mode: 0o700 });
-    const common = flagWords({
+    const common = flagArgs({
       json: true,
       data: directory,
       'cluster-key-file': keyFile,
       'log-level': 'warn',
       ...(!flags.includes('--listen') && { listen: '/ip4/127.0.0.1/tcp/0' }),
     });
-    const daemon = await startDaemon(name, nodeCommand(script, ...leading, ...words, ...common, ...flags), {
+    const daemon = await startDaemon(name, nodeCommand(script, ...leading, ...cliArgs, ...common, ...flags), {
       ...options,
       onStart: (started) => processes.add(started),
     });
@@ -138,13 +138,13 @@ export async function createCluster({
 
 /** Runs a `quarry` command to completion in a separate process. */
 export async function runQuarry(
-  words: readonly string[],
+  cliArgs: readonly string[],
   {
     script = daemonScript,
     ...options
   }: { readonly cwd?: string; readonly env?: NodeJS.ProcessEnv; readonly script?: string } = {},
 ): Promise<Outcome> {
-  const [file = '', ...args] = nodeCommand(script, ...words);
+  const [file = '', ...args] = nodeCommand(script, ...cliArgs);
   const child = spawn(file, args, { stdio: ['ignore', 'pipe', 'pipe'], ...options });
   const code = new Promise<number | null>((resolve, reject) => {
     child.on('error', reject);

@@ -38,8 +38,8 @@ export async function createCompactSite(mount = XFS) {
   const quarry = nodeCommand(daemonScript).map((word) => word.replace(checkout, `${directory}.code`));
 
   const start = (flags: readonly string[] = [], user: readonly string[] = []) => {
-    const [file = '', ...words] = [...disk.prefix, ...user, ...quarry, 'compact', directory, ...flags];
-    const child = spawn(file, words, { stdio: ['ignore', 'pipe', 'pipe'] });
+    const [file = '', ...args] = [...disk.prefix, ...user, ...quarry, 'compact', directory, ...flags];
+    const child = spawn(file, args, { stdio: ['ignore', 'pipe', 'pipe'] });
     onTestFinished(() => void child.kill('SIGKILL'));
     const parts = [once(child, 'close'), text(child.stdout), text(child.stderr)] as const;
     return { child, ended: Promise.all(parts).then(([[code], out, err]) => ({ code: code as number, out, err })) };

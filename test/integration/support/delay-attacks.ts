@@ -14,13 +14,13 @@ import { segmentChannel } from '@quarry/tracker/decisions';
 import { openUnnamedStream, startRawNode } from '../../../packages/network/test/nodes.ts';
 import { PRIORITIZE } from '../../../packages/transfer/src/records.ts';
 import { connectRaw, encodeRequest } from '../../../packages/transfer/test/support/raw-peer.ts';
-import { learn, noUpdate, range } from './attacked-cluster.ts';
+import { readPublicMetadata, noUpdate, range } from './attacked-cluster.ts';
 import type { AttackedCluster, GlanceImage } from './attacked-cluster.ts';
 import type { Member } from './cluster.ts';
 import { floods, needOf, pretendToRead, serveAt } from './hostile-acts.ts';
 import type { HostileOptions } from './hostile-host.ts';
 
-export interface Scene {
+export interface AttackContext {
   readonly world: AttackedCluster;
   /** The seeder and the honest nodes. */
   readonly daemons: readonly Member[];
@@ -36,53 +36,55 @@ export interface Scene {
 /**
  * Resolves once the attack is running. The returned function counts the attacker's actions that have reached a daemon.
  */
-export type Attack = (scene: Scene) => Promise<() => number>;
+export type Attack = (context: AttackContext) => Promise<() => number>;
 
 const RETRY_MS = 20;
 
 export const attacks: Readonly<Record<string, Attack>> = {
-  async 'reads from all hosts over many connections, and marks every request as urgent'(scene) {
-    const { host, ports, pack, descriptor } = await spy(scene, scene.cached);
-    const answerBytes = chunkOffset(descriptor, 8);
+  async 'reads from all hosts over many connections, and marks every request as urgent'(context) {
+    const { host, ports, pack, descriptor } = await spy(context, context.cached);
+    const responseBytes = chunkOffset(descriptor, 8);
     let reads = 0;
     for (const port of ports)
-      repeat(scene, 12, async () => {
+      repeat(context, 12, async () => {
         const { socket, read } = await connectRaw(host.credentials, port);
-        while (!socket.destroyed && !scene.signal.aborted) {
+        while (!socket.destroyed && !context.signal.aborted) {
           socket.write(encodeRequest({ pack, isUrgent: true }));
-          reads += Number((await read(answerBytes)).length > 0);
+          reads += Number((await read(responseBytes)).length > 0);
         }
         socket.destroy();
       });
     return () => reads;
   },
 
-  async 'floods all hosts with tiny requests for packs that they do not have'(scene) {
-    const { host, ports } = await spy(scene, scene.cached);
-    let answers = 0;
+  async 'floods all hosts with tiny requests for packs that they do not have'(context) {
+    const { host, ports } = await spy(context, context.cached);
+    let responses = 0;
     for (const port of ports)
-      repeat(scene, 12, async () => {
+      repeat(context, 12, async () => {
         const { socket, read } = await connectRaw(host.credentials, port);
         const pack = randomBytes(32).toString('hex') as PackId;
-        for (let round = 0; round < 1000 && !scene.signal.aborted && !socket.destroyed; round += 1) {
+        for (let round = 0; round < 1000 && !context.signal.aborted && !socket.destroyed; round += 1) {
           socket.write(encodeRequest({ pack, skipsMissing: true }));
-          answers += Number((await read(4)).length > 0);
+          responses += Number((await read(4)).length > 0);
         }
         for (let piece = 0; piece < 100_000 && !socket.destroyed; piece += 1)
           await new Promise((resolve) => socket.write(PRIORITIZE, resolve));
         socket.destroy();
       });
-    return () => answers;
+    return () => responses;
   },
 
-  'advertises the image, sends nothing, and reconnects from a new address': (scene) => offer(scene, 0, 2000),
-  'advertises the image, and sends at a tenth of the link speed': (scene) => offer(scene, scene.bytesPerSecond / 10),
-  'advertises the image, and sends at a third of the link speed': (scene) => offer(scene, scene.bytesPerSecond / 3),
+  'advertises the image, sends nothing, and reconnects from a new address': (context) => offer(context, 0, 2000),
+  'advertises the image, and sends at a tenth of the link speed': (context) =>
+    offer(context, context.bytesPerSecond / 10),
+  'advertises the image, and sends at a third of the link speed': (context) =>
+    offer(context, context.bytesPerSecond / 3),
 
-  async "accepts the tracker's assignments for the image, and never forwards any data"(scene) {
-    const { credentials, pack, segments } = await spyAndLeave(scene);
+  async "accepts the tracker's assignments for the image, and never forwards any data"(context) {
+    const { credentials, pack, segments } = await spyAndLeave(context);
     let streams = 0;
-    inSessions(scene, { credentials }, 3000, (host) => {
+    inSessions(context, { credentials }, 3000, (host) => {
       const running = pretendToRead(host, (ms) => Math.min(999, ms / 4));
       host.every(200, () => (streams += running.size));
       host.update(segmentChannel, { ...noUpdate, needs: [needOf(pack, segments)] });
@@ -90,49 +92,49 @@ export const attacks: Readonly<Record<string, Attack>> = {
     return () => streams;
   },
 
-  async 'floods the tracker, and reconnects from a new address'(scene) {
-    const { credentials } = await spyAndLeave(scene);
+  async 'floods the tracker, and reconnects from a new address'(context) {
+    const { credentials } = await spyAndLeave(context);
     const kinds = Object.values(floods);
     let sent = 0;
-    inSessions(scene, { credentials }, 3000, (host) => host.every(200, () => kinds[sent++ % kinds.length]?.(host)));
+    inSessions(context, { credentials }, 3000, (host) => host.every(200, () => kinds[sent++ % kinds.length]?.(host)));
     return () => sent;
   },
 
-  async 'starts handshakes on all ports, from constantly changing addresses and with new keys'(scene) {
-    const { host, ports } = await spy(scene, scene.cached);
+  async 'starts handshakes on all ports, from constantly changing addresses and with new keys'(context) {
+    const { host, ports } = await spy(context, context.cached);
     const invented = await inventCredentials(host.credentials);
     const openings = [
-      ...scene.daemons.map(({ address }) => ({ port: Number(address.split('/')[4]), bytes: noiseOpening() })),
+      ...context.daemons.map(({ address }) => ({ port: Number(address.split('/')[4]), bytes: noiseOpening() })),
       ...(await Promise.all(ports.map((port) => recordTlsOpening(host.credentials, port)))),
       ...(await Promise.all(ports.map((port) => recordTlsOpening(invented, port)))),
     ];
-    let answers = 0;
+    let responses = 0;
     for (const { port, bytes } of openings)
-      repeat(scene, 300, async () => {
+      repeat(context, 300, async () => {
         const socket = connect({ host: '127.0.0.1', port, localAddress: newAddress() });
         const timer = setTimeout(() => socket.destroy(), 5000);
         socket.on('error', () => {}).write(bytes);
         // Ignore libp2p's short first response, which only confirms the protocol.
-        socket.on('data', () => socket.bytesRead > 64 && ((answers += 1), socket.resetAndDestroy()));
+        socket.on('data', () => socket.bytesRead > 64 && ((responses += 1), socket.resetAndDestroy()));
         await new Promise((resolve) => socket.once('close', resolve));
         clearTimeout(timer);
       });
-    return () => answers;
+    return () => responses;
   },
 
-  async 'endlessly proposes unknown protocols, before and after its handshakes'(scene) {
-    const { credentials } = await spyAndLeave(scene);
+  async 'endlessly proposes unknown protocols, before and after its handshakes'(context) {
+    const { credentials } = await spyAndLeave(context);
     const { libp2p } = await startRawNode(credentials);
     const offers = Buffer.from('\u0002a\n'.repeat(80_000));
     let streams = 0;
-    for (const { address } of scene.daemons) {
-      repeat(scene, 4, async () => {
+    for (const { address } of context.daemons) {
+      repeat(context, 4, async () => {
         const socket = connect({ host: '127.0.0.1', port: Number(address.split('/')[4]), localAddress: newAddress() });
         socket.on('error', () => {}).write(offers);
         await sleep(500);
         socket.destroy();
       });
-      repeat(scene, 8, async () => {
+      repeat(context, 8, async () => {
         const connection = await libp2p.dial(parseAddress(address), { force: true });
         (await openUnnamedStream(connection)).send(offers);
         streams += 1;
@@ -145,7 +147,7 @@ export const attacks: Readonly<Record<string, Attack>> = {
 };
 
 /** Runs `width` concurrent loops until the attack is aborted. */
-function repeat({ signal }: Scene, width: number, act: () => Promise<unknown>): void {
+function repeat({ signal }: AttackContext, width: number, act: () => Promise<unknown>): void {
   const loop = async (): Promise<void> => {
     while (!signal.aborted) await act().catch(() => sleep(RETRY_MS)); // the daemons reject many attempts
   };
@@ -156,24 +158,24 @@ const newAddress = (): string => `127.${[...randomBytes(3)].map((byte) => 1 + (b
 
 /** Rejoins the tracker from a new address whenever a session closes or has lasted `lifetimeMs`. */
 function inSessions(
-  scene: Scene,
+  context: AttackContext,
   options: HostileOptions,
-  lifeMs: number,
+  lifetimeMs: number,
   act: (host: Awaited<ReturnType<AttackedCluster['hostile']['join']>>) => void,
 ): void {
-  repeat(scene, 1, async () => {
-    const host = await scene.world.hostile.join(scene.world.seeder, { ...options, address: newAddress() });
+  repeat(context, 1, async () => {
+    const host = await context.world.hostile.join(context.world.seeder, { ...options, address: newAddress() });
     act(host);
-    await Promise.race([host.closed, sleep(lifeMs, undefined, { ref: false })]);
+    await Promise.race([host.closed, sleep(lifetimeMs, undefined, { ref: false })]);
     await host.network.close();
   });
 }
 
-async function offer(scene: Scene, bytesPerSecond: number, lifeMs = 2 ** 30): ReturnType<Attack> {
-  const { credentials, pack, descriptor, segments } = await spyAndLeave(scene);
-  const { serve, sent } = serveAt(bytesPerSecond, descriptor, scene.wanted.bytes);
+async function offer(context: AttackContext, bytesPerSecond: number, lifetimeMs = 2 ** 30): ReturnType<Attack> {
+  const { credentials, pack, descriptor, segments } = await spyAndLeave(context);
+  const { serve, sent } = serveAt(bytesPerSecond, descriptor, context.wanted.bytes);
   const joined = Promise.withResolvers<void>();
-  inSessions(scene, { credentials, serve }, lifeMs, (host) => {
+  inSessions(context, { credentials, serve }, lifetimeMs, (host) => {
     host.update(segmentChannel, { ...noUpdate, holdings: [{ pack, whole: segments, partial: [] }] });
     joined.resolve();
   });
@@ -182,16 +184,16 @@ async function offer(scene: Scene, bytesPerSecond: number, lifeMs = 2 ** 30): Re
 }
 
 /** Collects what every host is allowed to know: the chunks of a public image, and the data ports of all hosts. */
-async function spy({ world, daemons }: Scene, image: GlanceImage) {
+async function spy({ world, daemons }: AttackContext, image: GlanceImage) {
   const host = await world.hostile.join(world.seeder);
-  const { pack, descriptor } = await learn(host, world.seeder, image);
+  const { pack, descriptor } = await readPublicMetadata(host, world.seeder, image);
   const portOf = (id: string): number => Number(host.members.get(id)?.dataAddresses[0]?.split(':').at(-1));
   const ports = daemons.map(({ id }) => ({ peer: id as PeerId, port: portOf(id) }));
   return { host, ports, pack, descriptor, segments: range(segmentCount(descriptor.chunkCount)) };
 }
 
-async function spyAndLeave(scene: Scene) {
-  const { host, ...known } = await spy(scene, scene.wanted);
+async function spyAndLeave(context: AttackContext) {
+  const { host, ...known } = await spy(context, context.wanted);
   await host.network.close();
   return { ...known, credentials: host.credentials };
 }

@@ -6,11 +6,11 @@ import { syncBuiltinESMExports } from 'node:module';
 type Call = (...args: readonly unknown[]) => unknown;
 
 const functions = fs as unknown as Record<string, Call>;
-let isNamed = false;
+let isLinked = false;
 const steps: Readonly<Record<string, (name: string, target: string) => boolean>> = {
   'link the disk': (name, target) => name === 'link' && target.endsWith('/disk'),
   'replace the download': (name, target) => name === 'rename' && target.endsWith('.part'),
-  respond: () => isNamed,
+  respond: () => isLinked,
 };
 const isLast = steps[process.env.QUARRY_LAST_STEP ?? ''];
 
@@ -20,7 +20,7 @@ for (const name of ['link', 'rename', 'rm']) {
     const target = String(args[1]);
     if (isLast?.(name, target)) process.kill(process.pid, 'SIGKILL');
     await usual?.(...args);
-    isNamed ||= name === 'link' && target.endsWith('/disk');
+    isLinked ||= name === 'link' && target.endsWith('/disk');
   };
 }
 syncBuiltinESMExports();

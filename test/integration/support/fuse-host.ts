@@ -33,7 +33,7 @@ export interface FuseHost {
   spawn(...command: readonly string[]): ChildProcess;
   run(...command: readonly string[]): Promise<{ readonly code: number | null; readonly output: string }>;
   /** Runs `quarry` the way systemd runs a service with a file descriptor store. */
-  startService(...words: readonly string[]): Promise<FuseService>;
+  startService(...args: readonly string[]): Promise<FuseService>;
   close(): Promise<void>;
 }
 
@@ -70,8 +70,8 @@ export async function createFuseHost(): Promise<FuseHost> {
       await once(child, 'close');
       return { code: child.exitCode, output: output() };
     },
-    async startService(...words) {
-      const child = start('/usr/bin/python3', supervisor, ...quarry, ...words);
+    async startService(...args) {
+      const child = start('/usr/bin/python3', supervisor, ...quarry, ...args);
       const output = outputOf(child);
       const pids: number[] = [];
       if (child.stdout) createInterface(child.stdout).on('line', (line) => pids.push(Number(line)));

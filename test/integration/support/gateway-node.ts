@@ -31,7 +31,7 @@ export async function startGatewayNode(
  * Resolves once the node lists all these images, even if only as offers. A node finishes caching a snapshot only after
  * it has responded to Nova.
  */
-export function knows(node: Member, images: readonly string[]): Promise<void> {
+export function awaitListed(node: Member, images: readonly string[]): Promise<void> {
   return lists(node, images, () => true);
 }
 
@@ -41,11 +41,11 @@ export function hasSigned(node: Member, images: readonly string[]): Promise<void
 }
 
 async function lists(node: Member, images: readonly string[], counts: (image: ImageListing) => boolean): Promise<void> {
-  const late = AbortSignal.timeout(WITHIN_MS);
+  const deadline = AbortSignal.timeout(WITHIN_MS);
   for (;;) {
-    const listed = await node.client.call(listImages, {}, { signal: late });
+    const listed = await node.client.call(listImages, {}, { signal: deadline });
     const known = new Set(listed.filter(counts).map(({ image }) => image));
     if (images.every((id) => known.has(id))) return;
-    await systemClock.sleep(POLL_MS, { signal: late });
+    await systemClock.sleep(POLL_MS, { signal: deadline });
   }
 }

@@ -2,7 +2,7 @@ import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { listImages, seedImages, showMetrics } from '../../../packages/daemon/src/control/control-api.ts';
 import { findFreePort } from '../../../packages/storm/src/toolkit/free-port.ts';
-import { flagWords } from './cluster.ts';
+import { flagArgs } from './cluster.ts';
 import type { Cluster, Member } from './cluster.ts';
 import { until } from './until.ts';
 
@@ -40,7 +40,7 @@ export async function startGlanceSeeder(
 ): Promise<Seeder> {
   const directory = join(cluster.root, name);
   const listen = `/ip4/127.0.0.1/tcp/${await findFreePort()}`;
-  const flags = [...flagWords({ data: directory, listen, origin: 'glance', 'origin-url': glanceUrl }), ...ownFlags];
+  const flags = [...flagArgs({ data: directory, listen, origin: 'glance', 'origin-url': glanceUrl }), ...ownFlags];
   if (!ownFlags.includes('--watch')) {
     // Use an on-request policy, because a seeder that does not watch Glance would read all images at every startup.
     const policy = join(cluster.root, `${name}-policy.toml`);

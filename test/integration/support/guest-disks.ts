@@ -20,11 +20,11 @@ export async function makeGuestDisks(
   directory: string,
   {
     sizeBytes,
-    changedPart,
+    changedFraction,
     signal,
-  }: { readonly sizeBytes: number; readonly changedPart: number; readonly signal: AbortSignal },
+  }: { readonly sizeBytes: number; readonly changedFraction: number; readonly signal: AbortSignal },
 ): Promise<GuestDisks> {
-  const qemuImg = (...words: readonly string[]): Promise<unknown> => runToEnd(['qemu-img', ...words], { signal });
+  const qemuImg = (...args: readonly string[]): Promise<unknown> => runToEnd(['qemu-img', ...args], { signal });
   const raw = join(directory, 'guest.raw');
   const [baseImage, snapshot] = [join(directory, 'baseImage.qcow2'), join(directory, 'snapshot.qcow2')];
   const runs = Math.floor(sizeBytes / RUN_BYTES / RUNS_PER_DATA);
@@ -39,7 +39,7 @@ export async function makeGuestDisks(
     for (let i = 0; i < runs; i += 1) await write(i * RUNS_PER_DATA, systemRandom.bytes(RUN_BYTES));
     await qemuImg('convert', '-f', 'raw', '-O', 'qcow2', raw, baseImage);
     for (let i = 0; i < runs; i += 1) {
-      if (Math.floor((i + 1) * changedPart) === Math.floor(i * changedPart)) continue;
+      if (Math.floor((i + 1) * changedFraction) === Math.floor(i * changedFraction)) continue;
       changed += 1;
       // A guest overwrites files, writes new files into free space, and deletes some files, whose blocks become zeros.
       if (changed % 8 === 0) await write(i * RUNS_PER_DATA, new Uint8Array(RUN_BYTES));

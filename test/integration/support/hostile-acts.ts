@@ -40,10 +40,10 @@ export function serveAt(bytesPerSecond: number, descriptor: PackDescriptor, byte
     for (const offset of bytesPerSecond > 0 ? chunksOfMask(mask) : []) {
       const chunk = segmentChunks(descriptor.chunkCount, segment).first + offset;
       const body = bytes.subarray(chunkOffset(descriptor, chunk)).subarray(0, chunkLength(descriptor, chunk));
-      const answer = record(PLAIN, 1, body);
-      for (let at = 0; at < answer.length; at += SLICE_BYTES) {
+      const response = record(PLAIN, 1, body);
+      for (let at = 0; at < response.length; at += SLICE_BYTES) {
         if (socket.destroyed) return;
-        const slice = answer.subarray(at, at + SLICE_BYTES);
+        const slice = response.subarray(at, at + SLICE_BYTES);
         sent.freeAtMs = Math.max(sent.freeAtMs, performance.now()) + (1000 * slice.length) / bytesPerSecond;
         await sleep(Math.max(0, sent.freeAtMs - performance.now()), undefined, { ref: false });
         socket.write(slice);

@@ -46,8 +46,8 @@ export async function startSite() {
   const joinAs = async (name: string, { disk = name, flags = [] }: Machine = {}, token?: string): Promise<Outcome> => {
     const data = join(cluster.root, disk);
     await appendFile(`${data}.toml`, '');
-    const words = ['join', token ?? (await newToken()), '--no-start', '--config', `${data}.toml`, '--data', data];
-    return await runQuarry([...words, ...flags], { env: environmentOf(name) });
+    const args = ['join', token ?? (await newToken()), '--no-start', '--config', `${data}.toml`, '--data', data];
+    return await runQuarry([...args, ...flags], { env: environmentOf(name) });
   };
   /** Starts a host's node, and resolves once it is connected. */
   const start = async (name: string, { disk = name, flags = [] }: Machine = {}): Promise<NamedHost> => {
@@ -97,9 +97,9 @@ export async function startSite() {
 }
 
 /** Runs a command that must succeed, and resolves to its output. */
-export async function runOn({ directory }: Pick<Member, 'directory'>, ...words: string[]): Promise<string> {
-  const { code, out, err } = await runQuarry([...words, '--data', directory]);
-  expect(code, `${words.join(' ')}: ${out}${err}`).toBe(0);
+export async function runOn({ directory }: Pick<Member, 'directory'>, ...args: string[]): Promise<string> {
+  const { code, out, err } = await runQuarry([...args, '--data', directory]);
+  expect(code, `${args.join(' ')}: ${out}${err}`).toBe(0);
   return out;
 }
 

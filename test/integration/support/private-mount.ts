@@ -10,7 +10,7 @@ export const onLoopDevice = (mkfs: string, size = '320M'): string =>
   `truncate -s ${size} "$0.img" && ${mkfs} -q "$0.img" > /dev/null && mount -o loop "$0.img" "$0"`;
 export const XFS = onLoopDevice('mkfs.xfs -m reflink=1');
 /** Simulates a power failure: XFS discards everything that it has not yet written to disk. */
-export const CUT_POWER = 'xfs_io -x -c shutdown "$0"';
+export const POWER_FAILURE = 'xfs_io -x -c shutdown "$0"';
 export const REMOUNT = 'umount "$0" && mount -o loop "$0.img" "$0"';
 
 /** Creates `directory`, and runs the script `mount` in a new mount namespace. */

@@ -115,8 +115,8 @@ async function startHost(
   const instances = join(root, `${name}-instances`);
   const socket = join(root, `${name}-writer`);
   await mkdir(join(instances, '_base'), { recursive: true });
-  const words = ['writer', '--listen', socket, '--nova-set', `instances_path=${instances}`, '--unshelve-nova', novaUrl];
-  stoppedLater(startProcess('the disk writer', [process.execPath, daemonScript, ...words]));
+  const args = ['writer', '--listen', socket, '--nova-set', `instances_path=${instances}`, '--unshelve-nova', novaUrl];
+  stoppedLater(startProcess('the disk writer', [process.execPath, daemonScript, ...args]));
   const flags = ['--unshelve-nova', novaUrl, '--unshelve-instances', instances, '--unshelve-writer', socket];
   const startNode = () => startGatewayNode(cluster, name, glanceUrl, [...joining, ...flags]);
   let node = await startNode();
@@ -131,8 +131,8 @@ async function startHost(
       writeFile(join(instances, '_base', createHash('sha1').update(id).digest('hex')), bytes),
     async countCompleteReplicas(): Promise<number> {
       const { pins } = await node.client.call(showPins);
-      const copies = pins.filter(({ host, owner }) => host === node.id && owner === 'shelve');
-      return copies.filter(({ state, reason }) => state === 'complete' && reason === '').length;
+      const replicas = pins.filter(({ host, owner }) => host === node.id && owner === 'shelve');
+      return replicas.filter(({ state, reason }) => state === 'complete' && reason === '').length;
     },
   };
 }

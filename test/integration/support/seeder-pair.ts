@@ -9,7 +9,7 @@ import { findFreePort } from '../../../packages/storm/src/toolkit/free-port.ts';
 import type { Cluster, Member } from './cluster.ts';
 import { until } from './until.ts';
 
-export interface SeederPlace {
+export interface SeederControl {
   /** Starts the seeder. Resolves once it has signed the images, and a raw image for each Glance image. */
   start(what: readonly string[]): Promise<Member>;
   /** Deletes all of the stopped seeder's data except its identity. */
@@ -29,7 +29,7 @@ export async function createSeederPair(cluster: Cluster, flags: readonly string[
   };
   const first = await describe('first');
   const second = await describe('second');
-  const placeOf = ({ name, directory, listen }: typeof first, other: typeof first): SeederPlace => ({
+  const controlOf = ({ name, directory, listen }: typeof first, other: typeof first): SeederControl => ({
     async start(what) {
       const network = ['--listen', listen, '--bulk-listen', '/ip4/127.0.0.1/tcp/0', ...other.joining];
       const seeder = await cluster.startNamedSeeder(name, what, [...network, '--drain', '0s', ...flags]);
@@ -46,8 +46,8 @@ export async function createSeederPair(cluster: Cluster, flags: readonly string[
     },
   });
   return {
-    first: placeOf(first, second),
-    second: placeOf(second, first),
+    first: controlOf(first, second),
+    second: controlOf(second, first),
     joining: [...first.joining, ...second.joining],
   };
 }

@@ -62,7 +62,7 @@ export async function createStandbyHost(cluster: Cluster, name: string, { hasSoc
       };
     },
     /** Runs a command on this host. */
-    run: (...words: string[]) => runQuarry([...words, '--data', join(cluster.root, name)], { env }),
+    run: (...args: string[]) => runQuarry([...args, '--data', join(cluster.root, name)], { env }),
     async [Symbol.asyncDispose](): Promise<void> {
       await standby.kill();
       for (const fd of descriptors) closeSync(fd);

@@ -69,9 +69,9 @@ export async function startUnshelveSite({ nodeFlags, hasFuse = false, hostFlags 
     const instances = join(directory, 'instances');
     const socket = join(directory, 'writer.sock');
     await mkdir(join(instances, '_base'), { recursive: true });
-    const words = ['writer', '--listen', socket, '--nova-set', `instances_path=${instances}`];
-    words.push('--unshelve-nova', api.url);
-    const writer = started(startProcess('the disk writer', [process.execPath, ...command, ...words], { prefix }));
+    const args = ['writer', '--listen', socket, '--nova-set', `instances_path=${instances}`];
+    args.push('--unshelve-nova', api.url);
+    const writer = started(startProcess('the disk writer', [process.execPath, ...command, ...args], { prefix }));
     const flags = ['--unshelve-nova', api.url, '--unshelve-instances', instances, '--unshelve-writer', socket];
     const node = await startGatewayNode(cluster, name, glance.url, [...seeder.joining, ...flags, ...moreFlags]);
     await fuse?.startService('fuse', '--data', node.directory, '--unshelve-instances', instances);

@@ -119,7 +119,7 @@ export function sampleOverview(count: number): Overview {
       },
       elapsedMs: part < 1 ? 60_000 : 40_000 + 20_000 * random.next(),
       etaMs: (60_000 * (1 - part)) / part,
-      cause: index === 0 ? 'slow disk of this host' : 'slow link of this host',
+      cause: index === 0 ? 'slow disk on this host' : 'slow network link on this host',
       bottleneck: 'other',
     };
   });
@@ -196,8 +196,8 @@ export function sampleFetches(count: number): readonly WithHost<DownloadSummary>
   const random = createSeededRandom(17);
   const causes = [
     'waiting for the seeder',
-    'slow disk of this host',
-    'slow link of this host',
+    'slow disk on this host',
+    'slow network link on this host',
     `corrupt data from ${samplePeer(77)}`,
     'nothing was slow',
   ];
@@ -233,14 +233,14 @@ export function sampleExplanation(fetch: DownloadSummary): DownloadExplanation {
   return {
     ...fetch,
     words: [
-      `${fetch.image} (8.5 GiB) was downloaded to ${fetch.node} in ${(durationMs / 1000).toFixed(2)} s. Main reason for the time: slow host ${samplePeer(4)}.`,
+      `${fetch.image} (8.5 GiB) was downloaded to ${fetch.node} in ${(durationMs / 1000).toFixed(2)} s. Main cause of the duration: slow host ${samplePeer(4)}.`,
       'Sources: 2.6 GiB from its own disk, 4.3 GiB from other hosts, 1.3 GiB from seeders, 435.2 MiB from Glance.',
       `The last piece came from ${samplePeer(4)}: requested after 3.94 s, first byte after 3.97 s, complete after 4.01 s, on disk after 4.02 s.`,
     ],
     waits: [
       { cause: `slow host ${samplePeer(4)}`, ms: part(0.52) },
       { cause: 'waiting for the seeder', ms: part(0.33) },
-      { cause: 'slow disk of this host', ms: part(0.11) },
+      { cause: 'slow disk on this host', ms: part(0.11) },
       { cause: 'connecting and finding the image', ms: part(0.04) },
     ],
     timeline: [

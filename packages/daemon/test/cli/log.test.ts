@@ -22,8 +22,8 @@ async function logged(
     const log = createLog({ format: '${format}', level: '${level}' });
     const TOKEN = '${TOKEN}';
     ${script}`;
-  const words = ['--conditions=source', '--disable-warning=ExperimentalWarning', '--input-type=module', '-e', text];
-  return (await promisify(execFile)('sh', ['-c', shell, 'sh', process.execPath, ...words], { cwd: root })).stderr;
+  const args = ['--conditions=source', '--disable-warning=ExperimentalWarning', '--input-type=module', '-e', text];
+  return (await promisify(execFile)('sh', ['-c', shell, 'sh', process.execPath, ...args], { cwd: root })).stderr;
 }
 
 describe('daemon log', () => {

@@ -26,23 +26,23 @@ async function start(handlers: Partial<PeerHandlers>) {
     const calls = createPeerCalls({ clock, network, client });
     return { ...calls, network, peer: network.peerId };
   };
-  const [caller, target, curious] = [await add(), await add(), await add()];
+  const [caller, target, outsider] = [await add(), await add(), await add()];
   target.handle(handlers);
-  return { clock, caller, target, curious };
+  return { clock, caller, target, outsider };
 }
 
 describe('report requests', () => {
   test('sends a report only to an authorized peer, and makes refused and unknown reports indistinguishable', async () => {
-    const { caller, target, curious } = await start({
+    const { caller, target, outsider } = await start({
       onReport: async (report, query, { peer }) =>
         peer === caller.peer && report === 'fetches' ? [query, 'Zürich'] : undefined,
     });
     for (const query of [{ image: 'a' }, null])
       expect(await caller.requestReport(target.peer, 'fetches', query)).toEqual([query, 'Zürich']);
     const refusals = [
-      curious.requestReport(target.peer, 'fetches', {}),
-      curious.requestReport(target.peer, 'nothing', {}),
-      caller.requestReport(curious.peer, 'fetches', {}),
+      outsider.requestReport(target.peer, 'fetches', {}),
+      outsider.requestReport(target.peer, 'nothing', {}),
+      caller.requestReport(outsider.peer, 'fetches', {}),
     ];
     for (const error of await Promise.all(refusals.map((refusal) => refusal.catch((cause: unknown) => cause))))
       expect(error).toMatchObject({
@@ -74,13 +74,13 @@ describe('report requests', () => {
 });
 
 test('operator requests are rate-limited per peer, and are refused by a host that has no handler', async () => {
-  const { clock, caller, target, curious } = await start({ onMemberRequest: async ({ peer }) => Buffer.from(peer) });
+  const { clock, caller, target, outsider } = await start({ onMemberRequest: async ({ peer }) => Buffer.from(peer) });
   const send = async (from = caller, to = target) =>
     Buffer.from(await from.callMember(to.peer, Uint8Array.of(1))).toString();
   for (let i = 0; i < 32; i += 1) expect(await send()).toBe(caller.peer);
   await expect(send()).rejects.toMatchObject(code('REFUSED'));
-  expect(await send(curious)).toBe(curious.peer);
+  expect(await send(outsider)).toBe(outsider.peer);
   await clock.advance(250);
   expect(await send()).toBe(caller.peer);
-  await expect(send(caller, curious)).rejects.toMatchObject(code('REFUSED'));
+  await expect(send(caller, outsider)).rejects.toMatchObject(code('REFUSED'));
 });

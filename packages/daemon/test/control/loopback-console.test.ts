@@ -44,13 +44,13 @@ async function statusOf(
 
 test('a console token works immediately, including through a tunnel on another port, but only within its role', async () => {
   const daemon = start();
-  const [looker, changer] = await Promise.all([daemon.open('a', 'read'), daemon.open('b', 'control')]);
-  expect(changer.port).toBe(looker.port);
+  const [viewer, operator] = await Promise.all([daemon.open('a', 'read'), daemon.open('b', 'control')]);
+  expect(operator.port).toBe(viewer.port);
   for (const host of ['127.0.0.1:1234', 'localhost:8080', '[::1]:9'])
-    expect(await statusOf(looker, undefined, { host, origin: `http://${host}` })).toBe(200);
-  expect(await statusOf(looker, 'POST /v1/gc')).toBe(403);
-  expect(await statusOf(changer, 'POST /v1/gc')).toBe(200);
-  expect(await statusOf(changer, 'POST /v1/seed')).toBe(404);
+    expect(await statusOf(viewer, undefined, { host, origin: `http://${host}` })).toBe(200);
+  expect(await statusOf(viewer, 'POST /v1/gc')).toBe(403);
+  expect(await statusOf(operator, 'POST /v1/gc')).toBe(200);
+  expect(await statusOf(operator, 'POST /v1/seed')).toBe(404);
   expect(daemon.changes).toEqual([{ via: 'console', name: 'b', role: 'control' }]);
   expect(daemon.refusals).toMatchObject([{ action: 'gc', who: { name: 'a' } }]);
 });

@@ -30,7 +30,7 @@ function service(
   readonly images: ImageService;
   readonly disk: { readonly cache: PackCache; readonly catalog: ImageCatalog };
   /** Stores a record from another node that maps the ID and hash of `image` to different data. */
-  readonly lie: () => Promise<void>;
+  readonly plantFalseRecord: () => Promise<void>;
 } {
   const swarm: Swarm & ImageReads = {
     findRecords: async () => [],
@@ -66,7 +66,7 @@ function service(
     },
     { stallMs: 30_000 },
   );
-  const lie = async (): Promise<void> => {
+  const plantFalseRecord = async (): Promise<void> => {
     const signer = createSigner();
     const other = base.random.bytes(bytes.length);
     const { ref, hash, dedupScope: whose } = image;
@@ -75,7 +75,7 @@ function service(
     const { signature: _, publisher: __, ...fields } = record;
     await disk.catalog.putRecord(await signImageRecord({ ...fields, ref, hash }, signer));
   };
-  return { images, disk, lie };
+  return { images, disk, plantFalseRecord };
 }
 
 async function* inBlocks(of = bytes): AsyncGenerator<Uint8Array> {
@@ -146,8 +146,8 @@ test('still serves the image from Glance if the read limiter fails', async () =>
 test.for([0, 1])(
   'a false record from a node never causes Nova to receive incorrect data (%i trusted seeders)',
   async (length) => {
-    const { images, lie } = service(Array.from({ length }, () => createSigner().publicKey));
-    await lie();
+    const { images, plantFalseRecord } = service(Array.from({ length }, () => createSigner().publicKey));
+    await plantFalseRecord();
     expect((await collect(await images.open(image, opening))).equals(bytes)).toBe(true);
   },
 );

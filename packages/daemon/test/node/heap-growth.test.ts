@@ -5,10 +5,10 @@ import { createHeapGrowth } from '../../src/node/heap-growth.ts';
 function create(execArgv = ['--max-semi-space-size=1', '--optimize-for-size']) {
   const clock = createVirtualClock();
   const flags: string[] = [];
-  const space = createHeapGrowth({ clock }, { execArgv, setFlags: (flag) => flags.push(flag) });
+  const growHeap = createHeapGrowth({ clock }, { execArgv, setFlags: (flag) => flags.push(flag) });
   return {
     clock,
-    piece: space,
+    piece: growHeap,
     /** Returns the V8 flags that were set since the last call. */
     take: () => flags.splice(0),
   };

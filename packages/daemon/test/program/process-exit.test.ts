@@ -46,15 +46,15 @@ test('a second signal ends a process that is blocked in a file read', async () =
 });
 
 /** Runs a shell script in which "$@" expands to the `quarry` command with the given arguments. */
-const inShell = (script: string, ...words: string[]) =>
-  run('sh', ['-c', script, 'sh', process.execPath, ...quarry, ...words]);
+const inShell = (script: string, ...argv: string[]) =>
+  run('sh', ['-c', script, 'sh', process.execPath, ...quarry, ...argv]);
 
 test.concurrent.each([
   ['result', ['config', 'docs']],
   ['error', ['nonsense']],
-])('a slow reader receives the complete %s of a command that has already finished', async (_, words) => {
-  const slow = await inShell(`(head -c ${PIPE_BYTES} /dev/zero; "$@" 2>&1) | (sleep 10; cat)`, ...words);
-  const fast = await inShell('"$@" 2>&1 | cat', ...words);
+])('a slow reader receives the complete %s of a command that has already finished', async (_, argv) => {
+  const slow = await inShell(`(head -c ${PIPE_BYTES} /dev/zero; "$@" 2>&1) | (sleep 10; cat)`, ...argv);
+  const fast = await inShell('"$@" 2>&1 | cat', ...argv);
   expect(slow.stdout.slice(PIPE_BYTES)).toBe(fast.stdout);
 });
 

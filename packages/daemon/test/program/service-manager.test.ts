@@ -11,46 +11,46 @@ describe('systemd notifications', () => {
     isAlive: () => Promise<unknown> = async () => undefined,
   ) => {
     const clock = createVirtualClock();
-    const said: string[] = [];
-    const sendState = async (words: readonly string[]): Promise<void> => void said.push(words.join(' '));
-    return { clock, said, service: createServiceManager({ clock, logger: quiet, environment, isAlive, sendState }) };
+    const sent: string[] = [];
+    const sendState = async (args: readonly string[]): Promise<void> => void sent.push(args.join(' '));
+    return { clock, sent, service: createServiceManager({ clock, logger: quiet, environment, isAlive, sendState }) };
   };
   const watched = { NOTIFY_SOCKET: '/run/systemd/notify', WATCHDOG_USEC: '60000000' };
 
   test('sends no notifications when not running under systemd', async () => {
-    const { clock, said, service } = start({ WATCHDOG_USEC: '60000000' });
+    const { clock, sent, service } = start({ WATCHDOG_USEC: '60000000' });
     await service.ready('ready');
     await clock.advance(120_000);
     await service.stopping();
-    expect(said).toEqual([]);
+    expect(sent).toEqual([]);
   });
 
   test('reports startup and shutdown, and pings the watchdog twice per interval', async () => {
-    const { clock, said, service } = start(watched);
+    const { clock, sent, service } = start(watched);
     await service.ready('ready');
     await clock.advance(30_000);
     await clock.advance(30_000);
     await service.stopping();
     await clock.advance(60_000);
-    expect(said).toEqual(['--ready --status=ready', 'WATCHDOG=1', 'WATCHDOG=1', 'STOPPING=1 STATUS=stopping']);
+    expect(sent).toEqual(['--ready --status=ready', 'WATCHDOG=1', 'WATCHDOG=1', 'STOPPING=1 STATUS=stopping']);
   });
 
   test("extends the stop timeout to cover a drain, because the installed unit's timeout may be too short", async () => {
-    const { said, service } = start(watched);
+    const { sent, service } = start(watched);
     await service.stopping(480_000);
-    expect(said).toEqual(['STOPPING=1 STATUS=stopping EXTEND_TIMEOUT_USEC=540000000']);
+    expect(sent).toEqual(['STOPPING=1 STATUS=stopping EXTEND_TIMEOUT_USEC=540000000']);
   });
 
   test('does not ping the watchdog while the daemon is unresponsive', async () => {
     let isStuck = true;
-    const { clock, said, service } = start(watched, () => (isStuck ? new Promise(() => {}) : Promise.resolve()));
+    const { clock, sent, service } = start(watched, () => (isStuck ? new Promise(() => {}) : Promise.resolve()));
     await service.ready('ready');
     await clock.advance(30_000);
     await clock.advance(30_000);
-    expect(said).toEqual(['--ready --status=ready']);
+    expect(sent).toEqual(['--ready --status=ready']);
     isStuck = false;
     await clock.advance(30_000);
-    expect(said.at(-1)).toBe('WATCHDOG=1');
+    expect(sent.at(-1)).toBe('WATCHDOG=1');
   });
 
   test('tolerates a failure to notify systemd', async () => {

@@ -31,7 +31,7 @@ describe('cluster summary', () => {
       },
       { peer: 'b', host: 'compute-2', zone: 'z', role: 'node' as const, addresses: [] },
     ];
-    const said: Record<string, MemberStats> = {};
+    const reported: Record<string, MemberStats> = {};
     let banned: { peer: string; reason: string; sinceMs: number }[] = [];
     const make = createClusterSummary({
       clock,
@@ -43,12 +43,12 @@ describe('cluster summary', () => {
       banned: () => banned,
       removed: new Set(),
     });
-    const summary = () => make({ stats: said, silent: [] });
+    const summary = () => make({ stats: reported, silent: [] });
     const states = (): Record<string, string> =>
       Object.fromEntries(summary().members.map(({ peer, state }) => [peer, state]));
     expect(states()).toEqual({ me: 'ok', a: 'ok', b: 'ok' });
     expect(summary().members.map(({ host }) => host)).toEqual(['storage-1', '10.0.0.7', 'compute-2']);
-    said.a = { ...stats, state: 'draining' };
+    reported.a = { ...stats, state: 'draining' };
     expect(states()).toMatchObject({ a: 'draining' });
     members = members.slice(0, 1);
     await clock.advance(5000);

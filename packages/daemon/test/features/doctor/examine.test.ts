@@ -16,17 +16,17 @@ import { checkExposure } from '../../../src/features/doctor/checks/trust.ts';
 import { examine } from '../../../src/features/doctor/examine.ts';
 import type { DaemonFacts, MemberFacts } from '../../../src/features/doctor/host.ts';
 import { version } from '../../../src/version.ts';
-import { createWard, findingsFor, healthyDaemon } from './patients.ts';
-import type { Ward } from './patients.ts';
+import { createDoctorFixture, findingsFor, healthyDaemon } from './doctor-fixture.ts';
+import type { DoctorFixture } from './doctor-fixture.ts';
 
 const PEER = '12D3KooWQYhTNQdmr3ArTeUHRYzFg94BKyTkoWBDWez9kSCVe2Xo';
 
 describe('quarry doctor', () => {
-  let ward: Ward;
+  let fixture: DoctorFixture;
   beforeAll(async () => {
-    ward = await createWard();
+    fixture = await createDoctorFixture();
   });
-  afterAll(() => ward.close());
+  afterAll(() => fixture.close());
   const member = (more: Partial<MemberFacts> = {}): MemberFacts => ({
     peer: PEER,
     role: 'node',
@@ -38,8 +38,8 @@ describe('quarry doctor', () => {
   });
 
   test('trusts origin.caFile when no daemon is running', async () => {
-    const certFile = join(ward.directory, 'glance.crt');
-    const keyFile = join(ward.directory, 'glance.key');
+    const certFile = join(fixture.directory, 'glance.crt');
+    const keyFile = join(fixture.directory, 'glance.key');
     const request = 'req -x509 -newkey ed25519 -nodes -subj /CN=glance -addext subjectAltName=IP:127.0.0.1'.split(' ');
     execFileSync('openssl', [...request, '-keyout', keyFile, '-out', certFile], { stdio: 'ignore' });
     const keys = { cert: await readFile(certFile), key: await readFile(keyFile) };
@@ -47,7 +47,7 @@ describe('quarry doctor', () => {
     onTestFinished(() => void server.close());
     await once(server.listen(0, '127.0.0.1'), 'listening');
     const glance = { 'gateway.glance': `https://127.0.0.1:${(server.address() as AddressInfo).port}` };
-    const probe = (flags: object) => describeGlance(ward.patient(flags), new AbortController());
+    const probe = (flags: object) => describeGlance(fixture.examinedHost(flags), new AbortController());
 
     expect(await probe(glance)).toMatchObject({ kind: 'silent', why: 'DEPTH_ZERO_SELF_SIGNED_CERT' });
     expect(await probe({ ...glance, 'origin.caFile': certFile })).toMatchObject({ kind: 'answered', status: 300 });
@@ -56,10 +56,10 @@ describe('quarry doctor', () => {
   test('reports a hung image directory before "quarry status" times out', async () => {
     const hung = Promise.withResolvers<void>();
     onTestFinished(() => hung.resolve());
-    for (let i = 0; i < 4; i += 1) void inForeignDirectory(ward.directory, () => hung.promise);
+    for (let i = 0; i < 4; i += 1) void inForeignDirectory(fixture.directory, () => hung.promise);
     const clock = createVirtualClock();
     const found = checkOrigin({
-      ...ward.patient({ 'origin.kind': 'directory', 'origin.path': ward.directory }),
+      ...fixture.examinedHost({ 'origin.kind': 'directory', 'origin.path': fixture.directory }),
       clock,
     });
     await clock.advance(2500);
@@ -69,16 +69,16 @@ describe('quarry doctor', () => {
   test('runs the checks contributed by other features', async () => {
     const finding = { check: 'of-a-feature', level: 'warning', message: 'a problem', advice: 'Fix it.' } as const;
     const daemon = healthyDaemon({ checks: new Map([['of-a-feature', async () => [finding]]]) });
-    expect(await findingsFor(ward.patient({}, { daemon }), 'of-a-feature')).toEqual([finding]);
+    expect(await findingsFor(fixture.examinedHost({}, { daemon }), 'of-a-feature')).toEqual([finding]);
   });
 
   test('finds no problems on a healthy host, and gives each passed check a name and a message but no advice', async () => {
-    const glance = await ward.serve((_, response) => response.writeHead(300).end('{"versions":[]}'));
+    const glance = await fixture.serve((_, response) => response.writeHead(300).end('{"versions":[]}'));
     const daemon = healthyDaemon({
       version,
       members: [member({ role: 'seeder' }), member({ role: 'seeder' })],
     });
-    const data = join(ward.directory, 'joined');
+    const data = join(fixture.directory, 'joined');
     await mkdir(data, { mode: 0o700 });
     await writeFile(join(data, 'host.key'), encodeHostKey(await newCredentials()), { mode: 0o600 });
     const flags = {
@@ -88,10 +88,12 @@ describe('quarry doctor', () => {
       'gateway.glance': glance,
       'limits.originBytesPerSecond': '100MB/s',
     };
-    const { level, findings } = await examine(ward.patient(flags, { daemon, role: 'node' }), { isThorough: true });
+    const { level, findings } = await examine(fixture.examinedHost(flags, { daemon, role: 'node' }), {
+      isThorough: true,
+    });
     const ofMachine = ['disk-space', 'file-descriptors', 'file-system'];
-    const ill = findings.filter((finding) => finding.level !== 'ok' && !ofMachine.includes(finding.check));
-    expect(ill).toEqual([]);
+    const problems = findings.filter((finding) => finding.level !== 'ok' && !ofMachine.includes(finding.check));
+    expect(problems).toEqual([]);
     expect(['ok', 'warning']).toContain(level);
     for (const { check, message, advice, level: its } of findings) {
       expect(check).toMatch(/^[a-z]+(-[a-z]+)*$/);
@@ -107,31 +109,31 @@ describe('quarry doctor', () => {
     [0o644, 'other users can read'],
     [0o600, 'has not joined a cluster'],
   ])('reports a cluster key file that is world-readable or missing (mode %o)', async (mode, message) => {
-    const file = join(ward.directory, `key-${mode}`);
+    const file = join(fixture.directory, `key-${mode}`);
     if (mode === 0o644) {
       await writeFile(file, 'quarry-cluster-key-v1:whatever');
       await chmod(file, mode);
     }
-    const [finding] = await findingsFor(ward.patient({ 'network.clusterKeyFile': file }), 'key');
+    const [finding] = await findingsFor(fixture.examinedHost({ 'network.clusterKeyFile': file }), 'key');
     expect(finding).toMatchObject({ level: 'error' });
     expect(finding?.message).toContain(message);
     expect(finding?.message + finding!.advice).not.toContain('whatever');
   });
 
   test.each([false, true])('warns about a node that holds the cluster key (joined: %s)', async (hasJoined) => {
-    const data = join(ward.directory, `joined-${hasJoined}`);
+    const data = join(fixture.directory, `joined-${hasJoined}`);
     await mkdir(data, { mode: 0o700 });
     if (hasJoined) await writeFile(join(data, 'host.key'), encodeHostKey(await newCredentials()), { mode: 0o600 });
-    const node = ward.patient({ 'node.dataDirectory': data }, { daemon: healthyDaemon(), role: 'node' });
+    const node = fixture.examinedHost({ 'node.dataDirectory': data }, { daemon: healthyDaemon(), role: 'node' });
     const findings = await findingsFor(node, 'key');
     expect(findings.map(({ level }) => level)).toEqual(['ok', 'warning']);
   });
 
   test('reports an identity file that other users can read', async () => {
-    const data = join(ward.directory, 'loose');
+    const data = join(fixture.directory, 'loose');
     await mkdir(data, { mode: 0o700 });
     await writeFile(join(data, 'identity.key'), 'x', { mode: 0o644 });
-    const [finding] = await findingsFor(ward.patient({ 'node.dataDirectory': data }), 'identity');
+    const [finding] = await findingsFor(fixture.examinedHost({ 'node.dataDirectory': data }), 'identity');
     expect(finding).toMatchObject({ level: 'error', message: expect.stringContaining('mode 644') });
   });
 
@@ -140,13 +142,13 @@ describe('quarry doctor', () => {
     await new Promise<void>((resolve) => other.listen(0, '127.0.0.1', resolve));
     const { port } = other.address() as AddressInfo;
     const flags = { 'network.listen': `/ip4/127.0.0.1/tcp/${port}`, 'network.bulkListen': '/ip4/127.0.0.1/tcp/0' };
-    const [taken] = await findingsFor(ward.patient(flags), 'ports');
+    const [taken] = await findingsFor(fixture.examinedHost(flags), 'ports');
     expect(taken).toMatchObject({
       level: 'error',
       message: expect.stringContaining(`127.0.0.1:${port} (network.listen): EADDRINUSE`),
     });
     expect(taken?.advice).toContain(`:${port}`);
-    const running = ward.patient(flags, { daemon: healthyDaemon() });
+    const running = fixture.examinedHost(flags, { daemon: healthyDaemon() });
     expect(await findingsFor(running, 'ports')).toMatchObject([{ level: 'ok' }]);
     await new Promise((resolve) => other.close(resolve));
     expect(await findingsFor(running, 'ports')).toMatchObject([
@@ -156,34 +158,37 @@ describe('quarry doctor', () => {
 
   test('reports an unreachable Glance and a rejected token, without revealing the token', async () => {
     const gone = await findingsFor(
-      ward.patient({ 'origin.kind': 'glance', 'origin.url': 'http://127.0.0.1:9' }),
+      fixture.examinedHost({ 'origin.kind': 'glance', 'origin.url': 'http://127.0.0.1:9' }),
       'glance',
     );
     expect(gone).toMatchObject([{ level: 'error', message: expect.stringContaining('ECONNREFUSED') }]);
-    const tokenFile = join(ward.directory, 'token');
+    const tokenFile = join(fixture.directory, 'token');
     await writeFile(tokenFile, 'gAAAA-secret\n');
     const tokens: unknown[] = [];
-    const url = await ward.serve((request, response) => {
+    const url = await fixture.serve((request, response) => {
       tokens.push(request.headers['x-auth-token']);
       response.writeHead(request.url === '/' ? 300 : 401).end();
     });
     const flags = { 'origin.kind': 'glance', 'origin.url': url, 'origin.tokenFile': tokenFile };
-    const { findings } = await examine(ward.patient(flags), { isThorough: false });
+    const { findings } = await examine(fixture.examinedHost(flags), { isThorough: false });
     expect(tokens).toEqual([undefined, 'gAAAA-secret']);
     expect(findings.find(({ check }) => check === 'glance-token')).toMatchObject({ level: 'error' });
     expect(findings.find(({ check }) => check === 'glance')).toMatchObject({ level: 'ok' });
     expect(JSON.stringify(findings)).not.toContain('gAAAA');
-    const lost = await findingsFor(ward.patient({ ...flags, 'origin.tokenFile': `${tokenFile}.lost` }), 'glance-token');
+    const lost = await findingsFor(
+      fixture.examinedHost({ ...flags, 'origin.tokenFile': `${tokenFile}.lost` }),
+      'glance-token',
+    );
     expect(lost).toMatchObject([{ level: 'error', message: expect.stringContaining('origin.tokenFile') }]);
   });
 
   test('reports a hung Glance and still completes the other checks', async () => {
-    const url = await ward.serve(() => {});
+    const url = await fixture.serve(() => {});
     // Shorten the Glance timeout, and lengthen all others.
     const after = (ms: number, then: () => void) => systemClock.after(ms < 10_000 ? ms / 50 : 10 * ms, then);
     const clock = { ...systemClock, after };
-    const patient = ward.patient({ 'origin.kind': 'glance', 'origin.url': url }, { clock });
-    const { findings } = await examine(patient, { isThorough: false });
+    const examinedHost = fixture.examinedHost({ 'origin.kind': 'glance', 'origin.url': url }, { clock });
+    const { findings } = await examine(examinedHost, { isThorough: false });
     expect(findings.filter(({ check }) => ['glance', 'clock'].includes(check))).toMatchObject([
       { check: 'clock', level: 'ok' },
       { level: 'warning', message: expect.stringContaining('did not respond') },
@@ -196,25 +201,25 @@ describe('quarry doctor', () => {
     [9000, 'warning'],
     [-40_000, 'error'],
   ] as const)('rates a clock skew of %i ms from Glance and the other hosts as %s', async (aheadMs, level) => {
-    const url = await ward.serve((_, response) => response.writeHead(300).end());
+    const url = await fixture.serve((_, response) => response.writeHead(300).end());
     const clock = { ...systemClock, wallMs: () => systemClock.wallMs() + aheadMs };
     const members = [1, 2, 3].map(() => member({ clockAheadMs: aheadMs }));
     // Outliers with an incorrect clock of their own must not affect the result.
     members.push(member({ clockAheadMs: 500_000 }), member({ clockAheadMs: -500_000 }));
-    const patient = ward.patient(
+    const examinedHost = fixture.examinedHost(
       { 'origin.kind': 'glance', 'origin.url': url },
       { clock, daemon: healthyDaemon({ members }) },
     );
-    expect((await findingsFor(patient, 'clock')).map((finding) => finding.level)).toEqual([level, level]);
+    expect((await findingsFor(examinedHost, 'clock')).map((finding) => finding.level)).toEqual([level, level]);
   });
 
   test('reports missing peers, a default zone, mixed versions, and a Glance read limit that no host grants', async () => {
     const bootstrap = { 'network.bootstrap': `/ip4/127.0.0.1/tcp/9/p2p/${PEER}` };
-    expect(await findingsFor(ward.patient(bootstrap, { daemon: healthyDaemon() }), 'members')).toMatchObject([
+    expect(await findingsFor(fixture.examinedHost(bootstrap, { daemon: healthyDaemon() }), 'members')).toMatchObject([
       { level: 'error', message: 'no other hosts are connected' },
     ]);
     expect(
-      await findingsFor(ward.patient(bootstrap, { daemon: healthyDaemon({ uptimeMs: 3000 }) }), 'members'),
+      await findingsFor(fixture.examinedHost(bootstrap, { daemon: healthyDaemon({ uptimeMs: 3000 }) }), 'members'),
     ).toMatchObject([{ level: 'ok' }]);
     const members = ['rack-1', 'rack-1', 'rack-2'].map((zone) => member({ zone, peer: `x${zone}`, version: '0.0.9' }));
     const daemon = healthyDaemon({
@@ -228,7 +233,7 @@ describe('quarry doctor', () => {
       },
     });
     const flags = { 'limits.originBytesPerSecond': '100MB/s' };
-    const { findings } = await examine(ward.patient(flags, { daemon, role: 'node' }), { isThorough: false });
+    const { findings } = await examine(fixture.examinedHost(flags, { daemon, role: 'node' }), { isThorough: false });
     const warnings = findings.filter(({ level }) => level === 'warning').map(({ check }) => check);
     expect(warnings).toEqual(expect.arrayContaining(['zone', 'versions']));
     expect(findings.filter(({ check }) => check === 'budget').map(({ message }) => message)).toEqual([
@@ -247,14 +252,19 @@ describe('quarry doctor', () => {
     async ([role, others, isAdvised]) => {
       const daemon = healthyDaemon({ members: others.map((other) => member({ role: other })) });
       const advice = { level: 'ok', advice: expect.stringContaining('second seeder') };
-      expect(await findingsFor(ward.patient({}, { daemon, role }), 'seeders')).toMatchObject(isAdvised ? [advice] : []);
+      expect(await findingsFor(fixture.examinedHost({}, { daemon, role }), 'seeders')).toMatchObject(
+        isAdvised ? [advice] : [],
+      );
     },
   );
 
   test('identifies the tracker, and warns if it is a fallback node or has suspended a host as a source', async () => {
     const tracker = { peer: PEER, host: 'compute-3', isFallback: false };
     const found = (more: object, check: string) =>
-      findingsFor(ward.patient({}, { daemon: healthyDaemon({ members: [member({})], tracker, ...more }) }), check);
+      findingsFor(
+        fixture.examinedHost({}, { daemon: healthyDaemon({ members: [member({})], tracker, ...more }) }),
+        check,
+      );
     expect(await found({}, 'tracker')).toMatchObject([{ level: 'ok', message: 'compute-3 is the tracker' }]);
     expect(await found({ tracker: { ...tracker, isFallback: true } }, 'tracker')).toMatchObject([{ level: 'warning' }]);
     expect(await found({ setAside: [{ host: 'compute-9', reason: 'it is slow' }] }, 'set-aside')).toMatchObject([
@@ -271,7 +281,7 @@ describe('quarry doctor', () => {
         { host: '10.0.0.8', attempts: 1, agoMs: 3_600_000 },
       ],
     });
-    const found = await findingsFor(ward.patient({}, { daemon }), 'connections');
+    const found = await findingsFor(fixture.examinedHost({}, { daemon }), 'connections');
     expect(found).toMatchObject([
       { level: 'error', message: 'the seeder at 10.0.0.5:4747 and this host belong to different clusters' },
       { level: 'warning', message: '10.0.0.7 tried to connect 12.0 s ago without a certificate for this cluster' },
@@ -288,7 +298,7 @@ describe('quarry doctor', () => {
         takenBytes: 0,
       },
     });
-    expect(await findingsFor(ward.patient({}, { daemon }), 'budget')).toMatchObject([
+    expect(await findingsFor(fixture.examinedHost({}, { daemon }), 'budget')).toMatchObject([
       { level: 'ok', message: expect.stringContaining('the cluster-wide limit on reads from Glance is 9.54 MiB/s') },
     ]);
   });
@@ -300,12 +310,12 @@ describe('quarry doctor', () => {
     const daemon = healthyDaemon({
       members,
     });
-    const message = (await findingsFor(ward.patient({}, { daemon }), 'reachability', true)).map(
+    const message = (await findingsFor(fixture.examinedHost({}, { daemon }), 'reachability', true)).map(
       (finding) => finding.message,
     );
     expect(message).toEqual([expect.stringContaining('cannot connect to 6 of 6 other hosts')]);
     const bootstrap = { 'network.bootstrap': `/ip4/127.0.0.1/tcp/9/p2p/${PEER}` };
-    expect(await findingsFor(ward.patient(bootstrap), 'bootstrap', true)).toMatchObject([{ level: 'error' }]);
+    expect(await findingsFor(fixture.examinedHost(bootstrap), 'bootstrap', true)).toMatchObject([{ level: 'error' }]);
   });
 
   test('reports implausible limits and insecure gateway settings', async () => {
@@ -315,16 +325,16 @@ describe('quarry doctor', () => {
       'limits.originBytesPerSecond': '5000',
       'cache.maxBytes': '8000TB',
     };
-    const patient = ward.patient(flags, { root: ward.directory });
-    const exposed = await checkExposure(patient);
+    const examinedHost = fixture.examinedHost(flags, { root: fixture.directory });
+    const exposed = await checkExposure(examinedHost);
     expect(exposed.map(({ message }) => message)).toEqual([
       expect.stringContaining('0.0.0.0:9292'),
       expect.stringContaining('glance.example.net'),
     ]);
-    expect(await checkBudget(patient)).toMatchObject([
+    expect(await checkBudget(examinedHost)).toMatchObject([
       { level: 'warning', message: expect.stringContaining('4.88 KiB/s') },
     ]);
-    expect((await checkDisk(patient))[0]).toMatchObject({
+    expect((await checkDisk(examinedHost))[0]).toMatchObject({
       level: 'warning',
       message: expect.stringContaining('cache.maxBytes'),
     });
@@ -340,23 +350,23 @@ describe('quarry doctor', () => {
       const budget = { bytesPerSecond: signed, reads: null };
       const originBudget = { budget, grantor: 'seeder' } as DaemonFacts['originBudget'];
       const daemon = healthyDaemon({ limits: { originBytesPerSecond: own, originReads: null }, originBudget });
-      expect(await checkBudget(ward.patient({}, { daemon }))).toMatchObject([
+      expect(await checkBudget(fixture.examinedHost({}, { daemon }))).toMatchObject([
         { level, message: expect.stringContaining(text) },
       ]);
     },
   );
 
   test('reports a missing origin directory', async () => {
-    const flags = { 'origin.kind': 'directory', 'origin.path': join(ward.directory, 'unmounted') };
-    expect(await findingsFor(ward.patient(flags), 'origin')).toMatchObject([
+    const flags = { 'origin.kind': 'directory', 'origin.path': join(fixture.directory, 'unmounted') };
+    expect(await findingsFor(fixture.examinedHost(flags), 'origin')).toMatchObject([
       { level: 'error', message: expect.stringContaining('ENOENT') },
     ]);
   });
 
   test('rejects with the abort reason if the signal is aborted', async () => {
     const reason = new Error('enough');
-    await expect(examine(ward.patient(), { isThorough: false, signal: AbortSignal.abort(reason) })).rejects.toBe(
-      reason,
-    );
+    await expect(
+      examine(fixture.examinedHost(), { isThorough: false, signal: AbortSignal.abort(reason) }),
+    ).rejects.toBe(reason);
   });
 });

@@ -3,25 +3,25 @@ import { dirname, join } from 'node:path';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { checkNova } from '../../../src/features/doctor/checks/nova.ts';
 import { findNovaUse } from '../../../src/features/removal/find-nova-use.ts';
-import { createWard } from './patients.ts';
-import type { Ward } from './patients.ts';
+import { createDoctorFixture } from './doctor-fixture.ts';
+import type { DoctorFixture } from './doctor-fixture.ts';
 
 const GATEWAY = { 'gateway.listen': '127.0.0.1:9292', 'gateway.glance': 'http://controller:9292' };
 const ADVICE = 'endpoint_override = http://127.0.0.1:9292';
 
-let ward: Ward;
+let fixture: DoctorFixture;
 beforeEach(async () => {
-  ward = await createWard();
+  fixture = await createDoctorFixture();
 });
-afterEach(() => ward.close());
+afterEach(() => fixture.close());
 
 async function write(file: string, text: string): Promise<void> {
-  const path = join(ward.directory, 'etc/nova', file);
+  const path = join(fixture.directory, 'etc/nova', file);
   await mkdir(dirname(path), { recursive: true });
   await writeFile(path, text);
 }
-const check = (flags: Parameters<Ward['patient']>[0] = GATEWAY) =>
-  checkNova(ward.patient(flags, { root: ward.directory }), { signal: new AbortController().signal });
+const check = (flags: Parameters<DoctorFixture['examinedHost']>[0] = GATEWAY) =>
+  checkNova(fixture.examinedHost(flags, { root: fixture.directory }), { signal: new AbortController().signal });
 
 test.for([
   'endpoint_override = http://127.0.0.1:9292',
@@ -54,13 +54,13 @@ test.for([
 );
 
 test('the removal check reports only the nova.conf line that points to the gateway, directly or through a proxy', async () => {
-  const proxy = await ward.serve((_, response) =>
+  const proxy = await fixture.serve((_, response) =>
     response.writeHead(200, { 'content-type': 'text/plain', 'content-length': 0 }).end(),
   );
-  const glance = await ward.serve((_, response) => response.writeHead(300).end());
+  const glance = await fixture.serve((_, response) => response.writeHead(300).end());
   const findUse = async (lines: string): Promise<string[]> => {
     await write('nova.conf', `[glance]\n${lines}`);
-    return await findNovaUse(ward.patient(GATEWAY, { root: ward.directory }), new AbortController());
+    return await findNovaUse(fixture.examinedHost(GATEWAY, { root: fixture.directory }), new AbortController());
   };
   for (const line of [ADVICE, `endpoint_override = ${proxy}`, `api_servers = ${glance}, http://localhost:9292`])
     expect(await findUse(line)).toEqual([expect.stringContaining(`Remove "${line}"`)]);
@@ -75,12 +75,12 @@ test('a file in nova.conf.d overrides nova.conf', async () => {
 });
 
 test('accepts a different endpoint if it reaches a gateway, and warns if it reaches Glance directly', async () => {
-  const proxy = await ward.serve((_, response) =>
+  const proxy = await fixture.serve((_, response) =>
     response.writeHead(200, { 'content-type': 'text/plain', 'content-length': 0 }).end(),
   );
   await write('nova.conf', `[glance]\nendpoint_override = ${proxy}`);
   expect(await check()).toMatchObject([{ level: 'ok' }]);
-  const glance = await ward.serve((_, response) => response.writeHead(300).end('{"versions":[]}'));
+  const glance = await fixture.serve((_, response) => response.writeHead(300).end('{"versions":[]}'));
   await write('nova.conf', `[glance]\nendpoint_override = ${glance}`);
   expect(await check()).toMatchObject([
     { level: 'warning', message: expect.stringContaining('is not a Quarry gateway') },
@@ -101,8 +101,8 @@ test('checks a containerized nova-compute against its own files, and does not le
     await write(`../../proc/${pid}/root/etc/nova/nova.conf`, `[glance]\n${lines}`);
     await write(`../../proc/${pid}/status`, `Uid:\t0\t0\n`);
     await write('../../var/lib/nova/instances/compute_nodes', '');
-    await rm(join(ward.directory, `proc/${pid}/root/var`), { force: true });
-    await symlink(join(ward.directory, 'var'), join(ward.directory, `proc/${pid}/root/var`));
+    await rm(join(fixture.directory, `proc/${pid}/root/var`), { force: true });
+    await symlink(join(fixture.directory, 'var'), join(fixture.directory, `proc/${pid}/root/var`));
   };
   const bypassed = { level: 'warning', message: expect.stringContaining('api_servers') };
   await addNova(7, `${ADVICE}\napi_servers = http://controller:9292`);

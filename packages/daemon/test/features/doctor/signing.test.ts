@@ -4,23 +4,23 @@ import { createVirtualClock, silentLogger } from '@quarry/runtime';
 import { afterAll, expect, test } from 'vitest';
 import { createWarnings, HIDDEN_TOPIC, QEMU_IMG_TOPIC, UNSIGNED_TOPIC } from '../../../src/common/warnings.ts';
 import { checkWarnings } from '../../../src/features/doctor/checks/signing.ts';
-import { createWard, findingsFor, healthyDaemon } from './patients.ts';
+import { createDoctorFixture, findingsFor, healthyDaemon } from './doctor-fixture.ts';
 
-const ward = await createWard();
-afterAll(() => ward.close());
+const fixture = await createDoctorFixture();
+afterAll(() => fixture.close());
 
 /**
  * Starts a fake Glance and returns the origin settings for it. It responds to task list requests with `tasksStatus`,
  * and lists one private image for each of `owners`.
  */
 async function glanceWith(tasksStatus: number, owners: readonly (string | null)[] = []) {
-  const url = await ward.serve((request, response) => {
+  const url = await fixture.serve((request, response) => {
     if (request.headers['x-auth-token'] !== 'token') return void response.writeHead(401).end();
     if (request.url?.startsWith('/v2/tasks')) return void response.writeHead(tasksStatus).end('{"tasks":[]}');
     const shown = request.url?.includes('visibility=private') ? owners : ['public', 'community'];
     response.end(JSON.stringify({ images: shown.map((owner) => ({ owner })) }));
   });
-  const tokenFile = join(ward.directory, 'token');
+  const tokenFile = join(fixture.directory, 'token');
   await writeFile(tokenFile, 'token', { mode: 0o600 });
   return { 'origin.kind': 'glance', 'origin.url': url, 'origin.tokenFile': tokenFile };
 }
@@ -34,7 +34,7 @@ test.for([
 ] as const)(
   "checks the seeder's Glance permissions before any image is requested, for %s",
   async ([, status, owners, levels]) => {
-    const seeder = ward.patient(await glanceWith(status, owners), { role: 'seeder' });
+    const seeder = fixture.examinedHost(await glanceWith(status, owners), { role: 'seeder' });
     expect((await findingsFor(seeder, 'account')).map(({ level }) => level)).toEqual(levels);
   },
 );
@@ -50,21 +50,21 @@ test.for([
   ],
 ] as const)('checks the credentials of a seeder that obtains %s', async ([, readToken, level, advice]) => {
   const settings = { ...(await glanceWith(200)), 'origin.tokenFile': '' };
-  const seeder = ward.patient(settings, { role: 'seeder', daemon: healthyDaemon({ readToken }) });
+  const seeder = fixture.examinedHost(settings, { role: 'seeder', daemon: healthyDaemon({ readToken }) });
   expect(await findingsFor(seeder, 'glance-token')).toMatchObject([{ level, advice: expect.stringContaining(advice) }]);
 });
 
 test('skips the Glance account and polling checks on a node', async () => {
-  const node = ward.patient(await glanceWith(403), { role: 'node' });
+  const node = fixture.examinedHost(await glanceWith(403), { role: 'node' });
   for (const check of ['account', 'deletions']) expect(await findingsFor(node, check)).toEqual([]);
 });
 
 test('warns if a seeder does not poll its Glance origin, because deleted images would stay cached', async () => {
   const glance = await glanceWith(200);
-  const found = (flags: object) => findingsFor(ward.patient(flags, { role: 'seeder' }), 'deletions');
+  const found = (flags: object) => findingsFor(fixture.examinedHost(flags, { role: 'seeder' }), 'deletions');
   expect(await found(glance)).toMatchObject([{ level: 'warning', advice: expect.stringContaining('watch.everyMs') }]);
   expect(await found({ ...glance, 'watch.everyMs': '1m' })).toEqual([]);
-  expect(await found({ 'origin.kind': 'directory', 'origin.path': ward.directory })).toEqual([]);
+  expect(await found({ 'origin.kind': 'directory', 'origin.path': fixture.directory })).toEqual([]);
 });
 
 test.for([

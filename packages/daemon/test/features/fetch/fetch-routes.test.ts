@@ -55,9 +55,9 @@ test('fails within seconds if no host has the image', async () => {
 });
 
 test('exits with the code for a temporary failure if no peer is reachable', async () => {
-  const alone = await fetchMissing({ peers: 0, expectsPeers: true });
-  expect(alone.exitCode).toBe(4);
-  expect(alone.tookMs).toBeLessThan(10_000);
+  const isolated = await fetchMissing({ peers: 0, expectsPeers: true });
+  expect(isolated.exitCode).toBe(4);
+  expect(isolated.tookMs).toBeLessThan(10_000);
 });
 
 test('fails immediately on a banned host, because it cannot connect to any peer', async () => {

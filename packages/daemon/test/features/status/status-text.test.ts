@@ -61,8 +61,8 @@ const newNode: DaemonStatus = {
   swarm: { members: [{ ...memberOf(otherId, 'store', 'seeder'), host: 'storage-1' }], peers: [], banned: [] },
   tracker: { peer: otherId, host: 'storage-1', isFallback: false },
 };
-const well: StatusReport['health'] = { level: 'ok', findings: [] };
-const textOf = (status: DaemonStatus, health: StatusReport['health'] = well, isVerbose = false): string =>
+const healthy: StatusReport['health'] = { level: 'ok', findings: [] };
+const textOf = (status: DaemonStatus, health: StatusReport['health'] = healthy, isVerbose = false): string =>
   statusText({ status, health }, { isVerbose });
 
 test('renders the status of a healthy new node', () => {
@@ -125,7 +125,7 @@ Problems   none
 Console    run "quarry console" to open it in a browser
 
 Run "quarry status --verbose" to see addresses, limits and the other hosts.`);
-  expect(statusLine({ status: busyNode, health: well })).toBe(
+  expect(statusLine({ status: busyNode, health: healthy })).toBe(
     'compute-07 is healthy. Now: downloading 1 image at 128.0 MiB/s, sending 20.0 MiB/s to other hosts',
   );
 });
@@ -198,7 +198,7 @@ Run "quarry status --verbose" to see addresses, limits and the other hosts.`);
 test('shows a problem only once if both the daemon and the health check report it', () => {
   const message = '192.0.2.2:4747 refused the connection: the port is closed';
   const advice = 'Start the seeder on that host.';
-  const alone: DaemonStatus = {
+  const isolated: DaemonStatus = {
     ...newNode,
     warnings: [
       { topic: 'isolated', message: `${message}. ${advice}` },
@@ -206,7 +206,7 @@ test('shows a problem only once if both the daemon and the health check report i
     ],
     offenders: [{ peer: otherId, host: 'compute-09', isBanned: true, problem: 'sent corrupt data' }],
   };
-  const text = textOf(alone, {
+  const text = textOf(isolated, {
     level: 'error',
     findings: [
       { check: 'connections', level: 'error', message, advice, topic: 'isolated' },
@@ -221,7 +221,7 @@ test('shows a problem only once if both the daemon and the health check report i
   expect(text.split('refused the connection')).toHaveLength(2);
   expect(text.split('sent corrupt data')).toHaveLength(2);
   expect(text).toContain('warning: the cache index was corrupt');
-  expect(textOf(alone, undefined)).toContain(`warning: ${message}`);
+  expect(textOf(isolated, undefined)).toContain(`warning: ${message}`);
 });
 
 test.for([
@@ -234,7 +234,7 @@ test.for([
 
 test('shows peer IDs and addresses only with --verbose', () => {
   expect(textOf(newNode)).not.toContain('12D3');
-  const text = textOf(newNode, well, true);
+  const text = textOf(newNode, healthy, true);
   for (const displayed of [ownId, otherId, '/ip4/10.0.0.7/tcp/4747', 'storage-1', 'Glance: unlimited'])
     expect(text).toContain(displayed);
 });

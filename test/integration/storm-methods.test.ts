@@ -30,8 +30,8 @@ images = "image"
 );
 const { signal } = new AbortController();
 const why = whyNoTestNetwork();
-const contestants = [createDirect(), createAria2()];
-const missing = contestants.map(({ needs }) => needs.find((command) => findCommand(command) === undefined));
+const methods = [createDirect(), createAria2()];
+const missing = methods.map(({ needs }) => needs.find((command) => findCommand(command) === undefined));
 
 describe('download methods of the load test', () => {
   const lifecycles: ReturnType<typeof createLifecycle>[] = [];
@@ -39,9 +39,9 @@ describe('download methods of the load test', () => {
     for (const lifecycle of lifecycles.splice(0)) await lifecycle.close();
   });
 
-  for (const [i, contestant] of contestants.entries()) {
+  for (const [i, method] of methods.entries()) {
     const whyNot = why ?? missing[i];
-    const title = `${contestant.name} delivers an identical image to every host, and twice to one host`;
+    const title = `${method.name} delivers an identical image to every host, and twice to one host`;
     if (whyNot !== undefined) {
       it.skip(`needs ${whyNot.replaceAll(',', ';')}`, () => {});
       continue;
@@ -69,7 +69,7 @@ describe('download methods of the load test', () => {
         note: () => {},
         progress: () => {},
       };
-      const attempt = await contestant.prepare({ ...stage, glance: await startLoadTestGlance(stage) });
+      const attempt = await method.prepare({ ...stage, glance: await startLoadTestGlance(stage) });
       await network.shape({ signal });
       const file = (name: number): string => join(directory, 'received', String(name));
       const unshelves = [0, 1, 2, 2].map((host, n) =>

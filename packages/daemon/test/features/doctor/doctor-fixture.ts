@@ -14,15 +14,15 @@ import type { DaemonFacts, ExaminedHost } from '../../../src/features/doctor/hos
 import { loadConfig } from '../../../src/load-config.ts';
 
 /** A host that is healthy as far as the test machine allows. Each test introduces one problem. */
-export interface Ward {
+export interface DoctorFixture {
   readonly directory: string;
-  patient(flags?: Readonly<Partial<Record<ConfigKey, unknown>>>, more?: Partial<ExaminedHost>): ExaminedHost;
+  examinedHost(flags?: Readonly<Partial<Record<ConfigKey, unknown>>>, more?: Partial<ExaminedHost>): ExaminedHost;
   /** Starts an HTTP server that is closed with the fixture, and resolves to its URL. */
   serve(listener: RequestListener): Promise<string>;
   close(): Promise<void>;
 }
 
-export async function createWard(): Promise<Ward> {
+export async function createDoctorFixture(): Promise<DoctorFixture> {
   const directory = await mkdtemp(join(tmpdir(), 'quarry-doctor-'));
   await mkdir(join(directory, 'data'), { mode: 0o700 });
   const keyFile = join(directory, 'cluster.key');
@@ -31,7 +31,7 @@ export async function createWard(): Promise<Ward> {
   const closes: (() => Promise<unknown>)[] = [];
   return {
     directory,
-    patient: (flags = {}, more = {}) => ({
+    examinedHost: (flags = {}, more = {}) => ({
       config: loadConfig({
         flags: {
           'node.dataDirectory': join(directory, 'data'),
@@ -88,10 +88,10 @@ export function healthyDaemon(more: Partial<DaemonFacts> = {}): DaemonFacts {
 }
 
 export async function findingsFor(
-  patient: ExaminedHost,
+  examinedHost: ExaminedHost,
   check: string,
   isThorough = false,
 ): Promise<readonly Finding[]> {
-  const { findings } = await examine(patient, { isThorough });
+  const { findings } = await examine(examinedHost, { isThorough });
   return findings.filter((finding) => finding.check === check);
 }

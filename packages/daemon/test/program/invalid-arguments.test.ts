@@ -5,7 +5,7 @@ import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { runCli } from '../../src/program/run-cli.ts';
 
 /** Runs a command in this process, and returns its exit code and output. */
-async function run(...words: string[]): Promise<{ code: number; out: string; err: string }> {
+async function run(...args: string[]): Promise<{ code: number; out: string; err: string }> {
   const printed = { out: '', err: '' };
   const capture = (stream: NodeJS.WriteStream, name: 'out' | 'err'): void => {
     const spy = vi.spyOn(stream, 'write').mockImplementation((text) => {
@@ -16,7 +16,7 @@ async function run(...words: string[]): Promise<{ code: number; out: string; err
   };
   capture(process.stdout, 'out');
   capture(process.stderr, 'err');
-  const code = await runCli(words, new AbortController().signal, () => {});
+  const code = await runCli(args, new AbortController().signal, () => {});
   process.exitCode = undefined; // some commands set it, and other tests share this process
   return { code, ...printed };
 }
@@ -37,8 +37,8 @@ describe('invalid command-line arguments', () => {
     [['scan', '/tmp', '--storm', 'many'], '--storm'],
     [['seed', '/no/such/file'], '/no/such/file'],
     [['config', 'show', '--config', '/no/such.toml'], '/no/such.toml'],
-  ])('exits with code 2 and identifies the invalid argument in %j', async (words, named) => {
-    expect(await run(...words)).toEqual({ code: 2, out: '', err: expect.stringContaining(named) });
+  ])('exits with code 2 and identifies the invalid argument in %j', async (args, named) => {
+    expect(await run(...args)).toEqual({ code: 2, out: '', err: expect.stringContaining(named) });
   });
 });
 
@@ -46,9 +46,9 @@ test('a command that needs a daemon reports that none is running, and creates no
   const directory = await mkdtemp(join(tmpdir(), 'quarry-idle-'));
   onTestFinished(() => rm(directory, { recursive: true }));
   const data = join(directory, 'data');
-  for (const words of [['fetch', 'debian-12', '-'], ['images'], ['pin'], ['gc'], ['console'], ['audit']]) {
-    const { code, err } = await run(...words, '--data', data);
-    expect(code, words[0]).toBe(4);
+  for (const args of [['fetch', 'debian-12', '-'], ['images'], ['pin'], ['gc'], ['console'], ['audit']]) {
+    const { code, err } = await run(...args, '--data', data);
+    expect(code, args[0]).toBe(4);
     expect(err).toContain('no daemon');
   }
   expect(await readdir(directory)).toEqual([]);

@@ -2,7 +2,7 @@ import { once } from 'node:events';
 import { connect, createServer, type AddressInfo, type Socket } from 'node:net';
 
 /** A TCP relay that pauses the first upload at a given byte, so that a test can inject a fault at an exact point. */
-export interface UploadBrake {
+export interface PausingRelay {
   readonly url: string;
   /**
    * Resolves when the upload is paused. Until `release` is called, the client receives neither a response nor a reset.
@@ -16,7 +16,7 @@ export interface UploadBrake {
 const LAST_CHUNK = '\r\n0\r\n\r\n';
 
 /** @param atBytes number of request bytes to forward before pausing. With Infinity, only the response is held back. */
-export async function startUploadBrake(port: number, atBytes: number): Promise<UploadBrake> {
+export async function startPausingRelay(port: number, atBytes: number): Promise<PausingRelay> {
   const held = Promise.withResolvers<void>();
   const released = Promise.withResolvers<'reset' | undefined>();
   const sockets = new Set<Socket>();
@@ -28,18 +28,18 @@ export async function startUploadBrake(port: number, atBytes: number): Promise<U
     let tail = '';
     for await (const block of client as AsyncIterable<Buffer>) {
       if (!isPaused && block.toString('latin1', 0, 4) === 'PUT ') leftBytes = atBytes;
-      const passthrough = block.subarray(0, leftBytes);
+      const forwarded = block.subarray(0, leftBytes);
       tail = (tail + block.subarray(-LAST_CHUNK.length).toString('latin1')).slice(-LAST_CHUNK.length);
-      const isMoment = leftBytes !== undefined && (leftBytes <= block.length || tail === LAST_CHUNK);
-      isPaused ||= isMoment;
-      await new Promise((resolve) => server.write(passthrough, resolve));
-      if (leftBytes !== undefined) leftBytes -= passthrough.length;
-      if (!isMoment) continue;
+      const isFaultPoint = leftBytes !== undefined && (leftBytes <= block.length || tail === LAST_CHUNK);
+      isPaused ||= isFaultPoint;
+      await new Promise((resolve) => server.write(forwarded, resolve));
+      if (leftBytes !== undefined) leftBytes -= forwarded.length;
+      if (!isFaultPoint) continue;
       leftBytes = undefined;
       held.resolve();
       await released.promise.then((how) => {
         if (how === 'reset') client.resetAndDestroy();
-        else server.write(block.subarray(passthrough.length));
+        else server.write(block.subarray(forwarded.length));
       });
     }
   };

@@ -41,7 +41,7 @@ syncBuiltinESMExports();
 }
 
 /** Writes a script that starts a daemon that corrupts outgoing data, even after verifying it. */
-export function writeLiar(path: string): Promise<string> {
+export function writeCorruptingDaemon(path: string): Promise<string> {
   return writeFaultyDaemon(
     path,
     `import { TLSSocket } from 'node:tls';
