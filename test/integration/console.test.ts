@@ -241,7 +241,7 @@ describeWithChromium('the console', () => {
         };
         await expectRows(/waiting, offline.*never/, 'joined from 127.0.0.1');
         await seeder.client.call(approveHosts, { hosts: [peer], group: 'bank' });
-        await expectRows(/bank/, 'was approved into the group "bank"');
+        await expectRows(/bank/, 'was approved for group "bank"');
         await seeder.client.call(removeHost, { host: peer });
         await expectRows(/removed/, 'was removed');
       });

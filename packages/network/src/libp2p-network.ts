@@ -150,7 +150,6 @@ export async function createLibp2pNetwork(deps: NetworkDeps, chosen: Partial<Net
     throw listenError(options.listen, cause);
   }
   dialer.start();
-
   const self = identity.peerId;
   return {
     peerId: self,

@@ -18,7 +18,7 @@ type HostEvent = Readonly<Partial<Record<'host' | 'peer' | 'address' | 'group' |
 
 const EVENT_TEXTS = new Map<string, (event: HostEvent) => string>([
   ['join', ({ address }) => `joined from ${address || 'an unknown address'}`],
-  ['approve', ({ group }) => `was approved into the group "${group}"`],
+  ['approve', ({ group }) => `was approved for group "${group}"`],
   ['remove', ({ reason = '' }) => `was removed: ${withShortPeers(reason)}`],
 ]);
 
