@@ -103,7 +103,7 @@ async function findDifference(site: Site, steps: readonly Step[], tally: Tally):
 
 test('generates the same steps from a seed on every machine', () => {
   const steps = JSON.stringify([1, 2, 3].map(generateSteps));
-  expect(createHash('sha256').update(steps).digest('hex').slice(0, 16)).toBe('4a48217181737b3e');
+  expect(createHash('sha256').update(steps).digest('hex').slice(0, 16)).toBe('5d844d93843d8152');
 });
 
 /** Returns a function that registers a service to be stopped after the current suite. */

@@ -90,7 +90,7 @@ describe('identity file', () => {
       const before = await readFile(path);
       await expect(loadIdentity(path, systemRandom)).rejects.toMatchObject({
         code: 'SWARM_BAD_IDENTITY',
-        message: expect.stringMatching(/Restore it from a backup|chmod 600/),
+        message: expect.stringMatching(/Restore the file from a backup|chmod 600/),
         details: { path },
       });
       expect(await readFile(path)).toEqual(before);

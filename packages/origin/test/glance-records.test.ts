@@ -126,7 +126,7 @@ describe('Glance image list', () => {
     expect(refs).toEqual([glanceId(1), glanceId(2)]);
     expect(skipped).toHaveLength(4);
     expect(skipped[0]).toBe('no-size: its status is active, but its size is null');
-    expect(skipped[1]).toContain('odd-owner: its owner "team@example.org" is not a project id');
+    expect(skipped[1]).toContain('odd-owner: its owner "team@example.org" is not a project ID');
     const listed: GlanceListing[] = [];
     for await (const entry of origin.listRecords({ changedSinceMs: 0 })) listed.push(entry);
     expect(listed.map(({ record }) => record.ref)).toEqual([1, 3, 4, 2].map(glanceId));

@@ -85,6 +85,6 @@ test.each([
     return file.subarray(offset, offset + length);
   };
   const { tables } = await readGuestRuns({ fileBytes: file.length, read });
-  await expect(Array.fromAsync(tables)).rejects.toThrow('one cluster twice');
+  await expect(Array.fromAsync(tables)).rejects.toThrow('the same cluster twice');
   expect(readBytes).toBeLessThan(file.length);
 });
