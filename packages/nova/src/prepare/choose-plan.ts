@@ -51,7 +51,7 @@ export type Plan = (BaseFilePlan | UnshelvePlan) & { readonly request: string };
  * if no disk can be prepared.
  * @throws NovaError NOVA_STALE_DISK if Nova would boot such a disk instead of this snapshot
  */
-export async function checkStaleDisks(
+export async function setAsideOrRefuseStaleDisks(
   { deps, declines }: Planner,
   attempt: Attempt,
 ): Promise<DiskInspection | undefined> {
@@ -77,7 +77,7 @@ export async function checkStaleDisks(
 export async function choosePlan(
   planner: Planner,
   attempt: Attempt,
-  request: string,
+  { request, disks }: { readonly request: string; readonly disks: DiskInspection | undefined },
 ): Promise<Plan | 'placed' | undefined> {
   const { claims, declines } = planner;
   const { image, probes, steps, timeoutMs, trace } = attempt;
@@ -94,7 +94,7 @@ export async function choosePlan(
   }
   if (baseFile.stage === 'unlocked') {
     // Nova also requests the metadata of a snapshot that it is uploading, which is not worth a log line.
-    if (downloadOf(image).instance !== undefined && !trace.disks?.isSpawning) return undefined;
+    if (downloadOf(image).instance !== undefined && !disks?.isSpawning) return undefined;
     throw new Error(baseFile.obstacle ?? 'Nova is not fetching the image for an instance');
   }
   if (baseFile.isDownloading) throw new Error(baseFile.obstacle);
@@ -102,7 +102,7 @@ export async function choosePlan(
   // 2. From here on, this request counts as Nova's.
   claims.claim(image.ref, request);
   const deps = { ...planner.deps, planMs: timeoutMs() };
-  const host = { baseFile, obstacle: findHostObstacle(planner, image, baseFile) };
+  const host = { disks, baseFile, obstacle: findHostObstacle(planner, image, baseFile) };
 
   // 3. Prefer a disk. An image that cannot have one may still get a base file.
   const diskPlan = await tryDiskPlan(deps, declines, attempt, host);
@@ -116,6 +116,7 @@ export async function choosePlan(
 }
 
 interface HostState {
+  readonly disks: DiskInspection | undefined;
   readonly baseFile: BaseInspection;
   /** Why this host can prepare neither a disk nor a base file for the image. */
   readonly obstacle: Error | undefined;
@@ -139,14 +140,14 @@ async function tryDiskPlan(
   deps: PreparerDeps,
   declines: Declines,
   attempt: Attempt,
-  { baseFile, obstacle }: HostState,
+  { disks, baseFile, obstacle }: HostState,
 ): Promise<UnshelvePlan | undefined> {
   const { image, trace } = attempt;
-  if (!trace.disks?.isSpawning) return undefined;
+  if (!disks?.isSpawning) return undefined;
   try {
     declines.refuseRepeat(image.ref);
     if (obstacle) throw obstacle;
-    if (trace.disks.obstacle !== undefined) throw new Error(trace.disks.obstacle);
+    if (disks.obstacle !== undefined) throw new Error(disks.obstacle);
     const disk = await planDisk(deps, attempt, baseFile.host);
     trace.hasDisk = true;
     return { ...disk, kind: 'disk', lazyObstacle: baseFile.lazyObstacle, guestObstacle: baseFile.guestObstacle };

@@ -96,7 +96,7 @@ async function runSteps(
     download.follow(fallback);
     const sources = withSources(deps, fallback.swarm);
 
-    // 4. Fetch the changed clusters, and have the disk writer build and place both files.
+    // 4. Have the disk writer build and place both files. The changed clusters are fetched as it requests them.
     let placed: HandoverResult;
     try {
       placed = await writeFiles(sources, { unshelve, delta, handover }, { download, signal });
@@ -143,7 +143,10 @@ function withSources(deps: PreparerDeps, swarm: PreparerDeps['swarm']): Preparer
   return { ...deps, swarm, compute: { ...deps.compute, digestRanges: deps.baseDigests.digestRanges } };
 }
 
-/** The snapshot's base file is lazy if the host supports that and the cache has space for the delta. */
+/**
+ * The snapshot's base file is lazy if the host supports that and the cache has space for the delta. If the disk writer
+ * cannot read the lazy file, `handover` runs a second time with a whole one.
+ */
 async function writeFiles(
   deps: PreparerDeps,
   { unshelve, delta, handover }: { readonly unshelve: Unshelve; readonly delta: Delta; readonly handover: Handover },

@@ -1,11 +1,14 @@
 /**
  * Replaces Nova's download of an image with a finished base file and, for an unshelve, a finished disk. It works in two
- * phases that match Nova's two requests:
+ * phases:
  *
  * - `planDownload` runs while Nova waits for the image metadata, and decides what can be prepared.
  * - `runPlan` runs while Nova waits for the image data, after Glance has authorized the download.
  *
- * If either phase declines, Nova receives the ordinary download and the log has the reason.
+ * Nova requests the metadata again after the download, and `planDownload` then returns `placed`.
+ *
+ * If either phase declines, Nova receives the ordinary download and the log has the reason. Nova's operation fails, and
+ * can be retried, in two cases: a stale disk cannot be moved aside, or an error occurs after the response has started.
  */
 import type { GlanceImage, Preparation, PreparedDisks } from '@quarry/gateway';
 import type { Abortable } from '@quarry/runtime';
@@ -15,7 +18,7 @@ import { slowByError } from '../slow/causes.ts';
 import type { PlanTrace } from '../slow/decide-cause.ts';
 import type { UnshelveNotes } from '../slow/unshelve-notes.ts';
 import { createBaseImages, type BaseImages } from './base-images.ts';
-import { checkStaleDisks, choosePlan, type Plan, type Planner } from './choose-plan.ts';
+import { choosePlan, setAsideOrRefuseStaleDisks, type Plan, type Planner } from './choose-plan.ts';
 import { createDeclines } from './declines.ts';
 import { createDownloadClaims } from './download-claims.ts';
 import { createHandover } from './handover.ts';
@@ -68,17 +71,18 @@ async function planDownload(
   const attempt = { image, requester, probes, steps, timeoutMs, trace, signal };
 
   // 1. Make sure that Nova cannot boot a disk that a failed unshelve left behind. If it could, this rejects.
-  trace.disks = await checkStaleDisks(preparer, attempt);
+  const disks = await setAsideOrRefuseStaleDisks(preparer, attempt);
+  trace.disks = disks;
 
   // 2. Nova sends a request ID, which links its metadata request to its download.
   const request = caller.headers['x-openstack-request-id'];
   if (request === undefined) return undefined;
 
   // 3. Choose between a disk, only a base file, and the ordinary download.
-  const plan = await choosePlan(preparer, attempt, request).catch((error: unknown) => {
+  const plan = await choosePlan(preparer, attempt, { request, disks }).catch((error: unknown) => {
     signal.throwIfAborted();
     trace.error ??= error;
-    return trace.disks?.isSpawning ? declines.disk(image, error) : declines.explain(image, error);
+    return disks?.isSpawning ? declines.disk(image, error) : declines.explain(image, error);
   });
 
   // 4. Record why this unshelve will be slow, if it will be.

@@ -16,7 +16,8 @@ export interface DiskWriter {
   inspectDisks(download: Download, abortOptions?: AbortOptions): Promise<DiskInspection>;
   /**
    * Renames a stale disk left by an earlier unshelve, so that Nova creates a new one. The disk writer queries the Nova
-   * API with these tokens, and refuses unless the instance is offloaded and Nova has not started creating its disk.
+   * API with these tokens, and refuses unless the instance is offloaded. If an unshelve is already running, the disk
+   * must also be older than Nova's lock on the snapshot.
    */
   setAside(instance: string, tokens: Tokens, abortOptions?: AbortOptions): Promise<void>;
   /** Reports the state of an image's base file. */

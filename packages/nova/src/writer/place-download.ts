@@ -28,6 +28,8 @@ export async function placeDownload(
   const { signal, onBuilt, onCloned } = options;
   const files = baseFilesOf(nova, image);
   const ofInstance = disk && instanceFilesOf(nova, disk.instance);
+
+  // 1. Nova must hold the image's lock, and must not have started the download or the disk.
   const holder = await findLockHolder(nova, files.base);
   if (holder === undefined) throw refused('Nova is no longer waiting for this image');
   const { host } = await deps.running.learnFrom(holder);
@@ -35,15 +37,19 @@ export async function placeDownload(
   if (obstacle !== undefined) throw refused(obstacle);
   let unconfirmed: Unconfirmed | undefined;
   try {
+    // 2. Build both files under temporary names. `buildDisk` confirms the unshelve with the Nova API.
     await takeFile(nova, clock, placement, { signal });
     if (disk) unconfirmed = await buildDisk(deps, { ...placement, disk, host }, { signal, onCloned });
     signal?.throwIfAborted();
+
+    // 3. Let Nova open and truncate its download file. After `onBuilt`, a failure also fails Nova's operation.
     await using partLock = await lockDownload(files.part, clock);
     await partLock.makeWriteOnly();
     onBuilt?.();
     await partLock.opened({ signal }, () => refuseKernel(files));
-    // Place the base file before the disk. If the disk never follows, Nova creates one with the same content from the
-    // base file.
+
+    // 4. Place the base file before the disk. If the disk never follows, Nova creates one with the same content from
+    // the base file.
     await placed.mark(files, { request, holder }, () => rename(files.unfinished, files.part));
     // Unlike `rename`, `link` fails instead of overwriting an existing disk.
     if (ofInstance && !unconfirmed) await link(ofInstance.unfinished, ofInstance.disk);
@@ -53,6 +59,8 @@ export async function placeDownload(
     placed.watch(files);
     if (disk) unused.watch(disk.instance);
   }
+
+  // 5. Make the new names durable before Nova continues and deletes the snapshot.
   const directories = ofInstance ? [ofInstance.directory, nova.instancesPath] : [];
   await Promise.all([nova.baseDirectory, ...directories].map(syncDirectory));
   return unconfirmed;
