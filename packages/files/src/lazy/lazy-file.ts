@@ -40,11 +40,12 @@ interface NewOwner {
 type Stage = 'incomplete' | 'complete' | 'delivered';
 
 /**
- * - `trusted`: a seeder of this cluster has signed the content. Reads are served only in this state.
+ * - `trusted`: a seeder of this cluster has signed the content.
  * - `unconfirmed`: only a previous cluster key has signed it. See `confirm-raw-image.ts`.
  * - `forged`: a seeder of this cluster has signed different content for the same image.
+ * - `reconfirmed`: the content was confirmed after it had been found forged. Reads resume, but the warning remains.
  */
-type Trust = 'trusted' | 'unconfirmed' | 'forged';
+type Trust = 'trusted' | 'unconfirmed' | 'forged' | 'reconfirmed';
 
 const MIN_PAUSE_MS = 500;
 const MAX_PAUSE_MS = 8000;
@@ -95,13 +96,18 @@ export class LazyFile {
   }
 
   get isForged(): boolean {
-    return this.#trust === 'forged';
+    return this.#trust === 'forged' || this.#trust === 'reconfirmed';
+  }
+
+  /** Reads are served only while this is true. */
+  get #isConfirmed(): boolean {
+    return this.#trust === 'trusted' || this.#trust === 'reconfirmed';
   }
 
   /** Resolves to the verified bytes of a short range. Rejects as `ImageFile.read`, and once the file is complete. */
   readonly read = async (range: ImageRange, options: Abortable): Promise<Uint8Array> => {
     if (this.isComplete) throw new Error('the lazy file is already complete');
-    if (this.#trust !== 'trusted') throw new Error('the lazy file is signed only by a previous cluster key');
+    if (!this.#isConfirmed) throw new Error('the lazy file is signed only by a previous cluster key');
     return await this.#content.read(range, options);
   };
 
@@ -206,16 +212,16 @@ export class LazyFile {
   /** An idle file is not downloaded. It only stays able to complete, in case an instance starts to use it. */
   async #checkIdle(options: Abortable): Promise<void> {
     await this.#content.noteDeletion();
-    const mayRemove = this.state.isDeleted || this.#deps.host.isDraining() || this.#trust !== 'trusted';
+    const mayRemove = this.state.isDeleted || this.#deps.host.isDraining() || !this.#isConfirmed;
     await this.#owners.checkIdleLinks(mayRemove, options);
     // This comes last, because it always fails if the image is deleted and the cache has lost its descriptors.
-    if (!this.#content.isPinned && this.#trust === 'trusted') await this.#content.pin(options);
+    if (!this.#content.isPinned && this.#isConfirmed) await this.#content.pin(options);
   }
 
   async #fill(options: Abortable): Promise<void> {
     const { fileNames, logger } = this.#deps;
     const { rawImage, directory } = this.state;
-    if (this.#trust !== 'trusted') await this.#confirm(options);
+    if (!this.#isConfirmed) await this.#confirm(options);
     await this.#content.pin(options);
     const filled = await this.#content.fill(() => void (this.problem = undefined), options);
     await fileNames.rename(filled, lazyRawPath(directory, this.#saved.name));
@@ -226,7 +232,7 @@ export class LazyFile {
   async #confirm(options: Abortable): Promise<void> {
     await this.#saved.update(await confirmRawImage(this.#deps, this.state, options));
     this.#content.resetSeederPins();
-    this.#trust = 'trusted';
+    this.#trust = this.isForged ? 'reconfirmed' : 'trusted';
   }
 
   /** Gives each owner the complete file. One failure does not prevent the other replacements. */
