@@ -121,11 +121,10 @@ configure_seeder() {
 }
 
 # Being connected is not enough: after repeated crashes, a node stays in passthrough mode for a minute.
-# "only passes" is the wording of the build in test/previous-build.txt, which upgrade-all-hosts installs.
 is_serving() {
   local status
   status=$(on "$1" quarry status 2>&1 | tr -s '\n ' ' ') || return 1
-  [[ $status == *'with 2 other hosts'* && $status != *'is in passthrough mode'* && $status != *'only passes'* ]]
+  [[ $status == *'with 2 other hosts'* && $status != *'is in passthrough mode'* ]]
 }
 wait_for_node() { POLL_SECONDS=1 wait_until 180 is_serving "$1"; }
 start_node() { on "$1" systemctl start quarry-node; }

@@ -199,7 +199,7 @@ export function sampleFetches(count: number): readonly WithHost<DownloadSummary>
     'slow disk on this host',
     'slow network link on this host',
     `corrupt data from ${samplePeer(77)}`,
-    'nothing was slow',
+    'no bottleneck',
   ];
   return Array.from({ length: count }, (_, index): WithHost<DownloadSummary> => {
     const isOk = index % 19 !== 5;
@@ -241,7 +241,7 @@ export function sampleExplanation(fetch: DownloadSummary): DownloadExplanation {
       { cause: `slow host ${samplePeer(4)}`, ms: part(0.52) },
       { cause: 'waiting for the seeder', ms: part(0.33) },
       { cause: 'slow disk on this host', ms: part(0.11) },
-      { cause: 'connecting and finding the image', ms: part(0.04) },
+      { cause: 'connecting and locating the image', ms: part(0.04) },
     ],
     timeline: [
       { fromMs: 0, toMs: part(0.02), what: 'finding', from: null, bytes: 0 },

@@ -20,18 +20,18 @@ function countUrgentStreams({ receiving, urgentNeeds }: Host): number {
 
 /** Assigns sources to a host's unassigned urgent needs. Returns false if no source was found for one of them. */
 export function dispatchUrgent(table: StreamTable, host: Host, isSettling: boolean, nowMs: number): boolean {
-  let space = Math.min(URGENT_STREAMS - countUrgentStreams(host), STREAMS + URGENT_STREAMS - host.receiving.size);
+  let freeSlots = Math.min(URGENT_STREAMS - countUrgentStreams(host), STREAMS + URGENT_STREAMS - host.receiving.size);
   let searches = MAX_URGENT_SEARCHES;
   let isServed = true;
   for (const need of host.urgentNeeds) {
     const isNew = need.stream === undefined;
-    if (searches === 0 || (isNew ? space <= 0 : !need.stream?.isBroken)) continue;
+    if (searches === 0 || (isNew ? freeSlots <= 0 : !need.stream?.isBroken)) continue;
     const source = urgentSource(need, isSettling ? undefined : table.origin);
     searches -= 1;
     isServed &&= source !== undefined;
     if (source === undefined) continue;
     start(table, { need, source }, nowMs);
-    if (isNew) space -= 1;
+    if (isNew) freeSlots -= 1;
   }
   return isServed;
 }

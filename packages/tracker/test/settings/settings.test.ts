@@ -141,7 +141,9 @@ describe('the signed encoding of a setting', () => {
 
   test('refuses to sign a ban reason that other hosts would reject', async () => {
     for (const reason of ['two\nlines', 'x'.repeat(256)])
-      await expect(signed({ kind: 'ban', peer: 'x' as PeerId, reason }, 1)).rejects.toThrow(/one line|does not fit/);
+      await expect(signed({ kind: 'ban', peer: 'x' as PeerId, reason }, 1)).rejects.toThrow(
+        /one line|too long for a one-byte length/,
+      );
   });
 
   test('breaks ties between settings with the same timestamp, and accepts only known subjects when the table is full', async () => {

@@ -44,15 +44,7 @@ function dedupText({ scopes, uniqueBytes, readBytes, zeroBytes, ...report }: Sca
   ];
   const rows = scopes
     .slice(0, 20)
-    .map((dedupScope) =>
-      row(
-        dedupScope.dedupScope,
-        dedupScope.images,
-        dedupScope.imageBytes,
-        dedupScope.zeroBytes,
-        dedupScope.uniqueBytes,
-      ),
-    );
+    .map((scope) => row(scope.dedupScope, scope.images, scope.imageBytes, scope.zeroBytes, scope.uniqueBytes));
   if (scopes.length > 20) rows.push([`${scopes.length - 20} more`, '', '', '', '', '']);
   if (scopes.length > 1) rows.push(row('all', report.images.read, readBytes, zeroBytes, uniqueBytes));
   const lines = [textTable(['scope', 'images', 'size', 'zeros', 'unique', 'dedup'], rows)];
