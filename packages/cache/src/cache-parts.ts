@@ -18,8 +18,8 @@ import type { CacheDirectory } from './cache-directory.ts';
 import type { SyncBatcher } from './sync-batcher.ts';
 
 /**
- * The components shared by all operations of the pack cache. ../README.md describes each one. The low-level components
- * do not use this type, and declare their own dependencies instead.
+ * The components shared by all operations of the pack cache (see ../README.md). Low-level components declare their own
+ * dependencies instead of using this type.
  */
 export interface PackCacheParts {
   readonly directory: CacheDirectory;

@@ -14,8 +14,8 @@ export interface CacheOptions {
   /** Delay between a write and its sync. Unsynced data is lost in a crash. */
   readonly syncDelayMs?: number;
   /**
-   * The sync is postponed if more than this amount is written within `syncDelayMs`. Image files are synced in
-   * increments of this size.
+   * A sync is postponed if more than this amount is written within `syncDelayMs`. Writes to image files instead trigger
+   * a sync each time they reach this amount.
    */
   readonly busyBytes?: number;
   /** Maximum time that a sync can be postponed. */
@@ -33,7 +33,9 @@ export interface CacheOptions {
   readonly descriptorCacheBytes?: number;
   /** Disk space that packs must leave free, so that the index can always be written. */
   readonly reserveBytes?: number;
-  /** The free-space reserve as a fraction of the file system, 0 to 1. The larger of this and `reserveBytes` applies. */
+  /**
+   * Free space to reserve, as a fraction (0 to 1) of the file system. The larger of this and `reserveBytes` applies.
+   */
   readonly reserveFraction?: number;
   /** Size of LevelDB's write buffer. LevelDB may use twice this much memory. */
   readonly indexWriteBufferBytes?: number;

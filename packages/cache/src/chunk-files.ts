@@ -34,7 +34,7 @@ type Parts = Pick<
 /** Placeholder file descriptor for chunks that the transfer thread neither reads nor writes. */
 const NO_FILE = -1;
 
-/** A range of consecutive pieces, together with their pack. */
+/** A range of consecutive pieces in one pack. */
 interface Target extends PieceRun {
   readonly pack: KnownPack;
   readonly descriptor: PackDescriptor;
@@ -77,7 +77,10 @@ export function createChunkFiles(parts: Parts, calls: Calls): ChunkFiles {
   };
 }
 
-/** Records that another thread holds the pack's file descriptors while `work` runs, so that they can be recalled. */
+/**
+ * Registers that another thread holds the pack's file descriptors while `work` runs. When the cache needs the files
+ * back, it aborts the signal passed to `work`.
+ */
 async function withHandle<T>(
   pack: KnownPack,
   pieces: ThreadHandle['pieces'],

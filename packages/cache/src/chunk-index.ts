@@ -53,9 +53,9 @@ const BATCH = 1024;
 /** Maximum number of packs indexed concurrently. Each keeps its descriptor, up to 144 KiB, in memory. */
 const MAX_ADDING = 8;
 /**
- * Limit on the locations in one index entry. Every snapshot in a project stores a common chunk separately, so without a
- * limit each snapshot would cost more to index than the previous one. The oldest locations are retained because they
- * belong to base images, and the newest because they are in active use.
+ * Maximum number of locations in one index entry. Each snapshot in a project can store its own copy of a common chunk,
+ * so without a limit the entry would grow, and indexing would slow down, with every snapshot. The oldest locations are
+ * retained because they belong to base images, and the newest because they are in active use.
  */
 const KEPT_LOCATIONS = { oldest: 16, newest: 48 } as const;
 
@@ -74,8 +74,8 @@ export function createChunkIndex(deps: ChunkIndexDeps): ChunkIndex {
       await deps.exclusively(async () => {
         const keys = chunkKeys(pack.dedupScope, digests);
         const own = isAdded ? packLocations(pack, first, digests) : undefined;
-        // If this is the only pack in its dedup scope, there are no existing entries to read. Packs added later wait
-        // for this update.
+        // If this is the only pack in its dedup scope, there are no existing entries to read. A pack added in the
+        // meantime cannot write entries until this update releases the lock.
         const isOnlyPack = countIn(pack.dedupScope) === 1 && findByNumber(pack.number) === pack;
         const entries = isOnlyPack ? [] : await database.findMany(keys);
         const writes = keys.map((key, i) => ({ key, value: withOthers(entries[i], pack.number, own?.[i]) }));
@@ -95,7 +95,8 @@ export function createChunkIndex(deps: ChunkIndexDeps): ChunkIndex {
     }
   };
   /**
-   * Builds a chunk's new entry from `own` and its locations in other packs. Returns undefined if no locations remain.
+   * Rebuilds a chunk's index entry, replacing its location in pack `ownNumber` with `own`. Returns undefined if no
+   * locations remain.
    */
   const withOthers = (
     entry: Uint8Array | undefined,

@@ -33,7 +33,7 @@ interface Compared {
   readonly inode: bigint;
   readonly chunks: ChunkSet;
   verification: Verification;
-  /** Number of writes in progress. The file stamp in `verification` is stale while this is nonzero. */
+  /** Number of writes in progress. While this is nonzero, the file metadata recorded in `verification` is stale. */
   writers: number;
 }
 
@@ -50,8 +50,8 @@ export const NOTHING_COMPARED: ComparedChunks = {
 };
 
 /**
- * Synchronous so that no other write can start between taking a file stamp and using it. This is cheap, because a local
- * file system serves fstat from memory.
+ * Synchronous so that no other write can start between reading the file's metadata and using it. This is cheap, because
+ * a local file system serves fstat from memory.
  */
 const statOf = ({ fd }: FileHandle) => fstatSync(fd, { bigint: true });
 

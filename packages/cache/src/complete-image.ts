@@ -23,7 +23,7 @@ export interface ImageJob {
   readonly directory: string;
   /** Path prefix shared by all files of the image in `directory`. */
   readonly prefix: string;
-  /** All packs of the image. The operation is registered as a user of each. */
+  /** All packs of the image. Each is marked as in use for the duration of the operation. */
   readonly packs: ReadonlyMap<PackId, KnownPack>;
   /** Throws if the operation has been canceled. */
   readonly check: () => void;
@@ -88,7 +88,10 @@ export async function completeImage(
   const { digestRanges = async (ranges) => digestRangesSync(ranges) } = job.image;
   const copier = createRangeCopier();
   let hasLostChunks = false;
-  /** Verifies and copies the steps of one pack. Resolves to false if a chunk is absent or corrupt. */
+  /**
+   * Verifies the given chunk ranges of one pack and copies them into the image file. Resolves to false if a chunk is
+   * absent or corrupt.
+   */
   const take = async (steps: readonly Step[]): Promise<boolean> => {
     const { pack, descriptor } = steps[0] as Step;
     await using opened = await openChunks(parts, pack, descriptor, steps).catch(ignoreAbsent);

@@ -10,7 +10,7 @@ import type { DedupScope, ImageRef, ManifestId, PackId } from '@quarry/content';
 //   N  named by      manifest ID, then ref, 0, publisher of a record that refers to it   →  empty
 //   P  pack          pack ID                                                             →  pack record
 //   R  image record  ref, 0, publisher                                                   →  canonical encoding
-//   U pin reason → pack IDs, plus 1 byte if weak
+//   U  pin           reason                                                              →  pack IDs, +1 byte if weak
 //   W  waiting       ID of a pack whose chunks are not all indexed yet                   →  empty
 // Chunk keys contain only 192 bits of the digest, which is enough to avoid collisions and makes the index 20% smaller.
 
@@ -52,7 +52,7 @@ function scopePrefix(dedupScope: DedupScope): Uint8Array {
   const known = prefixes.get(dedupScope);
   if (known) return known;
   const prefix = digestOf(Buffer.from(dedupScope)).subarray(0, SCOPE_BYTES);
-  if (prefixes.size >= 1000) prefixes.clear(); // entries are small, but projects can be numerous
+  if (prefixes.size >= 1000) prefixes.clear(); // bound memory use when there are many projects
   prefixes.set(dedupScope, prefix);
   return prefix;
 }

@@ -22,7 +22,8 @@ export interface Database {
   find(key: Uint8Array): Promise<Uint8Array | undefined>;
   findMany(keys: readonly Uint8Array[]): Promise<readonly (Uint8Array | undefined)[]>;
   /**
-   * Writes the entries atomically. With `isDurable` they survive a power failure, and otherwise only a process exit.
+   * Writes the entries atomically. They always survive a process exit, but survive a power failure only with
+   * `isDurable`.
    */
   write(writes: readonly DatabaseWrite[], options: { readonly isDurable: boolean }): Promise<void>;
   /** Returns the entries whose key starts with `prefix`, in key order. Concurrent changes may or may not be visible. */
@@ -195,7 +196,7 @@ export async function openDatabase(
 async function openRepaired(level: Index, location: string, logger: Logger): Promise<boolean> {
   try {
     await repair(location);
-    await rm(join(location, 'lost'), { recursive: true, force: true }); // readable entries were salvaged
+    await rm(join(location, 'lost'), { recursive: true, force: true }); // files that the repair has already salvaged
     await level.open();
     for (const prefix of [packPrefix, usesPrefix]) await level.clear({ gte: prefix, lt: afterPrefix(prefix) });
     logger.warn('repaired the corrupt cache index', { location });

@@ -26,7 +26,10 @@ export function createDescriptorFiles(options: {
   const { packs, cacheBytes } = options;
   /** LRU cache, least recently used first. */
   const cache = new Map<PackId, PackDescriptor>();
-  /** Descriptors that callers still hold. Without this map, each step of a large download would load its own copy. */
+  /**
+   * Descriptors that callers still hold, even if evicted from `cache`. Without this map, a large download would load
+   * the same descriptor into memory many times.
+   */
   const inUse = new Map<PackId, WeakRef<PackDescriptor>>();
   const collected = new FinalizationRegistry<PackId>((id) => {
     if (!inUse.get(id)?.deref()) inUse.delete(id);

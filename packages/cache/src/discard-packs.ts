@@ -11,7 +11,7 @@ interface Discarded {
   readonly isUsed: (pack: PackId) => boolean;
 }
 
-/** Discards packs one at a time. Calls `check` between packs, which can throw to cancel. */
+/** Discards packs one at a time. Calls `check` between packs, and stops if it throws. */
 export async function discardPacks(
   parts: PackCacheParts,
   { packs, names, isUsed }: Discarded,
@@ -35,8 +35,8 @@ export async function discardPacks(
     if (outcome === 'referenced') referencedPacks.push(id);
     if (outcome === 'removed' || outcome === 'referenced') bytes += presentBytes;
   }
-  // Deleting an image's data requires deleting its image file too. Packs in the file that are still needed are copied
-  // out first, because Glance may not have their data anywhere else.
+  // Image files must be deleted too, because they contain the deleted image's data. Packs in such a file that are still
+  // needed are copied out first, because Glance may no longer have their data.
   for (const path of paths) {
     if (known.inFile(path).some(({ id }) => pinnedPacks.includes(id))) continue; // the image itself is pinned
     await vacateFile(parts, path, { isNeeded: (id) => isUsed(id) || protections.isWeaklyPinned(id), check });

@@ -46,8 +46,8 @@ export interface DiskCacheDeps {
    */
   readonly verifications?: VerificationCache | undefined;
   /**
-   * Deletes any caller state that refers to the older-format cache being emptied. Runs while the cache lock is held,
-   * and runs again if a crash interrupts the process of emptying the cache.
+   * Called when a cache with an older format is emptied, so that the caller can delete state that refers to it. Runs
+   * under the cache lock, and runs again at the next startup if a crash interrupts the cleanup.
    */
   readonly onOlderCacheEmptied?: () => Promise<void>;
 }

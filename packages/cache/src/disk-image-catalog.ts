@@ -27,7 +27,7 @@ export function createDiskImageCatalog(deps: {
   const listeners = new Set<(ref: ImageRef, records: readonly ImageRecord[]) => void>();
   let closing: Promise<void> | undefined;
   const entries = createCatalogEntries(database, logger);
-  /** The index's damage state when the pack use counts were last validated. */
+  /** The value of `database.damage` when the pack use counts were last validated. A change triggers revalidation. */
   let checked: Pick<Database, 'damage'> | undefined;
 
   /** Runs `work` exclusively, after validating the pack use counts and rebuilding them if necessary. */

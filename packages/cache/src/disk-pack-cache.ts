@@ -66,7 +66,7 @@ export async function openDiskPackCache(deps: PackCachePartsDeps, settings: Cach
       calls.run(signal, async () => {
         const pack = known.findAny(id);
         if (!pack) return undefined;
-        await dropIfChanged(parts, pack); // so that plans do not rely on missing chunks
+        await dropIfChanged(parts, pack); // so that the caller does not rely on lost chunks
         return await lifecycle.descriptorOf(pack);
       }),
     inventory({ skipsEmpty = false } = {}) {

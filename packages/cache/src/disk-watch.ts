@@ -104,7 +104,10 @@ export function createDiskWatch(
   };
 }
 
-/** Whether an error was caused by the disk or the cache directory, rather than by the caller or a second daemon. */
+/**
+ * Whether an error was caused by the disk or the cache directory, rather than by the caller or by another daemon
+ * holding the lock.
+ */
 export function isCacheFault(error: unknown): boolean {
   return (
     error instanceof CacheError && (isDiskFault(error) || ['CACHE_UNUSABLE', 'CACHE_VERSION'].includes(error.code))

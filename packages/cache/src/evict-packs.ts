@@ -68,8 +68,8 @@ export function createSpaceCalls(parts: PackCacheParts, calls: Calls): SpaceCall
 }
 
 /**
- * Copies the packs that are still needed out of unwanted image files, then deletes the files. Runs outside of evictions
- * and sweeps, because copying is slow and may itself have to evict other packs.
+ * Deletes image files that the sweeper could not remove, after copying out the packs that are still needed. Runs
+ * separately from evictions and sweeps, because copying is slow and may itself have to evict other packs.
  */
 async function vacateUnwantedFiles(parts: PackCacheParts, check: () => void): Promise<void> {
   const { sweeper, known } = parts;
@@ -83,9 +83,9 @@ async function vacateUnwantedFiles(parts: PackCacheParts, check: () => void): Pr
 }
 
 /**
- * Plans and evicts repeatedly until there is nothing left to evict. If a planned pack comes back into use, it is
- * retained and the next plan picks another. Each plan also accounts for newly written data. Calls `check` between
- * packs, which can throw to cancel.
+ * Repeatedly selects packs and evicts them, until a round makes no progress. Later rounds account for newly written
+ * data, and for selected packs that were skipped because they came back into use. Calls `check` between packs, and
+ * stops if it throws.
  */
 export async function evictPacks(
   parts: EvictionParts,
@@ -182,8 +182,8 @@ function findVictims(parts: PlanParts, maxBytes: number, options: EvictionOption
     if (only) return remains === 'nothing' || (remains === 'descriptor' && pack.presence.source !== undefined);
     return remains === 'nothing' && !keepsDescriptors && !protections.keepsDescriptor(pack.id);
   };
-  // A raw image can end with a single-chunk pack that only the seeder stores. Evicting such a pack frees little space,
-  // so it is evicted last.
+  // The last pack of a raw image can consist of a single chunk that only the seeder stores. Evicting it would free
+  // little space, so a seeder evicts single-chunk packs last.
   const isEvictedLast = ({ id, chunkCount }: KnownPack): boolean =>
     protections.isWeaklyPinned(id) || (keepsDescriptors && chunkCount === 1);
   const evictable = keepsDescriptors ? known.cached() : known.all();

@@ -21,7 +21,9 @@ export interface FreeSpace {
 export interface FreeSpaceOptions {
   readonly directory: string;
   readonly reserveBytes: number;
-  /** The reserve as a fraction of the file system, 0 to 1. The larger of this and `reserveBytes` applies. */
+  /**
+   * Free space to reserve, as a fraction (0 to 1) of the file system. The larger of this and `reserveBytes` applies.
+   */
   readonly reserveFraction: number;
   /** Whether writes to this pack can ignore `reserveFraction`, and have to leave only `reserveBytes` free. */
   readonly mayUseReserve: (pack: PackId) => boolean;
@@ -32,7 +34,7 @@ export interface FreeSpaceOptions {
 const RECHECK_BYTES = 16 * 2 ** 20;
 /**
  * Extra space to free on each eviction, as a fraction of the file system, so that the next writes do not trigger
- * another one.
+ * another eviction.
  */
 const SLACK_FRACTION = 0.01;
 
@@ -53,7 +55,10 @@ export function createFreeSpace(options: FreeSpaceOptions): FreeSpace {
     slackBytes = SLACK_FRACTION * blocks * bsize;
     trustedBytes = RECHECK_BYTES;
   };
-  /** `keep` is re-evaluated after each statfs call, because the file system may have been resized. */
+  /**
+   * `keep` returns the number of bytes that must stay free. It is a function because each statfs call may reveal that
+   * the file system was resized.
+   */
   const reserve = async (bytes: number, keep: () => number): Promise<void> => {
     if (bytes > trustedBytes || freeBytes - bytes < keep()) await request();
     if (freeBytes - bytes < keep()) {

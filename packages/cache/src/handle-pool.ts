@@ -28,7 +28,7 @@ export interface HandlePool {
 interface Entry {
   readonly opening: Promise<FileHandle>;
   users: number;
-  /** Total number of writes. `syncedWrites` is its value at the last sync. */
+  /** Total number of writes to the file. Exceeds `syncedWrites` while there are unsynced writes. */
   writes: number;
   syncedWrites: number;
   isForgotten: boolean;

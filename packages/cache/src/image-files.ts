@@ -1,6 +1,6 @@
-// Creates full image files and hands them over to a new owner, who only reads them. A file goes through four stages: it
-// is created, filled, finished and then hard-linked. The cache writes only to unfinished files, and never reuses a file
-// name.
+// Creates full image files and hands them over to a new owner, which only reads them. Each file is created, filled with
+// chunks, marked finished, and then hard-linked for the new owner. The cache writes only to unfinished files, and never
+// reuses a file name.
 import { randomUUID } from 'node:crypto';
 import { constants, open, stat, statfs, type FileHandle } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
@@ -60,7 +60,8 @@ export function createImageFiles(
         return await sweeper.lock(prefix, () => work({ image, directory, prefix, packs, check }));
       } catch (error) {
         check();
-        // The process that manages the directory entries may be down, which must not be reported as a disk fault.
+        // Rethrow coded errors unchanged, so that an outage of the process behind `fileNames` is not reported as a disk
+        // fault.
         if (error instanceof CodedError && !isDiskFull(error)) throw error;
         throw ioError(error, `writing an image file in ${directory}`, { directory });
       } finally {
@@ -120,7 +121,8 @@ async function findFiles(parts: PackCacheParts, { image, prefix, directory }: Im
       for (const pack of packs) await loseSource(parts, pack, path);
     } else if (isFilling(source)) found.push({ path, condition: 'filling' });
     else if ([process.geteuid?.(), (await stat(directory)).uid].includes(Number(stats.uid))) {
-      // Linux allows only a file's owner to hard-link it, and libvirt changes the owner of base files.
+      // Files owned by another user are skipped, because Linux allows only a file's owner to hard-link it. This happens
+      // when libvirt changes the owner of a base file.
       const isIntact = source.state === finishedState(fileState(stats), packs.length);
       found.push({ path, condition: isIntact ? 'intact' : 'suspect' });
     }
@@ -129,8 +131,8 @@ async function findFiles(parts: PackCacheParts, { image, prefix, directory }: Im
 }
 
 /**
- * Returns a finished file that can be linked again. Returns undefined if an unfinished file exists, because new chunks
- * are being written to that one.
+ * Returns a finished file that can be linked again. Returns undefined if the image also has an unfinished file, because
+ * new chunks are being written there.
  */
 async function findReusable(job: ImageJob, found: readonly FoundFile[]): Promise<string | undefined> {
   if (found.some(({ condition }) => condition === 'filling')) return undefined;
@@ -181,7 +183,10 @@ interface PlacedPack {
   readonly positions: number[];
 }
 
-/** Yields one pack at a time, because the chunk positions of an entire 1 TiB image would take 128 MiB. */
+/**
+ * Yields each pack with the image offsets of its chunks. This is lazy because the offsets for an entire 1 TiB image
+ * would take 128 MiB.
+ */
 function* firstPlaces({ image, packs }: ImageJob): Generator<PlacedPack> {
   for (const runs of Map.groupBy(image.runs, (run) => run.descriptor.id).values()) {
     const { descriptor } = runs[0] as (typeof runs)[number];
@@ -230,8 +235,8 @@ async function finishFile(
   // see the error too.
   await using file = await open(path, 'r+');
   const isVerified = ownInode === (await inodeOf(file));
-  // An operator may have moved the directory to a new disk. The pooled handle then refers to the old file, which
-  // contains chunks that this file is missing.
+  // An operator may have moved the directory to a new disk. Close the pooled handle, because it then still refers to
+  // the old file, which contains chunks that the new file lacks.
   if (!isVerified) await batcher.sync().then(() => files.forget(path));
   await completeImage(parts, job, { path, file, isVerified });
   const resumes: (() => void)[] = [];

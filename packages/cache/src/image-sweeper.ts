@@ -17,8 +17,8 @@ const TAKE_WITHIN_MS = 60_000;
 /** How long an unfinished image file on another file system is retained after its last write. */
 const RESUME_WITHIN_MS = 600_000;
 /**
- * Minimum fraction of an image file that must belong to its packs, because the rest does not count toward the cache's
- * size limit.
+ * Minimum fraction of an image file's disk usage that its packs must account for. Below this the file is evicted,
+ * because the remainder does not count toward the cache's size limit.
  */
 const MIN_COUNTED_FRACTION = 0.9;
 
@@ -98,8 +98,8 @@ async function checkFile(parts: Parts, path: string): Promise<boolean> {
   if (!stats) return false;
   if (stats.nlink > 1) {
     known.linked.add(path);
-    // A linked file is always finished, so a record that says otherwise is a stale one that the previous process could
-    // not replace.
+    // Only finished files are linked. A pack record that still describes this file as being filled is therefore stale:
+    // the previous process failed to update it.
     const outdated = known.inFile(path).filter(({ presence }) => isFilling(presence.source));
     for (const pack of outdated) await loseSource(parts, pack, path);
     return false;
@@ -124,8 +124,8 @@ async function evictFile(parts: Parts, path: string): Promise<ReadonlySet<PackId
 }
 
 /**
- * Whether an image file uses space that the size limit misses. The limit counts only pack data, and only the cache's
- * own file system is monitored.
+ * Whether an image file uses space that the cache's size limit does not account for. The limit covers only pack data on
+ * the cache's own file system.
  */
 async function usesUncountedSpace(
   { directory, clock }: Parts,

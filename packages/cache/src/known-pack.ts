@@ -26,11 +26,11 @@ export class KnownPack {
   fileReady: Promise<void> | undefined;
   /** True once the descriptor and the pack's directory entries have been synced. */
   isMetadataSynced = false;
-  /** Number of failed syncs. A write that started before the latest failure is treated as failed. */
+  /** Number of failed syncs. A write fails if this changes while the write is in progress. */
   failures = 0;
   /** Set only while other threads hold the pack's file descriptors. */
   handles?: Set<ThreadHandle> | undefined;
-  /** One function per in-flight write, which asks the write to stop and waits until it has. */
+  /** One function per in-flight write. Calling it asks the write to stop, and resolves when the write has ended. */
   writers?: Set<() => Promise<unknown>> | undefined;
 
   constructor(fields: Pick<KnownPack, 'id' | 'number' | 'dedupScope' | 'secret' | 'presence'>) {
@@ -72,7 +72,10 @@ export async function recallHandles(packs: readonly KnownPack[]): Promise<void> 
   await Promise.all(packs.flatMap(({ handles = [] }) => [...handles].map((handle) => handle.recall())));
 }
 
-/** Registers a write for its duration. The caller must have checked `fileReady`, with no `await` since the check. */
+/**
+ * Registers an in-flight write so that `stopWriters` can wait for it. The caller must have checked that `fileReady` is
+ * unset, with no `await` since the check.
+ */
 export async function asWriter<T>(pack: KnownPack, writing: Promise<T>, recall?: () => void): Promise<T> {
   const stop = (): Promise<unknown> => {
     recall?.();

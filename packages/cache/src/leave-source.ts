@@ -20,7 +20,7 @@ export async function dropIfChanged(
 ): Promise<void> {
   const { source } = pack.presence;
   if (!source || isFilling(source)) return;
-  const isSame = await sources.use(source, async () => true).catch(() => true); // e.g. too many open files
+  const isSame = await sources.use(source, async () => true).catch(() => true); // transient error, e.g. EMFILE
   const descriptor = isSame ? undefined : await lifecycle.descriptorOf(pack);
   if (descriptor && pack.presence.source === source)
     await marks.drop(pack, descriptor, fullChunkSet(descriptor.chunkCount));
@@ -52,8 +52,8 @@ type MoveParts = Pick<
 
 /**
  * Empties an image file that has to be deleted. Packs that are needed, protected or in use are moved to their own pack
- * files. All other packs are removed, as is any pack that there is no disk space to copy. Calls `check` between packs,
- * which can throw to cancel.
+ * files, and all others are removed. A pack that cannot be moved, for example because the disk is full, is dropped too.
+ * Calls `check` between packs, and stops if it throws.
  */
 export async function vacateFile(
   parts: MoveParts & Pick<PackCacheParts, 'known'>,

@@ -115,7 +115,7 @@ export async function openPackCacheParts(deps: PackCachePartsDeps, settings: Cac
   const sweeper = createImageSweeper({ ...opened, clock });
 
   const { truncated, unknown } = await recoverPacks(opened);
-  await sweeper.sweep({ mayEvict: false }); // the daemon has not acquired its references yet
+  await sweeper.sweep({ mayEvict: false }); // the daemon has not yet referenced the packs it needs
   if (truncated.length > 0) {
     const report = await verifyPacks({ reader, marks, lifecycle }, truncated, { totalBytes: 0, check: () => {} });
     logger.warn('found truncated pack files and dropped their incomplete chunks', { chunks: report.badChunks.length });

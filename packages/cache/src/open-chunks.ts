@@ -17,8 +17,8 @@ export type OpenParts = Pick<PackCacheParts, 'directory' | 'files' | 'compared' 
 const HASH_BATCH_CHUNKS = 256;
 
 /**
- * Implements `ChunkFiles.open`. The caller must be registered as a user of the pack. If a file is missing, its chunks
- * are dropped.
+ * Implements `ChunkFiles.open`. The caller must have marked the pack as in use (see `PackLifecycle.using`). If a file
+ * is missing, its chunks are dropped.
  * @throws CacheError CACHE_CHUNK_ABSENT, CACHE_IO
  */
 export async function openChunks(

@@ -22,8 +22,8 @@ import { packFile } from './cache-directory.ts';
 /** Adds, looks up and removes packs. Changes to the same pack are serialized. */
 export interface PackLifecycle {
   /**
-   * Adds a pack, or returns it if it already exists or is hidden. Registers the caller as a user until it calls
-   * `leave`.
+   * Adds a pack unless it already exists, unhides it if necessary, and returns it. Registers the caller as a user of
+   * the pack until it calls `leave`.
    */
   enter(descriptor: PackDescriptor): Promise<KnownPack>;
   leave(pack: KnownPack): void;
@@ -114,8 +114,8 @@ export function createPackLifecycle(deps: PackLifecycleDeps): PackLifecycle {
 
   return {
     async enter(descriptor) {
-      // Reserve space for the descriptor, for its index entries, and as much again for LevelDB compaction. Do this
-      // before taking the pack's lock, because an eviction may need that lock.
+      // Reserve three times the descriptor's size: for the descriptor itself, its index entries and LevelDB compaction.
+      // Do this before taking the pack's lock, because an eviction may need that lock.
       if (!known.findAny(descriptor.id))
         await deps.freeSpace.reserveForRecord(3 * encodePackDescriptor(descriptor).length);
       return await locks.run(descriptor.id, async () => {
@@ -214,7 +214,7 @@ export function createPackRemoval(deps: PackRemovalDeps): PackRemoval {
       return false;
     }
   };
-  /** Deletes a discarded pack's files, and then the tombstone that would repeat the removal at the next startup. */
+  /** Deletes a discarded pack's files, and then its tombstone so that the next startup does not repeat the removal. */
   const removeDiscarded = async (pack: KnownPack): Promise<void> => {
     if (!(await removeFiles(pack))) return;
     // If the tombstone remains, the removal is repeated, which is harmless.

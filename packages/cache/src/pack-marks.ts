@@ -26,8 +26,9 @@ export interface PackMarks {
   /** Notes that the pack has chunks that its record does not list yet. */
   noteWritten(pack: KnownPack): void;
   /**
-   * Resolves to an error if a file could not be synced, in which case the chunks written to it since the last flush are
-   * lost. Rejects if only the records could not be written, in which case nothing is lost.
+   * Syncs the data files and writes the pack records. If a file cannot be synced, resolves to the error, and the chunks
+   * written to that file since the last flush are lost. If only the records cannot be written, rejects without losing
+   * data.
    */
   flush(): Promise<Error | undefined>;
   /** Marks chunks absent, both in memory and in the pack record. Returns how many of them were present. */
@@ -69,7 +70,7 @@ export function createPackMarks(deps: PackMarksDeps): PackMarks {
   const fileOf = ({ id, presence }: KnownPack): string => presence.source?.path ?? packFile(packs, id);
   const syncFiles = async (path: string, together: readonly KnownPack[]): Promise<void> => {
     const unsynced = together.filter((pack) => !pack.isMetadataSynced);
-    for (const pack of unsynced) pack.isMetadataSynced = true; // reset if its pack file is created meanwhile
+    for (const pack of unsynced) pack.isMetadataSynced = true; // set first, because a concurrent write may clear it
     try {
       for (const { id } of unsynced) await descriptors.sync(id);
       for (const file of new Set([path, ...together.map(({ id }) => packFile(packs, id))])) await files.sync(file);

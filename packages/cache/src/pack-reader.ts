@@ -15,8 +15,8 @@ import type { RawReader } from './raw-reader.ts';
 import type { SourceFiles } from './source-files.ts';
 
 /**
- * Reads chunks from a pack's files. The caller must be registered as a user of the pack. A read is valid only if none
- * of the pack's chunks were dropped while it ran.
+ * Reads chunks from a pack's files. The caller must have marked the pack as in use (see `PackLifecycle.using`). A read
+ * is valid only if none of the pack's chunks were dropped while it ran.
  */
 export interface PackReader extends RawReader {
   /**
@@ -63,8 +63,8 @@ export function createPackReader({ packs, files, sources, marks, logger }: PackR
     await drop(pack, descriptor, chunksBeyond(pack, descriptor, endOfFile));
   };
   /**
-   * Returns undefined after a short read. The missing chunks are then dropped, unless another drop has happened since
-   * `lossCount` was sampled.
+   * Makes one read attempt. After a short read, drops the missing chunks and returns undefined. Nothing is dropped if
+   * `lossCount` has changed, because a concurrent drop may have caused the short read.
    */
   const readOnce = async (
     { pack, descriptor, lossCount }: Reading,

@@ -13,7 +13,7 @@ import type { PackSource } from './pack-source.ts';
 
 /** The persistent state of a pack. A chunk is added to the record only after its data is on disk. */
 export interface PackRecord {
-  /** Identifies the pack in the chunk index with 4 bytes instead of 32. Unique while the cache is open. */
+  /** Identifies the pack in the chunk index with 4 bytes instead of 32. Never reused while the cache is open. */
   readonly number: number;
   readonly dedupScope: DedupScope;
   /** The secret from the pack's descriptor. Undefined if and only if the dedup scope is public. */

@@ -65,8 +65,8 @@ export function isUnchanged({ state }: SourceFile, now: string): boolean {
 }
 
 /**
- * Creates the source for a pack in an image file that is being filled. `positions` holds each chunk's offset in the
- * file, or NOWHERE.
+ * Describes where a pack's chunks are stored in an image file that is being filled. `positions` holds each chunk's
+ * offset in the file, or NOWHERE.
  */
 export function imageSource(path: string, descriptor: PackDescriptor, positions: readonly number[]): PackSource {
   if (positions.length !== descriptor.chunkCount)

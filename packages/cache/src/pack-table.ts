@@ -10,7 +10,7 @@ export interface PackTable {
   /** Like `find`, but includes hidden packs. */
   findAny(id: PackId): KnownPack | undefined;
   findByNumber(number: number): KnownPack | undefined;
-  /** Number of packs in a dedup scope that the chunk index may refer to. Never an undercount. */
+  /** Number of packs in a dedup scope that the chunk index may refer to. May be too high, but never too low. */
   countIn(dedupScope: DedupScope): number;
   /** @throws CacheError CACHE_PACK_UNKNOWN */
   get(id: PackId): KnownPack;
@@ -20,7 +20,7 @@ export interface PackTable {
    */
   getAny(id: PackId): KnownPack;
   all(): Iterable<KnownPack>;
-  /** Packs that have chunks on disk. Their number is bounded by the size of the cache. */
+  /** Packs that have chunks on disk. Unlike `all`, this set is bounded by the size of the cache. */
   cached(): IteratorObject<KnownPack>;
   /** Packs whose source file is `path`, including hidden packs. */
   inFile(path: string): KnownPack[];
@@ -38,7 +38,6 @@ export interface PackTable {
   /** Makes a reserved or hidden pack visible to `find`. */
   publish(pack: KnownPack): void;
   hide(pack: KnownPack): void;
-  /** Removes a reserved or published pack. */
   remove(pack: KnownPack): void;
   touch(pack: KnownPack): void;
   /** Restores a pack's last-use time after a restart. */
@@ -72,7 +71,7 @@ export function createPackTable(deps: {
   const byNumber = new Map<number, KnownPack>();
   /** Packs in the same dedup scope share one `dedupScope` string to save memory. */
   const scopes = new Map<DedupScope, { readonly dedupScope: DedupScope; packs: number }>();
-  /** The totals include hidden packs. */
+  /** Includes hidden packs. */
   const totals = new PackTotals<KnownPack>();
   const touched = new Set<KnownPack>();
   const linked = new Set<string>();

@@ -18,8 +18,8 @@ import { withWritableFiles } from './writable-files.ts';
 import type { WritableFiles } from './writable-files.ts';
 
 /**
- * Writes chunks to a pack's files. The caller must be registered as a user of the pack. Writes to the same piece are
- * serialized.
+ * Writes chunks to a pack's files. The caller must have marked the pack as in use (see `PackLifecycle.using`). Writes
+ * to the same piece are serialized.
  */
 export interface PieceWriter {
   /**
@@ -35,8 +35,8 @@ export interface PieceWriter {
   idle(pack: KnownPack, firstPiece: number, pieceCount: number): Promise<void>;
   /**
    * Returns undefined if the pack can be written now. Otherwise returns a promise, which the caller must await before
-   * checking again. Writes must wait while the file is being replaced, and while the pack record still lists dropped
-   * chunks, because after a crash those chunks would be treated as present although their data is invalid.
+   * checking again. Writes must wait while the pack file is being replaced. They must also wait while the pack record
+   * still lists dropped chunks, because a crash would then leave partially written chunks marked as present.
    */
   unwritable(pack: KnownPack): Promise<void> | undefined;
 }

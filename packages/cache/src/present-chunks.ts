@@ -35,8 +35,8 @@ export interface PresentChunks {
   /** End offset of the last chunk in the pack file. */
   dataEnd: number;
   /**
-   * Set if some chunks are stored in an image file. While the cache is still filling that file, some of them may be
-   * absent. Once it is finished, all of them are present, and they can only be dropped together.
+   * The image file that stores some of the chunks, if any. While the cache is still filling the file, some of those
+   * chunks may be absent. Once the file is finished, they are all present, and can only be dropped together.
    */
   readonly source: PackSource | undefined;
   /**
@@ -45,7 +45,7 @@ export interface PresentChunks {
   lossCount: number;
   /**
    * True while the pack record still lists dropped chunks. Their file ranges must not be overwritten until the record
-   * has been rewritten, or partially written data would be treated as present after a crash.
+   * has been rewritten. Otherwise, partially written data would be treated as present after a crash.
    */
   isRecordAhead: boolean;
   /** Called after each `setContent`. */
@@ -129,7 +129,7 @@ export function forgetSource(presence: PresentChunks, descriptor: PackDescriptor
     if (isInSource(presence.source, chunk))
       presence.dataEnd = Math.max(presence.dataEnd, chunkOffset(descriptor, chunk + 1));
   setContent(presence, { source: undefined });
-  presence.lossCount += 1; // so that a failed read of the old source drops nothing
+  presence.lossCount += 1; // makes in-flight reads of the old file retry
   presence.isRecordAhead = true;
 }
 
@@ -160,7 +160,10 @@ export function confirmMark(presence: PresentChunks, mark: PresenceMark): void {
   presence.isRecordAhead = false;
 }
 
-/** Returns a snapshot of only the durable chunks, which can be written to the record without a sync. Used for drops. */
+/**
+ * Returns a snapshot of only the durable chunks. It can be written to the pack record without syncing the file first,
+ * for example after chunks are dropped.
+ */
 export function durableMark(presence: PresentChunks): PresenceMark {
   const { durable, durableBytes, dataEnd, source } = presence;
   return {
@@ -195,8 +198,8 @@ export function loseAll(presence: PresentChunks): void {
 }
 
 /**
- * Marks chunks absent and returns how many were present. If one of them is in a finished, and therefore read-only,
- * source file, the entire pack is dropped.
+ * Marks chunks absent and returns how many were present. If any of them is in a finished source file, the entire pack
+ * is dropped, because that file is read-only.
  */
 export function dropPresent(presence: PresentChunks, descriptor: PackDescriptor, chunks: ChunkSet): number {
   const { source } = presence;

@@ -4,7 +4,9 @@ import { lastUseKey } from './database-keys.ts';
 import type { Database } from './database.ts';
 import type { KnownPack } from './known-pack.ts';
 
-/** Persists the last-use times of packs. They affect only the eviction order, so writes are delayed and batched. */
+/**
+ * Persists the last-use times of packs. These times affect only the eviction order, so writes are delayed and batched.
+ */
 export interface Recency {
   noteUse(): void;
   /** Writes all pending last-use times immediately. */

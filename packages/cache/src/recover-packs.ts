@@ -42,8 +42,8 @@ export async function recoverPacks(deps: {
   const truncated: KnownPack[] = [];
 
   const restore = (id: PackId, record: PackRecord): void => {
-    // Ignore the source file of an empty pack. Its record is not rewritten when the pack is detached from an image
-    // file, and that file may have been finished since.
+    // Ignore the source file of an empty pack, because that field can be stale: the record is not rewritten when an
+    // empty pack is detached from an image file, and the file may have been finished since.
     const recorded = record.presentBytes > 0 ? record.source : undefined;
     const source = recorded && { ...recorded, path: resolve(directory.path, recorded.path) };
     const pack = known.reserve(id, record, recordedPresentChunks({ ...record, source }));
@@ -171,7 +171,7 @@ export function startMaintenance(
 /**
  * Recovers packs that have files but no record, for example after index corruption. Verifies every chunk, and deletes
  * files that contain no valid chunks. Processes one pack at a time to leave disk bandwidth for other work. Calls
- * `check` between pieces, which can throw to cancel.
+ * `check` between pieces, and stops if it throws.
  */
 async function recoverFiles(
   parts: PackCacheParts,

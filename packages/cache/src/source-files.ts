@@ -59,8 +59,8 @@ export function createSourceFiles({ clock }: { readonly clock: Clock }): SourceF
     return file;
   };
   /**
-   * `work` returns undefined if the file has changed. If the handle was a cached one, the path is then reopened and
-   * `work` is retried, because the path may now refer to a different file.
+   * Runs `work` with the open file. `work` must return undefined if the file has changed. If that happens with a cached
+   * handle, `work` is retried with a new handle, because the path may now refer to a different file.
    */
   const using = async <T>(
     { path }: SourceFile,

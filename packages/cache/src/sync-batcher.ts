@@ -15,8 +15,8 @@ export interface SyncBatcher {
   /** Applies backpressure: resolves once the amount of unsynced data is within the limit. */
   awaitSpace(signal?: AbortSignal): Promise<void>;
   /**
-   * Syncs everything written before this call. Also rejects if an earlier background flush lost data and that error has
-   * not been reported to a caller yet.
+   * Syncs everything written before this call. Rejects if the sync fails, or if an earlier background flush lost data
+   * and no caller has received that error yet.
    */
   sync(): Promise<void>;
   exclusively<T>(work: () => Promise<T>): Promise<T>;

@@ -142,7 +142,7 @@ function countAsUnread(error: unknown): number {
 
 export interface StrayFile {
   readonly path: string;
-  /** The pack ID in the file's name. That pack can be added to the cache at any time. */
+  /** The pack ID in the file's name, if any. The file stops being stray if that pack is added to the cache. */
   readonly pack: PackId | undefined;
 }
 
@@ -161,7 +161,8 @@ export async function findStrayFiles(
   const { packs, stages } = directory;
   const names = await listPackFiles(packs);
   const staged = (await namesIn(stages)).map((name) => join(stages, name));
-  // Check ownership after listing the directories, because packs may have been added during the listing.
+  // Check which files are in use only after listing the directories, because packs may have been added during the
+  // listing.
   const strays: StrayFile[] = [
     ...[...names.packs].map((pack) => ({ path: packFile(packs, pack), pack })),
     ...[...names.descriptors].map((pack) => ({ path: descriptorFile(packs, pack), pack })),

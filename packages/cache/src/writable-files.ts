@@ -16,8 +16,8 @@ export interface WritableFiles {
 }
 
 /**
- * Keeps the files that contain `places` open while `work` runs. Creates the pack file only if one of the ranges is in
- * it. The caller must be registered as a writer of the pack, or must have stopped all writers.
+ * Keeps the files that contain `places` open while `work` runs. Creates the pack file only if one of the ranges is
+ * stored there. The caller must be running under `asWriter`, or must have called `stopWriters`.
  * @throws TypeError if a range is in a finished image file, which the cache must not write to
  */
 export async function withWritableFiles<T>(

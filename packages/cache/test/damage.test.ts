@@ -88,7 +88,7 @@ describe('pack file corruption', () => {
     expect(presentIn(cache, id)).toEqual([]);
     await expect(cache.readChunks(id, 0, 1)).rejects.toMatchObject({ code: 'CACHE_CHUNK_ABSENT' });
     await cache.writePiece(pack.piece(1));
-    // Whether the process is killed or closed now, the chunks of the lost file must not reappear as present.
+    // Writing creates a new pack file. The chunks of the lost file must not reappear as present after a restart.
     const reopened = (await temporary.reopen()).packs;
     expect(presentIn(reopened, id)).toEqual([4, 5, 6, 7]);
     expect((await reopened.verify()).badChunks).toEqual([]);
@@ -225,7 +225,7 @@ describe('index corruption', () => {
     const large = samplePack({ seed: 4, chunkBytes: () => 8192 });
     await temporary.cache.packs.addPack(large.descriptor);
     for (const piece of [0, 1, 2]) await temporary.cache.packs.writePiece(large.piece(piece));
-    await temporary.reopen(); // moves the records so far into a table; later ones go to the log
+    await temporary.reopen(); // moves records to a table file; later writes go to the log
     await temporary.cache.packs.pin([id], 'later');
     const cache = await whileClosed(corruptIndex);
     expect(temporary.cache.indexDamage).toBe(damage);

@@ -1,5 +1,4 @@
-// A model of a cache with image files and Nova's hard links to them, with the invariants that must hold after each
-// step.
+// A model of a cache with image files and Nova's hard links to those files. Checks invariants after each step.
 import { fstatSync, readFileSync, readSync, statSync, writeSync } from 'node:fs';
 import { mkdir, mkdtemp, rename, rm, utimes } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -231,8 +230,8 @@ class Host {
   }
 
   /**
-   * Downloads an image and checks that each new chunk is stored only in its image file, unless the chunk's pack is
-   * already assigned to another image file.
+   * Downloads an image and checks that each new chunk is stored only once on disk. Skips packs that may already be
+   * assigned to another image file.
    */
   async #download(image: SampleImage): Promise<void> {
     const chunks = chunksIn(image);

@@ -46,7 +46,8 @@ async function stagePack(seed: number) {
   return { pack, staged };
 }
 
-// If a piece is written while another call replaces the pack file, it could be lost or could overwrite present chunks.
+// If the two calls were not synchronized, a piece written while the pack file is being replaced could be lost or could
+// overwrite present chunks.
 test.each(['before', 'after'])(
   'retains all data when a piece write starts up to 40 microtasks %s a staging file becomes the pack file',
   async (order) => {

@@ -28,8 +28,8 @@ let syncFailure: Error | undefined;
 let writeFailure: Error | undefined;
 
 /**
- * Uses the real components, with hooks that record and can fail the two calls whose order provides crash safety: the
- * file sync and the record write.
+ * Uses the real components, but wraps the file sync and the record write so that tests can log them and make them fail.
+ * Crash safety depends on the order of these two calls.
  */
 beforeEach(async () => {
   path = await mkdtemp(join(tmpdir(), 'quarry-marks-'));

@@ -117,7 +117,7 @@ function snapshotFiles(root: string, syncedByInode: ReadonlyMap<number, Buffer> 
   return () => {
     rmSync(root, { recursive: true });
     renameSync(shadow, root);
-    // Restore pack and image files last, because they may share an inode with other files.
+    // Restore pack and image files last, so that their contents win if another path is a hard link to the same inode.
     for (const { path, bytes, mode } of noted.sort((a, b) => +DATA_FILE.test(a.path) - +DATA_FILE.test(b.path))) {
       if (!readFileSync(path).equals(bytes)) writeFileSync(path, bytes);
       chmodSync(path, mode);

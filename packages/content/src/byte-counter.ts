@@ -10,7 +10,7 @@ export interface DownloadProgress extends Omit<BytesBySource, 'local'> {
   readonly missingBytes: number | undefined;
 }
 
-/** An `ImageFile`, or another reader of an image. */
+/** A reader of an image that reports its download progress, such as an `ImageFile`. */
 export interface ProgressSource {
   progress(): DownloadProgress;
 }
@@ -25,6 +25,7 @@ export interface DownloadBytes {
 }
 
 /**
+ * How a download ended. Besides `ok` and `failed`:
  * - `passed`: the image came directly from Glance (passthrough).
  * - `failed-early`: the download failed before its first byte, so Nova can retry.
  * - `cancelled`: the caller no longer needs the image.
@@ -33,7 +34,7 @@ export type DownloadResult = 'ok' | 'passed' | 'failed' | 'failed-early' | 'canc
 
 export interface DownloadEnd {
   readonly result: DownloadResult;
-  /** The error code, or for a successful download, the code of a problem that it encountered. */
+  /** The error code. A successful download can also have one, if it recovered from a problem. */
   readonly reason?: string | undefined;
   /** The error message. */
   readonly message?: string | undefined;
@@ -67,7 +68,8 @@ export function createByteCounter(initialBytes = 0): ByteCounter {
     const all = Array.from(sources, (source) => source.progress());
     const received = sumSources(all.map((progress) => ({ ...progress, local: 0 })));
     const restBytes = Math.max(0, totalBytes - totalOf(received));
-    // All sources of a download read the same image and are missing the same chunks, so these counts are not summed.
+    // Take the maximum rather than the sum, because all sources of a download read the same image and lack the same
+    // chunks.
     const known = all.flatMap(({ missingBytes }) => missingBytes ?? []);
     const missingBytes = known.length === 0 ? restBytes : Math.min(restBytes, Math.max(...known));
     return { bytesBySource: { ...received, local: restBytes - missingBytes }, missingBytes };

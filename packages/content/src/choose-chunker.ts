@@ -80,7 +80,7 @@ interface Layout {
   readonly clusterBytes: number;
   readonly l1Offset: number;
   readonly l1Entries: number;
-  /** 16 with extended L2 entries, which add a subcluster bitmap to the 8-byte word. */
+  /** Size of an L2 entry: normally 8 bytes, or 16 with extended L2 entries, which add a subcluster bitmap. */
   readonly l2EntryBytes: number;
 }
 
@@ -90,8 +90,8 @@ export function isQcow2(head: Uint8Array): boolean {
 }
 
 /**
- * Whether the clusters are so large that QEMU's first L2 table lies beyond `head`. Such files are rarely compressed,
- * and only fixed-size chunks can be shared with their raw image.
+ * Whether the clusters are so large that QEMU's first L2 table lies beyond `head`. Such files get fixed-size chunks,
+ * because they are rarely compressed and can then share chunks with their raw image.
  */
 function hasLargeClusters(head: Uint8Array): boolean {
   const clusterBits = head.length < V2_HEADER_BYTES ? 0 : dataViewOf(head).getUint32(20);
@@ -113,7 +113,8 @@ export function hasUncompressedClusters(head: Uint8Array, imageBytes: number): b
     const l1 = entryAt(view, at);
     if (isEmpty(l1)) continue;
     const l2Offset = clusterOffset(l1, layout, imageBytes);
-    // Reject duplicate L2 tables, or a malicious L1 table could make this function scan the same table 100,000 times.
+    // Reject duplicate L2 tables. Otherwise, a malicious L1 table could make this function scan the same table 100,000
+    // times.
     if (l2Offset === undefined || tables.has(l2Offset)) return false;
     tables.add(l2Offset);
     const found = countStandard(view, layout, l2Offset, imageBytes);

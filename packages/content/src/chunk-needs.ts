@@ -10,9 +10,9 @@ import type { PackDescriptor } from './pack-descriptor.ts';
 import { ZEROS } from './extents.ts';
 
 /**
- * Returns the chunks that the image needs from each pack, with the packs in manifest order. Every caller that writes an
- * image must use this function, because it is the only place that validates a manifest against its packs, ensuring that
- * the chunks add up to exactly the image.
+ * Returns the chunks that the image needs from each pack, with the packs in manifest order. Also checks that the chunks
+ * add up to exactly the image. No other function validates a manifest against its packs, so every caller that writes an
+ * image must call this one.
  * @throws ContentError CONTENT_MALFORMED if an extent refers to a nonexistent chunk, a length is invalid, or the image
  *   is not allowed to use a pack (see `packMisuse`). Errors from `descriptorOf` are propagated.
  */
@@ -45,9 +45,9 @@ export function chunkNeeds(manifest: Manifest, descriptorOf: (pack: PackId) => P
 }
 
 /**
- * Returns the reason why the image is not allowed to use the pack, or undefined if it is allowed. The locator of a
- * private pack is visible to all nodes, so a publisher must know the pack's secret to prove that it has access to the
- * chunks.
+ * Returns the reason why the image is not allowed to use the pack, or undefined if it is allowed. Any node can see the
+ * ID of a private pack, so the manifest must also contain the pack's secret to prove that its publisher has access to
+ * the chunks.
  */
 export function packMisuse(manifest: Manifest, descriptor: PackDescriptor): string | undefined {
   const { id, dedupScope } = descriptor;

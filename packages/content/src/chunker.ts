@@ -87,8 +87,8 @@ function createContentFinder({ minBytes, meanBytes, maxBytes }: ChunkerSpec): Bo
     // Zeros never produce a chunk boundary (a test checks this property of the gear table), so a run of zeros can be
     // skipped without hashing.
     if (seen === 0 && limit - at === maxBytes && isZero(bytes.subarray(at, limit))) return limit;
-    // The hash after the Lth byte decides whether the chunk has length L, so hashing starts at the last byte of a
-    // minimum-size chunk.
+    // The hash after byte L of a chunk decides whether the chunk ends there. No chunk is shorter than `minBytes`, so
+    // the bytes before that position are not hashed.
     const first = Math.max(at, start + minBytes - 1);
     const early = Math.min(limit, start + meanBytes - 1);
     if (first < early) {

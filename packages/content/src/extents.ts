@@ -6,8 +6,8 @@ import type { ChunkerSpec } from './chunker.ts';
 export const ZEROS = -1;
 
 /**
- * Whether this length is allowed only for the last extent of an image. Like data, runs of zeros must otherwise consist
- * of complete chunks.
+ * Whether an extent of this length is allowed only at the end of an image. Everywhere else, both data and runs of zeros
+ * must consist of complete chunks.
  */
 export function isShort(chunker: ChunkerSpec, length: number, isZeros: boolean): boolean {
   return length < chunker.minBytes || (isZeros && isFixed(chunker) && length % chunker.maxBytes !== 0);

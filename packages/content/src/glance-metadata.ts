@@ -1,4 +1,4 @@
-/** The only parser for Glance image metadata. Most fields are user-controlled, so they can contain anything. */
+/** The only parser for Glance image metadata. Most fields are user-controlled, so they must be treated as untrusted. */
 import { dedupScope, imageRef, publicScope, type DedupScope, type ImageRef } from './ids.ts';
 import { parseGlanceHash, type ImageHash } from './image-key.ts';
 
@@ -59,8 +59,8 @@ const MAX_TEXT_CHARACTERS = 8192;
 const MAX_QUOTED_CHARACTERS = 100;
 
 /**
- * Returns undefined if `json` is not an object with a valid image ID. The caller must check that this is the ID it
- * requested.
+ * Returns undefined if `json` is not an object with a valid image ID. The caller must check that the result has the ID
+ * that it requested.
  */
 export function parseGlanceMetadata(json: unknown): GlanceMetadata | undefined {
   if (typeof json !== 'object' || json === null) return undefined;
@@ -89,7 +89,8 @@ export function parseGlanceMetadata(json: unknown): GlanceMetadata | undefined {
     isOfUser: text('visibility') !== 'public',
     owner: text('owner'),
     properties: Object.fromEntries(shortest(texts, ([key, value]) => key.length + value.length, MAX_TEXT_CHARACTERS)),
-    // Read these three fields directly, because a user could push them out of the size-limited `properties`.
+    // Read these three fields directly, because they may have been dropped from the size-limited `properties` if a user
+    // added many other properties.
     baseImage: baseImageOf(text('base_image_ref')),
     instance: text('instance_uuid'),
     isSigned: text('img_signature') !== undefined,

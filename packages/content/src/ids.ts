@@ -14,8 +14,8 @@ export type ManifestId = Branded<'ManifestId'>;
 export type DedupScope = Branded<'DedupScope'>;
 /**
  * The name by which operators refer to an image: a Glance ID, or a file name in a directory. It consists of 1 to 255
- * bytes of UTF-8 without control characters. A name can later be reused for a different image, so see `ImageHash` for
- * identifying content.
+ * bytes of UTF-8 without control characters. A name can later be reused for a different image, so use `ImageHash` to
+ * identify content.
  */
 export type ImageRef = Branded<'ImageRef'>;
 /** A node's identity as a string of at most 128 characters. The network layer authenticates it on every connection. */

@@ -3,9 +3,9 @@ import { digestHex } from './digest.ts';
 import { imageRef, type ImageRef } from './ids.ts';
 
 /**
- * Identifies an image and its content. These values appear in every image listing of the origin, so they grant no
- * access (see `deriveImageSecret`). Nodes refer to a private image by its locator, which reveals nothing to nodes that
- * do not have the key.
+ * Identifies an image and its content. This is not a cryptographic key: the values appear in the origin's image
+ * listings, so they grant no access (see `deriveImageSecret`). Nodes refer to a private image by its `ImageLocator`, a
+ * digest of these values that reveals nothing to nodes that do not already know them.
  */
 export interface ImageKey {
   readonly ref: ImageRef;
@@ -14,7 +14,10 @@ export interface ImageKey {
 }
 
 declare const brand: unique symbol;
-/** Identifies a private image to nodes that know its key. It consists of 64 lowercase hex digits and is not secret. */
+/**
+ * The digest of an `ImageKey`, as 64 lowercase hex digits. Identifies a private image to nodes that know the key, and
+ * is not secret.
+ */
 export type ImageLocator = string & { readonly [brand]: 'ImageLocator' };
 
 const LOCATOR = Buffer.from('quarry image locator v2\0', 'latin1');

@@ -13,9 +13,9 @@ const SECRET = Buffer.from('quarry image secret v2\0', 'latin1');
 const PROOF = Buffer.from('quarry image proof v1\0', 'latin1');
 
 /**
- * Derives a 32-byte secret that is unpredictable without the private key of the signer's authority. All seeders of a
- * cluster therefore derive the same secret, and no other host can derive it. An image and its raw image share one
- * secret.
+ * Derives a private image's 32-byte secret from the signer's authority key, which for a seeder is the cluster key. All
+ * seeders of a cluster therefore derive the same secret, and hosts without that private key cannot. An image and its
+ * raw image share one secret.
  */
 export async function deriveImageSecret(
   signer: Signer,

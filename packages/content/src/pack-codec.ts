@@ -169,7 +169,8 @@ function lengthAt(offsets: Uint32Array, chunk: number): number {
 }
 
 /**
- * A Set of strings is safe from hash flooding by a malicious descriptor, because V8 seeds its string hash per process.
+ * Whether any digest occurs twice. A malicious descriptor cannot cause hash flooding in the Set, because V8 seeds its
+ * string hash per process.
  */
 function hasRepeatedDigest(digests: Uint8Array, count: number): boolean {
   const buffer = Buffer.from(digests.buffer, digests.byteOffset, digests.byteLength);

@@ -1,9 +1,10 @@
 /**
- * The salt of a private pack makes the pack's ID unguessable, and proves which other packs its creator can read.
+ * The salt of a private pack makes the pack's ID unguessable. It also contains proofs that the pack's creator can read
+ * certain other packs.
  *
- * A host fills a pack from other private packs on its own disk only if the salt contains such a proof. Otherwise, any
- * host could send a descriptor with the digest of a guessed block, and learn whether the receiver has that block by
- * watching whether it is requested.
+ * A host copies chunks into the pack from another private pack on its disk only if the salt contains a proof for that
+ * other pack. Otherwise, an attacker could send a descriptor with the digest of a guessed block, and learn that the
+ * host already has the block when the host does not request it.
  */
 import { digestEquals, digestOf } from './digest.ts';
 import type { DedupScope, ImageRef } from './ids.ts';
@@ -17,8 +18,8 @@ const PROOF_BYTES = 8;
 const MAX_SOURCES = (limits.saltBytes - limits.digestBytes) / PROOF_BYTES;
 
 /**
- * Returns the seed from which a signer derives the pack salts of one image. Neither the seed nor the signature behind
- * it is ever transmitted.
+ * Returns the seed from which a signer derives the pack salts of one image. Neither the seed nor the signature from
+ * which it is derived is ever transmitted.
  */
 export async function saltSeed(
   signer: Pick<Signer, 'sign'>,
@@ -29,8 +30,8 @@ export async function saltSeed(
 
 /**
  * Computes the salt for a pack with the given digests. `sources` lists the secrets of packs that contain some of the
- * same chunks, best first, and at most 28 are used. Unused slots are filled with values that look like proofs, so the
- * salt does not reveal whether such packs exist.
+ * same chunks, in order of preference. At most 28 are used. Unused slots are filled with values that look like proofs,
+ * so the salt does not reveal whether such packs exist.
  */
 export function packSalt(seed: Uint8Array, digests: Uint8Array, sources: readonly Uint8Array[]): Uint8Array {
   const content = digestOf(digests);
@@ -52,7 +53,10 @@ export function provenSources({ salt, digests }: PackDescriptor): (secret: Uint8
   return (secret) => proofs.includes(Buffer.from(proofOf(secret, content)));
 }
 
-/** The proof is bound to the pack's digests, so that a reader cannot replay it in a pack of guessed chunks. */
+/**
+ * Computes a proof of knowing `secret`. The proof is bound to the pack's digests, so that an attacker cannot reuse it
+ * in a pack of guessed chunks.
+ */
 function proofOf(secret: Uint8Array, content: Uint8Array): Uint8Array {
   return digestOf(Buffer.concat([SOURCE_CONTEXT, secret, content])).subarray(0, PROOF_BYTES);
 }

@@ -1,8 +1,8 @@
 /**
  * A raw image is an image's content as the guest sees it, split into 64 KiB chunks. It has its own record and manifest.
- * The record carries the size and hash of the original image in the origin, so that the raw image's key can be derived
- * from the original's key. The manifest carries the guest-visible size and no hash. Only a seeder's signature ties the
- * two together.
+ * The record carries the size and hash of the original image, so that the raw image's `ImageKey` can be derived from
+ * the original's. The manifest carries the guest-visible size and no hash. Only the seeder's signature guarantees that
+ * the manifest corresponds to the original image.
  */
 import { imageRef, type ImageRef } from './ids.ts';
 import type { ImageKey } from './image-key.ts';

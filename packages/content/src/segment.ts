@@ -8,7 +8,10 @@ import { chunksPerPieceFor } from './pack-descriptor.ts';
 export const MAX_SEGMENTS_PER_PACK = 64;
 /** 16 MiB at the mean chunk size. */
 const CHUNKS_IN_LARGE_SEGMENT = 256;
-/** In a test with 20 hosts, doubling this value cost one sixth more CPU time and gave no speedup. */
+/**
+ * Target number of segments in a pack that is not nearly full. In a test with 20 hosts, doubling it increased CPU time
+ * by one sixth and gave no speedup.
+ */
 const SEGMENTS_IN_SMALL_PACK = 32;
 /** 512 KiB. With smaller segments, the messaging overhead would outweigh the benefit. */
 const MIN_CHUNKS = 8;

@@ -6,9 +6,9 @@ import { authorityOf, isSignedBy, PUBLIC_KEY_BYTES, SIGNATURE_BYTES } from './si
 import type { Signer } from './signature.ts';
 
 /**
- * A signed statement that an image was deleted. The signature covers the image's key, but the key is not transmitted. A
- * tombstone therefore does not reveal which image it refers to, and only a host that has the image's key can create or
- * verify it.
+ * A signed statement that an image was deleted. The signature covers the image's `ImageKey`, but the encoded tombstone
+ * omits it. A tombstone therefore does not reveal which image it refers to, and only a host that knows the `ImageKey`
+ * can create or verify one.
  */
 export interface Tombstone {
   /** Raw Ed25519 public key. */

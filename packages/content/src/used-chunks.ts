@@ -11,9 +11,9 @@ export interface UsedChunks {
 }
 
 /**
- * Returns the chunks that an image uses, for reporting, or undefined if `chunkCountOf` does not know one of the packs.
- * Unlike `chunkNeeds`, this reads no descriptors and performs no validation, because the descriptors of a seeder's
- * images can add up to many GiB.
+ * Returns the chunks that an image uses, for reporting. Returns undefined if `chunkCountOf` does not know one of the
+ * packs. Unlike `chunkNeeds`, this reads no descriptors and performs no validation, because the descriptors of a
+ * seeder's images can add up to many GiB.
  */
 export function usedChunks(
   manifest: Manifest,

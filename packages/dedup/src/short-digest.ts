@@ -4,8 +4,9 @@ export const ZEROS = 0;
 const DIGEST_BYTES = 32;
 
 /**
- * Returns 53 bits of one of the digests from `Compute.digests`, the most that a number can represent exactly. That is
- * enough for counting duplicate chunks, but does not prove that two chunks are identical.
+ * Returns 53 bits of digest number `index` in the output of `Compute.digests`. A JavaScript number cannot represent
+ * more bits exactly. The result is good enough for counting duplicates, but does not prove that two chunks are
+ * identical.
  */
 export function shortDigestAt(digests: Uint8Array, index: number): number {
   const view = new DataView(digests.buffer, digests.byteOffset + index * DIGEST_BYTES);

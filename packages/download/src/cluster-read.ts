@@ -1,5 +1,6 @@
 /**
- * Options for the cluster side of a download, which requires a manifest. The driver switches between it and the origin.
+ * Options for reading an image from the cluster, which requires a manifest. `Driver` switches between the cluster and
+ * the origin.
  */
 import { totalOf, type DownloadProgress, type OriginImage, type PackId } from '@quarry/content';
 import { createDescriptorCache, type ImageRange, type VerifiedStep } from '@quarry/image';

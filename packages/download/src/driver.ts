@@ -122,7 +122,10 @@ export class Driver {
 
   readonly #onAbort = (): void => void this.close();
 
-  /** Deferred to a microtask so that a change caused by `next` itself still wakes its subsequent wait. */
+  /**
+   * Wakes a waiting `next` call. Runs in a microtask, so that a change made by `next` just before it waits is not
+   * missed.
+   */
   readonly #onChange = (): void => queueMicrotask(() => this.#wake());
 
   #adopt(source: ClusterSource): void {
@@ -146,7 +149,8 @@ export class Driver {
     if (!origin && waits > this.#waits) this.#meter.silentMs = 0;
     this.#waits = waits;
     const known = { remainingBytes: this.#range.to - this.#at, limitBytesPerSecond: originLimit?.() };
-    // While the fetch itself is waiting for the origin, a direct read would be no faster.
+    // Do not count the wait as lag while the chunk fetch is itself waiting for the origin, because a direct read would
+    // be no faster.
     const lateMs = scan?.isFilling ? 0 : waitedMs;
     this.#state = nextState(this.#state, { ...seen, ...known, waitedMs: lateMs }, clock.wallMs(), tuning);
     // Without range support, a second request would restart from the first byte.
@@ -221,7 +225,8 @@ export class Driver {
 
   #noteFailure(error: unknown, offer: Observations['source']): void {
     const { clock, tuning, onProblem } = this.#deps;
-    // The manifest's descriptors are stored in the failed cache, but the origin can still be read without the manifest.
+    // A cache error makes the manifest's descriptors unavailable, so drop the cluster source and read the origin
+    // without a manifest.
     if (this.source && isCacheError(error)) return this.#drop(error);
     onProblem?.(errorCode(error) ?? 'unknown');
     const sinceMs = this.#originFailure?.sinceMs ?? clock.now();

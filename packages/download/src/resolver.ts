@@ -39,8 +39,8 @@ export interface ClusterPort {
    */
   findSource(at: number, options: Abortable & { readonly onChange: () => void }): Promise<ClusterSource | undefined>;
   /**
-   * See `Swarm.awaitSignature`. Resolves to false if no seeder was contacted. Undefined if the download should not wait
-   * for a seeder.
+   * See `Swarm.awaitSignature`. Resolves to false if no seeder was contacted. The property is undefined if the download
+   * should not wait for a seeder.
    */
   readonly awaitSignature: ((abortOptions: Abortable) => Promise<boolean>) | undefined;
 }
@@ -85,7 +85,8 @@ export class Resolver {
   }
 
   /**
-   * Returns what the cluster currently offers. After the first failed lookup, this also starts the wait for a seeder.
+   * Returns what the cluster currently offers (see `Observations.source`). After the first failed lookup, this also
+   * starts the wait for a seeder.
    */
   offer(): Observations['source'] {
     if (this.source) return this.source.failure ? 'none' : 'swarm';
@@ -151,7 +152,8 @@ export class Resolver {
         signal.throwIfAborted();
         onProblem(error);
         failures += 1;
-        // This host cannot use the manifest, and waiting for a signature would not change that.
+        // Repeated errors mean that this host cannot use the manifest, and waiting for a signature would not change
+        // that.
         if (failures > 1) this.stopWaiting();
       }
       this.hasMissed = true;

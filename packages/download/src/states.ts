@@ -28,8 +28,8 @@ export interface StateTuning {
   /** Accumulated lag after which a download tries the origin. */
   readonly stallMs: number;
   /**
-   * Replaces `stallMs` while other hosts are receiving the image. It is finite because a malicious tracker could report
-   * that falsely.
+   * Replaces `stallMs` while other hosts are receiving the image. The limit is finite because a malicious tracker could
+   * forge those reports.
    */
   readonly spreadMs: number;
   /** Hosts that are receiving the same image start origin trials only at multiples of this interval. */
@@ -43,8 +43,8 @@ export interface StateTuning {
   /** Assumed origin throughput until it has been measured. A busy Glance worker is slower than this. */
   readonly assumedBytesPerSecond: number;
   /**
-   * After a storm, the measured origin rate doubles at this interval, up to the assumed rate, because the origin may
-   * have become faster.
+   * After a storm, the estimated origin rate doubles at this interval, up to the assumed rate, because the origin may
+   * have become faster since it was measured.
    */
   readonly doublingMs: number;
 }
@@ -169,8 +169,8 @@ function isShared(state: Pick<DownloadState, 'sinceSpreadMs'>): boolean {
 }
 
 /**
- * Whether to keep waiting because other hosts are receiving the image. The more hosts shared the origin's link in a
- * trial, the longer each of them waits.
+ * Whether to keep waiting because other hosts are receiving the image. The deadline depends on the measured origin
+ * rate, so the more hosts shared the origin's link in a trial, the longer each of them waits.
  */
 function waitsForOthers(state: DownloadState, seen: Observations, tuning: StateTuning): boolean {
   const deadlineMs = tuning.spreadMs + allowedMs(state, seen, seen.remainingBytes, tuning);
@@ -190,7 +190,7 @@ function measure(state: DownloadState, seen: Observations, tuning: StateTuning):
   // A trial takes bandwidth away from the swarm, so also consider the swarm's rate before the trial.
   const swarmRate = Math.max(swarmRateOf(sample), state.isTrial ? swarmRateOf(state.lagging) : 0);
   const isSwarmGood = seen.source === 'swarm' && swarmRate * (tuning.slowFactor - 1) >= measured.originBytesPerSecond;
-  // Keep half of the lag, so that a peer gains little by being fast only during trials.
+  // Keep up to half of the stall timeout as lag, so that a peer gains little by being fast only during trials.
   if (isSwarmGood || waitsForOthers(measured, seen, tuning))
     return { ...measured, ...back, lagMs: Math.min(state.lagMs, tuning.stallMs / 2) };
   return { ...measured, isTrial: false, sample: EMPTY };

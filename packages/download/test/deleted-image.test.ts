@@ -1,5 +1,5 @@
-// A reader can still read the chunks that arrived before its image was deleted, after which the image is removed from
-// the host.
+// After an image is deleted, an open reader can still read the chunks that had arrived. The image is removed from the
+// host once the reader finishes.
 import { readFile } from 'node:fs/promises';
 import { imageRef } from '@quarry/content';
 import { removeImage } from '@quarry/image';

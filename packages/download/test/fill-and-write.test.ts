@@ -156,7 +156,7 @@ describe('interrupting a node at any point', () => {
           controller.abort('enough');
           if (how === 'killed') {
             isStopped.resolve('stopped');
-            await isOver.promise; // block here, so that the next run sees no further effects
+            await isOver.promise; // simulate a kill by blocking
           }
         };
         const cleanup = new AbortController();

@@ -12,7 +12,7 @@ import { createCountedReads } from './support/counted-reads.ts';
 import { createModelStore, type StoreModel } from './support/model-store.ts';
 import { MIB, opened, targetOf } from './support/open-images.ts';
 
-// Every other MiB is changed, so pack order differs from file order.
+// Every other MiB of the snapshot differs from the base image, so pack order differs from file order.
 const baseImage = diskImage(96, 1);
 const snapshot = Buffer.from(baseImage);
 const changes = [1, 3, 5].map((at) => ({ from: at * MIB, to: (at + 1) * MIB }));
@@ -24,7 +24,7 @@ const found = await ingestBytes(seeder, snapshot, { hash: 'sha512' });
 
 const FILES = { name: 'files', hasRanges: true, firstByteMs: 10, maxRequests: 12 };
 const RBD = { name: 'RBD', hasRanges: false, firstByteMs: 10, maxRequests: 1 };
-// Two requests are allowed, because it takes the first one to detect that the store is slow.
+// Two requests are allowed, because the first one is needed to detect that the store is slow.
 const CINDER = { name: 'Cinder', hasRanges: true, firstByteMs: 5000, maxRequests: 2 };
 
 async function startHost(model: StoreModel) {

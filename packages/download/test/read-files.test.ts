@@ -27,7 +27,7 @@ async function start(image: Uint8Array) {
   const found = await ingestBytes(seeder, image);
   const root = await mkdtemp(join(tmpdir(), 'quarry-read-files-'));
   const state = { nowMs: 0, hashedBytes: 0 };
-  // Run the wall clock ahead so that no file is too recently modified for its verification to be remembered.
+  // Run the wall clock ahead, because the verification cache does not remember files that were modified very recently.
   const verifications = createVerificationCache({ now: () => state.nowMs, wallMs: () => Date.now() + 3000 });
   const deps = { ...seeder, clock: systemClock, verifications };
   const cache = await createDiskCache(deps, { directory: root, reserveBytes: 0 });
@@ -115,7 +115,7 @@ describeIf((await hasReliableCtime(tmpdir())) ? [] : ['TMPDIR on ext4 or XFS'], 
     const host = await start(image);
     await host.file.fill([{ from: 0, to: image.length / 2 }]);
     const [path = ''] = await host.packFiles();
-    /** Completes the replica, checks its data, and resolves to the fraction of it that was hashed. */
+    /** Downloads the rest of the image, checks all of its data, and resolves to the fraction that had to be hashed. */
     const read = async (): Promise<number> => {
       await host.file.fill();
       await host.node.cache.sync();

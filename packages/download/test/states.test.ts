@@ -14,7 +14,10 @@ const anyTime = fc.nat(10 * slotMs);
 interface SingleDownload {
   readonly bytes: number;
   readonly originRate: number;
-  /** The peers' throughput in bytes per second. They can tell whether they are being compared with the origin. */
+  /**
+   * The peers' throughput in bytes per second. `isDirect` lets them behave differently while the host reads from the
+   * origin.
+   */
   readonly peerRate: (nowMs: number, isDirect: boolean) => number;
   readonly seen?: Partial<Observations>;
   readonly wallMs?: number;

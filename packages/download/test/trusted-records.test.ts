@@ -10,8 +10,8 @@ import { opened, originWith, targetOf } from './support/open-images.ts';
 
 const inOrigin = diskImage(2, 1);
 /**
- * The content that the manifest describes. It differs from the origin's, so the result shows which source the host
- * trusted.
+ * The content that the manifest describes. It differs from the origin's content, so the downloaded bytes show which
+ * source the host trusted.
  */
 const described = diskImage(2, 2);
 const target = targetOf(inOrigin);

@@ -54,7 +54,7 @@ export function createGateway(deps: GatewayDeps, options: GatewayOptions): Gatew
   const clients = createClientConnections(clock, {
     ...tuning,
     fileShare: 1 / 2,
-    keptRequests: Math.floor(tuning.maxConnections / 16), // 64 by default, as many as Nova opens
+    keptRequests: Math.floor(tuning.maxConnections / 16), // 64 by default, matching Nova's connection count
     onCrowded: (waiting) =>
       logger.warn(
         'the gateway has too many connections, which delays Nova. Run "ss -tnp" to find the client processes',
@@ -66,7 +66,7 @@ export function createGateway(deps: GatewayDeps, options: GatewayOptions): Gatew
   const servers = new Set<Server>();
   const running = new Map<AbortController, Promise<void>>();
   let isClosing = false;
-  /** Until this time, Nova might still send the upload that follows its most recent image metadata request. */
+  /** Nova follows an image metadata request with its upload. Until this time, such an upload might still arrive. */
   let quietAtMs = -Infinity;
 
   const handle = async (request: IncomingMessage, response: ServerResponse): Promise<void> => {
@@ -157,9 +157,9 @@ export function createGateway(deps: GatewayDeps, options: GatewayOptions): Gatew
 }
 
 /**
- * Whether the connection can be closed after this request. It must stay open after a metadata request, because an
- * upload has to arrive on the same connection, and after an upload, because Nova retries if the connection closes
- * early.
+ * Whether the connection can be closed after this request. After a metadata request it must stay open, because an
+ * upload that follows has to use the same connection. After an upload it must also stay open, because Nova retries an
+ * upload whose connection closes early.
  */
 function mayCloseAfter({ method = '', url = '' }: IncomingMessage): boolean {
   const { kind } = route(method, url);
@@ -254,8 +254,8 @@ function clientOf(socket: Socket): string {
 const RETRYABLE_METHODS = new Set(['GET', 'HEAD', 'OPTIONS', 'DELETE']);
 
 /**
- * Chooses the status to return when Glance did not respond. Nova retries a request only after a 503. It must not retry
- * an upload whose data it has already sent, because its file is then at EOF and the second upload would be empty.
+ * Chooses the status to return when Glance did not respond. Nova retries a request only after a 503, so an upload gets
+ * a 502: Nova has already read its file to the end, and a retry would upload an empty image.
  */
 function failureStatus(method: string, error: unknown): number {
   if (RETRYABLE_METHODS.has(method)) return 503;

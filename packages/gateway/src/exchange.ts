@@ -68,14 +68,14 @@ export interface HandlerDeps extends GatewayDeps {
   readonly tuning: GatewayTuning;
   readonly records: RecentMetadata;
   /**
-   * Planned preparations, keyed by `downloadKey`. For each of them, the client was sent image metadata without the
-   * hash.
+   * Disks that Quarry plans to prepare for an unshelve, keyed by `downloadKey`. In each case, the gateway removed the
+   * hash from the image metadata that it sent to the client.
    */
   readonly preparations: Map<string, Preparation>;
   /** The error that made a download stop waiting for a seeder, keyed by `downloadKey`. */
   readonly endedWaits: Map<string, unknown>;
   /**
-   * In-flight downloads that might come from Nova. While one of them has exclusive access to its image, its value is a
+   * In-flight downloads that might come from Nova. While a download has exclusive access to its image, it maps to a
    * promise that other downloads of that image must wait for.
    */
   readonly downloads: Map<Exchange, Promise<void> | undefined>;

@@ -49,7 +49,8 @@ export async function relayResponse(
   // Only a successful /v2/ request proves that the token is valid. Paths such as /healthcheck need no token.
   if (answer.status < 300 && exchange.request.url?.startsWith('/v2/')) exchange.accept();
   writeHeadOf(exchange.response, answer);
-  // No other source can resume this body, so allow a temporarily slow Glance store more time than `stallMs`.
+  // If this body times out, no other source can resume it. Use `idleTimeoutMs`, which is longer than `stallMs`, to
+  // tolerate a temporarily slow Glance store.
   const body = readBody(answer, clock, tuning.idleTimeoutMs);
   // Glance also serves image data on path variants that the router does not match, so check the content type too.
   const isImage = exchange.route.kind === 'file-get' || answer.header('content-type') === 'application/octet-stream';

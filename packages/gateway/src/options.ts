@@ -1,14 +1,14 @@
 /** Default timeouts and limits for the gateway. Times are in milliseconds and sizes are in bytes. */
 export const gatewayDefaults = {
   /**
-   * Idle timeout for the body of a small Glance response. Also the longest that an upload pauses for its ingest before
-   * continuing without it.
+   * Idle timeout for the body of a small Glance response. Also the longest that an upload pauses for the local cache to
+   * catch up before it continues without being cached.
    */
   stallMs: 30_000,
   /**
-   * Idle timeout for the body of a Glance response that is relayed to the client. Defaults to ten times `stallMs`. The
-   * timeout is long because an aborted download fails the unshelve, and a saturated link can starve a connection for
-   * longer than `stallMs` (TCP doubles its retransmission timeout each time a retransmitted segment is lost, RFC 6298).
+   * Idle timeout for the body of a Glance response that is relayed to the client. Defaults to ten times `stallMs`,
+   * because an aborted download fails the unshelve. On a saturated link, TCP's exponential retransmission backoff (RFC
+   * 6298) can stall a healthy connection for longer than `stallMs`.
    */
   idleTimeoutMs: 300_000,
   /**
@@ -55,15 +55,15 @@ export const gatewayDefaults = {
   /** How long a client can be idle in the middle of an upload. Matches Glance's own timeout (client_socket_timeout). */
   clientIdleMs: 900_000,
   /**
-   * Timeout for Glance's response after the last byte of an upload, and again for the updated image metadata. Glance
-   * stores that copy or split an upload can take minutes.
+   * Timeout for Glance's response after the last byte of an upload. The same timeout then applies to waiting for the
+   * updated image metadata. A Glance store that copies or splits an upload can take minutes.
    */
   uploadResponseMs: 1_800_000,
   /** How long a client is allowed to keep sending a rejected upload while the gateway is shutting down. */
   drainMs: 20_000,
   /**
-   * How long the response to an upload is delayed, at most, so that other hosts can find the image by the time it
-   * arrives. This is long enough for small images.
+   * Maximum time to delay the response to an upload while the image is published, so that other hosts can find the
+   * image as soon as Nova receives the response. This is long enough for small images.
    */
   publishMs: 250,
   /**

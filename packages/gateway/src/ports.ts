@@ -106,8 +106,11 @@ export interface ImageService {
  */
 export interface PreparedDisks {
   /**
-   * Called whenever a client fetches image metadata, which Nova does before and after each download. Resolves to
-   * undefined for a regular download, or to `placed` if a preparation has just replaced Nova's file with the raw image.
+   * Called whenever a client fetches image metadata, which Nova does before and after each download. Resolves to:
+   * - a `Preparation` if one can replace the download;
+   * - `placed` if a preparation has just replaced Nova's file with the raw image;
+   * - undefined for a regular download.
+   *
    * Rejects if the image must not be served to Nova.
    */
   plan(
@@ -152,8 +155,8 @@ export interface Preparation {
     /** Sends the response headers, which causes Nova to open and truncate its file. */
     readonly beginResponse: () => void;
     /**
-     * Blocks other downloads of the image until the result is disposed, and throws if one is already running. With that
-     * exclusion, Nova opening its file after `beginResponse` proves that this client is Nova.
+     * Blocks other downloads of the image until the result is disposed, and throws if one is already running. While no
+     * other download runs, seeing Nova open its file after `beginResponse` proves that this client is Nova.
      */
     readonly excludeOthers: () => Disposable;
     /**
@@ -197,7 +200,7 @@ export interface ServedDownload {
   readonly durationMs: number;
   /** Time spent waiting for the client to read. Not measured if Glance's response was relayed unchanged. */
   readonly readerMs?: number | undefined;
-  /** A code that explains why the download was forwarded to Glance or aborted. */
+  /** A code that explains why the download was aborted, or why it was forwarded to Glance. */
   readonly reason: string | undefined;
   /** Message of the error that aborted the download. */
   readonly message?: string | undefined;
@@ -208,8 +211,8 @@ export interface GatewayObserver {
   /** Called once for every request that received a response, whatever its type. */
   answered(route: string, status: number, durationMs: number): void;
   /**
-   * Called when a download starts, and returns a function to call when it ends. Not used for preparations, which are
-   * recorded separately.
+   * Called when a download starts, and returns a function to call when it ends. Not called for preparations, because
+   * they are recorded separately.
    */
   began?(image: string, bytes: () => DownloadBytes): (end: DownloadEnd) => void;
   /** Called once for each image data request that Glance authorized. */

@@ -1,8 +1,8 @@
 /**
  * Splits one stream between two readers. The first reader receives every byte as fast as it can consume it. Data that
  * the second reader has not consumed yet is buffered in memory up to `maxAheadBytes`, and in temporary files beyond
- * that. If the files are full or slow, the first reader blocks. If it blocks for `stallMs` at a time, the second reader
- * is dropped and the first continues without it.
+ * that. If the spool is full or slow, the first reader blocks. If a single wait reaches `stallMs`, the second reader is
+ * dropped and the first continues without it.
  *
  * The source is read only while `first` is being read. The first reader receives the source's own buffers and must not
  * modify them. The second reader receives copies in large blocks, so it cannot affect what the first reader sees. The
@@ -27,9 +27,12 @@ export interface TeeOptions {
   readonly onDone?: ((bytes: Uint8Array) => void) | undefined;
 }
 
-/** The first reader blocks while the stream buffers more than this multiple of its share of the memory. */
+/** The first reader blocks while its stream buffers more than this many times the stream's share of `maxAheadBytes`. */
 const MAX_SHARES = 3;
-/** Maximum bytes per write. Larger writes use large folios in the page cache, which take four times as long in a VM. */
+/**
+ * Maximum bytes per write. Larger writes use large folios in the page cache, which makes them four times slower in a
+ * VM.
+ */
 const WRITE_BYTES = 448 * 1024;
 /**
  * The second reader is woken once this fraction of the stream's memory share is buffered. Waking it for every buffer
@@ -119,8 +122,8 @@ export class Tee {
         if (this.#dropped) this.done(bytes);
         else this.#keep(bytes);
         yield bytes;
-        // Yield to the event loop. A fast source can deliver megabytes per iteration, but only one file write completes
-        // per iteration.
+        // Yield to the event loop so that spilling can keep up. A fast source can deliver megabytes per event loop
+        // iteration, but only one file write completes in each.
         if (this.#exceedsShares(1)) await nextTurn();
         if (this.#exceedsShares(MAX_SHARES)) await this.#awaitSpace();
       }
@@ -210,9 +213,10 @@ function nextTurn(): Promise<void> {
 }
 
 /**
- * Frees a buffer's memory immediately, leaving the buffer empty. It must not be read afterward. When this was left to
- * the garbage collector, a 512 MiB upload marked the entire heap 25 times, which took a third of the upload's CPU time.
- * Does nothing if the argument is a view into a larger buffer.
+ * Frees a buffer's memory immediately, leaving the buffer empty. It must not be read afterward. Does nothing if the
+ * argument is a view into a larger buffer.
+ *
+ * Without this, a 512 MiB upload triggered 25 full garbage collections, which took a third of the upload's CPU time.
  */
 export function freeBuffer({ buffer, byteOffset, byteLength }: Uint8Array): void {
   if (!(buffer instanceof ArrayBuffer)) return;

@@ -39,7 +39,7 @@ describe('the connection limit', () => {
     ['never finishes its headers', 'GET /v2/images HTTP/1.1\r\nX-Slow: '],
     ['never finishes its body', 'POST /v2/images HTTP/1.1\r\nHost: g\r\nContent-Length: 9\r\n\r\nabc'],
   ])('frees a slot for a new client by closing a connection that %s', async (_, text) => {
-    // This fake Glance does not respond to a request until its body has arrived.
+    // Never respond to the POST, as if Glance were still waiting for its body.
     const { glance, gateway } = await start({ maxConnections: 2 }, (request) => {
       if (request.method !== 'POST') respondAsGlance(request);
     });

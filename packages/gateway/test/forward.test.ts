@@ -244,7 +244,7 @@ describe('response relaying', () => {
     );
     const answered = query(gateway.url, '/');
     await until(() => clock.pending > 0);
-    // Wait for the body's idle timer rather than the header timer. It starts once the first bytes have arrived.
+    // Give the body's idle timer time to start. It replaces the header timer once the first bytes have arrived.
     const socket = connect(gateway.port, '127.0.0.1');
     socket.write('GET /other HTTP/1.1\r\nHost: g\r\n\r\n');
     await once(socket, 'data');

@@ -12,7 +12,7 @@ const TOKEN = { 'x-auth-token': 'of-the-caller' };
 interface Cloud {
   readonly glance: ScriptedGlance;
   readonly gateway: TestGateway;
-  /** With `holdsKeystone`, the pending Keystone responses. Each function sends one of them. */
+  /** Keystone responses that `holdsKeystone` has delayed. Calling a function sends its response. */
   readonly held: (() => void)[];
   /** Makes Glance reject all tokens from now on. */
   expire(): void;
@@ -87,7 +87,7 @@ describe('token expiry during a download', () => {
     await taking.promise;
     await until(() => cloud.held.length > 0);
     for (const send of cloud.held) send();
-    // A reserve request, if the gateway sent one, would reach Glance before these requests complete.
+    // If the gateway had requested a reserved response, that request would reach Glance before these complete.
     for (let turn = 0; turn < 5; turn += 1) await query(cloud.gateway.url, '/versions');
     expect(heldRequests(cloud)).toBe(1);
     mayTake.resolve();
@@ -120,7 +120,7 @@ describe('token expiry during a download', () => {
     };
     const answered = query(cloud.gateway.url, FILE, { headers: TOKEN });
     await until(() => cloud.glance.requests.some(({ target }) => target.startsWith(lastRequestPath)));
-    await query(cloud.gateway.url, '/versions'); // a reserve request would reach Glance before this one completes
+    await query(cloud.gateway.url, '/versions'); // lets any request for a reserved response reach Glance
     ending.resolve(undefined);
     expect((await answered).body.equals(bytes)).toBe(true);
     expect(heldRequests(cloud)).toBe(0);

@@ -34,8 +34,9 @@ export interface BlockReaderOptions extends AbortOptions {
 export type BlockReader = (range: ImageRange) => Promise<VerifiedStep | undefined>;
 
 /**
- * Opens a reader for a single read. Do not reuse it, because it skips verification of chunks that arrive after this
- * call. The caller must hold a reference to the packs, which keeps the reader working if the image is deleted.
+ * Opens a reader for a single read. The reader skips verification of chunks that arrive after this call, so it must not
+ * be reused for later reads. The caller must hold a reference to the packs, which keeps the reader working if the image
+ * is deleted.
  */
 export function openBlockReader(deps: BlockReaderDeps, manifest: Manifest, options: BlockReaderOptions): BlockReader {
   const { cache } = deps;
@@ -138,7 +139,8 @@ export function selectOldChunks(cache: Pick<PackCache, 'present'>, packs: readon
   const sets = new Map(packs.map((pack) => [pack, cache.present(pack)]));
   return (pack, chunk) => {
     const set = sets.get(pack);
-    // A pack that the cache does not list may have been discarded, and could be re-added with its old chunks.
+    // Verify all chunks of a pack that the cache does not list, because it may have been discarded and could be
+    // re-added with its old chunks.
     return set === undefined || hasChunk(set, chunk);
   };
 }

@@ -12,7 +12,7 @@ export function packsIn(manifest: Manifest, ranges: readonly ImageRange[]): read
 }
 
 /**
- * Whether all chunks of a range are present. Descriptors are optional, because they add up to 10 MB for a 20 GB image.
+ * Whether all chunks of a range are present. Descriptors are optional, because they take about 10 MB for a 20 GB image.
  * Without a pack's descriptor, all chunks of each extent that overlaps the range must be present.
  */
 export function isAllPresent(

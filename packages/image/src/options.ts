@@ -1,7 +1,6 @@
 const KIB = 1024;
 const MIB = 1024 * KIB;
 
-/** Tuning parameters for this package. */
 export const imageDefaults = {
   /** Size of the blocks into which a source's small buffers are coalesced. */
   blockBytes: (2 * MIB) as number,
@@ -29,7 +28,8 @@ export const imageDefaults = {
   /**
    * Bytes per write, and the maximum number of writes in flight. At 512 KiB and above, the kernel allocates folios so
    * large that a VM has to obtain them from its host, and writing 1 GiB takes 2.5 s instead of 0.5 s (ext4, Linux
-   * 6.18). A file accepts one write at a time, so the second write is simply ready when the first finishes.
+   * 6.18). Two writes in flight are enough, because a file accepts one write at a time and the second only needs to be
+   * ready when the first finishes.
    */
   writeBytes: (448 * KIB) as number,
   concurrentWrites: 2,

@@ -29,9 +29,9 @@ export interface RemovedImage {
  * that after a crash the records still exist and the next run can finish the job. `which` selects the records to
  * delete, and defaults to all of them. Packs shared with an image that is being ingested concurrently are preserved.
  *
- * With `keepsPublic`, public packs are evicted rather than discarded, because instances of a retired base image still
- * contain their data. A host then keeps the packs that are part of a Nova base file, and a seeder keeps their
- * descriptors. `removeOrphanedPacks` can remove both later.
+ * With `keepsPublic`, public packs are evicted rather than discarded, because instances created from a deleted base
+ * image still contain the same data. A host then keeps the packs that are part of a Nova base file, and a seeder keeps
+ * the descriptors of public packs. `removeOrphanedPacks` can remove both later.
  */
 export async function removeImage(
   deps: { readonly cache: Pick<PackCache, 'access' | 'discard' | 'evict'>; readonly catalog: ImageCatalog },
@@ -96,8 +96,8 @@ export async function removeOrphanedPacks(
   const orphans = new Set<PackId>();
   const obsolete = new Set<PackId>();
   let hasChanged = false;
-  // Stop on any catalog change: a new record may refer to these packs, and its ingest releases them right after writing
-  // it.
+  // Stop on any catalog change. A new record may refer to these packs, and its ingest stops protecting them as soon as
+  // the record is written.
   const forget = catalog.onChange(() => {
     hasChanged = true;
     orphans.clear();

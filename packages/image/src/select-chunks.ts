@@ -96,7 +96,6 @@ function append(ranges: { from: number; to: number }[], from: number, to: number
   else ranges.push({ from, to });
 }
 
-/** Returns the total size of the ranges. */
 export function bytesInRanges(ranges: readonly ImageRange[]): number {
   return ranges.reduce((sum, { from, to }) => sum + to - from, 0);
 }

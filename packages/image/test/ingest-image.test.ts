@@ -217,9 +217,7 @@ describe('ingestImage', () => {
 });
 
 describe('ingestImage with worker threads', () => {
-  /**
-   * Several packs' worth of zeros, repeated data and long runs, delivered in shared-memory blocks as an origin would.
-   */
+  /** Several batches' worth of unique data, zeros and repeated data. */
   const image = Buffer.concat([
     diskImage(100, 1),
     Buffer.alloc(40 * CHUNK),

@@ -9,11 +9,11 @@ import { exists, ownDirectoryIn } from './writer/instance-files.ts';
 import { findUnsupportedFileSystem } from './writer/nova-config.ts';
 
 /**
- * Sets up the directory and points `link` at it. systemd follows the link, so `ReadWritePaths=` does not need to know
- * `instances_path`. An existing directory is set up even if base files are disabled, because earlier lazy files must
- * still be completed.
+ * Creates the directory and points `link` at it. systemd follows the link, so `ReadWritePaths=` does not need to know
+ * `instances_path`. If the directory already exists, it is set up even when base files are disabled, because earlier
+ * lazy files must still finish downloading.
  *
- * Does nothing on a file system that cannot hold Quarry's base files, which `quarry doctor` reports.
+ * Does nothing on a file system that cannot hold Quarry's base files. `quarry doctor` reports that case.
  */
 export async function provideBaseDirectory(
   baseDirectory: string,

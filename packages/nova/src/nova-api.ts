@@ -45,11 +45,10 @@ const MICROVERSION = { 'openstack-api-version': 'compute 2.47' };
 
 /**
  * Timeout for a response from the Nova API, which is slow during a mass unshelve. The API's proxy usually gives up
- * after a minute. Stock Nova does not depend on this request, so Nova's action must continue even if no response
- * arrives.
+ * after a minute. Only Quarry needs the response, so the Nova action must continue even if none arrives.
  */
 export const NOVA_TIMEOUT_MS = 60_000;
-/** Maximum number of attempts for a request that a busy API resets or that its proxy gives up on. */
+/** Maximum number of attempts for a request while the Nova API is overloaded (see `isNovaBusy`). */
 const MAX_TRIES = 3;
 
 export interface NovaApi {

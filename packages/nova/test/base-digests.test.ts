@@ -20,7 +20,7 @@ const BYTES = 16 * CLUSTER;
 const WEEK_MS = 7 * 24 * 3_600_000;
 const { signal } = new AbortController();
 
-/** Uses a clock by which the base file is always `ageMs` old when a scan starts. */
+/** Creates the test fixture, with a fake clock that makes the base file's ctime always appear `ageMs` old. */
 function start({ ageMs = 2100, parent = tmpdir() } = {}) {
   const directory = mkdtempSync(join(parent, 'quarry-digests-'));
   onTestFinished(() => rmSync(directory, { recursive: true }));
@@ -129,7 +129,7 @@ const CHANGES: readonly (readonly [string, string, string?])[] = [
   ['the file is replaced by a rename', 'touch -r base other && mv other base'],
 ];
 
-/** `touchedBytes` is the number of bytes that are expected to be read again after a touch. */
+/** `touchedBytes` is how many bytes a scan is expected to reread after Nova touches the file. */
 function testChanges(parent: () => string, touchedBytes: number, changes = CHANGES): void {
   const expectAfter = async (command: string, readBytes: number, before = 'true'): Promise<void> => {
     const { directory, read } = start({ parent: parent() });

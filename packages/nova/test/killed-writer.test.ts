@@ -11,7 +11,9 @@ import { createNovaHost, instance, snapshot, writerDeps } from './support/nova-h
 const script = fileURLToPath(new URL('processes/killed-writer.ts', import.meta.url));
 const raw = Buffer.alloc(3 * 2 ** 18, 'data');
 
-/** Places a disk in a child process that is killed before the given step. Resolves to whether it was killed. */
+/**
+ * Calls `DiskWriter.place` in a child process that is killed before the given step. Resolves to whether it was killed.
+ */
 async function placeUntil(step: number, instancesPath: string, source: string): Promise<boolean> {
   const args = ['--conditions=source', script, instancesPath, source, `${step}`];
   return await promisify(execFile)(process.execPath, args).then(

@@ -180,8 +180,8 @@ describeWith(['qemu-utils', 'python3'], 'disk preparation', () => {
   }
 
   /**
-   * Runs the steps that follow Nova's download, both with and without Quarry, and compares the disks. Returns the size
-   * of the disk that stock Nova creates.
+   * Runs Nova's post-download steps on both the prepared disk and a disk created the way stock Nova does, and compares
+   * them. Returns the size of stock Nova's disk.
    */
   function expectAsNova(disk: Buffer, backing = host.base(baseImageId)): number {
     expect(readFileSync(`${host.base(snapshot)}.part`).equals(disk)).toBe(true);

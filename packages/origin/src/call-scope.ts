@@ -26,8 +26,8 @@ export interface CallScope {
 }
 
 /**
- * How many idle timeouts a request can wait for its response. A request can spend a minute waiting for a worker of an
- * overloaded Glance, and a retry would go to the back of that queue.
+ * A queued request can wait this many idle timeouts for its response. An overloaded Glance can take a minute to assign
+ * it a worker, and a retry would go to the back of the queue.
  */
 export const QUEUED_TIMEOUTS = 3;
 

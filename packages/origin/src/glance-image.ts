@@ -1,4 +1,3 @@
-/** Converts Glance image metadata to an `OriginImage`. */
 import { parseGlanceMetadata, type GlanceMetadata, type ImageRef, type OriginImage } from '@quarry/content';
 import { OriginError } from './options.ts';
 

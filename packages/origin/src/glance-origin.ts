@@ -31,10 +31,11 @@ export interface GlanceOrigin extends Origin {
   presenceOf(ref: ImageRef, abortOptions?: AbortOptions): Promise<GlancePresence>;
   /**
    * Lists the metadata of all images visible to the token, including community, hidden and unreadable images. With
-   * `changedSinceMs` (Unix milliseconds on Glance's clock), lists only images that have changed since then. Images that
-   * are updated or deleted during the listing never cause others to be missed, and the listing rejects rather than
-   * returning an incomplete result. Unlike `list`, it includes entries that have a `problem`, and calls `onSkipped`
-   * only for entries without a valid ID.
+   * `changedSinceMs` (Unix milliseconds on Glance's clock), lists only images that have changed since then.
+   *
+   * The listing is either complete or rejects: images that are updated or deleted while it runs never cause others to
+   * be missed. Unlike `list`, it includes entries that have a `problem`, and calls `onSkipped` only for entries without
+   * a valid ID.
    */
   listRecords(options?: ListOptions & { readonly changedSinceMs?: number | undefined }): AsyncIterable<GlanceListing>;
 }

@@ -1,14 +1,15 @@
 /**
  * Whether an image exists in Glance. Glance returns 404 both for a deleted image and for one that is not visible to the
  * token. Using the image as the `marker` of a list request tells the two apart, because Glance looks the marker up in
- * its database (`image_get_all`):
+ * its database (`image_get_all`). That list request returns:
  *
  *   image           administrator    other user
  *   not visible     does not occur   403
  *   deleted         200              400
  *   never existed   400              400
  *
- * An image that is hidden only by the `get_image` policy is also a valid marker, but its 404 has a different body.
+ * An image that is hidden only by the `get_image` policy is also a valid marker. It is recognized by the body of its
+ * 404 (see `POLICY_TEXT`).
  */
 import { isGlanceId, publicScope } from '@quarry/content';
 import type { ImageHash, ImageRef } from '@quarry/content';
@@ -22,7 +23,7 @@ export type GlancePresence =
   /**
    * - `hidden`: the image is not visible to the token.
    * - `deleted`: Glance has a record of the deletion.
-   * - `absent`: Glance has no such image, which is also the result for every image if its database was lost.
+   * - `absent`: Glance has no such image. If Glance's database was lost, every image is reported this way.
    * - `locked`: the image is private and deactivated.
    */
   | { readonly kind: 'hidden' | 'deleted' | 'absent' | 'locked' };

@@ -76,7 +76,7 @@ export async function openImageFile(directory: string, name: string, call: Call)
     const file = { directory, handle: await waitIn(directory, () => (opening = open(path, flags)), what, call) };
     return { ...file, ...(await stateOf(file, what, call)) };
   } catch (cause) {
-    opening?.then((handle) => closeImageFile({ directory, handle }, call)).catch(() => {}); // the open itself failed
+    opening?.then((handle) => closeImageFile({ directory, handle }, call)).catch(() => {}); // a failed open has no fd
     throw call.signal.aborted ? call.signal.reason : fileError(cause, what, details);
   }
 }

@@ -8,8 +8,8 @@ const SECRET = /(^|[._-])(key|pem|p12|pfx|asc|gpg|env|token|(open|admin|nova)rc)
 const BACKUP_ENDING = /(~|[.](bak|backup|old|orig|save|rpmsave|dpkg-old|\d+))+$/i;
 
 /**
- * Whether a file in a directory is served without being specified explicitly. Images can have any name, so only files
- * that look like documents, configuration or keys are excluded.
+ * Whether a directory listing includes the file. Images can have any name, so only files that look like documents,
+ * configuration or keys are excluded. An excluded file can still be requested by name.
  */
 export function isListed(name: string): boolean {
   if (CHECKSUMS.test(name) || IMAGE.test(name)) return true;

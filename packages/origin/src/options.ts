@@ -24,7 +24,7 @@ export const originDefaults = {
   maxMetadataBytes: 4_194_304,
   /** Maximum page size for Glance image lists. Glance's own default is 25, and its maximum is 1,000. */
   pageImages: 250,
-  /** A token is renewed this long before it expires, or when less than a tenth of its lifetime remains. */
+  /** A token is renewed this long before it expires, or earlier if a tenth of its lifetime is longer than this. */
   renewBeforeMs: 120_000,
   /** How long to wait before retrying credentials that were rejected. */
   refusedMs: 60_000,

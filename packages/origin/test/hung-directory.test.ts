@@ -10,8 +10,8 @@ import { createDirectoryOrigin } from '../src/index.ts';
 import { makeScratchDirectory } from './support/scratch.ts';
 
 /**
- * Makes calls on the share open a FIFO first. That blocks a thread in the kernel, just as an unresponsive file server
- * would.
+ * Makes file system calls on the `share` directory open a FIFO first. The open blocks a thread in the kernel, just as
+ * an unresponsive file server would.
  */
 function letShareHang(): void {
   const files = process.getBuiltinModule('node:fs/promises');

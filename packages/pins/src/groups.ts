@@ -15,8 +15,8 @@ export interface HostGroups {
 }
 
 /**
- * A host that holds a snapshot, with the `shelvedOn` value from its pin. If that value is missing, this host shelved
- * the instance itself.
+ * A host that holds a snapshot, with the `shelvedOn` value from its pin. A holder without that value is treated as the
+ * host that shelved the instance.
  */
 export interface Holder {
   readonly host: string;
@@ -24,9 +24,9 @@ export interface Holder {
 }
 
 /**
- * Returns a snapshot's home: the host that shelved the instance, and the group in which the replicas now belong. When
- * that host changes groups, the snapshot follows it out of the default group but never out of any other group, because
- * the host may now serve different tenants.
+ * Returns a snapshot's home: the host that shelved the instance, and the group in which the replicas now belong. If the
+ * shelving host moves from the default group to another group, the snapshot moves with it. A snapshot in any other
+ * group stays there, because the host may now serve different tenants.
  *
  * Returns undefined if there is no holder, if the shelving host is awaiting approval, or if the holders disagree.
  */

@@ -6,7 +6,10 @@ export const pinOwners = ['operator', 'prefetch', 'shelve', 'lazy'] as const;
 export type PinOwner = (typeof pinOwners)[number];
 
 export interface OwnerRules {
-  /** Which remote hosts are allowed to request the pin. `member` means that any host can request it from a seeder. */
+  /**
+   * Which remote hosts can request the pin: none, only seeders (`trusted`), or any host (`member`). Only a seeder
+   * accepts a `member` pin.
+   */
   readonly requester: 'none' | 'trusted' | 'member';
   /** Whether all trusted hosts share a single pin. Otherwise each requester has a separate pin. */
   readonly isShared: boolean;
@@ -41,7 +44,10 @@ export interface PinName {
   readonly manifest: ManifestId;
 }
 
-/** Where an instance was shelved. This is stored in the snapshot's pins, because the seeder does not persist them. */
+/**
+ * Where an instance was shelved. This is stored in the snapshot's pins on the hosts, because seeders do not persist pin
+ * listings.
+ */
 export interface ShelvedOn {
   /** The shelving host. Empty if it is unknown and the replica was created from the Glance store. */
   readonly host: string;
@@ -117,8 +123,8 @@ export interface PinAnswer {
 }
 
 /**
- * Whether a replica should include its base image. A host with a small cache retains only a snapshot's changed blocks,
- * which save the most reads from the Glance store.
+ * Whether a replica should include its base image. A host with a small cache retains only the snapshot's changed
+ * blocks, because caching those saves the most reads from the Glance store.
  */
 export function keepsBase(baseBytes: number, capacityWithBasesBytes: number): boolean {
   return baseBytes <= capacityWithBasesBytes / 2;

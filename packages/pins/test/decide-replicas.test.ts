@@ -203,8 +203,8 @@ test("lets one project take at most half of the capacity from other projects' re
       return snapshotOf(`${n}`, [n % hostCount], { project: 'greedy', bytes, basePacks, ageMs });
     });
     const kept = countsOf(settle([...others, ...flood], hosts).slice(0, others.length)).filter((count) => count > 0);
-    // Each host can have leftover space that is too small for a snapshot, or that no snapshot's candidate hosts
-    // include.
+    // Allow one unused unit per host. Its free space may be too small for a snapshot, or the host may not be a
+    // candidate for any remaining snapshot.
     expect(kept.length).toBeGreaterThanOrEqual((hostCount * CAPACITY) / 2 - hostCount);
   });
   fc.assert(property, { numRuns: propertyRuns(6) });

@@ -38,7 +38,7 @@ async function start(zones: readonly string[]) {
   let readings = 0;
   const deps: ShelvedReplicasDeps = {
     ...seeder,
-    // A real clock never returns the same time twice.
+    // Advance the time slightly on every reading, as a real clock would.
     clock: { ...world.clock, now: () => world.clock.now() + (readings += 1) / 1e9 },
     trust,
     hosts: world.replicaHosts,

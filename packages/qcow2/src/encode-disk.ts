@@ -1,8 +1,8 @@
 import { CLUSTER_BITS, CLUSTER_BYTES, ENTRIES_PER_TABLE, ENTRY_BYTES, MAGIC, READS_AS_ZEROS } from './format.ts';
 
 /**
- * A disk that overrides some 64 KiB clusters of its backing file. Without a backing file, all other clusters read as
- * zeros.
+ * A disk that overrides some 64 KiB clusters of its backing file. If there is no backing file, the clusters not listed
+ * in `data` read as zeros.
  */
 export interface OverlayDisk {
   readonly virtualBytes: number;
@@ -15,7 +15,10 @@ export interface OverlayDisk {
 }
 
 export interface EncodedDisk {
-  /** The file's header and tables, generated lazily. The caller appends the clusters listed in `data`, in order. */
+  /**
+   * The file's header and tables, generated lazily. The caller appends the clusters listed in `OverlayDisk.data`, in
+   * order.
+   */
   readonly head: Iterable<Uint8Array<ArrayBuffer>>;
   readonly fileBytes: number;
 }

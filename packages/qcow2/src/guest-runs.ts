@@ -14,7 +14,8 @@ export interface GuestRun {
   readonly guestOffset: number;
   readonly fileOffset: number;
   /**
-   * The run ends at a cluster boundary or at the end of the disk. If the file ends earlier, the rest reads as zeros.
+   * Length in bytes. The run ends at a cluster boundary or at the end of the disk. Any part beyond the end of the file
+   * reads as zeros.
    */
   readonly length: number;
 }
@@ -36,7 +37,7 @@ const MAX_CLUSTER_BYTES = 2 * 2 ** 20;
  * tables, which can be anywhere in the file. If this function succeeds, `qemu-img convert -O raw` also succeeds and
  * produces the same disk.
  *
- * The file may be malicious. Each cluster is allowed to be referenced only once, which keeps the work proportional to
+ * The file may be malicious. It is rejected if it references any cluster twice, which keeps the work proportional to
  * the file size. Memory use is one byte per cluster of the file, plus the L1 table and one L2 table.
  * @throws Qcow2Error QCOW2_UNSUPPORTED, including while iterating over `tables`; errors from `file.read`
  */

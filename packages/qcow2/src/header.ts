@@ -86,9 +86,9 @@ const EXTENSION_HEAD_BYTES = 8;
 const FEATURE_NAMES = 0x6803f857;
 
 /**
- * Accepts only headers that QEMU is certain to open. This includes checking fields that do not affect where data is
- * stored, because an image that QEMU rejects has no valid disk contents. `view` must cover at least the first 64 KiB of
- * the first cluster.
+ * Accepts only headers that QEMU is certain to open. Also checks fields that do not affect where data is stored, so
+ * that Quarry never produces a disk from an image that QEMU would reject. `view` must cover at least the first 64 KiB
+ * of the file.
  */
 export function checkQemuOpens(view: DataView, header: Header, fileBytes: number): void {
   const { clusterBytes } = header;

@@ -39,9 +39,9 @@ export interface BufferAllocator {
 const IDLE_MS = 10_000;
 
 /**
- * Without a clock, the allocator never frees idle buffers. With `isShared`, the memory is visible to other threads. V8
- * does not account for shared memory and so collects it too late, which is why a process should have only one shared
- * allocator.
+ * Creates an allocator. Without a clock, it never frees idle buffers. With `isShared`, the memory is visible to other
+ * threads. A process should have only one shared allocator, because V8 does not count shared memory when it schedules
+ * garbage collection and so frees it too late.
  */
 export function createBufferAllocator(options: {
   readonly bufferBytes: number;

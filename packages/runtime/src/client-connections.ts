@@ -7,9 +7,9 @@ import { createConnectionQueue } from './connection-queue.ts';
 
 /**
  * Admission control for HTTP servers that unauthenticated clients can reach. A limited number of connections is served,
- * and the rest are queued. While any are queued, connections that exceed their time limit are closed. A flood can
- * therefore delay a client, but cannot evict it before it has presented its token, and clients without a valid token
- * never displace an authenticated client.
+ * and the rest are queued. While any are queued, connections that exceed their time limit are closed. A flood of
+ * connections can therefore delay a client, but cannot disconnect it before it has had time to present its token.
+ * Authenticated connections are closed only if they occupy more than half of the slots.
  */
 export interface ClientConnections {
   /** Puts a server under admission control. Call this before it starts listening. TLS servers are supported. */
@@ -63,8 +63,9 @@ interface Connection {
   /** Undefined until a token has been accepted on this connection. */
   caller?: string;
   /**
-   * When the connection was admitted, or when its request started or was authenticated. Infinity while the request
-   * waits to start, and -Infinity while it is queued behind too many requests with the same token.
+   * The start of the connection's current phase: its admission, the start of its request, or its authentication.
+   * Infinity while the request waits for its turn to start, so that it never times out. -Infinity while too many
+   * requests with the same token are being validated, so that it is closed first.
    */
   sinceMs: number;
   bytesBefore: number;
@@ -89,7 +90,7 @@ export function createClientConnections(clock: Clock, limits: ConnectionLimits):
         continue;
       }
       const connection: Connection = { socket, requests: [], sinceMs: clock.now(), bytesBefore: 0 };
-      served.get(name)?.socket.destroy(); // the client reset it and reused the port
+      served.get(name)?.socket.destroy(); // stale: the client has reused this port
       served.set(name, connection);
       socket.once('close', () => {
         for (const { checked } of connection.requests) checked.abort(null);
@@ -154,9 +155,9 @@ export function createClientConnections(clock: Clock, limits: ConnectionLimits):
 }
 
 /**
- * Returns a function that starts a connection's next request. Node.js accepts one connection per event loop iteration,
- * so if unauthenticated clients could fill an iteration with requests, new connections would be stuck in the kernel's
- * backlog. Only one unauthenticated request therefore starts per iteration.
+ * Returns a function that starts a connection's next request. Only one unauthenticated request starts per event loop
+ * iteration. Node.js accepts one connection per iteration, so if unauthenticated requests could make iterations slow,
+ * new connections would be stuck in the kernel's backlog.
  */
 function createRequestStarter(clock: Clock, isCrowded: () => boolean): (connection: Connection) => void {
   const turns = createSemaphore(1);
@@ -188,9 +189,9 @@ function createRequestStarter(clock: Clock, isCrowded: () => boolean): (connecti
 }
 
 /**
- * Returns the connections that can be closed, least useful first. Authenticated connections are included only to the
- * extent that they occupy more than half of the slots: first those of callers with very many connections, then the
- * slowest.
+ * Returns the connections that can be closed, least useful first. Timed-out unauthenticated connections come first.
+ * Authenticated connections follow only if they occupy more than half of the slots, starting with callers that have
+ * very many connections, and then the slowest.
  */
 function findOverdue(all: readonly Connection[], nowMs: number, limits: ConnectionLimits): readonly Connection[] {
   const { requestMs, keptRequests = 0 } = limits;

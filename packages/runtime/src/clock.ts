@@ -53,7 +53,7 @@ export interface Alarm {
   set(atMs: number | undefined): void;
 }
 
-/** `ring` receives how many milliseconds late the alarm fired. */
+/** Creates an alarm that calls `ring` with the number of milliseconds by which it fired late. */
 export function createAlarm(clock: Clock, ring: (lateMs: number) => void): Alarm {
   let dueMs: number | undefined;
   let cancel = (): void => {};

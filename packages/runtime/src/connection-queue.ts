@@ -6,7 +6,10 @@ import type { Socket } from 'node:net';
  */
 export interface ConnectionQueue<T> {
   readonly size: number;
-  /** If the queue is full, drops the newest connection of the address that has the most. */
+  /**
+   * Queues a connection. If the queue is full, drops the newest connection of the address with the most queued
+   * connections.
+   */
   add(socket: Socket, value: T): void;
   take(): readonly [Socket, T] | undefined;
 }

@@ -3,8 +3,8 @@ import { replaceFile } from './replace-file.ts';
 
 /**
  * Operations on directory entries. If the directory belongs to another user, a process running as that user performs
- * them, and the caller only reads and writes file contents. Each method rejects with the system error or that process's
- * error.
+ * them, and the caller only reads and writes file contents. Each method rejects with the system error, or with the
+ * error that the other process reports.
  */
 export interface FileNames {
   /** Creates an empty private file that the caller can write to. Rejects if the path exists. */

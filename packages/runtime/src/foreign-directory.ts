@@ -1,6 +1,7 @@
 /**
- * Node.js runs all file system calls on a pool of four threads. A call on a hung file system occupies its thread even
- * after a timeout, so four such calls would also block all I/O to the local disk.
+ * Limits how many threads other programs' directories can occupy. Node.js runs all file system calls on a pool of four
+ * threads. A call on a hung file system occupies its thread even after a timeout, so four such calls would also block
+ * all I/O to the local disk.
  */
 import { resolve } from 'node:path';
 import { createKeyedSemaphore, createSemaphore, type AbortOptions } from './concurrency.ts';

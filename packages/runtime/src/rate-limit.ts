@@ -35,10 +35,11 @@ const SLICE_MS = 10;
 /** Below this size, the per-slice overhead costs more than transferring the data. */
 const MIN_SLICE_BYTES = 4 * 1024;
 /**
- * A gap shorter than this is attributed to timers or a busy host, so the caller keeps the budget that accrued in it.
+ * If the limiter is unused for less than this time, the budget that accrued is kept, because the gap is probably due to
+ * late timers or a busy host.
  */
 const CATCH_UP_MS = 100;
-/** The longest delay that can be made up in one burst. */
+/** The budget is capped at this many milliseconds of data, which limits the burst after a delay. */
 const MAX_SURPLUS_MS = 250;
 
 interface Taker extends TurnOptions {
@@ -171,6 +172,6 @@ export function createTokenBucket(options: {
 }
 
 function checkAmount(name: string, amount: number): number {
-  if (!(amount >= 0)) throw new TypeError(`${name} must be 0 or more, not ${amount}`); // NaN would stick in `level`
+  if (!(amount >= 0)) throw new TypeError(`${name} must be 0 or more, not ${amount}`); // NaN would corrupt the bucket
   return amount;
 }

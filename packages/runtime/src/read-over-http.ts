@@ -30,7 +30,8 @@ export interface DataResponse {
   /** Alternating header names and values, in the order and case in which they were sent. */
   readonly rawHeaders: readonly string[];
   /**
-   * Yields the complete body as framed by `Content-Length` or chunked encoding, or fails. Buffers do not share memory.
+   * Yields the complete body, and fails if it is shorter than `Content-Length` or the chunked encoding specifies. The
+   * yielded buffers do not share memory.
    */
   readonly body: Readable;
   /** Hands a body buffer back for reuse. If this returns true, the buffer has been detached and must not be read. */
@@ -148,8 +149,8 @@ export function readOverHttp(request: DataRequest | LocalRequest): Promise<DataR
 
     const isOver = (): boolean => !head && missingBytes === 0;
     const onread: OnReadOpts = {
-      // A TLS socket delivers all data it has received regardless of the callback's result, and would loop forever on
-      // an empty buffer. Data after the end of the body is therefore read and discarded.
+      // Read and discard any data after the end of the body. A TLS socket delivers all data it has received even if the
+      // callback returns false, and would loop forever if it were given an empty buffer.
       buffer: () => (head || isOver() ? block : block.subarray(filled, filled + missingBytes)),
       callback(byteLength, bytes) {
         if (isOver()) return false;
@@ -181,8 +182,8 @@ function connect(request: DataRequest | LocalRequest, onread: OnReadOpts, onConn
 }
 
 /**
- * Returns whether these headers may be followed by data of unknown length. That includes interim responses such as 103,
- * which can precede any data.
+ * Returns whether these headers may be followed by a body of unknown length. That includes interim responses such as
+ * 103, because the final response is not known yet.
  */
 function isDataWithoutLength(head: string): boolean {
   if (/^HTTP\/1\.[01] 1(?!01)\d\d\b/.test(head)) return true;

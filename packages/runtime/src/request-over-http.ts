@@ -33,8 +33,8 @@ let loading: Promise<typeof Undici> | undefined;
 /** Loads undici on demand, because most commands do not need it. */
 export function loadUndici(): Promise<typeof Undici> {
   if (loading) return loading;
-  // By default, V8 optimizes undici's WebAssembly parser after a few responses, which costs 0.15 s and 15 MB. With this
-  // budget, it only does so in a process that parses far more.
+  // By default, V8 optimizes undici's WebAssembly parser after a few responses, which costs 0.15 s and 15 MB. This flag
+  // postpones the optimization until a process has parsed far more data.
   process.getBuiltinModule('node:v8').setFlagsFromString('--wasm-tiering-budget=2000000000');
   loading = import('undici').then((module) => module.default);
   return loading;

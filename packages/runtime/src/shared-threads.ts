@@ -34,7 +34,10 @@ interface Thread {
   readonly jobs: Map<number, number>;
 }
 
-/** A thread with less work than this finishes before starting another thread would pay off. */
+/**
+ * A thread counts as busy once its jobs total this many bytes. With less, it finishes too soon for another thread to be
+ * worth starting.
+ */
 const BUSY_BYTES = 256 * 2 ** 20;
 
 export function createSharedThreads<Setup, Task, Reply>(
@@ -81,8 +84,8 @@ function throwError(reason: unknown): never {
 }
 
 /**
- * The worker side of `SharedThreads`. `begin` returns the function that runs a job's tasks. If that throws, the job's
- * `run` rejects with the error's message and code. An ArrayBuffer reply is transferred rather than copied.
+ * The worker side of `SharedThreads`. `begin` returns the function that runs a job's tasks. If that function throws,
+ * the job's `run` rejects with the error's message and code. An ArrayBuffer reply is transferred rather than copied.
  */
 export function serveJobs<Setup, Task>(
   port: MessagePort | null,

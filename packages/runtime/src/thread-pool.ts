@@ -84,12 +84,12 @@ export function createThreadPool(options: ThreadPoolOptions): ThreadPool {
   let cannotStart = false;
 
   const release = (thread: Thread): void => {
-    if (isClosed) return; // stay referenced, or the process could exit while `close` waits
+    if (isClosed) return; // keep the worker referenced while `close` waits
     thread.worker.unref();
     thread.cancelEnd();
     if (!idle) return;
     thread.cancelEnd = idle.clock.after(idle.timeoutMs, () => {
-      if (!threads.delete(thread)) return; // removed first, so it gets no more tasks
+      if (!threads.delete(thread)) return; // remove first, so it gets no more tasks
       const end = thread.worker.terminate();
       ending.add(end);
       void end.finally(() => ending.delete(end));
@@ -109,7 +109,8 @@ export function createThreadPool(options: ThreadPoolOptions): ThreadPool {
     cannotStart ||= !thread.isReady;
     const error = diedError(thread.failure);
     for (const task of thread.running.values()) task.reject(error);
-    // Leave queued tasks for another thread. If none is left, reject them, because the script may be unable to start.
+    // Leave queued tasks for the remaining threads. If no thread remains, reject the tasks rather than start a new one,
+    // because the worker script may be unable to start.
     if (isClosed || threads.size === 0)
       for (const task of [...first.splice(0), ...waiting.splice(0)]) task.reject(error);
   };

@@ -6,7 +6,8 @@ import { setRecent } from './expiring-map.ts';
  */
 const URGENT_TURNS = 3;
 /**
- * Each owner has a token bucket, and spends one token to overtake other owners. It earns a token every this many turns.
+ * Each owner has a token bucket that gains one token per this many turns. An urgent turn that overtakes other owners
+ * costs a token.
  */
 const TURNS_PER_TOKEN = 8;
 /** Capacity of each owner's token bucket. */
@@ -41,9 +42,9 @@ const NO_HISTORY: History = { lastTurn: -Infinity, usage: 0, dueAtBytes: 0, full
 
 /**
  * A fair scheduler for waiting callers, with a priority queue for urgent callers and a normal queue for the rest. A
- * turn is one grant to one caller. Only each owner's oldest urgent and oldest normal caller are eligible, and an owner
- * that runs out of tokens is demoted to the normal queue. An owner therefore gains little by adding callers or marking
- * them all urgent.
+ * turn is one grant to one caller, and an owner is a group of callers that share their turns. Only each owner's oldest
+ * urgent and oldest normal caller are eligible. Overtaking other owners costs tokens, and an owner that runs out of
+ * tokens is demoted to the normal queue. An owner therefore gains little by adding callers or marking them all urgent.
  *
  * With plain round-robin, an owner that is always waiting would get half of the turns if the other owners arrive one at
  * a time. To prevent this, the waiting owner with the highest recent usage yields to the others in the normal queue,

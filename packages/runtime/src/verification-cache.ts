@@ -35,7 +35,8 @@ export interface VerificationCache {
 
 const VALID_MS = 7 * 24 * 3_600_000;
 /**
- * A write within the same timestamp tick would not change the ctime, and some file systems tick only every two seconds.
+ * Minimum age of a file's ctime for a verification to be cached. A write within the same timestamp tick would not
+ * change the ctime, and some file systems tick only every two seconds.
  */
 const MIN_AGE_MS = 2000;
 /** The statfs(2) types of ext4, XFS and btrfs. On tmpfs, a write through mmap may not update the ctime. */
@@ -60,7 +61,7 @@ export function createVerificationCache(clock: Pick<Clock, 'now' | 'wallMs'>): V
         const stats = await file.stat({ bigint: true });
         if (began.beganWallMs - Number(stats.ctimeMs) <= MIN_AGE_MS) return undefined;
         if (!(await hasReliableCtime(`/proc/self/fd/${file.fd}`))) return undefined;
-        await file.datasync(); // an mmap write updates the ctime only if its page is clean
+        await file.datasync(); // flush, so the next mmap write updates the ctime
         return { ...began, stamp: stampOf(stats) };
       } catch (error) {
         noteError(error);

@@ -22,8 +22,9 @@ export function mayStart(image: WatchedImage, reading: readonly WatchedImage[], 
 }
 
 /**
- * Images that a download is waiting for rank highest, followed by offers and adoptions, which must not queue behind
- * slow reads from the Glance store.
+ * Returns 2 for an image that a download is waiting for, 1 for a private image that a host has requested, and otherwise
+ * 0. Level 1 covers offers and adoptions of another seeder's signature, which must not queue behind slow reads from the
+ * Glance store.
  */
 export function urgencyOf(image: WatchedImage): number {
   if (image.isAwaited) return 2;
@@ -36,8 +37,8 @@ export function urgencyOf(image: WatchedImage): number {
  */
 const OFFER_WAIT = { ms: 30 * 60_000, bytesPerSecond: 2 ** 20 };
 /**
- * The shorter limit that applies while a download is waiting: an instance can be unshelved before its former host has
- * sent the offer.
+ * The shorter wait for an offer that applies while a download is waiting for the image. This happens when an instance
+ * is unshelved before its former host has sent the offer.
  */
 const AWAITED_OFFER_WAIT = { ms: 5000, bytesPerSecond: 16 * 2 ** 20 };
 
@@ -52,9 +53,10 @@ export function mayAwaitOffer(image: WatchedImage, wallMs: number): boolean {
 }
 
 /**
- * Whether an image must wait for its queued base image. If it were chunked first, the two would share no chunks. Users
- * can specify any base image, so an image in the public dedup scope, which others may be waiting for in turn, waits
- * only for an operator image that has no base image of its own.
+ * Whether an image must wait for its queued base image. If it were chunked first, the two would share no chunks.
+ *
+ * Users can name any image as the base, and other images may be waiting for an image in the public dedup scope. To
+ * prevent chains of waits, such an image waits only for an operator image that has no base image of its own.
  */
 export function followsBase(image: WatchedImage, base: WatchedImage | undefined): base is WatchedImage {
   if (base?.stage !== 'queued' || isPrivate(base) || base.attempts > 1) return false;
@@ -90,9 +92,10 @@ export function isBefore(a: WatchedImage, b: WatchedImage, { running, lastTurn }
 
 /**
  * Selects the community images to evict from a full cache to free `missingBytes` for `wanted`, starting with the oldest
- * images of the project that uses the most space. A project's images are evicted only for public images, or for a
- * project that would still use less space afterward, so two projects cannot keep evicting each other. Returns an empty
- * list if that would not free enough.
+ * images of the project that uses the most space. Returns an empty list if that would not free enough.
+ *
+ * A project's images are evicted only to make space for a public image, or for a project that would still use less
+ * space afterward. Two projects therefore cannot keep evicting each other.
  */
 export function evictedFor(
   wanted: Pick<WatchedImage, 'visibility' | 'owner' | 'imageBytes'>,

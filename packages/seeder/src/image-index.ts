@@ -2,8 +2,8 @@ import type { ImageRef } from '@quarry/content';
 import type { WatchedImage } from './watch-state.ts';
 
 /**
- * The watched images, indexed by ID. Queued images have a separate map, so that the cost of queue operations does not
- * grow with the total number of images.
+ * The images that the seeder tracks in the origin, indexed by ID. Queued images have a separate map, so that the cost
+ * of queue operations does not grow with the total number of images.
  */
 export interface ImageIndex {
   readonly all: ReadonlyMap<ImageRef, WatchedImage>;

@@ -1,4 +1,4 @@
-/** Stage transitions of a watched image after a listing or a failed read. */
+/** Stage transitions of an image after a listing of the origin or a failed read. */
 import { shareOwnerOf } from './fair-share.ts';
 import type { Settling } from './settling.ts';
 import { evaluateImage, type WatchPolicy } from './watch-policy.ts';
@@ -7,8 +7,8 @@ import { isPrivate, type ListedImage, type WatchedImage } from './watch-state.ts
 /** An image is skipped after this many failed reads that were caused by the image itself. */
 export const MAX_ATTEMPTS = 8;
 /**
- * After this many failed reads of an image that hosts are waiting for, they are told to keep waiting only while a read
- * is in progress.
+ * After this many failed reads of an image, the seeder tells waiting hosts to keep waiting only while a read is in
+ * progress.
  */
 export const AWAITED_ATTEMPTS = 3;
 /** Linear backoff step per failure, used while hosts are still waiting for the image. */
@@ -17,8 +17,8 @@ const AWAITED_BACK_OFF_MS = 3000;
 const FIRST_BACK_OFF_MS = 10_000;
 const MAX_BACK_OFF_MS = 3_600_000;
 /**
- * How long listings leave a postponed private image out of the queue. A seeder with a full cache has thousands of such
- * images.
+ * How long a postponed private image stays out of the queue before a listing can requeue it. A seeder with a full cache
+ * has thousands of such images.
  */
 const POSTPONED_MS = 600_000;
 
@@ -144,8 +144,8 @@ export function evaluated(
   };
   if (!isSelected) return base;
   if (listed.lacksHash) {
-    // Nova's snapshots of Ceph-backed disks have no hash, but hosts never download them, so only operator images are
-    // flagged.
+    // Report the problem only for operator images. Nova's snapshots of Ceph-backed disks also have no hash, but hosts
+    // never download those.
     const problem = shareOwnerOf(base) === undefined ? 'no-hash' : undefined;
     return { ...base, problem, reason: 'the image has no hash in Glance that Quarry can verify' };
   }

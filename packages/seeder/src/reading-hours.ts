@@ -20,8 +20,8 @@ export function parseHourSpan(text: string): HourSpan | undefined {
 }
 
 /**
- * Reading is always allowed if there are no windows. A window that starts and ends at the same time covers the entire
- * day.
+ * Whether the seeder may read at this time of day. Reading is always allowed if there are no windows. A window that
+ * starts and ends at the same time covers the entire day.
  */
 export function mayReadAt(spans: readonly HourSpan[], minuteOfDay: number): boolean {
   if (spans.length === 0) return true;

@@ -35,8 +35,8 @@ const END_OF_WRITES_MS = 6 * 3_600_000;
 const LONG_COPY_MS = 3_600_000;
 
 /**
- * The state is not persisted. After a restart, a file only has to remain unchanged briefly, because most files are
- * already complete.
+ * The state is not persisted. Files in the first listing after a restart are exempt from `NEW_FILE_MS`, because most of
+ * them are already complete.
  */
 export function createSettling(): Settling {
   const observations = new Map<ImageRef, Observation>();

@@ -73,8 +73,8 @@ export function defaultPolicy(recentMs: number): WatchPolicy {
 }
 
 /**
- * The policy for origins that provide only file names, such as a directory. A file is placed there in order to be
- * seeded.
+ * The policy for origins that provide only file names, such as a directory. It selects every file, because operators
+ * put files there only to have them seeded.
  */
 export const selectAll: WatchPolicy = Object.freeze({ rules: [{ ...anyImage, name: 'all' }] });
 

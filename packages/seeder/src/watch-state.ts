@@ -39,7 +39,7 @@ export interface ListedImage {
   /** Unix time in milliseconds, according to the origin's clock. */
   readonly createdAtMs: number | undefined;
   readonly updatedAtMs: number | undefined;
-  /** Unix time of the last write. Set only if it is the sole indication of whether a file is complete. */
+  /** Unix time of the last write. Set only for origins that have no other way to tell whether a file is complete. */
   readonly writtenAtMs?: number | undefined;
   /** Why the image cannot currently be read. Such an image is still listed, so that it is not treated as deleted. */
   readonly unreadable?: string | undefined;
@@ -92,8 +92,8 @@ export interface WatchedImage {
    */
   readonly backgroundBytes?: number | undefined;
   /**
-   * Where this snapshot's instance was shelved. This outlives the pins, so that a new replica is placed in the same
-   * host group.
+   * Where this snapshot's instance was shelved. The seeder keeps this even after all pins are gone, so that a new
+   * replica is placed in the same host group.
    */
   readonly shelvedOn?: { readonly host: string; readonly group: string } | undefined;
   /** Whether a download is waiting for the image. Cleared when the image leaves the queue. */

@@ -1,6 +1,6 @@
 /**
- * The state machine of a seeder that watches an origin. It takes image listings as input, and determines which images
- * to read and which to delete. The caller reports each result and then saves the state. After a crash, the next listing
+ * The state machine of a seeder that polls an origin. It takes image listings as input, and determines which images to
+ * read and which to delete. The caller reports each result and then saves the state. After a crash, the next listing
  * leads to the same decisions.
  */
 import { publicScope } from '@quarry/content';
@@ -56,8 +56,8 @@ export interface WatchTable {
   show(image: ListedImage, facts: { readonly wallMs: number; readonly isRequested: boolean }): void;
   /**
    * Reports that a host is waiting for a queued image or has sent a new offer for it. This cancels any delay caused by
-   * deferring to another seeder or by a failure. Only the first wait has an effect, which also applies to the base
-   * image. Returns whether the queue may have changed.
+   * a failure or by deferring to another seeder. Waiting also prioritizes the image's queued base image, and repeated
+   * waits have no further effect. Returns whether the queue may have changed.
    */
   request(ref: ImageRef, demand: 'await' | 'offer'): boolean;
   /** Requeues a postponed image because a host has capacity for a replica. */
@@ -90,8 +90,9 @@ export interface WatchTable {
   /** Reports that this host lost a seeded image, which queues it to be read again. */
   lost(ref: ImageRef, wallMs: number): void;
   /**
-   * Reports that an image does not currently fit or is not needed. A later listing requeues it. If community images can
-   * be evicted to make space for it, those are postponed instead, and returned.
+   * Reports that an image does not currently fit or is not needed. A later listing requeues it. If evicting community
+   * images would make enough space, the image stays queued instead, and the community images to evict are postponed and
+   * returned.
    */
   postponed(ref: ImageRef, why: Postponement): readonly ImageRef[];
   /**

@@ -4,18 +4,20 @@ import type { Storm, StormRun, StormUnshelve } from '@quarry/scenario';
  * Returns the indexes of the unshelves that must finish regardless of the order of events.
  *
  * The unshelving host must not be malicious, must stay alive from the request onward (an earlier restart is fine), and
- * must not be unreachable for long. Each chunk that the host is missing needs one reliable source:
- * - Glance, if nodes are allowed to read from it, any outage of Glance or of the host's connection to it is short, and
- *   dead members do not take all read slots with them.
- * - A seeder, if the seeders stay up. If they shut down gracefully, the unshelve must arrive before that, and at most
- *   two hosts may be lost (dead shortly before or after the shutdown, malicious, or partitioned), because a graceful
- *   shutdown guarantees three live holders.
- * - Another honest host that has the chunk cached from the start or shelves it in time, and that either stays up or
- *   returns after a short outage with all its data.
+ * must not be unreachable for long. Each chunk that the host is missing needs one of these reliable sources:
+ * - Glance, if nodes may read from it and any outage of Glance or of the path to it is short. The limit on concurrent
+ *   reads must also leave a slot for the host (see `hasReadLeft`).
+ * - A seeder that stays up, or that shuts down gracefully after the unshelve has arrived. A graceful shutdown leaves
+ *   the data on three hosts, so at most two hosts may be lost. A host is lost if it is malicious, is partitioned, or
+ *   dies shortly before or after the shutdown.
+ * - Another honest host that has the chunk cached from the start or shelves it in time. That host must stay up, or
+ *   return from a short outage with all its data.
  *
- * Chunks that other hosts fetch during the run do not count. An outage is short if it lasts at most MAX_OUTAGE_MS
- * without interruption: a fetch fails after a minute without progress, and suspended sources are retried later. The
- * scenario's time limit must be generous. This is not checked, but faults after the limit are ignored.
+ * Chunks that other hosts fetch during the run do not count as sources. An outage is short if it lasts at most
+ * MAX_OUTAGE_MS without interruption. That limit leaves time to retry a suspended source before the fetch fails after a
+ * minute without progress.
+ *
+ * This function assumes that the scenario's time limit is generous, and ignores faults after that limit.
  */
 export function expectedToFinish(storm: Storm): ReadonlySet<number> {
   const facts = readFaults(storm);
@@ -30,7 +32,7 @@ export const LEAVE_HOLDERS = 3;
 /** The longest outage that an unshelve must survive. Outages at most GAP_MS apart count as one. */
 const MAX_OUTAGE_MS = 20_000;
 const GAP_MS = 5_000;
-/** If a host dies this shortly before the seeders shut down, they may not have detected its failure yet. */
+/** If a host dies within this time before the seeders shut down, they may not have detected its failure yet. */
 const UNDETECTED_FAILURE_MS = 10_000;
 
 interface Interval {

@@ -20,7 +20,10 @@ export interface SimulationResult {
   /** In the same order as `Storm.unshelves`. */
   readonly unshelves: readonly SimulatedUnshelve[];
   readonly broken: readonly BrokenInvariant[];
-  /** Number of chunks read from the Glance store more than once, by path: `seeder`, `origin` or `direct`. */
+  /**
+   * Number of chunks read from the Glance store more than once, by how they were read: through a seeder (`seeder`), in
+   * a tracker-assigned read (`origin`), or in a direct download (`direct`).
+   */
   readonly regives: Readonly<Record<string, number>>;
   /** Undefined if no host unshelves an image that was shelved before the start. */
   readonly shelved: ShelvedBytes | undefined;
@@ -70,7 +73,7 @@ export interface SimulationReport {
   readonly nodes: number;
   /** Number of finished unshelves. */
   readonly finished: number;
-  /** Number of unshelves whose host survives, or that finished before their host died. */
+  /** Number of unshelves that were required to finish, plus any others that did finish. */
   readonly expectedToFinish: number;
   readonly makespanSeconds: number;
   readonly boundSeconds: number;

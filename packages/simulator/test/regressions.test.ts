@@ -3,7 +3,7 @@ import { runSeed } from '../src/chaos/run-chaos.ts';
 import { simulate } from '../src/world/simulate.ts';
 import { tinyStorm } from './support/tiny-storm.ts';
 
-/** One-way message latency. If it were much higher, hosts would lose their tracker connection. */
+/** One-way message latency. With a much higher latency, hosts would lose their tracker connection. */
 const SLOW_HOP_MS = 1000;
 
 /**

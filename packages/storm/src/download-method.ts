@@ -58,7 +58,8 @@ export interface RunStats {
   /** Bytes that wire compression saved on the origin's link. */
   readonly originSavedBytes?: number;
   /**
-   * Image bytes that Glance sent over the whole shelve/unshelve cycle. Defaults to all traffic on the origin's link.
+   * Image bytes that Glance sent over the whole shelve/unshelve cycle. If omitted, the report uses the bytes sent over
+   * the origin's link.
    */
   readonly dayStoreBytes?: number;
   /** Explains why the slowest hosts took as long as they did, slowest first. Each entry is one or more sentences. */

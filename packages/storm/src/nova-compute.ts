@@ -21,8 +21,8 @@ export function basePathOf(instancesPath: string, id: string): string {
 }
 
 /**
- * Takes Nova's lock on a base file and holds it until the result is disposed. The disk writer identifies Nova by this
- * lock.
+ * Takes Nova's lock on a base file and holds it until the result is disposed. The disk writer identifies the process
+ * that holds this lock as Nova.
  */
 export async function acquireLock(
   base: string,
@@ -37,8 +37,9 @@ export async function acquireLock(
 }
 
 /**
- * Nova truncates its download file when the response headers arrive, and the disk writer waits for that. Because curl
- * writes to a different file here, this function truncates `part` as soon as the disk writer has made it write-only.
+ * Emulates Nova opening its download file `part`. Nova truncates that file when the response headers arrive, and the
+ * disk writer waits for the truncation. Because curl writes to a different file here, this function truncates `part` as
+ * soon as the disk writer has made it write-only.
  */
 export function openLikeNova(part: string): Disposable {
   const watcher = watch(dirname(part), (_, name) => {

@@ -15,7 +15,7 @@ import { runToEnd } from './toolkit/processes.ts';
 /**
  * The generated image files for a scenario. With random content, two images share exactly the chunks that the scenario
  * specifies: chunk `c` of pack `p` is the same 64 KiB in every image. Images with a file system only approximate the
- * scenario, so their chunks are counted instead.
+ * scenario, so their actual chunks are counted after the files are generated.
  */
 export interface SourceImages {
   /** In scenario order. */
@@ -34,10 +34,14 @@ export interface SourceImage {
   readonly rawPath?: string;
   /** If `path` is a snapshot as Nova creates it (an uncompressed qcow2 file), the index of its base image. */
   readonly baseImage?: number;
-  /** Hex-encoded, and set only for qcow2 files. The gateway does not prepare a file without this checksum. */
+  /**
+   * Hex-encoded, and set only for qcow2 files. The gateway prepares a disk or base file only for images that have this
+   * checksum.
+   */
   readonly md5?: string;
   /**
-   * Chunk counts of `rawPath` if it is set, or else of `path`. Undefined for random content, which is incompressible.
+   * Chunk counts of the raw disk (`rawPath`) if there is one, and otherwise of `path`. Undefined for random content,
+   * which is incompressible.
    */
   readonly count?: ChunkCount;
 }
@@ -217,7 +221,7 @@ export async function writeRuns(
     signal.throwIfAborted();
     const bytes = Buffer.concat(batch.splice(0));
     hash.update(bytes);
-    await file.writeFile(bytes); // throws if the disk is full, unlike a short `write`
+    await file.writeFile(bytes); // unlike `write`, throws if the disk fills up
   };
   for (const { pack, firstChunk, chunkCount } of runs) {
     for (let chunk = firstChunk; chunk < firstChunk + chunkCount; chunk += 1) {

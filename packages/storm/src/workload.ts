@@ -1,6 +1,6 @@
 /**
  * The workload that is actually run: a scenario together with the image files generated for it. The hosts' downloads,
- * the lower bound, the unique bytes and the description are all derived from it.
+ * the lower bound, the unique bytes and the description are all derived from this workload.
  */
 import { limits } from '@quarry/content';
 import { formatBytes } from '@quarry/runtime';
@@ -35,8 +35,8 @@ export function withFiles(storm: Storm, files: readonly SourceImage[]): Storm {
       if (shelvedOn !== undefined) holdings.push(...own.map((run) => ({ host: shelvedOn, run })));
       continue;
     }
-    // A qcow2 file starts with its tables, which are nearly empty. A host that holds the end of a snapshot also holds
-    // its tables.
+    // Add chunks for the tables at the start of a qcow2 file, which are nearly empty. A host that holds the snapshot's
+    // last chunks is assumed to hold the tables too.
     const tables = addPacks(Math.ceil(sizeBytes / CHUNK) - chunksOf(runs), 0);
     images.push({ ...planned, runs: [...tables, ...runs] });
     for (const host of storm.hosts.keys())
@@ -70,8 +70,8 @@ export function hasRuns({ holdings }: Storm, host: number, runs: readonly StormR
 }
 
 /**
- * Returns the downloads that Nova makes. With `--until disk`, Nova also needs each snapshot's base image unless the
- * host already holds all of it, and its image cache ensures that a host downloads each image only once.
+ * Returns the downloads that Nova makes. With `--until disk`, Nova also downloads each snapshot's base image unless the
+ * host already holds all of it. Because of Nova's image cache, a host then downloads each image only once.
  */
 export function downloadsOf({ storm, images, until }: Workload): readonly StormUnshelve[] {
   if (until !== 'disk') return storm.unshelves;
@@ -112,8 +112,9 @@ export function neededStorm({ storm, images, until }: Workload): Storm {
 }
 
 /**
- * Returns T*, the lower bound on completion time, for a download method. Only Quarry observes the origin rate limit and
- * prefers a host that holds the data over the origin.
+ * Returns T*, the lower bound on completion time, for a download method. Only Quarry's bound includes the origin rate
+ * limit and the time to fetch data from the hosts that hold it, because the other methods read that data from the
+ * origin.
  */
 export function boundFor(workload: Workload, method: string): Bound {
   const storm = neededStorm(workload);

@@ -26,7 +26,7 @@ export const summaryPaths = {
   copies: '/v1/summary/copies',
 } as const;
 
-/** The current session, and the operator's settings on the responding daemon. */
+/** The current session, and the operator's settings on the daemon that serves this request. */
 export interface SessionSummary {
   /** The name of the user in the console or on the Unix socket. */
   readonly caller: string;
@@ -170,7 +170,7 @@ export type WithHost<T extends { readonly node: string }> = T & { readonly host:
  * - `base`: to write a whole base file.
  * - `lazy`: to fill a lazy file.
  * - `unshelve`: to prepare an instance's disk.
- * - `prefetch`: to fill a pin, such as a replica of a shelved snapshot.
+ * - `prefetch`: to download a pinned image, such as a replica of a shelved snapshot.
  * - `seed`: a seeder fetches it from other hosts in order to sign it.
  */
 export type DownloadVia = 'gateway' | 'file' | 'base' | 'lazy' | 'unshelve' | 'prefetch' | 'seed';
@@ -226,7 +226,7 @@ export type Bottleneck = 'store' | 'other';
 /** A finished download. */
 export interface DownloadSummary extends DownloadOnHost {
   readonly durationMs: number;
-  /** Also true if Quarry canceled its own work, in which case `cause` gives the reason. */
+  /** Whether the download succeeded. Also true if Quarry itself canceled it, in which case `cause` gives the reason. */
   readonly isOk: boolean;
   readonly error: string | null;
   /** The sum of `bytesBySource`. */
@@ -345,9 +345,9 @@ export interface OriginTraffic {
 }
 
 /**
- * The total delivered by hosts is the sum of `bytesBySource` and `runningBytes`. Sharing saved that total minus
- * `plainSentBytes`, and compression saved `plainSentBytes` minus `sentBytes`. Prefetches deliver nothing, so savings
- * can be negative.
+ * The total delivered by hosts is the sum of `bytesBySource` and `runningBytes`. Savings from sharing are that total
+ * minus `plainSentBytes`, and savings from compression are `plainSentBytes` minus `sentBytes`. Prefetches read from the
+ * store without delivering anything to Nova, so savings can be negative.
  */
 export interface Savings {
   readonly bytesBySource: BytesBySource;

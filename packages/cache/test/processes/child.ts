@@ -12,8 +12,8 @@ export interface Child {
 }
 
 /**
- * Runs a script from this directory with the current Node.js binary and the TypeScript sources. `through` is an
- * optional wrapper command, with its arguments, that launches it.
+ * Runs a script from this directory against the TypeScript sources, using the current Node.js binary. `through` is an
+ * optional wrapper command, with its arguments, that launches Node.js.
  */
 export function startChild(file: string, args: readonly string[], through: readonly string[] = []): Child {
   const script = fileURLToPath(new URL(file, import.meta.url));

@@ -96,7 +96,7 @@ async function withSpaceForOthers(): Promise<unknown> {
   const { bavail, blocks } = await statfs(mount);
   const { present, right } = await compare(cache.packs);
   const reference = cache.packs.reference(samples.map(({ descriptor }) => descriptor.id));
-  const held = await fill(cache.packs); // referenced, so the cache must not evict these packs
+  const held = await fill(cache.packs); // now referenced, so they cannot be evicted
   reference.release();
   await cache.close();
   await rm(join(mount, 'cache'), { recursive: true });

@@ -40,7 +40,7 @@ const COLUMNS: readonly Column<AuditEntry>[] = [
 
 export function AuditSection(): VNode {
   const { session } = usePage();
-  /** This is a long-running call, so the response wraps its value in `result`. */
+  /** The audit endpoint is a long-running call, so its response wraps the entries in `result`. */
   const query = useQuery<{ readonly result?: readonly AuditEntry[] }>(
     session?.mayControl ? `/v1/audit?limit=${LINES}&keys=none` : undefined,
     EVERY_MS,
@@ -68,7 +68,10 @@ export function AuditSection(): VNode {
   );
 }
 
-/** Returns the last line of each change, which contains its result, newest change first. */
+/**
+ * Returns the most recent log line of each change, which holds its result once there is one. The newest change comes
+ * first.
+ */
 function latestLines(entries: readonly AuditEntry[]): readonly AuditEntry[] {
   return [...new Map(entries.map((entry) => [entry.change, entry])).values()].sort((a, b) => b.change - a.change);
 }

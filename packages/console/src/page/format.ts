@@ -27,7 +27,7 @@ export function formatElapsed(ms: number): string {
   return `${Math.floor(seconds / 60)}\u00a0min${seconds % 60 === 0 ? '' : ` ${seconds % 60}\u00a0s`}`;
 }
 
-/** Formats a fraction as a percentage, without ever rounding to 0% or 100%. */
+/** Formats a fraction as a percentage. Only exactly 0 and 1 are shown as 0% and 100%. */
 export function formatPercent(fraction: number): string {
   if (fraction <= 0) return '0%';
   if (fraction >= 1) return '100%';

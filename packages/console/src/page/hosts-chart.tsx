@@ -77,7 +77,10 @@ function tooltipOf(host: HostProgress): string[] {
   ].filter((line) => line !== '');
 }
 
-/** Once the storm is over, every progress bar would be full, so bar length shows each host's elapsed time instead. */
+/**
+ * Builds the chart configuration. Once all downloads have finished (`isOver`), every progress bar would be full, so bar
+ * length shows each host's elapsed time instead.
+ */
 function configure(hosts: readonly HostProgress[], isOver: boolean): ChartConfiguration<'bar'> {
   const hasRows = hosts.length <= MAX_ROWS;
   const color = cssColor('muted');

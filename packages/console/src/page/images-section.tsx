@@ -26,7 +26,7 @@ const COLUMNS: readonly Column<ImageListing>[] = [
 ];
 
 export function ImagesSection(): VNode {
-  /** This is a long-running call, so the response wraps its value in `result`. */
+  /** The images endpoint is a long-running call, so its response wraps the listing in `result`. */
   const query = useQuery<{ readonly result?: readonly ImageListing[] }>('/v1/images?byDemand=true', EVERY_MS);
   const [chosen, setChosen] = useState<ImageListing>();
   return (

@@ -19,7 +19,7 @@ interface Line extends LegendItem {
   readonly points: { x: number; y: number }[];
 }
 
-/** Maximum number of points per line. Any more samples are averaged down to fit. */
+/** Maximum number of points per line. If there are more samples, neighboring ones are averaged. */
 const MAX_POINTS = 90;
 
 /**
@@ -72,7 +72,7 @@ function configure(
   endMs: number,
   timeText: (ms: number) => string,
 ): ChartConfiguration<'line'> {
-  // Scale the values to the unit of the labels, so that the ticks fall on round numbers.
+  // Scale the values to the byte unit of the axis labels (KiB, MiB, ...), so that the ticks fall on round numbers.
   const unit = 1024 ** Math.floor(Math.log2(Math.max(1024, peakOf(lines))) / 10);
   const color = cssColor('muted');
   const grid = { color: cssColor('line') };

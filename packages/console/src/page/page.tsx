@@ -14,7 +14,7 @@ export interface PageContext {
   readonly client: ApiClient;
   readonly clock: PageClock;
   readonly session: SessionSummary | undefined;
-  /** Handles errors that affect the entire page, such as an invalid token or an unresponsive daemon. */
+  /** Called for every API error, so that the app can show the sign-in form when the token is invalid. */
   readonly onError: (error: ApiError) => void;
 }
 

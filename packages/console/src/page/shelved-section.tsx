@@ -113,7 +113,7 @@ function tickText(atMs: number): string {
 
 function configure(samples: readonly ShelvedSample[], endMs: number, everyMs: number): ChartConfiguration<'line'> {
   const startMs = Math.min(samples[0]?.atMs ?? endMs, endMs - HOUR_MS);
-  // Scale the values to the unit of the labels, so that the ticks fall on round numbers.
+  // Scale the values to the byte unit of the axis labels (KiB, MiB, ...), so that the ticks fall on round numbers.
   const unit = 1024 ** Math.floor(Math.log2(Math.max(1024, ...samples.map(({ storeBytes }) => storeBytes))) / 10);
   const color = cssColor('muted');
   const lineOf = ({ name, tone }: typeof READY, read: (sample: ShelvedSample) => number) => ({

@@ -18,8 +18,8 @@ export interface Ceiling {
 /** Current rates are averaged over this window, because hosts report in bursts. */
 const NOW_MS = 10_000;
 /**
- * The store counts as saturated at this fraction of its ceiling. Headers and gaps between requests account for the
- * rest.
+ * The store counts as saturated at this fraction of its ceiling. Protocol overhead and gaps between requests prevent it
+ * from reaching 100%.
  */
 const FULL = 0.85;
 /** If store throughput exceeds the limit by this factor, the limit evidently does not apply to that traffic. */
@@ -40,8 +40,8 @@ export function ratesNow(origin: OriginTraffic, hosts: readonly HostProgress[]):
 }
 
 /**
- * Returns the lower of the rate limit and the link speed for a store that sends at `rate`, or undefined if neither is
- * known.
+ * Returns the lower of the rate limit and the link speed, or undefined if neither is known. If the measured `rate`
+ * clearly exceeds the limit, prefers the link speed.
  */
 export function ceilingOf(origin: OriginTraffic, rate: number): Ceiling | undefined {
   const { limitBytesPerSecond: limit, linkBytesPerSecond: link } = origin;

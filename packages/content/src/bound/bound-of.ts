@@ -10,12 +10,12 @@ import type { Demand } from './demand.ts';
  * source has the data.
  */
 export interface Bound {
-  /** The bound T*, which is the maximum of `parts`. */
+  /** The lower bound (called T* in reports), which is the maximum of `parts`. */
   readonly boundMs: number;
   readonly parts: BoundParts;
   /** Data that the origin must send at least once, because no host has it when an unshelve requests it. */
   readonly uniqueBytes: number;
-  /** The reference duration of each unshelve, measured from its arrival. See `ownBounds`. */
+  /** The fair-share duration of each unshelve, measured from its arrival. See `ownBounds`. */
   readonly ownMs: readonly number[];
 }
 
@@ -41,11 +41,12 @@ export interface BoundParts {
  * count).
  *
  * Each part of the bound models one link, or a group of links, and the data that must cross it at least once. The model
- * ignores latency, verification and faults, and lets data cross a link as soon as it is requested, which is when the
- * first unshelve that needs it arrives. Shelved data is treated as present from the start, which can only shorten a
- * part. Every part is therefore a true lower bound, except `holderMs`: it assumes that data held by a peer is always
- * served by a peer, although the origin could relieve a busy host by sending that data again. Hosts with injected
- * faults are excluded from `holderMs`, because the origin may have to serve their data.
+ * is optimistic: it ignores latency, verification and faults, and treats shelved data as present from the start. Data
+ * can cross a link as soon as the first unshelve that needs it arrives.
+ *
+ * Every part is therefore a true lower bound, except `holderMs`. That part assumes that data held by a peer is always
+ * served by a peer, although the origin could relieve a busy host by sending the data again. Hosts with injected faults
+ * are excluded from `holderMs`, because the origin may have to serve their data.
  */
 export function boundOf(workload: Workload): Bound {
   const demands = demandOf(workload);

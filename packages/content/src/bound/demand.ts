@@ -78,8 +78,8 @@ function isDead(workload: Workload, host: number, atMs: number): boolean {
 }
 
 /**
- * Returns the origin's bandwidth in bytes per second, capped by the origin budget, or 0 if neither seeders nor nodes
- * can read from the origin.
+ * Returns the origin's bandwidth in bytes per second, capped by the origin budget. Returns 0 if neither seeders nor
+ * nodes can read from the origin.
  */
 export function originRateOf({ origin }: Workload): number {
   if (origin.seeders === 0 && !origin.isReadable) return 0;
@@ -122,8 +122,8 @@ export function ownBounds(workload: Workload, demands: readonly Demand[]): numbe
 }
 
 /**
- * Simulates sending each demand's newly requested chunks over a link, and reports through `raise` when all of the
- * demand's missing chunks have arrived.
+ * Simulates sending each demand's newly requested chunks over a link. Calls `raise` with the arrival time of each group
+ * of chunks that a demand is missing. The maximum of these times is when the demand is complete.
  */
 function waitForAll(
   demands: readonly Demand[],

@@ -17,7 +17,7 @@ export type PieceRun = ChunkRun;
  * relative to the start of the run.
  */
 export interface ChunkFile {
-  /** The file descriptor for each chunk. Valid only for chunks that are written or wanted. */
+  /** The file descriptor for each chunk. Valid only for chunks flagged in `isWritten` or `WriteTarget.isWanted`. */
   readonly fds: Int32Array;
   /** The byte offset of each chunk in its file. */
   readonly positions: Float64Array;
@@ -75,10 +75,10 @@ export interface ChunkFiles {
    */
   open(pack: PackId, runs: readonly ChunkRun[], options?: AbortOptions): Promise<OpenChunks>;
   /**
-   * Calls `write` with a target for the run's chunks that are absent and listed in `chunks`, or does nothing if there
-   * are none. Written chunks become present, as with `writePiece`, at each announcement and when `write` resolves or
-   * rejects. A concurrent `writePiece` does not wait for `write` to finish. An error from `write` is reported as
-   * CACHE_DISK_FULL or CACHE_IO, depending on its `code`.
+   * Calls `write` with a target for the run's chunks that are absent and listed in `chunks`. Does nothing if there are
+   * none. Written chunks are marked present each time the writer increments `announcements`, and when `write` settles.
+   * A concurrent `writePiece` does not wait for `write` to finish. An error from `write` is reported as CACHE_DISK_FULL
+   * or CACHE_IO, depending on its `code`.
    */
   fill(
     pack: PackId,

@@ -12,8 +12,8 @@ export interface OriginImage {
   /** Tags of the image, if the origin supports tags. */
   readonly tags?: readonly string[] | undefined;
   /**
-   * Whether the image is not public in Glance, in which case any user of the cloud may have chosen its name, tags and
-   * ID.
+   * True if the image is not public in Glance. Any cloud user may then have chosen its name, tags and ID, so they
+   * cannot be trusted.
    */
   readonly isOfUser?: boolean | undefined;
   /** ID of the owning project, which is also set for community images. Undefined if the origin reports no owner. */
@@ -30,8 +30,8 @@ export interface OriginImage {
    */
   readonly writtenAtMs?: number | undefined;
   /**
-   * Changes whenever the content may have changed. It is derived from the hash, or from the modification time and size.
-   * A read is valid only for one version.
+   * An opaque value that changes whenever the content may have changed. It is derived from the hash, or from the
+   * modification time and size. A read fails if the version changes.
    */
   readonly version: string;
 }

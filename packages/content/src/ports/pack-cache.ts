@@ -41,8 +41,8 @@ export interface PackCache {
   access(pack: PackId): PackAccess | undefined;
   /**
    * Looks up concatenated 32-byte digests. For each one, returns the location of a present chunk in one of `scopes`. If
-   * there is none, returns a known but absent chunk when `allowAbsent` is set, and otherwise undefined. `where` is
-   * called for each pack that contains the chunk until it accepts one.
+   * there is none, the result is undefined, or with `allowAbsent`, the location of a known but absent chunk. `where`
+   * filters the candidate packs.
    */
   findChunks(
     digests: Uint8Array,
@@ -57,15 +57,15 @@ export interface PackCache {
   /**
    * Adds an image's packs and creates its image file. From then on, the image's absent chunks are written at their
    * offsets in that file, unless their pack already has chunks in another image file. Chunks that are already present
-   * are not moved. Chunks in the file do not count toward any budget while their pack is referenced or pinned.
-   * Idempotent, and implemented only by file-backed caches.
+   * are not moved. Chunks in the file do not count toward the cache's size limit while their pack is referenced or
+   * pinned. Idempotent, and implemented only by file-backed caches.
    */
   beginImage?(image: CachedImage, abortOptions?: AbortOptions): Promise<void>;
   /**
-   * Completes an image file by copying in the chunks stored elsewhere, syncs it, and returns the path of a new hard
-   * link to it, ending in `.taken`. The caller must rename or remove that link within a minute. It can change the
-   * file's owner and timestamps, but not its content, and the cache never writes to the file again. As long as the file
-   * has another link, its chunks do not count toward any budget and are not evicted.
+   * Completes an image file by copying in the chunks stored elsewhere, and syncs it. Returns the path of a new hard
+   * link to the file, ending in `.taken`, which the caller must rename or remove within a minute. The caller may change
+   * the file's owner and timestamps, but not its content, and the cache never writes to the file again. As long as the
+   * file has another link, its chunks do not count toward the cache's size limit and are not evicted.
    *
    * Rejects with CACHE_CHUNK_ABSENT if a chunk is absent or corrupt, and marks a corrupt chunk as absent. Implemented
    * only by file-backed caches.
@@ -92,8 +92,8 @@ export interface PackCache {
   /**
    * Marks the packs as recently used and protects them from eviction until the reference is released, even if they are
    * added later. References do not survive a process restart.
-   * - `keepsOnlyDescriptors`: an on-disk cache can still evict the chunks but keeps the descriptors, except for packs
-   *   with a weak pin or with chunks in an image file. Such a reference has no other effect.
+   * - `keepsOnlyDescriptors`: protects only the descriptors, so an on-disk cache can still evict the chunks. Has no
+   *   effect on packs that have a weak pin or have chunks in an image file.
    * - `mayUseReserve`: chunks of these packs can use the disk space that the cache normally leaves free for other
    *   programs.
    */
@@ -103,8 +103,8 @@ export interface PackCache {
   ): PackReference;
   /**
    * Protects packs from eviction, even across restarts. A pack pinned for several reasons stays pinned until all of
-   * them are removed. With `isWeak`, `evict` removes the packs only after all others (and never through its `only`
-   * option), and `discard` removes them as usual.
+   * those reasons are removed. A weak pin (`isWeak`) only makes `evict` remove the pack last and skip it when it is
+   * listed in `only`. `discard` ignores weak pins.
    */
   pin(packs: Iterable<PackId>, reason: string, options?: { readonly isWeak: boolean }): Promise<void>;
   unpin(reason: string): Promise<void>;

@@ -54,9 +54,9 @@ export interface Swarm {
   ): Promise<PackDescriptor | undefined>;
   /**
    * Downloads the wanted chunks into the cache from peers and seeders, or from `origin` if none of them has the chunks.
-   * The tracker assigns one source to each segment, and replaces it if it stalls. Concurrent fetches on this node share
-   * segments: the most urgent fetch that is missing a chunk attributes it to its real source, and the others count it
-   * as `local`.
+   * The tracker assigns one source to each segment, and replaces a source that stalls. If concurrent fetches on this
+   * node need the same chunk, it is transferred once. The most urgent fetch counts it under its real source, and the
+   * others count it as `local`.
    *
    * Resolves when all chunks are present. After `giveUpMs` without progress, rejects with SWARM_NO_SOURCE, which lists
    * the missing chunks.
@@ -105,9 +105,9 @@ export interface Swarm {
    */
   awaitSignature(image: ImageKey, options: SignatureWait): Promise<void>;
   /**
-   * Reports that some chunks of a signed manifest are not available from any host. A seeder that has the same image
-   * under a different manifest then serves both. Safe to call frequently. `isPrefetch` means that no download is
-   * waiting, so any read from the Glance store is queued.
+   * Reports that some chunks of a signed manifest are not available from any host. If a seeder has the same image under
+   * a different manifest, it then serves both manifests. Safe to call frequently. `isPrefetch` means that no download
+   * is waiting, so any read from the Glance store is queued as a background read.
    */
   reportNoSource(record: ImageRecord, options?: { readonly isPrefetch: boolean }): void;
 }
@@ -132,7 +132,7 @@ export type SeederObstacle =
   | 'no-capacity'
   /** No download is waiting, and the seeder has already read the image once in the background. */
   | 'already-read'
-  /** The image's own state or content is the cause. */
+  /** The cause is the image's own state or content. */
   | 'image';
 
 /** What a seeder reports after signing an image. */
@@ -166,7 +166,7 @@ export interface SignatureWait extends AbortOptions {
 export interface DownloadClient {
   /**
    * Runs `work`, and aborts it with SWARM_NOT_SIGNED before the client's token expires. Rejects immediately with the
-   * same code if this client action has already given up on an earlier wait.
+   * same code if an earlier wait with the same request ID was abandoned, so that a retry does not wait again.
    */
   wait(work: (options: Abortable) => Promise<void>): Promise<void>;
   /** Requests the image's first byte, and resolves to whether the Glance store responded. Never rejects. */
@@ -190,8 +190,8 @@ export interface OriginRead {
   take(bytes: number, abortOptions?: AbortOptions): Promise<void>;
   /**
    * Signals that the read is waiting for its consumer to process these bytes. Call the returned function when the wait
-   * is over. A very slow consumer loses its slot to another caller on this host, and `take` is then slow until the read
-   * is given a new slot.
+   * is over. If the consumer is very slow, the read loses its slot in the origin budget to another caller on this host,
+   * and `take` is throttled until the read is given a new slot.
    */
   awaitConsumer?(bytes: number): () => void;
   /** Finishes the read. Idempotent. */

@@ -42,8 +42,8 @@ export interface SegmentRequest {
    */
   readonly isUrgent?: boolean | undefined;
   /**
-   * If set, the source reports a missing chunk immediately. Otherwise it waits in case a stream for that chunk is about
-   * to start.
+   * If set, the source reports a missing chunk immediately. Otherwise the source waits, in case it is about to start
+   * receiving that chunk itself.
    */
   readonly skipsMissing?: boolean | undefined;
 }

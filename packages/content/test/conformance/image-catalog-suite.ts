@@ -173,7 +173,7 @@ function removingTests(subject: () => Promise<ImageCatalogSubject>): void {
     await catalog.putRecord(sampleRecord({ ref: 'a', publishedAtMs: 1000 }));
     expect(events).toEqual([['a', [1000]]]);
     await catalog.putRecord(sampleRecord({ ref: 'a', publisher: 2, publishedAtMs: 2000 }));
-    await catalog.putRecord(sampleRecord({ ref: 'a', publishedAtMs: 500 })); // older than the stored record, so ignored
+    await catalog.putRecord(sampleRecord({ ref: 'a', publishedAtMs: 500 })); // older than the stored one, so ignored
     await catalog.putManifest(sampleManifest(1));
     await catalog.removeRecords(imageRef('b'));
     await catalog.removeRecords(imageRef('a'));

@@ -5,7 +5,7 @@ import type { ChunkLocation, PackCache, VerifyReport } from '../../src/ports/pac
 import { createMemoryPackStage } from './memory-pack-stage.ts';
 import { MemoryPacks, sum } from './memory-packs.ts';
 
-/** Creates an in-memory PackCache, for tests and for diskless nodes. */
+/** Creates an in-memory PackCache for tests. */
 export function createMemoryPackCache(): PackCache {
   const packs = new MemoryPacks();
   return { ...findCalls(packs), ...readCalls(packs), ...keepCalls(packs), ...checkCalls(packs) };

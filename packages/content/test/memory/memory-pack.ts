@@ -72,7 +72,7 @@ export function createMemoryPack(descriptor: PackDescriptor, usedAt: number): Me
       for (let i = 0; i < count; i += 1) {
         if (((mask >> i) & 1) === 0) continue;
         const length = chunkLength(descriptor, first + i);
-        // `slice` of a Buffer would return a view
+        // Copy explicitly, because `slice` on a Buffer would return a view.
         if ((added >> i) & 1) chunks[first + i] = new Uint8Array(bytes.subarray(at, at + length));
         at += length;
       }

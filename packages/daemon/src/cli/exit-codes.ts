@@ -55,7 +55,8 @@ const patterns: readonly (readonly [RegExp, ExitName])[] = [
 export function exitCodeFor(error: unknown): number {
   if (isAbort(error)) return exitCodes.interrupted.code;
   const codes = codesOf(error);
-  // If an image was not found because the host that holds it refused or did not respond, report that cause instead.
+  // An image can be reported as not found because the host that holds it refused or did not respond. Prefer that
+  // underlying cause.
   for (const code of codes[0] === 'IMAGE_NOT_FOUND' ? [...codes.slice(1), codes[0]] : codes) {
     const found = patterns.find(([pattern]) => pattern.test(code));
     if (found) return exitCodes[found[1]].code;

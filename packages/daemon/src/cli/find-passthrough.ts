@@ -11,7 +11,7 @@ import type { Session } from './feature-cli.ts';
 
 export interface Passthrough {
   readonly finding: Finding;
-  /** False if a call to the node would hang, or if its socket cannot be determined from the settings. */
+  /** False if the node is frozen, or if invalid settings make it impossible to find the node's control socket. */
   readonly canQueryNode: boolean;
 }
 

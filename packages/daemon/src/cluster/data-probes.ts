@@ -40,7 +40,9 @@ const TICK_MS = 1000;
 const PAUSE_MS = 60_000;
 /** After an unsuccessful probe round, the delay doubles from `firstMs` up to `maxMs`. */
 const RETRY = { firstMs: 2000, maxMs: 30_000 };
-/** Minimum delay before an early probe round, which is triggered when streams stall or fall back from the data port. */
+/**
+ * Minimum delay between probe rounds when stalled streams, or fallbacks to the control port, trigger an early round.
+ */
 const EARLY_MS = 5000;
 /** Long enough for a probe to time out on the data port and then fall back to libp2p. */
 const CALL_MS = 8000;
@@ -51,7 +53,10 @@ export function createDataProbes(deps: DataProbesDeps): DataProbes {
   const { signal } = closing;
   let finding: DataFinding | undefined;
   let lastGood: PeerId | undefined;
-  /** A busy host skips probing unless it has a known problem, because only a probe can detect that it is fixed. */
+  /**
+   * A busy host skips probing. The exception is a host with a known problem, because only a probe can clear the
+   * problem.
+   */
   const isPaused = (): boolean => !finding && deps.isBusy();
 
   /** Resolves to true if transfers succeeded in both directions. */
@@ -63,7 +68,8 @@ export function createDataProbes(deps: DataProbesDeps): DataProbes {
     for (const group of probeGroups(hosts, { zone: self.zone, lastGood }, random)) {
       if (passes('received') && passes('sent')) break;
       if (isPaused()) return false;
-      // The data port is closed but the control port works. Stop here, because later groups would load a seeder's link.
+      // Three fallbacks prove that the data port is blocked while the control port works. Skip the remaining groups,
+      // which would only add load to a seeder's link.
       if (exchanges.filter(usesControlPort).length > 2) break;
       exchanges.push(...(await Promise.all(group.map((member) => exchange(deps, member, { signal })))));
     }
@@ -111,7 +117,10 @@ export function createDataProbes(deps: DataProbesDeps): DataProbes {
   };
 }
 
-/** A peer's report that this host's data port is closed counts only if the peer's own test block was received. */
+/**
+ * Whether a probe fell back to the control port. A peer's claim that it had to fall back is trusted only if this host
+ * successfully received that peer's test block.
+ */
 function usesControlPort({ received, sent }: Exchange): boolean {
   return received === 'fallback' || (received === 'ok' && sent === 'fallback');
 }

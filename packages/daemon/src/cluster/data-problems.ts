@@ -24,9 +24,9 @@ export interface DataFinding {
 const WITNESSES = 3;
 
 /**
- * Returns the groups of peers to probe, in order. A node in the same zone comes first, because a fault between zones is
- * not a problem of this host. Seeders come last, because all hosts share their links. A seeder and the last peer that
- * worked are always included, so that faulty or malicious peers cannot make this host appear faulty.
+ * Returns the groups of peers to probe, in order. A node in the same zone comes first, because a network fault between
+ * zones says nothing about this host. Seeders come last, because their bandwidth is shared by all hosts. A seeder and
+ * the last peer that worked are always included, so that faulty or malicious peers cannot make this host appear faulty.
  */
 export function probeGroups<T extends Exchange['member']>(
   members: readonly T[],
@@ -46,10 +46,12 @@ export function probeGroups<T extends Exchange['member']>(
 }
 
 /**
- * Returns the most severe problem found by the probes in either direction. One successful probe proves that this host
- * works. A peer that is down or busy proves nothing, so a problem must be observed with three peers, with all but one,
- * or with a seeder. A seeder is not sufficient for `receives-nothing`, because its link may be saturated, and every
- * host would then fall back to Glance.
+ * Returns the most severe problem that the probes found. One successful probe rules out a problem in its direction. A
+ * single failure may only mean that the peer is down or busy, so a problem is reported only if it occurred with three
+ * peers, with all probed peers but one, or with a seeder.
+ *
+ * A failure with a seeder is not enough for `receives-nothing`. If it were, a saturated seeder link would make every
+ * host fall back to Glance.
  */
 export function evaluateProbes(
   exchanges: readonly Exchange[],

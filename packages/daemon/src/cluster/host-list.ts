@@ -54,7 +54,7 @@ export function createHostList({ table, self, members, roster, certificateOf, is
     if (!entry) return undefined;
     const { peer, role, hasClusterKey, address } = entry;
     const member = peer === self.peer ? self : members().get(peer);
-    // A renamed host may still present its previous certificate.
+    // Prefer the name that a connected host reports, because a renamed host may still present its previous certificate.
     const { host: name, zone, version } = member ?? { ...entry, host: entry.name };
     const state = stateOf(entry, name);
     const { group = hasClusterKey ? DEFAULT_GROUP : null, issuedAtMs: approvedAtMs } = table.approvals.get(peer) ?? {};

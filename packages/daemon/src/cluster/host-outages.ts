@@ -1,6 +1,6 @@
 /**
- * Finds and describes the hosts on which Quarry is not helping Nova. `quarry status`, `quarry doctor`, the console and
- * the metrics all report these outages.
+ * Finds and describes outages: hosts that are offline, awaiting approval or in passthrough mode. `quarry status`,
+ * `quarry doctor`, the console and the metrics all report them.
  */
 import type { Finding } from '@quarry/summaries';
 import type { Member } from '@quarry/tracker';

@@ -12,7 +12,7 @@ export interface HostTable {
   readonly approvals: ReadonlyMap<string, Approved>;
   readonly removed: ReadonlySet<string>;
   readonly settings: () => readonly ClusterSetting[];
-  /** Stores a setting. It must already be verified, and be newer than the stored setting on the same subject. */
+  /** Stores a setting. The caller must have verified it, and checked that it is newer than the one that it replaces. */
   keep(setting: ClusterSetting): void;
 }
 

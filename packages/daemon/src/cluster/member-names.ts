@@ -11,13 +11,13 @@ interface NamedMember {
 
 interface KnownMember extends NamedMember {
   readonly zone?: string;
-  /** If several certificates have the same host name, the name resolves to the lowest rank. Defaults to 0. */
+  /** If several hosts have the same name, the name resolves to the one with the lowest rank. Defaults to 0. */
   readonly rank?: number | undefined;
   /** Helps the operator tell apart hosts that have the same name. */
   readonly description?: string;
 }
 
-/** Minimum length of an abbreviated peer ID. All peer IDs start with the same characters. */
+/** Minimum length of an abbreviated peer ID. Shorter input is too ambiguous, because all peer IDs share a prefix. */
 const MIN_PEER_ID_LENGTH = 6;
 
 /**
@@ -38,7 +38,8 @@ function matchMembers<Member extends KnownMember>(text: string, members: readonl
   ];
   const byId =
     text.length < MIN_PEER_ID_LENGTH ? [] : members.filter(({ peer }) => peer.endsWith(text) || peer.startsWith(text));
-  // A host chooses its own name and zone, so neither must be able to shadow another host's peer ID.
+  // Always include matches by peer ID. A host chooses its own name and zone, and could otherwise use them to shadow
+  // another host's ID.
   return [...new Set([...(strategies.find((matches) => matches.length > 0) ?? []), ...byId])];
 }
 
@@ -55,7 +56,10 @@ function bestOfEachName<Member extends KnownMember>(members: readonly Member[]):
   return members.filter((member) => !members.some((other) => isBefore(other, member)));
 }
 
-/** Ranks hosts that share a name, so that the name resolves to the connected host or, in a tie, to the approved one. */
+/**
+ * Ranks hosts that share a name, lowest first: connected hosts before disconnected ones, then approved hosts before
+ * others.
+ */
 export function rankOfHost({ isConnected, state }: Pick<ListedHost, 'isConnected' | 'state'>): number {
   const order = ['approved', 'waiting', 'banned', 'removed'];
   return order.indexOf(state) + (isConnected ? 0 : order.length);

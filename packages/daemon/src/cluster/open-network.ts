@@ -52,8 +52,8 @@ export async function openNetwork(
     banned: banned.map(({ peer }) => parsePeerId(peer)),
   });
   lifecycle.onClose('the network', () => network.close());
-  // A host never dials its own peer ID, so a clone of its bootstrap peer would remain isolated and go undetected. A
-  // temporary guest peer therefore connects to both.
+  // A host never dials its own peer ID, so if this host is a clone of its bootstrap peer, the two never connect and the
+  // clone goes undetected. To expose the duplicate ID, a temporary guest peer connects to both.
   const own = network.addresses();
   const possibleClones = bootstrap.filter(
     (address) => address.endsWith(`/p2p/${network.peerId}`) && !own.includes(address),
@@ -89,7 +89,6 @@ export async function createJoinToken(config: Config, { addresses, ...token }: J
   return encodeJoinToken({ ...token, addresses: chosen });
 }
 
-/** Timeout for a connection attempt. */
 const CONNECT_WITHIN_MS = 4000;
 
 /** What a seeder returns in exchange for a join token. */

@@ -66,8 +66,8 @@ export interface SwarmDeps extends Credentials {
 
 const UNSIGNED_WARNING_MS = 3_600_000;
 /**
- * Reasons for a missing signature that a user can cause, by keeping a seeder busy or by deleting or deactivating their
- * image. These must not raise a warning.
+ * Reasons for a missing signature that any cloud user can trigger, by keeping a seeder busy or by deleting or
+ * deactivating an image. They must not raise an operator warning.
  */
 const USER_CAUSED_OBSTACLES: readonly unknown[] = ['busy', 'unknown-image', 'image'];
 
@@ -313,8 +313,8 @@ function startProbes(
     ...deps,
     transfer,
     hosts() {
-      // A long member list also needs large packets and may never arrive. Probe the known seeders in that case, so that
-      // the host can still diagnose the problem.
+      // If the network drops large packets, a long member list may never arrive either. Probe the known seeders in that
+      // case, so that the host can still diagnose the problem.
       const known = members();
       return (known.length > 0 ? known : opened.knownSeeders()).filter(({ peer }) => deps.admits(peer));
     },

@@ -68,7 +68,7 @@ export interface QuarrySwarm
   /** Allows the peer to connect again. The caller is responsible for removing the persisted ban. */
   unban(peer: PeerId): void;
   stats(): SwarmStats;
-  /** The three traffic counters that are sampled every second. */
+  /** Cumulative traffic counters, which are sampled every second to compute transfer rates. */
   counters(): SwarmCounters;
   /** Bytes read from the origin and bytes sent to other hosts since startup. */
   plainCounters(): Readonly<Record<'originBytes' | 'sentBytes' | 'sentPlainBytes', number>>;

@@ -1,11 +1,11 @@
 /**
- * Paginates a list of any length so that it can be sent as a report. Pages start after a key rather than at an offset,
- * so no other entry is skipped if the list changes between two pages.
+ * Paginates a list of any length so that it can be sent as a report. Each page starts after a key rather than at an
+ * offset, so adding or removing entries between two requests does not cause other entries to be skipped.
  */
 import * as v from 'valibot';
 import { MAX_REPORT_BYTES } from './peer-call-messages.ts';
 
-/** Leaves space for the report's other fields. */
+/** The report size limit, less some space for the report's other fields. */
 const MAX_PAGE_BYTES = MAX_REPORT_BYTES - 16_384;
 
 const laterPage = v.object({ after: v.string() });

@@ -20,7 +20,10 @@ export interface PurgeReport {
   readonly packs: number;
   /** Uncompressed size of the chunks. */
   readonly bytes: number;
-  /** The number of images that all nodes were asked to delete. Images without a hash must be purged on each host. */
+  /**
+   * The number of images that all nodes were asked to delete. Excludes images without a hash, which the operator must
+   * purge on each host separately.
+   */
   readonly told: number;
 }
 
@@ -88,7 +91,10 @@ export interface ServedImage {
   readonly wireBytesBySource: BytesBySource;
   readonly image: string;
   readonly name: string;
-  /** The number of other seeders that publish a different image under this name. The newest image was fetched. */
+  /**
+   * The number of other seeders that publish a different image under this name. If there are any, the newest image was
+   * fetched.
+   */
   readonly rivals?: number | undefined;
   readonly imageBytes: number;
   /** See `ReadyImage.isSigned`. */
@@ -175,7 +181,7 @@ export interface DaemonStatus {
   }[];
   /** Traffic by connection type. */
   readonly network: NetworkSummary;
-  /** This node's use of the origin budget. Undefined if there is no limit. In JSON, an unset limit is null. */
+  /** This node's use of the origin read limit. Undefined if neither the rate nor the number of reads is limited. */
   readonly originBudget: OriginBudgetSummary | undefined;
   readonly limits: Limits;
   /** Runtime changes made by operators, which are not in the configuration file. */
@@ -211,7 +217,7 @@ export interface ActivitySummary {
   readonly sentBytesPerSecond: number;
   /** Data received from other hosts. */
   readonly receivedBytesPerSecond: number;
-  /** Data read from the origin or, on a seeder, sent to nodes. */
+  /** The rate at which this host reads from the origin or, if it is a seeder, sends to nodes. */
   readonly originBytesPerSecond: number;
 }
 
@@ -230,7 +236,7 @@ export interface NetworkSummary {
 }
 
 export interface OriginBudgetSummary {
-  /** The peer ID of the tracker that grants the budget. Undefined if this node is using its own share instead. */
+  /** The peer ID of the tracker that allocates the budget. Undefined if the node has fallen back to its fixed share. */
   readonly grantor: string | undefined;
   readonly budget: { readonly bytesPerSecond: number | null; readonly reads: number | null };
   /** The rate at which this node has recently consumed the budget, and its number of active reads. */

@@ -68,8 +68,7 @@ function queueOf(stream: StandardStream, onResumed: (lines: number) => void): Ou
 function openDirect(stream: StandardStream): Sink {
   return {
     write(bytes) {
-      // Set the flag on every write: it is shared by all processes that inherited the descriptor, and any can change
-      // it.
+      // Set non-blocking mode before every write, because any process that shares the descriptor can reset it.
       handleOf(stream)?.setBlocking(false);
       return writeSync(stream.fd, bytes);
     },

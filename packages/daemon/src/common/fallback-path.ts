@@ -18,8 +18,8 @@ export function makeFallbackDirectory(): Promise<void> {
 }
 
 /**
- * Returns the paths at which a daemon may listen: `control.socket`, a fallback for when that disk fails, and a
- * temporary socket for while startup is waiting for the disk.
+ * Returns the paths at which a daemon may listen: the configured `control.socket`, a fallback that is used if that
+ * socket's disk fails, and a temporary socket that is used while startup waits for the disk.
  */
 export function controlSockets(socket: string): readonly [usual: string, spare: string, starting: string] {
   return [socket, fallbackPath(socket), `${fallbackPath(socket)}.starting`];

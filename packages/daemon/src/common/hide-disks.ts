@@ -1,7 +1,7 @@
 /**
- * Prevents the daemon from reading instance disks, which Nova makes readable by every user on the host. This uses
- * Landlock, which denies access only to file contents. Hiding the disks with a mount would disable the guard against a
- * disk left behind by a failed unshelve, because that guard needs file names and timestamps.
+ * Prevents the daemon from reading instance disks, which Nova makes readable by every user on the host. Landlock is
+ * used because it denies access only to file contents. A mount would also hide file names and timestamps, which Quarry
+ * needs to detect a disk left behind by a failed unshelve.
  */
 import { mkdir, stat } from 'node:fs/promises';
 import { join, resolve } from 'node:path';
@@ -51,8 +51,9 @@ export async function isBaseHidden(): Promise<boolean> {
 }
 
 /**
- * Returns the data directory as an allowed path only if this user owns it. The cache may be located inside the
- * instances directory, but a compromised daemon could have replaced it with a link to an instance's directory.
+ * Returns the data directory as a path that remains readable, but only if this user owns it. The exemption is needed
+ * because the directory can be inside Nova's instances directory. Ownership is checked because a compromised daemon
+ * could have replaced the directory with a link to an instance's directory.
  */
 async function ifOwned(directory: string | undefined): Promise<string[]> {
   if (directory === undefined) return [];

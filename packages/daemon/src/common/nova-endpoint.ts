@@ -11,7 +11,7 @@ export interface Address {
 
 const NOVA_SETTINGS = ['nova.conf', 'nova-compute.conf', 'nova.conf.d', 'nova-compute.conf.d'];
 const RESPONSE_TIMEOUT_MS = 5000;
-/** Allows for containers, which copy nova.conf into place after their process has started. */
+/** Grace period for containers, which copy nova.conf into place after their main process has started. */
 const COPY_WITHIN_MS = 60_000;
 /** The unit of time values in /proc (USER_HZ in proc(5)). */
 const TICK_MS = 10;
@@ -42,8 +42,8 @@ export function isAddressOf({ host, port }: Address, url: URL): boolean {
 }
 
 /**
- * Detects whether `url` leads to the gateway. The gateway handles `OPTIONS` with `Max-Forwards: 0` itself, even behind
- * a proxy, and returns an empty text/plain response.
+ * Detects whether `url` leads to the gateway, even through a proxy. The gateway does not forward an `OPTIONS` request
+ * with `Max-Forwards: 0`, and instead returns an empty text/plain response.
  */
 export async function isGateway(clock: Clock, url: URL, { signal }: Abortable): Promise<boolean> {
   const { status, headers, body } = await within(clock, RESPONSE_TIMEOUT_MS, signal, (options) =>

@@ -22,7 +22,9 @@ export function standbyPaths(directory = process.env.QUARRY_STANDBY_DIRECTORY): 
 }
 
 export interface StandbyConnection extends Disposable {
-  /** Resolves to undefined if the standby is not running or is frozen. The connection is unusable after that. */
+  /**
+   * Resolves to undefined if the standby is not running or is frozen, in which case the connection cannot be reused.
+   */
   send(message?: Heartbeat | Grant): Promise<StandbyStatus | undefined>;
 }
 

@@ -42,12 +42,13 @@ export type Grant = v.InferOutput<typeof grantSchema>;
 
 const passthroughReasons = ['absent', 'starting', 'stopping', 'frozen', 'unstable'] as const;
 /**
- * Why the node is not serving Nova. `unstable` means that it has crashed repeatedly and must first stay up for a while.
+ * Why the node is not serving Nova. `unstable` means that the node has crashed repeatedly, and must stay up for a while
+ * before the standby hands Nova's connections back.
  */
 export type PassthroughReason = (typeof passthroughReasons)[number];
 
 export const statusSchema = v.object({
-  /** Why the standby is accepting Nova's connections. Undefined if it leaves them to the node. */
+  /** Why the standby is accepting Nova's connections. Undefined while the node is responsible for them. */
   reason: v.optional(v.picklist(passthroughReasons)),
   /** True if the standby is not listening and has no open connections from Nova. */
   isIdle: v.boolean(),

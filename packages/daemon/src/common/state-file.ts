@@ -21,7 +21,7 @@ interface StateFileOptions<T> {
   /** The value to use if the file does not exist. */
   readonly absent: T;
   readonly schema: Schema<T>;
-  /** Tells the operator what the consequence of losing the file is. */
+  /** Describes the consequence of losing the file, for the warning shown to the operator. */
   readonly loss: string;
   readonly warnings: Warnings;
 }

@@ -12,7 +12,7 @@ export interface SwarmStats {
   readonly writeFailures: number;
   /** Undefined if there is no origin read limit. */
   readonly quota: QuotaStatus | undefined;
-  /** Bytes that crossed the Glance store's link: those read from the origin by a node, or sent by a seeder. */
+  /** Bytes that count as traffic from the Glance store: origin reads on a node, and bytes sent on a seeder. */
   readonly originEgressBytes: number;
   /** See `QuotaClient.originWaitMs`. */
   readonly originWaitMs: number;

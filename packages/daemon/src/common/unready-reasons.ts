@@ -15,8 +15,8 @@ interface ReasonText {
 }
 
 /**
- * `replicating` and `hosts-offline` are not warnings, because replication follows every mass shelve and hosts go
- * offline at every reboot.
+ * Returns the message and the fix for each reason. `replicating` and `hosts-offline` are not warnings, because they
+ * occur normally after every mass shelve and every reboot.
  */
 function describeReasons(missingCacheBytes: number): Readonly<Record<UnreadyReason, ReasonText>> {
   const cache = missingCacheBytes > 0 ? `${formatBytes(missingCacheBytes)} of cache` : 'cache';
@@ -76,8 +76,8 @@ function describeReasons(missingCacheBytes: number): Readonly<Record<UnreadyReas
 }
 
 /**
- * Returns the reason why a snapshot is not ready, or undefined if it is ready. A snapshot that is no longer recent is
- * reported as `old`, regardless of any other reason.
+ * Returns the reason why a snapshot is not ready, or undefined if it is ready. An unready snapshot that is no longer
+ * recent is always reported as `old`.
  */
 export function reasonOf({ unready, isRecent }: SnapshotForecast): UnreadyReason | undefined {
   if (!unready) return undefined;

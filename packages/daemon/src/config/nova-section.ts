@@ -1,4 +1,4 @@
-/** The `[nova]` section is declared by its feature. This is the subset that the gateway and some commands also need. */
+/** The `[nova]` settings that the gateway and some commands need. The full section is declared by its feature. */
 import type { Config, ConfigKey } from './config.ts';
 
 export interface NovaSection {
@@ -8,7 +8,7 @@ export interface NovaSection {
   readonly writer: string;
 }
 
-/** `config` must include the settings of all features. */
+/** Returns the `[nova]` section. `config` must have been loaded with the settings of all features. */
 export function novaSectionOf(config: Config): NovaSection {
   return (config as Config & { readonly nova: NovaSection }).nova;
 }

@@ -1,4 +1,4 @@
-/** The `[pins]` section is declared by its feature. These are the limits that the core also needs. */
+/** The `[pins]` limits that the core needs. The full section is declared by its feature. */
 import type { Config } from './config.ts';
 
 export interface PinLimits {
@@ -10,7 +10,7 @@ export interface PinLimits {
 /** The fraction of the cache that pins can occupy. The rest is reserved for new images. */
 export const MAX_PINNED_FRACTION = 0.8;
 
-/** `config` must include the settings of all features. */
+/** Returns the `[pins]` limits. `config` must have been loaded with the settings of all features. */
 export function pinLimitsOf(config: Config): PinLimits {
   return (config as Config & { readonly pins: PinLimits }).pins;
 }

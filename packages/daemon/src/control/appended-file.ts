@@ -49,7 +49,7 @@ export function createAppendedFile(clock: Clock, { path, maxBytes, keptFiles }: 
         try {
           await write(line);
         } catch (error) {
-          // Force the next write to reopen the file, which detects a partially written last line.
+          // Force the next write to reopen the file, because opening it terminates a partially written last line.
           await file?.handle.close().catch(() => {});
           file = undefined;
           throw error;
@@ -63,7 +63,7 @@ export function createAppendedFile(clock: Clock, { path, maxBytes, keptFiles }: 
       try {
         await within(clock, CLOSE_TIMEOUT_MS, undefined, (options) => unlessAborted(closed, options));
       } catch (error) {
-        if (!isTimeout(error)) throw error; // the file is closed once the disk responds
+        if (!isTimeout(error)) throw error; // on timeout, the close finishes in the background
       }
     },
   };

@@ -20,8 +20,9 @@ export interface AuditLog {
    */
   record<T>(change: AuditEvent, make: (note: (change: ChangeNote) => void) => Promise<T>): Promise<T>;
   /**
-   * Logs a single event. Never rejects, and waits at most one second, because a full or hung disk must not make all
-   * hosts fall back to Glance. An event that cannot be written goes to the daemon's log instead.
+   * Logs a single event. Never rejects and waits at most one second, because downloads wait for this call, and a full
+   * or hung disk must not make them fall back to Glance. An event that cannot be written goes to the daemon's log
+   * instead.
    */
   note(event: AuditEvent): Promise<void>;
   /**

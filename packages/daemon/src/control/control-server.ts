@@ -49,8 +49,8 @@ export async function openControl(config: Config, deps: ControlDeps, lifecycle: 
   );
   const routes = createRouteTable([audited(consoleRoute, audit), ...recorded]);
   try {
-    // The socket is created on the main thread, which a hung disk would block. Probe the disk from another thread
-    // first.
+    // The socket is created on the main thread, so a hung disk would freeze the daemon. If the cache disk is already
+    // failing, first probe it with an asynchronous call.
     const tryDisk = (options: AbortOptions) =>
       unlessAborted(
         // The file does not exist. Any result, even an error, shows that the disk responds.

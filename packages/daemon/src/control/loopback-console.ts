@@ -1,7 +1,7 @@
 /**
  * Serves the web console over plain HTTP on 127.0.0.1, from the first `quarry console` command until the daemon stops.
- * Other users on this host can reach the port, so every call requires a token. Without a token, only the empty page is
- * served.
+ * Other users on this host can reach the port, so every call requires a token. Only the static files, which contain no
+ * data, are served without one.
  */
 import type { IncomingMessage, ServerOptions } from 'node:http';
 import type { AddressInfo } from 'node:net';
@@ -17,7 +17,7 @@ import type { Caller, ControlRoute } from './control-call.ts';
 import { ControlError } from './control-error.ts';
 import { closeServer, http, listenOn, refuseCrossSiteRequest } from './sockets.ts';
 
-/** A stable port lets operators reuse their tunnel. */
+/** A fixed default port lets operators reuse their SSH tunnel. */
 const DEFAULT_PORT = 9748;
 const ANY_PORT = 0;
 

@@ -10,10 +10,16 @@ import type { AppendedFileOptions } from './appended-file.ts';
 import { ControlError } from './control-error.ts';
 
 export const MAX_AUDIT_ENTRIES = 10_000;
-/** A shorter string could be a name that accidentally matches the start or end of an ID. */
+/**
+ * Minimum length of an abbreviated ID. A shorter string could be a name that happens to match the start or end of an
+ * ID.
+ */
 const MIN_ID_LENGTH = 6;
 
-/** Only detects incomplete lines, which a crash can leave behind. All other fields are passed through unvalidated. */
+/**
+ * A minimal schema, intended only to reject incomplete lines left by a crash. Other fields are passed through
+ * unvalidated.
+ */
 export const entrySchema = v.looseObject({
   at: v.string(),
   action: v.string(),

@@ -53,8 +53,8 @@ function isListening(path: string): Promise<boolean> {
 }
 
 /**
- * Starts listening. A Unix socket is created owner-only, because clients could otherwise connect before its mode is
- * set.
+ * Starts listening. A Unix socket is created with owner-only permissions, because other users could connect before a
+ * later chmod.
  */
 export function listenOn(server: Server, ...where: [string] | [number, string]): Promise<void> {
   return listenWithMask(server, where, 0o077);
@@ -62,7 +62,7 @@ export function listenOn(server: Server, ...where: [string] | [number, string]):
 
 /** Like `listenOn`, except that if the directory has the set-group-ID bit, its group can also connect. */
 export function listenForGroup(server: Server, path: string): Promise<void> {
-  const directory = statSync(dirname(path), { throwIfNoEntry: false }); // `listen` reports it if missing
+  const directory = statSync(dirname(path), { throwIfNoEntry: false }); // `listen` reports a missing directory
   const admitsGroup = directory !== undefined && (directory.mode & SET_GROUP_ID) !== 0;
   return listenWithMask(server, [path], admitsGroup ? 0o007 : 0o077);
 }
@@ -98,12 +98,12 @@ export function closeServer(server: Server, clients?: ClientConnections): Promis
 const OWN_HOST = /^(quarry|localhost|127[.]0[.]0[.]1|\[::1\])?(:\d+)?$/i;
 
 /**
- * Rejects a request that may have been sent by a page on another site. Through `ssh -L`, any site can reach this port,
- * even under its own host name (DNS rebinding).
+ * Rejects a request that may have been sent by a page on another site. When the port is forwarded with `ssh -L`, any
+ * site open in the operator's browser can reach it, even under the site's own host name (DNS rebinding).
  *
- * Browsers identify the requesting site in headers (Fetch Metadata, W3C; RFC 6454), but not for a simple read over
- * plain HTTP, so the Host header must also be one of the daemon's own names. `mayLink` allows other sites to link to
- * this URL.
+ * Browsers normally identify the requesting site in the Sec-Fetch-Site and Origin headers. They omit both for a simple
+ * GET over plain HTTP, so the Host header must also be one of the daemon's own names. `mayLink` allows other sites to
+ * link to this URL.
  * @throws ControlError CONTROL_FORBIDDEN
  */
 export function refuseCrossSiteRequest(

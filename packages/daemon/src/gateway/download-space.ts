@@ -1,7 +1,7 @@
 /**
- * Reserves disk space for Nova's downloads. Nova writes each download to its disk and then converts it there, so a
- * cache on the same file system must leave that space free. The chunks of a running download cannot be evicted, so
- * downloads use the cache only while there is enough space for all of them.
+ * Reserves disk space for Nova's downloads. Nova writes each download to disk and then converts it, so a cache on the
+ * same file system must leave that space free. The chunks of a running download cannot be evicted either, so a download
+ * uses the cache only if both its chunks and Nova's files fit.
  */
 import type { OpenedImage } from '@quarry/content';
 import { CodedError, formatBytes, type Clock } from '@quarry/runtime';
@@ -32,7 +32,7 @@ interface Admission {
   readonly signal: AbortSignal;
 }
 
-/** `open` must call `admit` before it uses the cache. */
+/** Runs a download under a space reservation. `open` must call `admit` before it uses the cache. */
 export type DownloadSpace = (
   wanted: WantedDownload,
   open: (admission: Admission) => Promise<OpenedImage>,
@@ -51,8 +51,8 @@ interface Claim extends WantedDownload {
 const CONVERTED_BYTES_PER_MS = 50_000;
 
 /**
- * The chunks become evictable when the conversion starts, so the chunks and the converted file can share the same
- * space.
+ * Returns the disk space that a download still needs. Its chunks become evictable when the conversion starts, so the
+ * chunks and the converted file are not counted twice.
  */
 function bytesOf({ leftBytes, cachedFraction, lengthBytes, isConverted }: Claim): number {
   return leftBytes + (isConverted ? lengthBytes : leftBytes * cachedFraction);

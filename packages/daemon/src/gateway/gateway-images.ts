@@ -30,13 +30,13 @@ interface GatewayImagesDeps extends Omit<DownloadDeps, 'compute'>, IngestDeps, O
   readonly hasSeeder: () => boolean;
 }
 
-/** The swarm is given a third of the gateway's stall timeout, which leaves time to fall back to Glance. */
+/** Divisor for the swarm's stall timeout. Using a third of the gateway's timeout leaves time to fall back to Glance. */
 const STALLS = 3;
 
 /**
- * How long a newly started node waits for peers that know an image, and how long it queries peers for the image's
- * record, manifest or pack descriptors. Nova is blocked during this time. Peers that do not know the image are queried
- * again while this node waits for a seeder.
+ * Timeout for two waits during which Nova is blocked: a newly started node waiting for its first peers, and a query to
+ * peers for an image's record, manifest or pack descriptors. It can be short, because the peers are queried again while
+ * this node waits for a seeder.
  */
 const SEARCH_MS = 1000;
 const INGEST_TICK_MS = 5000;
@@ -94,14 +94,14 @@ export function createGatewayImages(deps: GatewayImagesDeps, { stallMs }: { read
           baseImage && deps.hasSeeder()
             ? await within(deps.clock, tuning.stallMs, signal, (abortOptions) =>
                 findRawImagePacks(parts, baseImage, abortOptions),
-              ).catch(() => undefined) // the snapshot then stores these chunks itself
+              ).catch(() => undefined) // without them, the snapshot stores its own chunks
             : undefined;
         // Start a worker thread first, or the main thread would hash the first chunks.
         await unlessAborted(compute.warmUp(), { signal });
         const pool = compute.blocks.openPool();
-        // A record signed by a node is only an offer, whose hash a seeder verifies (see `images/offers.ts`). A record
-        // signed by a seeder is trusted immediately, so a seeder that runs a gateway computes Glance's default hash
-        // itself.
+        // A record signed by a node is only an offer, and a seeder verifies its hash later (see `images/offers.ts`). A
+        // record signed by a seeder is trusted immediately, so when the gateway runs on a seeder, compute Glance's
+        // default hash here.
         const hash = deps.signer.authority && 'sha512';
         await ingestImage(
           deps,
@@ -110,8 +110,8 @@ export function createGatewayImages(deps: GatewayImagesDeps, { stallMs }: { read
             signal,
             remotePacks,
             discardOnFailure: true,
-            // Glance holds the durable copy, which is re-read after a crash, so Nova need not wait for a sync of this
-            // disk.
+            // Skip the sync so that Nova does not wait for it. Glance holds the durable copy, which can be re-read
+            // after a crash.
             isDurable: false,
           },
         );
@@ -146,7 +146,8 @@ function originImageOf({ ref, imageBytes, hash, dedupScope }: GlanceImage): Orig
 }
 
 /**
- * Makes the read limit fail open. It only protects Glance from load, so Nova must still receive its image if it fails.
+ * Makes the Glance read limit fail open. The limit only protects Glance from load, so a failure to apply it must not
+ * keep Nova from receiving its image.
  */
 function failingOpen(reads: ImageReads, logger: Logger): ImageReads {
   return {

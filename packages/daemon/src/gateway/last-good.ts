@@ -39,8 +39,8 @@ export async function openLastGood(logger: Logger, lifecycle: Lifecycle): Promis
     update({ settings = saved.settings, bytesPerSecond = saved.bytesPerSecond }) {
       if (!settings || isDeepStrictEqual(saved, { settings, bytesPerSecond })) return;
       saved = { settings, bytesPerSecond };
-      // quarry-gateway.socket checks for `hasSocket`, so that it opens at the next boot regardless of the settings
-      // then.
+      // quarry-gateway.socket checks this file for `hasSocket`, so that the socket still opens at the next boot if
+      // gateway.listen has been changed or removed by then.
       const text = JSON.stringify({ ...saved, hasSocket: findGatewaySocket() !== undefined });
       writing = writing
         .then(async () => {

@@ -47,7 +47,7 @@ interface OpenGatewayDeps {
 
 /** Limits on the temporary files that buffer uploads. A larger backlog applies backpressure to the uploads. */
 const SPOOL_LIMITS = { fileBytes: 16 * 2 ** 20, maxBytes: 50 * 2 ** 30, reserveBytes: 2 ** 30 };
-/** How long after the gateway starts downloads wait for the node. */
+/** How long downloads wait for the node, measured from when the gateway opens. */
 const START_MS = 10_000;
 
 /**
@@ -187,7 +187,8 @@ function deferredParts(findParts: (options: AbortOptions) => Promise<Passthrough
 }
 
 /**
- * Opens the spool on first use, and again after a failure, because the gateway must listen even if the disk has failed.
+ * Opens the spool on first use rather than at startup, because the gateway must listen even if the disk has failed. A
+ * failed open is retried on the next use.
  */
 function createLazySpool(deps: Omit<OpenGatewayDeps, 'warnings'>, dataDirectory: string, minFree: number): Spool {
   const directory = join(dataDirectory, 'spool');

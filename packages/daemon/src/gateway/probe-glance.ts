@@ -25,8 +25,8 @@ export async function probeGlance(
     const versions = await get('/');
     const images = await get('/v2/images?limit=1');
     if (images.status !== 401 && images.status !== 200) return describe(`HTTP ${images.status}`);
-    // Every OpenStack service requires a token, so check the version list too: Nova returns it with status 200, and
-    // Cinder has no version 2.
+    // Any OpenStack service returns 401 without a token, so also check the version list. Glance returns it with status
+    // 300, whereas Nova uses status 200 and Cinder lists no version 2.
     return versions.status === 300 && versions.body.includes('"v2.')
       ? undefined
       : describe('a different service responded');

@@ -1,8 +1,8 @@
 /**
  * Serves images to this host's Nova through the Glance API (see `open-gateway.ts` and `gateway-images.ts`).
  *
- * The gateway is not a feature, because it listens before the node exists. It uses the disks that a feature prepares,
- * so it is connected after all features have started, and stops before them.
+ * The gateway is not implemented as a `Feature`, because it listens before the node has started. It depends on the
+ * disks that the `nova` feature prepares, so it is connected after all features have started, and stops before them.
  */
 import { isOfImage } from '@quarry/content';
 import type { PreparedDisks } from '@quarry/gateway';
@@ -17,8 +17,8 @@ import { createGatewayImages } from './gateway-images.ts';
 import type { StartingGateway } from './open-gateway.ts';
 
 /**
- * Returns a function that connects the gateway to the node. Call it last, because the gateway survives a failed startup
- * only until then.
+ * Returns a function that connects the gateway to the node. Call that function as the last step of startup, because
+ * once the gateway is connected, a startup failure closes it too.
  */
 export function serveNova(
   { base, disk, cluster, images }: Core,
@@ -34,8 +34,8 @@ export function serveNova(
   lifecycle.onClose('the gateway', () => connected.close());
   return async () => {
     if (!gateway) return;
-    // Glance is read with the tokens of Nova's caller. This node's own origin could expose images that the caller is
-    // not allowed to read.
+    // The gateway reads Glance with the tokens of Nova's caller, and is deliberately not given this node's own origin,
+    // which could expose images that the caller is not allowed to read.
     const service = createGatewayImages(
       {
         ...images.downloadDeps,

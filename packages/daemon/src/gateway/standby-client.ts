@@ -67,7 +67,10 @@ export function startStandbyClient(deps: StandbyClientDeps, settings: Passthroug
     connection?.[Symbol.dispose]();
     connection = undefined;
   };
-  /** A mistyped Glance URL is still a valid setting, so a new address is accepted only if Glance responds there. */
+  /**
+   * Verifies the settings before they replace the standby's. A mistyped Glance URL passes validation, so a new address
+   * is accepted only if Glance responds there.
+   */
   const checkSettings = async (last: PassthroughSettings | undefined): Promise<void> => {
     const isNew = last !== undefined && (last.glance !== settings.glance || last.caFile !== settings.caFile);
     const problem = isNew ? await probeGlance(clock, settings, left) : undefined;
@@ -78,13 +81,15 @@ export function startStandbyClient(deps: StandbyClientDeps, settings: Passthroug
   /** Advances the handover by one step. Rejects with the reason why the node is not serving Nova. */
   const advance = async (): Promise<void> => {
     let status = await send();
-    // If the standby has no settings at all, send them even though this node may still fail to start.
+    // Settings are normally sent only once the node has started. If the standby has none at all, send them right away,
+    // even though startup may still fail.
     if (status && !areSettingsVerified && (findShare || !status.settings)) {
       await checkSettings(status.settings);
       status = await send();
     }
     if (state === 'starting' && findShare) {
-      // Wait for the standby, which may start later after a boot, because only it has the last known good settings.
+      // After a boot, the standby may start later than the node. Wait for it, because the new settings must be checked
+      // against its last known good ones.
       if (!areSettingsVerified && !isStandbyDown()) return;
       state = 'ready';
       status &&= await send();

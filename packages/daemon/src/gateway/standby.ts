@@ -105,7 +105,8 @@ export async function startStandby(deps: StandbyDeps): Promise<Standby> {
 }
 
 /**
- * Creates a new gateway, with the current settings, for each outage of the node. Its transfers can outlast the outage.
+ * Manages the standby's gateways. Each node outage gets a new gateway with the current settings, and an earlier gateway
+ * stays open until its transfers finish.
  */
 function createGateways(deps: StandbyDeps, lastGood: LastGood, limit: StandbyLimit, warnings: Warnings) {
   const { logger } = deps;

@@ -6,8 +6,8 @@ import type { Warnings } from '../common/warnings.ts';
 import type { Metrics } from '../metrics/metrics.ts';
 
 /**
- * The most free space required to start an image. Zeros and deduplicated chunks take no space, so an image's size does
- * not indicate how much it needs.
+ * Caching an image can start if this much space is available, even if the image is larger. Zeros and deduplicated
+ * chunks take no space, so an image's size does not indicate how much it needs.
  */
 const MIN_SPACE_BYTES = 64 * 2 ** 20;
 
@@ -15,7 +15,7 @@ interface CacheLimits {
   readonly maxBytes: number;
   /** The fraction of the file system (0 to 1) that is reserved for other programs. */
   readonly minFree: number;
-  /** The same reserve in bytes. The larger of the two applies. */
+  /** A reserve in bytes. The larger of this and `minFree` applies. */
   readonly minFreeBytes?: number;
 }
 
@@ -67,11 +67,12 @@ export function createCacheBudget(deps: CacheBudgetDeps, limits: CacheLimits) {
   let freeAtLastPoll = 0;
 
   /**
-   * Leaves pinned replicas alone while a seeder's decision is pending. LRU eviction would let one tenant's uploads
-   * displace all other tenants' replicas, whereas the seeder allocates capacity fairly.
+   * Evicts down to `allowed` bytes. After an upload, pinned replicas are kept until the seeder has had time to decide
+   * which ones to release. The seeder allocates capacity fairly, whereas LRU eviction would let one tenant's uploads
+   * displace all other tenants' replicas.
    */
   const evict = async (allowed: number, hasDiskSpace: boolean): Promise<EvictionReport> => {
-    // Passing `only` prevents the cache from evicting weakly pinned packs.
+    // Restrict eviction to unpinned packs. Without `only`, the cache would also evict weakly pinned ones.
     if (hasDiskSpace && clock.now() < decidedAtMs)
       return await cache.evict(0, { only: new Set(cache.evictable(allowed)) });
     await deps.makeSpace?.(allowed);
@@ -144,8 +145,8 @@ export function createCacheBudget(deps: CacheBudgetDeps, limits: CacheLimits) {
       decidedAtMs = clock.now() + DECISION_MS;
     },
     /**
-     * Returns how much the cache can grow without evicting, assuming that other files use another `otherBytes` of its
-     * disk.
+     * Returns how much the cache can grow without evicting, after setting aside `otherBytes` of its disk for other
+     * files.
      */
     async freeBytes(otherBytes = 0): Promise<number> {
       const { cachedBytes } = cache.usage();

@@ -5,7 +5,7 @@ import type { FoundManifest } from '@quarry/download';
 import type { Abortable } from '@quarry/runtime';
 import type { OffersDeps } from './offers.ts';
 
-/** How long a seeder can go without making progress. */
+/** Timeout for a seeder that makes no progress. */
 const STALL_MS = 30_000;
 
 /**

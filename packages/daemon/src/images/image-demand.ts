@@ -23,7 +23,7 @@ interface DemandDeps {
 const DAY_MS = 86_400_000;
 /** A request of this age has half the weight of a new one. */
 const HALF_LIFE_MS = 3 * DAY_MS;
-/** The maximum number of images in the saved file and in a report to a seeder, respectively. */
+/** The maximum number of images in the saved file. */
 const MAX_SAVED = 16_384;
 const MAX_REPORTED = 1000;
 /** The weight of a single request after six half-lives. Smaller counts are dropped. */
@@ -99,8 +99,8 @@ interface SavedCounts {
 
 /**
  * Counts requests with exponential decay: c(t) = Σ 2^((tᵢ − t) / halfLife). At a steady r requests per day, c converges
- * to r × halfLife / ln 2, so r can be derived from c. To correct for a short history, c is divided by the fraction of
- * that limit that it could have reached, assuming at least one day of history.
+ * to r × halfLife / ln 2, so r can be derived from c. With a short history c has not converged yet, so the estimate is
+ * scaled up to compensate. The history is treated as at least one day long.
  */
 export function createRequestCounts(startMs: number, saved?: SavedCounts) {
   // Counts are stored relative to `baseMs`. Later requests get a larger weight, so old counts never need updating.

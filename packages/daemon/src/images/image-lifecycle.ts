@@ -14,7 +14,10 @@ import { LEASE_MS } from './decide-leases.ts';
 interface ImageLifecycleDeps {
   readonly cache: PackCache;
   readonly catalog: ImageCatalog;
-  /** If true, packs that belong to no known image are retained, because later downloads can reuse them. */
+  /**
+   * Whether image records were lost with the cache index. If so, packs that belong to no known image are retained,
+   * because later downloads can reuse them.
+   */
   readonly hasLostRecords: () => boolean;
   readonly swarm: Pick<QuarrySwarm, 'findRecords' | 'findManifest' | 'publishTombstone'>;
   readonly trust: Trust;
@@ -138,7 +141,10 @@ function createSweeps(deps: ImageLifecycleDeps, { signal }: Abortable) {
   let running: Promise<void> = Promise.resolve();
   let lostAtMs: number | undefined;
 
-  /** No seeder can renew the lease on chunks whose record was lost, so they are retained for one lease period. */
+  /**
+   * Whether to postpone the sweep because image records were lost. Chunks without a record cannot have their lease
+   * renewed, so they are retained for one lease period.
+   */
   const awaitsLostRecords = (): boolean => {
     if (!deps.hasLostRecords()) return false;
     lostAtMs ??= clock.wallMs();

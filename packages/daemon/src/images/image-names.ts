@@ -36,7 +36,10 @@ interface Labels {
 
 type ImageLabel = readonly [image: string, name: string, isOfUser?: boolean];
 
-/** Applies separately to operator-owned and user-owned images, so that users cannot displace the operators' names. */
+/**
+ * Maximum number of labels. The limit applies separately to operator-owned and user-owned images, so that users cannot
+ * displace the operators' names.
+ */
 const MAX_IMAGES = 65_536;
 
 export function createImageLabels(earlier: readonly ImageLabel[] = [], onChange: () => void = () => {}): ImageLabels {
@@ -137,7 +140,7 @@ export function createImageNames(deps: {
     const refs = new Set<string>();
     for await (const { ref, dedupScope } of catalog.listRecords()) if (dedupScope === publicScope) refs.add(ref);
     const named = labels.all().filter(([ref, name]) => refs.has(ref) && name !== ref);
-    // Operator-owned images sort first, so that users cannot delay their names by creating many images.
+    // Operator-owned images sort first, so that users cannot push those names to a late page by creating many images.
     const entries = new Map(
       named.map(([ref, name, isOfUser = false]) => [`${Number(isOfUser)}${ref}`, [ref, name, isOfUser]]),
     );
@@ -181,8 +184,8 @@ export function createImageNames(deps: {
         images.map((one) => (isOfUser(one) && isSameName(one.name, text) ? { ...one, name: one.image } : one)),
       );
       if (found.length > 1) throw ambiguous(text, found);
-      // Never select a user-owned image by name, even if it is the only match: the operator's image of that name may
-      // just be missing here.
+      // Never select a user-owned image by name, even if it is the only match. The caller may mean an operator's image
+      // of the same name that this host does not know.
       const sameName = found.length > 0 ? [] : images.filter(({ name }) => isSameName(name, text));
       if (sameName.length > 0) throw ambiguous(text, sameName, 'only non-public images are named');
       return found[0]?.image ?? text;

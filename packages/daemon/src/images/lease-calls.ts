@@ -63,7 +63,7 @@ export function serveLeases(
   network.handle(CALL_NAME, { maxRequestBytes: MAX_MESSAGE_BYTES }, async ({ peer, bytes, signal }) => {
     if (network.certificateOf(peer)?.role !== 'seeder' && !admits(peer))
       throw new SwarmError('SWARM_REFUSED', 'too many requests. Try again later');
-    await clock.sleep(0, { signal }); // yield, or the seeder's own thousands of images block the event loop
+    await clock.sleep(0, { signal }); // yield, so that renewing thousands of local leases does not block
     const leases = [];
     for (const { key, proof } of leaseRequest.decode(bytes).leases) {
       const isProven = isImageProof(proof, await deriveImageSecret(signer, key), peer, network.peerId);

@@ -10,7 +10,9 @@ export const MAX_LEASES_PER_CALL = 256;
 interface WantedLease {
   /** The key of the image itself, even if the host has only its raw image. */
   readonly key: ImageKey;
-  /** See `makeImageProof`. Empty for an offer. */
+  /**
+   * Proof that the host knows the image's secret (see `makeImageProof`). Empty if no seeder has signed the image yet.
+   */
   readonly proof: Uint8Array;
 }
 

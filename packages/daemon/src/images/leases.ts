@@ -16,9 +16,9 @@ export interface LeasesDeps extends LeaseCallsDeps {
   readonly seeders: () => readonly SeederAddress[];
   /** Whether Nova or an operator is currently downloading the image. */
   readonly isInUse: (ref: ImageRef) => boolean;
-  /** A failing cache can report an empty catalog even though the images are still on disk. */
+  /** Whether the cache is failing, in which case its catalog can appear empty although the images are still on disk. */
   readonly isCacheFailing: () => boolean;
-  /** Never rejects. */
+  /** Persists the lease state. Never rejects. */
   readonly save: (state: LeaseState) => Promise<void>;
   readonly logger: Logger;
 }

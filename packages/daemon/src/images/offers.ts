@@ -1,7 +1,8 @@
 /**
- * A node offers the seeders every record in its catalog that they have not signed: its own records for uploads that it
- * has chunked, and all records signed under a previous cluster key. Such a record survives restarts and retains its
- * packs, but no host trusts it. The offer is complete once a seeder has signed the image.
+ * Offers images to the seeders for signing. A node offers every record in its catalog that no seeder has signed: its
+ * own records for uploads that it has chunked, and all records signed under a previous cluster key. An unsigned record
+ * survives restarts and keeps its packs in the cache, but no host trusts it. The offer ends once a seeder has signed
+ * the image.
  */
 import { asImage, fullChunkSet, limits, imageKeyOf, isOwnRecord, publicScope } from '@quarry/content';
 import type { ImageKey, ImageRecord, Manifest, PackId, Signer } from '@quarry/content';
@@ -34,9 +35,9 @@ const FIRST_PAUSE_MS = 200;
 /** The delay between rounds doubles up to these limits. Every round after a refusal costs a Glance request. */
 const MAX_PAUSE_MS = { working: 5000, unanswered: 5000, notAsked: 600_000, refused: 600_000 } as const;
 /**
- * For this long after an upload, these outcomes are treated as transient, like a missing response. Glance has already
- * shown the image to this host, so either Glance is busy or the seeder's request hit a lagging database. The period for
- * `gone` is short, because a deleted image must not be retained for long.
+ * How long after an upload each outcome is treated as transient and retried like a missing response. The image is known
+ * to exist, because Glance has already shown it to this host, so such an outcome means that Glance is busy or its
+ * database is lagging. The period for `gone` is short, because a deleted image must not be retained for long.
  */
 const TRANSIENT_MS: Partial<Record<Outcome, number>> = { gone: 60_000, notAsked: 1_800_000, unanswered: 1_800_000 };
 /** Timeout for looking up a record that a seeder has just signed. */
@@ -137,12 +138,13 @@ async function repeatOffer(deps: OffersDeps, { key, record, withSlot }: Offer, {
 
 /**
  * Whether a seeder can verify Glance's hash using only this host's chunks and those of the base image. If not, an offer
- * would just make the seeder read from the Glance store, so the host waits until the image is signed for some other
- * reason.
+ * would force the seeder to read from the Glance store, so the host only polls (`follow`) until something else causes
+ * the image to be signed.
  */
 function canSend({ cache, signer }: OffersDeps, record: ImageRecord, manifest: Manifest | undefined): boolean {
   if (isOwnRecord(signer, record)) return true;
-  // A raw image has the same size and contents as Glance's file only if that file is in raw format.
+  // The hash covers Glance's file, so a raw image can be used to verify it only if that file is itself raw and
+  // therefore has the same size.
   if (manifest?.imageBytes !== record.imageBytes) return false;
   const isOfBase = (pack: PackId): boolean => manifest.dedupScope !== publicScope && !manifest.secrets.has(pack);
   const present = (pack: PackId) => (isOfBase(pack) ? fullChunkSet(limits.maxChunksPerPack) : cache.present(pack));

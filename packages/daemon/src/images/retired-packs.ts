@@ -1,7 +1,7 @@
 /**
- * A host retains the packs of a deleted public image for as long as Nova has its base file, and new snapshots refer to
- * them. A seeder can accept an offer for such a snapshot only if it knows those packs, so it retains their descriptors
- * while any host has their chunks.
+ * Decides how long a seeder retains the pack descriptors of a deleted public image. A host keeps those packs for as
+ * long as Nova has the base file, and new snapshots refer to them. The seeder needs the descriptors to accept offers
+ * for such snapshots, so it retains them while any host has the chunks.
  */
 import { limits } from '@quarry/content';
 import type { PackId } from '@quarry/content';

@@ -2,7 +2,10 @@ import type { ListOptions, SkippedItem } from '@quarry/content';
 
 /** Tracks the items that were skipped in the most recent listing of each image directory or origin. */
 export interface SkippedItems {
-  /** Yields the items of a listing and, once it completes, replaces the skipped items recorded for `place`. */
+  /**
+   * Yields the items of a listing and, once it completes, replaces the skipped items recorded for `place`, the
+   * directory or origin being listed.
+   */
   during<Item>(
     place: string,
     list: (onSkipped: NonNullable<ListOptions['onSkipped']>) => AsyncIterable<Item>,

@@ -41,7 +41,8 @@ const SEND_EVERY_MS = 2000;
 
 export function createTraceExport({ endpoint, ratio, resource, onLost }: TraceExportOptions): TraceExport {
   const url = URL.parse(endpoint); // the exporter reports an invalid URL
-  // If the DNS server hangs, the default lookup would run again for every batch, and Glance lookups would queue behind.
+  // Use a dedicated DNS lookup. If the DNS server hangs, the default one would start another lookup for every batch,
+  // and lookups for Glance would queue behind them.
   const lookup = url ? createLookup(systemClock, urlToHttpOptions(url).hostname ?? '') : undefined;
   const tls = url?.protocol === 'https:' && { secureContext: secureContextOf({}) };
   // Set a socket timeout, because the exporter's own timeout starts only once it is connected.

@@ -32,8 +32,9 @@ export async function connectLazyFiles(parts: Parts, lifecycle: Lifecycle): Prom
 }
 
 /**
- * Returns the lazy file directories that this daemon is responsible for. The daemon that created Nova's lazy files
- * completes them, even if the operator has since removed `[nova]`. Other daemons on the same host leave them alone.
+ * Returns the lazy file directories that this daemon is responsible for. A marker file records that this daemon has
+ * written base files, so that it finishes downloading them even if the operator has since removed `[nova]`. Other
+ * daemons on the same host leave them alone.
  */
 async function findDirectories({ config, logger }: Core['base']): Promise<string[]> {
   const { dataDirectory } = config.node;

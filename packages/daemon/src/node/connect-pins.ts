@@ -86,7 +86,10 @@ export async function connectPins(parts: PinParts, lifecycle: Lifecycle) {
     pins,
     requestPins,
     pinLimits,
-    /** A seeder that runs on a compute host also sends the pin request to itself. */
+    /**
+     * Asks the seeders to retain a lazy file's raw image. A seeder that runs on a compute host also sends the request
+     * to itself.
+     */
     pinLazyRawImage: createLazyPins(
       {
         ...base,

@@ -57,7 +57,10 @@ const refusalSchema = v.object({
   detail: v.optional(v.string()),
 });
 
-/** No real image has this key, so the secret derived from it is never given to a host. */
+/**
+ * A dummy image key from which the secret for randomized placement is derived. No real image has this key, so the
+ * secret is never given to a host.
+ */
 const PLACEMENT_SEED = { ref: imageRef('lottery'), imageBytes: 0, hash: undefined };
 
 export async function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle): Promise<Shelved> {
@@ -124,7 +127,8 @@ export async function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle):
         isDeciding: () => swarm.tracker()?.peer === self.peer,
         reportOffer(offer) {
           const tracker = swarm.tracker();
-          // If no report is sent, the deciding seeder discovers the pin the next time it lists that host's pins.
+          // Without a trusted tracker the report is skipped. The seeder responsible for placement then discovers the
+          // pin the next time it lists that host's pins.
           if (tracker?.isTrusted) report(tracker.peer, 'offer', offer);
         },
         reportRefusal: (refusal) => otherSeeders().forEach((seeder) => report(seeder, 'refusal', refusal)),
@@ -164,8 +168,8 @@ export async function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle):
 }
 
 /**
- * Asks which form of a snapshot each host reads (the raw image or Glance's file). A host that does not respond is
- * assumed to read either form.
+ * Returns the snapshot forms that the hosts need for an unshelve: the raw image, Glance's file, or both. A host that
+ * does not respond is assumed to need both.
  */
 async function requestForms(
   { swarm, clock }: Pick<Cluster, 'swarm'> & Pick<Base, 'clock'>,

@@ -1,6 +1,6 @@
 /**
- * Prevents this version from using a data directory that a newer version has modified. Before a version writes anything
- * there that its predecessor would misread, it must increment the cache format or that file's `version` field.
+ * Prevents this version from using a data directory that a newer version has modified. Any release that writes
+ * something an older release would misread must increment the cache format or that file's `version` field.
  */
 import { readdir, readFile, rm } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -16,8 +16,8 @@ const VERSION_FILE = 'last-version';
 const STATE_FOLDERS = ['.', 'watch'];
 const STATE_VERSION = 1;
 /**
- * The state that refers to packs or images in the cache. Lazy files are not included, because guests still read them
- * and their state contains its own record and manifest.
+ * Data directory entries that refer to packs or images in the cache, and are deleted along with it. Lazy files are not
+ * included, because guests still read them and each has its own copy of the record and manifest.
  */
 const CACHE_DEPENDENT_STATE = ['watch'];
 
@@ -39,13 +39,19 @@ export async function explainNewerData(directory: string, newerCache: NewerForma
   );
 }
 
-/** Call this while holding the cache lock, after a cache in an older format has been emptied. */
+/**
+ * Deletes the state that refers to the cache. Call this while holding the cache lock, after a cache in an older format
+ * has been emptied.
+ */
 export async function removeCacheDependentState(directory: string): Promise<void> {
   for (const name of CACHE_DEPENDENT_STATE) await rm(join(directory, name), { recursive: true, force: true });
   await syncDirectory(directory);
 }
 
-/** Call this while holding the cache lock. Failures are ignored, because the file only improves an error message. */
+/**
+ * Records this version in the data directory. Call this while holding the cache lock. Failures are ignored, because the
+ * file only improves an error message.
+ */
 export async function saveVersion(directory: string): Promise<void> {
   const path = join(directory, VERSION_FILE);
   const text = `${version}\n`;

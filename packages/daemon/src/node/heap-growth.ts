@@ -9,7 +9,7 @@ const SMALL_HEAP = '--optimize-for-size';
  */
 const BUSY_FLAGS = ['--no-optimize-for-size', '--heap-growing-percent=200'];
 
-/** The idle flags are restored after this long without a call. */
+/** The idle flags are restored after this long without transfer activity. */
 const QUIET_MS = 10_000;
 
 /**
@@ -22,7 +22,7 @@ export function createHeapGrowth(
   { execArgv, setFlags = setFlagsFromString }: { execArgv: readonly string[]; setFlags?: (flags: string) => void },
 ): () => void {
   const { clock } = deps;
-  // An idle node shares the hypervisor's memory with instances, so its heap returns to the normal size.
+  // An idle node competes with instances for the host's memory, so restore the normal heap limits.
   const idleFlags = [...execArgv.filter((flag) => flag === SMALL_HEAP), '--heap-growing-percent=0'];
   let isBusy = false;
   let lastAtMs = 0;

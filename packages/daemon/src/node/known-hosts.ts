@@ -15,7 +15,7 @@ interface KnownHostsDeps {
   readonly network: Pick<Network, 'addresses' | 'certificateOf'>;
 }
 
-/** Twice the maximum number of hosts. */
+/** The name map is cleared when it exceeds this size, which is twice the maximum number of hosts. */
 const MAX_NAMES = 20_000;
 
 export function createKnownHosts({ self, operator, swarm, network }: KnownHostsDeps) {
@@ -35,7 +35,8 @@ export function createKnownHosts({ self, operator, swarm, network }: KnownHostsD
     hostNames: (): ReadonlyMap<string, string> => {
       if (names.size > MAX_NAMES) names.clear();
       for (const { peer, host } of swarm.absentMembers()) if (!names.has(peer)) names.set(peer, host);
-      // Keep a previously assigned name only if it is the listed name followed by a port.
+      // Use the name from the host list, unless the host was previously shown as `name:port` to tell it apart from
+      // another daemon on the same machine.
       for (const { peer, name } of operator.hosts.entries.values())
         if (!names.get(peer)?.startsWith(`${name}:`)) names.set(peer, name);
       for (const [peer, name] of hostNames([{ ...self, addresses: network.addresses() }, ...swarm.members()]))
@@ -47,7 +48,8 @@ export function createKnownHosts({ self, operator, swarm, network }: KnownHostsD
       findOutages({
         connected: [self, ...swarm.members()],
         absent: swarm.absentMembers().filter(({ peer }) => !operator.banned.has(peer)),
-        // Require a signed entry, because without one a seeder may not know yet that a host has the cluster key.
+        // Report only hosts with a signed entry. Without one, a host that has the cluster key, and so needs no
+        // approval, could appear to be waiting.
         waiting: hostList
           .all()
           .flatMap(({ peer, name, state }) =>

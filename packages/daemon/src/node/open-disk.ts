@@ -27,7 +27,8 @@ export { readImageDirectories, readPinReasons } from '@quarry/cache';
 
 const MIN_HANG_MS = 3000;
 /**
- * An open image uses about 220 KiB per pack, so this lets one image use slightly more than half of the memory limit.
+ * Divides the memory limit to give the maximum number of pack descriptors per image. An open image uses about 220 KiB
+ * per pack, so one image can use slightly more than half of the limit.
  */
 const LIMIT_BYTES_PER_DESCRIPTOR = 400 * 1024;
 
@@ -35,13 +36,13 @@ const LIMIT_BYTES_PER_DESCRIPTOR = 400 * 1024;
 export type Disk = Awaited<ReturnType<typeof openDisk>>;
 
 /**
- * `isCacheOptional` is set for a daemon that serves Nova, which must start and keep running even if its disk is full or
- * failing.
+ * Opens the data directory. `isCacheOptional` is set for a daemon that serves Nova, which must start and keep running
+ * even if its disk is full or failing.
  */
 export async function openDisk(base: Base, { isCacheOptional = false }, lifecycle: Lifecycle) {
   const { config, role, clock, warnings } = base;
   const { dataDirectory } = config.node;
-  // This matches the time that a download waits for the swarm.
+  // The cache is considered hung after the same time that a download waits for the swarm.
   const hangMs = Math.max(MIN_HANG_MS, config.gateway.stallMs / 3);
   await refuseNewerData(clock, dataDirectory, hangMs);
   const keyOptions = { openDirectory: () => openDirectory(dataDirectory), mayBeUnsaved: isCacheOptional };
@@ -52,11 +53,13 @@ export async function openDisk(base: Base, { isCacheOptional = false }, lifecycl
   const cacheDirectory = join(dataDirectory, 'cache');
   const options = {
     directory: cacheDirectory,
-    // The index holds the lock, so every path to the directory must resolve to the same index.
+    // The cache lock is held on the index, so resolve symlinks to give every path to this directory the same fallback
+    // index.
     fallbackIndex: fallbackPath(join(await realpath(dataDirectory).catch(() => dataDirectory), 'cache')),
     keepsDescriptors: role === 'seeder',
     reserveFraction: config.cache.minFree,
-    // Idle cache files must not use up the file descriptors needed for connections to Nova and Glance.
+    // The cache keeps recently used files open. Limit them, so that enough descriptors remain for connections to Nova
+    // and Glance.
     maxOpenFiles: Math.min(cacheDefaults.maxOpenFiles, Math.floor((openFileLimit() ?? Infinity) / 16)),
   };
   const onFault = (fault: string | undefined): void =>

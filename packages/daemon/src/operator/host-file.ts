@@ -22,7 +22,7 @@ interface HostFileDeps {
 /** Writes are batched, because a new host receives hundreds of entries in a burst. */
 const SAVE_AFTER_MS = 500;
 
-/** Changes take effect in memory immediately, even if the disk is full. */
+/** Opens the persisted host list. Changes take effect in memory immediately, even if the disk is full. */
 export async function openHostFile(directory: string, deps: HostFileDeps, lifecycle: Lifecycle): Promise<HostFile> {
   const { cluster, clock, logger, warnings } = deps;
   const loss = 'the other hosts will resend the host list';

@@ -17,8 +17,8 @@ const RESPONSE_TIMEOUT_MS = 30_000;
 const MAX_FOR_LENGTH = 200;
 
 /**
- * Wraps a route so that a request with a `node` argument is forwarded to that host. `findPeer` resolves it to a peer
- * ID.
+ * Wraps a route so that a request with a `node` argument is forwarded to that host. `findPeer` resolves the argument to
+ * a peer ID.
  */
 export function forwarding(
   route: ControlRoute,

@@ -88,8 +88,8 @@ export function summaryOf({ isPaused, isDraining }: SavedState, { budget }: Sett
 export type BannedPeers = Awaited<ReturnType<typeof loadBannedPeers>>;
 
 /**
- * Loads the peers that were banned for sending corrupt data. Bans persist across restarts. The file is JSON, so that an
- * operator can read it, and can remove a peer from it while the daemon is stopped.
+ * Loads the peers that were banned by an operator or for sending corrupt data. Bans persist across restarts. The file
+ * is JSON, so that an operator can read it, and can remove a peer from it while the daemon is stopped.
  * @throws DaemonError DAEMON_DIRECTORY_UNUSABLE
  */
 async function loadBannedPeers(

@@ -1,6 +1,6 @@
 /**
  * Searches the audit logs of all seeders. Each seeder logs only the keys that it issues itself, so all logs are needed
- * to find every host that a disk has been on.
+ * to find every host that has received a private image.
  */
 import type { Abortable, Logger } from '@quarry/runtime';
 import * as v from 'valibot';

@@ -10,7 +10,7 @@ interface CleanStop {
   /** Handles Ctrl-C or SIGTERM. A second signal terminates the process immediately. */
   readonly stop: (name: string) => void;
   /**
-   * Extends the shutdown timeout. The time is measured from the signal, or from now if shutdown has already started.
+   * Sets the extra time allowed for shutdown, measured from the signal, or from now if shutdown has already started.
    */
   readonly allow: (ms: number) => void;
 }

@@ -49,8 +49,8 @@ export async function runDaemon(
 }
 
 /**
- * The first seeder in a cluster generates the cluster key. A host that has bootstrap peers must obtain their key
- * instead.
+ * Generates the cluster key on the first seeder. A seeder with bootstrap peers is joining an existing cluster, and must
+ * obtain that cluster's key instead.
  */
 async function createMissingKey({ network }: Config, logger: Logger): Promise<void> {
   if (network.bootstrap.length > 0 || existsSync(network.clusterKeyFile)) return;
@@ -129,8 +129,8 @@ function announceReady(daemon: RunningDaemon, config: Config, terminal: Terminal
 }
 
 /**
- * Reloads the configuration on SIGHUP (`systemctl reload`). In a terminal, SIGHUP terminates the daemon as usual. Call
- * this before the daemon reports that it is ready, because SIGHUP kills a process that has no handler.
+ * Reloads the configuration on SIGHUP (`systemctl reload`), except in a terminal, where SIGHUP terminates the daemon as
+ * usual. Call this before the daemon reports that it is ready, because SIGHUP kills a process that has no handler.
  */
 function reloadOnHangup(daemon: RunningDaemon, readConfig: () => Config, logger: DaemonLog): void {
   if (process.stderr.isTTY) return;

@@ -25,8 +25,8 @@ const WAITING = 'Quarry is waiting for its disk, so Nova downloads its images fr
 
 /**
  * Opens the gateway before loading the rest of the daemon, because a node without a standby must start listening
- * immediately. A daemon must not join the cluster without its keys and bans. While these cannot be read from disk, or
- * if a newer version wrote them, requests are forwarded to Glance and startup is retried.
+ * immediately. A daemon must not join the cluster without its keys and bans. If they cannot be read from disk, or a
+ * newer version wrote the data directory, the gateway forwards requests to Glance while startup is retried.
  */
 export async function startWithGateway(
   context: CliContext,
@@ -84,10 +84,7 @@ function isDiskProblem(error: unknown): boolean {
   return hasDamagedKey || isDiskFault(error) || codesOf(error).includes('CACHE_VERSION');
 }
 
-/**
- * Responds to `quarry status` with the startup problem. This covers all other commands too, because they request the
- * status first.
- */
+/** Serves a temporary control socket that responds to `quarry status` with the startup problem. */
 async function serveStartupStatus(config: Config, problem: () => string, lifecycle: Lifecycle): Promise<void> {
   const { createRouteTable } = await import('../control/handle-control-request.ts');
   const { serveControl } = await import('../control/control-server.ts');

@@ -4,7 +4,8 @@ import { fileState, type Abortable } from '@quarry/runtime';
 /** The usual qcow2 cluster size, and a multiple of every XFS block size. */
 export const BLOCK_BYTES = 65_536;
 /**
- * Maximum number of blocks per call. The kernel locks both files while it deduplicates them, which can block Glance.
+ * Maximum number of blocks per call. Kept small because the kernel locks both files during a deduplication call, which
+ * can block Glance.
  */
 export const CALL_BLOCKS = 64;
 
@@ -25,7 +26,7 @@ export interface Block {
   readonly digest: number;
   /** Physical offset on the disk, in bytes. Absent for a hole. */
   readonly address?: number;
-  /** Disk space used by this block that is not shared with any other. */
+  /** Disk space that this block does not share with any other block. */
   readonly exclusiveBytes: number;
 }
 
@@ -46,8 +47,8 @@ export interface BlockFiles {
 }
 
 /**
- * Identifies a file version. Restoring a file from a backup undoes all block sharing, so it changes the stamp. A
- * `chown` does not.
+ * Returns a string that identifies one version of a file. The stamp changes if the file is restored from a backup,
+ * because that undoes all block sharing. It does not change on `chown`.
  */
 export function stampOf(stats: BigIntStats): string {
   return `${fileState(stats)}-${stats.birthtimeNs}`;

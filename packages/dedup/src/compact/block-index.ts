@@ -1,8 +1,8 @@
 /**
  * Maps block digests to their locations in files, using a set-associative table of fixed size. When a set is full,
- * blocks that occur in several files take priority over blocks that occur in only one. A sample of all blocks takes
- * priority over both, because a hit on a sampled block also locates its neighbors. The idea is from Lillibridge et al.,
- * "Sparse Indexing", FAST 2009.
+ * entries are retained in this order: a fixed sample of all digests, blocks that occur in several files, and blocks
+ * that occur in only one. The sample comes first because a hit on a sampled block also locates its neighbors. The idea
+ * is from Lillibridge et al., "Sparse Indexing", FAST 2009.
  */
 
 export interface Place {
@@ -13,7 +13,7 @@ export interface Place {
 
 /**
  * Entry priorities. A full set evicts the lowest first. A `fallback` entry is an additional location of a shared block,
- * for when Glance deletes the first file that contained it.
+ * which is used if Glance deletes the first file that contained the block.
  */
 export const kinds = { fallback: 0, single: 1, shared: 2 } as const;
 type Kind = (typeof kinds)[keyof typeof kinds];
@@ -29,11 +29,11 @@ const KIND_MASK = 2 ** KIND_BITS - 1;
 const EMPTY = 0;
 const SET_ENTRIES = 16;
 /**
- * Maximum number of files per digest. Beyond that, a new file replaces the newest one, because old snapshots are rarely
- * unshelved.
+ * Maximum number of files per digest. Beyond that, a new file replaces the newest one. The oldest files are the least
+ * likely to be deleted, because old snapshots are rarely unshelved.
  */
 const MAX_PLACES = 4;
-/** One in this many digests is sampled, which is one per 16 MiB, or 4 million for 60 TiB. */
+/** One in this many digests is sampled. That is one sample per 16 MiB of data, or 4 million samples for 60 TiB. */
 const SAMPLE_EVERY = 256;
 const SAMPLE_RANK = kinds.shared + 1;
 const BATCH_ENTRIES = 65_536;
@@ -71,8 +71,8 @@ export class BlockIndex {
   }
 
   /**
-   * Adds a location for a digest, which must be positive. Only one location per file is stored for each digest. A full
-   * set may ignore the entry.
+   * Adds a location for a digest. The digest must be positive. Only one location per file is stored for each digest,
+   * and the entry is dropped if its set is full of higher-priority entries.
    */
   add(digest: number, place: Place, kind: Kind): void {
     const first = this.#firstOfSet(digest);

@@ -1,6 +1,6 @@
 /**
- * Checks and acquires what `quarry compact` needs before it changes anything: XFS, the image owner's permissions and a
- * lock. Reports whatever is missing.
+ * Preconditions that `quarry compact` checks before it changes anything: an XFS file system, the permissions of the
+ * images' owner, and an exclusive lock.
  */
 import { access, constants } from 'node:fs/promises';
 import { errorCode } from '@quarry/runtime';

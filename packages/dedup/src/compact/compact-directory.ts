@@ -1,6 +1,6 @@
 /**
- * Implements `quarry compact`, which deduplicates identical blocks across the files in the Glance store. Glance does
- * not depend on Quarry afterwards.
+ * Implements `quarry compact`, which deduplicates identical blocks across the files in the Glance store. The file
+ * system does the sharing, so Glance can read the files without Quarry.
  */
 import type { BigIntStats } from 'node:fs';
 import { constants, lstat, open, readdir, statfs } from 'node:fs/promises';

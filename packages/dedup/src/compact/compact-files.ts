@@ -1,6 +1,6 @@
 /**
- * Deduplicates the unfinished files one window at a time. Each block is read once, and causes at most two reads of
- * candidate blocks in other files.
+ * Deduplicates the files that are not yet fully compacted, one window of consecutive blocks at a time. Each block is
+ * read once, and causes at most two reads of candidate blocks in other files.
  */
 import { errorCode, messageOf, type Abortable, type RateLimit } from '@quarry/runtime';
 import type { Progressing } from '../progress.ts';
@@ -37,10 +37,14 @@ export interface CompactCounts {
 }
 
 /**
- * The state is saved each time the run has read this multiple of the state's size. A kill loses at most that much work.
+ * The state is saved each time the run has read this many times the size of the index. This bounds both the cost of
+ * saving and the work lost if the process is killed.
  */
 const READS_PER_SAVE = 200;
-/** If the extent limit excludes more than this fraction of a window, a second plan is worth the extra reads. */
+/**
+ * If a plan leaves more than this fraction of a window unshared to limit fragmentation, a second plan is tried at the
+ * cost of extra reads.
+ */
 const MAX_DROPPED_FRACTION = 1 / 16;
 
 /**
@@ -106,8 +110,8 @@ class Compactor {
   }
 
   /**
-   * Deduplicates one window. Resolves to false if the signal was aborted or another file has become unusable, which can
-   * be either the target file or a source file.
+   * Deduplicates one window. Resolves to false if the signal was aborted, or if the target file or a source file
+   * failed.
    */
   async tryWindow(window: Run): Promise<boolean> {
     const { index } = this.#state;

@@ -30,7 +30,7 @@ export interface CompactState {
 
 /** Large enough for the sampled digests of 60 TiB, plus 500 GiB of blocks that occur in several files. */
 const MAX_INDEX_BYTES = 192 * 2 ** 20;
-/** Below its maximum size, the index has this many entries per block, so that few sets overflow. */
+/** The index is sized at this many entries per block, up to `MAX_INDEX_BYTES`, so that few sets overflow. */
 const ENTRIES_PER_BLOCK = 4;
 const LENGTH_BYTES = 4;
 const READ_BYTES = 2 ** 20;
@@ -72,8 +72,8 @@ export async function loadState(
 }
 
 /**
- * Saves the state. XFS writes its log in order, so after a crash a state file on the same file system never records a
- * lost change as done.
+ * Saves the state. The images need no sync first: they are on the same XFS file system, which writes its journal in
+ * order, so the state file cannot survive a crash that loses the sharing it records.
  * @throws system errors with their `code`, in which case the previous state file is retained
  */
 export async function saveState(path: string, { files, index }: CompactState): Promise<void> {
@@ -88,7 +88,7 @@ export async function saveState(path: string, { files, index }: CompactState): P
   try {
     await replaceFile(path, parts());
   } catch (error) {
-    await rm(`${path}.new`, { force: true }); // it may have used up the remaining free space
+    await rm(`${path}.new`, { force: true }); // the partial file may have filled the disk
     throw error;
   }
 }

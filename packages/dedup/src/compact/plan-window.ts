@@ -31,17 +31,17 @@ export interface Plan {
   readonly matches: readonly Match[];
   readonly shares: readonly Share[];
   /**
-   * Number of blocks that end up sharing storage with their match. `droppedBlocks` counts the matches that
-   * `MAX_NEW_EXTENTS` excludes.
+   * `chosenBlocks` is the number of blocks that end up sharing storage with their match. `droppedBlocks` is the number
+   * of matches that `MAX_NEW_EXTENTS` excludes.
    */
   readonly chosenBlocks: number;
   readonly droppedBlocks: number;
 }
 
 /**
- * Returns the runs of other files to compare with a window, at most one candidate block per window block. `hits` holds
- * the index lookup result for each block. A block without a hit is assumed to be at the same relative position as the
- * nearest block that has one.
+ * Returns the ranges of other files to compare with a window, with at most one candidate block per window block. `hits`
+ * holds the index lookup result for each block. A block without a hit borrows the nearest hit: its candidate is in the
+ * same file, at the same distance from that hit.
  */
 export function guessSources(blocks: readonly Block[], hits: readonly (Place | undefined)[]): Run[] {
   const known = hits.flatMap((hit, at) => (hit ? { hit, at } : []));
@@ -65,9 +65,9 @@ export function guessSources(blocks: readonly Block[], hits: readonly (Place | u
 }
 
 /**
- * A snapshot's index hits can alternate between an image and another image derived from it, which produces many
- * extents, although the derived image contains all of those blocks by itself. Returns that derived image, taken to be
- * the newer of the two files with the most hits.
+ * Picks a single source file when a window's index hits alternate between two files, typically an image and another
+ * image derived from it. Sharing with both would create many extents, and the derived image alone contains all of the
+ * blocks. Returns the newer of the two files with the most hits, which is assumed to be the derived image.
  */
 export function findDerivedFile(hits: readonly (Place | undefined)[]): number | undefined {
   const byFile = Map.groupBy(
@@ -131,7 +131,8 @@ export function planWindow(blocks: readonly Block[], sources: readonly Source[])
 }
 
 /**
- * Compares physical addresses, because blocks from different files can form one extent if those files share blocks too.
+ * Whether `next` directly follows `before` on disk. Uses physical addresses, because blocks from different files can
+ * form one extent if those files already share blocks.
  */
 function isNextOnDisk(before: Match, next: Match): boolean {
   if (before === 'hole' || next === 'hole') return before === next;

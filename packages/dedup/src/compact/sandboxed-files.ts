@@ -25,8 +25,8 @@ const WORKER = join(import.meta.dirname, `compact-worker.${IS_SOURCE ? 'ts' : 'j
 
 /**
  * Opens a directory through the sandboxed worker, which handles one call at a time. A call that has started ignores its
- * abort signal, because it is short and the space it frees must be counted. Calls can also reject with CompactError
- * COMPACT_UNUSABLE or COMPACT_WORKER_LOST.
+ * abort signal, because calls are short and the space they free must be counted. Calls can also reject with
+ * CompactError COMPACT_UNUSABLE or COMPACT_WORKER_LOST.
  */
 export function openSandboxedFiles(directory: string): BlockFiles & AsyncDisposable {
   const worker = startWorker(directory);

@@ -29,8 +29,8 @@ export interface StormEstimate extends StormPlan {
 type Scanned = Pick<ScanReport, 'images' | 'readBytes' | 'zeroBytes' | 'uniqueBytes' | 'ownBytes'>;
 
 /**
- * Estimates the cost of an unshelve storm from a scan's averages. The upper bound on the data needed for several images
- * is all shared data once, plus the data that is unique to each image.
+ * Estimates the cost of an unshelve storm from a scan's averages. A set of images needs at most one copy of all shared
+ * data, plus the data that is unique to each image.
  */
 export function estimateStorm(scanned: Scanned, plan: StormPlan): StormEstimate {
   const { images, readBytes, zeroBytes, uniqueBytes, ownBytes } = scanned;

@@ -33,13 +33,13 @@ export interface ScanOptions extends Progressing {
 
 /** Maximum number of chunks to track, which takes up to 200 MB of memory. */
 const MAX_CHUNKS = 2 ** 18;
-/** Lets one image be read while another is being chunked. */
+/** Number of images scanned concurrently. Two lets one image be read while another is being chunked. */
 const CONCURRENT = 2;
 
 /**
  * Reads images and measures how much Quarry would save by deduplicating them. Images are read in random order, so that
- * a scan that is stopped early still has an unbiased sample. Unreadable images are reported and excluded, but a
- * rejected token stops the scan. Rejects, with the first error, only if no image could be read.
+ * a scan that is stopped early still has an unbiased sample. Unreadable images are reported and excluded, but an
+ * authentication failure stops the scan. Rejects with the first error only if no image could be read.
  */
 export async function scanImages(
   deps: ScanDeps,

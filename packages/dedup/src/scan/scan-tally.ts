@@ -27,7 +27,10 @@ export interface ScanReport {
   readonly ownBytes: number;
   /** Like `uniqueBytes`, but for all images found. This is a range if only some of them were read. */
   readonly allUniqueBytes: { readonly least: number; readonly most: number };
-  /** Duplicate data in private images, which are not allowed to share it. */
+  /**
+   * Data that is duplicated across private images and cached more than once, because private images cannot share
+   * chunks.
+   */
   readonly behindBordersBytes: number;
   /** Sampling interval: one in this many chunks is counted, selected by digest. */
   readonly keptOneIn: number;
@@ -161,7 +164,7 @@ interface TableEntry {
   readonly image: number;
   /** Number of images that use this cached chunk, which is 1 unless the chunk is public. */
   readonly images: number;
-  /** True if another private image contains the same chunk, but this image is not allowed to share it. */
+  /** True if this entry duplicates a chunk of another private image, because private images cannot share chunks. */
   readonly isPrivateDuplicate: boolean;
 }
 
@@ -180,10 +183,9 @@ const PUBLIC = 0;
 export type DigestTable = ReturnType<typeof createDigestTable>;
 
 /**
- * Tracks the chunks that a scan has seen. When there are too many, the table samples only half of the digests, selected
- * by their low bits, then a quarter, and so on. Every occurrence of a sampled chunk is counted, so multiplying a total
- * by 2^level gives an unbiased estimate. As in the cache, a chunk that is not public counts once for each private image
- * that contains it.
+ * Tracks the chunks that a scan has seen. Each time there are too many, the table halves its sampling rate, selecting
+ * digests by their low bits. Every occurrence of a sampled chunk is counted, so multiplying a total by 2^level gives an
+ * unbiased estimate. As in the cache, a chunk that is not public counts once for each private image that contains it.
  *
  * `dedupScopeOf` maps an image to a small number that identifies its dedup scope, where 0 is the public scope. A chunk
  * counts toward `maxChunks` once for each dedup scope that contains it.

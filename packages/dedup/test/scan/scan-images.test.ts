@@ -88,7 +88,7 @@ describe('scanImages', () => {
     };
     const sources = await sourcesOf(join(dir, 'store'));
     const report = await scan(sources, { signal: stop.signal, concurrent: 1, onProgress });
-    expect(report.images.read).toBeGreaterThanOrEqual(3); // 4 if the rest of that image was in flight
+    expect(report.images.read).toBeGreaterThanOrEqual(3); // 4 if the last one was already buffered
     expect(report.images.read).toBeLessThanOrEqual(4);
     expect(report.failures).toEqual([]);
     expect(report.allUniqueBytes.most).toBeGreaterThan(report.uniqueBytes);

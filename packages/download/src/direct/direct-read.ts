@@ -4,7 +4,10 @@ import type { Abortable } from '@quarry/runtime';
 import type { LimitedOrigin } from './limited-origin.ts';
 import { mismatchError } from './verified-steps.ts';
 
-/** The origin of an image whose manifest is known. Direct reads share their origin requests with the chunk fetch. */
+/**
+ * Origin access for an image whose manifest is known. Direct reads share origin requests with the background chunk
+ * fetch.
+ */
 export interface KnownOrigin {
   /** See `readDirectly`. */
   read(range: ImageRange, options: Abortable): Promise<VerifiedStep>;
@@ -86,7 +89,8 @@ export class DirectRead {
   }
 
   /**
-   * Withholds the last block until the stream ends, because some origins only report then that the image has changed.
+   * Streams the range from the origin. Withholds the last block until the stream ends, because some origins report a
+   * changed image only at that point.
    */
   async *#open({ from, to }: ImageRange): AsyncGenerator<VerifiedStep, void, undefined> {
     const { origin, image, onBytes } = this.#deps;

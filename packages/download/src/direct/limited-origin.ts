@@ -10,8 +10,8 @@ interface LimitOptions extends AbortOptions {
   /** Called when the read starts or stops waiting on the origin rate limit. */
   readonly onQueued?: ((isQueued: boolean) => void) | undefined;
   /**
-   * Called when the read acquires a slot in the limiter. Calling `release` frees the slot but keeps the stream open,
-   * and the next bytes then wait for a new slot.
+   * Called when the read acquires a slot in the limiter. Calling `release` frees the slot but keeps the stream open.
+   * The read then waits for a new slot before it forwards more data.
    */
   readonly onSlot?: ((release: () => void) => void) | undefined;
 }

@@ -101,8 +101,8 @@ export class OriginRequest {
     try {
       const bytes = await this.#next();
       const end = this.receivedTo + (bytes?.length ?? 0);
-      // Read to the end of the stream: this releases the limiter slot, and some origins only report then that the image
-      // has changed.
+      // After the last byte, read on to the end of the stream. This releases the limiter slot, and some origins report
+      // a changed image only at that point.
       const isTooLong = end > to || (end === to && (await this.#next()) !== undefined);
       if (!bytes || isTooLong)
         throw mismatchError({ ref: this.#deps.image.ref, offset: from, expected: to - from, actual: end - from });

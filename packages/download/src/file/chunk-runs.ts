@@ -11,9 +11,9 @@ export interface ChunkRun extends ImageRange {
 }
 
 /**
- * Maximum gap between two needed runs that share one request. A separate request costs Glance 18 ms, in which a 1
- * Gbit/s link transfers 2 MiB. The gap is limited to an eighth of that, because this link is the first bottleneck
- * during a storm.
+ * Maximum gap between two needed runs that share one request. A separate request costs Glance 18 ms, during which a 1
+ * Gbit/s link could transfer 2 MiB. The gap is limited to an eighth of that, because Glance's link is the first
+ * bottleneck in an unshelve storm.
  */
 const MAX_GAP_BYTES = 256 * 1024;
 

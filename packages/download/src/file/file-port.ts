@@ -55,7 +55,7 @@ export interface ImageFile extends FoundManifest {
    */
   has(range: ImageRange): boolean;
   /**
-   * Returns the bytes received for this file, and the bytes that its fill or long read is still missing. See
+   * Returns the bytes received for this file, and the bytes still missing from its fills and non-urgent reads. See
    * `Downloads`.
    */
   progress(): DownloadProgress;
@@ -109,7 +109,9 @@ type SwarmListener = Pick<NonNullable<Parameters<Swarm['fetch']>[1]>, 'onSpread'
 
 /** Progress callbacks of a fetch, which must not throw. The inherited callbacks are documented at `Swarm.fetch`. */
 export interface FetchListener extends SwarmListener {
-  /** Reports each increment of bytes received. For the origin, this includes unneeded bytes that are read through. */
+  /**
+   * Reports each increment of bytes received. For the origin, this includes unneeded bytes that are read and discarded.
+   */
   readonly onBytes?: ((bytes: number, isOrigin?: boolean) => void) | undefined;
   /** Called when the fetch starts and whenever chunks have been cached. */
   readonly onCounts?: ((counts: Readonly<ChunkCounts>) => void) | undefined;
@@ -129,7 +131,7 @@ export interface ReadOptions extends AbortOptions, FetchListener {
    */
   readonly isUrgent?: boolean | undefined;
   /**
-   * Indicates that the caller runs `fill` for these ranges, so the read only fetches chunks that it finds to be
+   * Indicates that the caller runs `fill` for these ranges, so the read itself fetches only chunks that turn out to be
    * corrupt.
    */
   readonly isFilled?: boolean | undefined;

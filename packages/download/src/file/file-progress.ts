@@ -7,7 +7,7 @@ export interface FileProgress extends ProgressSource {
 }
 
 interface CountedFetch extends Disposable {
-  /** Records the fetch's running totals. Only fills and long reads pass `missingBytes`. */
+  /** Records the fetch's running totals. Only fills and non-urgent reads pass `missingBytes`. */
   update(bytesBySource: BytesBySource, missingBytes?: number): void;
 }
 
@@ -26,7 +26,7 @@ export function createFileProgress(): FileProgress {
           counted = bytes;
           if (missing === undefined) return;
           missingOfRunning.set(fetch, missing);
-          // Use the maximum, because long fetches of one file overlap and their sum would count chunks twice.
+          // Use the maximum, because the fetches of one file can overlap and their sum would count chunks twice.
           missingBytes = Math.max(...missingOfRunning.values());
         },
         [Symbol.dispose]: () => void missingOfRunning.delete(fetch),

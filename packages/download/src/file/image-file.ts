@@ -25,9 +25,7 @@ import { rememberDescriptors } from './remember-descriptors.ts';
 
 const ZEROS = new Uint8Array(imageDefaults.stepBytes);
 const MAX_READS_AHEAD = 8;
-/**
- * `link` refetches chunks that turn out to be corrupt. A disk that corrupts them this many times is considered faulty.
- */
+/** `link` refetches chunks that turn out to be corrupt. After this many attempts, the disk is considered faulty. */
 const MAX_LINK_ATTEMPTS = 4;
 
 /**
@@ -181,8 +179,8 @@ class OpenFile implements ImageFile {
           yield block;
         }
       } catch (error) {
-        // Cache failures surface under many error codes, even from inside a fetch. Retry without the cache in almost
-        // all cases, because an unnecessary retry is better than an I/O error in the guest.
+        // Cache failures surface under many error codes, even from inside a fetch, so retry without the cache after
+        // almost any error. An unnecessary retry is better than an I/O error in the guest.
         if (signal.aborted || errorCode(error) === 'IMAGE_CHUNKS_ABSENT') throw error;
         if (from === range.to) continue;
         this.#deps.logger.debug('bypassing the cache for an urgent read', { image: this.record.ref, error });
@@ -227,9 +225,9 @@ function* chain(first: ImageRange, following: Iterable<ImageRange>): Generator<I
 }
 
 /**
- * Allocating a new megabyte for each block costs more than reading and hashing it, so blocks come from the shared pool
- * once the caller has recycled a buffer. Callers that never recycle do not use the pool, because they would leave
- * behind shared memory, which is slow to be freed.
+ * Creates the buffer allocator for reads. Allocating a new megabyte for each block costs more than reading and hashing
+ * it, so blocks come from a shared-memory pool. The pool is used only after the caller has recycled a buffer, because
+ * shared memory that is never recycled is freed slowly.
  */
 function createBuffers({ compute }: ImageFileDeps) {
   const pool = compute?.blocks.openPool();

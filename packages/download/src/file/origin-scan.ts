@@ -17,7 +17,7 @@ interface OriginScanDeps extends Omit<OriginRequestDeps, 'onBytes'> {
 
 /** An active fetch of the file. */
 interface Fetch {
-  /** Called the first time that the origin is needed. */
+  /** Returns the chunks that the fetch needs, in file order. Called the first time that the origin is needed. */
   readonly findRuns: () => Promise<readonly ChunkRun[]>;
   readonly onBytes: (bytes: number) => void;
   readonly onCacheError: (error: unknown) => void;
@@ -41,7 +41,7 @@ export class OriginScan {
   receivedBytes = 0;
   cachedBytes = 0;
   /**
-   * The file's only reader has consumed all data before this offset, so that data is not read again even if it is not
+   * Offset up to which the file's only reader has consumed the data. Earlier data is not read again, even if it is not
    * cached.
    */
   deliveredTo = 0;
@@ -81,7 +81,10 @@ export class OriginScan {
     };
   }
 
-  /** While a download reads directly from the origin, it has exclusive control of the cursor. */
+  /**
+   * Sets whether a download is reading directly from the origin. While it is, the scan stops and leaves the cursor to
+   * that download.
+   */
   setDirect(isDirect: boolean): void {
     if (isDirect === this.#isDirect) return;
     this.#isDirect = isDirect;

@@ -12,7 +12,10 @@ interface DirectDeps {
   readonly scan: OriginScan;
 }
 
-/** A request stops at a cached run of at least this size. A new request costs Glance as much time as sending 4 MiB. */
+/**
+ * An origin request stops before a cached run of at least this size. A new request costs Glance as much time as sending
+ * 4 MiB.
+ */
 const MIN_SKIPPED_BYTES = 4 * 2 ** 20;
 
 /**

@@ -4,8 +4,8 @@ import type { ImageFileDeps } from './file-port.ts';
 type FileSwarm = ImageFileDeps['swarm'];
 
 /**
- * Memoizes descriptors received from peers. Otherwise every read would download them again while the cache cannot store
- * them.
+ * Memoizes descriptors received from peers. Otherwise, every read would download them again while the cache is unable
+ * to store them.
  */
 export function rememberDescriptors(swarm: FileSwarm): FileSwarm {
   const received = new Map<PackId, PackDescriptor>();

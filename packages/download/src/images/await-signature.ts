@@ -108,11 +108,11 @@ async function awaitSeeder(
     return stopReason;
   } finally {
     ended.abort(new Error('stopped waiting for the seeder'));
-    // Do not send `leave` once the image is signed, because this host still needs the chunks that the seeder retains
-    // for it.
+    // Send `leave` only when giving up. Once the image is signed, this host still needs the chunks that the seeder
+    // retains for it.
     const isLeaving =
       kind !== 'follow' && (stopReason !== undefined || errorCode(signal?.reason) === 'SWARM_NOT_SIGNED');
-    if (isLeaving) askSeeder(seeder, { kind: 'leave', key }, {}).catch(() => {}); // the wait also expires without polls
+    if (isLeaving) askSeeder(seeder, { kind: 'leave', key }, {}).catch(() => {}); // the wait expires if polling stops
   }
 }
 
@@ -143,7 +143,8 @@ function watchStore(clock: Clock, { client, stallMs }: SignatureWait, { signal }
       if (await client?.probeStore({ signal })) break;
       await clock.sleep(stallMs, { signal });
     }
-    // If the store has only just recovered, it is about to respond to the seeder too, so allow more time.
+    // A slow probe means that the store has only just recovered. Allow more time, because it should soon respond to the
+    // seeder too.
     const isRecovery = clock.now() - beganMs >= MAX_PAUSE_MS;
     silentUntilMs = clock.now() + (isRecovery ? stallMs : MAX_PAUSE_MS);
   };

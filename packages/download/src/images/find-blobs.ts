@@ -13,8 +13,8 @@ const TIMEOUT_MS = 8000;
 /** Extra timeout for a seeder, whose link may be saturated. */
 const SEEDER_MS = 60_000;
 /**
- * Maximum time that a host delays its response to a hedged request, or to a request for a blob that it is still
- * fetching.
+ * Maximum time that a host delays its response, either to a hedged request or to a request for a blob that the host is
+ * still fetching.
  */
 export const MAX_DELAY_MS = 5000;
 const PARENT_MS_PER_PACK = 100;

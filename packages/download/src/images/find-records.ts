@@ -61,8 +61,8 @@ async function collect(
 ): Promise<void> {
   const { channel, clock, tracker, tombstones, isTrusted, connectedFirst } = context;
   const { topic, key, secret } = search;
-  // Do not trust the tracker's seeder list. A node acting as tracker could label any host a seeder, or omit the seeders
-  // from a long list.
+  // Do not trust the tracker's seeder list. A node acting as tracker could label any host as a seeder, or omit the real
+  // seeders when it truncates a long list.
   const seedersOf = ({ seeders, holders, hasMore }: LookupAnswer): PeerId[] => {
     const listed = [...seeders, ...holders].filter((peer) => tracker.isSeeder(peer));
     return listed.length === 0 && hasMore ? context.seeders() : listed;
@@ -124,7 +124,7 @@ function openRecords(bytes: Uint8Array, belongs: (topic: string) => boolean): re
 /** See `ClusterImages.listRecords`. */
 export async function listRecords(context: ImagesContext, options: AbortOptions): Promise<ImageRecord[]> {
   const { tracker, limited } = context;
-  // Wait for any lookup response, which indicates that the members have connected to the tracker.
+  // Send a dummy lookup and wait for the response, which indicates that the members have connected to the tracker.
   const lookup = { topic: '0'.repeat(64), wants: 'tombstones' } as const;
   await limited(TIMEOUTS.search, options, (signal) => context.channel.lookUp(lookup, { signal }));
   const all: ImageRecord[] = [];

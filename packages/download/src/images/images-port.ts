@@ -48,7 +48,10 @@ export interface ImageHandlers {
     publishers: readonly Uint8Array[],
     tombstone: { readonly isPurge: boolean },
   ) => void;
-  /** Called when this host has connected to a tracker that is a seeder or this host itself. Must not throw. */
+  /**
+   * Called when this host has connected to a trusted tracker: one that runs on a seeder or on this host. Must not
+   * throw.
+   */
   readonly onTrustedTracker?: () => void;
   readonly onSignRequest: (request: SignRequest, from: SignRequester) => Promise<SignAnswer>;
   /** Called when a peer reports an upload with `reportUpload`. Must not throw. */

@@ -60,8 +60,8 @@ export interface Waves {
 type Attempt = (peer: PeerId, isHedge: boolean) => Promise<unknown>;
 
 /**
- * Starts by querying one peer at a time and doubles the wave size every half second, so n malicious peers cause only
- * O(log n) delay.
+ * Starts by querying one peer at a time and doubles the wave size every half second, so n unresponsive or malicious
+ * peers cause only O(log n) delay.
  */
 export function createWaves(clock: Clock, isDone: () => boolean, { signal }: Abortable): Waves {
   const beganAtMs = clock.now();

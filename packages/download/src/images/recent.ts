@@ -18,15 +18,18 @@ export interface Search {
   hosts?: LookupAnswer;
   running?: Promise<unknown>;
   /**
-   * Deadline for using the parent host. It applies to the entire image, because a parent could otherwise delay every
-   * blob slightly.
+   * Deadline for fetching blobs from the parent in the distribution tree. One deadline covers the entire image, because
+   * a parent could otherwise add a delay to every blob.
    */
   parentUntilMs?: number | undefined;
   /** The records found so far, each mapped to the peer that sent it. */
   found: ReadonlyMap<ImageRecord, PeerId>;
   /** The packs of the manifests found so far, each mapped to its secret. */
   readonly packs: Map<PackId, Uint8Array | undefined>;
-  /** Peers that responded too slowly. They are given no head start until they are the first to respond again. */
+  /**
+   * Peers that responded too slowly. The search queries the next peer without waiting for them, until they are the
+   * first to respond again.
+   */
   readonly slow: Set<PeerId>;
 }
 

@@ -29,17 +29,17 @@ const CALL_NAME = 'images/seeder';
 const REQUEST_LIMIT = { burst: 1024, perSecond: 128 };
 const CHECKS = { keepMs: TOKEN_CHECK_MS, maxWeight: 4096 };
 /**
- * Time after which a seeder responds that it is still waiting for Glance. Calls time out after 10 s without a response.
+ * Time after which a seeder responds that it is still waiting for Glance. Must be less than the call timeout of 10 s.
  */
 const REPORT_CHECK_MS = 5000;
 /**
- * Maximum number of running and queued token checks per peer. Checks outlive their calls, so the limits on calls do not
- * bound them.
+ * Maximum number of running and queued token checks per peer. A check can outlive the RPC that started it, so the RPC
+ * limits do not bound the number of checks.
  */
 const MAX_PENDING_CHECKS = 8 * MAX_TOKEN_CHECKS;
 /**
- * How long a download counts as waiting. This includes downloads that gave up, because they now use the Glance store's
- * link.
+ * How long a download counts as waiting after its last poll. Downloads that gave up still count, because they now use
+ * the Glance store's link.
  */
 const WAITING = { keepMs: 60_000, maxWeight: 4096 };
 const NOTHING = new Uint8Array();
@@ -70,8 +70,8 @@ export function createSeederCalls(
   };
 
   const seedersFor = (ref: ImageRef): PeerId[] => {
-    // Include connected seeders. A busy seeder loses its members within seconds but keeps its connections, and hosts
-    // must not fall back to the origin in that case.
+    // Include connected seeders. A busy seeder can drop out of the tracker's member list within seconds while its
+    // connections stay open, and hosts must not fall back to the origin in that case.
     const connected = network.peers().filter((peer) => tracker.isSeeder(peer));
     const seeders = new Set([...context.seeders(), ...connected, ...(context.isSeeder ? [network.peerId] : [])]);
     const rankOf = (peer: PeerId): string => digestHex(Buffer.from(`${ref} ${peer}`));
@@ -129,7 +129,7 @@ export function createSeederCalls(
       const image = asImage(record);
       const key = imageKeyOf(image);
       const [first] = seedersFor(image.ref);
-      // If the seeder has lost the image, this makes it read the image again.
+      // If the seeder has lost the image, `refill` makes it read the image again.
       if (key && first) askSeeder(first, { kind: 'refill', key, isPrefetch }, { signal: closing }).catch(logFailure);
       report(image.ref, { noSource: record });
     },

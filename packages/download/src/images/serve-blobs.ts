@@ -17,8 +17,8 @@ type Request = BlobRequest & { readonly peer: PeerId; readonly signal: AbortSign
 
 const NOTHING = new Uint8Array();
 /**
- * Rate limit for hedged requests per blob. Excess requests are delayed, and the requesters' parents usually respond in
- * the meantime.
+ * Per-blob rate limit for hedged requests. Excess requests are delayed, and the host that each requester asked first
+ * usually responds in the meantime.
  */
 const HEDGES = { burst: 12, tokensPerSecond: 2 } as const;
 

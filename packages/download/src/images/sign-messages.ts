@@ -57,7 +57,9 @@ export interface SignAnswer {
    * there is no raw image.
    */
   readonly reason: string;
-  /** The `SeederObstacle` code for the reason. It is a plain string so that later versions can add codes. */
+  /**
+   * The `SeederObstacle` code that corresponds to `reason`. It is a plain string so that later versions can add codes.
+   */
   readonly obstacle?: string | undefined;
   /** Total bytes that the seeder has read or hashed since startup, across all images. */
   readonly workedBytes: number;
@@ -69,8 +71,8 @@ export interface SignAnswer {
   /** With `working`: an estimate of how much `workedBytes` will grow before this image is signed. */
   readonly aheadBytes?: number | undefined;
   /**
-   * Bytes of this image that the seeder has read from the Glance store. With `working`, they are wasted if the hosts
-   * stop waiting.
+   * Bytes of this image that the seeder has read from the Glance store. With `working`, these bytes are wasted if the
+   * hosts stop waiting.
    */
   readonly storeBytes?: number | undefined;
   /**

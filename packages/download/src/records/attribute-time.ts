@@ -50,8 +50,8 @@ export interface Part {
 /** Utilization at which a link counts as saturated. Headers and encryption take up the rest of its capacity. */
 const FULL_LINK = 0.8;
 /**
- * If a stream spent more than this fraction of its time on this host's rate limit, its transfer time is attributed to
- * the limit too.
+ * If a stream spent more than this fraction of its time waiting on this host's rate limit, its transfer time is
+ * attributed to the limit too.
  */
 const LIMITED_FRACTION = 0.2;
 const SLICES = 40;

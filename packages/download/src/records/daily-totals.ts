@@ -13,7 +13,7 @@ export interface DayTotals {
   /** Number of successful deliveries (see `isDelivery`). `failed` counts failed downloads of any kind. */
   readonly images: number;
   readonly failed: number;
-  /** Covers deliveries only. */
+  /** Bytes per source, counting only deliveries. */
   readonly bytesBySource: BytesBySource;
   /**
    * Bytes that the Glance store sent because of this host, after compression. `plainSentBytes` is the uncompressed

@@ -14,8 +14,8 @@ export interface Downloads {
   /** Starts recording a download. The caller must call `end` on the result. */
   begin(start: DownloadStart): RunningDownload;
   /**
-   * Like `begin`, for a caller that has its own `ByteCounter`. The caller must finish the counter before calling the
-   * returned function.
+   * Like `begin`, for a caller that has its own `ByteCounter`. Returns the function that ends the download. The caller
+   * must finish the counter before calling it.
    */
   watch(start: Omit<DownloadStart, 'totalBytes'>, bytes: () => DownloadBytes): RunningDownload['end'];
 }

@@ -34,8 +34,8 @@ export interface DownloadRecord
 
 export interface SlowUnshelve extends UnshelveCause {
   /**
-   * When `status` warns about the cause. `if-repeated` is for causes that a user could trigger, and requires two
-   * affected projects. Undefined if the cause is transient or another check reports it.
+   * Determines when `status` warns about the cause. `if-repeated` is for causes that a user could trigger, and warns
+   * only once two projects are affected. Undefined if the cause is transient or another check reports it.
    */
   readonly warns?: 'at-once' | 'if-repeated' | undefined;
   /** The dedup scope of a private snapshot, which identifies its project. */
@@ -61,8 +61,8 @@ export const sourcesSchema: Schema<BytesBySource> = v.looseObject(
 );
 
 /**
- * Whether the download is a delivery: a caller needs the image now, so it would be read from the Glance store even
- * without Quarry.
+ * Whether the download is a delivery, meaning that a caller needs the image now. Without Quarry, that caller would read
+ * it from the Glance store.
  */
 export function isDelivery({ via }: { readonly via: string }): boolean {
   return via !== 'prefetch' && via !== 'seed';

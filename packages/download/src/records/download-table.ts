@@ -33,7 +33,7 @@ export interface DownloadTable extends Downloads {
    */
   bytesByVia(): ReadonlyMap<DownloadVia, BytesBySource>;
   /**
-   * Returns the main cause of the time since `beganMs`, during which the given bytes arrived. Returns undefined if it
+   * Returns the main bottleneck of the period since `beganMs`, during which the given bytes arrived, or undefined if it
    * is unknown.
    */
   causeSince(beganMs: number, bytesBySource: BytesBySource): MainCause | undefined;

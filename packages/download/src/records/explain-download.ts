@@ -17,7 +17,7 @@ export interface MainCause {
 }
 
 const STORE_CAUSES: ReadonlySet<Cause> = new Set(['seeder', 'budget', 'origin']);
-/** Downloads that beat either of these thresholds need no explanation. */
+/** A download that is shorter than `FAST_MS` or faster than `FAST_BYTES_PER_SECOND` needs no explanation. */
 const FAST_MS = 500;
 const FAST_BYTES_PER_SECOND = 100e6;
 /** If the image file is written more slowly than this, the disk is reported as the cause. */
@@ -62,8 +62,8 @@ const CHANGES_TEXTS = {
 };
 
 /**
- * Returns the reason for a slow unshelve, unless fast unshelves are turned off on this host. In that case, the operator
- * wants to know what the regular download waited for.
+ * Returns the reason for a slow unshelve. Returns undefined if fast unshelves are turned off on this host, because the
+ * operator then wants to know what the regular download waited for.
  */
 function slowUnshelveReason({ slowUnshelve }: DownloadRecord): string | undefined {
   return slowUnshelve?.cause === 'turned-off' ? undefined : slowUnshelve?.reason;
@@ -96,7 +96,7 @@ export function whyNotShared(record: DownloadRecord): string | undefined {
   const { bytesBySource, trouble, peers } = record;
   const { local, peer, seeder, origin } = bytesBySource;
   if (!isSuccess(record) || local + peer > 0 || seeder + origin === 0) return undefined;
-  // `unknown-image` is irrelevant if the origin was not read, because a seeder can finish the image while this host
+  // Ignore `unknown-image` if the origin was not read, because a seeder can finish signing the image while this host
   // waits.
   if (trouble !== undefined && (trouble !== 'unknown-image' || origin > 0))
     return PROBLEM_TEXTS.get(trouble) ?? `Quarry could not use its cache or other hosts (${trouble})`;
@@ -147,7 +147,7 @@ function bytesOf({ bytesBySource }: DownloadRecord): number {
   return totalOf(bytesBySource);
 }
 
-/** Returns the reason why a download failed, as reported by the command. */
+/** Returns the user-facing reason why a download failed. */
 function failureText({ error, message, via }: DownloadRecord): string {
   if (error === 'CONTROL_LOST' && via === 'file') return 'the command was interrupted';
   if (error === 'GATEWAY_CLIENT_GONE') return 'Nova closed the connection';
@@ -155,8 +155,8 @@ function failureText({ error, message, via }: DownloadRecord): string {
 }
 
 /**
- * Returns what accounted for most of the time. Corrupt data is reported even if it cost little time, because the peer
- * is likely to send it again, unless an unrelated cause took more than half of the time.
+ * Returns what accounted for most of the time. A peer that sent corrupt data is reported even if it cost little time,
+ * because it is likely to do so again. The exception is when an unrelated cause took more than half of the time.
  */
 function mainCause(record: DownloadRecord): MainCause {
   const [most] = Object.entries(record.waits).sort((a, b) => b[1] - a[1]);

@@ -27,15 +27,15 @@ export interface PressureSample {
 export interface Pressure {
   readonly fromMs: number;
   readonly toMs: number;
-  /** CPU starvation that delays running streams. `anyCpu` is CPU starvation in any thread. */
+  /** `streamCpu` is CPU starvation that delays running streams. `anyCpu` is CPU starvation in any thread. */
   readonly streamCpu: number;
   readonly anyCpu: number;
   readonly budget: number;
 }
 
 /**
- * Thresholds of a linear ramp. A measurement explains nothing below the first value, and everything from the second
- * value up.
+ * Thresholds of a linear ramp, which maps a measurement to 0 at or below the first value, and to 1 at or above the
+ * second.
  */
 type Ramp = readonly [none: number, whole: number];
 
@@ -44,9 +44,8 @@ const SATURATED: Ramp = [0.6, 0.9];
 /** Fraction of the time that a thread is waiting for a CPU. */
 const QUEUED: Ramp = [0.15, 0.45];
 /**
- * Milliseconds that a thread runs between two sleeps. On a busy machine, a thread also waits for a CPU after each
- * packet from a slow sender. It then finds little work to do, so short runs indicate that the CPU is not the
- * bottleneck.
+ * Milliseconds that a thread runs between two sleeps. Short runs mean that the CPU is not the bottleneck: on a busy
+ * machine, a thread also waits for a CPU after each packet from a slow sender, but then finds little work to do.
  */
 const BACKLOG_MS: Ramp = [1, 2];
 

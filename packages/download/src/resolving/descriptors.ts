@@ -46,8 +46,8 @@ export async function getDescriptors(
 }
 
 /**
- * Adds packs to the cache. Because a download is waiting, the files are written in parallel and not synced. After a
- * power failure they are simply requested from peers again. No write is still in progress when the promise settles.
+ * Adds packs to the cache. The files are written in parallel and not synced, because a download is waiting and
+ * descriptors lost in a power failure can be requested again. No write is still in progress when the promise settles.
  * @throws ImageError IMAGE_NO_SPACE, IMAGE_CACHE_FAILED
  */
 export async function addPacks(

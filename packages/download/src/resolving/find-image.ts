@@ -28,15 +28,12 @@ export interface FindImageOptions extends Pick<Expectation, 'publishedAfterMs'> 
   readonly searchMs: number;
   /** The image's metadata, if the caller already has an authoritative version. The origin is then not queried. */
   readonly described?: OriginImage | undefined;
-  /**
-   * Ignores peer records of other dedup scopes, which could expose the image to the wrong users. Default: any scope.
-   */
+  /** If set, peer records of other dedup scopes are ignored, because they could expose the image to the wrong users. */
   readonly dedupScope?: DedupScope | undefined;
   /** A record that the caller already has, in which case only its manifest is looked up. */
   readonly record?: ImageRecord | undefined;
 }
 
-/** The result of an image lookup. */
 export interface FoundImage {
   /** Undefined if the image is not available from the cluster, which leaves only the origin. */
   readonly found: FoundManifest | undefined;
@@ -123,8 +120,8 @@ export function fits(record: ImageRecord, manifest: Manifest): boolean {
 }
 
 /**
- * Queries the origin for an image's metadata. Returns an error instead of throwing it, because it only matters if no
- * peer has the image.
+ * Queries the origin for an image's metadata. An error is returned instead of thrown, because a failed origin only
+ * matters if no peer has the image.
  */
 async function describe(
   { origin, logger }: FindImageDeps,

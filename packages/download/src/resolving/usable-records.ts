@@ -55,6 +55,6 @@ function hasValidSignature(record: ImageRecord): boolean {
     verifyImageRecord(record);
     return true;
   } catch {
-    return false; // it only throws CONTENT_BAD_SIGNATURE
+    return false; // only CONTENT_BAD_SIGNATURE is possible
   }
 }

@@ -163,7 +163,7 @@ describe('private image lookup', () => {
   test("never reveals a private image's identifiers or secrets to the tracker or to a host that pretends to have it", async () => {
     const { world, seeder, holder, requester, curious, record } = await setUp();
     const heard: Uint8Array[] = [];
-    await world.run(resolve(requester, image)); // only this first request contacts the seeder in its seeder role
+    await world.run(resolve(requester, image)); // only this lookup asks for the secret
     await world.settle(61_000);
     world.networks.onSend = (_, to, bytes) => void ([seeder.peer, curious.peer].includes(to) && heard.push(bytes));
     for (const call of ['records', 'manifest', 'descriptor']) curious.answer(call, () => NOTHING);

@@ -140,7 +140,7 @@ describe('tombstone', () => {
             return { update() {} };
           }),
         );
-        // The hosts must learn about the new member before they lose the seeder again.
+        // Run the seeder briefly so that the hosts learn about the new member, which then takes over as tracker.
         const again = await world.add('seeder');
         await world.settle(8000);
         again.kill();
@@ -190,7 +190,7 @@ describe('tombstone', () => {
     await world.settle();
     flood(locatorOf);
     flood(() => locator);
-    await world.settle(); // the flood has exhausted the lookup rate limit
+    await world.settle(); // let the lookup rate limit recover
     const topics = [locatorOf(0), locatorOf(2999), locator];
     hostile.send({ lookups: topics.map((topic, id) => ({ id, topic, wants: 'tombstones' })) });
     await give(requester, image, record);

@@ -8,7 +8,8 @@ import { streamEvent } from './stream-event.ts';
 
 const DURATION_MS = 10_000;
 /**
- * Streams of other downloads can start before this download, and a stream's component times can exceed its duration.
+ * Generates streams that can start before the download, as those of other downloads do, and whose component times can
+ * exceed their duration.
  */
 const streamArb = fc
   .record({

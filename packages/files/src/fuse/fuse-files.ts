@@ -11,8 +11,8 @@ export interface FuseFiles {
   /** Sets the modification time to the current time. */
   touch(node: number): void;
   /**
-   * Returns the first offset at or after `offset` that contains data or is in a hole, as in lseek(2). Returns undefined
-   * if there is none.
+   * Returns the first offset at or after `offset` that is in a region of the `wanted` kind, as in lseek(2). Returns
+   * undefined if there is none.
    */
   seek(node: number, offset: number, wanted: 'data' | 'hole'): number | undefined;
   /** Returns a promise if the caller of open(2) must wait for the file. On error, that caller receives EIO. */

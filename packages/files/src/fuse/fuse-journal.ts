@@ -38,8 +38,8 @@ type HandleRow = readonly [node: number, process: number];
 interface JournalTable<Row> {
   rows(): readonly (readonly [key: bigint, row: Row, uid: number])[];
   /**
-   * Adds a row unless the key already exists. Returns false if the user already has as many rows as remain free, which
-   * prevents any one user from filling the table.
+   * Adds a row unless the key already exists. Returns false if the user already holds at least as many rows as are
+   * still free, so that no single user can fill the table.
    */
   add(key: bigint, row: Row, uid: number): boolean;
   delete(key: bigint): void;
@@ -81,7 +81,10 @@ export function openFuseJournal(fd: number): FuseJournal {
   };
 }
 
-/** The first row stores the high-water mark of used rows, so that the memory of unused rows is never touched. */
+/**
+ * Opens the table at offset `at`. Its first row stores the high-water mark of used rows, so that the memory of unused
+ * rows is never touched.
+ */
 function openTable<Row extends readonly number[]>(memory: ArrayBuffer, at: number): JournalTable<Row> {
   const WORDS = ROW_BYTES / 8;
   const keys = new BigUint64Array(memory, at, MAX_ROWS * WORDS);

@@ -1,6 +1,7 @@
 /**
- * A process cannot exit while a FUSE server holds one of its requests, and for direct I/O reads the kernel does not
- * even notify the server of a signal. The server therefore polls the senders of pending requests itself.
+ * Detects killed senders of pending requests. A process cannot exit while a FUSE server holds one of its requests, and
+ * for direct I/O reads the kernel does not notify the server of a signal. The server therefore polls the senders
+ * itself.
  */
 import type { Clock } from '@quarry/runtime';
 import { describeTask, isExiting, processOf } from './processes.ts';

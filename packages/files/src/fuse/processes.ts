@@ -31,7 +31,7 @@ export function describeTask(id: number): TaskFacts | undefined {
 }
 
 /**
- * Whether all threads of a process are exiting. In that state, it still waits for its asynchronous reads and ignores
+ * Whether all threads of a process are exiting. Such a process still waits for its asynchronous reads, and ignores
  * SIGKILL.
  */
 export function isExiting(process: number): boolean {

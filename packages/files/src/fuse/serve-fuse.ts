@@ -48,7 +48,9 @@ interface FuseServerDeps {
 /** A reply payload or an errno value. */
 type Reply = Uint8Array | number;
 
-/** A `Clock` restarts in each process, whereas the system uptime is comparable across server restarts. */
+/**
+ * Returns the system uptime. Unlike a `Clock`, which restarts in each process, it is comparable across server restarts.
+ */
 const uptimeMs = (): number => Number(process.hrtime.bigint() / 1_000_000n);
 
 /**
@@ -117,8 +119,8 @@ export async function serveFuse(deps: FuseServerDeps, { signal }: Abortable): Pr
   /** Reads a batch of requests. Returns false if the file system was unmounted. */
   const takeAll = (): boolean => {
     for (let count = 0; count < MAX_BATCH; count += 1) {
-      // This write also faults the page in. If the kernel had to do that while the process was being killed, the
-      // request would fail.
+      // Mark the inbox as empty. This write also faults the page in. Otherwise the kernel would do so during the read,
+      // and the request would fail if this process were killed at that moment.
       inbox.writeUInt32LE(0);
       if (readDevice(device, inbox, inbox.length) < 0) return koffi.errno() !== ENODEV;
       take();
@@ -138,8 +140,7 @@ export async function serveFuse(deps: FuseServerDeps, { signal }: Abortable): Pr
         poll.close();
         resolve();
       }
-      // Schedule an event, because after a koffi callback Node.js does not run promise continuations until its own next
-      // event.
+      // After a koffi callback, Node.js runs promise continuations only on its next event, so schedule one.
       if (!isMounted || waiting.count() > 0) setImmediate(() => {});
     });
     return () => poll.close();

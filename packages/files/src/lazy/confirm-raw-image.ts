@@ -14,9 +14,9 @@ import { restorePacks } from './lazy-packs.ts';
 import type { LazyState } from './lazy-state.ts';
 
 /**
- * Resolves to the state change that lets the file fetch its chunks from the new cluster. A lazy file is named after its
- * manifest, so a newly signed raw image with different packs becomes a source of chunks instead of replacing the
- * manifest.
+ * Verifies a lazy file against the raw image that the new cluster has signed, and resolves to the state change that
+ * lets the file fetch chunks again. The file is named after its manifest, so a new raw image with different packs
+ * cannot replace that manifest and is used as a source of chunks instead.
  * @throws LazyError LAZY_UNTRUSTED, LAZY_NO_PEERS; ImageError IMAGE_UNKNOWN_LAYOUT; the errors of
  *   `LazyImages.findSigned`
  */

@@ -1,6 +1,6 @@
 /**
- * Fills a snapshot's unchanged clusters from its base image, because the snapshot's own chunks for them might not exist
- * on any host.
+ * Fills a snapshot's unchanged blocks from its base image, because the snapshot's own chunks for these blocks might not
+ * exist on any host.
  */
 import { constants } from 'node:fs';
 import { open } from 'node:fs/promises';

@@ -1,4 +1,4 @@
-/** The data of one lazy file: it pins the chunks, serves reads, and downloads the rest in the background. */
+/** Manages the data of one lazy file: pins its chunks, serves reads, and downloads the rest in the background. */
 import { asImage } from '@quarry/content';
 import { listImage, openImageFile, type ImageFile } from '@quarry/download';
 import type { RunningDownload } from '@quarry/download/records';
@@ -13,7 +13,8 @@ import type { SavedLazyState } from './saved-lazy-state.ts';
 import { createSeederPins, type SeederPins } from './seeder-pins.ts';
 
 /**
- * - `new`: the catalog may not have the image record yet, so a missing record means nothing.
+ * How far the file is registered on this host, which determines how to interpret a missing image record:
+ * - `new`: the catalog may not have the record yet, so a missing record does not indicate a deletion.
  * - `resumed`: an earlier run of the daemon added the record. From here on, a missing record means a deleted image.
  * - `pinned`: this run has pinned the chunks and loaded their descriptors.
  */
@@ -28,11 +29,14 @@ export class LazyContent {
   #seederPins: SeederPins;
   /** Open while the file is being filled. */
   #imageFile: ImageFile | undefined;
-  /** Serves the few reads of an idle file. It has no backing file in the cache, and loads descriptors on demand. */
+  /**
+   * Serves occasional reads while the file is idle, meaning that no owner needs it to be downloaded yet. This
+   * `ImageFile` has no backing file in the cache, and loads descriptors on demand.
+   */
   #idleFile: ImageFile | undefined;
-  /** Spans all attempts to fill the file, until it is complete or closed. */
+  /** The download record, which spans all fill attempts until the file is complete or closed. */
   #download: RunningDownload | undefined;
-  /** When fetches started to fail because no host has a missing chunk. Any received data resets it. */
+  /** The time at which fetches started to fail because no host has a missing chunk. Reset whenever data arrives. */
   #noSourceSinceMs: number | undefined;
 
   constructor(deps: LazyFilesDeps, saved: SavedLazyState, closed: AbortSignal) {
@@ -79,7 +83,7 @@ export class LazyContent {
     this.#registration = 'pinned';
   }
 
-  /** Releases the seeder pins, so that the next `pin` requests them for the raw image that is now in the state. */
+  /** Releases the seeder pins, so that the next `pin` call requests new ones for the current raw image. */
   resetSeederPins(): void {
     this.#seederPins.release();
     this.#seederPins = createSeederPins(this.#deps, this.#saved.current.rawImage);
@@ -141,7 +145,8 @@ export class LazyContent {
     const deleted = this.#saved.current.isDeleted ? [rawImage] : [];
     if (base && (await this.#isDeleted(base))) deleted.push(base);
     for (const image of deleted) {
-      // The pin protected the chunks from the deletion. `forget` needs the image record to find them.
+      // These chunks survived the deletion because they were pinned. Restore the image record, which `forget` needs to
+      // find them.
       await listImage(this.#deps, image, {});
       await images.forget(image);
     }
@@ -157,7 +162,10 @@ export class LazyContent {
     return this.#imageFile;
   }
 
-  /** Also restores the manifest and descriptors, which a seeder requests from this host if it has lost the raw image. */
+  /**
+   * Pins the chunks on this host. Also restores any lost manifest and descriptors, because a seeder that has lost the
+   * raw image requests them from this host.
+   */
   async #pinLocally(options: Abortable): Promise<void> {
     const { cache, images } = this.#deps;
     const { rawImage, base } = this.#saved.current;
@@ -169,7 +177,10 @@ export class LazyContent {
     if (!images.hasTombstone(rawImage.record)) await listImage(this.#deps, rawImage, options);
   }
 
-  /** Every kind of deletion removes the image record, even if it leaves no tombstone. */
+  /**
+   * Checks for a tombstone or a missing image record. Every kind of deletion removes the record, but not all leave a
+   * tombstone.
+   */
   async #isDeleted({ record }: RawImage): Promise<boolean> {
     const records = await this.#deps.catalog.findRecords(record.ref);
     return this.#deps.images.hasTombstone(record) || records.length === 0;

@@ -49,7 +49,10 @@ type Trust = 'trusted' | 'unconfirmed' | 'forged' | 'reconfirmed';
 
 const MIN_PAUSE_MS = 500;
 const MAX_PAUSE_MS = 8000;
-/** The links are removed if no host has had a missing chunk for this long. A controller reboot takes less time. */
+/**
+ * The links are removed once a missing chunk has been unavailable from all hosts for this long. This is longer than a
+ * controller reboot.
+ */
 const ABANDON_MS = 15 * 60_000;
 const NO_SOURCE = new Set(['SWARM_NO_SOURCE', 'IMAGE_UNKNOWN_LAYOUT', 'SWARM_NOT_SIGNED', 'LAZY_NO_PEERS']);
 
@@ -64,7 +67,7 @@ export class LazyFile {
   readonly #stop = new AbortController();
   #stage: Stage = 'incomplete';
   #trust: Trust;
-  /** Whether `add` is running, in which case a missing `NAME.json` may be about to appear. */
+  /** Whether `add` is running. If so, `NAME.json` may be missing only because it has not been written yet. */
   #isAdding = false;
   #waking = new AbortController();
   #running: Promise<void> | undefined;
@@ -119,7 +122,8 @@ export class LazyFile {
     const { copy, base } = idle ?? this.state;
     const isKept = async (): Promise<boolean> =>
       this.isComplete || (await this.#content.isKept({ ...idle, base }, options));
-    // Check first, so that a refused owner does not start the download of an idle file.
+    // Check the seeder pin first, so that an owner that is then refused does not trigger the download of a file that no
+    // other owner needs yet.
     if (owners.size > 0 && !(await isKept())) return false;
     this.#isAdding = true;
     try {
@@ -168,7 +172,10 @@ export class LazyFile {
     await this.#content.close(this.problem ?? 'the lazy file was closed');
   }
 
-  /** Leaves the complete file, which `quarry fuse` removes after its last reader has closed it. */
+  /**
+   * Removes the lazy file and its state. The complete file is left for `quarry fuse` to remove after its last reader
+   * has closed it.
+   */
   async remove(): Promise<void> {
     const { fileNames, states } = this.#deps;
     await this.stop();
@@ -197,7 +204,8 @@ export class LazyFile {
 
   async #round(options: Abortable): Promise<void> {
     if (!this.#isAdding && (await this.#owners.dropUnannounced(options))) return;
-    // The pins are released once, and again after an error that may have interrupted that.
+    // Release the pins in the round in which the file becomes complete, and again after an error, which may have
+    // interrupted the release.
     const wasComplete = this.isComplete;
     if (!(await exists(lazyRawPath(this.state.directory, this.#saved.name)))) {
       this.#stage = 'incomplete';
@@ -209,12 +217,15 @@ export class LazyFile {
     await this.#deliver(!wasComplete || this.problem !== undefined, options);
   }
 
-  /** An idle file is not downloaded. It only stays able to complete, in case an instance starts to use it. */
+  /**
+   * Runs a round while no owner needs the complete file. Nothing is downloaded, but the chunks stay pinned in case an
+   * instance starts to use the file.
+   */
   async #checkIdle(options: Abortable): Promise<void> {
     await this.#content.noteDeletion();
     const mayRemove = this.state.isDeleted || this.#deps.host.isDraining() || !this.#isConfirmed;
     await this.#owners.checkIdleLinks(mayRemove, options);
-    // This comes last, because it always fails if the image is deleted and the cache has lost its descriptors.
+    // Pin last, because pinning always fails if the image is deleted and the cache has lost its descriptors.
     if (!this.#content.isPinned && this.#isConfirmed) await this.#content.pin(options);
   }
 

@@ -18,14 +18,17 @@ type OnDone = (label: string, openedAtMs: number) => void;
 
 /** How long after `open` an owner may still be creating its link. */
 const LINK_WITHIN_MS = 600_000;
-/** How long the file stays after a link is replaced, for a program that has just followed the old link. */
+/** How long the lazy file is retained after a link is replaced, in case a program has just followed the old link. */
 const LINGER_MS = 2000;
 
 export class LazyOwners {
   readonly #deps: LazyOwnersDeps;
   readonly #saved: SavedLazyState;
   readonly #onDone: OnDone;
-  /** Owners that are being dropped, as in `LazyState.owners`. A new hard link for them would never be removed. */
+  /**
+   * Owners that are being dropped, in the same format as `LazyState.owners`. No new hard link may be created for them,
+   * because it would never be removed.
+   */
   readonly #done = new Map<string, number>();
 
   constructor(deps: LazyOwnersDeps, saved: SavedLazyState, onDone: OnDone) {
@@ -45,8 +48,8 @@ export class LazyOwners {
   }
 
   /**
-   * Drops owners that a crash or an error left without `NAME.json`. They will never get a link, and `quarry fuse` would
-   * remove the complete file. Resolves to whether all owners were in that state.
+   * Drops the owners if a crash or an error left the file without `NAME.json`. Such owners will never receive a link,
+   * and `quarry fuse` would remove the complete file. Resolves to whether all owners were dropped.
    */
   async dropUnannounced(options: Abortable): Promise<boolean> {
     const { directory, owners } = this.#saved.current;
@@ -62,7 +65,10 @@ export class LazyOwners {
     return true;
   }
 
-  /** Activates each idle owner whose link is now in use, and drops those whose link is gone. */
+  /**
+   * Checks the links of idle owners, which do not need the complete file yet. An owner whose link is now in use stops
+   * being idle, and an owner whose link is gone is dropped.
+   */
   async checkIdleLinks(mayRemove: boolean, options: Abortable): Promise<void> {
     for (const [label, openedAtMs] of this.#saved.current.owners) {
       const found = (await this.#linkService?.checkLink?.({ ...this.#link(label), mayRemove }, options)) ?? 'used';
@@ -97,8 +103,8 @@ export class LazyOwners {
   }
 
   /**
-   * Removes the links to a file that no host can complete, so that the owners download the image again. A running guest
-   * still has the file open, so the file stays and is filled from the owner's new download.
+   * Removes the links to a file whose missing chunks no host has, so that the owners download the image again. If a
+   * running guest still has the file open, the file is retained and filled from the owner's new download.
    */
   async abandonIncomplete(options: Abortable): Promise<void> {
     const { rawImage, owners, isAbandoned } = this.#saved.current;

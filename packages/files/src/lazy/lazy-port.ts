@@ -27,8 +27,8 @@ interface OpenOptions extends LazyOwner, AbortOptions {
    */
   readonly headBytes?: number;
   /**
-   * Set if no guest is expected to read the file. It is then not filled unless `LinkService.checkLink` finds that it is
-   * in use.
+   * Set if no guest is expected to read the file, which makes this an idle owner. While all owners are idle, the file
+   * is not downloaded, unless `LinkService.checkLink` finds that it is in use.
    */
   readonly idle?: IdleOptions | undefined;
 }
@@ -62,8 +62,8 @@ export interface CompleteFile extends LazyOwner {
   /** A hard link to the complete file, created for this owner only. */
   readonly path: string;
   /**
-   * Whether `abandonLink` may have removed the link. If so, the complete file takes the link's place unless another
-   * file already has.
+   * Whether `abandonLink` may have removed the link. If so, the complete file is moved to the link's former path,
+   * unless another file is already there.
    */
   readonly isAbandoned: boolean;
 }
@@ -132,8 +132,8 @@ export interface LinkService {
  * Files that can be read before their chunks are cached on this host. Contract:
  * - A read of an incomplete file returns verified data of the raw image, or no data at all.
  * - `open` succeeds only if every chunk is pinned on this host or on a seeder.
- * - A file completes automatically, even after a restart or after its image was deleted. While all of its owners are
- *   idle, it is not filled but retains the ability to complete.
+ * - A file finishes downloading automatically, even after a restart or after its image was deleted. While all of its
+ *   owners are idle (see `OpenOptions.idle`), the download is deferred but the chunks stay pinned.
  * - A file exists as long as it has an owner. An owner is dropped once its link has been replaced or removed.
  */
 export interface LazyFiles {

@@ -43,7 +43,7 @@ export const LAZY_PIN_PREFIX = 'lazy:';
 export interface LazyStates {
   /**
    * Loads all states in a directory, or just the one named by `only`. Never rejects. A corrupt state file is renamed,
-   * which makes the disk writer remove its links.
+   * after which the disk writer removes the links to that lazy file.
    */
   load(directory: string, onError: (error: unknown) => void, only?: string): Promise<LazyState[]>;
   /** Resolves once the state has been written to disk. */

@@ -78,8 +78,8 @@ export async function openLazyFiles(deps: LazyFilesDeps, lifecycle: Lifecycle): 
     warn(error);
   }
   /**
-   * Removes the pins of lazy files that no longer exist. They remain in a data directory that was not mounted when the
-   * files were removed.
+   * Removes the pins of lazy files that no longer exist. Such pins are left behind if the data directory was not
+   * mounted when the files were removed.
    */
   const removeStalePins = async (): Promise<void> => {
     for (const reason of (await deps.cache.pins()).keys().filter((each) => each.startsWith(LAZY_PIN_PREFIX))) {
@@ -183,8 +183,8 @@ function checkLimits(host: LazyFilesHost, fileCount: number, ownerCount: number)
 }
 
 /**
- * Refuses to reuse a previously completed file, because an operator may have deleted the base file for being corrupt.
- * Nova then receives a whole base file, which the cache verifies against the image.
+ * Refuses to reuse a previously completed file, because an operator may have deleted the base file on finding it
+ * corrupt. Nova then receives a whole base file, which the cache verifies against the image.
  */
 async function checkNoEarlierFile(directory: string, name: string): Promise<void> {
   if (await exists(lazyRawPath(directory, name)))

@@ -13,7 +13,6 @@ export interface SeederPins {
    * needed.
    */
   request(owner: IdleOptions): KeptRawImage | undefined;
-  /** Releases all pins. */
   release(): void;
 }
 

@@ -19,9 +19,9 @@ import { seek } from './seek.ts';
 const ROOT_NODE = 1;
 const RETRY_MS = 100;
 /**
- * Programs that send a file to another host. Nova uses them to copy a base file if Glance has lost the image, and it
- * keeps a partial copy if the transfer fails. They open the source before creating the copy, so their open blocks until
- * the file is complete.
+ * Programs that send a file to another host. Nova uses them to copy a base file if Glance has lost the image, and would
+ * keep a partial copy if the transfer failed. These programs open the source before creating the copy, so the server
+ * blocks their open call until the file is complete.
  */
 const COPIERS = new Set(['scp', 'sftp-server', 'sshd', 'sshd-session', 'rsync']);
 const readFile = promisify(fs.read);
@@ -40,9 +40,9 @@ interface LazyDirectoryDeps {
 
 export interface LazyDirectory extends FuseFiles {
   /**
-   * Drops the cached state of files that have no open handle. Removes a released, complete file only if it had no
-   * handle in both this call and the previous one, because a reader may have resolved its link just before the link was
-   * replaced.
+   * Drops the cached state of files that have no open handle, and removes complete files that the daemon has released.
+   * A file is removed only after two consecutive sweeps without a handle, because a reader may have resolved its link
+   * just before the link was replaced.
    */
   sweep(openNodes: ReadonlySet<number>): void;
 }
@@ -147,8 +147,9 @@ export function openLazyDirectory(deps: LazyDirectoryDeps): LazyDirectory {
 }
 
 /**
- * Rejects data that starts with an image header. Nova probes a base file's format for each new disk, and the daemon
- * could return different data each time. With a qcow2 header, it could make QEMU open any file on the host.
+ * Rejects data that starts with an image header. Nova probes a base file's format for each new disk, and a compromised
+ * daemon could return different data each time. A qcow2 header would let the daemon make QEMU open any file on the
+ * host.
  */
 function refuseHeader(bytes: Uint8Array): Uint8Array {
   const [format] = findFormats(Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length));

@@ -11,7 +11,7 @@ const http = process.getBuiltinModule('node:http');
 /** The chunk size of a raw image. The daemon needs the entire chunk to serve any part of it. */
 const BLOCK_BYTES = 65_536;
 const MAX_CACHED_BLOCKS = 128;
-/** The limit is per file, so that reads blocked on one file do not delay the others. */
+/** Maximum connections per file. The limit is not shared, so that reads blocked on one file do not delay the others. */
 const MAX_CONNECTIONS = 64;
 /**
  * Idle connections are closed quickly, because the daemon's connection limit is shared by all files and a guest keeps

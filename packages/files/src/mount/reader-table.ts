@@ -12,8 +12,8 @@ import { asOwnerOf } from './as-owner.ts';
 import { replaceFileNow } from './replace-file-now.ts';
 
 /**
- * How long a program that exited after a read error stays in the report. A guest is listed until its QEMU process
- * exits.
+ * How long a program that exited after a read error stays in the report. This does not apply to guests, which are
+ * listed only until their QEMU process exits.
  */
 const REPORT_ENDED_MS = 15 * 60_000;
 const MAX_ENDED = 16;
@@ -76,8 +76,8 @@ export async function openReaderTable(
 }
 
 /**
- * A loop device or child process can hold a handle after the process that opened it has exited. Such a reader is
- * reported under this server's PID.
+ * Describes the process that opened a handle. If that process has exited, a loop device or child process can still hold
+ * the handle, and this unknown reader is reported under this server's PID.
  */
 function describeOpener(pid: number): Reader[] {
   const known = describe(pid);

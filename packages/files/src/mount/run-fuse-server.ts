@@ -15,7 +15,10 @@ import type { KeptMount, MountSource } from './kept-mount.ts';
 export interface FuseCommandDeps {
   readonly clock: Clock;
   readonly logger: Logger;
-  /** An error prevents only a new mount. It does not prevent a restart, which guests are waiting for. */
+  /**
+   * Reads the settings. If this throws, a new mount fails, but an inherited mount is still served, because guests are
+   * waiting on it.
+   */
   readonly readSettings: () => FuseSettings;
   /**
    * Returns the reason why the file system of this instances directory cannot support lazy files, or undefined if it
@@ -33,13 +36,13 @@ export interface FuseSettings {
 }
 
 /**
- * Errors that are worth retrying, because stopped guests may need their lazy files. The instances disk can be mounted
- * late or be temporarily full.
+ * Mount errors that are worth retrying: the instances disk can be mounted late or be temporarily full, and stopped
+ * guests may need their lazy files.
  */
 const TRANSIENT_ERRORS = new Set<string | undefined>(['ENOENT', 'ENOSPC', 'EDQUOT', 'EROFS', 'EIO', 'ENOMEM']);
 /**
- * Delay before exiting on a transient error. systemd restarts this service immediately, because guests are blocked
- * after a crash.
+ * Delay before exiting on a transient error, to avoid a tight restart loop. systemd restarts this service without a
+ * delay, because guests are blocked after a crash.
  */
 const RESTART_PAUSE_MS = 10_000;
 
@@ -136,8 +139,8 @@ async function mountFresh({ instancesPath, controlSocket, user }: FuseSettings):
 }
 
 /**
- * Changes into the directory. Nova can modify its path, so root uses only relative paths from here on and cannot be
- * redirected by a symbolic link.
+ * Changes into the directory, so that root can use relative paths from here on. Nova's user can modify the absolute
+ * path, and could otherwise redirect root with a symbolic link.
  */
 function enter(directory: string): void {
   const fd = openSync(directory, constants.O_DIRECTORY | constants.O_NOFOLLOW);

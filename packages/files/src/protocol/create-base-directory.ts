@@ -61,20 +61,20 @@ export async function isProvided(directory: string): Promise<boolean> {
 }
 
 /**
- * Restores a file's ACL, which is lost when the file is copied to a new disk and restricted by `chmod`. A base file,
- * which has two hard links, needs no ACL.
+ * Restores a file's ACL, which is lost if the file is copied to a new disk and is restricted by `chmod`. Skips base
+ * files, which have two hard links and need no ACL.
  */
 async function shareFile(path: string, nova: Owner, uid: number): Promise<void> {
   // The disk writer may have removed the file in the meantime.
   await using file = await open(path, constants.O_NOFOLLOW | constants.O_NONBLOCK).catch(() => undefined);
   if (!file) return;
   // Everything from here on is synchronous. Otherwise the disk writer could move the file into `_base` and check its
-  // mode too early.
+  // mode before the ACL changes it.
   const found = fstatSync(file.fd);
   if (!found.isFile() || found.uid !== nova.uid) return;
   if (found.nlink > 1 && found.mode & OTHERS_READ) return;
-  // The only remaining link could be the one in `_base`. Files never move back from there, so this check must follow
-  // the link count check.
+  // A link count of 1 can also mean that the file has already moved to `_base`, so check that it is still at `path`.
+  // Files never move back, so this check must come after the link count check.
   if (lstatSync(path, { throwIfNoEntry: false })?.ino !== found.ino) return;
   setAcl(file.fd, 'access', { mode: PRIVATE_FILE_MODE, uid, permissions: READ_AND_WRITE });
 }

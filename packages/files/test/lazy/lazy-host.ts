@@ -27,7 +27,7 @@ export async function createLazyHost(seeder: TestNode) {
   const world = {
     /** The seeder that the host trusts after its next start. */
     seeder,
-    /** The raw image that the current seeder has signed for an image from a previous seeder. */
+    /** The raw image that the current seeder has signed for an image that a previous seeder published. */
     signed: undefined as RawImage | undefined,
     mayFill: false,
     isSeederOffline: false,
@@ -48,7 +48,7 @@ export async function createLazyHost(seeder: TestNode) {
     /** The manifests that the host has asked the seeder to retain. */
     requested: new Set<string>(),
     isDraining: false,
-    /** Whether a disk references the link of an idle owner. */
+    /** Whether a disk references the link of an idle owner (see `OpenOptions.idle`). */
     isLinkUsed: false,
     hasLink: true,
     linkChecks: 0,

@@ -59,8 +59,9 @@ export function isBusy(status: number): boolean {
 }
 
 /**
- * Retries a request that an overloaded Glance has reset or that its proxy has abandoned. There is no backoff, because
- * the request has already waited in a queue, and because the client must find out immediately if Glance is down.
+ * Retries a request if an overloaded Glance resets the connection or its proxy returns a busy status. There is no
+ * backoff, because the request has already waited in a queue, and because the client must find out immediately if
+ * Glance is down.
  */
 async function retryIfBusy({ upstream }: GlanceDeps, send: () => Promise<UpstreamResponse>): Promise<UpstreamResponse> {
   for (let tries = 1; tries < MAX_ATTEMPTS; tries += 1) {
@@ -129,8 +130,8 @@ function invalidMetadata(ref: ImageRef, why: string): GatewayError {
 }
 
 /**
- * Whether the response to an authorization probe shows that the download is allowed. Normally that is a 416, but if a
- * proxy strips the `Range` header, Glance starts sending the image with a 200.
+ * Whether the response to an authorization probe (see `probeRange`) shows that the download is allowed. An allowed
+ * probe normally returns 416, but if a proxy strips the `Range` header, Glance starts sending the image with a 200.
  */
 export function isAllowedBy({ status, header }: Pick<UpstreamResponse, 'status' | 'header'>): boolean {
   return status === 416 || (status === 200 && header('content-type') === 'application/octet-stream');

@@ -12,9 +12,9 @@ export interface BodyProgress {
 }
 
 /**
- * Sends a body and ends the request. Resolves when the entire body has been sent or the server has stopped reading. In
- * the second case, the rest of the client's body is read and discarded, as Glance would do, because the client reads
- * the response only after it has finished sending. Rejects if reading the body fails.
+ * Sends a body and ends the request. Resolves when the entire body has been sent or the server has stopped reading. If
+ * the server stops early, the rest of the client's body is read and discarded, as Glance would do, because the client
+ * reads the response only after it has finished sending. Rejects if reading the body fails.
  */
 export async function sendBody(
   body: AsyncIterable<Uint8Array> | Readable,

@@ -306,7 +306,8 @@ function checkCaCertificates(caFile: string | undefined): void {
 }
 
 /**
- * Keeps only the error's message, because Node attaches the bytes that it failed to parse, and they must not be logged.
+ * Copies only an error's message. Node attaches the bytes that it failed to parse to the error, and those bytes must
+ * not be logged.
  */
 function withMessageOnly(cause: unknown): unknown {
   if (!(cause instanceof Error)) return undefined;

@@ -33,6 +33,6 @@ export interface UpstreamResponse {
    * timeout of its own: see `readBody` and `readResponse`.
    */
   readonly body: Readable;
-  /** Returns a buffer of `body` for reuse. See `DataResponse`. */
+  /** Hands a buffer from `body` back so that it can be reused. See `DataResponse`. */
   readonly recycle?: (bytes: Uint8Array) => boolean;
 }

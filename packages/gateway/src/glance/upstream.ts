@@ -70,7 +70,7 @@ export function createUpstream({ clock }: { readonly clock: Clock }, options: Up
   // Requests that are unsafe to retry use a new connection. The server could be closing a keep-alive connection at the
   // same moment, and there would be no way to tell how much of the request arrived.
   const fresh = createUploadAgent(clock, { ...common, isTls: glance.tls !== undefined, graceMs: limits.stallMs });
-  // Load undici eagerly, because later the disk could hang or an upgrade could have replaced the program's files.
+  // Load undici now, because a lazy import could later block on a hung disk, or find its files replaced by an upgrade.
   loadUndici().catch(() => {});
 
   return {

@@ -27,7 +27,10 @@ interface Opened {
   readonly skipBytes: number;
 }
 
-/** Maximum number of full-image responses that are interrupted without getting further than an earlier attempt. */
+/**
+ * The download fails once this many full-image responses have been interrupted without getting further than an earlier
+ * attempt.
+ */
 const MAX_WASTED_RESPONSES = 2;
 
 /**
@@ -71,8 +74,8 @@ export function createCallersOrigin(
       opened = isToEnd ? await reserved.take(range) : undefined; // 401: the token has expired
       if (isToEnd && !opened) throw error;
     }
-    // Any further request would restart at byte 0 or be rejected, so continue only if this read extends to the end of
-    // the download.
+    // Range requests no longer work: Glance either ignores the range or rejects the expired token. This response is
+    // therefore usable only if the read extends to the end of the download.
     canRange = false;
     if (opened && isToEnd) return opened;
     opened?.answer.body.destroy();

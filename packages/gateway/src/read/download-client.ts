@@ -5,7 +5,7 @@ import { downloadKey, type Exchange, type HandlerDeps } from '../exchange.ts';
 import { endToEndHeaders } from '../headers.ts';
 import { tokenExpires } from '../token-expiry.ts';
 
-/** Maximum number of abandoned waits to remember. */
+/** Maximum size of `endedWaits`, which records the downloads that gave up waiting for a seeder. */
 const MAX_ENDED_WAITS = 1024;
 /** The lifetime assumed for a token whose expiry Keystone does not report. This is half of Keystone's default. */
 const ASSUMED_LIFETIME_MS = 30 * 60_000;
@@ -50,8 +50,8 @@ export function downloadClientOf(deps: HandlerDeps, exchange: Exchange, ref: Ima
 }
 
 /**
- * Checks that the Glance store responds by reading the first byte of the image. Resolves to false on a server error. A
- * denied request counts as a response, because the client should receive that denial.
+ * Checks that the Glance store responds by reading the first byte of the image. Resolves to false on a server error.
+ * Resolves to true if Glance denies the request, so that the download proceeds and the client receives that denial.
  */
 async function requestFirstByte(
   { upstream }: HandlerDeps,

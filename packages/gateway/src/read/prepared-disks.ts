@@ -23,7 +23,7 @@ const MAX_PREPARATIONS = 256;
 /** Handles `GET /v2/images/{id}`. Glance's response is modified only if a preparation replaces the download. */
 export async function forwardMetadata(deps: HandlerDeps, exchange: Exchange): Promise<void> {
   const answer = await withLinksToClient(deps, exchange, await requestFromGlance(deps, exchange));
-  // If the metadata request fails, Nova falls back to copying the base file from another host.
+  // Nova follows a failed metadata request by copying the base file from another host, so report it like a download.
   if (answer.status !== 200 && exchange.route.image) deps.preparedDisks?.noteDownload?.(exchange.route.image);
   await relayResponse(deps, exchange, await withChanges(deps, exchange, answer));
 }

@@ -9,9 +9,9 @@ import { tokenExpires } from '../token-expiry.ts';
 
 /**
  * A fallback response for a download that outlives its token. Glance validates a token only at the start of a request,
- * but a long download might need Glance after the token has expired, so the gateway forwards the client's request
- * shortly before that happens. Because uWSGI closes connections that are not being read, the gateway slowly reads the
- * response into temporary files.
+ * so the gateway sends the client's request to Glance shortly before the token expires, in case the download needs
+ * Glance's data later. Because uWSGI closes connections that are not being read, the gateway slowly reads the response
+ * into temporary files.
  */
 export interface ReservedResponse {
   /**
@@ -68,7 +68,7 @@ export function reserveResponse(deps: HandlerDeps, exchange: Exchange, download:
     if (answer) await readSlowly(deps, answer.body, backlog, { signal: AbortSignal.any([signal, taking.signal]) });
     return answer;
   };
-  // A failed reservation is not fatal, because the download can still try its token later.
+  // A failed reservation is not fatal, because the download can still try its own request to Glance later.
   const reserving = reserve().catch(() => void requesting?.then((answer) => answer?.body.destroy(), close));
 
   return {

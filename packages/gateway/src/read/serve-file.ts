@@ -147,14 +147,16 @@ export class FileRequest {
 
   /**
    * Serves a client that received image metadata without the hash. Sends an empty body if Nova's files can be prepared,
-   * and the image otherwise. The headers are delayed until the outcome is known, because the image must be sent with
-   * `Content-Md5`, which lets the client detect a truncated download behind a proxy. Unless a seeder has signed the
-   * image, the gateway also verifies the real hash, and on a mismatch closes the connection before the last block.
+   * and the image otherwise.
+   *
+   * The headers are delayed until that is known, because only the image is sent with `Content-Md5`, which lets the
+   * client detect a truncated download behind a proxy. Unless a seeder has signed the image, the gateway also verifies
+   * it against Glance's hash, and on a mismatch closes the connection before the last block.
    */
   async #serveWithoutHash(allowed: Allowed, origin: CallersOrigin, preparation: Preparation): Promise<void> {
     const { response, caller, signal } = this.#exchange;
     const beginResponse = (): void => {
-      response.setHeader('X-Accel-Buffering', 'no'); // or nginx holds the headers until the body ends
+      response.setHeader('X-Accel-Buffering', 'no'); // otherwise nginx buffers the headers
       this.#writeHead(allowed, ['content-length', 'content-md5']);
       response.flushHeaders();
     };
@@ -242,7 +244,7 @@ export class FileRequest {
     const { response, caller, signal } = this.#exchange;
     const isGlanceFailing = response.headersSent && response.statusCode >= 500;
     // Do not record requests that Glance denied, because Glance logs them. Also skip clients that disconnected before
-    // authorization, or a client without a token could flood the download list.
+    // authorization, so that a client without a token cannot flood the download list.
     const isUnlisted = (response.headersSent && !isGlanceFailing) || (signal.aborted && !this.#isAllowed);
     if (isUnlisted && !this.#endRecord) return;
     const reason = isGlanceFailing ? 'GATEWAY_GLANCE_UNREACHABLE' : this.#audit.reason;

@@ -141,7 +141,7 @@ export function createClientBody(
     async drain() {
       const mine = ++generation;
       stopReason = new GatewayError('GATEWAY_CLOSED', 'another reader has taken over the request body');
-      if (waitsToSend && !isContinued) return true; // no body was requested, and Node closes the connection
+      if (waitsToSend && !isContinued) return true; // 100 Continue was never sent; Node closes the connection
       listen();
       try {
         while ((await pull(mine)) !== undefined);

@@ -106,7 +106,7 @@ async function putImage(
     yield* from.read();
     onSent();
   };
-  // If the client disconnects mid-upload, abort the upload, and Glance resets the image to queued. If all data has
+  // If the client disconnects mid-upload, abort the upload so that Glance resets the image to `queued`. If all data has
   // already been sent, Glance accepts the image regardless, so keep waiting for its response.
   let cancelGrace: (() => void) | undefined;
   const onAbort = (): void => {

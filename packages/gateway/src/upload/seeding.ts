@@ -6,7 +6,7 @@ import { notShared, type StoredMetadata } from './stored-metadata.ts';
 /** The result of ingesting an upload. */
 export interface SeedingEnd {
   readonly isSeeded: boolean;
-  /** The error code, if the image was not seeded. */
+  /** The error code, if the image was not cached. */
   readonly reason: string | undefined;
 }
 

@@ -49,8 +49,8 @@ export function watchStoredMetadata(
     const beganMs = clock.now();
     for (let pauseMs = FIRST_PAUSE_MS; ; pauseMs = Math.min(MAX_PAUSE_MS, 2 * pauseMs)) {
       let why: string;
-      // Use the longer timeout while Glance is overloaded, because a mass shelve lasts longer than database replication
-      // lag.
+      // By default, allow the long timeout, because a mass shelve can overload Glance for a long time. Once Glance
+      // responds normally, only database replication lag remains, so the shorter timeout applies.
       let limitMs = tuning.uploadResponseMs;
       try {
         const { status, record } = await showImage(deps, ref, rawHeaders, { signal });

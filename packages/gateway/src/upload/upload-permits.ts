@@ -40,9 +40,9 @@ export interface UploadPermits {
   /** Returns the permit for an upload, and marks it as used. */
   take(upload: Exchange): UploadHistory;
   /**
-   * Sets whether Nova might also have connections to another process. If so, its first attempt could be lost on one of
-   * those connections, and the retry could arrive on the connection that carried the metadata. For permits granted
-   * during that period, arriving on the same connection therefore proves nothing.
+   * Sets whether Nova might also have connections to another process. If so, Nova's first upload attempt could be lost
+   * on one of those, and its retry could arrive on the connection that carried the metadata request. Permits granted
+   * during that period therefore never report `isSameConnection`.
    */
   setShared(isShared: boolean): void;
 }
@@ -84,8 +84,8 @@ export function isFromService({ request: { headers } }: Exchange): boolean {
 }
 
 /**
- * @param record the image metadata, or undefined if Glance did not return it. In that case, any upload from an
- *   OpenStack service is treated as a possible snapshot.
+ * Whether an upload might be an instance snapshot. If Glance did not return the image metadata (`record` is undefined),
+ * any upload from an OpenStack service might be one.
  */
 export function mayBeSnapshot(exchange: Exchange, record: GlanceMetadata | undefined): boolean {
   return record ? record.instance !== undefined : isFromService(exchange);
@@ -115,8 +115,8 @@ export function findRetryReason({ history, isFromService, diskFormat, head }: Sn
   // An unused permit is not enough, because a proxy can drop the first attempt before the gateway sees it.
   if (diskFormat === 'qcow2') return QCOW2_MAGIC.equals(head) ? undefined : 'the data has no qcow2 header';
   if (history === 'unknown' || !isFromService) return undefined;
-  // Other formats might not have a header, so rely on the fact that a lost attempt closes its connection and delays the
-  // retry.
+  // Other formats might not have a header to check. A lost attempt closes its connection and delays the retry, so an
+  // upload that arrives on the same connection, or soon enough, is a first attempt.
   if (history.isSameConnection || history.ageMs < BEFORE_RETRY_MS) return undefined;
   return `it arrived on a new connection, ${Math.round(history.ageMs)} ms after the previous request`;
 }

@@ -29,8 +29,8 @@ export async function start(
 export const isData = (request: WireRequest): boolean => isFileRequest(request, bytes.length);
 
 /**
- * Returns a handler that behaves like Glance, except that image data requests go to `data`, with their zero-based
- * index.
+ * Returns a handler that behaves like Glance, but passes each image data request to `data` along with the request's
+ * zero-based index.
  */
 export function withData(data: (request: WireRequest, n: number) => void): (request: WireRequest) => void {
   let n = 0;

@@ -41,8 +41,8 @@ export function patternBytes(length: number, seed = 1): Buffer {
 let requests = 0;
 
 /**
- * Returns a handler that serves one image the way Glance 25.1 does. It implements only the wire behavior that the
- * reference documents.
+ * Returns a handler that serves one image the way Glance 25.1 does. It implements only Glance's documented wire
+ * behavior.
  */
 export function respondAsGlance(
   image: GlanceImageFixture,

@@ -1,5 +1,5 @@
-// Manages an image's file in the cache. Whoever takes over the file only reads it, so the cache can keep using it as
-// storage for the image's chunks.
+// Manages an image's file in the cache. The recipient of a hard link to the file only reads it, so the cache can keep
+// using the file as storage for the image's chunks.
 import type { ImageRun, Manifest, PackDescriptor, PackId, PackCache, CachedImage } from '@quarry/content';
 import { errorCode, messageOf, type AbortOptions } from '@quarry/runtime';
 import { ImageError, cacheFailure } from '../image-error.ts';

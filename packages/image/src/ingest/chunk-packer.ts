@@ -23,7 +23,10 @@ interface StartedLookup {
   readonly digests: Buffer;
   /** The lookup result for the nonzero chunks. */
   readonly found: Promise<FoundChunks>;
-  /** How many of this ingest's new packs were in the cache when the lookup started. The result covers only those. */
+  /**
+   * The number of this ingest's new packs that were in the cache when the lookup started. The lookup does not find
+   * chunks in later packs.
+   */
   readonly finishedPacks: number;
 }
 
@@ -44,7 +47,7 @@ export class ChunkPacker implements ChunkSink {
   readonly #log = new PlacementLog();
   readonly #sums = { zeroBytes: 0, knownBytes: 0, repeatedBytes: 0, newBytes: 0, chunks: 0 };
   readonly #pending: Batch[] = [];
-  /** The location and pack descriptor of the previous chunk, if it was found in a pack that the cache knows. */
+  /** The location and pack descriptor of the previous chunk, if it was deduplicated against an existing pack. */
   #previous: { readonly location: ChunkLocation; readonly descriptor: PackDescriptor | undefined } | undefined;
   #chunks: Uint8Array[] = [];
   #hashing: Promise<Uint8Array>[] = [];
@@ -200,7 +203,7 @@ export class ChunkPacker implements ChunkSink {
 
   /**
    * Returns the chunk that follows the previous one in its pack, if it has this digest. Many chunks exist in several
-   * packs, and staying within one pack keeps the manifest's extents long, and therefore the image's reads too.
+   * packs, and staying within one pack yields longer extents in the manifest, and therefore longer sequential reads.
    */
   #follow(digest: Uint8Array): ChunkLocation | undefined {
     if (!this.#previous?.descriptor) return undefined;

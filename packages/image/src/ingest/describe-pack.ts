@@ -5,9 +5,9 @@ import type { DedupScope, PackDescriptor, PackId, PackCache } from '@quarry/cont
 const MAX_SAMPLES = 512;
 
 /**
- * Creates the descriptor of a new pack. The salt of a private pack includes source proofs for the local packs that
- * share the most chunks with it, which allows other hosts to copy those chunks from their own disks. `seed` is
- * undefined for a public pack.
+ * Creates the descriptor of a new pack. The salt of a private pack includes proofs that this host can read the local
+ * packs that share the most chunks with it. Other hosts that have those packs can then copy the shared chunks from
+ * their own disks. `seed` is undefined for a public pack.
  */
 export async function describePack(
   cache: Pick<PackCache, 'findChunks' | 'findPack' | 'access'>,

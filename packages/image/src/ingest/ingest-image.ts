@@ -189,8 +189,8 @@ async function findEarlierPacks(
 const MAX_AHEAD_MS = 365 * 24 * 3_600_000;
 
 /**
- * Returns a publication time that is later than that of all known records. The latest record wins, so otherwise a clock
- * that once ran ahead, on this host or another seeder, would keep an old version in use.
+ * Returns a publication time that is later than that of all known records. The latest record wins, so an old version
+ * would otherwise stay in use if it was published while this host's or another seeder's clock ran ahead.
  */
 export async function nextPublishTime(catalog: ImageCatalog, ref: ImageRef, clock: Clock): Promise<number> {
   const nowMs = Math.floor(clock.wallMs());

@@ -25,8 +25,8 @@ export interface ImageSource {
   readonly hash?: ImageHash['algorithm'] | undefined;
   /**
    * Called with the image's size after its last byte has been read. Resolves to the hash that the origin reports, which
-   * is then published. The ingest can verify this hash only if it computes one itself, so a signer with the cluster key
-   * must also set `hash`. A record from any other signer is only an offer, which a seeder verifies.
+   * is then published. A signer with the cluster key must also set `hash`, so that the ingest verifies the reported
+   * hash. Other signers need not, because their record is only an offer, which a seeder verifies.
    */
   readonly statedHash?: ((imageBytes: number) => Promise<ImageHash>) | undefined;
   /**

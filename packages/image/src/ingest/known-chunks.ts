@@ -56,7 +56,7 @@ export function createKnownChunks(
   const retain = (pack: PackId): void => {
     if (!references.has(pack)) references.set(pack, cache.reference([pack]));
   };
-  /** Takes the reference before checking, because the pack may have been evicted since the lookup. */
+  /** References the pack before checking for the chunk, because the pack may have been evicted since the lookup. */
   const isKnown = ({ pack, chunk }: ChunkLocation): boolean => {
     retain(pack);
     if (isRemote(pack)) return true;

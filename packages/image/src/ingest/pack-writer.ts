@@ -163,7 +163,7 @@ export class PackWriter {
     };
   }
 
-  /** Resolves when there is more data to write, or the pack has ended. */
+  /** Resolves when there is more data to write, or when the writer is finished, is discarded or has failed. */
   #more(): Promise<void> {
     return new Promise((resolve) => (this.#wake = resolve));
   }

@@ -42,7 +42,10 @@ const threads = createSharedThreads<string, HashTask | 'finish', Reply>({
   maxThreads: MAX_THREADS,
   diedError,
 });
-/** A block is held only while a thread has it, so an image whose source or reader stalls holds no blocks. */
+/**
+ * Limits the blocks in flight. A block counts only while a thread is hashing it or has it queued, so an image whose
+ * source or reader stalls does not block others.
+ */
 const blocks = createSemaphore(MAX_UNHASHED_BLOCKS);
 const free: ArrayBuffer[] = [];
 

@@ -49,8 +49,8 @@ export async function checkBaseFiles(
   const lazyProblems = status?.lazyProblems ?? [];
   const wantsLazy = isLazy && !problems.some(({ isPermanent }) => isPermanent);
   const ofUnshelves = preparesDisks ? lazyProblems.filter(({ isOnlyForGuests }) => !isOnlyForGuests) : [];
-  // An unshelve can use a lazy file even where guests cannot. Report the two groups separately, so that a permanent
-  // problem that affects only guests does not hide a fixable problem that affects unshelves.
+  // An unshelve can use a lazy file even on a host where guests cannot. Report the problems that affect unshelves
+  // separately, so that a permanent guest-only problem does not hide a fixable one.
   const groups = [ofUnshelves, lazyProblems.filter((problem) => !ofUnshelves.includes(problem))];
   const findings = [
     ...findingsOf('Nova downloads and converts each image', problems),
@@ -74,8 +74,8 @@ function findingsOf(effect: string, problems: readonly HostProblem[]): readonly 
 }
 
 /**
- * The disk writer creates the files in this directory. The daemon must be able to list them, and its systemd unit must
- * not mount them read-only.
+ * Rejects unless the daemon can list the directory and its systemd unit has not mounted it read-only. The daemon does
+ * not need to create files there, because the disk writer does that.
  */
 async function checkUsable(directory: string): Promise<void> {
   await access(directory, constants.R_OK | constants.X_OK);

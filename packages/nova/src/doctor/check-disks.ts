@@ -7,7 +7,7 @@ import type { DiskWriter } from '../writer/disk-writer.ts';
 import { slowByNovaError } from '../slow/causes.ts';
 import type { Finding } from './finding.ts';
 
-/** Checks for `quarry doctor` what prepared disks require in addition to base files. */
+/** Runs the `quarry doctor` checks that prepared disks need in addition to those for base files. */
 export async function checkDisks(
   { writer, nova }: { readonly writer: Pick<DiskWriter, 'status' | 'checkApi'>; readonly nova: Pick<NovaApi, 'check'> },
   options: AbortOptions,

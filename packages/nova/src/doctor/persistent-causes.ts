@@ -20,8 +20,8 @@ type Ended = Pick<DownloadRecord, 'via' | 'result' | 'beganAtMs' | 'slowUnshelve
 const WARNING_MS = 24 * 3_600_000;
 
 /**
- * Returns the latest slow unshelve for each cause that has persisted since the last prepared disk. `records` must be
- * sorted oldest first.
+ * Returns the latest slow unshelve for each persistent cause, considering only those since the last prepared disk.
+ * `records` must be sorted oldest first.
  */
 export function findPersistentCauses(records: readonly Ended[], wallMs: number): SlowUnshelve[] {
   const recent = records.filter((record) => isSuccess(record) && wallMs - record.beganAtMs < WARNING_MS);

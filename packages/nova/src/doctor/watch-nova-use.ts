@@ -12,8 +12,9 @@ import type { Finding } from './finding.ts';
 
 export interface NovaUse {
   /**
-   * Records that a client requested an image's data, that it requested an image that Glance does not return, or that
-   * Quarry placed the image's base file.
+   * Records an event that accounts for the image's base file, so that the file is not reported as bypassing the
+   * gateway: a client requested the image's data, Glance did not return the image's metadata to a client, or Quarry
+   * wrote the base file.
    */
   noteDownload(image: string): void;
   /** Records that a client requested the metadata of an instance snapshot and sent a request ID, as Nova does. */
@@ -32,8 +33,8 @@ export function watchNovaUse(clock: Pick<Clock, 'wallMs'>, instancesPath: string
   let hasSeenNova = false;
 
   /**
-   * Counts the base files that Nova has written without the gateway. Only files created after the last download through
-   * the gateway, for instances created after this daemon started, are counted.
+   * Counts the base files that Nova has written without the gateway. A file counts only if it is newer than both the
+   * last download through the gateway and the first instance created since this daemon started.
    */
   const countBypassed = async (): Promise<number> => {
     // On shared storage the files may come from Nova on another host, which uses its own gateway.
@@ -43,7 +44,7 @@ export function watchNovaUse(clock: Pick<Clock, 'wallMs'>, instancesPath: string
     const sinceMs = Math.max(lastDownloadAtMs, Math.min(...births.filter((atMs) => atMs > startedAtMs)));
     const unrequested = (await listBaseFiles(baseDirectory)).filter(({ base }) => !requested.has(base));
     const files = await Promise.all(unrequested.map(({ base }) => examine(base)));
-    // Exclude the files that Quarry placed, which are symlinks or have a second hard link.
+    // Exclude the files that Quarry created, because those are symlinks or have a second hard link.
     return files.filter((file) => file?.isFile() && file.nlink === 1 && file.birthtimeMs >= sinceMs).length;
   };
 

@@ -16,7 +16,7 @@ export interface Backing extends BackingFile {
 }
 
 interface BackingResult {
-  /** Undefined if the disk must be flat, which means that it contains all data itself. */
+  /** Undefined if the disk must be flat, that is, contain all of its data and have no backing file. */
   readonly backing?: Backing;
   /** Set if the disk must be flat although the snapshot has a base image. */
   readonly flatCause?: SlowUnshelve;
@@ -41,10 +41,11 @@ const NO_SEEDER = slowBecause(
 const NO_SOURCE = new Set(['SWARM_NOT_SIGNED', 'IMAGE_UNKNOWN_LAYOUT', 'IMAGE_CHUNKS_ABSENT']);
 
 /**
- * Adds the base image to `_base` if it is missing. There is no backing file if the caller cannot read the base image in
- * Glance, or if no host can supply it while all seeders are down. In the second case, Nova downloads the base image
- * itself and rebases the flat disk onto it.
- * @throws as `BaseImages.provide`
+ * Adds the base image to `_base` if it is missing. The result has no backing file in two cases:
+ * - the caller cannot read the base image in Glance;
+ * - all seeders are down and no host can supply the image. Nova then downloads the base image itself and rebases the
+ *   flat disk onto it.
+ * @throws the same errors as `BaseImages.provide`
  */
 export async function ensureBackingFile(
   { baseImages, hasSeeder, logger }: Pick<PreparerDeps, 'hasSeeder' | 'logger'> & { readonly baseImages: BaseImages },

@@ -1,9 +1,9 @@
 /**
  * A private reflink clone of a base file on XFS, which no other program can open.
  *
- * Nova touches its base files every 40 minutes, and libvirt sets their owner. Both change the file's ctime, and
- * therefore its stamp, but not its blocks. As long as the base file shares all blocks with the clone, it still contains
- * the data that was verified.
+ * Nova touches its base files every 40 minutes, and libvirt sets their owner. Both change the file's ctime, so its
+ * stamp (see `stampOf`) no longer shows that the content is unchanged. The clone does: as long as the base file shares
+ * all blocks with the clone, it still contains the data that was verified.
  */
 import { open, statfs, type FileHandle } from 'node:fs/promises';
 import type { Verification, VerificationCache } from '@quarry/runtime';
@@ -55,6 +55,6 @@ export async function cloneBase(
     };
   } catch (error) {
     verifications.noteError(error);
-    return undefined; // fall back to the base file's own stamp
+    return undefined; // the caller then relies on the base file's timestamps
   }
 }

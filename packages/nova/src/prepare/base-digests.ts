@@ -24,16 +24,16 @@ export interface BaseDigests {
    */
   read(path: string, options: Abortable): Promise<FileDigests>;
   /**
-   * Performs in advance the scan that a later `read` would need, provided that a clone can keep the result valid. Also
-   * renews a result that is in the second half of its lifetime. `pace` is ignored while a `read` is waiting for the
-   * scan.
+   * Scans a file ahead of a later `read`, but only if the file can be cloned, because a clone keeps the result valid.
+   * Also rescans a file whose remembered digests are past half of their lifetime. `pace` throttles the scan, except
+   * while a `read` is waiting for it.
    * @throws the same errors as `read`
    */
   readAhead(path: string, options: Abortable & { readonly pace: Pace }): Promise<void>;
   /**
-   * Records the digests of a file that this process has written from verified chunks since `beganWallMs`, so that it
-   * does not need a scan. Requires a clone to keep the digests valid. An older file is ignored, because it may have
-   * been corrupted while it was unfinished.
+   * Records the digests of a file that this process has just written from verified chunks, so that the file does not
+   * need a scan. Has no effect unless the file can be cloned. A file created before `beganWallMs` is also ignored,
+   * because it may have been corrupted while it was unfinished.
    */
   learn(path: string, beganWallMs: number, findDigests: () => Promise<FileDigests>): Promise<void>;
   /** Like `Compute.digestRanges`, but uses remembered digests instead of reading whole clusters of a known file. */
@@ -65,7 +65,8 @@ export function createBaseDigests({ clock, compute, verifications }: BaseDigests
     await using file = await openBase(path);
     const stats = await file.stat({ bigint: true });
     const clone = await cloneBase(verifications, file, directory);
-    // A clone cannot change during the scan, so it does not need the minimum ctime age that the base file itself needs.
+    // Scanning the base file itself requires its ctime to be old enough to reveal a later change. A clone needs no such
+    // check, because it cannot change.
     const verification = clone ? undefined : await verifications.beforeScan(file);
     const source = clone?.file ?? file;
     try {

@@ -18,7 +18,7 @@ export interface Planner {
   readonly deps: PreparerDeps;
   readonly claims: DownloadClaims;
   readonly declines: Declines;
-  /** Images whose preparation failed a Nova action. They get the ordinary download, so that a retry succeeds. */
+  /** Images whose preparation made a Nova action fail. Nova downloads them as usual, so that a retry succeeds. */
   readonly failures: RecentFailures;
 }
 
@@ -71,8 +71,9 @@ export async function setAsideOrRefuseStaleDisks(
 }
 
 /**
- * Returns `placed` if this request's download has already been replaced, and undefined for the ordinary download.
- * Rejects with the reason if the request does not look like a download by Nova, or if the disk writer fails.
+ * Chooses what to prepare for a download. Returns `placed` if a preparation has already replaced this request's file,
+ * and undefined if Nova should download the image as usual. Rejects with the reason if the request does not look like a
+ * download by Nova, or if the disk writer fails.
  */
 export async function choosePlan(
   planner: Planner,
@@ -93,7 +94,7 @@ export async function choosePlan(
     return declines.explain(image, trace.error);
   }
   if (baseFile.stage === 'unlocked') {
-    // Nova also requests the metadata of a snapshot that it is uploading, which is not worth a log line.
+    // Nova also requests the metadata of a snapshot while uploading it. That is normal, so do not log it.
     if (downloadOf(image).instance !== undefined && !disks?.isSpawning) return undefined;
     throw new Error(baseFile.obstacle ?? 'Nova is not fetching the image for an instance');
   }
@@ -104,7 +105,7 @@ export async function choosePlan(
   const deps = { ...planner.deps, planMs: timeoutMs() };
   const host = { disks, baseFile, obstacle: findHostObstacle(planner, image, baseFile) };
 
-  // 3. Prefer a disk. An image that cannot have one may still get a base file.
+  // 3. Prefer a prepared disk. If that is not possible, try to write only the base file.
   const diskPlan = await tryDiskPlan(deps, declines, attempt, host);
   const plan = diskPlan ?? (await tryBaseFilePlan(deps, declines, attempt, host));
   if (!plan) {
@@ -135,7 +136,10 @@ function findHostObstacle(
   return failures.has(image.ref) ? new Error('an earlier attempt failed') : undefined;
 }
 
-/** Returns undefined if Nova is not creating a disk for the snapshot's instance, or after logging why Quarry cannot. */
+/**
+ * Plans a prepared disk. Returns undefined if Nova is not creating a disk for the snapshot's instance. Also returns
+ * undefined, and logs the reason, if Quarry cannot prepare the disk.
+ */
 async function tryDiskPlan(
   deps: PreparerDeps,
   declines: Declines,
@@ -157,7 +161,7 @@ async function tryDiskPlan(
   }
 }
 
-/** Returns undefined after logging why Quarry cannot write the base file. */
+/** Plans a base file. If Quarry cannot write one, logs the reason and returns undefined. */
 async function tryBaseFilePlan(
   deps: PreparerDeps,
   declines: Declines,

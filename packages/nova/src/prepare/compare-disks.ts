@@ -58,7 +58,10 @@ function hasStep(offsets: ArrayLike<number>, bytes: number): boolean {
   return true;
 }
 
-/** Runs in time proportional to the amount of data in both disks, regardless of their virtual size. */
+/**
+ * Compares a disk with its backing file, in time proportional to the amount of data in both, regardless of their
+ * virtual size.
+ */
 export function compareDisks(disk: DiskDigests, backing: DiskDigests): Differences {
   const data = new ClusterList(disk);
   const zeroed = new ClusterList(backing);

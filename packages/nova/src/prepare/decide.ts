@@ -56,8 +56,8 @@ export function findFormatObstacle({ diskFormat, isSigned }: GlanceImage): strin
  * undefined if it can.
  */
 export function findBaseObstacle(image: GlanceImage): string | undefined {
-  // An unshelve uses either a prepared disk or the ordinary download. Relying on the name is safe here, because a
-  // misleading name only costs the image's owner the base file.
+  // Exclude shelve snapshots, because an unshelve uses either a prepared disk or the ordinary download. Relying on the
+  // name is safe: a misleading name only means that Nova downloads that image as usual.
   return hasShelvedName(image) ? 'the image is the snapshot of a shelved instance' : findFormatObstacle(image);
 }
 
@@ -66,9 +66,9 @@ export function findBaseObstacle(image: GlanceImage): string | undefined {
  * the snapshot yet. Returns undefined if Nova's response is inconclusive: an instance that is `shelved` but not
  * offloaded still has its disk on some host.
  *
- * An offloaded instance has no valid disk until Nova has downloaded the snapshot to unshelve it from. If the instance
- * is not being unshelved, its disk counts as stale only if the snapshot refers to that instance, because Nova is about
- * to store the snapshot in `_base` and will not request it again.
+ * An offloaded instance has no valid disk until Nova has downloaded its snapshot. If the instance is not being
+ * unshelved right now, its disk counts as stale only if this snapshot refers to it. This is the last chance to detect
+ * that disk, because Nova is about to store the snapshot in `_base` and will not request it again.
  */
 export function isStale(id: string, instance: NovaInstance | undefined, download: Download): boolean | undefined {
   if (!instance || instance.vmState === 'shelved') return undefined;

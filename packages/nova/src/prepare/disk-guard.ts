@@ -14,9 +14,10 @@ interface GuardSettings {
 }
 
 /**
- * Creates a `PreparedDisks` that prepares nothing and works without the node and the disk writer. It refuses a snapshot
- * if Nova would boot a stale disk instead, and it lets Nova finish a download that an earlier process already replaced
- * with a base file. `novaUrl` may be empty.
+ * Creates a `PreparedDisks` that prepares nothing, for use without the node and the disk writer. `novaUrl` may be
+ * empty. The guard does two things:
+ * - It refuses a snapshot if Nova would boot a stale disk instead.
+ * - It lets Nova finish a download that an earlier process already replaced with a base file.
  */
 export function createDiskGuard(clock: Clock, { instancesPath, novaUrl, caFile }: GuardSettings): PreparedDisks {
   const nova = novaUrl === '' ? undefined : createNovaApi({ url: novaUrl, caFile });
@@ -25,7 +26,7 @@ export function createDiskGuard(clock: Clock, { instancesPath, novaUrl, caFile }
     async plan(image, { caller, signal }) {
       if (!isInstanceId(image.ref)) return undefined;
       const request = caller.headers['x-openstack-request-id'] ?? '';
-      // A daemon that is not allowed to read Nova's files cannot have placed one.
+      // Ignore errors: a daemon that cannot read Nova's files cannot have replaced a download either.
       if (await isPlacedFor(baseFilesOf({ baseDirectory }, image.ref), request).catch(() => false)) return 'placed';
       return await within(clock, NOVA_TIMEOUT_MS, signal, (options) =>
         refuseStaleDisk(image, instancesPath, nova && ((instance) => nova.show(instance, caller, options))),

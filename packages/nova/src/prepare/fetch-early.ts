@@ -29,7 +29,8 @@ export interface EarlyFetch {
 
 /**
  * Prefetches from other hosts until the signal aborts. Only the scan of the base file determines the disk's contents,
- * so a wrong guess costs nothing but time. Never rejects, because the fetch after the scan runs into the same errors.
+ * so a wrong guess costs nothing but time. Never rejects, because the fetch that follows the scan would hit and report
+ * the same errors.
  *
  * Resolves to false if the cache is out of space, in which case the chunks are stored in a whole base file of the
  * snapshot.

@@ -1,4 +1,6 @@
-/** Classifies the clusters of a snapshot by the source from which its disk and its base file obtain them. */
+/**
+ * The clusters of a snapshot, classified by where the instance's disk and the snapshot's base file will get their data.
+ */
 import type { Manifest } from '@quarry/content';
 import { findRawImage, openImageFile } from '@quarry/download';
 import type { BaseImage } from '@quarry/files';

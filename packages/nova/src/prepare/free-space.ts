@@ -4,8 +4,8 @@ import { codesOf } from '@quarry/runtime';
 const NO_SPACE = new Set(['CACHE_DISK_FULL', 'IMAGE_NO_SPACE', 'WRITER_DISK_FULL']);
 
 /**
- * Runs `work`, which fetches chunks of the image and must close its files before it settles. If it fails because the
- * disk is full, evicts the packs that were empty beforehand. Rejects with the error from `work`.
+ * Runs `work`, which fetches chunks of the image and must close its files before it settles. If `work` fails because
+ * the disk is full, evicts the image's packs that held no data before the call. Rejects with the error from `work`.
  */
 export async function freeingSpace<T>(cache: PackCache, { packs }: Manifest, work: () => Promise<T>): Promise<T> {
   const newPacks = packs.filter((pack) => {
@@ -15,8 +15,8 @@ export async function freeingSpace<T>(cache: PackCache, { packs }: Manifest, wor
   try {
     return await work();
   } catch (error) {
-    // Include linked packs. The disk writer takes over a whole base file before it writes the disk, so the cache may
-    // still consider that file linked.
+    // Include packs that are linked into a whole base file. The disk writer takes that file over before it writes the
+    // disk, so the cache may still consider the packs linked.
     if (isNoSpace(error)) await cache.evict(0, { only: new Set(newPacks), includesLinked: true });
     throw error;
   }

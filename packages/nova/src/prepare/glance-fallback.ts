@@ -29,14 +29,15 @@ export interface GlanceFile {
 }
 
 /**
- * Contract:
- * - The first fetch that finds no source reads all missing chunks of Glance's file, including its tables. Neither a
- *   later fetch nor the ordinary download after a failure has to read from the Glance store again.
+ * A swarm whose fetches fall back to Glance. Contract:
+ * - The first fetch that finds no source reads all missing chunks of Glance's file, including its format metadata (such
+ *   as qcow2 tables). Neither a later fetch nor the ordinary download after a failure has to read from the Glance store
+ *   again.
  * - That read continues after its fetch has ended, because a store without range requests could not resume it later.
  *   Disposal waits for the read.
  * - If reading from Glance cannot help, a fetch rejects with IMAGE_CHUNKS_ABSENT or IMAGE_NO_SPACE before it reads
  *   anything.
- * - The chunks are requested from a seeder only if the image is shared, or if Glance's file cannot help.
+ * - The chunks are requested from a seeder only if `isShared` is set, or if Glance's file cannot supply them.
  * - The fetch fails if the store keeps failing.
  * - `progress` counts only the bytes from Glance. The raw image's `ImageFile` counts the bytes from other hosts.
  */
@@ -178,8 +179,8 @@ async function fillFile(
   const reader = limitedOrigin(withFailureLimit(origin), deps.reads);
   const swarm = { ...deps.swarm, reportNoSource() {} };
   await using file = openImageFile({ ...deps, swarm }, found, { origin: { reader, image: originImageOf(image) } });
-  // A store without range requests also sends the bytes between the chunks, and only the file's own progress counts
-  // those.
+  // Take the byte count from the file's progress. Unlike `counts`, it includes the bytes between the chunks, which a
+  // store without range requests also sends.
   const count = (counts: ChunkCounts): void =>
     onCounts?.({ ...counts, bytesBySource: { ...counts.bytesBySource, origin: file.progress().origin } });
   await file.fill(ranges, { onCounts: count, signal });

@@ -4,13 +4,19 @@ import type { BaseFile, DiskWriter, NewDisk, Unconfirmed } from '../writer/disk-
 import type { PlacingOptions, RunOptions } from './run-preparation.ts';
 
 export interface HandoverResult {
-  /** Set if the disk writer could not reach the Nova API. It placed only the base file, and Nova creates the disk. */
+  /**
+   * Set if the disk writer could not reach the Nova API. In that case it wrote only the base file, and Nova creates the
+   * disk.
+   */
   readonly unconfirmed: Unconfirmed | undefined;
   /** Whether all of the disk's data was cloned rather than copied. */
   readonly isCloned: boolean;
 }
 
-/** Places a base file and, for an unshelve, the disk. Rejects as `DiskWriter.place`. */
+/**
+ * Has the disk writer move a base file and, for an unshelve, the disk into place. Rejects with the same errors as
+ * `DiskWriter.place`.
+ */
 export type Handover = (file: BaseFile, disk?: NewDisk) => Promise<HandoverResult>;
 
 interface NovaDownload extends Pick<RunOptions, 'excludeOthers'> {
@@ -26,7 +32,7 @@ export function createHandover(
   options: PlacingOptions,
 ): Handover {
   return async (file, disk) => {
-    // While no other client downloads this image, a file that Nova opens must belong to this request.
+    // Block other downloads of this image. If Nova then opens its download file, this request must be Nova's.
     using _exclusive = excludeOthers();
     let isCloned = false;
     const onCloned = (): void => void (isCloned = true);

@@ -10,7 +10,10 @@ import type { PreparerDeps } from './preparer-deps.ts';
 export interface HostProbes {
   inspectDisks(this: void, options: Abortable): Promise<DiskInspection>;
   inspectBaseFile(request: string, options: Abortable): Promise<BaseInspection>;
-  /** Uses the caller's tokens. Undefined if Nova does not show the instance, or if `nova.url` is not set. */
+  /**
+   * Queries the Nova API with the caller's tokens. Resolves to undefined if the instance is not visible to the caller,
+   * or if `nova.url` is not set.
+   */
   showInstance(instance: string, options: Abortable): Promise<NovaInstance | undefined>;
 }
 

@@ -56,8 +56,8 @@ export function createKnownBases(clock: Pick<Clock, 'after'>, verifications: Ver
     }
   };
   /**
-   * Checks whether the base file still matches its clone. If so, records the file's new stamp, so that later calls do
-   * not have to compare extent maps.
+   * Checks whether the base file still matches its clone. If so, records the file's current stamp (see `stampOf`), so
+   * that later calls do not have to compare extent maps.
    */
   const isEqual = async (base: KnownBase, clone: BaseClone, fd: number): Promise<boolean> => {
     await using file = await open(`/proc/self/fd/${fd}`);

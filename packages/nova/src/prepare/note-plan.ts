@@ -49,7 +49,7 @@ export function withStoreReads(deps: PreparerDeps, notes: UnshelveNotes): Prepar
 }
 
 /**
- * Records the cause to report if this plan is followed by an ordinary download, which would be a slow unshelve. Never
+ * Records the cause to report if the unshelve turns out slow because an ordinary download follows this plan. Never
  * rejects.
  */
 export async function notePlan(deps: DiagnosisDeps, notes: UnshelveNotes, plan: EndedPlan): Promise<void> {

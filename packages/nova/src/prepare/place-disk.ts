@@ -25,7 +25,10 @@ import { HEAD_BYTES, provideBaseFile } from './provide-base-file.ts';
 export interface Unshelve extends DiskPlan, Pick<GlanceFile, 'origin'> {
   /** Why no base file can be lazy on this host. Undefined if they can. */
   readonly lazyObstacle: string | undefined;
-  /** Why no guest can run on a lazy file. It affects only the base image, because no guest opens the snapshot's file. */
+  /**
+   * Why no guest can run on a lazy file. This applies only to the base image, because no guest opens the snapshot's
+   * base file.
+   */
   readonly guestObstacle?: string | undefined;
 }
 
@@ -49,13 +52,16 @@ interface Delta extends Changes {
 
 type StepOptions = Abortable & { readonly download: RunningDownload };
 
-/** A whole base file stores its chunks in the file itself, so they need no space in the cache. */
+/**
+ * The reason for using a whole base file when the cache is full. A whole file stores its chunks itself, so they need no
+ * space in the cache.
+ */
 const NO_SPACE = "this host's cache has no space for the snapshot's changed blocks";
 
 /**
  * Builds the disk and the snapshot's base file, and passes both to the disk writer through `handover`. If the file
  * system fills up, the newly fetched chunks are evicted, because Nova needs that space for its own download.
- * @throws as `BaseImages.provide`, `provideBaseFile` and `GlanceFallback`
+ * @throws the same errors as `BaseImages.provide`, `provideBaseFile` and `GlanceFallback`
  */
 export function placeDisk(
   deps: DiskDeps,
@@ -65,7 +71,8 @@ export function placeDisk(
 ): Promise<PlacedDisk> {
   const { manifest } = unshelve.rawImage;
   return freeingSpace(deps.cache, manifest, async () => {
-    // Using the reserve is safe: Nova's own download would need more space than the delta and the disk together.
+    // The cache can safely use the disk space that it normally leaves free, because Nova's own download would need more
+    // than the delta and the disk together.
     const reference = deps.cache.reference(manifest.packs, { mayUseReserve: await deps.space.isShared() });
     return await runSteps(deps, unshelve, handover, options).finally(() => reference.release());
   });
@@ -96,12 +103,13 @@ async function runSteps(
     download.follow(fallback);
     const sources = withSources(deps, fallback.swarm);
 
-    // 4. Have the disk writer build and place both files. The changed clusters are fetched as it requests them.
+    // 4. Have the disk writer build both files and move them into place. The changed clusters are fetched as the disk
+    //    writer requests them.
     let placed: HandoverResult;
     try {
       placed = await writeFiles(sources, { unshelve, delta, handover }, { download, signal });
     } catch (error) {
-      // Nova's own download follows. Unless the cache also has the unchanged chunks, a store that does not support
+      // Nova now falls back to its own download. Cache the unchanged chunks too, because otherwise a store without
       // range requests would have to send the whole file a second time.
       if (fallback.hasRead())
         await cacheFromBacking(sources, snapshot, { backing, ranges: delta.unchanged }, { signal }).catch(() => {}); // the first error is the cause
@@ -138,14 +146,17 @@ function findAvailableFromBase({ manifest }: ImageFile, { backing, base, unchang
   return base && chunksInImage(base.manifest);
 }
 
-/** Fetches from `swarm`, and reuses the known digests of base files so that copied chunks are not hashed twice. */
+/**
+ * Returns dependencies that fetch from `swarm` and reuse the known digests of base files, so that copied chunks are not
+ * hashed twice.
+ */
 function withSources(deps: PreparerDeps, swarm: PreparerDeps['swarm']): PreparerDeps {
   return { ...deps, swarm, compute: { ...deps.compute, digestRanges: deps.baseDigests.digestRanges } };
 }
 
 /**
- * The snapshot's base file is lazy if the host supports that and the cache has space for the delta. If the disk writer
- * cannot read the lazy file, `handover` runs a second time with a whole one.
+ * Writes the disk and the snapshot's base file. The base file is lazy if the host supports that and the cache has space
+ * for the delta. If the disk writer cannot read the lazy file, `handover` runs a second time with a whole one.
  */
 async function writeFiles(
   deps: PreparerDeps,
@@ -176,7 +187,10 @@ async function writeFiles(
   return provided.placed;
 }
 
-/** Caches the chunks that the snapshot's lazy file could not fetch by itself, because it cannot read from Glance. */
+/**
+ * Caches in advance the chunks that might be available only from the backing file or from Glance. The snapshot's lazy
+ * file cannot fetch from either.
+ */
 async function cacheForLazyFile(
   deps: PreparerDeps,
   snapshot: ImageFile,

@@ -18,7 +18,7 @@ const NO_ACCESS =
 /** The client that requested a download. */
 export type Requester = Omit<Parameters<PreparedDisks['plan']>[1], 'signal'>;
 
-/** The request that a disk is planned for, and the means to examine this host. */
+/** The request for which a disk is planned, together with the helpers that inspect this host. */
 export interface DiskQuery extends Abortable {
   readonly image: GlanceImage;
   readonly requester: Requester;
@@ -65,9 +65,9 @@ export async function clearStaleDisks(
 }
 
 /**
- * Plans the disk that Nova is about to create, or rejects with the reason why it cannot be prepared. Nova must confirm
- * that this is an unshelve: no other action rebases the disk, so a disk backed by the base image would be harmful
- * there.
+ * Plans the disk that Nova is about to create, or rejects with the reason why it cannot be prepared. The Nova API must
+ * confirm that this is an unshelve, because Nova rebases the disk only in an unshelve. In any other action, the disk
+ * would wrongly stay backed by the base image.
  */
 export async function planDisk(
   deps: PreparerDeps,

@@ -25,7 +25,7 @@ export type PreparerDeps = ImageFileDeps &
     /** Undefined if prepared disks are disabled. */
     readonly nova: NovaApi | undefined;
     readonly lazyFiles: Pick<LazyFiles, 'open'>;
-    /** Whether an operator has prefetched or pinned the image on this host, but not this raw image of it. */
+    /** Whether an operator has prefetched or pinned the image on this host without this raw image. */
     readonly isPrefetchedWithoutRawImage: (image: ImageRef, rawImage: Manifest) => Promise<boolean>;
     readonly observer: PreparerObserver;
     readonly settings: PreparerSettings;
@@ -36,9 +36,9 @@ export type PreparerDeps = ImageFileDeps &
   };
 
 /**
- * Disk space on this host. Chunks that the cache can evict count as free. On the file system that holds the instances,
- * the space that the cache leaves for other programs also counts as free, because Nova would need more of it without
- * Quarry.
+ * Disk space accounting for this host. Chunks that the cache can evict count as free. On the file system that holds the
+ * instances, so does the space that the cache leaves for other programs, because Nova's own download would use even
+ * more of it.
  */
 export interface PreparerSpace {
   /** Whether the cache is on the same file system as Nova's base files. */

@@ -85,7 +85,7 @@ async function planDownload(
     return disks?.isSpawning ? declines.disk(image, error) : declines.explain(image, error);
   });
 
-  // 4. Record why this unshelve will be slow, if it will be.
+  // 4. Record the cause in case this unshelve turns out slow.
   if (!signal.aborted) await notePlan(deps, notes, { image, request, beganMs, trace, caller, ...steps });
   if (plan === undefined || plan === 'placed') return plan;
   return { image, run: (options) => runPlan(preparer, plan, options) };

@@ -25,11 +25,11 @@ export interface WantedFile extends Pick<WholeFileOptions, 'prefill'> {
   readonly rawImage: FoundManifest;
   /** Why the file cannot be lazy, or undefined if it can. */
   readonly lazyObstacle: string | undefined;
-  /** Set if no guest is expected to read the file. */
+  /** Set if no guest is expected to read the file, as with a snapshot's base file. */
   readonly idle?: IdleOptions;
   /**
-   * The download that a whole file is counted under. By default the file has its own download record, as a lazy file
-   * does.
+   * The download record to which a whole file's transfer is attributed. By default the file has its own record, as a
+   * lazy file does.
    */
   readonly download?: RunningDownload;
 }
@@ -58,9 +58,8 @@ export async function provideBaseFile<T>(
   if (wanted.download) return await placeWholeFile(deps, wanted, place, { download: wanted.download, signal });
   const start = { image: image.ref, via: 'base', totalBytes: dataBytesOf(rawImage.manifest), signal } as const;
   return await deps.downloads.run(start, async (download) => {
-    // Many hosts may need a public image at the same time, so they wait for a seeder and the Glance store sends the
-    // image only once. The exception is the base image of an unshelve, which has no `origin` and does not wait for a
-    // seeder that is offline.
+    // Many hosts may need a public image at the same time, so they wait for a seeder instead of each reading from the
+    // Glance store. The exception is the base image of an unshelve (no `origin`) while the seeders are offline.
     if (image.dedupScope === publicScope && (origin || deps.hasSeeder(image.ref)))
       return await placeWholeFile(deps, wanted, place, { download, signal });
     await using fallback = openGlanceFallback(deps, { image, origin, isShared: true }, { signal });

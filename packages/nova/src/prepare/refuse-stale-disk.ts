@@ -45,8 +45,8 @@ export async function refuseStaleDisk(
 }
 
 /**
- * Whether the disk was never booted and is older than the image. A newer disk belongs to an unshelve in progress, whose
- * base image is an earlier snapshot of the same instance.
+ * Whether the disk was never booted and is older than the image. A newer disk is not stale: it belongs to a running
+ * unshelve that is now downloading its base image, an earlier snapshot of the same instance.
  */
 async function isLeftBefore({ disk, consoleLog }: InstanceFiles, { createdAtMs }: GlanceImage): Promise<boolean> {
   if (await exists(consoleLog)) return false;

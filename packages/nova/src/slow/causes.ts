@@ -92,8 +92,8 @@ const BY_SEEDER: ReadonlyMap<unknown, Kind> = new Map<unknown, Kind>([
   ['forbidden', ['seeder-account', 'if-repeated']],
   ['origin', ['seeder-settings']],
   ['no-raw-images', ['seeder-settings', 'at-once']],
-  // Only a successful download raises a warning. Glance evidently has the snapshot in that case, so the seeder must be
-  // querying a different Glance.
+  // This warning is raised only if the download then succeeds. In that case Glance does have the snapshot, so the
+  // seeder must be querying a different Glance.
   ['unknown-image', ['seeder-settings', 'at-once']],
   ['image', ['snapshot']],
 ]);

@@ -36,8 +36,8 @@ export interface CauseFacts extends Readonly<Omit<PlanTrace, 'shown'>> {
   readonly novaError?: unknown;
   readonly status?: WriterStatus | undefined;
   /**
-   * Whether Nova started creating the disk on this host during its current action, as opposed to an earlier failed
-   * action, which leaves the same files.
+   * Whether Nova started creating the disk on this host during its current action. An earlier action that failed leaves
+   * the same files behind.
    */
   readonly isDiskNew: boolean;
 }
@@ -65,8 +65,7 @@ function findHostCause({ writerError, status, baseDirectory }: CauseFacts): Slow
 function findApiCause({ novaError, disks }: CauseFacts): SlowUnshelve {
   const reason = 'Nova did not return the instance that the snapshot refers to';
   const slow = novaError === undefined ? undefined : slowByNovaError(novaError);
-  // Do not warn, because a user can make a snapshot refer to any instance, including one that they are not allowed to
-  // see.
+  // Do not warn, because a user can make a snapshot refer to any instance, even one that is not visible to that user.
   if (!disks?.isSpawning) return slow ? { ...slow, warns: undefined } : slowBecause('snapshot', reason);
   return (
     slow ?? slowBecause('nova-access', `${reason}, although the instance has a directory on this host`, 'if-repeated')

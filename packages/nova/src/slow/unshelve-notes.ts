@@ -104,7 +104,7 @@ export function createUnshelveNotes(clock: Pick<Clock, 'now'>): UnshelveNotes {
       if (record.via === 'unshelve') {
         const reason = explainPrepared(note, record);
         const notReady = reason === undefined ? undefined : slowBecause('not-ready', reason);
-        // A deleted base image needs no action, so that cause must not hide a read from the Glance store.
+        // A deleted base image needs no action, so report a read from the Glance store in preference to that cause.
         return note.degradation?.cause === 'base-image'
           ? (notReady ?? note.degradation)
           : (note.degradation ?? notReady);

@@ -1,6 +1,7 @@
 /**
- * A disk must never keep a backing file that the daemon chose. After a live migration, Nova would fill that base file
- * on the destination host with the instance's own image, and other projects would then boot from it.
+ * A disk must never keep a backing file that the daemon chose. After a live migration, Nova would recreate that base
+ * file on the destination host from the instance's own image, and other projects would then boot from the wrong
+ * content.
  *
  * The Nova API does not report an instance's base image during an unshelve, so the disk writer cannot verify the
  * daemon's choice. However, in an unshelve Nova rebases the disk onto the base image from its own database before the
@@ -32,8 +33,8 @@ interface DiskPlacement extends Placement {
 
 /**
  * Writes the disk under its temporary (`unfinished`) name and creates its marker file. The backing file can only be a
- * raw file in `_base`, and is recorded under the path that Nova uses. If this rejects or resolves to a reason, the
- * caller must delete the file.
+ * raw file in `_base`, and is recorded under the path that Nova uses. If this function rejects, or resolves to
+ * `Unconfirmed`, the caller must delete the file.
  * @throws the same errors as `writeDisk`
  */
 export async function buildDisk(

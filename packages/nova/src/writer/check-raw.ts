@@ -6,7 +6,10 @@ import { findFormats, SIGNATURE_BYTES } from '@quarry/content';
 import { refused } from './disk-writer.ts';
 
 const PROBE_MS = 30_000;
-/** Nova's format inspection reads this many bytes, up to the end of the VHDX region table, on its only thread. */
+/**
+ * The number of bytes that Nova's format inspection reads (up to the end of the VHDX region table). That read blocks
+ * Nova's only thread.
+ */
 const INSPECTED_BYTES = 256 * 1024;
 /** Limits memory use, because each probe runs a process. */
 const probes = createSemaphore(4);

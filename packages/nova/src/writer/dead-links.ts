@@ -28,8 +28,8 @@ export async function abandonLink(
 }
 
 /**
- * See `DiskWriter.removeDeadLinks`. A link without a state file or a complete file is dead, because the daemon saves
- * the state before the link is created and removes it only after the link is gone.
+ * See `DiskWriter.removeDeadLinks`. A link that has neither a state file nor a complete file is dead, because the
+ * daemon saves the state before the link is created and removes the state only after the link is gone.
  */
 export async function removeDeadLinks(nova: NovaPaths, logger: Logger): Promise<void> {
   const directory = ownDirectoryIn(nova.baseDirectory);

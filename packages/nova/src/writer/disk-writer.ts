@@ -23,14 +23,14 @@ export interface DiskWriter {
   /** Reports the state of an image's base file. */
   inspectBase(download: BaseDownload, abortOptions?: AbortOptions): Promise<BaseInspection>;
   /**
-   * Replaces Nova's download with a base file. For an unshelve, also places the disk in the instance's directory. Both
+   * Replaces Nova's download with a base file. For an unshelve, also writes the disk to the instance's directory. Both
    * are synced by the time this resolves.
    *
    * A disk with a backing file is refused unless the Nova API confirms the unshelve. If the API cannot be queried, the
-   * disk writer places only the base file and resolves to the reason, and Nova creates the disk as usual.
+   * disk writer writes only the base file and resolves to the reason, and Nova creates the disk as usual.
    */
   place(placement: Placement, options?: PlaceOptions): Promise<Unconfirmed | undefined>;
-  /** Reports whether an image's base file can serve as a disk's backing file. Refuses if it never can. */
+  /** Reports whether an image's base file can serve as a disk's backing file. Rejects if it never can. */
   inspectBaseImage(
     baseImage: Pick<BaseDownload, 'image' | 'diskFormat'>,
     options?: AbortOptions,
@@ -41,7 +41,7 @@ export interface DiskWriter {
   addBase(file: BaseFile, abortOptions?: AbortOptions): Promise<boolean>;
   /**
    * Replaces the symlink to a lazy file with the complete file, by renaming over it. Resolves to false if the image has
-   * no such link. Refuses while the link still has the name of Nova's download, because Nova is about to rename it.
+   * no such link. Rejects while the link is still named `HASH.part`, because Nova is about to rename it.
    */
   replaceLink(replacement: LinkReplacement, abortOptions?: AbortOptions): Promise<boolean>;
   /**
@@ -53,7 +53,10 @@ export interface DiskWriter {
   abandonLink(link: LazyLink & { readonly isReplaceable: boolean }, options?: AbortOptions): Promise<AbandonedLink>;
   /** Removes the symlinks to lazy files whose state was lost, so that Nova downloads these images again. */
   removeDeadLinks(abortOptions?: AbortOptions): Promise<void>;
-  /** Restores the permission of user `uid` to write to unfinished files in `_base/quarry`, which a `chmod` revokes. */
+  /**
+   * Restores the permission of user `uid` to write to unfinished files in `_base/quarry`. A `chmod` can revoke that
+   * permission.
+   */
   shareDirectory(uid: number, abortOptions?: AbortOptions): Promise<void>;
   /** Performs a `FileNames` operation in `_base/quarry`, where the daemon itself can only write to existing files. */
   changeName(change: NameChange, abortOptions?: AbortOptions): Promise<void>;
@@ -97,7 +100,7 @@ export interface BaseInspection {
   readonly obstacle?: string | undefined;
   /** Whether `obstacle` is a Nova setting that rules out only some images. */
   readonly isSettingObstacle?: boolean;
-  /** Whether a download file for this image already exists, which also sets `obstacle`. */
+  /** Whether a download file for this image already exists. If so, `obstacle` is also set. */
   readonly isDownloading?: boolean;
   /** Whether Nova may be fetching the image as a kernel or a ramdisk, which it stores unconverted. */
   readonly mayBeKernel?: boolean;
@@ -136,7 +139,7 @@ export interface Unconfirmed {
   readonly reason: string;
 }
 
-/** A qcow2 disk with the same virtual size and content as the base file that is placed with it. */
+/** A qcow2 disk with the same virtual size and content as the base file in the same `Placement`. */
 export interface NewDisk {
   readonly instance: string;
   /** The image whose base file is the backing file, or undefined for a disk without a backing file. */

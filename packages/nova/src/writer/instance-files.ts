@@ -28,7 +28,7 @@ export interface BaseFiles {
   /** The file that qemu-img writes while it converts Nova's download to raw. */
   readonly converted: string;
   readonly unfinished: string;
-  /** A marker file that exists while Quarry's base file has the name of Nova's download. */
+  /** A marker file that exists while Quarry's base file is at `part`, waiting for Nova to rename it. */
   readonly mark: string;
 }
 
@@ -86,8 +86,8 @@ export interface InstanceFiles {
   readonly disk: string;
   readonly unfinished: string;
   /**
-   * Marker files for a prepared disk. `unusedMark` exists until Nova has accepted the snapshot, and `placedMark` from
-   * then until Nova has rebased the disk.
+   * Marker files for a prepared disk. `unusedMark` exists until Nova has accepted the snapshot. `placedMark` then
+   * replaces it until Nova has rebased the disk.
    */
   readonly unusedMark: string;
   readonly placedMark: string;

@@ -32,9 +32,9 @@ async function hasEmptyInstance(nova: NovaPaths, clock: Clock): Promise<boolean>
 }
 
 /**
- * Aborts the preparation if Nova turns out to be downloading the kernel of a rescue image, which it writes directly to
- * its final name in `_base`. The empty file is deleted, so that Nova fails even if a proxy turns the aborted download
- * into an empty response.
+ * Aborts the preparation if Nova turns out to be downloading the kernel of a rescue image. Nova writes such a kernel
+ * directly to its final name in `_base`. The empty file is deleted, so that Nova fails even if a proxy turns the
+ * aborted download into an empty response.
  */
 export async function refuseKernel({ base }: BaseFiles): Promise<void> {
   if ((await lstat(base).catch(ignoreMissing))?.size !== 0) return;

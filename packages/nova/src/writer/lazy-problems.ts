@@ -16,7 +16,10 @@ const DAY_SECONDS = 24 * 3600;
 const OTHERS_ENTER = 0o001;
 const ONLY_WHOLE = 'No action needed. Guests on this host boot from whole base files.';
 
-/** `root` is the directory that contains `/proc` and `/sys`. A missing file never causes a rejection. */
+/**
+ * Returns the problems that rule out lazy files. `root` is the directory that contains `/proc` and `/sys`. Does not
+ * reject if a file is missing.
+ */
 export async function findLazyProblems(running: RunningNova, root = '/'): Promise<readonly LazyProblem[]> {
   const nova = running.config();
   const confinement = await findConfinement(running, root);

@@ -152,8 +152,8 @@ export async function findProblems(nova: NovaConfig): Promise<readonly HostProbl
 }
 
 /**
- * The metadata for a prepared download omits the SHA-512 hash, so if the preparation fails, Nova needs MD5 to verify
- * the image.
+ * Reports FIPS mode, which disables MD5. The metadata for a prepared download omits the SHA-512 hash, so if the
+ * preparation fails, Nova needs MD5 to verify the image.
  */
 export async function findHashProblems(root = '/'): Promise<readonly HostProblem[]> {
   // The file exists only on kernels that support FIPS mode.

@@ -10,8 +10,8 @@ type Host = Pick<NovaPaths, 'instancesPath'>;
  */
 const WRITE_LOCK = /^\d+: \w+ +\w+ +WRITE +(-?\d+) ([0-9a-f]+):([0-9a-f]+):(\d+) /gm;
 /**
- * The kernel returns `/proc/locks` one page at a time. If a lock is released between two pages, the reader misses an
- * unrelated lock, so the list is read up to this many times.
+ * The kernel returns `/proc/locks` one page at a time. If any lock is released between two pages, the entries shift and
+ * the reader can miss an unrelated lock. The list is therefore read up to this many times.
  */
 const MAX_READS = 8;
 /**
@@ -20,9 +20,9 @@ const MAX_READS = 8;
 const NO_PROCESS = '-1';
 
 /**
- * Returns the PID of the other process that holds Nova's lock on a base file, which Nova does while it downloads that
- * file. This reads `/proc/locks`, because probing the lock by acquiring it would delay Nova. Processes in containers
- * are listed only if the disk writer runs outside of containers or in the same one.
+ * Returns the PID of the other process that holds Nova's lock on a base file. Nova holds this lock while it downloads
+ * the file. The PID comes from `/proc/locks`, because probing the lock by acquiring it would delay Nova. A process in a
+ * container is listed there only if the disk writer runs on the host or in the same container.
  */
 export async function findLockHolder(nova: Host, base: string): Promise<string | undefined> {
   const file = await stat(lockPathOf(nova, base), { bigint: true }).catch(ignoreMissing);

@@ -66,8 +66,8 @@ export function openDiskWriter(nova: NovaConfig, { api, ...base }: WriterDeps): 
    */
   const lock = createKeyedSemaphore(1);
   /**
-   * A `link` first gives the file the mode of a base file and then its second name. `shareDirectory` also changes
-   * modes, so it must not run between those two steps.
+   * A `link` action changes the file's mode to that of a base file, and then creates the hard link. `shareDirectory`
+   * also changes modes, so it must not run between those two steps.
    */
   const changingModes = createSemaphore(1);
   /** The IDs of the images and instances whose download is currently being replaced. */

@@ -48,8 +48,8 @@ export async function placeDownload(
     onBuilt?.();
     await partLock.opened({ signal }, () => refuseKernel(files));
 
-    // 4. Place the base file before the disk. If the disk never follows, Nova creates one with the same content from
-    // the base file.
+    // 4. Move the base file into place before the disk. If the disk never follows, Nova creates one with the same
+    //    content from the base file.
     await placed.mark(files, { request, holder }, () => rename(files.unfinished, files.part));
     // Unlike `rename`, `link` fails instead of overwriting an existing disk.
     if (ofInstance && !unconfirmed) await link(ofInstance.unfinished, ofInstance.disk);

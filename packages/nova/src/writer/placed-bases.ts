@@ -1,12 +1,12 @@
 /**
  * Tracks the base files that have replaced Nova's download (`HASH.part`) until Nova renames or deletes them. If Nova is
- * killed before that, the file must be deleted. It is also a file of Quarry's cache, and Nova's next download would
- * open it for writing.
+ * killed before that, the file must be deleted, because it is shared with Quarry's cache and Nova's next download would
+ * overwrite it.
  *
- * The disk writer may not be running at that point, so the file is also kept read-only until Nova has renamed it.
+ * The disk writer may not be running when Nova is killed, so the file is also kept read-only until Nova has renamed it.
  *
- * A marker file next to it survives a restart of the disk writer. It records the process that held Nova's lock and
- * Nova's request ID.
+ * A marker next to the file survives a restart of the disk writer. The marker records Nova's request ID and the process
+ * that held Nova's lock.
  */
 import { chmod, lstat, readFile, rm, writeFile } from 'node:fs/promises';
 import process from 'node:process';
@@ -41,7 +41,7 @@ export interface PlacedBases {
   mark(files: BaseFiles, mark: { request: string; holder: string }, put: () => Promise<void>): Promise<void>;
   /** Deletes the marker once Nova has accepted the file. If Nova exits before that, deletes the file as well. */
   watch(files: BaseFiles): void;
-  /** Whether Nova recently left this base file unused. Nova may have rejected it, and would then reject it again. */
+  /** Whether Nova recently left this base file unused. If Nova rejected the file, it would do so again. */
   wasRejected(files: BaseFiles): boolean;
   close(): Promise<void>;
 }
@@ -110,7 +110,10 @@ export async function isPlacedFor(files: BaseFiles, request: string): Promise<bo
   return mark?.request === request && mark.inode !== undefined && mark.inode === (await inodeOf(files.part));
 }
 
-/** Skips lazy files and files owned by another user, because Nova cannot write to those anyway. */
+/**
+ * Changes the mode of a base file. Skips lazy files and files owned by another user, because Nova cannot write to those
+ * anyway.
+ */
 async function setMode(path: string, mode: number): Promise<void> {
   const found = await lstat(path).catch(ignoreMissing);
   if (found?.isFile() && found.uid === process.geteuid?.()) await chmod(path, mode).catch(ignoreMissing);

@@ -9,7 +9,10 @@ import { readFilesOfProcess } from '../nova-settings.ts';
 import type { NovaPaths } from './instance-files.ts';
 import { parseNovaConfig, type NovaConfig } from './nova-config.ts';
 
-/** Every result keeps the paths that the disk writer started with. Only the other settings change. */
+/**
+ * Tracks the settings of the running nova-compute. The paths in every result are those that the disk writer started
+ * with, and only the other settings change.
+ */
 export interface RunningNova {
   /** The result of the latest `learnFrom` or `search`. Initially, the settings that the disk writer started with. */
   config(): NovaConfig;

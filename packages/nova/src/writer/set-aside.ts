@@ -35,9 +35,9 @@ async function isStale(nova: NovaPaths, disk: string, details: NovaInstance | un
   if (details.taskState !== 'spawning') return true;
   const { base } = baseFilesOf(nova, details.image ?? '');
   if ((await findLockHolder(nova, base)) === undefined) return false;
-  // A download in progress is not proof enough: the daemon can have the snapshot's symlink removed, so that Nova
-  // downloads it again after creating a valid disk. The lock file survives from the first download, so only a disk that
-  // is no newer than the lock file is stale.
+  // A download in progress does not prove that the disk is stale. The daemon could have the snapshot's symlink removed,
+  // which makes Nova download the snapshot again after it has created a valid disk. The lock file dates from the first
+  // download, so only a disk that is no newer than the lock file is stale.
   const [ofDisk, ofLock] = await Promise.all([lstat(disk), lstat(lockPathOf(nova, base))]);
   return ofDisk.birthtimeMs <= ofLock.birthtimeMs && !(await exists(base));
 }

@@ -13,8 +13,8 @@ import { waitWhile } from './wait-while.ts';
 /** Timeout for the first read of a lazy file. */
 const FIRST_READ_MS = 20_000;
 /**
- * How long to wait for the daemon to close a complete file. It does so once its last read of the unfinished file has
- * ended, which an unshelve storm can delay.
+ * How long to wait for the daemon to close a complete file. The daemon closes the file after its last read, which an
+ * unshelve storm can delay.
  */
 const CLOSING = { minPauseMs: 5, timeoutMs: 120_000 };
 
@@ -67,8 +67,8 @@ async function takeCompleteFile(
 }
 
 /**
- * Requires that only the owner can write to the file, because Nova opens its download for writing and would truncate
- * it. `PlacedBases.mark` removes the owner's write permission.
+ * Requires that nobody but the owner can write to the file. The file replaces Nova's download, which a later attempt by
+ * Nova would open for writing and truncate. `PlacedBases.mark` removes the owner's write permission too.
  */
 async function checkMode(opened: FileHandle, { name }: NamedFile): Promise<void> {
   if ((((await opened.stat()).mode & 0o7777) | 0o200) !== FILE_MODE) throw refused(`${name} has the wrong mode`);

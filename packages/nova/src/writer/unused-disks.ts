@@ -6,9 +6,9 @@
  *    action, when it is stale. A disk is deleted only if it is unchanged since the disk writer wrote it.
  * 2. Once the snapshot has its final name in `_base`, the disk is never deleted, because Nova would replace a missing
  *    disk with an empty overlay on the base image.
- * 3. The user controls which base image a snapshot lists, and only Nova's rebase corrects that choice. A migration
- *    would fill that base file with a different image. A disk that Nova does not rebase is therefore flattened, which
- *    removes its backing file.
+ * 3. A disk that Nova does not rebase is flattened, which removes its backing file. The user controls which base image
+ *    a snapshot lists, and only Nova's rebase corrects a wrong choice. Left uncorrected, a migration would fill that
+ *    image's base file with a different image.
  */
 import { createHash } from 'node:crypto';
 import { open, readFile, rename, rm, writeFile } from 'node:fs/promises';
@@ -136,7 +136,10 @@ async function findUntouched(nova: NovaPaths, instance: string): Promise<Mark | 
   return mark && mark.state === (await stateOf(disk)) ? mark : undefined;
 }
 
-/** A power failure can leave an incomplete marker, but only before the disk was placed. */
+/**
+ * Returns undefined for an incomplete marker. A power failure can leave one, but only before the disk has its final
+ * name.
+ */
 function readMark(path: string): Promise<Mark | undefined> {
   return readFile(path, 'utf8')
     .then(fromJson(markSchema))

@@ -125,8 +125,8 @@ function planCopies(ranges: readonly FileRange[], area: DataArea) {
 }
 
 /**
- * Accepts only ranges within the size of a regular file. A pipe or a device could block a thread, and a file in /proc,
- * which reports a size of 0, could expose data that only Nova is allowed to read.
+ * Accepts only ranges that lie within a regular file's size. A pipe or a device could block a thread. A file in /proc
+ * could expose data that only Nova is allowed to read, and is excluded because it reports a size of 0.
  */
 async function checkSources(ranges: readonly FileRange[]): Promise<void> {
   for (const [fd, ofFile] of Map.groupBy(ranges, (range) => range.fd)) {

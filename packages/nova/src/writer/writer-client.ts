@@ -100,8 +100,8 @@ async function withRequest<Result>(
   request.on('error', () => {}); // `exchange` reports errors before the response; later ones do not matter
   const stop = (): void => void request.destroy(signal?.reason);
   signal?.addEventListener('abort', stop, { once: true });
-  // Only calls with a signal keep Nova waiting, so only they time out. Other calls can wait for a disk writer that is
-  // restarting.
+  // Only calls with a signal time out, because only they keep Nova waiting. Other calls can wait for a disk writer that
+  // is restarting.
   const onSilence = (): void => void request.destroy(new Error(`nothing received for ${formatDuration(silenceMs)}`));
   if (signal) request.setTimeout(silenceMs, onSilence);
   try {
@@ -160,8 +160,8 @@ async function openChannel(connection: Connection, options: AbortOptions): Promi
 }
 
 /**
- * Yields the request body for a disk. The first batch is requested immediately, so that it is fetched while the disk
- * writer checks the base file.
+ * Yields the request body for a disk. Starts reading the first batch without waiting for `NEXT`, so that the batch is
+ * fetched while the disk writer checks the base file.
  */
 async function* bodyOf(disk: NewDisk, channel: Channel, next: () => Promise<void>): AsyncGenerator<Uint8Array> {
   for (const { buffer, byteOffset, byteLength } of [disk.data, disk.zeroed])

@@ -24,8 +24,8 @@ interface Exchange {
 }
 
 /**
- * Request handlers by path, such as `/add-base?image=…`. The response is one line of JSON, which `/place` precedes with
- * progress lines.
+ * Request handlers by path, such as `/add-base?image=…`. The response is one line of JSON. For `/place`, progress lines
+ * come before it.
  */
 const calls: Readonly<Record<string, Call>> = {
   '/look-at-disks': (writer, { snapshot = '', instance }) => writer.inspectDisks({ snapshot, instance }),

@@ -1,5 +1,5 @@
-// Places one disk, and kills itself before the n-th step that modifies files. Arguments: instances_path, the snapshot's
-// raw file, n.
+// Calls `DiskWriter.place` for one disk, and kills itself before the n-th step that modifies files. Arguments:
+// instances_path, the snapshot's raw file, n.
 import { truncateSync } from 'node:fs';
 import fs from 'node:fs/promises';
 import { syncBuiltinESMExports } from 'node:module';

@@ -17,7 +17,10 @@ export const baseImage = '66666666-7777-4888-9999-aaaaaaaaaaaa';
 export const instance = 'bbbbbbbb-cccc-4ddd-8eee-ffffffffffff';
 export const request = 'req-nova';
 
-/** The unmet requirement for `describeIf`. On other file systems, the digests of a base file are not remembered. */
+/**
+ * The missing prerequisite, if any, for `describeIf`. Base file digests are remembered only on file systems with a
+ * reliable ctime.
+ */
 export const missingForCtime: readonly string[] = (await hasReliableCtime(tmpdir())) ? [] : ['TMPDIR on ext4 or XFS'];
 
 export const unshelving: NovaInstance = {
@@ -139,8 +142,7 @@ export async function* batchesOf(bytes: Uint8Array): AsyncGenerator<FileRange[]>
 }
 
 /**
- * Writes the snapshot's complete base file as the daemon would, and returns the request that places it along with its
- * disk.
+ * Writes the snapshot's complete base file as the daemon would, and returns the `Placement` for that file and its disk.
  */
 export async function placementOf({ baseDirectory }: NovaConfig, raw: Buffer, name = 'a.taken'): Promise<Placement> {
   const path = join(baseDirectory, 'quarry', name);

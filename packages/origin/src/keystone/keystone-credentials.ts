@@ -46,8 +46,8 @@ export async function readCredentials(
 }
 
 /**
- * Returns the file or directory that `OS_CACERT` refers to, or undefined if it is not available on this host. That
- * happens with Kolla, which writes a path from another host.
+ * Returns the file or directory that `OS_CACERT` refers to, or undefined if it is not available on this host. Kolla,
+ * for example, generates openrc files with a path from another host.
  */
 export function caFileOf(path: string, environment: Readonly<Record<string, string | undefined>>): string | undefined {
   try {

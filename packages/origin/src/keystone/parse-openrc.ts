@@ -71,7 +71,8 @@ function runScript(commands: Iterable<ShellCommand>, shell: Shell, scriptRuns: T
 }
 
 /**
- * Returns the commands in the file that a `source` command refers to. They all take the line number of that command.
+ * Returns the commands in the file that a `source` command refers to. Each is given the line number of the `source`
+ * command.
  */
 function sourcedCommands([program, argument]: Words, shell: Shell): ShellCommand[] {
   if (!program || !argument || !/^(source|[.])$/.test(program.text)) return [];

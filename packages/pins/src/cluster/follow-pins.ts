@@ -103,7 +103,6 @@ export async function removePins(deps: FollowDeps, host: PeerId, names: readonly
   return false;
 }
 
-/** Finds the status of a requested pin in the host's response. */
 export function findStatus({ pins }: PinAnswer, wanted: WantedPin): PinStatus | undefined {
   return pins.find((status) => isSamePin(status, nameOfPin(wanted)));
 }

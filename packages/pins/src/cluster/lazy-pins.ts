@@ -43,8 +43,8 @@ const RENEW_MS = 15_000;
 const MIN_PAUSE_MS = 500;
 const MAX_REMOVAL_PAUSE_MS = 600_000;
 /**
- * For this long, failed requests are retried before `isKept` resolves to false, because a seeder rejects a host until
- * the tracker has announced that host.
+ * How long failed requests are retried before `isKept` resolves to false. A seeder rejects requests from a new host
+ * until the tracker has announced that host.
  */
 const FIRST_ANSWER_MS = 1500;
 
@@ -109,11 +109,12 @@ async function renewUntilReleased(deps: LazyPinsDeps, rawImage: PinnedRawImage, 
   const { clock } = deps;
   const { pin, keepingSeeders, firstAnswer } = rawImage;
   const answerByMs = clock.now() + FIRST_ANSWER_MS;
-  // A no-source report can make a seeder read a private image from the Glance store again, so send one only after a
-  // seeder has pinned the raw image. If none ever has, the file is not made lazy and this host reads from the store
+  // A no-source report can make a seeder read the image from the Glance store again. For a private image, send one only
+  // after a seeder has pinned the raw image. Until then, this host does not use a lazy file and reads from Glance
   // itself.
   let mayReport = pin.record.dedupScope === publicScope;
-  // A release does not abort this request, because the removal could then reach the seeder before the request does.
+  // Do not abort this request on release. The seeder could still receive it after the removal request, which would
+  // recreate the pin.
   const renew = async (seeder: PeerId): Promise<void> => {
     const answer = await deps.requestPins(seeder, { add: [pin], waitMs: MAX_WAIT_MS }, {});
     if (findStatus(answer, pin)?.state !== 'complete') return void keepingSeeders.delete(seeder);
@@ -124,7 +125,8 @@ async function renewUntilReleased(deps: LazyPinsDeps, rawImage: PinnedRawImage, 
   for (let pauseMs = MIN_PAUSE_MS; !signal.aborted; ) {
     const isAnswered = await requestFromSeeders(deps, renew);
     const isKept = deps.seeders().some((seeder) => keepingSeeders.has(seeder));
-    // A seeder that has a different manifest of the raw image must copy the chunks before it can pin this manifest.
+    // A seeder may have the raw image under a different manifest. The report makes it cache the chunks of this
+    // manifest, which it can then pin.
     if (!isKept && mayReport && !signal.aborted) deps.reportNoSource(pin.record);
     if (isAnswered || clock.now() >= answerByMs) firstAnswer.resolve();
     const isDone = isAnswered && isKept;

@@ -2,9 +2,9 @@ import { publicScope } from '@quarry/content';
 import type { ImageFileDeps } from '@quarry/download';
 
 /**
- * Wraps the swarm for use by pins. When a host reports that it cannot find a source, a seeder reads the image again. No
- * download is waiting for a pin, so the report is marked as a prefetch and the seeder queues that read. With
- * `isPublicOnly`, private images are not reported and therefore cause no read.
+ * Wraps the swarm for use by pins. A no-source report makes a seeder read the image from the origin again. Nova is not
+ * waiting for a pin, so the wrapper marks each report as a prefetch, and the seeder queues the read. With
+ * `isPublicOnly`, private images are never reported.
  */
 export function backgroundSwarm<Swarm extends Pick<ImageFileDeps['swarm'], 'reportNoSource'>>(
   swarm: Swarm,

@@ -6,16 +6,14 @@ import { formatBytes } from '@quarry/runtime';
 import type { PinProgress } from '../pin.ts';
 
 /**
- * The chunks that a pin requires. Only their mean size per pack is stored, because the pack descriptors of a large
- * image take megabytes.
+ * The chunks that a pin requires. Holds only the mean chunk size of each pack, because exact sizes would require the
+ * pack descriptors, which take megabytes for a large image.
  */
 export type PinNeeds = UsedChunks;
 
 export interface Reservation {
   readonly needs: PinNeeds;
-  /**
-   * Whether the pin is a replica of a shelved snapshot. A seeder fits replicas into the space that other pins leave.
-   */
+  /** Whether the pin is a replica of a shelved snapshot. Replicas can use only the space that other pins leave free. */
   readonly isReplica: boolean;
   /** Set only for the pins of lazy files. Pins with the same value share one quota. */
   readonly quotaKey?: string | undefined;

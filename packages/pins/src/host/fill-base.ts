@@ -93,8 +93,8 @@ export async function fillBase(
         }
       };
       await fetchAll(needs.chunks);
-      // Best effort. A base file does not contain the tables of the original qcow2 file, so those chunks may be
-      // unavailable on every host once the image is retired.
+      // Completing the segments is best effort. They can include qcow2 metadata, which Nova's raw base files do not
+      // contain, so no host may have those chunks once the base image is retired.
       await fetchAll(segments).catch(() => options.signal.throwIfAborted());
     });
   };
@@ -107,7 +107,8 @@ function* bySegment(missing: PinNeeds['chunks']): Generator<PackWant> {
 }
 
 /**
- * Fails immediately if there is no source, because waiting for one would delay the base images of all other replicas.
+ * Fetches chunks from other hosts. Fails immediately if there is no source, because waiting would block the base image
+ * downloads queued for other replicas.
  */
 async function fetchFromHosts({ swarm }: BaseDeps, want: PackWant, { signal }: Abortable) {
   const lost = new AbortController();
@@ -120,9 +121,9 @@ async function fetchFromHosts({ swarm }: BaseDeps, want: PackWant, { signal }: A
 }
 
 /**
- * Adds the record of the base image's raw image to the catalog. Without that record, its chunks would be removed from
- * the cache together with the last snapshot that uses them, although the next day's replicas need them again. Returns
- * undefined if the image is retired or cannot currently be found.
+ * Adds the record of the base image's raw image to the catalog, so that the base image's chunks stay cached for future
+ * replicas after the last snapshot that uses them is deleted. Returns the raw image, or undefined if it is retired or
+ * cannot currently be found.
  */
 async function listBaseImage(deps: BaseDeps, image: ImageRef, options: Abortable): Promise<FoundManifest | undefined> {
   try {

@@ -73,7 +73,7 @@ export async function fetchMissing(
     const { wantedBytes, presentBytes } = progressOf(needs, present);
     return { peer: 0, seeder: 0, origin: 0, missingBytes: Math.ceil(wantedBytes - presentBytes) };
   };
-  // The download record starts with the first turn, and stays open while the download is queued for later turns.
+  // The download is registered when its first turn starts, and stays registered while it waits for later turns.
   using firstTurn = await downloading.acquire({ signal });
   await deps.downloads.run(start, async ({ follow }) => {
     follow({ progress });

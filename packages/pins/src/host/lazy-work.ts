@@ -1,6 +1,7 @@
 /**
- * Handles lazy pins on a seeder, which retains the raw image behind a host's lazy file even after the image is deleted.
- * Deleting the image removes its record, so from then on only hosts that already have the manifest can read the chunks.
+ * Handles lazy pins on a seeder. A lazy pin retains the raw image behind a host's lazy file even after the image is
+ * deleted. Deletion removes the image record, so from then on only hosts that already have the manifest can read the
+ * chunks.
  */
 import { countChunks, fullChunkSet, isRawImage, isOfImage, limits } from '@quarry/content';
 import type { ImageCatalog, PackId, PackCache } from '@quarry/content';
@@ -26,7 +27,8 @@ export function createLazyWork(deps: LazyDeps): PinWork {
   const { cache } = deps;
   return {
     async complete(job) {
-      // A host can share an existing pin even after the image is deleted, because the host may have a new identity.
+      // Reuse the packs of an existing pin of this raw image, even if the image has been deleted. The requester may be
+      // the same host with a new peer ID.
       const packs = findSameRawImage(job.savedPins(), job.pin)?.packs ?? (await findWholeRawImage(deps, job));
       const bytes = bytesOf(cache, packs);
       job.showProgress(() => ({ wantedBytes: bytes, presentBytes: Math.min(bytes, bytesOf(cache, packs)) }));
@@ -34,7 +36,8 @@ export function createLazyWork(deps: LazyDeps): PinWork {
       if (!job.record) return undefined;
       await job.save(packs);
       if (packs.some((pack) => !cache.present(pack))) throw refusal('the image was deleted');
-      // Check again: the cache may have evicted chunks before the pin was saved, and their packs would still be known.
+      // Check for missing chunks again. The cache may have evicted some before the pin was saved, and the previous line
+      // only detects missing packs.
       if (await findListed(deps, job.pin)) await findWholeRawImage(deps, job);
       return undefined;
     },
@@ -54,8 +57,8 @@ function findSameRawImage(saved: Iterable<SavedPin>, { image, manifest }: Pin): 
 }
 
 /**
- * Returns the packs of the raw image if this seeder has all of it. The requester must present the image's key and
- * manifest ID, which only a host that has read the raw image knows.
+ * Returns the packs of the raw image if this seeder has cached every chunk. The requester must present the image's key
+ * and manifest ID, which prove that it has read the raw image.
  * @throws PinError PIN_REFUSED
  */
 async function findWholeRawImage(

@@ -157,8 +157,8 @@ export class PinService {
   }
 
   /**
-   * Must be called before the cache is shrunk to `allowedBytes`. The cache cannot evict the packs of a running
-   * download, so this cancels the weak pins that are still filling if pins alone exceed the limit.
+   * Cancels the weak pins that are still downloading if the total size of all pins exceeds `allowedBytes`. Must be
+   * called before the cache is shrunk to that size, because the cache cannot evict the packs of a running download.
    */
   async makeSpace(allowedBytes: number): Promise<void> {
     if (totalBytesOf(unionOf(this.#reservations())) <= allowedBytes) return;
@@ -178,8 +178,8 @@ export class PinService {
       await known.renew(pin);
       return known;
     }
-    // Tell the requester once why its pin was removed. Skip pins from a previous daemon run, which may belong to a
-    // different cluster.
+    // Return the ended pin once, so that the requester learns why it was removed. Skip pins loaded from a previous
+    // daemon run (no `record`), which may belong to a different cluster.
     if (known?.record && !known.isReported) return known;
     // For an untrusted requester, refused pins count toward the limit too, because each occupies memory for a minute.
     const counted = from.isTrusted ? this.#live() : [...this.#pins.values()].filter((other) => other !== known);
@@ -190,8 +190,8 @@ export class PinService {
     if (reason !== undefined) return refusedStatus(pin, reason);
     const running = this.#create(pin, wanted.record);
     running.start(known?.settled);
-    // A seeder tracks only one replica of a snapshot per host, so it would never remove the replica from before the
-    // image changed owner.
+    // A snapshot has a new manifest after it changes owner. Remove the pin of the old manifest here, because a seeder
+    // tracks only one replica of a snapshot per host and would never remove it.
     if (pin.owner === 'shelve') void this.#endOthersOfImage(running);
     return running;
   }
@@ -214,8 +214,8 @@ export class PinService {
   }
 
   /**
-   * Deletes an image that is no longer pinned, because a host that should not store a tenant's disk must not keep it in
-   * its cache either. Never rejects.
+   * Deletes the image from the cache unless another pin retains it, so that a tenant's disk does not linger on a host
+   * that should no longer store it. Never rejects.
    */
   async #deleteReplica(image: ImageRef): Promise<void> {
     const { deleteReplica, logger } = this.#deps;
@@ -323,7 +323,8 @@ export class PinService {
   }
 
   /**
-   * Checks for a tombstone, which is the only way to detect a deletion while the record is not in this host's catalog.
+   * Whether the image of an incomplete pin has been deleted. Its record may not be in this host's catalog yet, so only
+   * a tombstone reveals the deletion.
    */
   #isDeleted({ pin, record, state }: RunningPin): boolean {
     const isUnlisted = state !== 'complete';

@@ -9,7 +9,7 @@ import type { PinName, PinProgress } from '../pin.ts';
 import type { ReplicaCapacity, PinNeeds } from './decide-space.ts';
 import type { Pin, SavedPin } from './pin-table.ts';
 
-/** One attempt to complete a pin. */
+/** One attempt to download and retain the chunks that a pin requires. */
 export interface PinJob extends Abortable {
   readonly pin: Pin;
   /** The image record from the request. Undefined for a pin loaded from a previous daemon run. */

@@ -45,7 +45,8 @@ export function createRawImageSearch(deps: RawImageSearchDeps): RawImageSearch {
       const finished = await find(); // the seeder may have signed the raw image since the first search
       if (finished || !mayRequest) return finished;
       mayRequest = false;
-      // A seeder that has evicted the snapshot builds the raw image only after an offer, using chunks from hosts.
+      // A seeder that has evicted the snapshot needs an offer before it builds the raw image, because it must fetch the
+      // chunks from hosts.
       await askSeeder(deps, signer, { kind: 'offer', key }, { signal });
       return 'working';
     };

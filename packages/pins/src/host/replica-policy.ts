@@ -6,10 +6,15 @@ import { sliceRanges, type FillPolicy } from './fill-work.ts';
 /** The fraction of the link that replication can use. A link of unknown speed or below 1 Gbit/s counts as 1 Gbit/s. */
 const LINK_FRACTION = 1 / 8;
 const MIN_BYTES_PER_SECOND = 16 * 2 ** 20;
-/** Replication fetches at least one segment at a time, or a quarter of a second's worth of data on a fast link. */
+/**
+ * Replication fetches data in slices. A slice is one segment, or a quarter of a second's worth of data on a fast link.
+ */
 const MIN_SLICE_BYTES = 16 * 2 ** 20;
 const SLICE_SECONDS = 0.25;
-/** Most replicas complete within one turn. A very large one yields to the queued replicas after this time. */
+/**
+ * The length of a turn. Most replicas finish downloading within one turn, and a larger one then yields to the queued
+ * replicas.
+ */
 const TURN_SECONDS = 300;
 
 /** Fetches one replica at a time. Other transfers that use the returned `pace` share the same bandwidth limit. */

@@ -39,7 +39,8 @@ export class RunningPin {
   /** When `retry` is due, on the `Clock.now` timescale. */
   retryAtMs: number = Infinity;
   /**
-   * Whether the requester has been told of the failure or removal. Only then does its next request start a new attempt.
+   * Whether the requester has been told that the pin failed or was removed. Until then, repeating the request does not
+   * start a new attempt.
    */
   isReported = false;
   readonly #deps: RunningPinDeps;
@@ -135,8 +136,8 @@ export class RunningPin {
     if (this.#hasEnded) return this.settled;
     this.#hasEnded = true;
     this.#stopping.abort(new Error(reason));
-    // No requester is waiting for a complete pin, so its removal need not be reported and the next request can start
-    // over.
+    // No requester is waiting for a complete pin. Mark its removal as already reported, so that the next request
+    // creates a new pin.
     const isAwaited = this.state !== 'complete';
     this.#setState('ending', reason);
     this.isReported = !isAwaited;

@@ -1,7 +1,7 @@
 /**
- * Fills the pins of shelved snapshots. A replica contains everything that an unshelve reads, so that no seeder is
- * needed: the file stored in Glance and its raw image, each with its image record and chunks. The public chunks belong
- * to base images. They are shared by all replicas on a host, and are retained even if the base image is deleted from
+ * Downloads replicas of shelved snapshots. A replica contains everything that an unshelve reads, so that no seeder is
+ * needed: the image record and chunks of both the Glance file and its raw image. A snapshot's public chunks come from
+ * its base image. They are shared by all replicas on a host, and are retained even if the base image is deleted from
  * Glance.
  */
 import { imageKeyOf } from '@quarry/content';
@@ -63,7 +63,7 @@ export class SnapshotWork implements PinWork {
 
   async complete(job: PinJob): Promise<string | undefined> {
     const { signal } = job;
-    // Only a new pin scans its base file. All pins are rechecked after a restart, and should not all scan concurrently.
+    // Only a new pin scans its base file. Otherwise, rechecking all pins after a restart would start all scans at once.
     const isNew = job.savedPacks().length === 0;
     const file = await this.#describe(() => findPinned(this.#deps, job), { signal });
     if (!job.isComplete) await this.#pin(job, file, []);

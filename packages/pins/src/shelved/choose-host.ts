@@ -55,7 +55,8 @@ export function chooseHost({ snapshot, tier, taken }: NewReplica, selected: read
     if (!victim) return -Infinity;
     // Without this rule, extra replicas would keep evicting each other from host to host.
     if (tier >= recentExtra && victim.tier <= tier) return Infinity;
-    // All extra replicas cost the same to evict, as do all old ones, so a full cluster still has a choice of zones.
+    // Within the `recentExtra` and `old` tiers, the cost ignores the victim's rank. The resulting ties let a full
+    // cluster still choose a host by zone.
     return victim.tier >= recentExtra ? -victim.tier : 1 / (1 + victim.rank);
   };
   const costs = selected.map(costOn);

@@ -51,8 +51,8 @@ export function decideReads<T extends Snapshot>(
     countOf(snapshot) > 0 ? 'placed' : 'left',
   );
 
-  // Added capacity goes first to the extra replicas of snapshots from the last 24 hours, so the shortfall includes
-  // them.
+  // Estimate how much capacity is missing. Added capacity would go first to the extra replicas of snapshots from the
+  // last 24 hours, so count those too.
   const maxReplicas = Math.min(wantedReplicas, hosts.length);
   const missingOf = (snapshot: Snapshot): number => {
     const isFromLastDay = tierOf(snapshot, 0) === tiers.lastDay;

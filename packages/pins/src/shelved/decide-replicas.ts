@@ -93,7 +93,8 @@ function createPlan<T extends Snapshot>(snapshot: T, bins: ReadonlyMap<PeerId, B
     replicas.filter((replica) => !isReplaced(replica)),
     snapshot,
   );
-  // An old snapshot can move but gains no replicas, so it does not reclaim the space that each mass unshelve frees.
+  // An old snapshot can move but gains no replicas. Otherwise, old snapshots would fill the space that each mass
+  // unshelve frees.
   const mayGrow = canReplicate && (snapshot.isRecent || offer !== 'none');
   const count = Math.min(wantedReplicas, mayGrow ? bins.size : replicas.length);
   return { snapshot, count, canReplicate, replicas, candidates, kept: [], added: [] };
@@ -118,8 +119,8 @@ function inOrderOfPreference(replicas: readonly Placed[], { firstHost }: Snapsho
 }
 
 /**
- * Returns the existing replicas that are ranked as the desired replica at `index`. The last index also covers any
- * surplus replicas.
+ * Returns the existing replica that takes the priority of the snapshot's replica number `index`. For the last index,
+ * also returns any surplus replicas.
  */
 function replicasAtRank({ candidates, count }: Plan, index: number): readonly Placed[] {
   return candidates.slice(index, index === count - 1 ? undefined : index + 1);

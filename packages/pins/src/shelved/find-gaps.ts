@@ -22,8 +22,8 @@ export interface GapDeps extends Pick<SnapshotCache, 'cache'> {
 interface NeededSnapshot {
   readonly snapshot: GlanceSnapshot;
   /**
-   * `file` holds the chunks of the Glance file, and `needs` the chunks that an unshelve reads. Each is undefined if
-   * this seeder does not know them yet.
+   * `file` is the set of chunks in the Glance file, and `needs` is the set that an unshelve reads. Each is undefined if
+   * this seeder does not know it yet.
    */
   readonly file: UsedChunks | undefined;
   readonly needs: UsedChunks | undefined;
@@ -53,8 +53,8 @@ export async function findGaps(
 
   return snapshots.map(({ snapshot, file, needs }): Gap => {
     const lacking = needs && [...partOf(needs, notOnHosts).keys()];
-    // The tracker does not report partial segments, which may be all that a replica has of a retired base image. For
-    // public packs, therefore, accept a host's report that its replica is complete.
+    // A replica may hold only partial segments of a retired base image, and the tracker does not report those. If only
+    // public packs appear to be missing, trust a host's report that its replica is complete.
     const isReady =
       lacking?.every(isPublic) === true && (lacking.length === 0 || deps.hasCompleteReplica(snapshot.ref));
     const missing = file && partOf(file, onlyInStore);

@@ -26,7 +26,7 @@ export interface Moves {
 export interface HostStates {
   /** The hosts that are about to leave the cluster, whose data does not count as a lasting replica. */
   readonly drainedHosts: readonly PeerId[];
-  /** The negation of `Decision.hasSeenHosts`. */
+  /** Whether hosts may still be reconnecting after the seeder's startup. */
   readonly isAwaitingHosts: boolean;
 }
 
@@ -44,7 +44,10 @@ export function decisionOf(
   };
 }
 
-/** `offered` lists the snapshots that the host has just uploaded but refused to pin. */
+/**
+ * Classifies a draining host's snapshots as moving or unplaced. `offered` lists the snapshots that the host has just
+ * uploaded but refused to pin.
+ */
 export function findMoves(decision: Decision | undefined, listing: Listing, offered: readonly ImageRef[]): Moves {
   const { peer } = listing.host;
   const stateOf = (image: ImageRef): keyof Moves | 'moved' => {

@@ -30,7 +30,10 @@ export interface RoundFacts {
   readonly wallMs: number;
   /** The host group for replicas that are created from the Glance store. */
   readonly storeGroup: string | undefined;
-  /** Looks up a recent offer, which can predate this seeder's entry for the image. */
+  /**
+   * Returns where the instance was shelved according to a recent offer. An offer can arrive before this seeder knows
+   * the image.
+   */
   readonly findOffer: (image: ImageRef) => ShelvedOn | undefined;
   readonly findRecent: (record: ImageRecord) => Pick<Snapshot, 'offer' | 'mayAdd' | 'unable'>;
   /** Called when a host has pinned a snapshot for which this seeder has no image record. */
@@ -78,8 +81,8 @@ export async function findKnownSnapshots(
     );
     const unsigned = found ? undefined : imageKeyOf({ hash: undefined, ...glance });
     if (unsigned) round.onUnsigned(unsigned);
-    // Reporting the correct manifest ID proves that the host has read the snapshot. Any other reported pin only counts
-    // against that host's capacity.
+    // A pin with the correct manifest ID proves that the host has read the snapshot. A pin with any other ID is not
+    // treated as a replica, but still counts against the host's capacity.
     const { proven = [], unproven = [] } = Object.groupBy(pins, ({ pin }) =>
       pin.manifest === found?.record.manifest ? 'proven' : 'unproven',
     );

@@ -58,8 +58,8 @@ export function isFromStore({ shelvedOn }: Holder): boolean {
 }
 
 /**
- * Returns the best evidence of which group a snapshot belongs to. In order of preference: pins that identify the
- * shelving host, the seeder's own note of that host, and replicas created from the Glance store.
+ * Returns the holders from which `findHome` determines a snapshot's group. In order of preference: pins that identify
+ * the shelving host, the shelving host that the seeder remembers, and replicas created from the Glance store.
  */
 export function holdersIn(pins: readonly ListedPin[], remembered: ShelvedOn | undefined): readonly Holder[] {
   const all = pins.map(({ listing, pin }) => ({ host: listing.host.peer, shelvedOn: pin.shelvedOn }));

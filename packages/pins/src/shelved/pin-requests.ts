@@ -11,13 +11,14 @@ interface HostRequest {
 }
 
 /**
- * Maximum age of the listings that a change can be based on. A round can wait five seconds for an unresponsive host.
+ * Maximum age of the listings that a change can be based on. This allows for the five seconds that a round may wait for
+ * an unresponsive host.
  */
 const FRESH_MS = 10_000;
 
 /**
- * A stale listing may include a replica that no longer exists, so the affected changes are deferred until the listings
- * in `outdated` have been refreshed.
+ * Builds the pin request for each host. Changes that depend on a stale listing are deferred, because that listing may
+ * include a replica that no longer exists. The caller should refresh the listings in `outdated`.
  */
 export function requestsFor(
   snapshots: readonly KnownSnapshot[],

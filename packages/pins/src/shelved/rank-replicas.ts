@@ -5,8 +5,8 @@ import { keepsBase } from '../pin.ts';
 import type { HostCapacity, Snapshot } from './replica-facts.ts';
 
 /**
- * Priority tiers, in the order in which they receive capacity. `beyondHalf` holds the replicas from the first two tiers
- * that exceed their project's allowance.
+ * Priority tiers, in the order in which they receive capacity. Replicas from the first two tiers are demoted to
+ * `beyondHalf` if they exceed their project's allowance, which is normally half of the group's capacity.
  */
 export const tiers = { lastDay: 0, recentFirst: 1, beyondHalf: 2, recentExtra: 3, old: 4 } as const;
 
@@ -78,8 +78,9 @@ function chargeProjects<T extends ReplicaDemand>(
   });
   const totalFraction = sumOf(projects.map(({ recentFraction }) => recentFraction));
   return projects.flatMap(({ charged, lastDayFraction, recentFraction }) => {
-    // If a project has shelved more than half of the capacity in the last 24 hours, each further shelve would evict
-    // replicas on yet another host. Revoking its allowance stops this once the other projects are down to half.
+    // Once a project's snapshots from the last 24 hours exceed half of the capacity, each further shelve could evict
+    // other projects' replicas on yet another host. To stop this, its allowance drops to 0 when the other projects
+    // together use no more than half.
     const allowance = lastDayFraction > HALF && totalFraction - recentFraction <= HALF ? 0 : HALF;
     return charged.map((replica) =>
       replica.shareFraction > allowance ? { ...replica, tier: Math.max(replica.tier, tiers.beyondHalf) } : replica,
@@ -145,7 +146,10 @@ class Share {
     return { shareBytes, shareFraction: Math.max(fractionOf(this.#ownBytes, own), fractionOf(shareBytes, withBases)) };
   }
 
-  /** Charges base image packs per replica, because each replica can bring them to one more host. */
+  /**
+   * Charges base image packs once per replica, up to the number of hosts, because each replica may place them on
+   * another host.
+   */
   #charge({ bytes, basePacks, baseBytes }: ReplicaDemand['snapshot']): void {
     const { hosts, withBases } = this.#capacity;
     this.#ownBytes += bytes;

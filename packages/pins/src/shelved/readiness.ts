@@ -48,30 +48,33 @@ export interface ReadinessDeps extends SnapshotCache, GapDeps {
 interface KnownSnapshot {
   readonly snapshot: GlanceSnapshot;
   /**
-   * Each form is undefined if this seeder does not have its signed manifest. Without a raw image, all hosts read the
-   * file.
+   * `file` and `rawImage` are each undefined if this seeder does not have the signed manifest. Without a raw image, all
+   * hosts read the file.
    */
   readonly file: UsedChunks | undefined;
   readonly rawImage: UsedChunks | undefined;
   readonly isMakingRawImage: boolean;
 }
 
-/** How long a caller waits for a fresh readiness count before it receives the previous one. */
+/** How long a caller waits for readiness to be recomputed before it receives the previous result. */
 const WAIT_MS = 2000;
 const COUNT_TIMEOUT_MS = 600_000;
-/** A readiness count is cached for this multiple of the time it took, to limit the load on the seeder. */
+/** The result is cached for this multiple of its computation time, to limit the load on the seeder. */
 const VALIDITY_FACTOR = 20;
 /**
  * Maximum age of an image list that is still considered current. Between polls of Glance, a seeder does not see
  * snapshots that hosts offer to another seeder.
  */
 const MAX_LIST_AGE_MS = 300_000;
-/** Snapshots are processed in batches of about this many packs, because the chunk sets of all would exhaust memory. */
+/**
+ * Snapshots are processed in batches of about this many packs, because loading all their chunk sets at once would
+ * exhaust memory.
+ */
 const GROUP_PACKS = 4096;
 
 /**
- * Returns a function that computes readiness. That function never rejects, and resolves to undefined until the first
- * count has succeeded.
+ * Returns a function that computes readiness. The function never rejects. It resolves to undefined if the first
+ * computation is still running or the last one failed.
  */
 export function createReadiness(deps: ReadinessDeps, closing: Abortable): () => Promise<Readiness | undefined> {
   const { clock, logger } = deps;

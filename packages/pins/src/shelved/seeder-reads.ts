@@ -49,7 +49,8 @@ export class SeederReads {
   readonly #refusals = new Map<ImageRef, Refusal & { readonly retryAtMs: number }>();
   #wanted: readonly ImageKey[] = [];
   /**
-   * Whether the seeder refused a read because delivered snapshots filled its cache. Reads resume once those are gone.
+   * Whether the seeder refused a read because the snapshots in `delivered` filled its cache. Reads resume once
+   * `delivered` is empty.
    */
   #isSeederFull = false;
   #nextReadAtMs = 0;
@@ -120,8 +121,8 @@ export class SeederReads {
       await this.#onDelivered(image, options);
       return true;
     }
-    // Do not pace after a refusal. The pause could outlast the retry delay, and the refused snapshot would then starve
-    // all others.
+    // Skip the rate-limit pause after a refusal. If the pause outlasted the retry delay, the refused snapshot would
+    // always be next in the queue and would starve all others.
     this.#nextReadAtMs = 0;
     if (answer.obstacle === 'no-capacity' && this.delivered.size > 0) this.#isSeederFull = true;
     else {
@@ -136,8 +137,9 @@ export class SeederReads {
   }
 
   /**
-   * Only the first seeder is allowed to read from the Glance store. If the snapshot has been read before, another
-   * seeder may still have it cached. Resolves to undefined if a seeder does not respond.
+   * Asks each seeder in turn to cache the snapshot. Only the first may read from the Glance store. If it reports
+   * `already-read`, the others are asked in case they still have the snapshot cached. Resolves to undefined if a seeder
+   * does not respond.
    */
   async #askSeeders(key: ImageKey, options: Abortable): Promise<SignAnswer | undefined> {
     const { swarm, logger } = this.#deps;

@@ -71,10 +71,15 @@ export class ShelvedReplicas {
   readonly #rounds = createSemaphore(1);
   readonly #startedAtMs: number;
   #idleUntilMs = -Infinity;
-  /** The time of the startup or takeover since which all hosts have been seen. */
+  /**
+   * The startup or takeover time for which `#hasSeenHosts` last returned true. A new takeover invalidates that result.
+   */
   #seenAllSinceMs: number | undefined;
   #decision: Decision | undefined;
-  /** When another seeder was last the deciding one. Older listings may be missing replicas that it created. */
+  /**
+   * The last time that another seeder was the deciding seeder. Listings from before then may be missing replicas that
+   * the other seeder created.
+   */
   #followedAtMs = -Infinity;
 
   constructor(deps: ShelvedReplicasDeps) {
@@ -85,7 +90,7 @@ export class ShelvedReplicas {
     this.#startedAtMs = deps.clock.now();
     this.#table = createSnapshotTable(deps);
     this.#fromStore = new StoreReplication(deps, this.#table, async (delivered, options) => {
-      this.#table.retain((image) => image !== delivered); // its raw image may be new
+      this.#table.retain((image) => image !== delivered); // re-read its size, which may now include a raw image
       await this.#tryRound({ ...options, isUrgent: true });
     });
     const isKnown = (image: ImageRef): boolean => (deps.describe(image) ?? this.#offers.get(image)) !== undefined;
@@ -93,9 +98,10 @@ export class ShelvedReplicas {
   }
 
   /**
-   * Pins a snapshot on the host that offered it. Call this before telling the host that its offer is signed, so that
-   * the host repeats the offer if this seeder dies. The caller must have checked that the host is allowed to receive
-   * the image record. Even a full host accepts the pin, and the next round frees space.
+   * Pins a snapshot on the host that offered it. Even a full host accepts the pin, and the next round frees space.
+   *
+   * Call this before telling the host that its offer is signed, so that the host repeats the offer if this seeder
+   * crashes. The caller must have checked that the host is allowed to receive the image record.
    */
   async pinOffered(host: PeerId, key: ImageKey, options: Abortable): Promise<void> {
     const { describe, wantedReplicas, hosts, hostList, isDeciding, reportOffer } = this.#deps;
@@ -143,7 +149,7 @@ export class ShelvedReplicas {
   movesFrom(host: PeerId): Moves {
     const listing = this.#listings.findOrAdd(host);
     listing.dueAtMs = -Infinity;
-    listing.isVacating = true; // another drain may finish before the next round
+    listing.isVacating = true; // set now, as another drain may finish before the next round
     const unpinned = this.#offers.values().filter((offer) => offer.host === host && !offer.isPinned);
     const offered = unpinned.flatMap(({ image }) => (this.#deps.describe(image) ? image : []));
     return findMoves(this.#decision, listing, offered);
@@ -159,7 +165,10 @@ export class ShelvedReplicas {
     this.#fromStore.reads.noteRefusal(refusal);
   }
 
-  /** Explains why a recent snapshot is not ready, assuming that it is not. The result can be a few seconds old. */
+  /**
+   * Explains why a recent snapshot is not ready. Call this only for a snapshot that is not ready. The result can be a
+   * few seconds old.
+   */
   explain(image: ImageRef): Unready {
     return this.#fromStore.explain(image);
   }
@@ -226,8 +235,9 @@ export class ShelvedReplicas {
   }
 
   /**
-   * Whether this seeder knows about all replicas. After a power failure, hosts take minutes to return. After a
-   * takeover, any host may hold replicas that the previous seeder created.
+   * Whether every host has responded or had enough time to reconnect, so that this seeder knows about all replicas.
+   * After a power failure, hosts take minutes to return. After a takeover, any host may hold replicas that the previous
+   * seeder created.
    */
   #hasSeenHosts(): boolean {
     const { listedHosts, isDeciding, clock } = this.#deps;

@@ -58,7 +58,7 @@ export function createSnapshotTable(
   const rows = new Map<ImageRef, Row>();
   const find: SnapshotTable['find'] = async (image, pins) => {
     const isPinned = ({ manifest }: ImageRecord): boolean => pins.some((pin) => pin.manifest === manifest);
-    // Hosts do not use a record whose dedup scope belongs to a previous owner of the image.
+    // Ignore a record whose dedup scope belongs to a previous owner of the image, because hosts would not use it.
     const hasOwner = ({ dedupScope }: ImageRecord): boolean =>
       dedupScope === (deps.describe(image)?.dedupScope ?? dedupScope);
     const earlier = rows.get(image);
@@ -83,8 +83,8 @@ export function createSnapshotTable(
         const sample = closestTo(imageBytes, (baseImage && samples.get(baseImage)) ?? []);
         // A retired base image has no record, but the sample still lists its packs.
         const { basePacks = new Map<PackId, number>(), baseBytes = 0 } = (base ?? sample)?.size ?? {};
-        // A raw snapshot is as large as the flavor's disk and is usually mostly zeros. If this guess is wrong, the
-        // snapshot becomes the sample for the next estimate.
+        // A snapshot in raw format is as large as the flavor's disk, so assume that it is mostly zeros. A wrong guess
+        // corrects itself, because this snapshot becomes a sample for later estimates.
         const isSparse = format === 'raw' && base !== undefined;
         const guessedFraction = Math.max(MIN_CHANGED_FRACTION, isSparse ? 0 : 1 - baseBytes / imageBytes);
         const fraction = sample ? Math.min(MAX_GROWTH, sample.size.bytes / sample.record.imageBytes) : guessedFraction;

@@ -56,7 +56,7 @@ export class StoreReplication {
     this.reads = new SeederReads(deps, onDelivered);
   }
 
-  /** Explains why a snapshot is not ready as of the last `plan`, assuming that it is not. */
+  /** Explains why a snapshot was not ready as of the last `plan`. Call this only for a snapshot that is not ready. */
   explain(image: ImageRef): Unready {
     return this.#reasons.get(image) ?? REPLICATING;
   }
@@ -67,7 +67,8 @@ export class StoreReplication {
    */
   findGroup(): string | undefined {
     const [group, ...others] = this.#deps.hostList.allGroups();
-    // More groups may be coming: an operator approves dedicated hosts first, and the others a few minutes later.
+    // More groups may be added soon, because an operator may approve dedicated hosts first and the others a few minutes
+    // later.
     const mayGetOthers = group !== DEFAULT_GROUP && this.#deps.hosts().some((host) => host.group === undefined);
     return others.length > 0 || mayGetOthers ? undefined : group;
   }
@@ -131,8 +132,8 @@ export class StoreReplication {
   }
 
   /**
-   * Predicts a seeder's refusal. Snapshots without capacity are never requested from a seeder, but reporting
-   * `no-capacity` would be misleading if the seeder would refuse them anyway.
+   * Predicts whether a seeder would refuse to read the snapshot. A seeder is never asked for a snapshot that no host
+   * has capacity for, but reporting `no-capacity` would be misleading if the read would be refused anyway.
    */
   #predictRefusal({ ref, imageBytes, backgroundBytes = 0, isTaken, reason }: GlanceSnapshot): Unready | undefined {
     if (this.#table.isInCache(ref)) return undefined;

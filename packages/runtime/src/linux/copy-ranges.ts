@@ -13,7 +13,7 @@ export interface RangeCopy extends FileRange {
   readonly to: number;
 }
 
-/** Reuses its buffers between calls, so calls must not overlap. */
+/** Copies byte ranges between files. The copier reuses its buffers between calls, so calls must not overlap. */
 export interface RangeCopier {
   /**
    * Copies the ranges, and resolves to whether all of them were cloned. Never writes outside the target ranges, never
@@ -33,9 +33,12 @@ interface Block {
 const FICLONERANGE = 0x4020940d;
 /** The alignment required for clones and direct writes. */
 const PAGE_BYTES = 4096;
-/** At 512 KiB and above, the kernel allocates such large pages that writes to the page cache become slower. */
+/**
+ * Size of a write to the page cache. At 512 KiB and above, the kernel allocates such large pages that writes become
+ * slower.
+ */
 const CACHED_WRITE_BYTES = 448 * 1024;
-/** Direct writes wait for the disk, so larger writes are faster. */
+/** Size of a direct write. Each one waits for the disk, so a larger size gives higher throughput. */
 const DIRECT_WRITE_BYTES = 2 ** 20;
 /** Double buffering: one block is read while the other is written. */
 const BLOCKS_IN_FLIGHT = 2;

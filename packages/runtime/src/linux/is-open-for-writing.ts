@@ -1,4 +1,7 @@
-/** The kernel refuses a read lease while any process can write to the file. See "Leases" in fcntl(2). */
+/**
+ * Detects writers by requesting a read lease, which the kernel refuses while any process can write to the file. See
+ * "Leases" in fcntl(2).
+ */
 import { constants } from 'node:os';
 import { errorCode } from '../coded-error.ts';
 import { callLibc } from './libc.ts';

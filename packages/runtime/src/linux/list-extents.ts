@@ -46,8 +46,8 @@ export function listExtents({ fd, position, length }: FileRange): DiskExtent[] {
 
 /**
  * Flushes a file and returns the offset, disk address and length of each run of contiguous extents. Resolves to
- * undefined if any data is not in plain shared blocks, or if the kernel cannot provide the map. Runs on the Node.js
- * thread pool.
+ * undefined if any extent is not shared or has special flags (such as inline data), or if the kernel cannot provide the
+ * map. Runs on the Node.js thread pool.
  */
 export async function listSharedRuns(fd: number): Promise<readonly number[] | undefined> {
   const answer = Buffer.alloc(MAP.end + EXTENTS_PER_CALL * EXTENT.end);

@@ -14,12 +14,13 @@ export interface ShelvedBytes {
   /** Size of the required changed blocks, which the shelving hosts have retained. */
   readonly changedBytes: number;
   /**
-   * The portion of `changedBytes` that was shelved on dead hosts. Real daemons keep a second replica of it, but the
-   * simulator does not.
+   * The portion of `changedBytes` that was shelved on hosts that have since failed. Real daemons keep a second replica
+   * of this data, but the simulator does not.
    */
   readonly lostBytes: number;
   /**
-   * Target for reads from the Glance store: 1.05x the base images and lost bytes, plus 2% of the other changed bytes.
+   * Target for reads from the Glance store: 1.05x the sum of `baseImageBytes` and `lostBytes`, plus 2% of the remaining
+   * changed bytes.
    */
   readonly allowedBytes: number;
 }
@@ -28,7 +29,8 @@ const ALLOWED_AMPLIFICATION = 1.05;
 const ALLOWED_CHANGED_FRACTION = 0.02;
 
 /**
- * All sizes are uncompressed. Returns undefined if no host needs data from an image that was shelved before the start.
+ * Computes the data required to unshelve previously shelved snapshots, in uncompressed bytes. Returns undefined if no
+ * host needs data from an image that was shelved before the start.
  */
 export function shelvedBytesOf(storm: Storm): ShelvedBytes | undefined {
   const shelved = storm.images.filter(({ shelvedOn }) => shelvedOn !== undefined);

@@ -44,8 +44,8 @@ export function impossible(scenario: Scenario, problem: string, details: Record<
 }
 
 /**
- * Converts a share of the hosts to a count of at least 1. Rounds up, but tolerates floating-point error, so 10% of 30
- * is 3.
+ * Converts a share of the hosts to a count of at least 1. Rounds up, but ignores floating-point error so that 10% of 30
+ * hosts is 3 rather than 4.
  */
 export function countOf(share: HostShare, hostCount: number): number {
   if (share.unit === 'hosts') return share.amount;

@@ -31,9 +31,11 @@ export interface Wanted {
 
 /**
  * Returns the holdings whose raw images can be evicted for `wanted`, in eviction order: always the largest raw image of
- * the project that uses the most space. A project's raw images are evicted only for the operator, or for a project that
- * would still use less space, so two projects cannot keep evicting each other. As a last resort, an image evicts raw
- * images of its own owner, which is the only case in which the operator's raw images are evicted.
+ * the project that uses the most space.
+ *
+ * A project's raw images are evicted only to make space for the operator, or for a project that would still use less
+ * space, so two projects cannot keep evicting each other. As a last resort, a request for an image (not a raw image)
+ * evicts its own owner's raw images. That is the only way that the operator's raw images are evicted.
  */
 export function evictedFor<T extends Holding>(wanted: Wanted, holdings: readonly T[]): readonly T[] {
   const shares = Array.from(
@@ -70,10 +72,11 @@ export interface BaseImage {
 }
 
 /**
- * Whether chunking a snapshot should wait for the raw image of its base image. This helps only for a public base image,
- * because only public chunks are shared between images. A tenant's base image is waited for only once its conversion
- * has started, since the snapshot would otherwise wait behind other tenant images too. Operator images never wait for a
- * tenant's image.
+ * Whether chunking a snapshot should wait for the raw image of its base image.
+ * - Waiting helps only if the base image is public, because only public chunks are shared between images.
+ * - A snapshot waits for a tenant's base image only after that conversion has started. Otherwise it would also wait for
+ *   the other tenant images in the queue.
+ * - An operator's snapshot never waits for a tenant's base image.
  */
 export function waitsFor(snapshot: Project, { project, isPublic, isConverting }: BaseImage): boolean {
   if (!isPublic) return false;

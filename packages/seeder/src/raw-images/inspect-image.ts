@@ -53,8 +53,9 @@ export function inspectImage(head: Buffer, declared: string | undefined): string
 }
 
 /**
- * Rejects a converted disk that would fail Nova's inspection of raw-format files. Without Quarry, Nova would not see a
- * partition table or an ISO signature inside another format, and would start the instance.
+ * Rejects a converted disk that would fail Nova's inspection of raw-format files. The original file could pass that
+ * inspection, because Nova does not see a partition table or an ISO signature nested in another format. Serving the raw
+ * image would then break an instance that starts without Quarry.
  * @throws SeederError SEEDER_IMAGE_REFUSED
  */
 export function inspectConverted(head: Buffer): void {

@@ -20,7 +20,10 @@ export type SetQemuImgWarning = (message: string | undefined) => void;
 const INFO_LIMITS: Limits = { cpuSeconds: 30, addressBytes: 2 ** 30 };
 /** A conversion needs more address space than `qemu-img info`, because of its thread stacks. */
 const CONVERT_ADDRESS_BYTES = 2 * 2 ** 30;
-/** A conversion is allowed one extra CPU second for this much data. zlib is ten times as fast. */
+/**
+ * A conversion is allowed one extra CPU second for this much data. This is generous, because zlib decompresses ten
+ * times as fast.
+ */
 const BYTES_PER_CPU_SECOND = 10 * 2 ** 20;
 /** A file system can allocate more than qemu-img writes, for example if it uses 128 KiB records. */
 const MAX_ALLOCATION_FACTOR = 2;
@@ -69,8 +72,8 @@ export async function measureImage(
   if (format === 'vmdk' && type !== 'monolithicSparse' && type !== 'streamOptimized') throw refusal(OTHER_VMDK_TYPE);
   // `qemu-img measure` would count the holes of a VHDX disk as data.
   if (format === 'vhdx' && (await hasDistinctBlocks(path, checkedBytes(info['cluster-size'])))) return sourceBytes;
-  // A qcow2 cluster is the same size as a chunk, so measuring for qcow2 output also bounds the chunk data of an image
-  // with scattered sectors.
+  // Measure for qcow2 output, although the target is raw. A qcow2 cluster is the same size as a chunk, so the result
+  // also bounds the total chunk size when an image's sectors are scattered.
   const measured = await runQemuImg(['measure', '-O', 'qcow2', ...file], limits, options);
   return checkedBytes((JSON.parse(measured) as { readonly required: unknown }).required);
 }

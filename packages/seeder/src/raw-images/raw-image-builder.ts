@@ -25,7 +25,10 @@ export interface RawImageBuilderDeps extends ProvideRawImageDeps, Omit<RawImageS
   readonly maxConversions?: number | undefined;
 }
 
-/** Two slots keep a single project from occupying all of them, and more than eight would just be bound by disk I/O. */
+/**
+ * With at least two slots, a single project cannot occupy all of them. More than eight would not help, because disk I/O
+ * becomes the bottleneck.
+ */
 const MIN_CONVERSIONS = 2;
 const MAX_CONVERSIONS = 8;
 /** Kept low because inspections run on the main thread and each holds two manifests in memory. */

@@ -37,9 +37,9 @@ export interface RawImageBuilder {
   /** Returns why the last attempt for this image produced no raw image, or undefined if no attempt has failed. */
   findObstacle(ref: ImageRef): RawImageObstacle | undefined;
   /**
-   * Deletes raw images until an image of this size and owner fits in the cache. They are rebuilt when space becomes
-   * available. Nothing is deleted if the image would still not fit. Resolves to an upper bound on the bytes that remain
-   * evictable.
+   * Deletes raw images until an image of this size and owner fits in the cache. The deleted raw images are rebuilt when
+   * space becomes available. Nothing is deleted if the image would still not fit. Resolves to an upper bound on the
+   * bytes that remain evictable.
    */
   makeSpace(imageBytes: number, ownership: Ownership): Promise<number>;
   /**

@@ -53,7 +53,10 @@ export function createRawImageSpace(
   const reserving = createSemaphore(1);
   const reservations = (): readonly NeededSpace[] => reservers().flatMap(({ reserved }) => reserved ?? []);
 
-  /** Returns an upper bound, because bytes that a conversion has already written are counted twice. */
+  /**
+   * Returns how many more bytes must be freed for a conversion. This is an upper bound, because bytes that running
+   * conversions have already written are counted twice.
+   */
   const missingForRawImage = async (space: NeededSpace): Promise<number> => {
     const all = [space, ...reservations()];
     const freeBytes = await deps.freeBytes(sumOf(all, ({ temporaryBytes }) => temporaryBytes));
@@ -63,7 +66,7 @@ export function createRawImageSpace(
     const neededBytes = imageBytes + sumOf(reservations(), ({ cachedBytes }) => cachedBytes);
     const freeBytes = await deps.freeBytes();
     if (freeBytes >= neededBytes) return 0;
-    const { keptBytes, protectedBytes } = await deps.cache.evict(Infinity); // only reports usage
+    const { keptBytes, protectedBytes } = await deps.cache.evict(Infinity); // evicts nothing, only reports usage
     return neededBytes - freeBytes - (keptBytes - protectedBytes);
   };
   const makeSpace = async (project: Project, space: NeededSpace): Promise<void> => {
@@ -72,7 +75,7 @@ export function createRawImageSpace(
     const bytes = space.temporaryBytes + space.cachedBytes;
     const findEvicted = (): readonly Holder[] => evictedFor({ kind: 'rawImage', project, bytes }, holders());
     const evictedBytes = sumOf(findEvicted(), ({ rawImageBytes }) => rawImageBytes);
-    const { keptBytes, protectedBytes } = await deps.cache.evict(Infinity); // only reports usage
+    const { keptBytes, protectedBytes } = await deps.cache.evict(Infinity); // evicts nothing, only reports usage
     if (missingBytes <= keptBytes - protectedBytes + evictedBytes) {
       await deps.cache.evict(Math.max(0, keptBytes - missingBytes));
       missingBytes = await missingForRawImage(space);

@@ -35,8 +35,8 @@ interface RunningAttempt {
 const FIRST_RETRY_MS = 1000;
 const MAX_RETRY_MS = 6 * 3_600_000;
 /**
- * After this many retries (about 20 minutes), a raw image that is not retained is attempted again only when a host next
- * requests it.
+ * After this many retries (about 20 minutes), the task gives up unless a caller of `keep` retains the raw image. The
+ * next request from a host starts a new attempt.
  */
 const MAX_UNKEPT_RETRIES = 6;
 /**

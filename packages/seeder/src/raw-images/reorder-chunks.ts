@@ -14,8 +14,8 @@ import { refusal } from './inspect-image.ts';
 export interface ReorderedChunks {
   readonly manifest: Manifest;
   /**
-   * Single-chunk packs that must be added to the cache. They are needed only if the file or the virtual disk ends in
-   * the middle of a chunk of guest data, and there is at most one for each of those two ends.
+   * Single-chunk packs that must be added to the cache. There are at most two: one if the file ends in the middle of a
+   * chunk of guest data, and one if the virtual disk does.
    */
   readonly newPacks: readonly { readonly descriptor: PackDescriptor; readonly piece: VerifiedPiece }[];
   /** The first 64 KiB of the virtual disk, padded with zeros. */
@@ -84,8 +84,8 @@ function addChunksOf(builder: ManifestBuilder, file: Manifest, from: number, to:
 }
 
 /**
- * The salt of a private pack is derived from the image's secret. This is safe because a host that knows the secret is
- * allowed to read the raw image anyway.
+ * Creates the descriptor of a single-chunk pack. The salt of a private pack is derived from the image's secret, which
+ * is safe because a host that knows the secret is allowed to read the raw image anyway.
  */
 function describeChunk(secret: Uint8Array, { dedupScope }: Manifest, bytes: Uint8Array): PackDescriptor {
   const digests = digestOf(bytes);

@@ -55,8 +55,8 @@ export async function requestOffered(
 
 /**
  * Validates the packs of an offered manifest and caches their descriptors. Resolves to false if the manifest references
- * other images' public packs that the seeder does not know. In that case, and after an error, some descriptors may
- * already be cached.
+ * public packs that belong to other images and are unknown to the seeder. Some descriptors may remain cached after a
+ * false result or an error.
  * @throws SeederError SEEDER_BAD_OFFER, SEEDER_OFFER_TIMEOUT; ContentError CONTENT_MALFORMED; the signal's reason
  */
 export async function addOfferedPacks(
@@ -100,7 +100,8 @@ export async function addOfferedPacks(
  * @throws SeederError SEEDER_BAD_OFFER
  */
 export function checkChunker({ record }: Offer, { chunker, imageBytes }: Manifest, head: Uint8Array): void {
-  // The host may have chosen the chunker for an upload before the image size was known.
+  // Accept the chunker for either the actual or the maximum size, because a host may start chunking an upload before
+  // its size is known.
   const ofImage = [imageBytes, limits.maxImageBytes].map((size) => chooseChunker(head, size));
   const possible = isRawImage(record.ref) ? [fixed64k] : ofImage;
   if (!possible.some(({ name }) => name === chunker.name))
@@ -108,8 +109,8 @@ export function checkChunker({ record }: Offer, { chunker, imageBytes }: Manifes
 }
 
 /**
- * Finds a new pack that contains chunks outside the image. Anyone who can read the image can read its packs in full, so
- * they must contain nothing else.
+ * Finds a new pack that contains chunks outside the image. Anyone who can read an image can read its packs in full, so
+ * such a pack would expose other data.
  */
 function findOversizedPack(
   { manifest, descriptors }: DescribedManifest,

@@ -151,7 +151,8 @@ async function readUnlessDamaged({ fd, position }: FileRange, target: Uint8Array
   try {
     await promisify(read)(fd, target, 0, target.length, position);
   } catch {
-    // The hashing thread reads the same range next and reports the bad sector, which removes the chunk from the cache.
+    // Ignore the error. The hashing thread reads the same range next and reports the bad sector, and the chunk is then
+    // removed from the cache.
   }
 }
 
@@ -168,8 +169,8 @@ async function rejectDamaged(
 ): Promise<void> {
   if (indexes.length === 0) return;
   const locations = indexes.flatMap((index) => entries[index]?.location ?? []);
-  // Manifests represent zeros without a chunk, so an all-zero chunk in a pack would be reported as corrupt by every
-  // later verification.
+  // A valid manifest stores zeros as runs, never as chunks. Reject the offer, because every later verification would
+  // report an all-zero chunk as corrupt.
   if (locations.some(hasDigestOfZeros))
     throw new SeederError('SEEDER_BAD_OFFER', 'the offer contains a pack with an all-zero chunk');
   for (const [descriptor, group] of Map.groupBy(locations, (location) => location.descriptor)) {

@@ -40,8 +40,8 @@ export function createHostFetch(
       for (const [chunk, bytes] of chunksOfPiece(piece)) onChunk(piece.descriptor.id, chunk, bytes);
       return returned;
     };
-    // Reads for the same block run concurrently. Each works on its own copy of the wait budget, so that time spent
-    // waiting in parallel is charged only once.
+    // Several fetches can run concurrently. Each uses its own copy of the wait budget, so that time spent waiting in
+    // parallel is charged only once.
     const own = { ...budget };
     await withinBudget(clock, own, options, (paced) => {
       const fetch = (more: Abortable) => swarm.fetch(wants, { ...paced, ...more, priority: 'urgent', onUncached });

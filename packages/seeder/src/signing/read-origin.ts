@@ -8,7 +8,10 @@ import { mapManifest } from './map-manifest.ts';
 import { reserveForChunking, type FollowChunking } from './reserve-space.ts';
 import type { Job, SignedImage, SigningDeps } from './signing-port.ts';
 
-/** Limits consecutive requests that return no data. The delay before the nth retry is n times `pauseMs`. */
+/**
+ * Retry limits for an interrupted read. `maxTries` counts consecutive requests that return no data, and the delay
+ * before the nth retry is n times `pauseMs`.
+ */
 const RESUME = { maxTries: 8, pauseMs: 500 };
 
 /** @throws SeederError SEEDER_NOT_NEEDED, SEEDER_NO_SPACE; the errors of `ingestImage` */
@@ -66,8 +69,8 @@ async function readNow<T>(
 ): Promise<T> {
   const pool = compute.blocks.openPool();
   progress.leftBytes = image.imageBytes;
-  // The origin limit queues one read per caller. Background reads share a caller, so an image that a host is waiting
-  // for queues behind at most one other image.
+  // The origin's rate limiter queues one read per caller. All background reads use the same caller name, so an image
+  // that a host is waiting for queues behind at most one of them.
   const caller = isAwaited?.() ? undefined : 'background';
   const onQueued = (isQueued: boolean): void => {
     progress.isQueued = isQueued;

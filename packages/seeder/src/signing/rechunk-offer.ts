@@ -1,7 +1,7 @@
 /**
- * An offer that predates a new cluster key can reference public packs that this seeder did not create. The seeder must
- * not adopt those packs, because they could contain guesses at the content of future private images. Instead it reads
- * only the image data and rechunks it.
+ * Handles offers that reference public packs that this seeder did not create, as happens after the cluster key is
+ * replaced. The seeder must not adopt those packs, because an attacker could fill them with guesses at the content of
+ * future private images. Instead it reads only the image data and rechunks it.
  */
 import { chunkOffset, fullChunkSet, limits, publicScope } from '@quarry/content';
 import type { Manifest, PackDescriptor, PackId, PackCache, ReadChunks } from '@quarry/content';
@@ -80,8 +80,8 @@ interface DigestSources {
 }
 
 /**
- * Creates a reader for public packs that the seeder does not know. Possibly no host has their chunks, so it first looks
- * them up by digest in the seeder's own public packs.
+ * Creates a reader for public packs that the seeder does not know. Their chunks may not exist on any host, so the
+ * reader first looks them up by digest in the seeder's own public packs.
  */
 function createDigestReader({ cache, findPack, fromCache, fromHosts }: DigestSources): ReadChunks {
   return async (pack, first, count, { into, signal } = {}) => {

@@ -4,7 +4,7 @@ import { errorCode, isCodedError } from '@quarry/runtime';
 import { SeederError } from '../seeder-error.ts';
 import type { Job, Reservation } from './signing-port.ts';
 
-/** During chunking, new chunks count toward cache usage only once their pack is full. */
+/** The size of a full pack. During chunking, new chunks count toward cache usage only once their pack is full. */
 const PACK_BYTES = limits.maxChunksPerPack * limits.fixedChunkBytes;
 /** An incremental reservation grows by `minBytes` or by this fraction of the new data, whichever is larger. */
 const GROWTH = { minBytes: 4 * 2 ** 20, fraction: 1 / 8 };
@@ -38,8 +38,8 @@ export type FollowChunking = (ingest: { readonly readBytes: number; readonly new
 
 /**
  * Reserves space for chunking `dataBytes` of an image. A read that runs out of space is wasted, so the full amount must
- * fit up front. The exception is a raw-format operator image, because it consists mostly of zeros, which take no space,
- * and many hosts will use it.
+ * fit up front. The exception is an operator image in raw format, whose reservation can grow incrementally: such an
+ * image is mostly zeros, which take no space, and many hosts will use it.
  * @throws SeederError SEEDER_NO_SPACE, which the returned callback can also throw
  */
 export async function reserveForChunking(job: Job, dataBytes: number): Promise<FollowChunking> {

@@ -1,7 +1,7 @@
 /**
- * An image can have two signed manifests after a cluster partition or the loss of a seeder. A host that reads the other
- * manifest finds no source for it and reports this, and the seeder then copies its own chunks into that manifest's
- * packs.
+ * An image can have two signed manifests after a cluster partition or the loss of a seeder. A host that reads the
+ * manifest this seeder did not sign finds no source for its chunks, and reports that. The seeder then copies its own
+ * chunks into that manifest's packs.
  */
 import { isOfImage, isOwnRecord, publicScope } from '@quarry/content';
 import type { ImageRecord, Manifest, ManifestId, PackDescriptor, PackId, PeerId } from '@quarry/content';
@@ -71,8 +71,8 @@ export function openRestorer(deps: AdoptDeps, lifecycle: Lifecycle): Restorer {
     const source = await findOwnManifest(deps, record);
     const manifest = source && (await requestManifest(deps, record, peer, { signal }));
     if (!source || !manifest) return;
-    // The packs can already be cached for other images, but hosts still need the seeder to know the manifest and retain
-    // them.
+    // If other images have already brought these packs into the cache, there is nothing to copy. The seeder must still
+    // remember the manifest and retain the packs.
     if (isComplete(deps, manifest)) return keep(record, manifest);
     const descriptors = await requestDescriptors(deps, manifest, peer, { signal });
     if (descriptors.size === 0) return;

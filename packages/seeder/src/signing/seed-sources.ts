@@ -46,7 +46,10 @@ export interface Seeding {
 }
 
 const SAME_NAME: SeederErrorCode = 'SEEDER_DUPLICATE_NAME';
-/** Delay before rereading an image, because nodes detect lost chunks one at a time. */
+/**
+ * Delay before rereading an image that lost chunks. Losses are detected one chunk at a time, so the delay lets one read
+ * repair several.
+ */
 const READ_AGAIN_AFTER_MS = 1000;
 /** Upper limit for the delay, which doubles each time the image is reread. */
 const MAX_READ_AGAIN_MS = 3_600_000;

@@ -17,7 +17,10 @@ export function createSigning(deps: SigningDeps): Signing {
   const { cache, rawImageBuilder, metrics } = deps;
   const lock = createKeyedSemaphore(1);
   const queue = createReadQueue(deps.clock);
-  /** Includes calls that are waiting for the lock, because their downloads depend on the call that holds it. */
+  /**
+   * All active jobs. Includes those waiting for an image's lock, because their downloads depend on the job that holds
+   * it.
+   */
   const jobs = new Set<Job>();
   const hasDownload = (ref: ImageRef): boolean =>
     jobs.values().some((job) => job.image.ref === ref && job.hasDownload?.());

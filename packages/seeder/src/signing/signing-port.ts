@@ -54,9 +54,10 @@ export interface SignProgress {
 }
 
 /**
- * How much an image is needed, which determines what reading it from the origin is allowed to cost.
+ * How urgently an image is needed. This determines whether the seeder reads it from the origin, and whether the read
+ * can evict other chunks.
  * - `kept`: the seeder must hold all chunks, and evicts others to make space for them.
- * - `awaited`: a host is waiting for the signature. The read must also deliver the image, so it evicts other chunks.
+ * - `awaited`: a host is waiting for the signature and will then need the chunks, so the read evicts other chunks.
  * - `speculative`: a host may need the image later. The read uses only free space.
  * - `none`: the origin is not read, and any read in progress is canceled.
  */

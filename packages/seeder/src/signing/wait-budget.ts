@@ -25,9 +25,9 @@ export interface PacedOptions extends Abortable {
 /** Must be shorter than the time that a host waits for a seeder that is making no progress. */
 export const MAX_BUDGET_MS = 20_000;
 /**
- * Public images require a higher rate, because any host can offer one and all hosts wait for it. A private image is
- * worth waiting longer for: the seeder would otherwise have to read it back from the Glance store, and a waiting host
- * is free to stop waiting.
+ * The minimum acceptable transfer rates. Public images require a higher rate, because any host can offer one and all
+ * hosts wait for it. A private image is worth waiting longer for, because the alternative is to read it back from the
+ * Glance store, and a host that needs it sooner can stop waiting.
  */
 const MIN_BYTES_PER_SECOND = {
   private: 2 ** 17,

@@ -16,8 +16,8 @@ export interface DemandFacts {
 }
 
 /**
- * Decides how much a read from the Glance store is currently allowed to cost. A private image is read either for a
- * waiting host, or once in the background.
+ * Returns the current demand for an image, which determines whether the seeder reads it from the Glance store and
+ * whether it can evict other chunks. A private image is read either for a waiting host, or once in the background.
  */
 export function decideDemand({
   image,
@@ -28,8 +28,8 @@ export function decideDemand({
   needsReplicaHost,
 }: DemandFacts): Demand {
   if (!isPrivate(image) || wait === 'chunks') return 'kept';
-  // Finish a started read even if the waiting host has disappeared without sending `leave`. That host is not reading
-  // the store itself, and its user will retry.
+  // Finish a started read even if the waiting host has disappeared without sending `leave`. Such a host has not fallen
+  // back to the Glance store, so its user will retry and need the image.
   if (wait === 'signature' || (hasStarted && image.isAwaited)) return 'awaited';
   if (wait === 'ended' || !(mayRead || hasStarted)) return 'none';
   if (wait === 'replica') return 'kept';

@@ -28,8 +28,8 @@ export interface Deliveries {
 }
 
 /**
- * A host can fail, or store none of the chunks, so a delivery expires after `ms` plus the time to transfer the image at
- * this rate.
+ * Time limit for a delivery: `ms` plus the time to transfer the image at this rate. The limit is needed because the
+ * host may fail, or may cache none of the chunks.
  */
 const MAX_DELIVERY_TIME = { ms: 600_000, bytesPerSecond: 2 ** 20 };
 const TRACKER_TIMEOUT_MS = 5000;

@@ -15,7 +15,7 @@ const REASON = 'the cache is full, and the raw image of a public image needs the
  * nothing if the two together would not free enough.
  */
 export async function evictImages({ cache, table, seedService }: EvictDeps, missingBytes: number): Promise<void> {
-  const { keptBytes, protectedBytes } = await cache.evict(Infinity); // only reports usage
+  const { keptBytes, protectedBytes } = await cache.evict(Infinity); // evicts nothing, only reports usage
   const ofUsersBytes = missingBytes - (keptBytes - protectedBytes);
   const evicted = table.evict(ofUsersBytes, REASON);
   if (ofUsersBytes > 0 && evicted.length === 0) return;

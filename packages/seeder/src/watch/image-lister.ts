@@ -1,4 +1,4 @@
-/** Lists the images of a watched origin, with the attributes that watch policies match on. */
+/** Lists the images of the origin that the seeder polls, with the attributes that watch policies match on. */
 import type { ImageRef, Origin, OriginImage, SkippedItem } from '@quarry/content';
 import { imageRef } from '@quarry/content';
 import type { GlanceListing, GlanceOrigin } from '@quarry/origin';

@@ -14,8 +14,8 @@ import { background, findFreshlyListed, type Watch } from './watch-poll.ts';
 export type LeaseVerdict = 'unknown' | 'renewed' | 'refused' | 'pending';
 
 /**
- * `isProven` means that the host has the image's secret. Without it the verdict is always `unknown`, so that a host
- * cannot learn anything about images that it has no access to.
+ * `isProven` means that the host has proved that it knows the image's secret. Without that proof the verdict is always
+ * `unknown`, so that a host learns nothing about images that it cannot access.
  */
 export type LeaseHandler = (key: ImageKey, facts: { readonly isProven: boolean }) => LeaseVerdict;
 
@@ -40,8 +40,8 @@ export function createLeaseHandler(watch: Watch, { glance, onHidden }: LeaseHand
   const presences = new PresenceCache({ glance, onDeleted, clock, logger }, watch.closing);
 
   const decide = (key: ImageKey): LeaseVerdict => {
-    // After a seeder restart, all hosts send their requests at the same time. Wait for the first listing, which covers
-    // nearly all images.
+    // After a seeder restart, all hosts renew their leases at the same time. Wait for the first listing, which answers
+    // nearly all of those requests without individual lookups.
     if (watch.everyMs > 0 && !watch.lastPass) return 'pending';
     const listed = findFreshlyListed(watch, key.ref);
     if (listed && isOfImage(key)(listed)) return 'renewed';
@@ -54,8 +54,8 @@ export function createLeaseHandler(watch: Watch, { glance, onHidden }: LeaseHand
   return (key, { isProven }) => {
     if (!isGlanceId(key.ref) || watch.closing.signal.aborted) return 'unknown';
     if (isProven) return decide(key);
-    // A host that has only offered an image has no secret, but check for deletion anyway: the offer is withdrawn once
-    // the seeder drops the deleted image from its table.
+    // A host that has only offered an image does not have its secret. Check for deletion anyway, because dropping a
+    // deleted image from the table is what withdraws the offer.
     if (isInTable(key)) decide(key);
     return 'unknown';
   };

@@ -1,6 +1,6 @@
 /**
- * Determines which images still exist in Glance. The load on Glance does not grow with the number of hosts or of
- * existing images, because lookups run one at a time and a single listing replaces a large number of them.
+ * Determines which images still exist in Glance. The load on Glance does not grow with the number of hosts or images,
+ * because lookups run one at a time, and the seeder lists all images instead when many lookups are needed.
  */
 import { imageLocator } from '@quarry/content';
 import type { ImageHash, ImageKey, ImageLocator, ImageRef } from '@quarry/content';

@@ -56,8 +56,8 @@ export function createReplicaRequests(
 }
 
 /**
- * Refuses after a failed read, because the backoff grows to an hour and must not block the replication of other
- * snapshots.
+ * Returns the response for a queued image. Refuses the request after a failed read, because the retry backoff grows to
+ * an hour and must not block the replication of other snapshots.
  */
 function queuedVerdict({ attempts, reason }: WatchedImage): Verdict {
   return attempts > 0 ? { state: 'refused', reason } : WORKING;

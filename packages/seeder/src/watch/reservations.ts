@@ -12,8 +12,8 @@ export interface SpaceDeps extends Pick<SigningDeps, 'cache' | 'rawImageBuilder'
 }
 
 /**
- * Fraction of the cache that community images must leave for snapshots, because any user can create them and they are
- * protected from eviction.
+ * Fraction of the cache that community images must leave free for snapshots. Any user can create community images, and
+ * they are protected from eviction, so they could otherwise fill the cache.
  */
 const SNAPSHOT_FRACTION = 1 / 4;
 
@@ -81,7 +81,7 @@ async function evictFor(deps: SpaceDeps, neededBytes: number, reservedFraction: 
 
 /** Returns the maximum cache size, and the space that would still be missing after evicting everything possible. */
 async function measure({ cache, freeBytes }: SpaceDeps, neededBytes: number, reservedFraction: number) {
-  const { keptBytes, protectedBytes } = await cache.evict(Infinity); // only reports usage
+  const { keptBytes, protectedBytes } = await cache.evict(Infinity); // evicts nothing, only reports usage
   const maxBytes = keptBytes + (await freeBytes());
   return { maxBytes, missingBytes: protectedBytes + neededBytes - maxBytes * (1 - reservedFraction) };
 }

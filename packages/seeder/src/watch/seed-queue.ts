@@ -23,7 +23,10 @@ interface Read {
   backgroundBytes: number;
 }
 
-/** A large table is not saved after every read. After a crash, the seeder finds the unsaved images in its cache. */
+/**
+ * The table is saved once there is one unsaved read per this many images, so that a large table is not written after
+ * every read. After a crash, the seeder finds the unsaved images in its cache.
+ */
 const IMAGES_PER_UNSAVED_READ = 200;
 /** How often images that are waiting for an offer are rechecked. */
 const OFFER_CHECK_MS = 1000;

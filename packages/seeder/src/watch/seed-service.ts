@@ -73,15 +73,16 @@ export function createSeedService(deps: SeedServiceDeps): SeedService {
     record.imageBytes === image.imageBytes &&
     record.dedupScope === (image.dedupScope ?? publicScope);
   /**
-   * Drops an older image with the same ID. Other nodes must not find it, and its chunks may belong to a different dedup
-   * scope.
+   * Drops an older image with the same ID, so that other nodes no longer find it. Its chunks may also belong to a
+   * different dedup scope than the new image.
    */
   const dropOther = async (image: OriginImage): Promise<void> => {
     const record = await served.ownRecord(image.ref);
     if (!record || isSame(record, image)) return;
     releaseImage(image.ref);
     const { value } = record.hash ?? {};
-    // Identical content has the same key, so a tombstone would delete the new image too.
+    // Publish a tombstone only if the content differs. Identical content has the same key, so the tombstone would
+    // delete the new image too.
     if (value !== image.hash?.value || record.imageBytes !== image.imageBytes) await images.publishTombstone(record);
     await images.forget(image.ref, 'swept', isOfImage(record));
   };
@@ -141,7 +142,8 @@ async function isDeleted(
 ): Promise<boolean> {
   const presence = await glance?.presenceOf(ref, options);
   if (needsProof) return presence?.kind === 'deleted';
-  // A public image that is now hidden has become private, so it must not remain public in the cluster.
+  // A public image that Glance now hides has become private. Treat it as deleted, so that it does not remain public in
+  // the cluster.
   if (presence) return presence.kind === 'hidden' ? dedupScope === publicScope : presence.kind !== 'present';
   try {
     await origin.describe(ref, options);
@@ -153,8 +155,8 @@ async function isDeleted(
 }
 
 /**
- * Confirms with Glance that a tombstoned image exists again. This is required because a record that is newer than a
- * tombstone overrides it.
+ * If the image has a tombstone, confirms with Glance that it exists again. Signing it would otherwise bring back a
+ * deleted image, because a newer record overrides a tombstone.
  * @throws the errors of `Origin.describe`; SeederError SEEDER_WITHDRAWN
  */
 async function confirmStillExists({ swarm, origin }: SeedServiceDeps, image: OriginImage, { signal }: Abortable) {

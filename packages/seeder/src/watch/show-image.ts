@@ -1,4 +1,4 @@
-/** Looks up an image that a host has mentioned in Glance, and adds its metadata to the watch table. */
+/** When a host's request names an image, looks up that image in Glance and adds its metadata to the watch table. */
 import { imageLocator, isOfImage } from '@quarry/content';
 import type { ImageRef, PeerId, SeederObstacle } from '@quarry/content';
 import type { SignAnswer, SignRequest } from '@quarry/download';

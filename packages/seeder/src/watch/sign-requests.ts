@@ -85,8 +85,8 @@ export function createSignRequests(deps: SignRequestsDeps, { signal }: Abortable
     if (table.find(ref)?.stage === 'seeded') await checkSeeded(kind, ref);
 
     const known = table.find(ref);
-    // A host deletes its chunks when it receives `gone`, so that verdict must come from Glance, which is queried again
-    // in a few seconds.
+    // Do not respond with `gone` based on the table alone, because the host would delete its chunks. Glance is queried
+    // again in a few seconds.
     if (!known || !isOfImage(key)(known)) return WORKING;
     if (known.stage === 'seeded') return awaitsRawImage(deps, request) ? QUEUED : signedVerdict(deps, request);
     const hasChanged = noteRequest(deps, request, known, from.peer);
@@ -144,7 +144,7 @@ function noteRequest(deps: SignRequestsDeps, request: SignRequest, image: Watche
   waiters.leave(ref, peer);
   if (waiters.find(ref) !== 'ended') return false;
   table.left(ref);
-  // Other seeders can skip only a private image. A public one is still needed by other hosts.
+  // Tell the other seeders to skip the image only if it is private. Other hosts still need a public image.
   if (isPrivate(image)) onHandled(key);
   return true;
 }

@@ -190,9 +190,9 @@ export async function retainSelected({ deps: { table, seedService, clock }, clos
 }
 
 /**
- * Deletes images that no longer exist in the origin, and resolves to their number. With `needsProof`, it stops at the
- * first image for which Glance has no record of a deletion. Real bulk deletions, such as a mass unshelve or a user's
- * cleanup, therefore need no operator confirmation.
+ * Deletes images that no longer exist in the origin, and resolves to the number deleted. With `needsProof`, it deletes
+ * only images whose deletion Glance has recorded, and stops at the first one without such a record. Real bulk
+ * deletions, such as after a mass unshelve, therefore need no operator confirmation.
  */
 async function drop(
   { deps, closing: { signal }, queue }: Watch,

@@ -2,7 +2,7 @@ import type { WatchedImage } from '../watch-state.ts';
 
 /** The watcher's status. It includes image names, which are visible to callers with the `read` role. */
 export interface WatchSummary {
-  /** The kind of origin being watched. */
+  /** The kind of origin that the seeder polls. */
   readonly store: string;
   readonly isPaused: boolean;
   /** Whether `watch.hours` currently allows reading. */
@@ -49,7 +49,6 @@ interface ReadSummary {
 
 type Labels = Readonly<Record<string, string>>;
 
-/** The metrics recorded by the watcher. */
 export interface WatchMetrics {
   count(name: WatchCounter, amount: number, labels?: Labels): void;
   set(

@@ -1,5 +1,5 @@
-// A shelved snapshot is read from the Glance store in the background only for a host that will store a replica, and
-// only once in its lifetime.
+// A shelved snapshot is read from the Glance store in the background at most once, and only for a host that will store
+// a replica.
 import type { ImageKey } from '@quarry/content';
 import { expect, onTestFinished, test } from 'vitest';
 import { anyImage } from '../../src/watch-policy.ts';

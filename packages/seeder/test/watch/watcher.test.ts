@@ -1,4 +1,4 @@
-// Tests how a watching seeder updates its cache when the image list or the policy's selection changes. Runs in memory
+// Tests how a seeder updates its cache when the origin's image list or the policy's selection changes. Runs in memory
 // with a virtual clock.
 import { imageRef, publicScope } from '@quarry/content';
 import { createMemoryOrigin } from '@quarry/content/memory';
@@ -15,7 +15,7 @@ const DAY_MS = 86_400_000;
 const MONTH = parsePolicy({ rule: [{ name: 'young', maxAge: '30d' }] }, 'policy.toml');
 
 /**
- * Creates an origin for images of different ages, and a seeder that watches it and has cache space for `spaceForImages`
+ * Creates an origin for images of different ages, and a seeder that polls it and has cache space for `spaceForImages`
  * images.
  */
 function seeder(spaceForImages: number, hoursOf: (minuteOfDay: number) => readonly HourSpan[] = () => []) {

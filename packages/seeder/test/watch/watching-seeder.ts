@@ -170,7 +170,7 @@ function createGlance() {
   };
 }
 
-/** Starts a seeder that watches an in-memory Glance. It is closed when the test finishes. */
+/** Starts a seeder that uses an in-memory Glance as its origin. The seeder is closed when the test finishes. */
 export async function startGlanceSeeder(
   settingsOf: (clock: Clock) => WatchSettings = () => ({}),
   seeder = createTestSeeder(),

@@ -16,8 +16,8 @@ import type {
 } from '@quarry/scenario';
 
 /**
- * The time limit after a scenario's last event is this value plus `TIMEOUT_FACTOR` times its estimated duration.
- * Anything still running by then is considered hung.
+ * A scenario's time limit is the time of its last event, plus this value, plus `TIMEOUT_FACTOR` times its estimated
+ * duration. Anything still running by then is considered hung.
  */
 const LEAST_TIMEOUT_MS = 300_000;
 const TIMEOUT_FACTOR = 40;
@@ -194,7 +194,10 @@ const kinds = [
   'originFails',
 ] as const;
 
-/** Most faults end within this time, because hosts affected by a longer fault are not required to finish. */
+/**
+ * Most faults end within this time, because hosts affected by a longer fault are not required to finish their
+ * unshelves.
+ */
 const SHORT_MS = 15_000;
 
 /**

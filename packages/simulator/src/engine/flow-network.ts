@@ -67,7 +67,7 @@ export interface FlowEntry {
   moved: number;
 }
 
-/** Target number of bytes for the fastest flow in one step: half of a block that a host forwards. */
+/** Target number of bytes for the fastest flow in one step: half of the 256 KiB block in which hosts forward data. */
 const STEP_BYTES = 128 * 1024;
 const MIN_STEP_MS = 0.25;
 /** Maximum step lengths while data is flowing, and while all flows are waiting. */

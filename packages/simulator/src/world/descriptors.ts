@@ -1,5 +1,6 @@
 // Before a host can fetch chunks, it needs the manifest and the pack descriptors. The tracker assigns each host an
-// earlier requester as its parent, so this metadata spreads through a tree instead of loading the Glance store's link.
+// earlier requester as its parent, so this metadata spreads through a tree and does not congest the Glance store's
+// link.
 import type { SimPack } from './sim-packs.ts';
 import type { Host } from './world.ts';
 

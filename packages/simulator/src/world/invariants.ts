@@ -33,7 +33,7 @@ export interface InvariantReport {
   readonly broken: readonly BrokenInvariant[];
   /** Total number of violations, including those omitted from `broken`. */
   readonly brokenCount: number;
-  /** Number of chunks read from the Glance store more than once, by path. */
+  /** Number of chunks read from the Glance store more than once, keyed by the `way` passed to `readFromOrigin`. */
   readonly regives: Readonly<Record<string, number>>;
   readonly badChunksAccepted: number;
   /** Number of unshelves that were required to finish, plus any others that did finish. */
@@ -48,8 +48,8 @@ const HANDOVER_MS = 250;
 /** Maximum read amplification in a fault-free run, averaged over the segments read from the Glance store. */
 const MAX_FAULT_FREE_AMPLIFICATION = 2;
 /**
- * Read amplification is computed against at least this many chunks, because hosts that need only a few chunks each read
- * them from a seeder.
+ * Minimum chunk count for the denominator of the read amplification. A smaller count would inflate the result, because
+ * when only a few chunks are needed, every host reads them from a seeder.
  */
 const MIN_AMPLIFICATION_CHUNKS = 64;
 
@@ -115,7 +115,8 @@ export function createInvariants(storm: Storm, topology: Topology, now: () => nu
           'amplificationExceeded',
           `read amplification at the Glance store was ${amplification.toFixed(2)}x in a run without faults`,
         );
-      // On the minority side of a partition, a read waits five minutes for each read queued ahead of it.
+      // If there are fewer read slots than members, an unshelve may be queued rather than hung: on the minority side of
+      // a partition, a read waits five minutes for each read ahead of it.
       const mayWaitForSlot = storm.origin.isReadable && budgetReads < storm.hosts.length + storm.origin.seeders;
       for (const [unshelve, { host, atMs }] of storm.unshelves.entries()) {
         if (endedWith.has(unshelve) || atMs >= storm.limitMs) continue;

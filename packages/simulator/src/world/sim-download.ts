@@ -44,9 +44,11 @@ export class SimDownload implements Download {
   /** Number of leading chunks of the image that a direct download has delivered. */
   #position = 0;
   /**
-   * Until this time, the download trusts an untrusted tracker's reports that data is spreading. Of the next two fields,
-   * `#seenBytes` counts fetched bytes already reported to the state machine, and `#closedBytes` counts bytes from
-   * closed direct reads not yet reported.
+   * When the tracker is not trusted, its reports that data is spreading among the peers count as progress only until
+   * this time.
+   *
+   * The next two fields track what the state machine has been told: `#seenBytes` counts fetched bytes that were already
+   * reported, and `#closedBytes` counts bytes from closed direct reads that were not reported yet.
    */
   #trustsUntilMs: number | undefined;
   #seenBytes = 0;
@@ -86,8 +88,8 @@ export class SimDownload implements Download {
   }
 
   /**
-   * Starts the fetch if the image is signed. Otherwise, keeps requesting that a seeder read the image until it is
-   * signed.
+   * Starts the fetch if the image is signed. Otherwise, repeats a seeding request until a seeder has read and signed
+   * the image.
    */
   #resolve(): void {
     const host = this.#host;
@@ -228,10 +230,7 @@ export class SimDownload implements Download {
     if (this.#span !== undefined) trace?.end(queue.nowMs, this.#span, why === undefined ? {} : { error: why });
   }
 
-  /**
-   * Returns an error message unless all chunks were delivered directly or are in the cache, as a successful download
-   * requires.
-   */
+  /** Returns an error message if any of the image's chunks was neither delivered by a direct download nor cached. */
   #findMissing(): string | undefined {
     if (this.#position === this.#chunks?.length) return undefined;
     const [segment] = [...this.#wants].find(([one, set]) => this.#host.cache.missingOf(one, set) > 0) ?? [];

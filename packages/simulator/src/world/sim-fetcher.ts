@@ -6,7 +6,10 @@ import type { Segment, SegmentChunks, SimPack } from './sim-packs.ts';
 import type { StreamOutcome } from './sim-stream.ts';
 import type { Fetch, Fetcher, Host } from './world.ts';
 
-/** After an origin read fails, the host reports to the tracker for this long that it cannot read from the origin. */
+/**
+ * After an origin read fails, the host tells the tracker that it cannot read from the origin until this much time has
+ * passed.
+ */
 const ORIGIN_RETRY_MS = 2000;
 
 /**

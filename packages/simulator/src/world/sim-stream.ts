@@ -19,8 +19,8 @@ const HANDSHAKE_MS = 3;
 const HANDSHAKE_BYTES = 1500;
 const REQUEST_BYTES = 100;
 /**
- * A source that is missing a chunk waits this long for its own tracker assignment before it reports the chunk as
- * absent.
+ * If the source is missing a chunk, it waits this long for the tracker to assign it that chunk before it reports the
+ * chunk as absent.
  */
 const ABSENT_AFTER_MS = 2000;
 /**
@@ -145,8 +145,8 @@ export class SimStream implements Flow {
   }
 
   /**
-   * Waits for the source to receive the next chunk. If the source does not expect that chunk either, the stream skips
-   * all chunks that the source cannot provide.
+   * Waits for the source to receive the next chunk. If the source is not downloading that chunk, the stream eventually
+   * skips all chunks that the source cannot provide.
    */
   #wait(atMs: number): 0 {
     const { source, segment } = this.#request;

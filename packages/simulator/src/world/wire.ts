@@ -17,8 +17,8 @@ interface Envelope {
 
 /**
  * Delivers messages between endpoints in order. Each message incurs one hop of latency and consumes link bandwidth. As
- * with TCP, messages blocked by a stall or partition are delivered late rather than lost, so the receiver must ignore
- * messages from a closed connection.
+ * with TCP, messages blocked by a stall or partition are delivered late rather than lost. The receiver must therefore
+ * ignore messages that arrive after their connection was closed.
  */
 export class Wire {
   messages = 0;

@@ -36,8 +36,8 @@ export interface EmbeddedGlanceOptions {
   /** Called whenever image data is read from the store. */
   readonly onRead?: (id: string, bytes: number) => void;
   /**
-   * Overrides the fields that the Nova API returns for an instance with a snapshot. Return undefined if the instance is
-   * being unshelved.
+   * Overrides the fields that the Nova API returns for an instance with a snapshot. Return undefined to keep the
+   * default, which reports the instance as being unshelved.
    */
   readonly stateOf?: (instance: string) => object | undefined;
   /** Images that exist at startup. */
@@ -82,7 +82,10 @@ export function createEmbeddedGlance(
 ): EmbeddedGlance {
   const owner = randomUUID().replaceAll('-', '');
   const records = new Map<string, ImageJson>();
-  /** A deleted image is still a valid list marker, which seeders rely on to confirm a deletion. */
+  /**
+   * IDs of deleted images. Glance still accepts them as pagination markers, and seeders rely on that to confirm a
+   * deletion.
+   */
   const deleted = new Set<string>();
   const add = (id: string, properties: Readonly<Record<string, unknown>>): ImageJson => {
     const record = newRecord(id, clock.wallMs(), { owner, ...properties });
@@ -154,8 +157,8 @@ export function createEmbeddedGlance(
       response.setHeader('WWW-Authenticate', `Keystone uri="http://${request.headers.host}"`);
       return sendJson(response, 401, 'The token is not valid.');
     }
-    // Report the token's expiry. A gateway that cannot determine it opens an extra fallback download, which fills the
-    // socket buffers.
+    // Emulate Keystone's token validation. If a gateway cannot learn when the token expires, it opens an extra fallback
+    // download from Glance, and that download fills the socket buffers.
     if (path === '/v3/auth/tokens')
       return sendJson(response, 200, { token: { expires_at: new Date(clock.wallMs() + TOKEN_TTL_MS).toISOString() } });
     if (path === '/v2/schemas/image')

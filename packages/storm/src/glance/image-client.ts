@@ -35,7 +35,7 @@ interface SendOptions extends Abortable {
   readonly onProgress?: (receivedBytes: number) => void;
 }
 
-/** One Nova operation. Its requests share a request ID, which the gateway requires in order to prepare a disk. */
+/** One Nova operation. Its requests share a request ID, because the gateway needs that ID to prepare a disk. */
 interface Action {
   readonly requestId: string;
   /** The download destination or the upload source. */

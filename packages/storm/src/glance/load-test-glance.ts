@@ -17,7 +17,7 @@ export interface LoadTestGlance {
   readonly url: string;
   /** Value for the X-Auth-Token header. */
   readonly token: string;
-  /** Sets or clears the failure mode for image downloads. */
+  /** Sets the failure mode for image downloads. Pass `works` to clear it. */
   setFailing(how: GlanceFailure, options: Abortable): Promise<void>;
   /** Image bytes that Glance has sent to hosts and seeders since startup. */
   sentBytes(options: Abortable): Promise<number>;

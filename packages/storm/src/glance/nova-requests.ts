@@ -185,7 +185,7 @@ export function startCurl(place: Place, { signal }: Abortable): ReadyCurl {
     signal: AbortSignal.any([signal, abandoned.signal]),
     input: config.promise,
   });
-  run.catch(() => {}); // the client may never be used
+  run.catch(() => {}); // unhandled if this client is never used
   return async (args, abortOptions) => {
     abortOptions.signal.throwIfAborted();
     config.resolve(curlConfig([...QUIET, ...args]));

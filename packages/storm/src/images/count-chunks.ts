@@ -11,7 +11,7 @@ import type { Abortable } from '@quarry/runtime';
 export interface ChunkCount {
   /** Number of distinct 64 KiB chunks that are not in the base image, excluding all-zero chunks. */
   readonly own: number;
-  /** Size of those chunks after zstd level 3, which compresses better than the level 1 that Quarry uses. */
+  /** Size of those chunks after compression with zstd level 3. Quarry uses level 1, which compresses less. */
   readonly compressedBytes: number;
   /** Indexes of the base image's chunks that also appear in the file, in ascending order. */
   readonly shared: readonly number[];

@@ -30,7 +30,8 @@ const INCOMPRESSIBLE = 0.25;
 /** File sizes range from 1 KiB up to this fraction of all new data. */
 const LARGEST_FILE = 1 / 16;
 /**
- * Number of chunks that any modification touches, for the superblock, bitmaps, inodes, directories and qcow2 tables.
+ * Number of chunks that change in every modified disk because they hold metadata: the superblock, bitmaps, inodes,
+ * directories and qcow2 tables.
  */
 const METADATA_CHUNKS = 8;
 
@@ -129,7 +130,10 @@ async function writeFiles(tree: string, totalBytes: number, guest: Guest): Promi
   return files;
 }
 
-/** debugfs always exits with 0, so errors are detected on standard error, where they follow the version line. */
+/**
+ * Runs debugfs commands on a disk. debugfs always exits with 0, so anything that follows its version line on standard
+ * error is treated as an error.
+ */
 async function debugfs(path: string, commands: readonly string[], { signal }: Abortable): Promise<string> {
   const command = [findCommand('debugfs') ?? 'debugfs', '-w', '-f', '-', `${path}?offset=${PARTITION_AT}`];
   const { stdout, stderr } = await runToEnd(command, { signal, input: `${commands.join('\n')}\n` });

@@ -18,7 +18,7 @@ import type { LoadTestCluster } from '../quarry/start-cluster.ts';
 import { uploadWarmUpImages, warmUp } from '../quarry/warm-up.ts';
 import { within } from '../toolkit/timeouts.ts';
 
-/** Timeout for collecting statistics, because a daemon that is still stalled never responds. */
+/** Timeout for collecting statistics, because a daemon that is suspended by a `stall` fault never responds. */
 const STATS_TIMEOUT_MS = 30_000;
 
 /**
@@ -173,8 +173,8 @@ function needsSeeder({ prefetches, shelves, reads }: PreloadPlan): boolean {
 
 /**
  * Injects a fault by sending signals to the daemons. Returns false for `slowCpu`, because throttling the CPU would also
- * slow down the measurement. `restart` ignores `tornChunks`, because killing a process does not lose data that has
- * already reached the kernel.
+ * slow down the measurement. `restart` does not emulate partially written chunks (`tornChunks`), because killing a
+ * process does not lose data that has already reached the kernel.
  */
 async function injectFault(
   { context, cluster }: { readonly context: RunContext; readonly cluster: LoadTestCluster },

@@ -13,9 +13,9 @@ import { daemonEnvironment, daemonFlags } from '../toolkit/start-daemon.ts';
 
 /**
  * Wraps a download method so that an unshelve ends only when the instance's disk is ready. That disk becomes the
- * unshelve's output file. Like Nova, each host downloads the snapshot, and then its base image unless that is already
- * in `_base`. Quarry prepares disks and base files itself (docs/how-it-works.md). Any other download is converted with
- * qemu-img.
+ * unshelve's output file. Like Nova, each host downloads the snapshot, and then the base image unless it is already in
+ * `_base`. Downloads are converted with qemu-img, except where Quarry has written the disk or base file itself
+ * (docs/how-it-works.md).
  */
 export function untilDisk(method: DownloadMethod): DownloadMethod {
   return {
@@ -93,7 +93,7 @@ function createImageCache(context: RunContext, methodRun: MethodRun, downloads: 
       await writeFile(`${disk}.info`, JSON.stringify({ [disk]: 'qcow2' }));
     }
     await using _lock = await acquireLock(base, { clock, ...options });
-    if (existsSync(base)) return { base }; // Quarry already placed it while preparing a disk
+    if (existsSync(base)) return { base }; // written by Quarry while preparing a disk
     const wanted = downloads.find((each) => each.host === host && each.image === image) ?? { host, image, atMs: 0 };
     {
       using _opening = openLikeNova(`${base}.part`);

@@ -5,7 +5,10 @@ import type { Abortable } from '@quarry/runtime';
 import type { Machine } from './month-cluster.ts';
 
 const POLL_MS = 400;
-/** Consecutive unchanged polls that count as idle. `long` outlasts the seeder's 2 s replica placement cycle. */
+/**
+ * Number of consecutive polls without a change after which the daemons count as idle. `long` spans more than the
+ * seeder's 2 s replica placement interval.
+ */
 const QUIET_POLLS = { short: 1, long: 6 };
 /** Sized for the busiest period: the first day, when a seeder reads all pre-existing snapshots in sequence. */
 const MAX_POLLS = 1000;
@@ -18,9 +21,9 @@ export interface IdleResult {
 }
 
 /**
- * Waits until the daemons are idle, regardless of what they have achieved. It never checks snapshot readiness, so a
- * replication that fails to start shows up as a missing replica at unshelve time. The limit is a number of polls rather
- * than a duration. Every daemon must respond to each poll, so a slow machine automatically gets more time.
+ * Waits until the daemons are idle. It deliberately does not wait for snapshots to be ready, so that a replication that
+ * never starts shows up as a missing replica at unshelve time. The limit is a number of polls rather than a duration:
+ * each poll waits for every daemon to respond, so a slow machine gets more time.
  */
 export async function awaitIdle(
   machines: readonly Machine[],

@@ -8,12 +8,16 @@ export const HOUR_MS = 3_600_000;
 export const DAY_MS: number = 24 * HOUR_MS;
 
 /**
- * How far each calendar step advances the monotonic clocks. Two steps must exceed a daemon's longest periodic interval
- * of ten minutes, but one step must not, or every host would be considered offline.
+ * How far each calendar step advances the monotonic clocks. Two steps together must exceed ten minutes, so that even a
+ * daemon's least frequent periodic task runs. A single step must be shorter than that, because otherwise every host
+ * would be considered offline.
  */
 const UPTIME_STEP_MS = 330_000;
 
-/** Runs in a child process, because Node.js prints a warning that `stripTypeScriptTypes` is experimental. */
+/**
+ * A script that strips the types from standard input. It runs in a child process, because Node.js prints a warning that
+ * `stripTypeScriptTypes` is experimental.
+ */
 const STRIP_TYPES = `require('node:module').stripTypeScriptTypes(require('node:fs').readFileSync(0, 'utf8'))`;
 
 /** The simulated time shared by all machines in the month test. */

@@ -15,8 +15,8 @@ const MAX_STORE_FRACTION = 0.02;
 const MAX_FORECAST_ERROR = 0.1;
 const MAX_CPU_GROWTH = 1.3;
 /**
- * Fill level at which a cache counts as full. Pins can use 80% of a cache, and at this level another snapshot no longer
- * fits under that limit.
+ * Fraction of a cache in use at which the cache counts as full. Pins are limited to 80% of a cache, so at this level
+ * there is no capacity to pin another snapshot.
  */
 export const FULL_FRACTION = 0.7;
 

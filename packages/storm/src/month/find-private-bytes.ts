@@ -21,7 +21,7 @@ export interface PrivateBytes {
 interface Content {
   readonly path: string;
   readonly marks: readonly string[];
-  /** Digests of the file's private clusters. */
+  /** Digests of the file's guest-written clusters and qcow2 tables. */
   readonly clusters: readonly string[];
 }
 

@@ -9,7 +9,7 @@ export const DISK_BYTES: number = 64 * CLUSTER_BYTES;
 const BASE_CLUSTERS = 32;
 /** The range of clusters that the guest writes. A few of them overwrite base image data. */
 const GUEST = { first: 28, clusters: 16 };
-/** The header, two refcount tables and two cluster mapping tables. */
+/** Number of metadata clusters in a qcow2 file: the header, two refcount tables and two cluster mapping tables. */
 const QCOW2_CLUSTERS = 5;
 
 /** Size of a base image's qcow2 file. */

@@ -77,7 +77,8 @@ export class MonthCloud {
   }
 
   /**
-   * Adds an empty host, or replaces an existing one. Its Nova talks directly to Glance until `useGateway` is called.
+   * Adds an empty host, replacing any existing host with the same number. Nova on that host talks directly to Glance
+   * until `useGateway` is called.
    */
   addHost(host: number, instancesPath: string): void {
     const onNeeded = (bytes: number): void => {

@@ -171,7 +171,7 @@ export interface MonthCluster {
   readonly seeders: readonly [Machine, ...Machine[]];
   readonly machines: readonly Machine[];
   install(): Promise<void>;
-  /** Injects the fault and resolves to the affected machine once it is running again. */
+  /** Injects the fault, waits until the affected machine is running again, and returns that machine. */
   injectFault(fault: MachineFault): Promise<Machine>;
 }
 

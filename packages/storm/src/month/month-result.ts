@@ -12,8 +12,8 @@ export interface UnshelveResult {
   /** Size of the snapshot in Glance. Without Quarry, Nova reads at least this much. */
   readonly imageBytes: number;
   /**
-   * Store reads that the seeder forecast just before the mass unshelve. Undefined if the seeder did not list the
-   * snapshot.
+   * Bytes that the seeder, just before the mass unshelve, predicted would be read from the Glance store. Undefined if
+   * the seeder did not list the snapshot.
    */
   readonly foretoldBytes: number | undefined;
   /** The reason that the seeder reported if the snapshot was not ready. */
@@ -54,8 +54,8 @@ export interface MonthResult extends Pick<MonthOptions, 'seed' | 'hosts'> {
   readonly seederCacheBytes: number;
   readonly days: readonly DayResult[];
   /**
-   * The private data found one night after the last day, and again one night after all snapshots and base files were
-   * deleted.
+   * The guest data found on the machines one night after the last day, and again one night after all snapshots and base
+   * files were deleted.
    */
   readonly privateBytes: { readonly atEnd: PrivateBytes; readonly afterDeletingAll: PrivateBytes };
 }

@@ -32,7 +32,10 @@ export async function listBaseFiles(instancesPath: string): Promise<readonly str
   return names.filter((name) => /^[0-9a-f]{40}$/.test(name)).map((name) => join(directory, name));
 }
 
-/** The caller supplies the instance names. Create a new NovaHost when a host is reinstalled. */
+/**
+ * Emulates nova-compute on one host. The caller supplies the instance names, and creates a new NovaHost when the host
+ * is reinstalled.
+ */
 export class NovaHost {
   /** Client for either Glance or the gateway. */
   images: ImageClient;
@@ -86,7 +89,7 @@ export class NovaHost {
     const disk = await this.#createDirectory(name);
     const base = await this.#fetch(snapshot);
     const isPrepared = existsSync(disk);
-    // Rebasing onto an empty backing file name flattens the disk.
+    // If the base image is no longer available, rebase onto an empty backing file name, which flattens the disk.
     const fetchBaseImage = async (): Promise<string> =>
       baseImage.isDeleted && !existsSync(basePathOf(this.#instancesPath, baseImage.id))
         ? ''

@@ -64,7 +64,7 @@ const REPLICAS = 2;
 const NIGHTS_OF_CAPACITY = 3;
 /** Fraction of `cache.maxBytes` that pins can use. */
 const PINNED_FRACTION = 0.8;
-/** Probabilities of what happens to a shelved instance. The remainder stay shelved indefinitely. */
+/** Probabilities of what happens to a shelved instance. All other instances stay shelved indefinitely. */
 const OUTCOME_PROBABILITIES = { nextMorning: 0.7, later: 0.2, deleted: 0.04 };
 const MAX_LATER_DAYS = 10;
 const OLD_RETURNING_FRACTION = 0.3;

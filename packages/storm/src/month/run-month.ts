@@ -80,8 +80,8 @@ async function createOldSnapshots({ cloud, cluster }: MonthContext, { past }: Mo
 }
 
 /**
- * Searches the machines for private data twice. The second search runs after everything has been deleted, so it also
- * finds data that shared a pack with data still in use.
+ * Searches the machines for guest data twice. The first search tolerates deleted data in packs that are still in use,
+ * so a second search runs after all snapshots and base files have been deleted.
  */
 async function searchMachines(context: MonthContext): Promise<MonthResult['privateBytes']> {
   const { cloud, cluster } = context;

@@ -17,8 +17,8 @@ export interface CalendarStep {
 /** Shorter timers are not shifted, because they fire soon enough in real time. */
 const MIN_SHIFTED_TIMER_MS = 9000;
 /**
- * Minimum real age of a timer that a step can fire. A newer timer might be the timeout of a call in progress, so it
- * waits for the next step.
+ * Minimum real age at which a calendar step may fire a timer early. A newer timer might be the timeout of a call in
+ * progress, so it is left for the next step.
  */
 const MIN_TIMER_AGE_MS = 1500;
 /** The kernel's file timestamps come from a coarse clock that advances only on timer ticks. */

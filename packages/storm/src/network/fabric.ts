@@ -26,8 +26,8 @@ export interface Speeds {
 }
 
 /**
- * Returns the TCP segment run (GSO batch) size of the slowest link. It applies to all links, because each run crosses
- * several of them.
+ * Returns the size of a segment run (a GSO batch of TCP segments) for the slowest link. All links use this size,
+ * because each batch crosses several of them.
  */
 export function segmentRunOf(plan: NetworkPlan): number {
   const rates = machinesOf(plan).flatMap(({ upBytesPerSecond, downBytesPerSecond }) => [
@@ -191,7 +191,7 @@ function machineLinks(machine: Machine, plan: NetworkPlan, runBytes: number): Ba
   ];
 }
 
-/** Only half of the buffer holds payload. The rest is kernel overhead. */
+/** Minimum size of a TCP send buffer. Only half of the buffer holds payload, and the rest is kernel overhead. */
 const MIN_SEND_BUFFER_BYTES = 64 * 1024;
 
 /**
@@ -200,14 +200,14 @@ const MIN_SEND_BUFFER_BYTES = 64 * 1024;
  * tcp_no_metrics_save: TCP must not reuse metrics from earlier connections, because link rates change and one download
  * method must not benefit from another's run.
  *
- * tcp_wmem: the usual 4 MiB send buffer holds 3 ms of data at 10 Gbit/s, but 4 s at 8 Mbit/s. With that buffer, a
- * seeder wrote an entire image immediately, and the data then took half a minute to drain.
+ * tcp_wmem: the send buffer is scaled down with the links. The usual 4 MiB holds 3 ms of data at 10 Gbit/s, but 4 s at
+ * 8 Mbit/s. With that size, a seeder wrote an entire image immediately, and the data then took half a minute to drain.
  *
- * tcp_retries2: TCP closes a connection if the sender's queue is full 15 times in a row (tcp_probe_timer in Linux). 255
- * is the maximum.
+ * tcp_retries2: by default, TCP closes a connection if the sender's queue is full 15 times in a row (tcp_probe_timer in
+ * Linux). This raises the limit to its maximum.
  *
- * tcp_min_tso_segs: all connections use segment runs of the same length, because longer runs would win a larger share
- * of a common link.
+ * tcp_min_tso_segs: all connections send GSO batches of the same size, because a connection with larger batches would
+ * get a larger share of a common link.
  */
 function machineSettings(runBytes: number): Readonly<Record<string, string>> {
   return {

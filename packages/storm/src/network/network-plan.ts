@@ -110,8 +110,8 @@ export interface LinkShape {
 }
 
 /**
- * The shape of an unlimited link. It still uses tbf, so that changing the rate preserves counters and queued packets.
- * Two veths and a bridge cannot reach 12.5 GB/s.
+ * The shape of an unlimited link. Its rate of 12.5 GB/s is more than two veths and a bridge can reach. The link still
+ * uses tbf, so that changing the rate preserves counters and queued packets.
  */
 export const UNLIMITED: LinkShape = Object.freeze({
   rateBytesPerSecond: 12.5e9,
@@ -124,17 +124,17 @@ export const FRAME_BYTES = 1514;
 export const FRAME_PAYLOAD_BYTES = 1448;
 export const FRAME_HEADER_BYTES: number = FRAME_BYTES - FRAME_PAYLOAD_BYTES;
 
-/** 20 Mbit/s. */
+/** The link rate (20 Mbit/s) from which TCP batches at least four segments instead of two. */
 const FOUR_SEGMENTS_FROM = 2.5e6;
 
 /**
- * Returns the size of a segment run, the most bytes that TCP hands to a link in one batch. This is 2 ms at the link
- * rate, but at least four segments, or two below 20 Mbit/s. With four segments at 2 and 5 Mbit/s, 40 connections
- * overflowed the queue: some were starved while others got twice their share.
+ * Returns the size of a segment run (GSO batch): the most bytes that TCP hands to a link at once. A run holds 2 ms of
+ * data at the link rate, but at least four segments. Below 20 Mbit/s the minimum is two segments, because with four, 40
+ * connections overflowed the queue at 2 and 5 Mbit/s: some were starved while others got twice their share.
  *
  * A connection has at most two runs queued in total (TCP small queues). Short runs therefore keep queues short and
- * sharing fair, but cost more CPU time: on two busy cores, 4 to 5 s per GB with two segments, 1.6 s with four, and 0.5
- * s with 64 KiB.
+ * sharing fair, but cost more CPU time. On two busy cores, 1 GB costs 4 to 5 s with two segments per run, 1.6 s with
+ * four, and 0.5 s with 64 KiB.
  */
 export function largestSegmentRun(rateBytesPerSecond: number): number {
   const least = rateBytesPerSecond < FOUR_SEGMENTS_FROM ? 2 : 4;
@@ -142,8 +142,8 @@ export function largestSegmentRun(rateBytesPerSecond: number): number {
 }
 
 /**
- * `runBytes` is the result of `largestSegmentRun`. The bucket is sized to hold a full run, because tbf would otherwise
- * spend CPU time splitting it.
+ * Returns the tbf parameters for a link. `runBytes` is the GSO batch size from `largestSegmentRun`. The token bucket
+ * holds a full batch, because tbf would otherwise spend CPU time splitting it.
  */
 export function shapeFor(rateBytesPerSecond: number, runBytes: number): LinkShape {
   if (rateBytesPerSecond === Infinity) return UNLIMITED;
@@ -151,7 +151,7 @@ export function shapeFor(rateBytesPerSecond: number, runBytes: number): LinkShap
     rateBytesPerSecond: Math.max(1, Math.round(rateBytesPerSecond)),
     // At least 8 ms, because the timer can fire that late when both cores are busy.
     burstBytes: Math.round(Math.max(2 * 1.1 * runBytes, rateBytesPerSecond * 0.008)),
-    // Two runs for each of 42 connections, to avoid packet loss. Capped at 200 ms, but never less than 256 KiB.
+    // Two GSO batches for each of 42 connections, to avoid packet loss. Capped at 200 ms, but never less than 256 KiB.
     queueBytes: Math.round(Math.max(256 << 10, Math.min(84 * runBytes, rateBytesPerSecond * 0.2))),
   };
 }
@@ -160,9 +160,9 @@ export function shapeFor(rateBytesPerSecond: number, runBytes: number): LinkShap
 const CARD_RUNS = 1000;
 
 /**
- * Returns the shape for the sender's side, which has a longer queue. While this queue is full, TCP retries every 0.5 s
- * and closes the connection after at most 255 attempts. With a switch-sized queue, a store serving 300 hosts lost a
- * tenth of its downloads.
+ * Returns the shape for the sender's side of a link, which needs a longer queue than the switch port. While the
+ * sender's queue is full, TCP retries every 0.5 s and closes the connection after at most 255 attempts. With a queue as
+ * short as the switch port's, 10% of downloads failed when Glance served 300 hosts.
  */
 export function ownShapeFor(rateBytesPerSecond: number, runBytes: number): LinkShape {
   const shape = shapeFor(rateBytesPerSecond, runBytes);

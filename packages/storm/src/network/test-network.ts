@@ -161,10 +161,10 @@ function toPlace({ name, address, namespace }: Machine): Place {
 }
 
 /**
- * Sets a machine's CPU priority. In a real cluster, a machine that serves many hosts has its own CPUs, so it gets a
- * higher priority here. With only one host's share among 40, the tracker stalls for seconds and every host looks for
- * another one. Priorities are not used with few hosts, because a seeder that is faster than the hosts would send data
- * that they could fetch from each other.
+ * Sets a machine's CPU priority. The origin runs at a higher priority than the hosts, because in a real cluster it has
+ * its own CPUs. With an equal share among 40 hosts, the tracker stalls for seconds and every host looks for another
+ * tracker. Priorities are not used with few hosts, because a seeder that is faster than the hosts would send data that
+ * they could fetch from each other.
  */
 function withPriority({ hosts }: NetworkPlan, place: Place, niceness: number): Place {
   return hosts.length > MAX_RESPONSIVE_HOSTS ? { ...place, prefix: [...place.prefix, 'nice', `-n${niceness}`] } : place;

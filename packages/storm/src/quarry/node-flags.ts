@@ -31,11 +31,11 @@ export interface DaemonPlan {
 
 const PORT = 4747;
 /**
- * How long a seeder that is shutting down can take to finish its uploads. 30 s is not enough, because the test links
+ * How long a seeder that is shutting down may keep sending data to peers. 30 s is not enough, because the test links
  * are much slower than real ones.
  */
 const DRAIN = '10m';
-/** All seeders share one address, so each gets its own port range, of which it uses two ports. */
+/** All seeders share one address, so each gets its own port range. A seeder uses two ports of its range. */
 const PORTS_PER_SEEDER = 10;
 
 /**

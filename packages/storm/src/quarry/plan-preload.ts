@@ -1,9 +1,9 @@
 /**
  * Plans how to preload the hosts with their initial data, using only operations that a real cluster supports:
  *
- * - If all hosts hold the entire image, an operator prefetches it.
- * - If the image was shelved, its host uploads it through the gateway.
- * - If hosts hold other parts of an image, they read those ranges through their gateways.
+ * - An image that all hosts must hold in full is prefetched.
+ * - A shelved snapshot is uploaded through the gateway of the host that shelved it.
+ * - Any other chunks that a host must hold are read through its gateway with range requests.
  */
 import { limits, type ByteRange } from '@quarry/content';
 import type { Storm, StormRun } from '@quarry/scenario';

@@ -137,7 +137,8 @@ async function checkCached(
 ): Promise<void> {
   const chunks = storm.holdings.reduce((sum, stored) => (stored.host === host ? sum + stored.run.chunkCount : sum), 0);
   const wantedBytes = chunks * limits.fixedChunkBytes + (replicaBytes.get(node.nodeId) ?? 0);
-  // The scenario counts all of a qcow2 file's tables, but a node does not cache empty or duplicate ones.
+  // A host that shelved a snapshot may cache less than the scenario specifies, because the scenario counts all qcow2
+  // tables and a node does not cache empty or duplicate ones.
   const hasShelved = storm.images.some(({ shelvedOn }) => shelvedOn === host);
   // Replicating a snapshot also fetches any chunks of its base image that the host is missing.
   const hasReplicas = hasShelved || replicaBytes.has(node.nodeId);

@@ -14,7 +14,7 @@ import type { LoadTestCluster } from './start-cluster.ts';
 
 /**
  * Number of warm-up images. With many hosts the warm-up is skipped, because each image would take ten minutes and the
- * result mostly depends on this machine anyway.
+ * load test's results are then limited by this machine's CPUs anyway.
  */
 const imagesFor = ({ hosts }: Storm): number => (hosts.length > MAX_RESPONSIVE_HOSTS ? 0 : 2);
 const MAX_CHUNKS = 128;
@@ -61,10 +61,10 @@ async function uploadSmallImage(context: RunContext, image: number): Promise<str
 }
 
 /**
- * Warms up the JIT compiler by having every host download these images, which are then deleted. Daemons in a real
- * cluster have been running for weeks, whereas a fresh daemon spends 3 s of CPU time compiling its code, so 40 of them
- * take a minute on two cores. Links are rate-limited during the warm-up, because the tracker remembers the throughput
- * that it measures.
+ * Warms up the JIT compiler by having every host download the given images, and then deletes the images. Daemons in a
+ * real cluster have been running for weeks, whereas a fresh daemon spends 3 s of CPU time compiling its code, which
+ * adds up to a minute for 40 daemons on two cores. Links are rate-limited during the warm-up, because the tracker
+ * remembers the throughput that it measures.
  *
  * Resolves once no host holds any chunks of these images.
  * @throws LoadTestError STORM_PART_FAILED

@@ -49,11 +49,14 @@ export interface MethodResult extends LoadTestStats {
   /** Number of finished unshelves without any corrupt bytes. */
   readonly right: number;
   /**
-   * T* for this download method. It is shorter than Quarry's if the method does not have to observe the origin rate
-   * limit.
+   * The lower bound on completion time (T*) for this download method. It is lower than Quarry's if the method is not
+   * subject to the origin rate limit.
    */
   readonly boundSeconds: number;
-  /** Makespan divided by T*. Infinity (null in JSON) if an unshelve that is included in T* did not finish. */
+  /**
+   * Makespan divided by its lower bound T*. Infinity (null in JSON) if an unshelve that the bound covers did not
+   * finish.
+   */
   readonly ratio: number;
   /**
    * Bytes read from the Glance store over the whole cycle, including the shelves. Data served from a seeder's cache is
@@ -69,7 +72,7 @@ export interface MethodResult extends LoadTestStats {
   readonly cpuSecondsPerGb: number;
   /** Peak memory of a host: the sum of its processes' peaks, counting the program's pages once. */
   readonly peakRssMiB: number;
-  /** Idle CPU time of the whole machine. Below 15, the bottleneck was the machine rather than the network. */
+  /** Idle CPU time of the whole machine. Below 15%, the bottleneck was the machine rather than the network. */
   readonly cpuIdlePercent: number;
   readonly unshelves: readonly UnshelveResult[];
   /** Unshelves that did not finish. */

@@ -61,7 +61,7 @@ export async function runStorm(storm: Storm, deps: RunDeps, options: RunOptions)
   const outcomes: UnshelveOutcome[] = storm.unshelves.map(({ host, image, atMs }) => {
     return { host, image, atMs, endedMs: undefined, failure: 'the unshelve never started' };
   });
-  /** Resolves to whether each image was shelved successfully. */
+  /** Maps each image that is shelved during the storm to a promise of whether the shelve succeeded. */
   const shelved = new Map(storm.shelves.map(({ image }) => [image, Promise.withResolvers<boolean>()]));
   /** Aborted once all unshelves have ended, so that any later faults are skipped. */
   const over = new AbortController();

@@ -33,7 +33,7 @@ type Disk = Uint32Array;
 const CLUSTER_BYTES = 64 * 1024;
 const WRITE_BYTES = 16 * CLUSTER_BYTES;
 /**
- * Fraction of a snapshot's data that is unique to it. Half of that stands for modified files, and half for new ones.
+ * Fraction of a snapshot's data that is unique to it. Half of that data represents modified files, and half new files.
  */
 const UNIQUE_FRACTION = 0.05;
 

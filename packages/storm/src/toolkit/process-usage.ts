@@ -128,7 +128,7 @@ export interface ProcessMemory {
 }
 
 /**
- * Reading smaps_rollup takes the kernel a millisecond or more.
+ * Returns a process's current memory usage. Each call costs the kernel a millisecond or more.
  * @throws if the process has exited
  */
 export async function memoryOf(pid: number): Promise<ProcessMemory> {

@@ -47,7 +47,7 @@ export interface StartProcessOptions {
 }
 
 const KILL_AFTER_MS = 5000;
-/** A process survives SIGKILL while it is blocked on a hung disk. */
+/** How long to wait for a process to exit. Even SIGKILL has no effect while the process is blocked on a hung disk. */
 const END_WITHIN_MS = 60_000;
 const LAST_CHARACTERS = 4000;
 
@@ -149,8 +149,8 @@ export interface RunProgramOptions {
 
 /**
  * Runs a command to completion.
- * @throws LoadTestError STORM_PART_FAILED with the command's output, unless its exit code is in `okExitCodes`; the
- *   signal's reason
+ * @throws LoadTestError STORM_PART_FAILED with the command's output, unless its exit code is in `okExitCodes`
+ * @throws the signal's reason if aborted
  */
 export function runToEnd(
   command: readonly string[],

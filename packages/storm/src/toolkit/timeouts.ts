@@ -3,8 +3,9 @@ import type { Abortable, Clock } from '@quarry/runtime';
 import { LoadTestError } from '../load-test-error.ts';
 
 /**
- * Runs `work` with a signal that also aborts after `limitMs`.
- * @throws LoadTestError STORM_PART_FAILED with `failure` on timeout; the signal's reason; any error from `work`
+ * Runs `work` with a signal that also aborts after `limitMs`. Errors from `work` are passed through.
+ * @throws LoadTestError STORM_PART_FAILED with the message `failure` on timeout
+ * @throws the signal's reason if aborted
  */
 export async function within<T>(
   limitMs: number,
@@ -27,7 +28,8 @@ export async function within<T>(
 
 /**
  * Calls `findProblem` every `everyMs` until it returns undefined.
- * @throws LoadTestError STORM_PART_FAILED with the last problem after `limitMs`; the signal's reason
+ * @throws LoadTestError STORM_PART_FAILED with the last problem after `limitMs`
+ * @throws the signal's reason if aborted
  */
 export async function pollUntilSolved(
   { clock, signal }: Abortable & { readonly clock: Clock },

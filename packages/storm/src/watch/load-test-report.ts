@@ -72,9 +72,9 @@ function resample(points: Timeline['points'], everyMs: number): readonly number[
 }
 
 /**
- * Compares Quarry's traffic with the measured traffic of direct Glance downloads, provided that both did the same work.
- * The bytes that hosts report would overstate the baseline, because they count the raw size of images that Glance
- * stores compressed.
+ * Compares Quarry's traffic with the measured traffic of direct Glance downloads. Returns null unless both runs
+ * finished the same number of unshelves. The baseline is not derived from the hosts' byte counts, because those count
+ * the raw size of images that Glance stores compressed.
  */
 function savingsOf(quarry: MethodResult | undefined, baseline: MethodResult | undefined): Savings | null {
   if (!quarry?.sources || baseline?.finished !== quarry.finished) return null;

@@ -53,7 +53,7 @@ describe('link shaping', () => {
   it('sizes the queue for two bursts from each of 40 connections at any link rate', () => {
     for (let mbit = 0.5; mbit < 10_000; mbit *= 1.3) {
       const runBytes = largestSegmentRun(mbit * MBIT);
-      // Each run takes 2 ms, so 100 runs fill a queue of 200 ms.
+      // Each GSO batch takes 2 ms, so 100 of them fill a 200 ms queue.
       expect(shapeFor(mbit * MBIT, runBytes).queueBytes).toBeGreaterThanOrEqual(80 * runBytes);
     }
   });

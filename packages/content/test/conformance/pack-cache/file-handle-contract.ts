@@ -6,8 +6,8 @@ import { expectBytes, expectCode } from './subject.ts';
 import type { SuiteContext } from './subject.ts';
 
 /**
- * Tests for caches that expose file descriptors to other threads. For all other caches, they pass without checking
- * anything.
+ * Tests for caches that expose file descriptors to other threads. For any other cache, these tests return early and
+ * pass.
  */
 export function fileHandleTests({ open }: SuiteContext): void {
   const cacheWithHandles = async (): Promise<Required<PackCache> | undefined> => {

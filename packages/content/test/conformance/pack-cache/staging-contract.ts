@@ -102,7 +102,7 @@ export function stagingTests({ open }: SuiteContext): void {
   });
 }
 
-/** Stages that fail, are discarded, or outlive the cache. */
+/** Tests for stages that fail, are discarded, or outlive the cache. */
 export function stageEndTests({ open }: SuiteContext): void {
   test.for([-1, 1])("rejects and discards a stage whose size differs from the pack's by %d byte", async (more) => {
     const cache = await open();

@@ -1,6 +1,6 @@
 /**
- * Provides the console's data about other hosts. The tracker holds the host reports, and other seeders query the
- * tracker.
+ * Provides the console's data about other hosts. The host that runs the tracker stores the host reports, and the other
+ * seeders request summaries from it.
  */
 import type { DownloadSummary, Overview, RunningSummary } from '@quarry/summaries';
 import { notableDownloads } from '@quarry/download/records';

@@ -13,8 +13,8 @@ interface MeterDeps {
   readonly clock: Clock;
   readonly downloads: Pick<DownloadTable, 'running' | 'causeSince' | 'onEnded'>;
   /**
-   * Bytes read from the Glance store on this host's behalf since startup. On a seeder, this can grow without any
-   * download.
+   * Total bytes of Glance store traffic attributed to this host since startup. On a seeder, the total can grow even if
+   * the seeder has no downloads of its own.
    */
   readonly originBytes: () => OriginBytes;
   /** Called with the increase in `originBytes` since the previous sample. */
@@ -36,7 +36,10 @@ interface Burst extends Pick<Progress, 'running' | 'done' | 'failed' | 'cause' |
   readonly beganMs: number;
   readonly endedMs: number;
   readonly endedBytes: BytesBySource;
-  /** Duration of the download from which `cause` was taken. A failed download outweighs any duration. */
+  /**
+   * Duration of the download from which `cause` was taken, or Infinity if it failed. The download with the highest
+   * weight provides the cause.
+   */
   readonly causeWeight: number;
 }
 
@@ -123,8 +126,8 @@ export function createDownloadMeter({ clock, downloads, originBytes, onOriginByt
 }
 
 /**
- * Estimates the remaining time, or returns null if the host has stalled. The average rate is a floor, so that a pause
- * between two segments does not add hours to the estimate.
+ * Estimates the remaining time, or returns null if the host has stalled or no bytes are known to be missing. The
+ * estimate never uses less than the average rate, so that a pause between two segments does not add hours to it.
  */
 function estimateMs(missingBytes: number, bytesPerMs: number, averagePerMs: number): number | null {
   if (missingBytes === 0 || bytesPerMs < 1) return null;

@@ -15,8 +15,8 @@ import { startReporter } from './reporter.ts';
 import { serveReports } from './serve-reports.ts';
 
 /**
- * Whether this daemon can show cluster-wide statistics. A node acting as fallback tracker does not know how much the
- * seeders have sent, so its totals would be incorrect.
+ * Whether this daemon can show cluster-wide statistics: it is a seeder, or has no seeder configured. A node acting as
+ * fallback tracker does not know how much the seeders have sent, so its totals would be incorrect.
  */
 export function mayShowCluster({ role, config }: Base): boolean {
   return role === 'seeder' || config.network.bootstrap.length === 0;
@@ -40,7 +40,8 @@ export async function openReports(
     ? serveReports(swarm.services.tracker, { table, ownDays: days, onChange: save })
     : undefined;
 
-  // With a directory origin, reads are local to the seeder. Data counts as store traffic only when the seeder sends it.
+  // A seeder reads a directory origin from its own disk, so that data counts as store traffic only when the seeder
+  // sends it.
   const isSeeder = self.role === 'seeder';
   const hasLocalOrigin = isSeeder && config.origin.kind === 'directory';
   const meter = createDownloadMeter({

@@ -25,7 +25,7 @@ export interface Traffic {
 export interface Progress extends Omit<HostProgress, 'host' | 'zone' | 'downloads'>, Downloads {
   /** Time since the latest download finished. */
   readonly idleMs: number;
-  /** Delivered bytes that are not yet included in the daily totals. */
+  /** Bytes delivered by running downloads, which are not yet included in the daily totals. */
   readonly runningBytes: number;
 }
 type Downloads = HostProgress['downloads'];

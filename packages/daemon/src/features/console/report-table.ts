@@ -1,6 +1,7 @@
 /**
- * Stores the latest report from each host and their combined traffic. Each host keeps its own totals, so a new tracker
- * has the full totals immediately, and a host's false statistics disappear when it is banned.
+ * Stores the latest report from each host, and the hosts' combined traffic. Each host is the source of its own totals,
+ * so a new tracker can rebuild the cluster totals immediately, and banning a host removes any statistics that it
+ * forged.
  */
 import type { MemberSummary, OriginTraffic } from '@quarry/summaries';
 import { dayOf, daySchema, WEEK_DAYS } from '@quarry/download/records';
@@ -30,14 +31,18 @@ export interface KnownHost extends SavedHost {
 export interface ReportTable {
   handle(host: Reporter, report: HostReport): void;
   /**
-   * Records that a host has connected or disconnected. With `days`, records the totals of the host that is the tracker.
+   * Records that a host has connected or disconnected. `days` is passed only for the tracker's own host, and replaces
+   * its daily totals.
    */
   note(host: Reporter, days?: readonly DayTotals[]): void;
   hosts(): readonly KnownHost[];
   saved(): readonly SavedHost[];
   /** Discards the traffic recorded so far. */
   restartTraffic(): void;
-  /** Returns the traffic series. The latest sample ended `agoMs` ago, so that all hosts have had time to report it. */
+  /**
+   * Returns the traffic series. The series ends `agoMs` in the past, so that all hosts have had time to report its last
+   * sample.
+   */
   traffic(): Pick<OriginTraffic, 'everyMs' | 'sentBytes' | 'deliveredBytes'> & { readonly agoMs: number };
 }
 

@@ -16,14 +16,20 @@ export interface ReporterDeps {
   /** A counter that increases whenever `ended` changes. */
   readonly endedCount: () => number;
   readonly logger: Logger;
-  /** Receives the totals of a trusted tracker's own host. Called without `days` when that tracker disconnects. */
+  /**
+   * Called with the daily totals of the tracker's host, if the tracker is trusted. Called without `days` when that
+   * tracker disconnects.
+   */
   readonly onTracker: (host: Member, days?: readonly DayTotals[]) => void;
   /** Receives every report, regardless of which host is the tracker. */
   readonly onReport: (report: HostReport) => void;
 }
 
 const SECOND_MS = 1000;
-/** A timer that fires up to this much early still counts toward its intended second, so no second has two reports. */
+/**
+ * Tolerance for a timer that fires early. Without it, the timer would be rescheduled for the same second and send a
+ * second report.
+ */
 const EARLY_TIMER_MS = 100;
 /** A host is considered busy for this long after a download. */
 const RECENT_DOWNLOAD_MS = 2000;

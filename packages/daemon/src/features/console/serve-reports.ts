@@ -6,8 +6,8 @@ import type { ReportTable } from './report-table.ts';
 
 /**
  * The tracker side of host reporting: stores incoming reports in the table. Returns a function that sends the tracker's
- * own totals to the other seeders. Without those totals, the next tracker would not know how much this seeder has sent,
- * and would overstate the savings.
+ * own totals to the other seeders. A seeder that later takes over as tracker needs those totals, or it would miss this
+ * seeder's traffic and overstate the savings.
  */
 export function serveReports(
   tracker: Tracker,

@@ -31,8 +31,8 @@ const FILES: Readonly<Record<string, { readonly name: string; readonly type: str
 type PageFiles = ReadonlyMap<string, Uint8Array>;
 
 /**
- * Routes for the static files, which are public because the page contains the login form. The files are loaded or built
- * on the first request.
+ * Routes for the static files, which need no token because the page contains the login form. The files are loaded or
+ * built on the first request.
  */
 export function pageRoutes(load: () => Promise<PageFiles>): readonly ControlRoute[] {
   let loading: Promise<PageFiles> | undefined;
@@ -78,7 +78,7 @@ async function readPage(folder: URL): Promise<PageFiles> {
 }
 
 async function buildPageFromSource(): Promise<PageFiles> {
-  const { buildPage } = await import('@quarry/console/build-page'); // needs esbuild, so only from source
+  const { buildPage } = await import('@quarry/console/build-page'); // lazy: bundles do not include esbuild
   return new Map((await buildPage()).map(({ name, bytes }) => [name, bytes]));
 }
 

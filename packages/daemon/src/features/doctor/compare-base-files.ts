@@ -51,8 +51,8 @@ export async function compareBaseFiles(
 }
 
 /**
- * Finds the signed forms of an image. A record signed with an earlier cluster key is used only for the size and hash
- * with which the seeder is queried.
+ * Finds the key of a signed image and its signed raw image. If the only record was signed with an earlier cluster key,
+ * it is not trusted, and only provides the size and hash for querying the seeder.
  */
 async function findSigned(deps: OffersDeps, ref: ImageRef, { signal }: Abortable): Promise<SignedForms> {
   const { catalog, swarm, trust } = deps;

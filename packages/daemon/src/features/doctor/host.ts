@@ -44,8 +44,8 @@ export interface DaemonFacts {
   readonly maxBytes: number;
   readonly pinnedPacks: number;
   /**
-   * Returns the daemon's own Glance token. Logging in for every check could lock the account if the password is
-   * incorrect.
+   * Returns the daemon's own Glance token. The checks reuse it because repeated logins with an incorrect password could
+   * lock the account.
    */
   readonly readToken?: (() => Promise<string>) | undefined;
   /** Checks registered by features, keyed by name. */

@@ -23,9 +23,7 @@ export const examineHost = work<HealthSummary, { isThorough: boolean }>('/v1/doc
 /** Verifies Nova's base files against their signed images. */
 export const verifyBases = work<readonly BaseFileVerdict[]>('/v1/verify-base-files', { isRecorded: false });
 
-/**
- * How long health results are cached. Every open console polls them, which must not cause a Glance request each time.
- */
+/** How long health results are cached, so that polling by open consoles does not send a request to Glance each time. */
 const MAX_AGE_MS = 15_000;
 
 export const doctor: Feature = {
@@ -58,8 +56,8 @@ export const doctor: Feature = {
       ),
     );
     node.serve(showHealth, () => {
-      // `quarry status` and the console show findings next to the current state, so rerun the checks if that state has
-      // changed.
+      // `quarry status` and the console show the findings next to live state. Discard the cached findings when that
+      // state changes, so that the two never disagree.
       const unshelve = cluster.downloads
         .records()
         .findLast(({ via, slowUnshelve }) => via === 'unshelve' || slowUnshelve);

@@ -15,12 +15,12 @@ import type { Feature, Node } from '../../node/node.ts';
 
 /** `host` selects another node by peer ID, peer ID suffix, address, or the name of a zone that has only one node. */
 export const listFetches = query<readonly DownloadSummary[], { host?: string }>(summaryPaths.fetches);
-/** `rest` is a download ID, or an image, in which case its latest download is explained. */
+/** Explains one download. `rest` is a download ID, or an image to select its latest download. */
 export const explainFetch = query<DownloadExplanation, { rest: string; host?: string }>(`${summaryPaths.fetches}/*`);
 
 export const explain: Feature = { name: 'explain', addCommands, open };
 
-/** Serves the download records of this node and of other nodes that trust it. */
+/** Serves this node's download records, and relays those of other nodes that trust this one. */
 async function open(node: Node): Promise<void> {
   const { disk, cluster, images } = node;
   const { self } = disk;

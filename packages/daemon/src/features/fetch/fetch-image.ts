@@ -55,8 +55,8 @@ export async function fetchImage(
   const failed = new AbortController();
   const working = { signal: signal ? AbortSignal.any([signal, failed.signal]) : failed.signal };
   /**
-   * Reports a failure to the daemon before the connection closes. If the failure came from the daemon, its own error is
-   * more informative and takes precedence.
+   * Reports a failure to the daemon before the connection closes. If the failure was caused by the daemon, `startFetch`
+   * is left to reject with the daemon's own error, which is more informative.
    */
   const fail = async (error: unknown): Promise<void> => {
     const failure = { id, code: codesOf(error)[0] ?? 'failed', message: messageOf(error) };

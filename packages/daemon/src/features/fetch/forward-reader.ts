@@ -12,7 +12,7 @@ type Download = Pick<OpenedImage, 'bytes' | 'recycle'>;
  * thread.
  */
 const SKIPS_PER_TURN = 64;
-/** Sending a shorter run of zeros is cheaper than making an additional request. */
+/** Shorter runs of zeros are sent as data, because that is cheaper than an additional range request. */
 const MIN_HOLE_BYTES = 2 ** 20;
 
 export class ForwardReader {
@@ -23,8 +23,8 @@ export class ForwardReader {
   #rest: Uint8Array = new Uint8Array(0);
   #position = 0;
   /**
-   * Whether part of the current block has been handed out. That part may still be in use, so the block is never
-   * recycled.
+   * Whether the current block was consumed in more than one part. An earlier part may still be in use, so a split block
+   * is never recycled.
    */
   #isSplit = false;
 

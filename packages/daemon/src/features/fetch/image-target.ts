@@ -29,7 +29,8 @@ const STDOUT = 1;
 const zeros = new Uint8Array(2 ** 20);
 
 /**
- * The CLI writes the image itself, because the daemon may have a private /tmp and different permissions than the user.
+ * Opens the destination. The CLI writes the image rather than the daemon, because the daemon may have a private /tmp
+ * and different permissions from the user.
  * @throws ImageError IMAGE_DESTINATION_EXISTS, IMAGE_DESTINATION_UNUSABLE, IMAGE_NO_SPACE
  */
 export async function openImageTarget(

@@ -73,7 +73,8 @@ function refuseBadDestination(destination: string): void {
     throw new CliError('CLI_BAD_ARGUMENT', 'standard output is a terminal: redirect it to a file or a pipe');
   const image = fstatSync(process.stdout.fd, { bigint: true });
   const messages = fstatSync(process.stderr.fd, { bigint: true });
-  // Sharing a character device such as /dev/null is harmless, because it stores nothing that messages could corrupt.
+  // Standard output and standard error must be different files, or messages would corrupt the image. A character device
+  // such as /dev/null is exempt, because it stores nothing.
   if (image.dev !== messages.dev || image.ino !== messages.ino || image.isCharacterDevice()) return;
   const message = 'the image and messages would both be written to standard output: redirect standard error elsewhere';
   throw new CliError('CLI_BAD_ARGUMENT', message);

@@ -54,8 +54,8 @@ const NO_STALL_MS = 24 * 3_600_000;
 const NEEDS_PEERS = new Set<string | undefined>(['IMAGE_NOT_FOUND', 'IMAGE_UNKNOWN_LAYOUT', 'IMAGE_CHUNKS_ABSENT']);
 
 /**
- * Resolves when the first bytes are available. If the image is unsigned, asks a seeder to sign it, and falls back to
- * reading from the origin.
+ * Opens a download, and resolves when the first bytes are available. If the image is unsigned, asks a seeder to sign
+ * it, and reads from the origin if that fails.
  * @throws ImageError IMAGE_NOT_FOUND, IMAGE_UNTRUSTED, IMAGE_UNKNOWN_LAYOUT; any error from `Download.open`
  */
 export async function openFetch(deps: OpenFetchDeps, ref: ImageRef, options: OpenFetchOptions): Promise<OpenedFetch> {
@@ -126,8 +126,8 @@ function withoutPeers(swarm: Swarm): Swarm {
 
 /**
  * Waits a few seconds for the first peer, because a node that has just started is not connected yet. If a seeder is
- * refusing this host, waits only if there is an origin, since the seeder may just have too many connections at the
- * moment.
+ * refusing this host and there is no origin, returns immediately. With an origin it keeps waiting, because the refusal
+ * may be temporary and the download would otherwise read from the origin.
  */
 export async function waitForFirstPeer(deps: OpenFetchDeps, { signal }: Abortable): Promise<void> {
   const untilMs = deps.clock.now() + (deps.expectsPeers ? PEER_WAIT_MS : 0);

@@ -119,7 +119,10 @@ export class RunningFetch {
     }
   }
 
-  /** An interrupted response body cannot carry an error, so download errors are reported through `run` instead. */
+  /**
+   * Awaits a read and records the time spent waiting. A read error also makes `run` reject, because an HTTP response
+   * that has already started cannot carry an error.
+   */
   async #waitFor<T>(reading: Promise<T>): Promise<T> {
     const { clock } = this.#deps;
     const beganMs = clock.now();

@@ -20,7 +20,10 @@ export const previewRemoval = work<readonly PlannedRemoval[], { readonly hosts: 
   readOnly,
 );
 export const removeHost = work<Removal, { readonly host: string }>('/v1/hosts/remove');
-/** A seeder repeats this call to a host that is being removed until the host has deleted its private images. */
+/**
+ * Asks a host that is being removed to delete its private images. The seeder repeats the call until the deletion has
+ * finished.
+ */
 export const leaveCluster = work<LeaveProgress>('/v1/hosts/leave', { isForMembers: true });
 
 export interface ApprovalRequest {
@@ -29,8 +32,8 @@ export interface ApprovalRequest {
   /** Whether to approve all hosts that are awaiting approval. */
   readonly isAll?: boolean | undefined;
   /**
-   * If omitted, a host keeps its current group, or else inherits its predecessor's group, or else joins the default
-   * group.
+   * If omitted, a host keeps its current group. A host without one inherits the group of the same-named host that it
+   * replaces, or joins the default group.
    */
   readonly group?: string | undefined;
 }
@@ -44,7 +47,7 @@ export interface Approval {
 
 export interface ApprovalPlan {
   readonly approvals: readonly Approval[];
-  /** The hosts that `isAll` leaves unapproved. */
+  /** The hosts that remain unapproved despite `isAll`, each with the reason. */
   readonly skipped: readonly { readonly host: KnownHost; readonly reason: string }[];
 }
 

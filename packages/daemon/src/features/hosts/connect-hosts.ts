@@ -106,8 +106,8 @@ async function requestKeptBytes(
 }
 
 /**
- * An image with several pins is counted once. The host's own pins and the snapshots that it shelved itself are
- * excluded.
+ * Sums the bytes that a host stores for other hosts. An image with several pins is counted once. Operator pins and
+ * snapshots shelved on the host itself are excluded.
  */
 function countKeptBytes(host: PeerId, pins: readonly PinStatus[]): number {
   const byImage = new Map<string, number>();

@@ -1,6 +1,6 @@
 /**
- * Every seeder records when it last saw each host. The seeder that is the tracker also adds connected hosts to the host
- * list.
+ * Records on every seeder when each host was last seen. The seeder that runs the tracker also adds connected hosts to
+ * the host list.
  */
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -32,7 +32,9 @@ interface ContactDeps {
 }
 
 const EVERY_MS = 1000;
-/** The address of a host that this seeder dialed can be a long DNS name. */
+/**
+ * Addresses are truncated to this length, because the address of a host that this seeder dialed can be a long DNS name.
+ */
 const MAX_ADDRESS_LENGTH = 64;
 /**
  * Minimum interval between version updates for one host. Every host persists each new entry, so a host that keeps

@@ -56,8 +56,8 @@ export function findHost(text: string, hosts: readonly KnownHost[], rankOf: (hos
 }
 
 /**
- * Ranks hosts that share a name, lowest first. If none of the nodes is connected, the operator most likely means the
- * one that has just joined. Seeders rank last because they need no approval.
+ * Ranks hosts that share a name, most preferred first. Connected nodes come first. Among offline nodes, the operator
+ * most likely means the one awaiting approval. Seeders come last because they need no approval.
  */
 function rankForApproval({ role, isConnected, state }: KnownHost): number {
   const preferences = [
@@ -72,8 +72,8 @@ function rankForApproval({ role, isConnected, state }: KnownHost): number {
 }
 
 /**
- * Returns the other hosts with the same name and role. Several nodes can run on a seeder's machine, for example in a
- * trial. They all share its name, and none of them replaces another.
+ * Returns the other hosts with the same name and role. Returns none for a node that shares its name with a connected
+ * seeder, because several nodes can run on a seeder's machine, for example in a trial, and must not replace each other.
  */
 function namesakesOf(host: KnownHost, hosts: readonly KnownHost[]): readonly KnownHost[] {
   const others = hosts.filter((other) => other !== host && isSameHostName(other.name, host.name));
@@ -92,7 +92,7 @@ function findPredecessor(host: KnownHost, all: readonly KnownHost[]): KnownHost 
 
 /**
  * Returns a reason to skip the host if its address differs from its predecessor's. A reinstalled host usually keeps its
- * address, so another machine may have claimed the name during a reboot.
+ * address, so a different address may mean that another machine claimed the name while the real host was rebooting.
  */
 function findAddressMismatch(host: KnownHost, predecessor: KnownHost | undefined): string | undefined {
   if (!predecessor || predecessor.address === host.address) return undefined;

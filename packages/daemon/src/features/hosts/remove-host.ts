@@ -1,6 +1,6 @@
 /**
- * The seeder side of `quarry hosts remove`. The host deletes its private images first, because it is disconnected from
- * the cluster afterwards.
+ * The seeder side of `quarry hosts remove`. The host is asked to delete its private images first, because it can no
+ * longer be reached once its certificate is revoked.
  */
 import type { PinService } from '@quarry/pins';
 import type { Abortable, Clock } from '@quarry/runtime';
@@ -30,12 +30,12 @@ const progressSchema = v.variant('state', [
   v.object({ state: v.literal('refused'), reason: v.string() }),
   v.object({ state: v.literal('deleted'), images: amount, bytes: amount, leftBytes: amount }),
 ]);
-/** Each request takes 5 seconds. The limit stops a compromised host from delaying its removal indefinitely. */
+/** Each request takes up to 5 seconds. The limit stops a compromised host from delaying its removal indefinitely. */
 const MAX_REQUESTS = 60;
 
 /**
- * A removal cannot be undone, so a name that matches two valid certificates is rejected. Removing a host again has no
- * effect.
+ * Resolves the host to remove. A name that matches two valid certificates is rejected, because a removal cannot be
+ * undone. An already removed host is accepted, so that the command is idempotent.
  * @throws DaemonError DAEMON_BAD_REQUEST
  */
 export function planRemoval(

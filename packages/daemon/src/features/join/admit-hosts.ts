@@ -36,8 +36,8 @@ export function admitHosts(
   };
   return async (request) => {
     const { peer, name, zone, address } = request;
-    // Check this before the token. A ban also revokes the token, but reporting that would be misleading, because a new
-    // token would not help this host.
+    // Check for a removal or ban before checking the token. A ban also revokes the token, but reporting a revoked token
+    // would wrongly suggest that a new one would help.
     if (operator.hosts.removed.has(peer)) return { verdict: 'removed' };
     if (operator.banned.has(peer)) return { verdict: 'banned' };
     const answer = await redeem(request);

@@ -30,7 +30,7 @@ export interface JoinOptions {
   readonly start: boolean;
 }
 
-/** How long a newly started daemon may take to connect to a seeder that this command has already reached. */
+/** How long to wait for the newly started daemon to connect to a seeder. */
 const CONNECTED_WITHIN_MS = 15_000;
 const FIND_NOVA_MS = 10_000;
 
@@ -67,7 +67,7 @@ export async function joinCluster(
   await start(session, { file, isChanged, needsWriter });
 }
 
-/** Does not start the seeder, because the operator has to configure its origin first. */
+/** Joins as an additional seeder. The seeder is not started, because the operator has to configure its origin first. */
 async function joinAsSeeder(session: Session, token: JoinToken, options: JoinOptions): Promise<void> {
   if (options.fastUnshelve === true)
     throw new CliError(
@@ -109,7 +109,8 @@ async function redeem(
 }
 
 /**
- * Discovers the Nova API and returns the setting that enables fast unshelves. Returns no settings if it is already set.
+ * Discovers the Nova API and returns the `nova.url` setting, which enables fast unshelves. Returns no settings if
+ * `nova.url` is already configured.
  */
 async function findNova({ clock, signal, terminal }: Session, config: Config): Promise<GivenSettings> {
   const { glance } = config.gateway;
@@ -302,7 +303,7 @@ export function joinedSettings(
   chosen: GivenSettings,
   earlier: Settings = {},
 ): Settings {
-  // The token's seeder replaces its own old addresses, as well as any seeder that previously used one of its addresses.
+  // Drop the old addresses of the token's seeder, and those of any other seeder that used one of the token's addresses.
   const isReplaced = (group: readonly string[]): boolean =>
     group.some((old) => old.endsWith(`/p2p/${token.seeder}`) || token.addresses.some((one) => isSamePlace(one, old)));
   const others = groupByPeer(bootstrap).filter((group) => !isReplaced(group));
@@ -320,8 +321,9 @@ function isSamePlace(address: string, other: string): boolean {
 }
 
 /**
- * Writes the key, and `join.toml` next to the configuration file. Resolves to whether anything changed. The daemon's
- * user owns the key but not the settings, because commands that run as root read paths from the settings.
+ * Writes the key file, and the `join.toml` drop-in for the configuration file. Resolves to whether anything changed.
+ * The daemon's user owns the key, but must not own the settings, because commands that run as root read paths from
+ * them.
  */
 async function writeNodeConfig(
   file: string,

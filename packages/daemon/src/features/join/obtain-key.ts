@@ -55,8 +55,8 @@ export async function obtainKey(
           cause: error,
         },
       );
-    // Not an error, because playbooks and containers rerun the command, even after the token has expired or while the
-    // seeder is down.
+    // A host that has already joined treats this failure as success, because playbooks and containers rerun the
+    // command, even after the token has expired or while the seeder is down.
     const reason = failure === error ? messageOf(error) : explainConnection(token.addresses[0] ?? '', error).message;
     return {
       file: undefined,
@@ -84,7 +84,10 @@ function isHostRejected(error: unknown): boolean {
   return verdict !== undefined && verdict !== 'expired' && verdict !== 'revoked';
 }
 
-/** Requests admission, and retries as long as the seeder's port is open but the request times out. */
+/**
+ * Requests admission. Retries a limited number of times if the seeder does not respond although its port is open, which
+ * suggests overload.
+ */
 export async function waitForAdmission(
   token: JoinToken,
   host: Parameters<typeof fetchAdmission>[1],

@@ -26,7 +26,8 @@ export async function connectNova(node: NovaNode): Promise<void> {
   const instancesPath = resolve(node.settings.instancesPath);
   const { writer } = disk;
   cluster.memberReports.provide('prepares-disks', () => url !== '');
-  // Registered regardless of the current settings, because lazy files from an earlier run still need it.
+  // Register the link service even if lazy files are now disabled, because lazy files from an earlier run still need
+  // it.
   lazyFiles.onComplete(novaLazyDirectory(instancesPath), createLinkService(writer, base.logger));
   const use = watchNovaUse(base.clock, instancesPath);
   const notes = createUnshelveNotes(base.clock);
@@ -59,8 +60,8 @@ async function openPreparer(
   const { url, baseFiles, readTimeoutMs } = node.settings;
   const { writer } = disk;
   const baseDirectory = join(instancesPath, '_base');
-  // This succeeds if the daemon runs as Nova's user. Otherwise the systemd unit has already created the directory, or
-  // `quarry doctor` reports the problem.
+  // Creating the directory succeeds only if the daemon runs as Nova's user. A failure is ignored, because the systemd
+  // unit normally creates the directory, and `quarry doctor` reports it if it is missing.
   await createBaseDirectory(baseDirectory, process.getuid?.() ?? -1).catch(() => {});
   // This call also starts the disk writer, so that the first instance does not have to wait for it. `quarry doctor`
   // reports a failure.
@@ -106,8 +107,8 @@ async function openPreparer(
 }
 
 /**
- * Whether an operator has pinned or prefetched the image on this host, but its raw image is not fully cached. The
- * operator's intent is that the first boot needs no network transfer.
+ * Whether an operator has pinned or prefetched the image and its Glance file is fully cached, but its raw image is not.
+ * Fetching the raw image would then defeat the purpose of the pin, which is a first boot without network transfer.
  */
 async function isPrefetchedWithoutRawImage(node: NovaNode, ref: ImageRef, rawImage: Manifest): Promise<boolean> {
   const { disk, images } = node;

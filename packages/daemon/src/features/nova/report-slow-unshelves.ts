@@ -16,8 +16,8 @@ interface ReportDeps {
 type NoteSnapshot = NonNullable<PreparedDisks['noteNoHash']>;
 
 /**
- * Returns the callbacks for snapshots for which no disk is planned. Nova is not queried about these, so the image name
- * determines whether a download counts as an unshelve.
+ * Sets up the reporting, and returns callbacks for snapshots for which Quarry does not attempt to prepare a disk. The
+ * Nova API is not queried in those cases, so the image name determines whether the download counts as an unshelve.
  */
 export function reportSlowUnshelves({ downloads, metrics, logger, warnings }: ReportDeps, notes: UnshelveNotes) {
   // Initialize every counter to 0, because Prometheus would otherwise miss its first increase.
@@ -27,7 +27,8 @@ export function reportSlowUnshelves({ downloads, metrics, logger, warnings }: Re
   });
   downloads.explainUnshelves((record) => notes.explain(record));
   downloads.onEnded(({ image, via, result, slowUnshelve }) => {
-    // Clear the warning here, because a ready snapshot skips the wait for a signature that would normally clear it.
+    // The "unsigned" warning is normally cleared after a successful wait for a signature. A ready snapshot skips that
+    // wait, so clear the warning here.
     if (via === 'unshelve' && result === 'ok') warnings.set(UNSIGNED_TOPIC, undefined);
     if (!slowUnshelve) return;
     const { cause, reason } = slowUnshelve;

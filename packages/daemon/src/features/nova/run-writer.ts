@@ -19,8 +19,8 @@ export interface WriterOptions {
 }
 
 /**
- * Rereads the disk writer's own settings on every call, because `quarry join` may have changed them. The daemon cannot
- * modify these settings.
+ * Creates a Nova API client that rereads the settings on every call, because `quarry join` may have changed them. The
+ * settings come from the disk writer's own configuration, which the daemon cannot modify.
  */
 function novaApiOf(readConfig: Session['config']): WriterDeps['api'] {
   const connect = (): WriterDeps['api'] => {

@@ -62,8 +62,8 @@ export async function readDrainProgress(deps: DrainDeps, options: Abortable): Pr
 
 /**
  * Returns the images that have chunks stored only on this host. On a node, only private chunks count, because the
- * seeders retain the public ones. Raw images are ignored because a seeder can regenerate them, and so are replicas on
- * `drainedHosts`.
+ * seeders retain the public ones. Raw images are ignored, because a seeder can regenerate them. Replicas on
+ * `drainedHosts` do not count as other copies.
  */
 export async function findSoleImages(
   deps: DrainDeps,
@@ -86,7 +86,8 @@ export async function findSoleImages(
 }
 
 async function readReplicaProgress(deps: DrainDeps, options: Abortable): Promise<ReplicaProgress> {
-  // The order of these two calls matters: a seeder registers an upload as a snapshot before it closes the offer.
+  // List the uploads first. A seeder registers an upload as a snapshot before it closes the offer, so in this order
+  // every snapshot appears in at least one of the two results.
   const uploads = await findUploadsBeingSigned(deps, options);
   const moves = await requestMoves(deps, options);
   const pinned = deps.pins.imagesOf('shelve');
@@ -104,8 +105,8 @@ async function readReplicaProgress(deps: DrainDeps, options: Abortable): Promise
 }
 
 /**
- * Resolves to undefined if no seeder is currently responsible for replica placement, or if that seeder does not
- * respond.
+ * Asks the seeder responsible for replica placement which of this host's replicas are being moved. Resolves to
+ * undefined if there is no such seeder or it does not respond.
  */
 async function requestMoves(
   { swarm, logger }: DrainDeps,

@@ -1,6 +1,6 @@
 /**
- * Applies bans and limits, which an operator changes either on this host or through a cluster-wide setting. Each change
- * is persisted before it is applied, so that it survives a restart.
+ * Applies bans and limits, which an operator changes either on this host or through a cluster-wide setting. Bans and
+ * cluster-wide settings are persisted, so that they survive a restart.
  */
 import type { Limits } from '@quarry/summaries';
 import { parsePeerId, peerOfPublicKey } from '@quarry/network';
@@ -63,8 +63,8 @@ export function createLiveControl(deps: LiveControlDeps) {
   };
   const apply = async (setting: ClusterSetting): Promise<void> => {
     const { change } = setting;
-    // Apply a ban before saving the setting, so that a full disk cannot leave a banned host connected. If the banned
-    // host itself receives the setting, it only logs it.
+    // Apply a ban before saving the setting, so that a full disk cannot leave a banned host connected. A host that
+    // receives its own ban saves and logs it, but does not apply it.
     if (change.kind === 'ban' && change.peer !== self) await ban(change.peer, change.reason);
     await settings.keep(setting);
     if (change.kind === 'ban' && change.peer === self)
@@ -80,8 +80,8 @@ export function createLiveControl(deps: LiveControlDeps) {
     );
   };
   /**
-   * Applies a seeder's configured limit, even if the disk is full. The change is not audited, because no operator made
-   * it.
+   * Applies the Glance read limit from a seeder's configuration, even if it cannot be saved. The change is not audited,
+   * because no operator command caused it.
    */
   const followLimit = async (setting: ClusterSetting, limit: OriginLimit): Promise<void> => {
     swarm.setSignedLimit(limit);

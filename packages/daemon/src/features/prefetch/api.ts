@@ -24,8 +24,8 @@ export const showReplicas = query<number | null, { rest: string }>(`${summaryPat
 export interface PrefetchRequest extends PrefetchTargets {
   readonly images: readonly string[];
   /**
-   * The `nodes` that were selected by count or zone rather than by name. They receive a private image only if they are
-   * in the image's host group.
+   * The subset of `nodes` that was selected by count or zone rather than by name. Such a node receives a private image
+   * only if it is in the image's host group.
    */
   readonly unnamed?: readonly string[] | undefined;
   /** Lifetime of the pins. An existing pin with a later expiry is not shortened. Default: `DEFAULT_LIFETIME_MS`. */

@@ -22,7 +22,7 @@ interface PopularDeps {
 
 /**
  * Finds the most requested images in the cluster. The search starts from the origin's image list rather than from host
- * reports, so that an ID fabricated by a host causes no work and a deleted image does not take up a slot.
+ * reports, so that an image ID forged by a host causes no work, and a deleted image does not displace an existing one.
  * @throws DaemonError DAEMON_BAD_REQUEST on a node, or on a seeder without an origin; any error from `Origin.list`
  */
 export async function findPopular(

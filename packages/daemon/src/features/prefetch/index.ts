@@ -191,8 +191,8 @@ function failIfIncomplete({ nodes }: PrefetchReport): void {
 }
 
 /**
- * Whether the options could have selected this offline host. An explicitly named host must be connected, whereas a host
- * count could have selected any host.
+ * Whether an earlier prefetch with these options could have selected this offline host. A host count could have
+ * selected any host. A list of names is ignored, because the command would have failed if a named host were offline.
  */
 function mayBeSelected({ role, zone }: AbsentHost, { hosts, zone: zones, allZones }: BatchFlags): boolean {
   if (role !== 'node') return false;

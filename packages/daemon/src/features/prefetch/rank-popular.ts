@@ -2,7 +2,10 @@
 import type { OriginImage } from '@quarry/content';
 import type { PopularImage, PopularImages } from './api.ts';
 
-/** An image from the origin's list. Only `perDay` is reported by hosts, which could falsify it. */
+/**
+ * An image from the origin's list. `perDay` is the only field that comes from host reports, and so the only one that a
+ * host could forge.
+ */
 export interface RequestedImage extends Pick<OriginImage, 'ref' | 'name' | 'imageBytes' | 'isOfUser' | 'owner'> {
   /** Requests per day across all hosts. */
   readonly perDay: number;
@@ -11,9 +14,9 @@ export interface RequestedImage extends Pick<OriginImage, 'ref' | 'name' | 'imag
 }
 
 /**
- * Selects the `count` most requested public images that a seeder has signed. Tenant images are only listed, because a
- * tenant can inflate the demand for its own images. Ties are broken by ID, so that repeated runs select the same
- * images.
+ * Selects the `count` most requested public images that a seeder has signed. Tenant images are reported but never
+ * selected, because a tenant can inflate the demand for its own images. Ties are broken by ID, so that repeated runs
+ * select the same images.
  */
 export function rankPopular(images: readonly RequestedImage[], count: number): PopularImages {
   const ranked = images.filter(({ perDay }) => perDay > 0).sort(byDemand);

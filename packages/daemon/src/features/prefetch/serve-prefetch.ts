@@ -28,7 +28,7 @@ export interface PrefetchDeps extends Pick<Shelved, 'findObstacle'> {
 }
 
 /**
- * The returned methods reject with DAEMON_BAD_REQUEST (unknown host or zone), DAEMON_NO_NODES or
+ * Creates the prefetch service. Its methods reject with DAEMON_BAD_REQUEST (unknown host or zone), DAEMON_NO_NODES or
  * DAEMON_IMAGE_NOT_FOUND.
  */
 export function createPrefetch(deps: PrefetchDeps) {
@@ -78,7 +78,7 @@ export function createPrefetch(deps: PrefetchDeps) {
           ([zone, some]) => [zone, fractionOf(some)] as const,
         );
         const announced = isWatched ? await replicaCountOf(image, { signal }) : null;
-        // A host's response can arrive before its latest update reaches the tracker.
+        // The tracker's count can lag behind the hosts' own responses, so use whichever count is higher.
         const completeHosts = own.filter(({ state }) => state === 'complete').length;
         const copies = announced === null ? null : Math.max(announced, completeHosts);
         coverage.push({ image, all: fractionOf(own), zones: Object.fromEntries(byZone), copies });
@@ -88,7 +88,7 @@ export function createPrefetch(deps: PrefetchDeps) {
     async remove(all: PrefetchRequest, options: Abortable): Promise<{ readonly unconfirmed: readonly string[] }> {
       const request = { ...all, images: await withoutUnsigned(deps, all.images, options) };
       const unconfirmed: string[] = [];
-      // Host groups, and therefore the host selection, may have changed since the prefetch.
+      // Host groups may have changed since the prefetch, so select hosts both with and without the group restrictions.
       const now = await findTasks(deps, request, options);
       const withoutGroups = await findTasks({ ...deps, findObstacle: () => undefined }, request, options);
       // A private pin's name contains its manifest ID, which must be revealed only to hosts that are allowed to read
@@ -107,8 +107,8 @@ export function createPrefetch(deps: PrefetchDeps) {
 }
 
 /**
- * Filters out unsigned images, which cannot be pinned on any host. A name that matches nothing is kept, so that it
- * causes an error later.
+ * Filters out the IDs of unsigned images, which cannot have pins to remove. An unknown name is kept so that it causes
+ * an error later, and so is an image that is the only one in the list.
  */
 async function withoutUnsigned(
   { find }: PrefetchDeps,
@@ -143,7 +143,8 @@ async function findTasks(
     rank: Number(hostList.groupOf(one.peer) === undefined),
   }));
   const targets = { ...request, nodes: request.nodes.map((host) => findMember(host, certified)) };
-  // A zone name also matches the only host in that zone, but does not count as naming that host.
+  // A zone name resolves to a host if the zone has only one. That does not count as naming the host explicitly, which
+  // would override its host group.
   const isName = (text: string): boolean =>
     !unnamed.includes(text) && !members.some(({ zone, host }) => zone === text && host !== text);
   const named = new Set(request.nodes.filter(isName).map((host) => findMember(host, certified)));

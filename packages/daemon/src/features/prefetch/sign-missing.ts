@@ -30,7 +30,8 @@ export async function signMissing(
   for (const [index, image] of request.images.entries()) {
     try {
       const wasRead = await signIfMissing(deps, image, request, options);
-      // Prefetch these one at a time, because the seeder's cache must hold each image until the target hosts have it.
+      // Finish prefetching a newly read image before reading the next, because the seeder's cache must hold each image
+      // until the target hosts have it.
       if (wasRead && index < request.images.length - 1)
         await deps.prefetching.start({ ...request, images: [image] }, true, options);
       images.push(image);
@@ -57,7 +58,8 @@ async function signIfMissing(
     return false;
   } catch (error) {
     if (errorCode(error) !== 'DAEMON_IMAGE_NOT_FOUND') throw error;
-    // If this fails, rethrow the original error, which is more informative, for example when `image` is a name.
+    // If the Glance lookup fails, rethrow the original error, which is more informative, for example when `image` is a
+    // name.
     const described = await glance.describe(imageRef(image), { signal }).catch(() => undefined);
     if (!described?.hash) throw error;
     const { ref, imageBytes, hash, dedupScope } = described;

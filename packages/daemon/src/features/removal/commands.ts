@@ -23,7 +23,8 @@ const STATUS_MS = 20_000;
  * @throws CliError CLI_IN_USE
  */
 export async function refuseDependents(session: Session, { isOnlyFiles }: { readonly isOnlyFiles: boolean }) {
-  // The FUSE server keeps its existing mount when the operator changes `nova.instancesPath`, so check those paths too.
+  // The FUSE server keeps its existing mount when the operator changes `nova.instancesPath`, so also check the
+  // instances directories that contain a mount.
   const served = (await listMountPoints()).flatMap((path) => instancesPathOf(dirname(path)));
   const instancesPaths = [...new Set([resolve(novaSectionOf(session.config()).instancesPath), ...served])];
   const lines = [
@@ -61,7 +62,8 @@ export async function removeImages(session: Session): Promise<void> {
   const cache = join(dataDirectory, 'cache');
   const earlierPaths = (await readImageDirectories(cache)).flatMap(instancesPathOf);
   for (const path of new Set([instancesPath, ...earlierPaths])) {
-    // A previously used path can be a stale copy of Nova's directory, so its disks do not block the removal.
+    // A previously used path can be a stale copy of Nova's directory. If disks there depend on lazy files, keep those
+    // files instead of failing the command.
     if ((await findLazyInstances(path)).length > 0)
       session.terminal.note(`Keeping ${novaLazyDirectory(path)}, because disks in ${path} depend on its files.`);
     else if (await exists(path)) await asOwnerOf(path, () => removeOwnFiles(path));
@@ -78,8 +80,8 @@ export async function removeImages(session: Session): Promise<void> {
 }
 
 /**
- * Returns the peer IDs of the hosts for which a stopped seeder retains raw images. The seeder may hold the only
- * remaining copy of a deleted image.
+ * Returns the peer IDs of the hosts whose lazy files depend on this stopped seeder, based on its saved pins. If an
+ * image was deleted from Glance, the seeder may hold the only remaining copy.
  */
 async function findSavedLazyHosts({ config, clock }: Session): Promise<string[]> {
   const { dataDirectory } = config().node;

@@ -9,8 +9,7 @@ import { parseHostAndPort } from '../../config/value-kind.ts';
 
 /**
  * Resolves to one line for each reason that Nova on this host still depends on the gateway. `root` is the host's root
- * directory. A stopped Nova is included if its settings are in /etc/nova. The settings of a stopped container cannot be
- * found.
+ * directory. If nova-compute is stopped, its settings are read from /etc/nova, so a stopped container is not detected.
  */
 export async function findNovaUse(
   { config, clock, root }: { readonly config: Config; readonly clock: Clock; readonly root: string },

@@ -68,7 +68,7 @@ async function seedAtStart(
   config: Config,
   paths: readonly string[],
 ): Promise<void> {
-  // For a watched store, the watch policy decides which images to read, so do not read all of them here.
+  // If the seeder polls its origin, the watch policy decides which images to read, so do not read all of them here.
   const isWatchOnly = config.watch.everyMs > 0 && paths.length === 0;
   const report = isWatchOnly
     ? { images: [], failures: [] }
@@ -93,8 +93,8 @@ async function seedAtStart(
 }
 
 /**
- * The daemon would skip Glance's and Nova's files anyway. Checking here fails the command before it creates a cluster
- * with no images.
+ * Rejects Glance's and Nova's files up front. The daemon would skip them anyway, but only after creating a cluster with
+ * no images.
  */
 async function refuseOpenStackPaths(paths: readonly string[]): Promise<void> {
   for (const path of paths) {

@@ -21,8 +21,9 @@ export async function runStandby(
 }
 
 /**
- * The standby receives all other settings from the node, but must not take this one from it. Falls back to the default,
- * because the standby has to start even with an invalid configuration file.
+ * Reads `nova.instancesPath` from the configuration. Unlike the standby's other settings, it must not come from the
+ * node, because it determines which disks are hidden. Falls back to the default, because the standby has to start even
+ * with an invalid configuration file.
  */
 function findInstancesPath(session: Session, catalog: SettingCatalog, logger: Logger): string {
   try {
@@ -34,8 +35,8 @@ function findInstancesPath(session: Session, catalog: SettingCatalog, logger: Lo
 }
 
 /**
- * Runs until the signal aborts, or until the standby is idle and due to be restarted by systemd. A restart after SIGHUP
- * picks up the installed version, and a restart after a node outage returns the process to its small memory footprint.
+ * Serves until the signal aborts, or until the standby is idle and should be restarted by systemd. It restarts after
+ * SIGHUP to load the installed version, and after a node outage to release the memory that forwarding used.
  */
 async function serveUntilOutdated({ clock, signal, extendShutdownTimeout }: Session, logger: Logger): Promise<void> {
   skipOutputCheck();
@@ -51,11 +52,11 @@ async function serveUntilOutdated({ clock, signal, extendShutdownTimeout }: Sess
   extendShutdownTimeout(coreSettings['gateway.drainMs'].default);
   let busyAtMs = Infinity;
   while (!signal.aborted) {
-    // The stale-disk guard reads the disk writer's marker files in `_base`, so a restart is needed if that directory is
-    // hidden.
+    // Detecting stale disks requires the disk writer's marker files in `_base`. If that directory was created after the
+    // disks were hidden, only a restart makes it readable.
     if (await isBaseHidden()) isOutdated = true;
     if (!standby.isIdle()) busyAtMs = clock.now();
-    // A new process does not know about earlier node crashes, so wait until they are too old to count.
+    // A restart discards the node's crash history, so wait until those crashes are too old to matter.
     else if (isOutdated || clock.now() - busyAtMs > CRASH_WINDOW_MS) break;
     await clock.sleep(HEARTBEAT_MS, { signal }).catch(() => {}); // the loop checks the signal
   }

@@ -10,8 +10,8 @@ import type { Feature } from '../../node/node.ts';
 import { statusLine, statusText, type StatusReport } from './status-text.ts';
 
 /**
- * The health checks finish within this time even if Glance is slow. `--watch` waits less, and shows late results in a
- * later refresh.
+ * How long to wait for the health checks, which is enough even if Glance is slow. `--watch` uses a shorter timeout, and
+ * shows late results in a later refresh.
  */
 const HEALTH_MS = 12_000;
 const WATCHED_HEALTH_MS = 3000;

@@ -87,8 +87,8 @@ export const watch: Feature<{}, typeof metrics> = {
           async onSignRequest(request, from) {
             const answered = await answer(request, from);
             const isSignedOffer = request.kind === 'offer' && answered.state === 'signed';
-            // Check that the host has the content first, because the pin contains the image record and therefore the
-            // image's secret.
+            // Pin the image only on a host that proves it has the content, because the pin includes the image record,
+            // which contains the image's secret.
             if (isSignedOffer && (await from.hasSignedContent()))
               await images.shelved.pinOffered(from.peer, request.key, from);
             return answered;

@@ -51,8 +51,8 @@ export async function openWatcher(
   const seedService = createSeedService({ ...deps, rate });
   deps.rawImageBuilder?.onNoSpace((bytes) => evictImages({ cache: deps.cache, table, seedService }, bytes));
   const lister = glance ? listGlance(glance, deps.skipped) : listOrigin(origin, deps.skipped);
-  // A shelved snapshot is read in the background only if a host has capacity for it. With replication disabled, that
-  // does not apply, because this seeder's free space is the only place for the snapshot.
+  // With replication enabled, a shelved snapshot is read in the background only if some host has capacity for a
+  // replica. With replication disabled, the snapshot can only be stored on this seeder, so no host is required.
   const needsReplicaHost: WatcherDeps['needsReplicaHost'] = ({ name }) =>
     isShelvedName(name) && pinLimits.shelvedReplicas > 1;
   const watcher = createWatcher(
@@ -91,8 +91,8 @@ export function createWatchFile({ logger }: { readonly logger: Logger }, path: s
         logger.warn('the saved image list is corrupt; rebuilding it', details),
       )) ?? emptyState,
     /**
-     * Resolves when this state or a later one is durable. Never rejects, because without the file a restart only costs
-     * one extra listing of the store.
+     * Resolves when this state or a later one is durable. Never rejects, because losing the file only costs one extra
+     * listing of the origin after a restart.
      */
     save(state: () => WatchState): Promise<void> {
       if (!writing) return begin(state);

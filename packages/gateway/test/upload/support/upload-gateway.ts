@@ -12,7 +12,7 @@ export interface UploadGateway {
   readonly images: IngestingImages;
   readonly gateway: Gateway;
   readonly url: string;
-  /** Resolves to the result of the first upload, including whether it was seeded. */
+  /** Resolves to the result of the first upload, including whether the image was cached (`seeded`). */
   readonly uploaded: () => Promise<Uploaded>;
   readonly put: (id: string, bytes: number, headers?: Record<string, string>) => Promise<RawResponse>;
   readonly close: () => Promise<void>;

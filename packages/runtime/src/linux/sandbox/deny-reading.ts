@@ -49,7 +49,7 @@ function aliasesOf(path: string, mounts: readonly Mount[]): string[] {
   return aliases;
 }
 
-/** Symlinks need no rule, because Landlock checks their targets. */
+/** Returns a rule for each entry of a directory. Symlinks need no rule, because Landlock checks their targets. */
 async function listRules(directory: string): Promise<Rule[]> {
   const entries = (await readdir(directory, { withFileTypes: true }).catch(ignoreUnreachable)) ?? [];
   return entries

@@ -14,8 +14,8 @@ export const EXECUTE = 1n;
 export const WRITE_FILE = 2n;
 export const READ_FILE = 4n;
 /**
- * The right to move a file to another directory. Landlock version 1 always denies this; version 2 (Linux 5.19) added
- * it.
+ * The right to move a file to another directory. It was added in Landlock version 2 (Linux 5.19), and version 1 always
+ * denies such moves.
  */
 export const REFER = 0x2000n;
 

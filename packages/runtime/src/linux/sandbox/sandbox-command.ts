@@ -15,7 +15,8 @@ export interface Sandbox {
   /** Added to the caller's nice value. */
   readonly niceness: number;
   /**
-   * Lets a Node.js program call `shareBlocks`, `listExtents` and `isOpenForWriting`, which cannot change file contents.
+   * Lets a Node.js program call `shareBlocks`, `listExtents` and `isOpenForWriting`. None of these can change file
+   * contents.
    */
   readonly mayShareBlocks?: boolean;
 }

@@ -19,8 +19,8 @@ const CAPABILITY_VERSION_3 = 0x2008_0522;
 const CAPABILITY_WORDS = 6;
 const RLIMIT_NPROC = 6;
 /**
- * The limit on the user's total thread count, checked when the program starts a thread. systemd allows each service
- * 4915 or more.
+ * The limit on the user's total thread count, checked when the program starts a thread. It is well below the 4915 or
+ * more threads that systemd allows each service.
  */
 const MAX_THREADS = 2048n;
 const CLOSE_RANGE = 436;
@@ -31,7 +31,7 @@ const FCNTL = 'int fcntl(int, int, int)';
 const F_SETFD = 2;
 const F_SETFL = 4;
 
-/** `no_new_privs` prevents root from regaining its capabilities when it executes a program. */
+/** Drops all capabilities. `no_new_privs` prevents root from regaining them when it executes a program. */
 function dropPrivileges(): void {
   callLibc(PRCTL, PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0);
   callLibc('int capset(void *, void *)', Uint32Array.of(CAPABILITY_VERSION_3, 0), new Uint32Array(CAPABILITY_WORDS));

@@ -16,5 +16,7 @@ const claimsAll = (): boolean => isMisbehaving('falseHaves') || isMisbehaving('s
 export const holdingOf: typeof honestHoldingOf = (pack, present) =>
   honestHoldingOf(pack, present && claimsAll() ? fullChunkSet(present.chunkCount) : present);
 
-/** Reporting needed chunks would reveal to the tracker that the host is missing a segment. */
+/**
+ * Reports no needed chunks while misbehaving, because they would show the tracker that a claimed segment is missing.
+ */
 export const chunksIn: typeof honestChunksIn = (set, segment) => (claimsAll() ? [] : honestChunksIn(set, segment));

@@ -33,8 +33,8 @@ export async function checkDisk({ config, daemon, role }: ExaminedHost): Promise
       ),
     );
   } else if (freeBytes + cached < wanted && wanted > allBytes / 4) {
-    // Do not warn about the default limit, a quarter of the disk, because the operator is not relying on that much
-    // space.
+    // Warn only above the default limit (a quarter of the disk), because only then has the operator explicitly asked
+    // for that much space.
     findings.push(
       space.warning(
         `cache.maxBytes is ${formatBytes(wanted)}, but there is only ${left}`,
@@ -94,8 +94,8 @@ export async function checkFileSystem({ config, role }: ExaminedHost): Promise<r
   const findings = known
     ? [warning(`the cache is on ${known.name}`, `Use a local file system (XFS, ext4, btrfs): ${known.why}.`)]
     : [];
-  // Create a new file with a random name. The owner of `parent` could replace a subdirectory or an existing file with a
-  // symlink while this runs as root.
+  // Probe with a new, randomly named file. This may run as root, and the owner of `parent` could replace any
+  // predictable path with a symlink.
   const probe = join(parent, `.doctor-${randomUUID()}`);
   try {
     await writeFile(probe, Buffer.alloc(BLOCK_BYTES), { flag: 'wx', flush: true });

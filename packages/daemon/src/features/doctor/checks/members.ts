@@ -10,8 +10,8 @@ import { findingsOf } from '../host.ts';
 import type { DaemonFacts, ExaminedHost } from '../host.ts';
 
 /**
- * Older connection attempts from hosts of other clusters are not reported, because the operator may have fixed those
- * hosts.
+ * Connection attempts by hosts from other clusters are reported only for this long, because the operator may have fixed
+ * those hosts since.
  */
 const RECENT_MS = 10 * 60_000;
 /** A node that started less than this long ago may not have discovered its peers yet. */
@@ -179,7 +179,7 @@ export async function checkVersions({ daemon }: ExaminedHost): Promise<readonly 
   return findings.length > 0 ? findings : [ok(`all hosts run version ${daemon.version}`)];
 }
 
-/** Number of hosts to probe, which is enough to detect a firewall. */
+/** Number of hosts to probe. A small sample is enough to detect a firewall. */
 const MAX_MEMBERS = 8;
 
 /** Checks that this host can connect to a sample of the other hosts. */

@@ -22,7 +22,10 @@ import type { ExaminedHost } from '../host.ts';
 type Host = Pick<ExaminedHost, 'config' | 'root' | 'clock'>;
 
 const PLUG_IN_SETTINGS = '/etc/nova/quarry.conf';
-/** With these `images_type` values, Nova's scheduler accounts for storage other than the instances directory. */
+/**
+ * With these `images_type` values, instance disks are not in the instances directory, so Nova's disk reservation does
+ * not apply to it.
+ */
 const NOT_IN_FILES = ['rbd', 'lvm'];
 
 /**
@@ -50,7 +53,10 @@ export async function checkNova(host: Host, { signal }: Abortable): Promise<read
   return await checkSettings(host, gateway, { files: await readNovaFiles({ root }), root }, { signal });
 }
 
-/** A stopped node cannot evict anything, so Nova's scheduler must not allocate the cache's disk space to instances. */
+/**
+ * Checks that Nova reserves disk space for the cache. A stopped node cannot evict anything, so the scheduler must not
+ * allocate that space to instances.
+ */
 async function checkReservation({ config, root }: Host, instancesPath: string, files: NovaFiles): Promise<Finding[]> {
   const { ok, warning } = findingsOf('nova');
   const { imagesType, reservedDiskMib } = parseNovaConfig(files.texts);
@@ -77,7 +83,7 @@ async function checkRestart(root: string, process: NovaProcess): Promise<Finding
 }
 
 /**
- * `instancesPath` must be Nova's instances directory, because the daemon looks there for stale disks from failed
+ * Checks that `instancesPath` is Nova's instances directory, because the daemon looks there for stale disks from failed
  * unshelves.
  */
 async function checkDirectory(instancesPath: string, process: NovaProcess, files: NovaFiles): Promise<Finding[]> {

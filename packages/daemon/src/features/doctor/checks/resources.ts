@@ -43,13 +43,13 @@ export async function checkResources({ root, daemon }: ExaminedHost): Promise<re
 }
 
 /**
- * Smaller clock skew is tolerated, because messages from peers can be delayed this long and Glance's `Date` header has
- * a resolution of one second.
+ * Clock skew above this is a warning. Smaller values may be measurement error, because peer messages can be delayed and
+ * Glance's `Date` header has a resolution of one second.
  */
 const WARN_MS = 5000;
 /**
- * Larger clock skew is an error, because hosts compare an image's deletion time with its publication time on another
- * host.
+ * Clock skew above this is an error, because hosts compare an image's deletion time with a publication time recorded by
+ * another host.
  */
 const ERROR_MS = 25_000;
 const ADVICE =
@@ -116,7 +116,8 @@ function portsOf({ network, gateway, control }: ExaminedHost['config']): Port[] 
   const multiaddrs = (setting: string, list: readonly string[]): Port[] =>
     list.flatMap((address) => {
       const tcp = tcpOf(address);
-      // If the IPv4 wildcard address is also configured, the daemon uses IPv6 only where the host supports it.
+      // Skip the IPv6 wildcard address if the IPv4 one is also configured, because the daemon then treats IPv6 as
+      // optional.
       const isOptional = tcp?.host === '::' && list.includes(`/ip4/0.0.0.0/tcp/${tcp.port}`);
       return tcp && !isOptional ? [{ ...tcp, setting }] : [];
     });

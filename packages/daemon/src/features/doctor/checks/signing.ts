@@ -59,9 +59,9 @@ export function checkWarnings(warnings: Pick<Warnings, 'find'>): readonly Findin
  * Determines whether the account can see other projects' private images. Resolves to undefined if Glance's responses
  * are inconclusive.
  *
- * Glance lists tasks only for the roles in `context_is_admin`, so that test works even in a cloud without images. By
- * default, Glance 25 lists tasks only for `admin`. Other roles are then detected by looking for private images with two
- * different owners.
+ * First tries to list tasks, which Glance allows only for the roles in `context_is_admin`. This works even in a cloud
+ * without images. However, Glance 25 by default allows it only for `admin`, so if it is forbidden, looks for private
+ * images with at least two different owners.
  */
 export async function seesOtherProjects(request: RequestGlance): Promise<boolean | undefined> {
   const { status } = await request('/v2/tasks?limit=1');
