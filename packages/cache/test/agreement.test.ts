@@ -126,7 +126,7 @@ async function agree(steps: readonly Step[]): Promise<void> {
   }
 }
 
-test('the disk cache matches the in-memory cache after any sequence of adds, writes, stages, drops, evictions, pins and restarts', async () => {
+test('the disk cache matches the in-memory cache after any sequence of operations and restarts', async () => {
   await fc.assert(fc.asyncProperty(fc.array(step, { minLength: 1, maxLength: 40, size: 'max' }), agree), {
     numRuns: 25,
   });
@@ -149,13 +149,13 @@ const crash = fc.oneof(
   { weight: 1, arbitrary: fc.record({ instant: fc.nat(24), losesUnsynced: fc.boolean() }) },
 );
 
-test('present chunks and linked image files stay correct and in place across image file operations, crashes and evictions', async () => {
+test('present chunks and linked image files stay intact and in place after random operations and crashes', async () => {
   const steps = fc.array<ModelStep>(fc.record({ action, crash }), { minLength: 1, maxLength: 24, size: 'max' });
   await fc.assert(fc.asyncProperty(steps, runSteps), { numRuns: propertyRuns(60) });
 });
 
 test.each(modelImages.keys().toArray())(
-  'survives a power failure at any point while downloading image %i',
+  'survives a power failure at any point while downloading model image %i',
   async (at) => {
     const download = { kind: 'download', image: at } as const;
     for (let instant = 0; instant <= 30; instant += 1) {

@@ -39,7 +39,7 @@ async function spyOnDatasync() {
   return vi.spyOn(Object.getPrototypeOf(handle) as FileHandle, 'datasync');
 }
 
-test('chunks written through `fill` are present immediately, are synced later, and survive a restart', async () => {
+test('chunks written through `fill` are present before they are synced, and survive a restart', async () => {
   const datasync = await spyOnDatasync();
   await files().fill(id, whole, async (target) => {
     for (const chunk of [0, 1, 2, 3, 6]) writeChunk(target, chunk);
@@ -50,7 +50,7 @@ test('chunks written through `fill` are present immediately, are synced later, a
   expect(await packs.verify()).toMatchObject({ checkedChunks: 5, badChunks: [] });
 });
 
-test('announced chunks become present during a fill, and a chunk dropped during the fill stays absent', async () => {
+test('a running fill makes announced chunks present, but does not restore a chunk that was dropped', async () => {
   const { packs } = subject.cache;
   const announce = async ({ announcements }: WriteTarget): Promise<void> => {
     const isPresent = Promise.withResolvers<void>();
@@ -100,7 +100,7 @@ test('writePiece does not wait for a fill of the same chunks', async () => {
   expect(await subject.cache.packs.verify()).toMatchObject({ checkedChunks: 5, badChunks: [] });
 });
 
-test('a fill skips a piece that is already being written when the fill starts', async () => {
+test('a fill does not request a piece that writePiece is already writing', async () => {
   const writing = subject.cache.packs.writePiece(pack.piece(0));
   let isWanted: number[] = [];
   await files().fill(id, whole, async (target) => void (isWanted = [...target.isWanted]));
@@ -108,7 +108,7 @@ test('a fill skips a piece that is already being written when the fill starts', 
   expect(isWanted).toEqual([0, 0, 0, 0, 1, 1, 1, 1]);
 });
 
-test("does not evict a pack that another thread is writing, and recalls the thread's file descriptors on close", async () => {
+test('a running fill protects its pack from eviction, and is stopped when the cache closes', async () => {
   const opened = Promise.withResolvers<void>();
   const filling = files().fill(id, whole, async (target, { signal }) => {
     writeChunk(target, 2);
@@ -122,7 +122,7 @@ test("does not evict a pack that another thread is writing, and recalls the thre
   expect(present()).toEqual([2]);
 });
 
-test("beginImage stops a running fill first, and the fill's chunks stay in the pack file", async () => {
+test('beginImage stops a running fill without losing the chunks that were written', async () => {
   const { packs } = subject.cache;
   const image = sampleImage('image', [100, pack]);
   const opened = Promise.withResolvers<void>();

@@ -104,7 +104,7 @@ test('finds every concurrently added pack by the chunks that the packs share', a
   }
 });
 
-test('finishes indexing at startup the packs that a crashed process left unindexed', async () => {
+test('indexes at startup the packs that a crashed process left unindexed', async () => {
   await addWhole(pack);
   const waiting = unindexedKey(pack.descriptor.id);
   const entries = chunkKeys(publicScope, digestsOf(pack, [0, 1]));

@@ -46,7 +46,7 @@ async function workUntilKilled(
   expect(child.process.signalCode).toBe('SIGKILL');
 }
 
-test(`after each of ${KILLS} random kills, present chunks are correct, synced chunks are present and discarded packs stay deleted`, async () => {
+test(`recovers from ${KILLS} random kills without corrupt chunks, lost synced chunks or resurrected packs`, async () => {
   const random = createSeededRandom(seed);
   const samples = Array.from({ length: CRASH_PACKS }, (_, i) => samplePack(crashPackOptions(i)));
   const directory = await mkdtemp(join(parentDirectory(), 'quarry-crash-'));

@@ -48,7 +48,7 @@ function presentIn(cache: PackCache, pack: PackId): number[] {
 }
 
 describe('pack file corruption', () => {
-  test('loses only the chunks beyond the end of a pack file that was truncated while the cache was closed', async () => {
+  test('truncating a pack file while the cache is closed loses only the chunks beyond the new end', async () => {
     await writeBoth();
     const cache = await whileClosed(() =>
       truncate(packPath(temporary.directory, id), chunkOffset(pack.descriptor, 6) + 5),
@@ -69,7 +69,7 @@ describe('pack file corruption', () => {
     expect(presentIn(cache, id)).toEqual([0, 1]);
   });
 
-  test('reports chunks as absent if the pack file is truncated while the cache is open, and accepts them again', async () => {
+  test('chunks truncated from a pack file while the cache is open become absent and can be rewritten', async () => {
     await writeBoth();
     const { packs } = temporary.cache;
     const notified: string[] = [];
@@ -82,7 +82,7 @@ describe('pack file corruption', () => {
     await expectWhole(packs, pack);
   });
 
-  test('retains a pack with no chunks if its pack file is missing on open', async () => {
+  test('marks all chunks absent but retains the pack if its pack file is missing on open', async () => {
     await writeBoth();
     const cache = await whileClosed(() => rm(packPath(temporary.directory, id)));
     expect(presentIn(cache, id)).toEqual([]);
@@ -185,7 +185,7 @@ describe('stray files', () => {
     expect((await temporary.cache.packs.verify()).badChunks).toEqual([]);
   });
 
-  test('deletes on open a pack file left by an eviction that was killed between the index update and the unlink', async () => {
+  test('deletes on open a pack file left behind by an interrupted eviction', async () => {
     await writeBoth();
     const path = packPath(temporary.directory, id);
     const saved = await readFile(path);

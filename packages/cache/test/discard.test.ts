@@ -9,7 +9,7 @@ async function filesIn(directory: string): Promise<string[]> {
   return entries.filter((entry) => entry.isFile()).map(({ name }) => name);
 }
 
-test("deletes a discarded pack's files immediately, or if it is referenced, on release or at the next startup", async () => {
+test("deletes a discarded pack's files, deferring a referenced pack until release or the next startup", async () => {
   const temporary = await temporaryCache();
   try {
     const { packs } = temporary.cache;

@@ -60,7 +60,7 @@ test('keeps written files open until they are synced', async () => {
   expect(pool.size).toBe(3);
 });
 
-test('opens a new file for a forgotten path immediately, while the old handle stays usable', async () => {
+test('after forget, a path opens the new file while the old handle stays usable', async () => {
   await write('a', 'old');
   await pool.use(file('a'), { create: false }, async (old) => {
     pool.forget(file('a'));

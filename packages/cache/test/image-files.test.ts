@@ -103,7 +103,7 @@ test('verifies the chunks that a previous process wrote to an image file before 
 });
 
 test.for([false, true])(
-  'completes an image file that was replaced by an older copy while open (after a restart: %s)',
+  'detects and refills missing chunks after an open image file is replaced by an older copy (restart: %s)',
   async (restarts) => {
     await subject.cache.packs.beginImage(image);
     await write(two);
@@ -121,7 +121,7 @@ test.for([false, true])(
 );
 
 test.for([0o600, 0o664, 0o755])(
-  'links an image file with base file mode 0644, even after a chmod to %i',
+  'resets the mode to 0644 when linking an image file that was changed to decimal mode %i',
   async (mode) => {
     await fetchAll();
     await chmod((await imageFiles())[0] ?? '', mode);
@@ -139,7 +139,7 @@ test('links the same image file again, instead of copying it, after Nova updates
 test.each([
   ['zeros', IN_GAP],
   ['chunks', IN_PACK_ONE],
-])('neither links again nor repairs an image file whose %s were modified by another program', async (_, position) => {
+])('does not reuse or repair an image file in which another program overwrote %s', async (_, position) => {
   await fetchAll();
   const first = await take();
   await overwrite(first, position);
@@ -161,7 +161,7 @@ test('does not link a silently corrupted image file again after its owner has de
   await take();
 });
 
-test('never writes to an image file that has another hard link, even if its records say it is unfinished', async () => {
+test('never writes to a hard-linked image file, even if the pack records say that it is unfinished', async () => {
   await subject.cache.packs.beginImage(image);
   await write(two);
   await subject.cache.packs.writePiece(one.piece(0));

@@ -49,7 +49,7 @@ async function stagePack(seed: number) {
 // If the two calls were not synchronized, a piece written while the pack file is being replaced could be lost or could
 // overwrite present chunks.
 test.each(['before', 'after'])(
-  'retains all data when a piece write starts up to 40 microtasks %s a staging file becomes the pack file',
+  'loses no data if a piece write starts up to 40 microtasks %s keepStaged',
   async (order) => {
     for (let steps = 0; steps < STEPS; steps += 1) {
       const { pack, staged } = await stagePack(steps);

@@ -62,7 +62,7 @@ test('treats a file system without lock support as a disk fault', async () => {
   expect(isDiskFault(cache.loss().reason)).toBe(true);
 });
 
-test('a slow sync neither fails publishing an image nor makes downloads fall back to the origin', async () => {
+test('a slow sync neither fails putManifest nor marks the cache as failing', async () => {
   const { cache, clock } = await openCache();
   const synced = Promise.withResolvers<void>();
   const batch = { put() {}, write: () => synced.promise };

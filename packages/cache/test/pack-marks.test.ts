@@ -92,7 +92,7 @@ function present(): number[] {
   return [...chunksOf(parts.known.get(id).presence.present)];
 }
 
-test('adds chunks to the pack record only after the file is synced, and only if they were written before the sync', async () => {
+test('adds chunks to the pack record only after their data has been synced', async () => {
   await write(0);
   expect(await recorded()).toEqual([]);
   await parts.batcher.sync();
@@ -170,7 +170,7 @@ test('overwrites a dropped chunk only after the pack record no longer lists it',
   expect(await recorded()).toEqual([0, 1, 2, 3]);
 });
 
-test('durably clears the stale record of an evicted pack before the pack is written again', async () => {
+test("if an evicted pack's record could not be deleted, clears it durably before the pack is written again", async () => {
   await write(0);
   await parts.batcher.sync();
   writeFailure = new Error('No space left on device');
@@ -188,7 +188,7 @@ function chunks(...which: number[]): ChunkSet {
   return set;
 }
 
-test('does not write to the file of a dropped piece until the updated pack record is durable', async () => {
+test('does not overwrite a fully dropped piece until the updated pack record is durable', async () => {
   const second = () => write(0, 0b0110);
   await write(0);
   await parts.batcher.sync();

@@ -56,7 +56,7 @@ function check(presence: PresentChunks, recorded: PresenceMark): void {
 }
 
 describe('chunk presence', () => {
-  test('the pack record never lists a non-durable chunk after any sequence of writes, drops, flushes and sync failures', () => {
+  test('the pack record stays consistent with the durable chunks after any sequence of operations', () => {
     fc.assert(
       fc.property(fc.array(step, { maxLength: 40, size: 'max' }), (steps) => {
         const presence = createPresentChunks(30);

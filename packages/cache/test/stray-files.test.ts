@@ -26,7 +26,7 @@ test('reports a file that belongs to an unknown pack as stray', async () => {
   expect(await findStrayFiles(directory, uses)).toEqual([{ path: descriptorFile(directory.packs, id), pack: id }]);
 });
 
-test('does not report the files of a pack that is added again right after the first ownership check', async () => {
+test('does not report a file as stray if its pack is added again during the scan', async () => {
   let isKnown = false;
   const uses = {
     isPack: () => {

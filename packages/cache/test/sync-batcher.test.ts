@@ -139,7 +139,7 @@ test('reports data lost by a background flush exactly once, on the next sync', a
   await batcher.sync();
 });
 
-test('exclusively waits for a flush in progress', async () => {
+test('`exclusively` waits for a flush in progress', async () => {
   const { batcher, clock, flushes } = setUp();
   batcher.noteWritten(200);
   await clock.advance(0);

@@ -70,7 +70,7 @@ describe('text encoding', () => {
 });
 
 describe('ByteReader.count', () => {
-  test('rejects a count above the limit as too large, and a count exceeding the remaining input as malformed', () => {
+  test('rejects a count that exceeds the limit or the remaining input, with distinct error codes', () => {
     const reader = (): ByteReader => new ByteReader(Uint8Array.from([5, 0, 0, 0]), 'test');
     expect(errorCodeOf(() => reader().count('things', 4, 0))).toBe('CONTENT_TOO_LARGE');
     expect(errorCodeOf(() => reader().count('things', 5, 1))).toBe('CONTENT_MALFORMED');

@@ -104,7 +104,7 @@ describe('chooseChunker with compressed or unusual qcow2', () => {
     expect(chosen(head)).toBe('cdc-64k');
   });
 
-  test('selects content-defined chunking, without rescanning, when a malicious L1 table lists one L2 table about 100,000 times', () => {
+  test('selects content-defined chunking if a malicious L1 table lists the same L2 table about 100,000 times', () => {
     const l1 = Array<bigint>(98_304).fill(COPIED | (4n * cluster));
     expect(chosen(qcow2({ l1 }))).toBe('cdc-64k');
   });

@@ -41,7 +41,7 @@ const without = (left: Set<number>, right: Set<number>): number[] => [...left].f
 const ascending = (chunks: Iterable<number>): number[] => [...chunks].toSorted((a, b) => a - b);
 
 describe('ChunkSet', () => {
-  test('reports, counts and lists added chunks in ascending order', () => {
+  test('contains and counts the added chunks, and lists them in ascending order', () => {
     fc.assert(
       fc.property(anyPair, ({ chunkCount, left }) => {
         const set = setOf(chunkCount, left);

@@ -83,7 +83,7 @@ describe.for(specs)('the $name chunker', (spec) => {
     );
   });
 
-  test('keeps every chunk within the maximum size, and all but the last at or above the minimum', () => {
+  test('produces chunks between the minimum and maximum size, except for a short last chunk', () => {
     for (const seed of [1, 2, 3]) {
       const all = lengths(split(spec, [sampleImage(2_000_000, seed)]));
       for (const length of all) expect(length).toBeLessThanOrEqual(spec.maxBytes);

@@ -30,7 +30,7 @@ function newSigner(authority?: Signer): Signer {
 const clusterKey = newSigner();
 const secret = await deriveImageSecret(clusterKey, key);
 
-test('all seeders of a cluster derive the same secret for an image and its raw image, and other hosts derive a different one', async () => {
+test('only seeders of the same cluster derive the same secret, for both an image and its raw image', async () => {
   expect(await deriveImageSecret(newSigner(clusterKey), rawImageKey(key))).toEqual(secret);
   expect(await deriveImageSecret(newSigner(), key)).not.toEqual(secret);
 });

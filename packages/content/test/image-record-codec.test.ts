@@ -38,7 +38,7 @@ describe('image record codec', () => {
     );
   });
 
-  test('accepts only canonical encodings: corrupted input is rejected or re-encodes to the same bytes', async () => {
+  test('either rejects corrupted input or decodes it to a record that re-encodes to the same bytes', async () => {
     const good = encodeImageRecord(await sample());
     fc.assert(
       fc.property(fc.oneof(damaged(fc.constant(good)), fc.uint8Array()), (bytes) => {
@@ -87,7 +87,7 @@ describe('image record codec', () => {
     );
   });
 
-  test('throws a TypeError when signing with a signature of the wrong size or a malformed hash', async () => {
+  test('throws a TypeError if the signer returns a signature of the wrong size or the image hash is malformed', async () => {
     const [fields] = fc.sample(anyRecordFields, { numRuns: 1, seed: 1 });
     if (!fields) throw new Error('fast-check generated no sample');
     const broken: Signer = { publicKey: signer.publicKey, sign: async () => new Uint8Array(63) };

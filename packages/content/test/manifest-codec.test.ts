@@ -24,7 +24,7 @@ describe('manifest codec', () => {
     );
   });
 
-  test('accepts only canonical encodings: corrupted input is rejected or re-encodes to the same bytes', () => {
+  test('either rejects corrupted input or decodes it to a manifest that re-encodes to the same bytes', () => {
     fc.assert(
       fc.property(fc.oneof(damaged(anyManifest.map(encodeManifest)), fc.uint8Array()), (bytes) => {
         const decoded = unlessRejected(() => decodeManifest(bytes));
@@ -339,7 +339,7 @@ describe('oversized manifests', () => {
   test.for([
     ['4 million extents', forged({ imageBytes: 2 ** 44, extents: [[0, 1]], extentCount: limits.maxManifestExtents })],
     ['131,072 packs', forged({ imageBytes: 2 ** 44, packCount: limits.maxManifestPacks, extents: [[0, 1]] })],
-  ] as const)('rejects a 40-byte manifest that declares %s before allocating memory', ([, bytes]) => {
+  ] as const)('rejects a manifest under 40 bytes that declares %s, without allocating memory', ([, bytes]) => {
     expect(bytes.length).toBeLessThan(40);
     expect(allocatedBytes(() => errorCodeOf(() => decodeManifest(bytes)))).toBe(0);
   });
@@ -359,7 +359,7 @@ describe('oversized manifests', () => {
 });
 
 describe('manifest size', () => {
-  test('stays within the size limit with the maximum number of packs and of maximum-length extents', () => {
+  test('the size limit accommodates the maximum number of packs and extents in their longest encoding', () => {
     const longestExtent = 3 + 2 + 2 + 5;
     const longest = 256 + limits.maxManifestPacks * (1 + 32) + limits.maxManifestExtents * longestExtent;
     expect(longest).toBeLessThan(limits.maxManifestBytes);

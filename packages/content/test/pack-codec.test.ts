@@ -29,7 +29,7 @@ describe('pack descriptor codec', () => {
     );
   });
 
-  test('accepts only canonical encodings: corrupted input is rejected or re-encodes to the same bytes', () => {
+  test('either rejects corrupted input or decodes it to a descriptor that re-encodes to the same bytes', () => {
     fc.assert(
       fc.property(fc.oneof(damaged(anyDescriptor.map(encodePackDescriptor)), fc.uint8Array()), (bytes) => {
         const decoded = unlessRejected(() => decodePackDescriptor(bytes));

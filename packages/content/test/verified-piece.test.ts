@@ -27,7 +27,7 @@ const bytesOf = (piece: number, mask: number): Uint8Array =>
   Buffer.concat(chunks.filter((_, i) => i >> 2 === piece && (mask >> (i & 3)) & 1));
 
 describe('piece verification', () => {
-  test("verifies any subset of a piece's chunks, and rejects it after a single bit flip", () => {
+  test("accepts any subset of a piece's chunks, but rejects the data if one bit is flipped", () => {
     const anyPart = fc
       .nat(2)
       .chain((piece) =>

@@ -22,7 +22,7 @@ test.for([
   { imageBytes: 500 * GB },
   { waitingDownloads: 100 },
   { aheadBytes: undefined },
-])('waits for the seeder despite a long backlog given %j', (facts) => {
+])('waits for the seeder despite a long backlog if the inputs include %j', (facts) => {
   expect(decideWait({ ...behindLarge, ...facts })).toBe('wait');
 });
 

@@ -62,7 +62,7 @@ test('filling a partially cached image after its deletion fails without restorin
   expect([...node.cache.inventory()]).toEqual([]);
 });
 
-test('restores packs that were discarded with another image if this image is still in the catalog', async () => {
+test('filling an image that is still in the catalog restores packs that were discarded with another image', async () => {
   const node = createFetchNode(seeder, [seeder]);
   await using file = openImageFile(node, found);
   await file.describe();

@@ -109,7 +109,7 @@ describe('image record selection', () => {
     });
   });
 
-  test('queries peers with the size and hash from the origin, which private images require', async () => {
+  test('queries peers with the size and hash from the origin, which are needed to find a private image', async () => {
     const seeder = await seederOf(image, 'sha512');
     const node = createFetchNode(seeder, [seeder]);
     const requested: unknown[] = [];

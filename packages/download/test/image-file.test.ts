@@ -105,7 +105,7 @@ test('a reader receives each chunk as it arrives, without waiting for the rest o
 });
 
 test.for([10, 25])(
-  'two concurrent fills count each byte once when the first one stops after %d of 25 pieces',
+  'two concurrent fills count each byte once when the first fill is aborted after %d of 25 pieces',
   async (pieces) => {
     const node = manualNode(seeder);
     await using file = openImageFile(node, found);
@@ -220,7 +220,7 @@ describe('corrupt chunk in the cache', () => {
     expect((await collect(file.read(whole))).equals(disk)).toBe(true);
   });
 
-  test('fails the read and drops the corrupt chunk if no host has an intact one', async () => {
+  test('fails the read and drops the corrupt chunk if no host has an intact copy', async () => {
     const node = createFetchNode(seeder, [await createMetadataOnlyPeer(seeder, found.manifest)]);
     await plantCorruptPack(seeder, found.manifest, node.cache, { corruptChunk: 6 });
     await using file = openImageFile(node, found);

@@ -57,7 +57,7 @@ describe.for([FILES, RBD, CINDER])('snapshot available only from Glance ($name s
   };
 
   test.for([1, 400, 3000])(
-    'downloads the snapshot without delay and reads it from Glance only once, at %i ms per block',
+    'downloads the snapshot without delay and reads it from Glance only once (%i ms per block)',
     async (blockMs) => {
       const { node, counts, download } = await startHost({ ...model, blockMs });
       const beganMs = node.clock.now();

@@ -163,7 +163,7 @@ describe('image being fetched', () => {
     expect((await collect(stream.bytes)).equals(image)).toBe(true);
   });
 
-  test('completes the download if the image is deleted after its last chunk arrived, and then removes it from the host', async () => {
+  test('completes the download of an image that is deleted after its last chunk arrived, and then removes the image', async () => {
     const seeder = await seederOf(image);
     const node = createFetchNode(seeder, [seeder]);
     await collect((await opened(node, targetOf(image))).bytes);

@@ -20,7 +20,7 @@ function aheadOf(reads: readonly (ImageRange & { readonly isMiss?: boolean })[])
 const scan = (from: number, readBytes: number, count: number): ImageRange[] =>
   Array.from({ length: count }, (_, i) => ({ from: from + i * readBytes, to: from + (i + 1) * readBytes }));
 
-test('prefetches each byte of a sequential scan once and before it is read, even when interleaved with another scan', () => {
+test('reads ahead of a sequential scan without requesting any byte twice, even when interleaved with another scan', () => {
   fc.assert(
     fc.property(fc.integer({ min: 64 * KIB, max: 2 * MIB }), fc.nat(2 ** 30), (readBytes, start) => {
       const reads = scan(start, readBytes, Math.ceil((100 * MIB) / readBytes));

@@ -108,7 +108,7 @@ test('readFiles yields correct data even if the cache files are corrupted or tru
   await fc.assert(property, { numRuns: propertyRuns(25) });
 });
 
-describeIf((await hasReliableCtime(tmpdir())) ? [] : ['TMPDIR on ext4 or XFS'], 'cached replica', () => {
+describeIf((await hasReliableCtime(tmpdir())) ? [] : ['TMPDIR on ext4 or XFS'], 'verification of cached chunks', () => {
   const image = noise(40 * CHUNK, 4);
   const WEEK_MS = 7 * 24 * 3_600_000;
   async function startWithHalf() {
@@ -126,7 +126,7 @@ describeIf((await hasReliableCtime(tmpdir())) ? [] : ['TMPDIR on ext4 or XFS'], 
     return { ...host, path, read };
   }
 
-  test('needs no rehash of cached chunks for seven days after they arrive, and then rehashes them once', async () => {
+  test('trusts cached chunks for seven days after they arrive, and then rehashes them once', async () => {
     await using host = await startWithHalf();
     expect(await host.read()).toBe(0);
     host.state.nowMs = WEEK_MS - 1;

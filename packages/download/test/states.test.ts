@@ -65,7 +65,7 @@ describe('single download', () => {
     fc.assert(property, runs);
   });
 
-  test('does not wait indefinitely on false reports that other hosts are receiving the image', () => {
+  test('does not wait indefinitely on forged reports that other hosts are receiving the image', () => {
     const seen = { hasSpread: true };
     const property = fc.property(anyDownload, anyTime, ({ seconds, originRate }, wallMs) => {
       const { ms } = simulateDownload({ bytes: seconds * originRate, originRate, peerRate: () => 0, seen, wallMs });

@@ -31,7 +31,7 @@ const cases = signers.flatMap((signer) =>
 );
 
 test.for(cases)(
-  'uses a record only if it is trusted and current: signed by $signer for $statement, stored on $place',
+  'uses only trusted, matching records (signed by $signer for $statement, stored on $place)',
   async ({ signer, statement, fields, place }) => {
     const seeder = createTestNode();
     const peer = createTestNode();

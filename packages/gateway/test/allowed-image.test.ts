@@ -32,14 +32,14 @@ async function check(findFault: (number: number, hasServiceToken: boolean) => nu
 }
 
 test.for([0, 502, 503, 504])(
-  'allows access to an image even if three out of four Glance requests fail (status %i)',
+  'allows access to an image even if three out of four Glance requests fail (status %i, 0 = reset)',
   async (status) => {
     expect(await check((number) => (number % 4 === 0 ? undefined : status))).toBe(true);
   },
 );
 
 test.for([0, 500, 503])(
-  'reports Glance as unreachable, instead of denying access, if every request fails (status %i)',
+  'reports Glance as unreachable, instead of denying access, if every request fails (status %i, 0 = reset)',
   async (status) => {
     await expect(check(() => status)).rejects.toMatchObject({ code: 'GATEWAY_GLANCE_UNREACHABLE' });
   },

@@ -52,7 +52,7 @@ describe('image deletion', () => {
     expect(images.forgotten).toEqual([]);
   });
 
-  test('only forwards the deletion if the image has no data or its metadata is unavailable', async () => {
+  test('forwards the deletion without touching the cache if the image has no data or its metadata is unavailable', async () => {
     const { glance, images, url } = await open({ responseMs: 30 });
     expect(await remove(url, glance.add().id)).toBe(204);
     glance.onShow = () => true; // never respond to the metadata request

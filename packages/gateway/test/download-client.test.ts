@@ -10,7 +10,7 @@ import { query } from './support/start-gateway.ts';
 const SHOW = `/v2/images/${ID}`;
 const headers = { 'X-OpenStack-Request-ID': 'req-nova' };
 
-test('does not wait for a signature again after disk preparation gave up on it, but waits for the next Nova action', async () => {
+test('does not wait again for a signature that disk preparation gave up on in the same Nova action', async () => {
   const plan: PreparedDisks['plan'] = async (_, { client }) => {
     const stalled = new CodedError('SWARM_NOT_SIGNED', 'the seeder has stalled');
     await expect(client?.wait(() => Promise.reject(stalled))).rejects.toBe(stalled);

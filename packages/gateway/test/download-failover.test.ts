@@ -36,7 +36,7 @@ describe('failover during a download', () => {
     ['fails', fail],
     ['ends prematurely', async () => undefined],
   ];
-  it.each(breaks)('resumes from Glance at the exact byte offset when the cluster source %s', async (_, then) => {
+  it.each(breaks)('resumes from Glance at the exact byte offset when the read from the cluster %s', async (_, then) => {
     const { glance, gateway } = await start();
     gateway.images.onOpen = async (_image, options) => openBroken(bytes, options, 131_072, then);
     const answer = await query(gateway.url, FILE);
@@ -249,7 +249,7 @@ describe('failover during a download', () => {
     ['the image ID now refers to different content in Glance', { os_hash_value: 'ab'.repeat(64) }, 200],
     ['the image has been deleted', {}, 404],
     ['the token has expired', {}, 401],
-  ])('aborts the download if the cluster source fails and %s', async (_, record, status) => {
+  ])('aborts the download if the read from the cluster fails and %s', async (_, record, status) => {
     let shows = 0;
     const { glance, gateway } = await start((request) => {
       if (request.target.endsWith('/file') || shows++ === 0) return asGlance(request);
@@ -381,7 +381,7 @@ describe('failover during a download', () => {
     expect(gateway.served).toMatchObject([{ served: 'interrupted', reason: 'GATEWAY_CLIENT_GONE' }]);
   });
 
-  it('applies backpressure to the cluster source while the client is not reading', async () => {
+  it('applies backpressure to the cluster while the client is not reading', async () => {
     const big = patternBytes(32 * 2 ** 20);
     const { gateway } = await start(respondAsGlance(imageFixture(big)));
     let given = 0;

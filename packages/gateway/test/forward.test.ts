@@ -285,7 +285,7 @@ describe('Glance failures', () => {
     ['DELETE', 503],
     ['POST', 503],
     ['PUT', 502],
-  ])('responds to a %s with a plain-text %i when Glance is unreachable', async (method, status) => {
+  ])('responds to a %s request with a plain-text %i when Glance is unreachable', async (method, status) => {
     const { glance, gateway } = await start(() => {});
     await glance.close();
     const answer = await query(gateway.url, '/v2/images', { method, headers: { 'X-Auth-Token': 'secret' } });
@@ -299,7 +299,7 @@ describe('Glance failures', () => {
     ['POST', 502],
     ['PUT', 502],
   ])(
-    'responds to a %s with %i when Glance disconnects after it might have processed the request',
+    'responds to a %s request with %i when Glance disconnects and might already have processed it',
     async (method, status) => {
       const { gateway } = await start(({ socket }) => void socket.destroy());
       expect(await query(gateway.url, '/v2/images', { method })).toMatchObject({ status });
@@ -363,7 +363,7 @@ describe('client failures', () => {
     expect(ended).not.toContain('0\r\n\r\n');
   });
 
-  it('rejects malformed and oversized HTTP requests', async () => {
+  it('rejects malformed requests with 400 and oversized headers with 431, without logging them', async () => {
     const { gateway } = await start((request) => reply(request, '200 OK', []), { maxHeaderBytes: 2_000 });
     expect(await requestRaw(gateway.port, 'nonsense\r\n\r\n')).toMatch(
       /^HTTP\/1.1 400 Bad Request\r\nContent-Type: text/,

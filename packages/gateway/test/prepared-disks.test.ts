@@ -144,7 +144,7 @@ test('returns an error instead of the metadata if Nova must not download the ima
   expect([answer.status, answer.body.toString()]).toEqual([503, 'a stale disk already exists\n']);
 });
 
-test('falls back to a regular download if a preparation needs exclusive access while another client is downloading', async () => {
+test("falls back to a regular download if another client's download denies a preparation exclusive access", async () => {
   const alone: Preparation['run'] = async (options) => {
     try {
       using _alone = options.excludeOthers();

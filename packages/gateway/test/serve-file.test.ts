@@ -9,7 +9,7 @@ import { reply } from './support/scripted-glance.ts';
 import { query } from './support/start-gateway.ts';
 
 describe('downloads of a cached image', () => {
-  it('serves a cached image without reading data from Glance, using the headers that Glance would send', async () => {
+  it('serves a cached image with the headers that Glance would send, without reading data from Glance', async () => {
     const { glance, gateway } = await start();
     gateway.images.onOpen = async (_, options) => openBytes(bytes, options);
     const answer = await query(gateway.url, FILE, { headers: { 'X-Auth-Token': 'secret' } });
@@ -33,7 +33,7 @@ describe('downloads of a cached image', () => {
     ]);
   });
 
-  it("does not free the node's buffers, which the node can reuse", async () => {
+  it('does not free buffers that belong to the node, which might reuse them', async () => {
     const { gateway } = await start();
     const buffer = Uint8Array.from(bytes);
     gateway.images.onOpen = async () => ({ bytes: Readable.from([buffer]) });
@@ -195,7 +195,7 @@ describe('downloads of a cached image', () => {
     ['cannot be opened', fail],
     ['fails on the first byte', async (o: OpenOptions) => openBroken(bytes, o, o.offset, fail)],
     ['ends without any data', async (o: OpenOptions) => openBytes(bytes, { ...o, length: 0 })],
-  ] as const)('serves the entire image from Glance if the cluster source %s', async (_, onOpen) => {
+  ] as const)('serves the entire image from Glance if the read from the cluster %s', async (_, onOpen) => {
     const { gateway } = await start(asGlance, { download: { retryMs: 10_000 } });
     gateway.images.onOpen = (_image, options) => onOpen(options);
     const answer = await query(gateway.url, FILE);

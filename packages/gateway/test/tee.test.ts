@@ -235,7 +235,7 @@ describe('Tee', () => {
     while (spool.usedBytes > 0) await turn();
   });
 
-  test('delivers all data to the first reader, and all data or an error to the second, for any timing and failure', async () => {
+  test('delivers all data to the first reader, and all data or an error to the second, at any speed', async () => {
     const speed = fc.array(fc.nat(3), { minLength: 1, maxLength: 5 });
     const index = fc.option(fc.nat(40), { nil: undefined });
     await fc.assert(

@@ -51,7 +51,7 @@ describe('downloads of an unsigned image', () => {
     expect(gateway.images.awaited).toEqual([]);
   });
 
-  it('switches to the cluster if a seeder signs the image while the download waits for the Glance read budget', async () => {
+  it('switches to the cluster if a seeder signs the image while the download waits for a Glance read slot', async () => {
     const { glance, gateway } = await start(asGlance, { download: { retryMs: 5 } });
     let isReleased = false;
     let grant: () => void = () => {};
@@ -69,7 +69,7 @@ describe('downloads of an unsigned image', () => {
     await until(() => isReleased);
   });
 
-  it('relays data from Glance no faster than the read budget allows', async () => {
+  it('relays data from Glance no faster than the rate limit allows', async () => {
     const { gateway } = await start();
     let grant: () => void = noGrant;
     gateway.images.onOriginRead = async () => ({

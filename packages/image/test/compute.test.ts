@@ -23,7 +23,7 @@ function shared(bytes: Uint8Array): Uint8Array {
 const zeros = new Uint8Array(32);
 
 describe.for([0, 1, 2])('Compute with %i worker threads', (threads) => {
-  test("returns each chunk's digest in order, and a zero digest for all-zero chunks, for any buffer layout", async () => {
+  test('returns chunk digests in order for any buffer layout, with a zero digest for all-zero chunks', async () => {
     const compute = await anyCompute(threads);
     const anyLengths = fc.array(fc.integer({ min: 1, max: 3000 }), { maxLength: 12 });
     await fc.assert(

@@ -80,7 +80,7 @@ describe('ingest with confirmation', () => {
     ['its signer fails', false],
     ['it is aborted', true],
   ])(
-    "removes an ingest's finished packs when %s only if discardOnFailure is set (%s)",
+    'removes finished packs only if discardOnFailure is set (the ingest fails because %s, discardOnFailure: %s)',
     async ([how, discardOnFailure]) => {
       const node = createTestNode();
       const before = await holdings(node);

@@ -38,7 +38,7 @@ describe('ingestImage', () => {
     );
   });
 
-  test('produces the same packs and manifest regardless of how the stream is split, even when existing packs share chunks', async () => {
+  test('produces the same manifest however the stream is split, even if existing packs share its chunks', async () => {
     await fc.assert(
       fc.asyncProperty(
         fc.array(anyImage, { minLength: 1, maxLength: 3 }),
@@ -58,7 +58,7 @@ describe('ingestImage', () => {
     );
   });
 
-  test('supersedes the previous version even if that was published with a clock that ran ahead', async () => {
+  test("supersedes the previous version even if its publisher's clock ran ahead", async () => {
     const node = createTestNode();
     const ahead = createTestNode();
     await ahead.clock.advance(2 * 86_400_000);
@@ -176,7 +176,7 @@ describe('ingestImage', () => {
     expect((await ingestOn(other)).manifest.packs).not.toEqual(manifest.packs);
   });
 
-  test('does not deduplicate against chunks that are known but absent', async () => {
+  test('does not deduplicate against chunks whose descriptor is cached but whose data is missing', async () => {
     const node = createTestNode();
     const image = diskImage(8, 1);
     const other = createTestNode();

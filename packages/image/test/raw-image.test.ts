@@ -23,7 +23,7 @@ describe('raw image ingest', () => {
   });
 
   it.each([publicScope, dedupScope('project:a')])(
-    'reuses the packs of an identical original image in dedup scope %s',
+    "reuses the original image's packs for a raw image with identical content (dedup scope: %s)",
     async (owner) => {
       const raw = randomBytes(3 * 65_536);
       raw.writeUInt16BE(0x55aa, 510);

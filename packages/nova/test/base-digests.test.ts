@@ -190,7 +190,7 @@ describeIf((await canMount(XFS)) ? [] : ['root, a loop device and xfsprogs'], 'b
   test('rescans even a newly written base file only after a week or an I/O error', () =>
     expectScans(start({ parent: disk.path, ageMs: 0 })));
 
-  test('throttles a scan in advance, reuses it for the next read, and renews it after half a week', async () => {
+  test('throttles readAhead, reuses its scan for the next read, and rescans after half a week', async () => {
     const { path, state, baseDigests, read } = start({ parent: disk.path });
     let pacedBytes = 0;
     const pacedAt = async (nowMs: number): Promise<number> => {

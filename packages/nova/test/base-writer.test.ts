@@ -175,7 +175,7 @@ function planWithoutNode(request: string) {
 }
 
 describeWith(['qemu-utils', 'python3'], 'base file placement', () => {
-  test("places a base file only while Nova holds the lock, and reports it as placed only to Nova's request", async () => {
+  test("replaces a download only while Nova holds the lock, and reports `placed` only to Nova's request", async () => {
     await expect(place()).rejects.toMatchObject({ code: 'WRITER_REFUSED' });
     expect(await writer.inspectBase(download)).toMatchObject({ stage: 'unlocked' });
     await lock();
@@ -196,7 +196,7 @@ describeWith(['qemu-utils', 'python3'], 'base file placement', () => {
   });
 
   test.for([false, true])(
-    'deletes a placed base file before the next download if Nova was killed (lazy: %s)',
+    'deletes an unaccepted base file before the next download if Nova was killed (lazy: %s)',
     async (isLazy) => {
       const unlock = await lock();
       await place(isLazy ? { isLazy, name: lazyName } : {});
@@ -223,7 +223,7 @@ describeWith(['qemu-utils', 'python3'], 'base file placement', () => {
     expect((await fs.lstat(join(own, 'tree'))).isDirectory()).toBe(true);
   });
 
-  test("keeps a base file read-only while it has the download's name, so that Nova cannot truncate it", async () => {
+  test('keeps a base file read-only until Nova renames it from .part, so that Nova cannot truncate it', async () => {
     await lock();
     await place();
     expect((await fs.stat(part)).mode & 0o777).toBe(0o444);

@@ -52,7 +52,7 @@ test.for([
   },
 );
 
-test('declines a base file without a disk for a shelve snapshot, but not for other snapshots', () => {
+test('refuses to provide only a base file for a shelve snapshot, but allows it for other snapshots', () => {
   expect(findBaseObstacle(snapshot)).toContain('shelved instance');
   expect(findBaseObstacle({ ...snapshot, name: 'backup' })).toBeUndefined();
 });

@@ -72,7 +72,7 @@ test.for([
   { hoursAgo: 23, isShared: true },
   { hoursAgo: 25, isShared: false },
 ])(
-  'rules out lazy files if another host used the directory within a day ($hoursAgo hours ago: $isShared)',
+  'rules out lazy files only if another host used the directory within a day ($hoursAgo hours ago: $isShared)',
   async (other) => {
     const nova = await createNova();
     const times = { here: 1e9, there: 1e9 - other.hoursAgo * 3600 };

@@ -44,7 +44,7 @@ test.for([
   [42436, '0000000000000002', ALL_USERS, 1],
   [1000, '000001ffffffffff', '0 1000 1', 0],
 ] as const)(
-  'checks whether nova-compute ignores file modes: UID %i, capabilities %s and uid_map %j give %i problem(s)',
+  'checks whether Nova ignores file modes: UID %i, capabilities %s and uid_map %j give %i problem(s)',
   async ([uid, capabilities, users, count]) => {
     await start('nova-compute');
     await write('7/uid_map', `${users}\n`);

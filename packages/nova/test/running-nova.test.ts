@@ -150,7 +150,7 @@ test.for([
   { label: VIRTD, selinux: undefined, problem: 'SELinux' },
   { label: VIRTD, selinux: '0', problem: undefined },
 ])(
-  'detects what rules out lazy files for guests with libvirt label $label and SELinux mode $selinux: $problem',
+  'reports $problem as the obstacle to lazy files for guests (libvirt label $label, SELinux mode $selinux)',
   async (host) => {
     await startNova(7, '');
     await write('9/status', 'Name:\tlibvirtd\nUid:\t0\t0\n');

@@ -28,7 +28,7 @@ test('warns about a base file that bypassed the gateway, until Nova uses the gat
   expect(await messagesOf(use)).toEqual([]);
 });
 
-test('does not warn about files that Quarry placed or downloads that an earlier daemon may have served', async () => {
+test('does not warn about files that Quarry created or downloads that an earlier daemon may have served', async () => {
   const use = watch();
   await host.spawn();
   await symlink('quarry/lazy/a', host.base(snapshot));

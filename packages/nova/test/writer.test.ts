@@ -147,7 +147,7 @@ describeWith(['qemu-utils', 'python3'], 'preconditions for preparing a disk', ()
     await expect(place()).rejects.toThrow('not creating a disk');
   });
 
-  test('waits for a base image that Nova is writing, unless its download may be waiting for this one', async () => {
+  test('reports a base image that Nova is writing as locked, unless that download may be waiting for this one', async () => {
     const unlock = await host.lock(baseImage);
     expect(await writer.inspectBaseImage({ image: baseImage })).toEqual({ kind: 'locked' });
     await open({ limitsDownloads: true });
@@ -173,7 +173,7 @@ describeWith(['qemu-utils', 'python3'], 'preconditions for preparing a disk', ()
   });
 });
 
-describeWith(['qemu-utils', 'python3'], 'disk placement', () => {
+describeWith(['qemu-utils', 'python3'], 'DiskWriter.place with a disk', () => {
   beforeEach(() => host.spawn().then(lockSnapshot));
 
   test("gives the disk the usual file mode, and replaces Nova's download with the real snapshot", async () => {
@@ -185,7 +185,7 @@ describeWith(['qemu-utils', 'python3'], 'disk placement', () => {
     expect((await writer.inspectDisks(download)).suspects).toEqual([]);
   });
 
-  test('places a disk without waiting for other disks that have stalled', async () => {
+  test('writes a disk without waiting for other disks that have stalled', async () => {
     const resumed = Promise.withResolvers<void>();
     const placeNumber = async (number: number, pause?: Promise<void>): Promise<void> => {
       const [image, id] = [`${snapshot.slice(0, -2)}${number}`, `${instance.slice(0, -2)}${number}`];
@@ -228,7 +228,7 @@ describeWith(['qemu-utils', 'python3'], 'disk placement', () => {
     expect(await readFile(part, 'utf8')).toBe('written by Nova');
   });
 
-  test("leaves no disk if its data is truncated, and rejects with the data source's own error", async () => {
+  test("leaves no disk if its data is truncated, and rejects with the data source's error if there is one", async () => {
     const short = raw.subarray(0, 4 * 65536);
     async function* batches(): Batches {
       yield* batchesOf(short);
@@ -253,12 +253,12 @@ describeWith(['qemu-utils', 'python3'], 'disk placement', () => {
     await expectNothingLeft();
   });
 
-  test('does not place a disk on a base image that Nova deleted in the meantime', async () => {
+  test('does not create a disk on a base image that Nova deleted in the meantime', async () => {
     await expect(placeWith({ baseImage })).rejects.toThrow('has deleted the base image');
     await expectNothingLeft();
   });
 
-  test('does not place a disk if syncing it fails', async () => {
+  test('leaves no disk if syncing it fails', async () => {
     await using handle = await openFile(host.nova.instancesPath);
     using sync = vi.spyOn(Object.getPrototypeOf(handle) as FileHandle, 'sync');
     async function* batches(): Batches {
@@ -269,7 +269,7 @@ describeWith(['qemu-utils', 'python3'], 'disk placement', () => {
     await expectNothingLeft();
   });
 
-  test('does not place a disk if Nova never opens its download file, and leaves that file unreadable', async () => {
+  test('leaves no disk, and only an unreadable download file, if Nova never opens that file', async () => {
     const clock = createVirtualClock();
     await open({}, clock);
     let failure: unknown;
@@ -296,7 +296,7 @@ describeWith(['qemu-utils', 'python3'], 'disk placement', () => {
     await expectNothingLeft();
   });
 
-  test("records Nova's path to the backing file, and can flatten the disk although its own path differs", async () => {
+  test("records Nova's path to the backing file, and flattens the disk although the disk writer sees another path", async () => {
     await writeFile(`${host.disk}.info`, JSON.stringify({ [`/in/container/${instance}/disk`]: 'qcow2' }));
     await writeFile(host.base(baseImage), raw);
     await placeWith({ baseImage, data: NONE, batches: noBatches() });
@@ -328,7 +328,7 @@ describeWith(['qemu-utils', 'python3'], 'disk placement', () => {
     await expect.poll(() => host.files()).toEqual([`${instance}/disk`, `${instance}/disk.info`, 'socket']);
   });
 
-  test('deletes the disk if Nova abandons the download, and uses the ordinary download for that snapshot afterwards', async () => {
+  test('deletes the disk if Nova abandons the download, and does not prepare that snapshot again', async () => {
     await place();
     await rm(part);
     await expectNothingLeft();
@@ -397,7 +397,7 @@ describeWith(['qemu-utils', 'python3'], 'a disk with a backing file chosen by th
     [503, 'busy'],
     [500, 'other'],
   ] as const)(
-    'places only the base file and leaves the disk to Nova if the Nova API responds with %i',
+    'writes only the base file and leaves the disk to Nova if the Nova API responds with %i',
     async ([status, kind]) => {
       showInstance = () => Promise.reject(new NovaError('NOVA_API_REFUSED', 'no response', { details: { status } }));
       expect(await placeWith({ baseImage, data: NONE, batches: noBatches() })).toEqual({ kind, reason: 'no response' });

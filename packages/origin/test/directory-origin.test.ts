@@ -43,7 +43,7 @@ async function expectCode(work: Promise<unknown>, code: string): Promise<void> {
 }
 
 describe('directory origin', () => {
-  test('lists images in name order, excluding dotfiles, subdirectories, special files and links that leave the directory', async () => {
+  test('lists images in name order, excluding dotfiles, subdirectories, special files and external links', async () => {
     await writeFile(join(scratch.path, 'secret'), 'secret');
     await writeFile(at('b.raw'), 'b');
     await writeFile(at('a.qcow2'), 'a');

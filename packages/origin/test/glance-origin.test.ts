@@ -127,7 +127,7 @@ describe('Glance connections', () => {
     expect(new Set(server.requests.map(({ socket }) => socket)).size).toBeLessThanOrEqual(2);
   });
 
-  test('allows extra time for response headers before failing with ORIGIN_STALLED, because Glance can queue requests', async () => {
+  test('allows extra time for response headers, because a busy Glance queues requests', async () => {
     const { origin, server, clock } = originAt(await startHttpServer(() => {}));
     const describing = failureOf(origin.describe(REF));
     let isOver = false;

@@ -61,7 +61,7 @@ test.for(['active', 'queued', 'saving', 'deactivated', 'pending_delete'])(
   },
 );
 
-test('rejects a metadata request for an invisible image or an invalid ID, and a response for a different image', async () => {
+test('rejects showMetadata if the image is not visible, the ID is invalid, or Glance returns a different image', async () => {
   const hiding = await glance({}, 'theirs');
   await expect(hiding.showMetadata(REF)).rejects.toMatchObject({ code: 'ORIGIN_NOT_FOUND' });
   const origin = await glance({});

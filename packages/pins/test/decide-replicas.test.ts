@@ -91,7 +91,7 @@ test.for([
   { capacity: 2, expected: [2, 1, 1, 0] },
   { capacity: 1, expected: [2, 0, 0, 0] },
 ])(
-  'evicts old snapshots first, then extra replicas, and snapshots from the last 24 hours last (capacity $capacity)',
+  'evicts old snapshots, then extra replicas, then snapshots from the last 24 hours (capacity $capacity)',
   ({ capacity, expected }) => {
     const snapshots = [HOUR_MS, 2 * DAY_MS, 3 * DAY_MS, 40 * DAY_MS].map((ageMs) =>
       snapshotOf(`${ageMs}`, [0, 1], { ageMs }),
@@ -100,7 +100,7 @@ test.for([
   },
 );
 
-test("keeps two replicas of a small project's new snapshots, however many snapshots another project creates and when", () => {
+test("keeps two replicas of a small project's new snapshots, however many snapshots another project creates", () => {
   const shelves = fc.array(fc.tuple(fc.nat(3), fc.integer({ min: 1, max: 12 })), {
     minLength: 3,
     maxLength: 40,
@@ -153,7 +153,7 @@ function fillHosts(hosts: readonly HostCapacity[], projectOf: (n: number) => str
   );
 }
 
-test('gives a host that overstates its capacity at most 25% of the snapshot keys, or 8% in a group of 100 hosts', () => {
+test('gives a host that overstates its capacity about 25% of the snapshot keys at most, or 8% among 100 hosts', () => {
   const clouds = fc.record({
     hostCount: fc.oneof(fc.constantFrom(11, 100), fc.integer({ min: 9, max: 100 })),
     honestCapacity: fc.constantFrom(0, 1, 4),
@@ -186,7 +186,7 @@ test('gives a host that overstates its capacity at most 25% of the snapshot keys
   fc.assert(property, { numRuns: propertyRuns(6) });
 });
 
-test("lets one project take at most half of the capacity from other projects' recent snapshots, whatever its base images", () => {
+test("lets one project displace other projects' recent snapshots from at most half of the capacity", () => {
   const CAPACITY = 12;
   const clouds = fc.record({
     hostCount: fc.integer({ min: 1, max: 100 }),

@@ -68,7 +68,7 @@ test('retains a deleted raw image across host and seeder restarts until the last
   await fc.assert(property, { numRuns: propertyRuns(40) });
 });
 
-test('warns about a lazy pin of a deleted image, and expires it if not renewed, except in the first hour after a restart', async () => {
+test('expires an unrenewed lazy pin of a deleted image, but not in the first hour after a seeder restart', async () => {
   const { seeder, a, b, clock, isKept } = await start();
   await isKept(a);
   await Promise.all([a.stop(), b.stop(), seeder.delete(rawImage)]);
@@ -83,7 +83,7 @@ test('warns about a lazy pin of a deleted image, and expires it if not renewed, 
   expect([seeder.content(), seeder.state.outlived]).toEqual([{}, []]);
 });
 
-test('detects quickly that no seeder has a private raw image, and reports a missing source only if one had pinned it', async () => {
+test('reports a missing source for a private raw image only if a seeder had previously pinned it', async () => {
   const { seeder, a, clock, counts, startDaemon } = await start();
   await seeder.stop();
   const pin = startDaemon(a).keep();
@@ -146,7 +146,7 @@ test('accepts lazy pins only for complete raw images whose record the host has r
   expect([kept, await isKept(a)]).toEqual([1024, true]);
 });
 
-test('limits lazy pins to half of the capacity, and to a quarter for each approved host or all unapproved hosts combined', async () => {
+test('limits lazy pins to half of the capacity, and to a quarter per approved host or for all unapproved hosts', async () => {
   const rawImages = await Promise.all([0, 1, 2, 3, 4, 5, 6, 7].map((pack) => imageOf(`raw-image:${pack}`, [pack])));
   const names = ['a', 'b', 'c', 'waiting1', 'waiting2', 'waiting3'];
   const requests = fc.array(fc.tuple(fc.constantFrom(...names), fc.nat(7)), {

@@ -109,7 +109,7 @@ test("resumes a pin's download after a failure and after a restart, without a ne
   expect(node.has(web)).toBe(true);
 });
 
-test('persists pin expiry across restarts: the longest lifetime for a prefetch, the last one (up to a week) for a lazy pin', async () => {
+test('restores the longest requested lifetime of a prefetch pin and the latest of a lazy pin after a restart', async () => {
   const rawImage = await rawImageOf(web, [4]);
   const lives = fc.array(fc.constantFrom(15_000, 3_000_000, 30 * DAY_MS, Infinity), { minLength: 1, maxLength: 3 });
   const property = fc.asyncProperty(lives, async (all) => {

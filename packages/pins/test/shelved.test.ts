@@ -282,7 +282,7 @@ describe('shelved snapshot replication', () => {
     expect(nodes[0].pins().list()).toEqual([]);
   });
 
-  test("moves nothing during a reboot, replaces a dead host's replica, and removes the surplus one when that host returns", async () => {
+  test('replaces the replica of a dead host but not of a rebooting one, and removes the surplus if the host returns', async () => {
     const { nodes, shelve, hostsOf, clock } = await start(['a', 'b', 'a']);
     await shelve(nodes[0], web);
     await nodes[0].stop();
@@ -438,7 +438,7 @@ function readinessDeps({ holdings, peersOf, clock }: World, seeder: Host): Readi
   };
 }
 
-test('reports a snapshot as ready if connected compute hosts hold all its packs, and otherwise counts its full size', async () => {
+test('reports a snapshot as ready only if connected compute hosts hold all its packs', async () => {
   const unsigned = { ...listedOf(web), ref: 'new' as ImageRef, imageBytes: 1234 };
   const ofHost = fc.tuple(fc.subarray([0, 1, 4, 5, 6, 7]), fc.boolean());
   const property = fc.asyncProperty(fc.array(ofHost, { maxLength: 3 }), async (hosts) => {

@@ -36,7 +36,7 @@ test.for([
   [10_000, 'filling'],
   [HOUR_MS, 'complete'],
 ] as const)(
-  'fetches the raw image promptly when the seeder needs %i ms to build it, and reports the pin as %s until then',
+  'when the raw image takes %i ms to build, reports the pin as %s and then fetches the raw image promptly',
   async ([delayMs, state]) => {
     const { signing, clock, pin, status, signRawImage, expectCompleteReplica } = await start();
     signing.answer = () => 'working';

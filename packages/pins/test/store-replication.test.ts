@@ -87,7 +87,7 @@ async function start(capacities: readonly number[], agesInDays: readonly number[
   };
 }
 
-test('reads only the newest snapshots that fit from the store, and the rest once the reported capacity shortfall is added', async () => {
+test('reads the newest snapshots that fit from the store, and the rest once the missing capacity is added', async () => {
   // Use at most two hosts, because randomized placement would exclude a third.
   const capacities = fc.array(fc.integer({ min: 1, max: 3 }), { minLength: 1, maxLength: 2 });
   const ages = fc.uniqueArray(fc.constantFrom(2, 3, 9, 20, 29, 31, 200), { minLength: 1, maxLength: 6 });
@@ -171,15 +171,18 @@ test('corrects the size estimates of other snapshots after reading one that shar
 test.for([
   ['raw', 1],
   ['qcow2', 0],
-] as const)('reads a %s snapshot whose file is four times the host capacity %i times', async ([format, count]) => {
-  const { clock, seeder, glance, reads } = await start([2], [2]);
-  const linux = await imageOf('linux', [0]);
-  await seeder.download(linux);
-  for (const [ref, listed] of glance)
-    glance.set(ref, { ...listed, format, baseImage: linux.record.ref, imageBytes: 8 * PACK_BYTES });
-  await clock.advance(MINUTE_MS);
-  expect(reads).toHaveLength(count);
-});
+] as const)(
+  'estimates the size of a %s snapshot whose file is 4x the host capacity, and reads it %i times',
+  async ([format, count]) => {
+    const { clock, seeder, glance, reads } = await start([2], [2]);
+    const linux = await imageOf('linux', [0]);
+    await seeder.download(linux);
+    for (const [ref, listed] of glance)
+      glance.set(ref, { ...listed, format, baseImage: linux.record.ref, imageBytes: 8 * PACK_BYTES });
+    await clock.advance(MINUTE_MS);
+    expect(reads).toHaveLength(count);
+  },
+);
 
 test('reports already-read instead of no-capacity for a snapshot that was read once and evicted from all caches', async () => {
   const { clock, seeder, nodes, glance, replicas, hostsOf } = await start([1], [2]);

@@ -98,7 +98,7 @@ describeWith(['qemu-utils'], 'qcow2', () => {
     });
   });
 
-  test('an overlay takes clusters that are neither data nor zeroed from the backing file', () => {
+  test('an overlay reads from the backing file any cluster that it neither stores nor zeroes', () => {
     const base = Buffer.concat(Array.from({ length: 40 }, (_, i) => Buffer.alloc(CLUSTER_BYTES, i + 1)));
     writeFileSync(join(cwd, 'base.raw'), base);
     const { head } = encodeDisk({

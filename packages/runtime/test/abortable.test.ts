@@ -3,7 +3,7 @@ import { expect, test, vi } from 'vitest';
 import { abortable } from '../src/concurrency.ts';
 
 test.for(['before', 'during', 'after'])(
-  'rejects on an abort %s start(), and cancels any work that was started',
+  'rejects and cancels any started work if the signal is aborted %s start()',
   async (when) => {
     const controller = new AbortController();
     const cancel = vi.fn();

@@ -96,7 +96,7 @@ describe('systemClock with real timers', () => {
   });
 });
 
-test('fires an alarm once at the most recently set time, at least 1 ms later, and not after it is canceled', async () => {
+test('fires an alarm once at the most recently set time, unless it is canceled', async () => {
   const clock = createVirtualClock();
   const rings: { atMs: number; lateMs: number }[] = [];
   const alarm = createAlarm(clock, (lateMs) => rings.push({ atMs: clock.now(), lateMs }));

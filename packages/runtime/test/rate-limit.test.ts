@@ -145,7 +145,7 @@ describe('fairness between owners', () => {
   const mixes = [0, 1, 4, 40].flatMap((plain) => [0, 1, 4, 40].map((urgent) => [plain, urgent]));
 
   test.for(mixes)(
-    'gives each owner at least two thirds of its fair share against an owner with %d normal and %d urgent flows',
+    "keeps two thirds of each owner's fair share against a greedy owner with %d normal and %d urgent flows",
     async (mix) => {
       const [plain = 0, urgent = 0] = mix;
       const clock = createVirtualClock();
@@ -166,7 +166,7 @@ describe('fairness between owners', () => {
   const visits = [0, 4].flatMap((urgent) => [100, 1000, 4000].map((visitMs) => [visitMs, urgent]));
 
   test.for(visits)(
-    'gives over 70 percent of the rate to owners that alternate every %d ms against a greedy owner with %d urgent flows',
+    'gives owners that alternate every %d ms over 70 percent of the rate against a greedy one with %d urgent flows',
     async (visit) => {
       const [visitMs = 0, urgent = 0] = visit;
       const clock = createVirtualClock();

@@ -63,7 +63,7 @@ describe('semaphore', () => {
     expect(semaphore.active).toBe(0);
   });
 
-  test('lets running work keep its slot when the signal is aborted after it started', async () => {
+  test('keeps the slot for admitted work even if its signal is aborted afterwards', async () => {
     const semaphore = createSemaphore(1);
     const controller = new AbortController();
     const gate = Promise.withResolvers<string>();

@@ -10,7 +10,7 @@ function shortened(json: string, partBytes: number): Promise<string> {
 }
 
 test.for(['x', '"', '\\', '\u0001', 'ä', '😀', '\\u', '"}'])(
-  'truncates long strings of %j to valid JSON at any offset',
+  'truncates long strings of %j at any offset and keeps the JSON valid',
   async (unit) => {
     for (let shift = 0; shift < 7; shift++) {
       const long = 'a'.repeat(shift) + unit.repeat(3000);

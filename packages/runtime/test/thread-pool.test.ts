@@ -87,7 +87,7 @@ describe('thread pool', () => {
   });
 
   test.for(['exit', 'throw'])(
-    'rejects the tasks of a thread that dies by %s, and starts a new thread for the next task',
+    'rejects the tasks of a thread that dies (%s), and starts a new thread for the next task',
     async (how) => {
       const pool = anyPool(1);
       const tasks = [{ say: how }, { say: 1 }, { say: 2 }].map((task) => pool.run(task));

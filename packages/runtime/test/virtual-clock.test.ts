@@ -58,7 +58,7 @@ describe('virtual clock', () => {
     expect(clock.pending).toBe(0);
   });
 
-  test('does not fire a timer that was canceled before or during an advance', async () => {
+  test('does not fire a timer that was canceled, even by another timer during the same advance()', async () => {
     const clock = createVirtualClock();
     let calls = 0;
     const cancel = clock.after(10, () => (calls += 1));

@@ -22,7 +22,7 @@ describe('built-in scenarios', () => {
     expect(storm.limitMs).toBeGreaterThan(boundMs);
   });
 
-  test.each(names)('the lower bound of scenario %s is ten times shorter with ten times the link rate', (name) => {
+  test.each(names)('the lower bound of scenario %s drops to a tenth when the link rate is ten times higher', (name) => {
     const scenario = loadScenario(name);
     const slow = boundOf(expandScenario(scenario, { seed: 7, nodes: 20, link: 125e6 }));
     const fast = boundOf(expandScenario(scenario, { seed: 7, nodes: 20, link: 1250e6 }));

@@ -84,7 +84,7 @@ describe('watch table', () => {
     expect(confirmed.absent).toHaveLength(count - listed.length);
   });
 
-  test('reports the deletion of the last images in Glance, even if they were never read', () => {
+  test('reports the deletion of the last remaining images in Glance, even if they were never read', () => {
     const hash = { algorithm: 'sha512', value: 'ab' } as const;
     const table = tableOf();
     table.list([listedImage('last', { hash }), listedImage('queued', { status: 'queued' })], {

@@ -32,7 +32,7 @@ describe('expectedToFinish', () => {
     ).toEqual([0, 2]);
   });
 
-  test('requires an unshelve to finish if it arrives after its host has restarted, but not while the host is dead', () => {
+  test('requires an unshelve to finish if it arrives after its host restarts, but not while the host is dead', () => {
     const faults: StormFault[] = [
       { kind: 'kill', host: 1, atMs: 50 },
       { kind: 'restart', host: 1, atMs: 90, tornChunks: 3 },
@@ -72,7 +72,7 @@ describe('expectedToFinish', () => {
     expect([glance(5000), glance(Infinity)]).toEqual([[0, 1, 2], []]);
   });
 
-  test("does not require unshelves to finish if their partition's share of the Glance read limit is less than one read", () => {
+  test('does not require unshelves to finish if their partition gets less than one Glance read slot', () => {
     const reads = (budgetReads: number, ...faults: StormFault[]): number[] =>
       noSeeder({ origin: { ...origin, seeders: 0, isReadable: true, budgetReads }, faults });
     expect(reads(1, { kind: 'kill', host: 0, atMs: 10 })).toEqual([1, 2]);
@@ -80,7 +80,7 @@ describe('expectedToFinish', () => {
     expect([reads(2, partition), reads(3, partition), reads(Infinity, partition)]).toEqual([[], [0], [0]]);
   });
 
-  test('requires unshelves to finish after a graceful seeder shutdown if at most two hosts are lost, but not after a seeder crash', () => {
+  test('counts seeders as a source after a graceful shutdown with at most two lost hosts, but not after a crash', () => {
     const leave = (isOrderly: boolean, atMs = 100): StormFault => ({ kind: 'seedersLeave', isOrderly, atMs });
     expect(withFaults(leave(false))).toEqual([]);
     expect(withFaults(leave(true))).toEqual([0, 1, 2]);
@@ -99,7 +99,7 @@ describe('expectedToFinish', () => {
     expect(expected({ faults: [leave(true)], unshelves: [{ host: 0, image: 0, atMs: 100 }] })).toEqual([]);
   });
 
-  test('requires an unshelve to finish if peers together have the entire image, and stay up or restart without data loss', () => {
+  test('requires an unshelve to finish if peers that survive with their data together hold the entire image', () => {
     const unshelves = [{ host: 0, image: 0, atMs: 0 }];
     const holdings = [
       { host: 1, run: { pack: 0, firstChunk: 0, chunkCount: 25 } },

@@ -67,7 +67,7 @@ describe('trace writer', () => {
     expect(events.find(({ ph }) => ph === 'i')).toMatchObject({ name: 'hedge', ts: 5000, s: 't' });
   });
 
-  test('never overlaps spans on a thread, names each thread before its first span, and writes deterministic output', () => {
+  test('never overlaps spans on a thread, for any sequence of events', () => {
     const step = fc.record({
       afterMs: fc.integer({ min: 0, max: 3 }),
       place: fc.nat(2),

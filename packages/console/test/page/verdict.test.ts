@@ -39,7 +39,7 @@ describe('the bottleneck verdict', () => {
     [0, 100, null, undefined, 'No data is flowing', 'is sending nothing'],
     [40, null, null, undefined, 'Inconclusive', 'no limit'],
   ] as const)(
-    'evaluates a store at %s B/s with limit %s, link %s and reported bottleneck %s as: %s',
+    'with store rate %s B/s, limit %s, link %s and host-reported bottleneck %s, reports "%s"',
     ([rate, limit, link, bottleneck, ...message]) => {
       const verdict = currentVerdict(store(steady(rate), limit, link), [host({ bottleneck })]);
       expect(verdict).toMatchObject({ headline: message[0], reason: expect.stringContaining(message[1]) });
@@ -55,7 +55,7 @@ describe('the bottleneck verdict', () => {
     expect(currentVerdict(store(steady(100), 100), []).kind).toBe('full');
   });
 
-  test('reports idle when nothing is downloading, and makes no claim about the store on a node', () => {
+  test("reports idle when nothing is downloading, and gives no verdict on the store from a single node's data", () => {
     expect(currentVerdict(store([...steady(100), 0], 100), [ended()]).kind).toBe('idle');
     expect(currentVerdict(store(steady(1), 100), [host()], false).headline).toBe('This host is downloading');
   });
@@ -64,7 +64,7 @@ describe('the bottleneck verdict', () => {
     [100, 'The store was the bottleneck'],
     [40, 'The store was the bottleneck for 40% of the time'],
     [10, 'The store was not the bottleneck'],
-  ] as const)('evaluates a load test whose store link is saturated for %i of 100 s as: %s', ([seconds, headline]) => {
+  ] as const)('for a load test that saturates the store link for %i of 100 s, reports "%s"', ([seconds, headline]) => {
     const sent = [...steady(100, seconds), ...steady(0, 100 - seconds)];
     expect(loadTestVerdict(store(sent, null, 100), [ended()]).headline).toBe(headline);
   });

@@ -172,7 +172,7 @@ function changingTests(
   withImage: WithImage,
   { isReplaceable }: OriginHarness['capabilities'],
 ): void {
-  test('reports a removed image as not found, both by ref and when opened from an earlier description', async () => {
+  test('fails both describe and open with ORIGIN_NOT_FOUND after an image is removed', async () => {
     const { origin, image, remove } = await withImage(1000);
     await remove(image.ref);
     await expectCode(origin.describe(image.ref), 'ORIGIN_NOT_FOUND');
@@ -184,7 +184,7 @@ function changingTests(
       ['of a different size', 70_000],
       ['of the same size', 100_000],
     ] as const)(
-      'reports a new version and rejects reads of the old one after an image is replaced with content %s',
+      'detects that an image was replaced with content %s, and rejects reads of the old version',
       async ([, size]) => {
         const { origin, image, replace } = await withImage(100_000);
         await replace?.(image.ref, sampleBytes(size, 99));

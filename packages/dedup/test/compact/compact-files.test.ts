@@ -32,7 +32,7 @@ async function start(bases: number, maxIndexBytes?: number) {
 }
 
 test.for([1, 4, 20])(
-  'finds the shared blocks of %i base images with an index that holds 1 block in 80, as for a 60 TiB store',
+  'finds most shared blocks when the index holds only 1 block in 80 (base images: %i)',
   async (bases) => {
     const maxIndexBytes = (160 * blocksPerFile * ENTRY_BYTES) / 80;
     const { run, list, countDuplicateBytes, path } = await start(bases, maxIndexBytes);

@@ -35,7 +35,7 @@ function cachedBy(store: readonly Image[]): string[] {
 }
 
 describe('digest table', () => {
-  test('counts a public chunk once and any other chunk once per image, in any image order, and tracks how many images use each', () => {
+  test('counts a public chunk once and a private chunk once per image, regardless of image order', () => {
     fc.assert(
       fc.property(images, (store) => {
         const table = createDigestTable(1000, (i) => store[i]?.dedupScope ?? 0);
@@ -59,7 +59,7 @@ describe('digest table', () => {
     expect(duplicates.map(({ bytes }) => bytes)).toEqual([6, 6]);
   });
 
-  test('stays within its size limit when it has to sample, counts every use of a sampled chunk, and is unbiased', () => {
+  test('stays within its size limit by sampling, and produces unbiased estimates', () => {
     const random = createSeededRandom(7);
     const counts: number[] = [];
     for (let run = 0; run < 200; run += 1) {

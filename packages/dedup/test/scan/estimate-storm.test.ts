@@ -28,7 +28,7 @@ function subsets<T>(items: readonly T[], size: number): T[][] {
   return items.flatMap((item, i) => subsets(items.slice(i + 1), size - 1).map((rest) => [item, ...rest]));
 }
 
-test('the estimate is an upper bound on the bytes read from the Glance store, averaged over all image selections', () => {
+test('the estimate is an upper bound on the average bytes that a storm reads from the Glance store', () => {
   fc.assert(
     fc.property(stores, fc.nat(), (images, pick) => {
       const unshelves = 1 + (pick % images.length);

@@ -29,7 +29,7 @@ describe('public image lookup', () => {
     expect(await world.run(requester.images.findRecords(image.key.ref))).toEqual([record]);
   });
 
-  test('returns no records immediately, without dialing, if no host has the image anymore', async () => {
+  test('returns an empty result immediately, without dialing, if no host has the image anymore', async () => {
     const { world, holder, find } = await setUp();
     await give(holder, image);
     await world.settle();

@@ -79,7 +79,7 @@ describe('private image lookup', () => {
     },
   );
 
-  test('finds 36 private images concurrently even though their queued token checks exceed the timeout of one call', async () => {
+  test('finds 36 private images concurrently although their token checks together exceed the RPC timeout', async () => {
     const world = createImageWorld();
     const seeder = await world.add('seeder', { mayDownload: () => world.clock.sleep(10_000).then(() => true) });
     const requester = await world.add('asks');
@@ -124,7 +124,7 @@ describe('private image lookup', () => {
     expect(checks).toBe(64);
   });
 
-  test('finds a private image without a token if the host has its signed record, as it does with a pin', async () => {
+  test('finds a private image without a token if the host has its signed record, for example from a pin', async () => {
     const { world, record } = await setUp();
     const pinning = await world.add('pins', noAccount);
     await world.settle();
@@ -138,7 +138,7 @@ describe('private image lookup', () => {
     ['only the ID of the signed manifest', false, undefined],
     ['different chunks', false, { content: 'other' }],
   ] as const)(
-    'grants access to a private image only with proof of its content (offer with %s: %s)',
+    'requires proof of content for access to a private image (host offers %s, granted: %s)',
     async (_, isOpened, content) => {
       const world = createImageWorld();
       const verdicts: boolean[] = [];
@@ -185,7 +185,7 @@ describe('private image lookup', () => {
 
 describe('host without the image secret', () => {
   test.each(['holder', 'requester'] as const)(
-    'the %s treats a request without the secret like one for an unknown image, including its timing',
+    'the %s answers a request without the secret exactly as for an unknown image, with the same timing',
     async (who) => {
       const hosts = await setUp();
       const { world, curious, record } = hosts;
@@ -230,7 +230,7 @@ describe('host without the image secret', () => {
     ['curious', manifest.dedupScope],
     ['seeder', publicScope],
   ] as const)(
-    'does not serve a private manifest through a record that the %s host signed for another image in scope %s',
+    "does not leak a private manifest via another image's record (signed by the %s host, scope %s)",
     async (who, dedupScope) => {
       const hosts = await setUp();
       const { world, holder, curious } = hosts;
@@ -247,7 +247,7 @@ describe('host without the image secret', () => {
     },
   );
 
-  test('does not serve a private descriptor that the serving host has also looked up with an incorrect secret', async () => {
+  test('does not leak a private descriptor after the serving host looks up the pack with a wrong secret', async () => {
     const { world, requester, curious } = await setUp();
     await world.run(requester.images.findDescriptor(pack.id, pack));
     for (const secret of [undefined, new Uint8Array(32).fill(1)]) {

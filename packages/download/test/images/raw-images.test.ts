@@ -76,7 +76,7 @@ test.each([false, true])(
   },
 );
 
-test('does not mistake a regular image that an earlier seeder published under a raw image name for a raw image', async () => {
+test('ignores a regular image that an older seeder published under a raw image name', async () => {
   const { world, seeder, node, find } = await start();
   const image = imageOf('raw-image:debian');
   await give(seeder, image);
@@ -110,7 +110,7 @@ test('accepts a raw image whose manifest is much larger than the compressed sour
   expect(await find(node, rawImage)).toBe(rawImage.manifest.id);
 });
 
-test("omits raw images from listings, and relays the source image's tombstone to a host that has only the raw image", async () => {
+test('omits raw images from listings, and tombstones them together with their source image', async () => {
   const { world, seeder, node, peer, find } = await start();
   const rawImage = rawImageOf('debian');
   await give(peer, rawImage, await give(seeder, rawImage));

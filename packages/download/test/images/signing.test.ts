@@ -101,7 +101,7 @@ test('hosts contact only one seeder if that seeder signs the image', async () =>
   expect([asked.length, new Set(asked).size]).toEqual([nodes.length, 1]);
 });
 
-test("a host keeps using a seeder that dropped out of the tracker's member list while it is still connected", async () => {
+test("a host keeps using a connected seeder that has dropped out of the tracker's member list", async () => {
   const { world, seeders, nodes, asked } = await startSeeders('signed');
   const { key } = imageOf('image');
   for (const seeder of seeders) seeder.stall();
@@ -116,7 +116,7 @@ test("a host keeps using a seeder that dropped out of the tracker's member list 
   for (const { images } of nodes) expect(images.seedersFor(key.ref)).toEqual([]);
 });
 
-test('reports a missing source to each seeder at most once every two seconds, and seeders ignore reports for untrusted records', async () => {
+test('reports a missing source to each seeder at most once every two seconds, and only for signed records', async () => {
   const { world, seeders, asked } = await startSeeders('signed');
   const node = await world.add('asks');
   await world.settle();

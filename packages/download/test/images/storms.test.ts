@@ -23,7 +23,7 @@ test.each([
   [40, false],
   [40, true],
 ])(
-  'when %i hosts start concurrently, 24 fetch descriptors from the seeder and the others dial once each (private: %s)',
+  'of %i concurrent hosts, 24 fetch from the seeder and the rest dial one peer each (private: %s)',
   async (hosts, isPrivate) => {
     const { world, seeder, nodes, sent } = await setUp(hosts);
     const image = imageOf('debian', { packs: 3, chunks: CHUNKS, isPrivate });
@@ -36,7 +36,7 @@ test.each([
   },
 );
 
-test('an image held by a single node reaches 60 hosts with one dial each, only 24 of them to that node', async () => {
+test('an image on a single node reaches 60 hosts with one dial each, and only 24 of them dial that node', async () => {
   const { world, nodes } = await setUp(60);
   const [holder, image] = [await world.add('has'), imageOf('snapshot', { isPrivate: true })];
   await give(holder, image);

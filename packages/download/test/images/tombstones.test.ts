@@ -88,7 +88,7 @@ describe.each([true, false])('tombstoned image (private: %s)', (isPrivate) => {
   });
 
   if (isPrivate)
-    test('does not revive a tombstoned private image because of a later offer', async () => {
+    test('a later offer does not revive a tombstoned private image', async () => {
       const { world, seeder, holder } = await setUp(image);
       await seeder.images.publishTombstone(key);
       await world.settle();

@@ -70,7 +70,7 @@ test('reports a peer that sent corrupt data even if it cost little time', async 
   expect(notified.words.join(' ')).toContain('12D3corrupt sent corrupt data');
 });
 
-test('explains a failed download with the error that the command reported instead of a cause for its duration', async () => {
+test('explains a failed download with its error message instead of a bottleneck', async () => {
   const message = 'no host has image image. "quarry images" lists the images';
   const notified = explainDownload(await recordOf([], 5000, { reason: 'IMAGE_NOT_FOUND', message }), place);
   expect(notified).toMatchObject({ error: 'IMAGE_NOT_FOUND', cause: 'no host has image image' });

@@ -33,7 +33,7 @@ test('a thread with little work per wakeup is not CPU-starved, however long it w
   );
 });
 
-test('waiting for a CPU half of the time with a backlog delays streams only in the transfer thread', () => {
+test('a backlogged thread that waits for a CPU half of the time delays streams only if it is a transfer thread', () => {
   const times = { runMs: 50, queuedMs: 500, sleeps: 15 };
   expect(inOneSecond(times).streamCpu).toBe(1);
   expect(inOneSecond({ ...times, role: 'main' })).toMatchObject({ streamCpu: 0, anyCpu: 1 });
@@ -45,7 +45,7 @@ test('one saturated thread is a bottleneck, but several half-idle threads are no
   expect(inOneSecond({}, { runMs: 950, role: 'worker' })).toMatchObject({ streamCpu: 0, anyCpu: 1 });
 });
 
-test('the pressure log retains a bounded number of periods, only those with pressure, up to the present moment', async () => {
+test('the pressure log retains a bounded number of periods with pressure, including the current one', async () => {
   const clock = createVirtualClock();
   let runMs = 0;
   const log = createPressureLog(clock, () => sampleOf({ runMs }));

@@ -58,7 +58,7 @@ test.for([false, true])(
   },
 );
 
-test('returns correct data for every read and delivers the file to every owner despite restarts, deletions and failures', async () => {
+test('serves correct data and delivers the file to every owner despite restarts, deletions and failures', async () => {
   const read = fc.record({ offset: fc.nat(rawImage.bytes.length - 1), length: fc.integer({ min: 1, max: 5 * CHUNK }) });
   const disruption = fc.constantFrom(
     'restart',
@@ -123,31 +123,34 @@ test('serves zeros and previously read chunks without a source, even after a del
   expect(await host.daemon.catalog.findRecords(rawImage.record.ref)).toEqual([]);
 });
 
-test.for([false, true])('fills an idle lazy file only if its link is used (used: %s)', async (isLinkUsed) => {
-  await using host = await createLazyHost(seeder);
-  const { world, directory } = host;
-  Object.assign(world, { mayFill: true, freeBytes: 0 });
-  const { name } = await host.daemon.files.open(rawImage, {
-    directory,
-    label: 'base',
-    timeoutMs: 1000,
-    idle: {},
-  });
-  expect(await host.read(name, 7, 100)).toEqual(rawImage.bytes.subarray(7, 107));
-  await host.restart();
-  world.linkChecks = 0;
-  await until(async () => expect(world.linkChecks).toBeGreaterThan(2));
-  expect([world.fetches, world.references, await host.daemon.files.list()]).toEqual([[], 1, []]);
+test.for([false, true])(
+  'downloads a lazy file that was opened as idle only if a disk uses its link (used: %s)',
+  async (isLinkUsed) => {
+    await using host = await createLazyHost(seeder);
+    const { world, directory } = host;
+    Object.assign(world, { mayFill: true, freeBytes: 0 });
+    const { name } = await host.daemon.files.open(rawImage, {
+      directory,
+      label: 'base',
+      timeoutMs: 1000,
+      idle: {},
+    });
+    expect(await host.read(name, 7, 100)).toEqual(rawImage.bytes.subarray(7, 107));
+    await host.restart();
+    world.linkChecks = 0;
+    await until(async () => expect(world.linkChecks).toBeGreaterThan(2));
+    expect([world.fetches, world.references, await host.daemon.files.list()]).toEqual([[], 1, []]);
 
-  world.isLinkUsed = isLinkUsed;
-  await removeImage(host.daemon, rawImage.record.ref);
-  await untilGone(host);
-  await expectNothingKept(host);
-  if (isLinkUsed) expect((await readFile(join(host.root, 'base'))).equals(rawImage.bytes)).toBe(true);
-  else expect([world.fetches, host.daemon.cache.usage().presentBytes]).toEqual([[], 0]);
-});
+    world.isLinkUsed = isLinkUsed;
+    await removeImage(host.daemon, rawImage.record.ref);
+    await untilGone(host);
+    await expectNothingKept(host);
+    if (isLinkUsed) expect((await readFile(join(host.root, 'base'))).equals(rawImage.bytes)).toBe(true);
+    else expect([world.fetches, host.daemon.cache.usage().presentBytes]).toEqual([[], 0]);
+  },
+);
 
-test('does not need a seeder for an idle file whose owner supplies the chunks, even if the file is used after a deletion', async () => {
+test('needs no seeder if an idle owner supplies the chunks, even if the file is used after the image is deleted', async () => {
   await using host = await createLazyHost(seeder);
   const { world, directory } = host;
   Object.assign(world, { mayFill: true, isKept: false });
@@ -170,7 +173,7 @@ test('does not need a seeder for an idle file whose owner supplies the chunks, e
   expect((await readFile(join(host.root, 'base'))).equals(rawImage.bytes)).toBe(true);
 });
 
-test('opens a lazy file for a snapshot that the seeder evicted only if its changed blocks arrive and its base image is retained', async () => {
+test('opens a snapshot that the seeder evicted only if the owner supplies its delta and the base image is pinned', async () => {
   const snapshot = await publishRawImage(seeder, 'snapshot', [...numbers(100, 78), 501, 502], 'project:a');
   await using host = await createLazyHost(seeder);
   const { world, directory } = host;
@@ -232,7 +235,7 @@ test.for([false, true])(
 );
 
 test.for([false, true])(
-  'fills an idle file from a local raw file where the data matches (local file corrupt: %s)',
+  "fills a lazy file from the matching data of its owner's local raw file (local file corrupt: %s)",
   async (isDamaged) => {
     await using host = await createLazyHost(seeder);
     const { world, directory } = host;
@@ -255,7 +258,7 @@ test.for([false, true])(
   },
 );
 
-test('serves any read of an idle file from the local raw file when no other host has the chunks', async () => {
+test("serves any read from an idle owner's local raw file although no other host has the chunks", async () => {
   await using host = await createLazyHost(seeder);
   const copy = join(host.root, 'baseImage');
   await writeFile(copy, rawImage.bytes);
@@ -269,7 +272,7 @@ test('serves any read of an idle file from the local raw file when no other host
 });
 
 test.for(['missing', 'short', 'damaged'])(
-  'reads an idle file from other hosts if the local raw file is %s',
+  "serves a read from other hosts if an idle owner's local raw file is %s",
   async (fault) => {
     await using host = await createLazyHost(seeder);
     const copy = join(host.root, 'baseImage');
@@ -303,7 +306,7 @@ test('gives each owner a copy if the complete file cannot be hard-linked', async
   await expectNothingKept(host);
 });
 
-test('moves a corrupt state file aside and completes the other lazy files', async () => {
+test('moves a corrupt state file aside and finishes downloading the other lazy files', async () => {
   await using host = await createLazyHost(seeder);
   const state = `${await open(host, rawImage, 'one')}.state`;
   await open(host, plain, 'two');
@@ -404,7 +407,7 @@ test('reads and fills a lazy file after the host has lost its cache', async () =
 });
 
 test.for(['Nova downloads the image', 'the source returns', 'no disk references it'])(
-  'removes the link of a lazy file that has had no source for 15 minutes, and releases the file when %s',
+  'unlinks a lazy file after 15 minutes without a source, and releases it when %s',
   async (end) => {
     await using host = await createLazyHost(seeder);
     const { world } = host;
@@ -425,7 +428,7 @@ test.for(['Nova downloads the image', 'the source returns', 'no disk references 
   },
 );
 
-test("completes a lazy file after a chmod has revoked the daemon's write permission", async () => {
+test("finishes downloading a lazy file although a chmod has revoked the daemon's write permission", async () => {
   await using host = await createLazyHost(seeder);
   await open(host, plain);
   Object.assign(host.world, { isClosedToDaemon: true, mayFill: true });

@@ -340,7 +340,7 @@ describe('upload ingest', () => {
   test.for([
     ['takes longer than the response can wait', { publishMs: 20 }],
     ['is too far behind to be worth waiting for', { publishMs: 3_600_000, publishBytes: 1000 }],
-  ] as const)('publishes the image after the upload response if the ingest %s', async ([, options]) => {
+  ] as const)('responds first and publishes the image later if the ingest %s', async ([, options]) => {
     const { glance, images, uploaded, put } = await open(options);
     const { id } = glance.add();
     let resume = (): void => {};

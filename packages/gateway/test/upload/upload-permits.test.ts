@@ -43,7 +43,7 @@ describe.for(['python-glanceclient', 'openstacksdk/4.4.0 keystoneauth1/5.10.0', 
     const uploadsInGlance = (): number => running.glance.requests.filter(({ line }) => line.startsWith('PUT')).length;
 
     test.for([1, 3, 4, 65_536])(
-      'forwards the complete snapshot if its qcow2 header starts with a block of %i bytes',
+      'forwards the complete qcow2 snapshot if its first block is %i bytes long',
       async (at) => {
         const id = add('qcow2');
         await show(id);
@@ -72,7 +72,7 @@ describe.for(['python-glanceclient', 'openstacksdk/4.4.0 keystoneauth1/5.10.0', 
     );
 
     test.for([401, 409, 500, 503])(
-      'rejects retries of a snapshot upload after a %i, but accepts it when the Nova action is repeated',
+      'rejects retries of a snapshot upload after a %i, but accepts the upload when the Nova action is repeated',
       async (status) => {
         const id = add('qcow2');
         running.glance.puts = [(scene) => scene.answer(status), (scene) => scene.take()];
@@ -113,7 +113,7 @@ describe.for(['python-glanceclient', 'openstacksdk/4.4.0 keystoneauth1/5.10.0', 
       ['metadata shared exclusive', 502],
       ['shared exclusive metadata exclusive', 204],
     ] as const)(
-      'accepts a raw snapshot on the metadata connection only if no other process could have received a first attempt (events: %s)',
+      "trusts a raw snapshot's connection only if no other process could have received a first attempt (%s)",
       async ([events, status]) => {
         const id = add('raw');
         for (const event of events.split(' ')) {
@@ -135,11 +135,11 @@ describe.for(['python-glanceclient', 'openstacksdk/4.4.0 keystoneauth1/5.10.0', 
       await closed;
     });
 
-    test('needs a permit for a snapshot upload that has a service token but no request ID', async () => {
+    test('requires a permit for a snapshot upload that has a service token but no request ID', async () => {
       expect(await put(add('raw'), [TAIL], { 'User-Agent': name, 'X-Service-Token': 'nova' })).toBe(502);
     });
 
-    test('needs no permit from a non-service client, but still rejects retries and a missing qcow2 header', async () => {
+    test('requires no permit from a non-service client, but still rejects retries and a missing qcow2 header', async () => {
       const headers = { 'User-Agent': name };
       const id = add('raw');
       running.glance.puts = [(scene) => scene.answer(503), (scene) => scene.take()];
@@ -151,7 +151,7 @@ describe.for(['python-glanceclient', 'openstacksdk/4.4.0 keystoneauth1/5.10.0', 
       expect(await put(id, [TAIL], headers)).toBe(204);
     });
 
-    test("needs a permit for a service's upload if Glance does not return the image metadata", async () => {
+    test("requires a permit for a service's upload if Glance does not return the image metadata", async () => {
       running.glance.onShow = (response) => Boolean(response.writeHead(503).end());
       expect([await put(add('raw'), [TAIL]), uploadsInGlance()]).toEqual([502, 0]);
     });

@@ -26,7 +26,7 @@ describe('uploadResponseStatus', () => {
     [503, 502, 502, 503],
     [504, 504, 504, 504],
   ] as const)(
-    "maps Glance's %i to %i for a sending client, %i if it has a service token, and %i for a waiting client",
+    "maps Glance's %i to %i once the body has started, %i with a service token, and %i before 100 Continue",
     (row) => {
       const [status, sending, withServiceToken, waiting] = row;
       expect(uploadResponseStatus(status, SENDING)).toBe(sending);

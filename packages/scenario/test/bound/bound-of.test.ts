@@ -48,7 +48,7 @@ describe('boundOf', () => {
     expect(boundMs).toBe(14_000);
   });
 
-  test('bounds the time by the busiest host that is the only source of some chunks, counting each chunk once', () => {
+  test('bounds the time by the busiest host that is the only source of some chunks', () => {
     const held = (holder: number, pack: number): Storm['holdings'][number] => ({
       host: holder,
       run: { pack, firstChunk: 0, chunkCount: 40 },
@@ -68,7 +68,7 @@ describe('boundOf', () => {
     expect(boundOf({ ...storm, faults: both }).parts.holderMs).toBe(0);
   });
 
-  test("counts chunks that no host in a zone has cached once against that zone's downlink", () => {
+  test("counts a chunk once against a zone's downlink if no host in that zone has it cached", () => {
     const zone = (down: number): Storm['zones'][number] => ({
       name: 'z',
       upBytesPerSecond: Infinity,
@@ -100,7 +100,7 @@ describe('boundOf', () => {
     expect(boundMs).toBe(71_000);
   });
 
-  test('needs no origin reads for a shelved image, and does not raise the lower bound if the shelve happens after the request', () => {
+  test('excludes origin time for an image that a host shelves, even if the shelve comes after the unshelve request', () => {
     const storm = stormOf({
       hosts: [host(10), host(10)],
       packs: [{ chunks: 100 }],
@@ -113,7 +113,7 @@ describe('boundOf', () => {
     expect(shelvedAt(5001)).toMatchObject({ uniqueBytes: 100 * chunkBytes, parts: { originMs: 0 }, boundMs: 15_000 });
   });
 
-  test('excludes unshelves from the lower bound if their host is malicious or crashes after the request, even if it restarts', () => {
+  test('excludes an unshelve if its host is malicious, or crashes after the request even if it later restarts', () => {
     const storm = stormOf({
       hosts: [host(10, 1), host(10, 2), host(10, 3), host(10, 4), host(10, 8)],
       packs: [{ chunks: 8 }],
@@ -132,7 +132,7 @@ describe('boundOf', () => {
     expect(boundOf(storm).parts.nodeMs).toBe(2030);
   });
 
-  test("uses Glance's link, capped by the rate limit, when there is no seeder, and returns Infinity if the data has no source", () => {
+  test("uses Glance's rate-limited link if there is no seeder, and returns Infinity if the data has no source", () => {
     const storm = stormOf({
       hosts: [host(100)],
       packs: [{ chunks: 100 }],

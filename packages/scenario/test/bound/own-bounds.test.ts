@@ -16,7 +16,7 @@ function ownMs(
 }
 const fastOrigin: Partial<Storm> = { origin: { ...stormOf({}).origin, bytesPerSecond: Infinity } };
 
-test('bounds a single unshelve by transferring its missing chunks over the slower of the host downlink and the origin link', () => {
+test("bounds a single unshelve by its missing chunks and the slower of the host's and the origin's link", () => {
   expect(ownMs({}, [0, 0, 500])).toEqual([10_000]);
   expect(ownMs({ hosts: [host(10, 5)] }, [0, 0, 500])).toEqual([20_000]);
   const holdings: Storm['holdings'] = [{ host: 0, run: { pack: 0, firstChunk: 0, chunkCount: 60 } }];

@@ -53,7 +53,7 @@ test('no component of the lower bound exceeds the completion time of a feasible 
   );
 });
 
-test('the lower bound of a single unshelve never exceeds the overall bounds for the host links and the origin link', () => {
+test("the lower bound of one unshelve never exceeds the scenario's overall bound for host and origin links", () => {
   fc.assert(
     fc.property(tinyStorm, (storm) => {
       const { parts, ownMs } = boundOf(storm);

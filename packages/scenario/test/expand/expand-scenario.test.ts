@@ -36,7 +36,7 @@ describe('link expansion', () => {
 describe('image expansion', () => {
   const snapshots = `${image}[[images]]\nname = "big"\ncount = "perHost"\nsize = "300 pieces"\nmaxSize = "900 pieces"\nbase = "image"\ncommon = "15%"\n[[unshelves]]\nimages = "big"\nchoose = "own"\n`;
 
-  test('shares whole 1 MiB pieces with the base image, and puts unique chunks in separate packs of at most 4,096 chunks', () => {
+  test('shares whole 1 MiB pieces with the base image, and stores unique chunks in packs of at most 4,096', () => {
     const storm = stormFrom(snapshots);
     const sizes = storm.images.slice(1).map(({ runs }) => chunks(runs));
     expect(storm.images).toHaveLength(41);
@@ -124,7 +124,7 @@ describe('initial cache contents', () => {
     expect(new Set(holdings.map(({ host }) => host)).size).toBeGreaterThanOrEqual(39);
   });
 
-  test('assigns all unshelves to surviving hosts, and requires only the images shelved on dead hosts from the origin', () => {
+  test('assigns all unshelves to surviving hosts, and needs the origin only for images shelved on dead hosts', () => {
     const storm = stormFrom(`dead = "25%"\n${shelved}`);
     const lost = storm.images.filter(({ shelvedOn = 0 }) => shelvedOn >= 30).length;
     expect(storm.faults).toEqual(Array.from({ length: 10 }, (_, at) => ({ kind: 'kill', host: 30 + at, atMs: 0 })));

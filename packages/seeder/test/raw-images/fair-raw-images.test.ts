@@ -86,7 +86,7 @@ describeWith(['Landlock'], 'raw image scheduling while qemu-img hangs', () => {
     expect(await seeder.outcome('vm-shelved')).toBe(PUBLISHED);
   });
 
-  test("makes a snapshot wait only for its own base image, and for a tenant's base image only during its conversion", async () => {
+  test("waits only for a snapshot's own base image, and for a tenant's base image only during its conversion", async () => {
     await keepBusy([undefined, 'eve'], 3);
     const waits = async (baseName: string | undefined, isOfUser: boolean): Promise<boolean> => {
       const baseImage = baseName === undefined ? undefined : imageRef(baseName);
@@ -108,7 +108,7 @@ describeWith(['Landlock'], 'raw image scheduling while qemu-img hangs', () => {
 });
 
 describe('raw image eviction in a full cache', () => {
-  test("never evicts a raw image of the operator or of a project that uses less space for a tenant's image", async () => {
+  test("does not let a tenant's image evict raw images of the operator or of a project that uses less space", async () => {
     await seedAndConvert('of-operator', 1);
     await seedAndConvert('of-alice', 2, 'alice');
     for (const seed of [3, 4]) await seedAndConvert(`of-eve-${seed}`, seed, 'eve');

@@ -169,7 +169,7 @@ test('warns once if qemu-img is missing, and still builds raw images for raw-for
 });
 
 describeWith(['Landlock'], 'hanging qemu-img', () => {
-  test('runs qemu-img with resource limits, private files and no capabilities or secrets, and kills it on timeout', async () => {
+  test('runs qemu-img with resource limits and minimal privileges, and kills it on timeout', async () => {
     const program = await fakeQemuImg(root, HANGING);
     vi.stubEnv('OS_PASSWORD', 'secret');
     await seeder.seed('a', qcow2(), { format: 'qcow2' });

@@ -24,7 +24,7 @@ afterEach(async () => {
   await seeder.close();
 });
 
-test("builds a snapshot's raw image without caching new data, reading only the header, the tables and the first chunk", async () => {
+test("builds a snapshot's raw image from its qcow2 header, tables and first chunk, without caching new data", async () => {
   await seeder.seed('baseImage', writeQcow2({ virtualBytes: 20 * CHUNK, clusters: clustersAt(0, 1, 2, 3) }));
   expect(await seeder.outcome('baseImage')).toBe(PUBLISHED);
   const reads = vi.spyOn(seeder.cache, 'readChunks');

@@ -133,7 +133,7 @@ describe('signing with forged offers', () => {
 });
 
 test.for(kinds)(
-  'with a full cache, rejects an offer with %s, retains none of it, and then signs a valid offer',
+  'rejects an offer with %s when the cache is full, and can still sign a valid one afterward',
   async (kind) => {
     const seeder = await openDiskSeeder({});
     onTestFinished(seeder.close);
@@ -154,7 +154,7 @@ test.for(kinds)(
 test.for([
   { what: 'an all-zero chunk', chunk: Buffer.alloc(CHUNK_BYTES), at: 2, reason: 'all-zero chunk' },
   { what: 'the wrong chunker', chunk: Buffer.alloc(CHUNK_BYTES, 'no disk'), at: 0, reason: 'unexpected chunker' },
-])('rejects an offer with correct data but $what, which no host would generate', async ({ chunk, at, reason }) => {
+])('rejects an offer whose data is correct but that uses $what', async ({ chunk, at, reason }) => {
   const seeder = await openDiskSeeder({});
   onTestFinished(seeder.close);
   // The larger image is hashed on a separate thread.

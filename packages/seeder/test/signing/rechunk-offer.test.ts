@@ -11,7 +11,7 @@ test.for([
   { dedupScope: publicScope, hasData: true },
   { dedupScope: publicScope, hasData: false },
 ])(
-  'rechunks an offer in $dedupScope without reading the origin or adopting unknown packs (host has base image: $hasData)',
+  'rechunks an offer in $dedupScope that references unknown public packs (host has base image: $hasData)',
   async (given) => {
     const { dedupScope, hasData } = given;
     const seeder = await openDiskSeeder({});

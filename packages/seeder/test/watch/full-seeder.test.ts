@@ -87,7 +87,7 @@ test('checks a forged offer only once when the cache is full, no matter how ofte
   expect(logged('offer rejected')).toHaveLength(1);
 });
 
-test('limits background reads to recent snapshots that have a hash and fit in free space, and reads each only once', async () => {
+test('reads only recent snapshots with a hash in the background, each once and only into free space', async () => {
   const { glance, watcher, cache, shelved, list } = await start(2 * IMAGE_BYTES);
   glance.add(diskOf(1), shelved(31));
   const { ref } = glance.add(diskOf(2), { ...PUBLIC, os_hash_value: null });
@@ -113,7 +113,7 @@ test('retains an image read for a host until it is delivered, and does not read 
   expect(glance.use.opened).toEqual([first.ref, second.ref]);
 });
 
-test.for([1, 2])('reads an image only if a host is still waiting after %i of two hosts leave', async (leaving) => {
+test.for([1, 2])('when %i of two waiting hosts leave, reads the image only if one remains', async (leaving) => {
   const { glance, watcher, ask, shelved, list } = await start(Infinity);
   const gate = Promise.withResolvers<void>();
   glance.faults.readWaitsFor = gate.promise;
@@ -147,7 +147,7 @@ test.for([
   { hasRanges: true, breaksAfter: [1, 0, 0, 70_000, 5, 100_000], lostBytes: 0 },
   { hasRanges: false, breaksAfter: [70_000, 100_000], lostBytes: 170_000 },
 ])(
-  'resumes an interrupted read if the store supports range requests, and restarts it otherwise (ranges: $hasRanges)',
+  'resumes an interrupted read only if the store supports range requests (ranges: $hasRanges)',
   async ({ lostBytes, ...link }) => {
     const { glance, read, wait } = await start(Infinity);
     Object.assign(glance.link, link);

@@ -11,7 +11,7 @@ function record(name: string, problem?: string): GlanceListing {
   return { record: { ref, name, status: 'active', problem } as GlanceListing['record'], image: undefined };
 }
 
-test('lists an image with unusable metadata together with the reason, and reports it as skipped until the metadata changes', async () => {
+test('reports an image with unusable metadata as skipped, with the reason, until its metadata changes', async () => {
   const warnings: string[] = [];
   const skipped = createSkippedItems(({ name }) => warnings.push(name));
   let records = [record('good'), record('odd', 'its size is null')];

@@ -43,7 +43,7 @@ test('queries Glance once and reads the image once for 300 waiting hosts', async
 });
 
 test.for([PUBLIC, SNAPSHOT])(
-  'starts reading an image that a host is waiting for without waiting for queued or running reads (%#)',
+  'starts reading an image for a waiting host immediately, ahead of queued and running reads (%#)',
   async (kind) => {
     const { glance, watcher, ask, clock } = await startGlanceSeeder();
     const others = [1, 2, 3, 4].map((seed) => glance.add(bytesOf(seed), kind));
@@ -120,7 +120,7 @@ test('gives hosts time to resend offers after a restart, except for public image
   expect(glance.use.opened).toEqual([ofOperator.ref, awaited.ref, orphan.ref]);
 });
 
-test('limits the delay from an offer that never arrives: none for public images, seconds for downloads, bounded otherwise', async () => {
+test('limits how long a host can delay an image by announcing an offer that it never sends', async () => {
   const { glance, watcher, ask, clock } = await startGlanceSeeder();
   const ofOperator = glance.add(bytesOf(1), PUBLIC);
   const awaited = glance.add(bytesOf(2), SNAPSHOT);
@@ -278,7 +278,7 @@ test.for(['active', 'deactivated'])(
 );
 
 test.for([PUBLIC, SNAPSHOT])(
-  'rereads lost chunks, but for a private image only when a host requests a refill (%#)',
+  'rereads lost chunks of a public image, and of a private image only when a host requests a refill (%#)',
   async (kind) => {
     const { glance, watcher, ask, cache, manifestOf, read } = await startGlanceSeeder();
     const key = glance.add(bytesOf(1), kind);

@@ -23,7 +23,7 @@ async function runScenario(
 }
 
 describe('unshelving snapshots that other hosts have shelved', () => {
-  test('finishes within 1.1x the lower bound on 100 hosts, reading at most the base image plus 2% of the changed blocks from the Glance store', async () => {
+  test('finishes within 1.1x the lower bound on 100 hosts, reading little more than the base image from Glance', async () => {
     const { report, shelved } = await runScenario('shelved', { nodes: 100 });
     const changedBytes = 100 * (123 + 205 + 328) * MIB;
     expect(shelved).toMatchObject({ baseImageBytes: 901 * MIB, changedBytes, lostBytes: 0 });
@@ -33,7 +33,7 @@ describe('unshelving snapshots that other hosts have shelved', () => {
   }, 600_000);
 
   test.each([1, 2, 3])(
-    'reads additional data from the Glance store only for snapshots shelved on dead hosts (seed %i)',
+    'reads only the base image and the snapshots shelved on dead hosts from the Glance store (seed %i)',
     async (seed) => {
       for (const name of ['shelved', 'shelved-dead-hosts']) {
         const { report, shelved } = await runScenario(name, { ...small, seed });
@@ -47,7 +47,7 @@ describe('unshelving snapshots that other hosts have shelved', () => {
 
 describe('an image that no seeder has read', () => {
   test.each([{}, small])(
-    'transfers an unseeded image from the Glance store once, within 2.2x the lower bound (%o)',
+    'transfers the image from the Glance store once, within 2.2x the lower bound (%o)',
     async (options) => {
       const { report } = await runScenario('unread-image', options);
       expect(report.originAmplification).toBeLessThan(1.05);

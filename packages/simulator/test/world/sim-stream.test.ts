@@ -43,7 +43,7 @@ function runUntil(world: World, ms: number): void {
 }
 
 describe('SimStream', () => {
-  test('keeps each stream in a relay chain behind its source by about one block and one hop', () => {
+  test('keeps each stream in a relay chain about one block and one hop behind its source', () => {
     const world = idleWorld();
     const chain = Array.from({ length: 9 }, (_, host) => read(world, host, host === 0 ? 9 : host - 1));
     runUntil(world, 1000);

@@ -64,7 +64,7 @@ describe('tracker failover', () => {
     { seeders: 1, isSilent: false, next: 0, afterMs: 1000 },
     { seeders: 1, isSilent: true, next: 0, afterMs: 4000 },
   ])(
-    'fails the tracker over to endpoint $next about $afterMs ms after its seeder dies',
+    "makes endpoint $next the tracker about $afterMs ms after the tracker's seeder dies",
     async ({ seeders, isSilent, next, afterMs }) => {
       const { report, marks } = await run(
         evenStorm(8, { origin: { seeders, isReadable: true }, faults: [dies(isSilent)] }),

@@ -3,7 +3,7 @@ import { textReport } from '../../src/run/reports.ts';
 import { isGood } from '../../src/run/load-test-result.ts';
 import { methodResult, resultOf } from '../support/storm-results.ts';
 
-test('shows a table row for the simulator and each download method that ran, and explains why the others were skipped', () => {
+test('shows a row for the simulator and each download method that ran, and explains why others were skipped', () => {
   const direct = methodResult({ name: 'direct', makespanSeconds: 281, ratio: 20.9 });
   const text = textReport(resultOf(methodResult(), direct, { name: 'aria2', whyNot: 'aria2c is not installed' }));
   const lines = text.split('\n').slice(5);

@@ -8,7 +8,7 @@ import { ID, serveGlance } from './served-glance.ts';
 const BYTES = new Uint8Array(32 * 2 ** 20);
 
 test.for([1, 3])(
-  'occupies every worker with %i transfers, and resets a request that has waited a minute for one',
+  'resets a request that has waited a minute while transfers occupy all workers (%i)',
   async (workers) => {
     const clock = createVirtualClock();
     const served = await serveGlance(BYTES, { clock, workers });

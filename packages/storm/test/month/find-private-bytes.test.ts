@@ -30,7 +30,7 @@ test("finds a deleted disk's data in any file and at any offset", async () => {
   expect(found.files).toEqual([expect.stringMatching(/spool$/)]);
 });
 
-test('tolerates deleted data in a pack shared with an existing snapshot, but not in one shared only with its base image', async () => {
+test("tolerates deleted data in a pack that holds an existing snapshot's data, but not just its base image's", async () => {
   const found = await search({
     'a/1.pack': Buffer.concat([deleted, living]),
     'a/2.pack': Buffer.concat([deleted, baseContent(0)]),
@@ -38,7 +38,7 @@ test('tolerates deleted data in a pack shared with an existing snapshot, but not
   expect(found).toMatchObject({ leftBytes: deleted.length, sharedBytes: deleted.length });
 });
 
-test('tolerates deleted data that a base file still uses only on the host that has the base file', async () => {
+test('tolerates deleted data on a host whose base file still contains it, but not on other hosts', async () => {
   const { files } = await search({ [`a/${BASE_FILE}`]: deleted, 'a/1.pack': deleted, 'b/1.pack': deleted });
   expect(files).toEqual([expect.stringMatching(/b\/1.pack$/)]);
 });

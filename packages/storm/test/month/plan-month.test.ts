@@ -33,7 +33,7 @@ test('plans only actions that are valid for the current state of the instance an
   );
 });
 
-test('plans at least 300 shelves, pre-existing snapshots both under and over 30 days old, and at most one host reinstall per night', () => {
+test('plans a month with at least 300 shelves, recent and old snapshots, and at most one reinstall per night', () => {
   fc.assert(
     fc.property(seeds, (seed) => {
       const { past, schedule } = monthOf(seed);

@@ -92,7 +92,7 @@ describeWithNetwork('test network cleanup', () => {
     }
   });
 
-  it('kills child processes together with the harness, and removes the remaining processes and namespaces on the next run', async () => {
+  it('kills child processes when the harness is killed, and cleans up the rest on the next run', async () => {
     const script = fileURLToPath(new URL('./run-and-hang.ts', import.meta.url));
     const harness = spawn(process.execPath, ['--conditions=source', script], { stdio: ['ignore', 'pipe', 'inherit'] });
     const [data] = (await once(harness.stdout, 'data')) as [Buffer];

@@ -32,7 +32,7 @@ test('prefetches a base image that the scenario caches on every host', () => {
   expect(bytesAfter(warm, plan)).toEqual(heldBytes(warm));
 });
 
-test('preloads shelved snapshots only by uploading each from a host other than the one that unshelves it', () => {
+test('preloads a shelved snapshot with a single upload from a host that does not unshelve it', () => {
   const shelved = storm('shelved', 6);
   const plan = planPreload(shelved);
   expect(plan).toMatchObject({ prefetches: [], reads: [] });

@@ -10,7 +10,7 @@ test('counts shared program pages once when summing peak memory', () => {
   expect(sumOfPeaks(peaks)).toBe(120 + 40 + 60);
 });
 
-test('sums the past memory peaks of all processes on a host, and excludes processes on other machines', async () => {
+test('sums the peak memory of all processes on a host, including memory that was freed, and ignores other machines', async () => {
   const script = 'Buffer.alloc(64 * 2 ** 20, 1).buffer.transfer(0); console.log("freed"); process.stdin.resume()';
   const [a = 0, b = 0] = await Promise.all(
     ['a', 'b'].map(async (name) => {

@@ -19,7 +19,7 @@ function workloadOf(name: string, change = (file: SourceImage): SourceImage => f
   return { storm: withFiles(storm, files), images: { files, countWrongBytes: async () => 0 }, until: 'disk' };
 }
 
-test('adds a base image download for hosts with empty caches, and counts the base image once in the unique bytes', () => {
+test('makes hosts with empty caches download the base image, and counts it once in the unique bytes', () => {
   const workload = workloadOf('distinct-snapshots');
   expect(downloadsOf(workload)).toHaveLength(12);
   expect(describeWorkload(workload).join()).toContain('the hosts have no image data');
@@ -48,7 +48,7 @@ test('lowers the time bound for compressible images without changing the unique 
   expect(compressed.boundMs).toBeCloseTo(plain.boundMs / 4);
 });
 
-test('ignores the origin rate limit in the time bound for direct Glance downloads', () => {
+test('gives direct Glance downloads a shorter time bound, because the origin rate limit does not apply to them', () => {
   const workload = workloadOf('budget');
   expect(boundFor(workload, 'direct').boundMs).toBeLessThan(boundFor(workload, 'quarry').boundMs);
 });

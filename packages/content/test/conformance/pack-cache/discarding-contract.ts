@@ -11,7 +11,7 @@ import type { SuiteContext, PackCacheHarness } from './subject.ts';
 const scopes = [publicScope];
 
 export function discardingTests({ open }: SuiteContext): void {
-  test('removes a discarded pack and its data, leaves other packs intact, and notifies listeners once', async () => {
+  test('removes only the discarded pack and its data, and notifies listeners once', async () => {
     const cache = await open();
     const [pack, other] = [await addWhole(cache, { seed: 1 }), await addWhole(cache, { seed: 2 })];
     const { id } = pack.descriptor;
@@ -124,7 +124,7 @@ export function readdingTests({ open, subject }: SuiteContext, { capabilities }:
     }
   });
 
-  test('leaves a pack complete or empty, and writable, when addPack races with discard', async () => {
+  test('leaves a pack writable and either complete or empty when addPack races with discard', async () => {
     const cache = await open();
     for (let round = 0; round < 10; round += 1) {
       const pack = await addWhole(cache, { seed: 1 });
@@ -158,7 +158,7 @@ export function readdingTests({ open, subject }: SuiteContext, { capabilities }:
   });
 
   if (capabilities.isDurable) {
-    test('keeps discarded packs removed after a restart, even if referenced, but retains a re-added pack', async () => {
+    test('does not restore discarded packs after a restart, unless they were added again', async () => {
       const { cache, reopen } = await subject();
       const packs: SamplePack[] = [];
       for (const seed of [1, 2, 3]) packs.push(await addWhole(cache, { seed }));

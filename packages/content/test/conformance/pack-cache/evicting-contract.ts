@@ -97,7 +97,7 @@ export function evictingTests({ open }: SuiteContext): void {
     expectBytes(await cache.readChunks(id, 4, 4), pack.run(4, 4));
   });
 
-  test('leaves a pack complete or empty, and writable, when addPack races with eviction', async () => {
+  test('leaves a pack writable and either complete or empty when addPack races with eviction', async () => {
     const cache = await open();
     for (let round = 0; round < 10; round += 1) {
       const pack = await addWhole(cache, { seed: 1 });
@@ -166,7 +166,7 @@ export function referenceTests({ open }: SuiteContext): void {
     expect(await cache.evict(0)).toMatchObject({ evictedPacks: 0 });
   });
 
-  test('evicts a weakly pinned pack last and never by ID, but allows it to be discarded', async () => {
+  test('evicts a weakly pinned pack last and never through `only`, but allows it to be discarded', async () => {
     const cache = await open();
     const weak = await addWhole(cache, { seed: 1 });
     const { id } = weak.descriptor;

@@ -60,7 +60,7 @@ export function findingTests({ open }: SuiteContext): void {
     ]);
   });
 
-  test('reports open access for a public pack, and requires the secret for a private pack', async () => {
+  test('reports that a public pack is open to all nodes and a private pack requires its secret', async () => {
     const cache = await open();
     const publicPack = samplePack({ seed: 1 }).descriptor;
     const secret = samplePack({ seed: 1, dedupScope: red }).descriptor;
@@ -70,7 +70,7 @@ export function findingTests({ open }: SuiteContext): void {
     expect(cache.access(samplePack({ seed: 2, dedupScope: red }).descriptor.id)).toBeUndefined();
   });
 
-  test('prefers the pack in which a shared chunk is present, regardless of the order in which packs were added', async () => {
+  test('prefers the pack in which a shared chunk is present over packs in which it is absent', async () => {
     const cache = await open();
     const common = samplePack({ seed: 9 }).chunk(0);
     const first = samplePack({ seed: 1, shared: [common] });

@@ -72,7 +72,7 @@ export function stagingTests({ open }: SuiteContext): void {
     ['known but empty', []],
     ['partially present', [1]],
     ['fully present', [0, 1, 2]],
-  ] as const)('finishing a stage completes a pack that was already %s', async ([, pieces]) => {
+  ] as const)('marks all chunks present when a stage finishes for a pack that is already %s', async ([, pieces]) => {
     const cache = await open();
     const pack = samplePack({ seed: 1 });
     await cache.addPack(pack.descriptor);

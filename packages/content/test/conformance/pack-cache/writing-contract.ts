@@ -80,7 +80,7 @@ export function writingTests({ open }: SuiteContext): void {
     expect(cache.usage().presentBytes).toBe(pack.bytes.length);
   });
 
-  test('counts and announces a piece once when it is written twice concurrently', async () => {
+  test('counts a piece and notifies listeners only once when it is written twice concurrently', async () => {
     const cache = await open();
     const pack = samplePack({ seed: 1 });
     await cache.addPack(pack.descriptor);
@@ -126,7 +126,7 @@ export function listeningTests({ open }: SuiteContext): void {
     expect(cache.usage()).toMatchObject({ packs: 0, presentBytes: 0, pinnedPacks: 0 });
   });
 
-  test('stores a single-chunk pack, and a pack with 16-chunk pieces and a short last piece', async () => {
+  test('stores a single-chunk pack and a large pack whose last piece is short', async () => {
     const cache = await open();
     const small = await addWhole(cache, { seed: 1, chunkCount: 1 });
     const large = await addWhole(cache, { seed: 2, chunkCount: 2100, chunkBytes: (chunk) => 16 + (chunk % 5) });
@@ -135,7 +135,7 @@ export function listeningTests({ open }: SuiteContext): void {
     expect(cache.usage().presentBytes).toBe(small.bytes.length + large.bytes.length);
   });
 
-  test('returns copies from present and inventory, so that modifying them does not affect the cache', async () => {
+  test('returns copies from `present` and `inventory` that the caller can safely modify', async () => {
     const cache = await open();
     const pack = samplePack({ seed: 1 });
     await cache.addPack(pack.descriptor);
