@@ -64,7 +64,7 @@ function describeReasons(missingCacheBytes: number): Readonly<Record<UnreadyReas
     },
     'replication-failed': {
       isWarning: true,
-      message: 'A host cannot complete its replica.',
+      message: 'A host cannot finish downloading its replica.',
       fix: 'Find the host with "quarry pin", then run "quarry doctor" on it.',
     },
     old: {

@@ -170,7 +170,8 @@ export class RunningPin {
         this.#setState('ending', messageOf(error));
         return await this.#remove(messageOf(error));
       }
-      if (this.#failures === 0) logger.warn('cannot complete a pin; will retry later', { owner, image, error });
+      if (this.#failures === 0)
+        logger.warn('cannot finish downloading a pinned image; will retry later', { owner, image, error });
       this.#planRetry();
       this.#setState('failed', codesOf(error).includes('SWARM_NO_SOURCE') ? NO_SOURCE : messageOf(error));
     }

@@ -84,7 +84,7 @@ async function joinAsSeeder(session: Session, token: JoinToken, options: JoinOpt
       : `quarry seed -c ${file}`;
   session.terminal.result(
     { isChanged },
-    () => `This host is now a seeder. Set its origin in ${file}, then run: ${command}`,
+    () => `This host is now a seeder. Configure the [origin] section in ${file}, then run: ${command}`,
   );
 }
 

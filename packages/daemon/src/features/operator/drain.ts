@@ -84,5 +84,5 @@ function problemOf({ lazyHosts, stayingReplicas, isSeederMissing }: DrainSummary
   if (isSeederMissing)
     return `no seeder is responding, so ${snapshots} cannot be moved. Start a seeder and run the command again`;
   if (stayingReplicas.length === 0) return undefined;
-  return `no other host can take over ${snapshots}. Each snapshot needs an approved host in its group that is selected for it by replica placement, has free capacity and is not drained. Provide such a host and run the command again a minute later, or proceed without these replicas`;
+  return `no other host can take over ${snapshots}. A replica can move only to an approved host in the same group that has free capacity and is not drained, and replica placement must select that host. Add such a host and retry a minute later, or proceed without these replicas`;
 }

@@ -4,18 +4,21 @@ import { query, work } from '../../control/control-call.ts';
 import { counter, gauge } from '../../metrics/core-metrics.ts';
 
 export const metrics = {
-  quarry_watch_images: gauge('Images listed in the watched store, by stage: queued, seeded, skipped.', 'stage'),
+  quarry_watch_images: gauge(
+    'Images in the origin that this seeder polls, by stage: queued, seeded, skipped.',
+    'stage',
+  ),
   quarry_watch_reads: gauge('Images that this seeder is currently reading.'),
   quarry_watch_suspended_deletions: gauge(
-    "Seeded images that are missing from the store's image list but are retained, because too many disappeared at the same time (see `quarry watch confirm`).",
+    "Seeded images that are missing from the origin's image list but are retained, because too many disappeared at the same time (see `quarry watch confirm`).",
   ),
-  quarry_watch_polls_total: counter("Polls of the watched store's image list, by result: ok, failed.", 'result'),
+  quarry_watch_polls_total: counter("Polls of the origin's image list, by result: ok, failed.", 'result'),
   quarry_watch_signed_images_total: counter(
     'Images signed by this seeder, by manifest source: offered (by a host), adopted (from a seeder), chunked (locally).',
     'method',
   ),
-  quarry_watch_read_bytes_total: counter('Bytes of image data that this seeder has read from the watched store.'),
-  quarry_watch_dropped_images_total: counter('Images deleted because they no longer exist in the watched store.'),
+  quarry_watch_read_bytes_total: counter('Bytes of image data that this seeder has read from its origin.'),
+  quarry_watch_dropped_images_total: counter('Images deleted because they no longer exist in the origin.'),
 };
 
 /** If `stage` is given, the summary also lists up to `limit` images in that stage. */
