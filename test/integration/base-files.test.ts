@@ -126,7 +126,8 @@ describeWithOpenStack('base files', () => {
     async (name) => {
       const reads = async () => readsOfImageData(await readAccessLog(cloud.glance), images[name].id).length;
       const [before, readsBefore] = [await count('whole'), await reads()];
-      // An empty instance directory would be mistaken for a kernel download in progress.
+      // Add an entry to each instance directory, because an empty one would be mistaken for a kernel download in
+      // progress.
       const ids = [randomUUID(), randomUUID(), randomUUID()];
       for (const id of ids) await mkdir(join(instances, id, 'made'), { recursive: true });
       const disks = await Promise.all(ids.map((instance) => novaOn().spawnDisk({ instance, image: images[name].id })));

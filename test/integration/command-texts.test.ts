@@ -35,7 +35,7 @@ beforeAll(async () => {
   const random = createSeededRandom(1);
   for (const name of ['one.raw', 'two.raw']) {
     await writeFile(at('images', name), random.bytes(2 ** 20));
-    await utimes(at('images', name), 1, 1); // The watcher would wait for a newly written file.
+    await utimes(at('images', name), 1, 1); // The watcher defers recently modified files.
   }
   seeder = await cluster.startSeeder([], ['--origin', 'directory', '--origin-path', at('images'), '--watch', '1m']);
   node = await cluster.startNode('node', ['--bootstrap', seeder.address]);

@@ -176,8 +176,8 @@ describeIf(canRun ? [] : ['root, Landlock and xfsprogs'], 'quarry compact', () =
       last.child.kill('SIGCONT');
       expect(await last.ended).toMatchObject({ code: 0, err: '' });
       await site.run(REMOUNT);
-      // The deletion can remove the only source for the file being compacted, which then keeps its own copy of the rest
-      // of the base image.
+      // The deleted image may be the only source of shared blocks for the file being compacted. That file then keeps
+      // its own copy of the rest of the base image, so allow for two copies.
       expect(empty - (await site.freeBytes())).toBeLessThan(2 * BASE_BYTES + 12 * MIB);
       for (const { id, os_hash_value } of others) {
         const response = await fetch(`${glance.url}/v2/images/${id}/file`);

@@ -24,7 +24,7 @@ describeWithGlance('a seeder with images that share chunks', () => {
 
   beforeAll(async () => {
     cluster = await createCluster();
-    // Only administrators can create public images by default, and there are none without Keystone.
+    // By default, only administrators can create public images, and without Keystone nobody is an administrator.
     const policy = join(cluster.root, 'policy.yaml');
     await writeFile(policy, '"publicize_image": ""\n');
     const extraConfig = `[oslo_policy]\npolicy_file = ${policy}\n`;

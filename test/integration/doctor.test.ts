@@ -79,7 +79,8 @@ describe('quarry doctor', () => {
     expect(out).not.toContain('ok      ');
   });
 
-  // A tmpfs that is visible only to this process. It does not require root if the kernel allows user namespaces.
+  // These `unshare` arguments mount a full tmpfs that only the child process can see. Root is not required if the
+  // kernel allows user namespaces.
   const small = [
     '--map-root-user',
     '--mount',

@@ -1,5 +1,5 @@
-// Smoke tests with real daemons: a download, a crash and an unauthenticated peer. `npm test` includes this integration
-// test file.
+// Smoke tests with real daemons: a download, a crash and an unauthenticated peer. Although these are integration tests,
+// `npm test` runs them too.
 import { existsSync } from 'node:fs';
 import { mkdir, readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';

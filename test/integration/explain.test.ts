@@ -15,7 +15,7 @@ import { changeLimits } from '../../packages/daemon/src/control/control-api.ts';
 import { nodeCommand } from '../../packages/storm/src/toolkit/processes.ts';
 
 const MIB = 2 ** 20;
-/** At this size, each injected fault adds four seconds, far more than even a busy machine needs for the download. */
+/** At this size, each injected fault adds four seconds, far more than the download itself takes on a busy machine. */
 const IMAGE_BYTES = 4 * MIB;
 
 let cluster: Cluster;

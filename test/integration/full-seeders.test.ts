@@ -16,7 +16,8 @@ import { until } from './support/until.ts';
 
 const BASE = diskImage(48, 0);
 /**
- * A community image can fill up to three quarters of a cache. A snapshot's changed blocks do not fit in the remainder.
+ * The base image, a community image, may fill up to three quarters of a cache. The remaining space is too small for a
+ * snapshot's changed blocks.
  */
 const CACHE_BYTES = Math.round(1.4 * BASE.length);
 const SNAPSHOTS = [1, 2, 3, 4, 5, 6].map((seed) => Buffer.concat([BASE, diskImage(24, seed)]));

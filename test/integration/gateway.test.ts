@@ -32,7 +32,7 @@ describeWithOpenStack('the gateway in front of a real Glance', () => {
   let dir: string;
   let cloud: Cloud;
   let gateway: TestGateway;
-  /** `active` belongs to alice. */
+  /** The `active` image belongs to alice. */
   let ids: Readonly<Record<'active' | 'queued' | 'deactivated' | 'lost', string>>;
 
   beforeAll(async () => {
@@ -67,7 +67,7 @@ describeWithOpenStack('the gateway in front of a real Glance', () => {
     const send = async (port: number): Promise<string> => {
       const response = (await requestRaw(port, `${text}\r\n`))
         .replaceAll(/req-[0-9a-f-]{36}/g, 'req-ID')
-        .replace(/Transfer-Encoding: chunked\r\n\r\n0\r\n\r\n$/, '\r\n'); // uWSGI closes to end an empty body
+        .replace(/Transfer-Encoding: chunked\r\n\r\n0\r\n\r\n$/, '\r\n'); // uWSGI ends an empty body by closing
       const end = response.indexOf('\r\n\r\n') + 4;
       // The gateway adds a Date header, which uWSGI omits, and sets its own Connection header.
       const head = response
@@ -179,7 +179,7 @@ describeWithOpenStack('the gateway in front of a real Glance', () => {
     const options = { overflow, reserveAfterMs: 0, reserveBeforeMs: Infinity };
     const waiting = await startGateway(`http://127.0.0.1:${(proxy.address() as AddressInfo).port}`, options);
     waiting.images.onOriginRead = async () => {
-      // At 1 MiB/s, this takes longer than the 10 s timeout of Glance's worker.
+      // At 1 MiB/s, spooling this much data takes longer than the 10 s timeout of Glance's worker.
       await until(() => overflow.usedBytes > 12 * MIB);
       hasExpired = true;
       return { take: async () => {}, release() {} };

@@ -22,7 +22,7 @@ describeWithGlance('nodes with a real Glance as their origin', () => {
 
   beforeAll(async () => {
     cluster = await createCluster();
-    // Only administrators can create public images by default, and there are none without Keystone.
+    // By default, only administrators can create public images, and without Keystone nobody is an administrator.
     const policy = join(cluster.root, 'policy.yaml');
     await writeFile(policy, '"publicize_image": ""\n');
     const extraConfig = `[oslo_policy]\npolicy_file = ${policy}\n`;

@@ -1,5 +1,5 @@
-// Malicious code in the node or the standby must not be able to read an instance's disk. The guard can still see that
-// the disk exists.
+// Malicious code in the node or the standby must not be able to read an instance's disk, but the guard against stale
+// disks must still be able to see that the disk exists.
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdir, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';

@@ -1,5 +1,6 @@
-// A compromised daemon must be able to control only the contents of base files and new disks. In this test it sends
-// random calls to a disk writer that runs as Nova's user, and modifies every file that its own user can write.
+// A compromised daemon must not be able to control anything except the contents of base files and new disks. In this
+// test, the daemon sends random calls to a disk writer that runs as Nova's user, and modifies every file that the
+// daemon's user can write.
 import { execFileSync, spawn } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import { once } from 'node:events';
@@ -25,7 +26,9 @@ import { until } from './support/until.ts';
 const DAEMON = 65_534;
 const NOVA = 65_533;
 const CALLS = 150;
-/** The disk writer waits for a file that is still open, but the daemon does not have to wait for the response. */
+/**
+ * How long the daemon waits for a response before it attacks. The disk writer does not respond while the file is open.
+ */
 const PATIENCE_MS = 300;
 const raw = Buffer.alloc(2 ** 16, 'a raw disk ');
 const withHeader = qcow2Of(raw).subarray(0, raw.length);
@@ -149,7 +152,10 @@ function createAttacker(seed: number, host: NovaHost, writer: DiskWriter): () =>
     return `${fileCount}.taken`;
   };
   const attack = () => asDaemon({ attack: host.nova.instancesPath }, withHeader);
-  /** Places a disk, and then acts as Nova, which opens its download file and accepts the replacement. */
+  /**
+   * Asks the disk writer to install a prepared disk, and simulates Nova by truncating and then renaming its download
+   * file.
+   */
   const place = async (taken: string, ids = { image: image(), instance: instance() }): Promise<void> => {
     const disk = { ...flatDiskOf(raw), instance: ids.instance, baseImage: pick([undefined, cachedImage, image()]) };
     const file = { ...fileOf(taken), image: ids.image };
@@ -159,7 +165,8 @@ function createAttacker(seed: number, host: NovaHost, writer: DiskWriter): () =>
     await fs.rename(part, host.base(file.image));
   };
   /**
-   * If the daemon keeps the file open, it writes a qcow2 header after the disk writer has had time to accept the file.
+   * Sends a newly prepared file. If the daemon has kept the file open, the daemon writes a qcow2 header to it once the
+   * disk writer has had time to accept it.
    */
   const offer = async (send: (taken: string) => Promise<unknown>): Promise<void> => {
     const responded = send(await prepareFile()).catch(() => {}); // the call may be rejected
@@ -218,7 +225,8 @@ describeIf(missing, 'a compromised daemon', () => {
     expect(added.filter((name) => !allowed.test(name))).toEqual([]);
     const [bases, disks] = [pathsOf(/^_base/), pathsOf(/disk$/)];
     for (const base of bases) expect(findFormats(await fs.readFile(base))).toEqual([]);
-    // Nova is not unshelving any of these instances, so it would never correct a backing file.
+    // No new disk may have a backing file, because Nova corrects the backing file only during an unshelve, and is not
+    // unshelving these instances.
     for (const disk of disks) expect(await readBackingFile(disk)).toBe('');
     // Confirm that some calls reached the disk writer.
     expect([bases.length, disks.length]).not.toContain(0);

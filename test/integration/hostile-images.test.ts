@@ -46,8 +46,8 @@ const unread = {
   offered: newImage(2),
   stalled: newImage(2, 'private'),
   requested: newImage(2, 'private'),
-  // These images have a name that does not mark them as shelved snapshots. After a false offer, a seeder reads a
-  // shelved snapshot only if a host has capacity for it.
+  // These images are named so that they do not look like shelved snapshots. After rejecting a forged offer, a seeder
+  // reads a shelved snapshot only if a host has capacity for it.
   twin: { ...imageOfBytes(secret.bytes, 'private'), fields: { name: 'twin' } },
   foreignTwin: { ...imageOfBytes(secret.bytes, 'private'), fields: { name: 'twin', owner: 'b' } },
 };
@@ -151,7 +151,7 @@ test('hosts that repeatedly offer the correct chunks but send no data cannot for
   });
   await until(() => hosts.some(({ dataRequests }) => dataRequests.length > 0));
   await expectSigned(image);
-  // The first offer exhausts the wait budget that all offers share.
+  // All offers share one time limit for sending data, and the first offer uses it up.
   expect((await Promise.all(offers)).toSorted((a, b) => a - b)).toEqual([0, 0, 0, 0, 1]);
   await Promise.all(hosts.map((host) => host.network.close()));
 });

@@ -133,7 +133,7 @@ describe('a malicious reader', { retry: 1 }, () => {
       });
       host.update(segmentChannel, { ...noUpdate, needs: [needOf(world.pack, world.segments)] });
       await until(() => hasAccused);
-      await readPublicMetadata(host, world.seeder, image); // ensures that the seeder has received the complaint
+      await readPublicMetadata(host, world.seeder, image); // waits until the seeder has received the report
       await host.network.close();
     }
     expect(await downloadsCorrectly(world.victim, image)).toBe(true);

@@ -96,7 +96,7 @@ describe('a malicious tracker', { retry: 1 }, () => {
       session.notify(imageChannel, ...range(8).map(() => ({ tombstones, answer: undefined })));
       await sleep(100);
     }
-    // Verifying all of these signatures would take the node a minute.
+    // The node must not verify all of the forged signatures, which would take a minute.
     expect(await booting).toBe(true);
     expect(world.session.isOpen()).toBe(false);
     const { memory, members } = await statusOf(victim);

@@ -35,7 +35,10 @@ const nodesOf = async (seeder: Seeder) =>
     .filter(({ role }) => role === 'node')
     .map(({ peer, name, zone, state, group }) => ({ peer, name, zone, state, group }));
 
-/** The seeder signs a host's version shortly after the host first connects, so callers must poll. */
+/**
+ * Checks whether the first host has saved the second host's software version. Callers must poll, because the seeder
+ * signs the version shortly after a host first connects.
+ */
 async function hasSavedVersion({ directory }: NamedHost, { id }: NamedHost): Promise<boolean> {
   const saved = JSON.parse(await readFile(join(directory, 'hosts.json'), 'utf8')) as string[];
   const changes = saved.map((text) => decodeSetting(Buffer.from(text, 'base64')).change);

@@ -241,7 +241,8 @@ os._exit(syscall(${submit}, context, c.c_long(1), c.byref(read)) - 1)`;
     await Promise.all([announce(), complete()]);
     await using handle = await fs.open(file, DIRECT);
     expect(await runAs(NOVA, 'touch a.image')).toMatchObject({ code: 0 });
-    // The reader report is replaced by a rename. Wait for that first, so that chown does not race with it.
+    // The FUSE server replaces its list of readers with a rename. Wait for that first, so that chown does not race with
+    // it.
     await until(async () => (await findLazyReaders([directory])).open.length === 1);
     const server = service.pid();
     expect(await host.run('chown', '-R', '4242:4242', join(root, 'instances'))).toEqual({ code: 0, output: '' });

@@ -49,7 +49,7 @@ async function hasBothReplicas(host: Member): Promise<boolean> {
   return pins === 2 && (await readMetric(host, 'quarry_incomplete_pins{owner="shelve"}')) === 0;
 }
 
-/** Signs forged data as the raw images of these images, as an attacker who controls the seeder could. */
+/** Signs forged data as the raw image of each given image, as an attacker who controls the seeder could. */
 async function forgeRawImages({ keyFile }: Cluster, seeder: Seeder, images: readonly string[]): Promise<void> {
   await seeder.kill();
   const node = createTestNode();
@@ -119,7 +119,7 @@ describeWithOpenStack('cluster key rotation', () => {
     const old = await site.startSeeder();
     const baseDisk = newDisk();
     const images = {
-      // The base image's chunks are stored in this image's pack, which the new seeder will never create.
+      // The old seeder stores the base image's chunks in the pack of `retired`. The new seeder never creates that pack.
       retired: await site.publish('retired', 'raw', 'community', Buffer.concat([baseDisk, randomBytes(MIB)])),
       base: await site.publish('base', 'qcow2', 'community', baseDisk),
       raw: await site.publish('raw', 'raw', 'community'),

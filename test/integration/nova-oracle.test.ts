@@ -67,8 +67,8 @@ const REPAIRS = {
 };
 
 /**
- * Generates a sequence in which two actions start while the node is down. The default seeds have no outages, because a
- * separate test covers all of them.
+ * Generates a sequence in which two actions start while the node is down. Sequences for the default seeds contain no
+ * outages, because a separate test covers every kind of outage.
  */
 function stepsOf(seed: number): readonly Step[] {
   if (Object.values(DEFAULT_SEEDS).flat().includes(seed)) return generateSteps(seed);
@@ -243,8 +243,8 @@ describeWithOpenStack('random actions and faults', () => {
         expect(tally.faults).toBeGreaterThan(0);
         if (mode !== 'joined') expect(tally.operations).toBeGreaterThan(0);
         expect(tally.refused).toBeGreaterThan(0);
-        // Longer runs also shelve during outages. Such a snapshot can bypass the nodes, and a seeder with a full cache
-        // cannot read it.
+        // Longer runs also shelve during node outages. Those snapshots can reach Glance without passing through a node,
+        // and a seeder with a full cache cannot read them, so fewer disks are prepared.
         const preparedFraction = hasFullSeeder(mode) && seeds !== DEFAULT_SEEDS[mode] ? 1 / 3 : 1 / 2;
         expect(tally.prepared).toBeGreaterThan(tally.unshelves * preparedFraction);
         expect(tally[mode === 'lazy' ? 'lazy' : 'whole']).toBeGreaterThan(tally.needed / 2);

@@ -1,5 +1,5 @@
-// A real Glance crashes, hangs or loses data while the gateway proxies its responses. The gateway must never return
-// corrupt data or leave a request hanging.
+// A real Glance crashes or hangs while the gateway proxies its responses. The gateway must never return corrupt data or
+// leave a request hanging.
 import { randomUUID } from 'node:crypto';
 import { get } from 'node:http';
 import type { IncomingMessage } from 'node:http';
@@ -64,7 +64,7 @@ describeWithOpenStack('gateway during Glance failures', () => {
     try {
       for await (const part of response) parts.push(part as Buffer);
     } catch {
-      // The connection was interrupted, which `complete` reports.
+      // Ignore an interrupted connection, because `response.complete` reports it.
     }
     return { bytes: Buffer.concat(parts), isWhole: response.complete };
   };

@@ -157,7 +157,8 @@ describeWithOpenStack('multiple gateways in front of a real Glance', () => {
     const snapshotBytes = snapshotOf('left-1').length;
     expect(await sentByGlance([late])).toBeLessThan(1.05 * snapshotBytes);
     await unshelve(nodeAt(3), 'left-0', early);
-    // A live host stores the snapshot, but only a seeder can validate the token and send the secret.
+    // A live host stores this snapshot, but it is still read from Glance, because only a seeder can validate the token
+    // and send the image's secret.
     expect((await sentByGlance([early])) / snapshotOf('left-0').length).toBeCloseTo(1, 1);
   });
 });

@@ -96,7 +96,8 @@ describeIf(missing, 'distribution packages', () => {
   });
 
   test('passes lintian without errors', async () => {
-    // Skip the spelling check. It scans all of Node.js, which takes half of the total time, and never reports an error.
+    // Skip the spelling check, which never reports an error but takes half of the total time because it scans all of
+    // Node.js.
     const args = [
       '--allow-root',
       '--dont-check-part',
@@ -236,7 +237,8 @@ describeIf(missing, 'distribution packages', () => {
     expect(stderr.split('\n').filter((line) => line.includes('quarry'))).toEqual([]);
     for (const unit of services) {
       const { stdout } = await run('systemd-analyze', ['security', '--offline=true', '--no-pager', unit]);
-      // The FUSE server mounts for the entire host, so it starts as root and has no mount namespace of its own.
+      // The FUSE server has a higher limit because its mount must be visible to the entire host, so it starts as root
+      // and has no private mount namespace.
       const limit = basename(unit) === 'quarry-fuse.service' ? 5 : 2.5;
       expect(Number(/exposure level for \S+: (\d+\.\d+)/.exec(stdout)?.[1])).toBeLessThan(limit);
     }

@@ -32,9 +32,7 @@ const DAY_MS = 86_400_000;
 const MAX_HEAD_BYTES = 1024;
 const { signal } = new AbortController();
 
-/**
- * The raw image of a compressed file has its own chunks, whereas that of an uncompressed file shares the file's chunks.
- */
+/** A compressed qcow2 file shares no chunks with its raw image, whereas an uncompressed file does. */
 const IMAGES = {
   'debian-13': { visibility: 'public', isCompressed: true },
   'ubuntu-24.04': { visibility: 'public', isCompressed: false },

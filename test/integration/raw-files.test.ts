@@ -34,7 +34,7 @@ async function hostOn(mount: string, { hasCache = false } = {}) {
   closers.push(disk.close);
   const base = disk.path;
   const host = await openRawFileHost(seeder, hasCache ? base : root, base);
-  closers.push(() => host.cache.close().catch(() => {})); // fails after a power failure
+  closers.push(() => host.cache.close().catch(() => {})); // fails after a simulated power failure
   const cutPower = async (): Promise<void> => {
     await disk.run(POWER_FAILURE);
     await host.cache.close().catch(() => {}); // its disk is no longer available
@@ -70,9 +70,9 @@ describeIf(
       const before = await host.freeBytes();
       for (const rawImage of [changed, baseImage, snapshot])
         expect((await readFile(await host.place(rawImage, rawImage.record.ref))).equals(rawImage.bytes)).toBe(true);
-      // Without shared blocks, the files would take 22.5 MiB. The snapshot contains 24 chunks of the base image that are
-      // missing from the first file. Those are stored in the cache, on another file system, so both later files need
-      // their own copy.
+      // Without shared blocks, the files would take 22.5 MiB. The base image and the snapshot have 24 chunks in common
+      // that `changed` lacks. These chunks come from the cache, which is on another file system, so each of the two
+      // files stores its own copy.
       expect(before - (await host.freeBytes())).toBeLessThan((128 + 8 + 8 + 24) * CHUNK + MIB);
       expect((await host.cache.packs.verify()).badChunks).toEqual([]);
     });

@@ -92,8 +92,8 @@ function patched(bytes: Buffer, at: number, text: string): Buffer {
 }
 
 /**
- * qemu-img writes the descriptor twice, each time with a random CID. If the first was longer, Nova rejects the leftover
- * bytes, so clear them.
+ * Clears the bytes after a VMDK's descriptor. qemu-img writes the descriptor twice, each time with a random CID. If the
+ * first descriptor was longer, its leftover bytes make Nova reject the image.
  */
 function withoutOldDescriptor(vmdk: Buffer): Buffer {
   const end = vmdk.indexOf(0, 512);
@@ -133,8 +133,8 @@ describeWith(['python3-nova', 'qemu-utils', 'Landlock'], 'raw image conversion c
       await seeder.seed(name, bytes, { format });
       outcomes[name] = await seeder.outcome(name);
     }
-    // Give Nova only the images that have a raw image. The others cannot mismatch, and Nova would open the files that
-    // some of them reference.
+    // Give Nova only the images that have a raw image. The others have no output to compare, and some of them reference
+    // files that Nova would open.
     const viewed = images.filter(([name]) => outcomes[name] === PUBLISHED);
     for (const [name, , bytes] of viewed) await writeFile(join(directory, name), bytes);
     const list = viewed.map(([name, format]) => ({ path: join(directory, name), format }));

@@ -128,8 +128,8 @@ describeWithNetwork('cluster on a real network', () => {
   });
 
   test("reconnects the hosts after the seeder's addresses change", async () => {
-    // The seeder dials its saved members. The clone may have replaced one of those entries, so wait for the original's
-    // address.
+    // On restart, the seeder dials the members in its saved list. The clone may have overwritten the original node's
+    // entry, so wait until the list contains the original's address again.
     await untilSeeder('four', 3);
     await until(async () => (await readFile(join(root, 'seeder', 'members.json'), 'utf8')).includes('/11.0.0.2/'));
     await daemons.get('seeder')?.stop();

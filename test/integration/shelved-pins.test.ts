@@ -1,4 +1,4 @@
-// Tests where other hosts fetch a snapshot from when the host that shelved it has died or is about to leave.
+// Tests where other hosts fetch a snapshot from after the host that shelved it has died.
 import { join } from 'node:path';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 import { describeWithGlance } from '../glance/describe-with-glance.ts';
@@ -53,8 +53,8 @@ describeWithGlance('a snapshot whose shelving host is offline', () => {
   });
 
   test('is replicated to a host in another zone, which serves the snapshot until it is deleted', async () => {
-    // Randomized placement selects two candidates besides the first host. With a third candidate, `far` would sometimes
-    // not be selected.
+    // Randomized placement considers two hosts besides `first`. Do not start a third, or `far` would sometimes not be
+    // considered.
     const first = await start('first');
     const far = await start('far', '--zone', 'far');
     await until(async () => (await seeder.client.call(showStatus)).members === 4);
@@ -81,7 +81,7 @@ describeWithGlance('a snapshot whose shelving host is offline', () => {
     const { out } = await runQuarry(['status', '--socket', join(seeder.directory, 'control.sock')]);
     expect(out).toMatch(
       /Shelved +0 of 1 snapshot can be unshelved without reading from the Glance store\. The others\s+would\s+read\s+0 B/,
-    ); // the seeder has it
+    ); // 0 B, because the seeder has it
 
     const again = await start('far', '--zone', 'far');
     await until(async () => (await pinnedOn()).length === 1);

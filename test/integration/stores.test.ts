@@ -79,7 +79,7 @@ for (const kind of (process.env.QUARRY_STORES ?? 'rbd').split(','))
       const base = await site.upload(makeDisk(16), PUBLIC);
       const images = [base];
       for (const owner of ['p1', 'p2']) images.push(await site.upload(change(base, 1), { ...snapshotOf(base), owner }));
-      const seeder = await site.startSeeder('--shelved-replicas=0'); // or it waits for a host with capacity
+      const seeder = await site.startSeeder('--shelved-replicas=0'); // otherwise it waits for a replica host
       for (const image of images) await awaitStage(seeder, 'seeded', image);
       expect((await seeder.client.call(showStatus)).cache.presentBytes / MIB).toBeLessThanOrEqual(16 + 3);
     });

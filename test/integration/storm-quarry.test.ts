@@ -18,7 +18,10 @@ import { describeWithNetwork } from '../../packages/storm/test/network/describe-
 import { daemonScript, mainScript } from './support/cluster.ts';
 
 const signal = new AbortController().signal;
-/** With coverage enabled, the tests have no bundle. The load test cannot run from source, so it then builds its own. */
+/**
+ * With coverage enabled, the tests have no bundle. The load test cannot run from source, so in that case it builds its
+ * own bundle.
+ */
 const bundle = daemonScript === mainScript ? undefined : daemonScript;
 
 /** Returns a scenario with four hosts in two racks and one 4 MiB image. */

@@ -52,8 +52,8 @@ describeWithNetwork('the default load test with a tenth of the instances', () =>
       expect(method).toMatchObject({ right: 30, wrongBytes: 0 });
       expect(method?.ratio).toBeGreaterThanOrEqual(1);
     }
-    // Without Quarry, Glance sends all 30 snapshots. Over the whole day, Quarry reads less than the size of three,
-    // regardless of how many there are.
+    // Without Quarry, Glance sends all 30 snapshots. With Quarry, it sends less than the size of three snapshots over
+    // the whole simulated day, regardless of how many there are.
     expect(quarry?.dayStoreBytes).toBeLessThan((3 / 30) * (direct?.dayStoreBytes ?? 0));
   });
 });

@@ -22,7 +22,8 @@ import { until } from './support/until.ts';
 const MIB = 2 ** 20;
 const DISK_BYTES = 8 * MIB;
 /**
- * A node fetches this many bytes of a lazy file before giving Nova the link. They are zeros here, so they take no time.
+ * A node fetches this many bytes of a lazy file before giving Nova the symlink. The test disks start with zeros, which
+ * need no transfer and so are not delayed by the rate limit.
  */
 const HEAD_BYTES = MIB / 2;
 /** At this rate, a node cannot finish its images within the test timeout unless the test lifts the limit. */
@@ -86,8 +87,8 @@ async function startCloud() {
 
 type Cloud = Awaited<ReturnType<typeof startCloud>>;
 /**
- * Starts the seeders. `fail` is called while a node is reading, and resolves to the seeder that is running after the
- * failure.
+ * Starts the seeders for one failure case. The test calls `fail` while a node is reading. `fail` injects the failure
+ * and resolves to the seeder that is running afterward.
  */
 type FailureCase = (cloud: Cloud) => Promise<{ readonly fail: () => Promise<Member> }>;
 
@@ -130,7 +131,7 @@ describeWith(['qemu-utils', 'Landlock'], 'two seeders', () => {
 
       const seeder = await fail();
       const reading = Promise.all(opened.map(({ file, disk }) => expectLastBytes(file, disk)));
-      // The node's references pin the same packs on the seeder.
+      // Wait until the seeder has pinned the same packs that the node needs for its lazy files.
       const pinnedOn = async (member: Member): Promise<number> => (await statusOf(member)).cache.pinnedPacks;
       await until(async () => (await pinnedOn(seeder)) === (await pinnedOn(node)));
       expect((await statusOf(node)).lazyFiles).toHaveLength(opened.length);

@@ -1,6 +1,6 @@
 // Measures the work of one unshelve on a host that has the base image. None of the counts depends on machine speed.
-// Each count also has a lower bound, which proves that the counter works and forces an optimization to update the
-// expected value.
+// Each count also has a lower bound, which proves that the counter works and ensures that the expected value is updated
+// after an optimization.
 import { createHash, randomUUID } from 'node:crypto';
 import { copyFile, readFile, stat } from 'node:fs/promises';
 import { join } from 'node:path';

@@ -22,7 +22,7 @@ const CHANGED_MIB = 2;
 interface ApiRequest {
   readonly number: number;
   readonly hasServiceToken: boolean;
-  /** Whether the disk writer has written the disk. The disk writer queries the Nova API only after that. */
+  /** Whether the disk writer has already written the disk. It does not query the Nova API before then. */
   readonly isWritten: boolean;
 }
 

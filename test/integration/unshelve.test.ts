@@ -294,8 +294,8 @@ describeWithOpenStack('disk preparation for an unshelve', () => {
   test("does not touch another project's instance that a user refers to in an image's metadata", async () => {
     const { instance } = await shelve();
     const directory = await beginSpawn(instance);
-    // Bob snapshots their own instance with `instance_uuid` in its metadata, so Nova uploads it like a shelved
-    // snapshot.
+    // Bob snapshots their own instance, with the victim's `instance_uuid` in the metadata, so that the upload looks
+    // like the victim's shelved snapshot.
     const image = { path: disks.snapshot, base, name: 'web-shelved', instance, format: 'qcow2' } as const;
     const snapshot = await novaOn(hosts()[0], cloud.bob).shelve(image);
     await hasSigned(hosts()[0], [snapshot]);

@@ -1,5 +1,5 @@
-// Tests that either Nova's snapshot is stored completely or the shelve fails, in each setup from
-// docs/reference/openstack.md and wherever in the upload a fault occurs.
+// Tests that a fault at any point of an upload never leaves a damaged snapshot: either the snapshot is stored
+// completely or the shelve fails. Covers each setup in docs/reference/openstack.md.
 import { spawn } from 'node:child_process';
 import { createHash, randomBytes, randomUUID } from 'node:crypto';
 import { once } from 'node:events';
@@ -16,7 +16,10 @@ import { createStandbyHost } from './support/standby-host.ts';
 import { startPausingRelay } from './support/pausing-relay.ts';
 
 const MIB = 2 ** 20;
-/** Glance stores the virtual size from this header, and fails if a random value overflows its database column. */
+/**
+ * A qcow2 header filled with zeros. Glance stores the virtual size from the header, and a random value could overflow
+ * its database column.
+ */
 const HEADER = Buffer.alloc(512).fill('QFI\xfb', 0, 4, 'latin1');
 /** Larger than the socket buffers, so that part of the file is still unsent after an early fault. */
 const DATA = Buffer.concat([HEADER, randomBytes(8 * MIB)]);
@@ -24,7 +27,7 @@ const SHA512 = createHash('sha512').update(DATA).digest('hex');
 /** Request bytes sent before the fault: none, half of the headers, a little data, a lot of data, and everything. */
 const FAULT_POINTS = [0, 100, 100_000, 3 * MIB, Infinity];
 const FORMATS = ['qcow2', 'raw'] as const;
-/** Each paused shelve occupies a Glance worker for as long as a restart takes on this machine. */
+/** Glance needs a worker for each paused shelve, and a timeout that outlasts a restart on this machine. */
 const PATIENT = { workers: FAULT_POINTS.length * FORMATS.length + 1, socketTimeoutS: 600 };
 
 type Setup = 'direct' | 'nginx';

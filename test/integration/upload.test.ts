@@ -154,7 +154,7 @@ describeWithGlance('an upload through the gateway', () => {
 });
 
 describeWithGlance('a glanceclient upload with a service token', () => {
-  // Without Quarry, both statuses lead to a retry that Glance accepts as an empty image.
+  // Without Quarry, glanceclient retries after either status with an empty body, which Glance accepts as the image.
   test.for([401, 503] as const)('is not resent to Glance after a %i response', async (status) => {
     const { glance, url, close } = await startUploadGateway();
     try {

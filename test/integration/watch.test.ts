@@ -1,4 +1,4 @@
-// Uses a real Glance's access log to check which images a watching seeder reads and which it skips.
+// Uses a real Glance's access log to check which images a polling seeder reads and which it skips.
 import { mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';

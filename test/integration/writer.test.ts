@@ -58,7 +58,7 @@ function suite(commandOf: (writer: readonly string[], socketPath: string) => rea
     await built.promise;
     const closed = once(child, 'close');
     child.kill('SIGTERM');
-    // This pause only gives a faulty disk writer, one that does not wait for the request, time to exit.
+    // Give the disk writer time to exit, which it would do if it failed to wait for the request.
     await sleep(500);
     await host.download();
     await placing;

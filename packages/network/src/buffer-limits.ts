@@ -13,7 +13,10 @@ export interface BufferLimits {
   check(peer: PeerId): void;
 }
 
-/** Allows for one connection in each direction, those of `quarry doctor`, and stale ones from before a reboot. */
+/**
+ * Allows for one connection in each direction, plus connections from `quarry doctor` and stale ones from before a
+ * reboot.
+ */
 export const MAX_CONNECTIONS_PER_PEER = 8;
 /** Large enough for twelve data streams that each fill a 4 MiB window. */
 const MAX_BYTES = 64 * 2 ** 20;

@@ -1,9 +1,12 @@
 /**
- * Detects hosts that were cloned together with their identity. A host that has two connections with the same peer ID
- * relays a stream between them. Each end sends a greeting with a fresh nonce, then signs both greetings. If a host
- * receives a valid signature for a greeting it did not send, another running process holds its private key. The
- * relaying host cannot forge or replay this proof, and a restart does not trigger it, because the old process no longer
- * responds.
+ * Detects hosts that were cloned together with their identity.
+ *
+ * A host that has two connections with the same peer ID relays a stream between them. Each end sends a greeting with a
+ * fresh nonce, then signs both greetings. If the other end's greeting is new to a host but is signed with that host's
+ * own key, another running process holds the key.
+ *
+ * The relaying host cannot forge or replay this proof. A restart is not mistaken for a clone, because the old process
+ * no longer responds.
  */
 import type { Connection, Libp2p, Stream } from '@libp2p/interface';
 import type { PeerId } from '@quarry/content';
@@ -38,8 +41,8 @@ const NONCE_BYTES = 16;
 const LIMITS = { maxMessageBytes: 64, maxQueuedBytes: 1024 };
 const TIMEOUT_MS = 10_000;
 /**
- * A check can time out when many clones start at the same time, and the relaying host does not see the result, so it
- * repeats the check.
+ * How many times the relaying host runs a check. It repeats the check because it does not see the result, and a check
+ * can time out when many clones start at the same time.
  */
 const ROUNDS = 3;
 const PAUSE_MS = 15_000;
@@ -67,7 +70,7 @@ export function watchForClones(deps: CloneDeps): (peer: PeerId, stream: Stream, 
   // The host with the lower greeting keeps the identity: seeders win over nodes, then the older process wins.
   const rank = Buffer.alloc(7, Number(deps.certificate.role === 'node'));
   rank.writeUIntBE(Math.floor(clock.wallMs()), 1, 6);
-  /** This host's greetings in all running checks. The relaying host could reflect them back, so they are rejected. */
+  /** The greetings that this host has sent in running checks. Used to reject one that a malicious relay sends back. */
   const greetings = new Set<string>();
 
   return (_peer, raw, connection) => {

@@ -19,8 +19,8 @@ const PREFIX = 'quarry-cluster-key-v1:';
 const MIN_KEY_BYTES = 32;
 const MAX_KEY_BYTES = 128;
 /**
- * 32 random bytes contain fewer distinct values than this with a probability of 1 in 10^15, whereas repeated letters or
- * words always do.
+ * Rejects keys that are not random. Repeated letters or words have fewer distinct byte values than this, whereas 32
+ * random bytes do so with a probability of only 1 in 10^15.
  */
 const MIN_DISTINCT_BYTES = 16;
 const WHAT = 'the cluster key';
@@ -50,7 +50,7 @@ export function parseClusterKey(text: string, source: string = 'the specified cl
   const encoded = line.slice(PREFIX.length);
   if (!/^[A-Za-z0-9_-]+$/.test(encoded)) throw bad('contains characters that are not valid base64url');
   const key = Buffer.from(encoded, 'base64url');
-  // Detect a character lost in copy and paste. It leaves trailing bits, which decoders silently ignore.
+  // Detect a character lost in copy and paste. The loss leaves trailing bits, which decoders silently ignore.
   if (key.toString('base64url') !== encoded) throw bad('is incomplete');
   if (key.byteLength < MIN_KEY_BYTES) throw bad(`is too short (${key.byteLength} bytes, minimum ${MIN_KEY_BYTES})`);
   if (key.byteLength > MAX_KEY_BYTES) throw bad(`is too long (${key.byteLength} bytes, maximum ${MAX_KEY_BYTES})`);

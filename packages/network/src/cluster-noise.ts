@@ -34,7 +34,10 @@ export interface ClusterNoiseDeps extends Pick<Credentials, 'certificate' | 'clu
   readonly onCertificate: (certificate: Certificate) => void;
   /** Called with the address of a host that tried to connect without a certificate for this cluster. */
   readonly onRejectedHost: (host: string) => void;
-  /** Called before each outbound handshake. The connection gater only sees dials whose address has a peer ID. */
+  /**
+   * Called before each outbound handshake. Needed because the connection gater only sees dials to an address with a
+   * peer ID.
+   */
   readonly onDial?: (connection: MultiaddrConnection) => void;
 }
 

@@ -59,10 +59,10 @@ export async function createLibp2pNode(deps: NodeDeps, options: NetworkOptions):
       // Use the system resolver for names. libp2p would fetch /dnsaddr records from servers on the internet.
       resolvers: {},
     },
-    // Closes connections to unresponsive hosts after two to three minutes. By default, each side opens a stream to ping
-    // every 10 s, which wastes CPU time on idle nodes, and drops peers that do not respond within 5 s, which busy hosts
-    // often exceed. Requests to an unresponsive host fail over to other peers within seconds anyway, whereas each
-    // dropped connection costs a new handshake and the data in flight.
+    // Closes connections to unresponsive hosts after two to three minutes. libp2p's defaults are too aggressive: a ping
+    // every 10 s wastes CPU time on idle nodes, and busy hosts often miss the 5 s timeout. Slow detection does little
+    // harm, because requests fail over to other peers within seconds anyway, whereas each dropped connection costs a
+    // new handshake and the data in flight.
     connectionMonitor: { pingInterval: 60_000, pingTimeout: { minTimeout: 120_000, maxTimeout: 120_000 } },
   });
 }

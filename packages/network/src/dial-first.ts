@@ -12,10 +12,11 @@ const STAGGER_MS = 100;
 const MAX_TRIED = 32;
 
 /**
- * Calls `dial` for each address until one succeeds, in the order in which the addresses accept a TCP connection. This
- * way, addresses that drop packets do not delay the others, and only one handshake runs at a time. A hostname expands
- * to all IP addresses it currently resolves to. Rejects with the error or with nested AggregateErrors. `configured`
- * contains the hosts listed in the configuration.
+ * Calls `dial` for each address until one succeeds, with one handshake at a time. Addresses are tried in the order in
+ * which they accept a TCP connection, so those that drop packets do not delay the others. A hostname expands to all of
+ * its IP addresses. `configured` contains the hosts listed in the configuration.
+ *
+ * If all addresses fail, rejects with an AggregateError, which may be nested.
  */
 export async function dialFirst<T>(
   addresses: readonly Multiaddr[],
@@ -59,7 +60,7 @@ export async function dialFirst<T>(
 }
 
 async function probe(host: string, port: number, signal: AbortSignal): Promise<void> {
-  const socket = connect({ host, port }).on('error', () => {}); // `once` also receives the error
+  const socket = connect({ host, port }).on('error', () => {}); // `once` below reports the error
   try {
     await once(socket, 'connect', { signal });
   } finally {

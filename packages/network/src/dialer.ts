@@ -83,7 +83,10 @@ export function createDialer(deps: DialerDeps, options: NetworkOptions): Dialer 
       throw signal?.aborted ? error : dialError(error, target);
     }
   };
-  /** Removes a peer from libp2p's peer store, which keeps entries for hours. A host can create unlimited peer IDs. */
+  /**
+   * Removes a peer from libp2p's peer store. The store keeps entries for hours, so a host that keeps creating peer IDs
+   * could fill it.
+   */
   // If the deletion fails, the entry eventually expires.
   const forget = (peer: PeerId): void => void node.peerStore.delete(toLibp2pPeerId(peer)).catch(() => {});
   peers.listen({ peerDisconnected: forget });

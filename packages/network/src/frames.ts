@@ -93,7 +93,9 @@ export function readStream(
   if (stream.readableEnded) queueMicrotask(end);
 }
 
-/** Shared by all streams, because every call finishes with this error and capturing a stack trace is slow. */
+/**
+ * One instance is shared by all streams, because every stream ends with this error and capturing a stack trace is slow.
+ */
 export const ENDED: SwarmError = new SwarmError('SWARM_UNREACHABLE', 'the stream to the peer was closed', {
   canRetry: true,
 });

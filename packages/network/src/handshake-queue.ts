@@ -5,8 +5,8 @@ import { createLimitedConnections } from './limited-connections.ts';
 import { createRequestLimit } from './peer-limits.ts';
 
 /**
- * Schedules inbound handshakes on a port. Each handshake costs milliseconds before the caller is authenticated.
- * Contract:
+ * Schedules inbound handshakes on a port. Each handshake costs milliseconds of CPU time before the caller is
+ * authenticated. Contract:
  * - Handshakes that do not present a valid certificate are rate-limited, as are those of a peer that keeps
  *   reconnecting. All other handshakes are unlimited.
  * - Cluster hosts are served round-robin, regardless of how many addresses each has. Unknown addresses are served
@@ -34,7 +34,10 @@ export type HostsByAddress = ReadonlyMap<string, string>;
 
 /** The rate limit for each of the two queues. Together they use about a sixth of a slow CPU core. */
 const HANDSHAKES = { tokensPerSecond: 20, burst: 128 };
-/** A peer opens up to twelve data connections concurrently, and replaces those whose streams were canceled. */
+/**
+ * Handshakes per peer that do not count toward the queue's rate limit. A peer opens up to twelve data connections
+ * concurrently, and replaces those whose streams were canceled.
+ */
 const FREE_HANDSHAKES = { burst: 32, perSecond: 4 };
 /** Maximum number of waiting connections per queue. */
 const MAX_WAITING = 1024;
@@ -65,7 +68,8 @@ export function createHandshakeQueue(clock: Clock): HandshakeQueue {
 }
 
 /**
- * Creates one handshake queue. Each owner's newest handshake starts first, because older callers may have timed out.
+ * Creates one handshake queue. For each host or unknown address, the newest handshake starts first, because older ones
+ * may have timed out.
  */
 function createLane(clock: Clock) {
   const waiting = createLimitedConnections<Handshake>({ max: MAX_WAITING, drops: 'oldest' });

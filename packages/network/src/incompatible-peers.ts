@@ -1,9 +1,12 @@
 import type { PeerId } from '@quarry/content';
 import type { Clock, Logger } from '@quarry/runtime';
 
-/** A host that is starting up also rejects some protocols, but for less than this long. */
+/**
+ * How long a peer must keep rejecting a protocol to count as incompatible. A host also rejects protocols briefly while
+ * it starts up.
+ */
 const STARTING_MS = 10_000;
-/** Must exceed the maximum delay between attempts to reach a tracker. */
+/** A rejection is forgotten after this long. Must exceed the maximum delay between attempts to reach a tracker. */
 const FORGET_MS = 60_000;
 
 /** Detects connected peers that persistently reject a protocol. Tracks one protocol per peer. */

@@ -13,13 +13,17 @@ export interface InputLimits {
   chargeTo(peer: PeerId, connection: MultiaddrConnection): void;
 }
 
-/** Protocol negotiation, Noise and one frame need less than 1,000 bytes. A listener may also send its first streams. */
+/**
+ * Protocol negotiation, Noise and one frame need less than 1,000 bytes. The outbound limit is higher because the remote
+ * listener may already be opening its first streams.
+ */
 const MAX_HANDSHAKE_BYTES = { inbound: 2048, outbound: 16_384 };
 const MAX_HANDSHAKE_WRITES = 16;
 /** Each peer can use up to a quarter of the main thread. One token is one millisecond of CPU time. */
 const TIME = { tokensPerSecond: 250, burst: 1000 };
 /**
- * Eight calls per handler trigger a few hundred writes, whereas one read full of tiny requests could trigger 20,000.
+ * A well-behaved peer (eight concurrent calls per handler) triggers a few hundred writes with one read, whereas a read
+ * full of tiny requests could trigger 20,000.
  */
 const MAX_WRITES_PER_READ = 2000;
 const MAX_PEERS = 8192;

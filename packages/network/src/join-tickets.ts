@@ -21,14 +21,16 @@ export interface JoinTickets {
 
 export interface JoinTicketDeps {
   readonly clusterKey: ClusterKey;
-  /** The signatures of the cluster's bans. Any change invalidates all tickets, because a banned host may hold one. */
+  /**
+   * The signatures of the cluster's bans. Any change invalidates all tickets, because a banned host may have a ticket.
+   */
   readonly bans: () => readonly Uint8Array[];
   readonly clock: Clock;
   readonly random: Random;
 }
 
 const TIME_BYTES = 6;
-/** A ticket's terms are its role and its expiry time. */
+/** A ticket starts with its terms: the role (one byte) and the expiry time. */
 const TERMS_BYTES = 1 + TIME_BYTES;
 const MAC_BYTES = 16;
 export const ticketBytes: number = TERMS_BYTES + MAC_BYTES;
@@ -41,9 +43,9 @@ export function roleOfTicket(ticket: Uint8Array): Role {
 }
 
 /**
- * A ticket consists of its terms and an HMAC over the terms, the cluster's public key and the bans, keyed with the
- * contents of `keyFile`. The seeder therefore needs no list of tickets, and all tickets become invalid if that file is
- * lost or the cluster key changes.
+ * Creates the ticket issuer. A ticket consists of a role, an expiry time and an HMAC keyed with the contents of
+ * `keyFile`. The HMAC also covers the cluster's public key and the bans. The seeder therefore needs no list of tickets,
+ * and all tickets become invalid if that file is lost or the cluster key changes.
  */
 export function createJoinTickets({ clusterKey, bans, clock, random }: JoinTicketDeps, keyFile: string): JoinTickets {
   const cluster = clusterKey.publicKey;

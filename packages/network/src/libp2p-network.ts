@@ -41,7 +41,10 @@ export interface NetworkDeps extends Credentials {
   readonly clock: Clock;
   readonly random: Random;
   readonly logger: Logger;
-  /** Decides whether a peer that is not banned can connect. Called for each connection and stream. Default: allow. */
+  /**
+   * Decides whether a peer that is not banned can connect. Called for each connection and stream. By default, all peers
+   * can.
+   */
   readonly admits?: ((peer: PeerId) => boolean) | undefined;
   /** Called whenever another running process proves that it holds this host's identity. */
   readonly onClone?: ((clone: Clone) => void) | undefined;

@@ -1,6 +1,6 @@
 /**
- * A bounded set of connections. When the limit is exceeded, the owner with the most connections loses one, so a host
- * that opens many connections only displaces its own.
+ * A bounded set of connections, each with an owner such as a peer or an address. When the limit is exceeded, the owner
+ * with the most connections loses one, so a host that opens many connections only displaces its own.
  */
 export interface LimitedConnections<T> {
   /** If the limit is exceeded, removes and returns the connection to drop, which may be the one just added. */

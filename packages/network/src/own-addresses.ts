@@ -27,9 +27,9 @@ const hostOf = (multiaddr: string): string => multiaddr.split('/')[2] ?? '';
 
 /**
  * Returns the multiaddrs that other hosts are most likely to reach, best first. `proven` lists IP addresses that are
- * known to work. The result alternates between IP versions and between interfaces, so that one with many addresses does
- * not crowd out the others. Virtual interfaces are used only if there is nothing better, and loopback addresses only as
- * a last resort.
+ * known to work. The result alternates between IP versions and between interfaces, so that an interface with many
+ * addresses does not crowd out the others. Virtual interfaces are used only if there is nothing better, and loopback
+ * addresses only as a last resort.
  */
 export function mostUseful(
   addresses: readonly string[],
@@ -66,7 +66,10 @@ export function mostUseful(
 export function watchOwnAddresses(node: Libp2p, announce: readonly string[]): () => string[] {
   if (announce.length > 0) return () => node.getMultiaddrs().map(String);
   const listeners: Listener[] = [];
-  /** The local IP address of the latest connection with each remote address, so each host confirms only one address. */
+  /**
+   * The local IP address of the latest connection with each remote address. Keyed by remote address, so that one remote
+   * host can mark only one local address as working.
+   */
   const used = new Map<string, string>();
   node.addEventListener('transport:listening', ({ detail }) => listeners.push(detail));
   node.addEventListener('connection:open', ({ detail }) => {
@@ -85,8 +88,8 @@ export function watchOwnAddresses(node: Libp2p, announce: readonly string[]): ()
 /**
  * Selects which of this host's addresses to put in a join token. No host may have connected yet, so the best guesses
  * are the addresses that the hostname resolves to, and the source addresses used to reach `neighbors` (hostnames or IP
- * addresses) and the default gateways. If the hostname resolves to this host, it is appended too, because it keeps
- * working after an address change.
+ * addresses) and the default gateways. If the hostname resolves to this host, a /dns address is appended too, because a
+ * name keeps working after an IP address changes.
  */
 export async function addressesForNewHosts(
   addresses: readonly string[],

@@ -36,7 +36,7 @@ async function startSeeder() {
   const seen: Uint8Array[] = [];
   network.handleJoins(async (request) => {
     seen.push(request.ticket);
-    return await openTickets().redeem(request); // reopened, as after a restart
+    return await openTickets().redeem(request); // rereads the key, as after a restart
   });
   const [address = ''] = network.addresses();
   const issue = (role: Role = 'node') => openTickets().issue(role, clock.wallMs() + 1000);

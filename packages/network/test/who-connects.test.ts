@@ -1,5 +1,5 @@
-// Tests of connection admission. The unauthenticated peers here are fully capable attackers: they use the same
-// protocols and libraries as Quarry.
+// Tests of connection admission. The unauthenticated peers here use the same protocols and libraries as Quarry, as a
+// real attacker could.
 import { once } from 'node:events';
 import { connect } from 'node:net';
 import { noise } from '@chainsafe/libp2p-noise';

@@ -82,7 +82,8 @@ export interface Tracker {
 /** The host side of a service. Its methods must not throw. An untrusted tracker may be malicious. */
 export interface ChannelListener<Notice> {
   /**
-   * Called on connecting to a tracker, possibly a different one. It has no state for this host, so resend everything.
+   * Called on connecting to a tracker, possibly a different one. The tracker has no state for this host, so resend
+   * everything.
    */
   onConnect?(tracker: CurrentTracker): void;
   onNotice(notice: Notice): void;

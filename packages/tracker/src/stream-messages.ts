@@ -17,8 +17,8 @@ export const streamLimits: MessageLimits = { maxMessageBytes: 3 * MAX_PART_BYTES
 /** Both sides measure silence in ticks, so a host whose own event loop was blocked does not time out the other side. */
 export const TICK_MS = 250;
 /**
- * Each side sends at least an empty batch at this interval. It is measured with the clock, because a busy host ticks
- * late.
+ * Each side sends at least an empty batch at this interval. The interval is measured with the clock rather than in
+ * ticks, because a busy host ticks late.
  */
 export const HEARTBEAT_MS = 900;
 
@@ -41,7 +41,8 @@ export interface Hello {
   /** Unix time in milliseconds. */
   readonly wallMs: number;
   /**
-   * Set by a seeder when `member` describes another host that it knows, which a new tracker would otherwise not count.
+   * Set by a seeder when `member` describes another host from its roster. A new tracker would otherwise not count that
+   * host as a member.
    */
   readonly isOther?: boolean | undefined;
 }

@@ -51,8 +51,8 @@ describe('fetching segments', () => {
         const chunks = createChunkSet(chunkCount);
         for (let chunk = first; chunk < chunkCount; chunk += step) addChunk(chunks, chunk);
         await clock.sleep(atMs);
-        // An earlier fetch's stream may have delivered an entire segment, including chunks that no fetch wanted at the
-        // time.
+        // Skip cached chunks: an earlier fetch's stream may have delivered an entire segment, including chunks that no
+        // fetch wanted at the time.
         addAll(all, minus(chunks, host.cache.present(pack.descriptor.id) ?? createChunkSet(chunkCount)));
         const { bytesBySource } = await host.fetcher.fetch([{ pack: pack.descriptor.id, chunks }]);
         seederBytes += bytesBySource.seeder;

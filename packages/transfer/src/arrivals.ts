@@ -11,7 +11,10 @@ export interface Arrival {
   relayed: RelayedFile | undefined;
 }
 
-/** Lets responses read from the file of an incoming segment. The file stays open until all of them have released it. */
+/**
+ * The file of an incoming segment, from which responses to other hosts can read. It stays open until all of those
+ * responses have released it.
+ */
 export interface RelayedFile {
   readonly file: ArrivingFile;
   /**

@@ -15,8 +15,8 @@ export interface ClientTable {
   get(connection: number): Client | undefined;
   /**
    * Call this when a request arrives. Closes the connection if another thread should serve the client, and returns
-   * whether it did. A TLS session cannot move between threads, but a client retries on a new connection if a reused one
-   * closes without a response.
+   * whether it did. A TLS session cannot move between threads, so this relies on the client retrying on a new
+   * connection when a reused one closes without a response.
    */
   move(client: Client): boolean;
   /** The number of connections closed for exceeding a limit. */
@@ -33,13 +33,13 @@ export interface Client extends Incoming {
 }
 
 /**
- * TCP shares bandwidth per connection, so a peer is limited to the number of streams that a tracker can assign to it:
- * four regular and eight urgent. Each connection holds one buffer while sending.
+ * TCP shares bandwidth per connection, so each peer gets only as many connections as a tracker can assign streams to
+ * it: four regular and eight urgent. The total is limited because each connection holds one buffer while sending.
  */
 const CLIENTS = { maxPerOwner: 12, maxTotal: 2048 };
 /**
- * Rate limit for moving one peer's connections between threads. Moves use at most half of the handshakes that
- * `HandshakeQueue` exempts from its limit.
+ * Per-peer rate limit for moving connections between threads. Each move costs a handshake, so this stays within half of
+ * the per-peer allowance in `HandshakeQueue`.
  */
 const MOVES = { burst: 12, perSecond: 2 };
 

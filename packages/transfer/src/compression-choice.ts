@@ -17,7 +17,7 @@ export interface SendConditions {
 export const TYPICAL_SAVED_SHARE = 0.63;
 /** 400 MB/s on one core. */
 export const TYPICAL_COMPRESS_MS_PER_BYTE: number = 1000 / 400e6;
-/** The receiver decompresses three times as fast as the sender compresses. */
+/** Decompression time as a fraction of compression time. */
 const DECODING_SHARE = 1 / 3;
 /** Maximum number of records that a connection sends uncompressed before it tries compression again. */
 const MAX_SKIPPED_RECORDS = 15;

@@ -13,8 +13,8 @@ export interface ConnectionLimits {
 
 /**
  * Chooses a connection to close so that `added` fits, or returns undefined if it already fits. The victim belongs to
- * the same owner or to the owner with the most connections, so no host can lock out another. The oldest idle connection
- * is preferred. `open` is ordered oldest first.
+ * the owner of `added` or to the owner with the most connections, so no host can lock out another. The oldest idle
+ * connection is preferred. `open` is ordered oldest first.
  */
 function victimFor<T extends Incoming>(open: readonly T[], added: T, limits: ConnectionLimits): T | undefined {
   const oldest = (group: readonly T[]): T | undefined => group.find(({ isBusy }) => !isBusy) ?? group[0];

@@ -12,7 +12,7 @@ export const WRITE_MS = 5;
 export const LINK_MS = 6;
 export const LINK_BYTES = 7;
 
-/** Indexes of the per-thread counters. The last one is written by the main thread. */
+/** Indexes of the per-thread counters. `IS_QUOTA_LIMITED` is written by the main thread. */
 export const CONNECTIONS = 0;
 export const REFUSED = 1;
 /** The number of responses that are currently sending a record. */

@@ -17,7 +17,10 @@ export interface GrantDeps extends Pick<TransferDeps, 'cache' | 'admits' | 'cloc
 
 /** How long a request waits for chunks that are neither cached nor arriving, in case their stream is about to start. */
 const GRACE_MS = 2000;
-/** A grant is recalled after this long, so a peer that stops reading cannot block the eviction of a pack. */
+/**
+ * A thread's grant to read a pack's file is recalled after this long, so a peer that stops reading cannot block the
+ * pack's eviction.
+ */
 const GRANT_MS = 10_000;
 
 /** The main thread's state for a response to another host. */
@@ -101,8 +104,8 @@ function sendGrant(
 
 /**
  * Resolves when the chunk is cached or being received by a thread, or when the grace period expires (`isFinal`). The
- * descriptor is undefined if the pack is unknown or the peer is not allowed to read it. Both cases take the same time,
- * so the peer cannot distinguish them.
+ * descriptor is undefined if the pack is unknown or the peer is not allowed to read it. Those two cases take equally
+ * long, so the peer cannot tell whether a private pack exists.
  */
 async function untilServable(
   deps: GrantDeps,

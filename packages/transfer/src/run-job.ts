@@ -101,7 +101,8 @@ export async function runJob(
   const counted = deps.traffic.begin({ peer, direction: 'receivedBytes', isLibp2p: port !== undefined });
   const { counters } = counted;
   const id = (state.lastId += 1);
-  // The first thread is the most likely to have an open connection, and it remembers which data ports are unreachable.
+  // Urgent and fallback streams use the first thread, which is the most likely to have an open connection and remembers
+  // which data ports are unreachable.
   const thread = isUrgent || port || state.unreachable.has(peer) ? threads.first() : threads.choose();
   const abort = (): void => thread.send({ kind: 'abort', id });
   const delayMs = deps.clock.now() - stream.startedMs;
@@ -127,8 +128,8 @@ export async function runJob(
     arrivals.notify(pack);
   });
   signal.removeEventListener('abort', abort);
-  // Wait for all relays to release the file. The cache may close it after this call, and its descriptor may then be
-  // reused for another file.
+  // Wait for all relaying responses to release the file. The cache may close it after this call, and the file
+  // descriptor may then be reused for another file.
   await Promise.all([...relayed.recalls].map((recall) => recall()));
   if (outcome === 'unreachable') setRecent(state.unreachable, peer, true, MAX_PEERS);
   else if (!port && firstByteMs !== undefined) state.unreachable.delete(peer);

@@ -19,7 +19,10 @@ export interface ChunkRequest {
   /** See `SegmentRequest`. */
   readonly isUrgent: boolean;
   readonly skipsMissing: boolean;
-  /** The measured speed of earlier responses from this source, or 0 if unknown. The source compresses if it is low. */
+  /**
+   * The measured speed of earlier responses from this source, or 0 if unknown. The source compresses if the speed is
+   * low.
+   */
   readonly linkBytesPerSecond: number;
 }
 

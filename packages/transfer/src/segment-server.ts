@@ -25,7 +25,8 @@ export interface ServerDeps extends GrantDeps, Pick<TransferDeps, 'quota'> {
 }
 
 /**
- * Additional responses to the same peer get normal priority, so a peer gains little by marking all requests as urgent.
+ * Maximum number of urgent responses per peer. Further ones get normal priority, so a peer gains little by marking all
+ * requests as urgent.
  */
 const MAX_URGENT_PER_PEER = 4;
 /** A shared abort reason, because the default one would capture a stack trace for every request. */
@@ -105,8 +106,8 @@ export function createSegmentServer(deps: ServerDeps): SegmentServer {
       const response = responses.get(event.id) ?? (event.kind === 'request' ? beginOrRefuse(event) : undefined);
       if (!response) return;
       handle(event, response).catch((error: unknown) => {
-        // Once a response has finished, its connection is either closed or carrying the next response, so leave it
-        // alone.
+        // Close the connection only if the response is still running. After it has finished, the connection may be
+        // carrying the next response.
         if (!response.ended.signal.aborted) refuse(response.client, error);
       });
     },

@@ -15,13 +15,16 @@ export interface Load {
 export const NO_LOAD: Load = { atMs: -Infinity, totalBytes: 0, recentBytes: 0, heavyAtMs: -Infinity };
 
 const LOAD_WINDOW_MS = 1000;
-/** Starting a thread costs 14 MiB and a tenth of a second, so a small image or a slow link should not start one. */
+/**
+ * The load at which additional threads start. Starting one costs 14 MiB and a tenth of a second, which is not
+ * worthwhile for a small image or a slow link.
+ */
 const HEAVY_BYTES = 32 * 2 ** 20;
 /** After this long without heavy load, new streams and connections go only to the first thread. */
 const SPREAD_MS = 30_000;
 /**
- * After this long without heavy load, the additional threads can stop. All their handshakes have finished or timed out
- * by then.
+ * After this long without heavy load, the additional threads can stop. The margin over `SPREAD_MS` lets their pending
+ * handshakes finish or time out.
  */
 const KEEP_MS = 60_000;
 

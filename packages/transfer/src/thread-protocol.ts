@@ -65,7 +65,7 @@ export interface ReceiveJob extends ArrivingFile {
   readonly counters: Counters;
 }
 
-/** A probe has the outcome `absent` if the small response arrives but no part of a larger one does. */
+/** A connectivity probe. Its outcome is `absent` if the small response arrives but no part of a larger one does. */
 export type ProbeJob = Pick<ReceiveJob, 'id' | 'peer' | 'route'>;
 
 export interface JobResult {
@@ -119,7 +119,7 @@ interface AcceptedSocket {
 
 export type ToThread =
   | AcceptedSocket
-  /** Sent to the first thread, with the other end of a new thread's `toFirst` port. */
+  /** Sent to the first thread when another thread starts. `port` is the other end of that thread's `toFirst`. */
   | { readonly kind: 'join'; readonly port: MessagePort }
   | { readonly kind: 'receive'; readonly job: ReceiveJob }
   | { readonly kind: 'probe'; readonly job: ProbeJob }

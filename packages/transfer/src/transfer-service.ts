@@ -60,7 +60,7 @@ export interface TransferOptions {
   readonly isAnnounced?: boolean | undefined;
   /** Defaults to unlimited. */
   readonly rates?: TransferRates | undefined;
-  /** This host's link speed, if known. It is not enforced as a limit, but the sender compresses if it is low. */
+  /** This host's link speed, if known. It is not enforced as a limit, but the sender compresses if the speed is low. */
   readonly linkBytesPerSecond?: number | undefined;
   /** The number of CPU cores. Defaults to the number available on this host. */
   readonly cores?: number | undefined;

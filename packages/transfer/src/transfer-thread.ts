@@ -10,7 +10,8 @@ export interface TransferThread {
   streams: number;
   connections: number;
   /**
-   * `port` is a port contained in the message, and is transferred to the thread. Does nothing if the thread has exited.
+   * Sends a message to the thread, or does nothing if the thread has exited. If the message contains a port, also pass
+   * it as `port` to transfer it.
    */
   send(message: ToThread, port?: MessagePort): void;
   stop(): Promise<void>;
@@ -19,8 +20,8 @@ export interface TransferThread {
 export interface ThreadListener {
   readonly onMessage: (message: FromThread) => void;
   /**
-   * Called when the thread has exited and no longer uses any files. `cause` is its error, or a string if it was
-   * stopped.
+   * Called when the thread has exited and no longer uses any files. `cause` is the thread's error, or a string if the
+   * thread was stopped.
    */
   readonly onExit: (cause: unknown) => void;
 }

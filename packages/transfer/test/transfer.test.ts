@@ -197,8 +197,8 @@ describe('segment transfers', () => {
 
   test('writes each chunk to its correct position, in the image file or in the pack file', async () => {
     const pack = newPack({ isCompressible: true });
-    // Chunks 3 and 7 are stored in the pack's own file. Chunk 3's offset there equals the offset that follows chunk 2
-    // in the image.
+    // Chunks 3 and 7 are stored in the pack's own file. Chunk 3's offset in that file is the same as the end of chunk 2
+    // in the image file, so the two chunks look adjacent.
     const image = sampleImage('with-a-gap', [[pack, 0, 3], 500, [pack, 4, 3]]);
     await a.put(pack);
     await b.cache.beginImage?.(image);

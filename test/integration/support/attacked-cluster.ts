@@ -88,7 +88,9 @@ export async function downloadsCorrectly({ url }: GatewayNode, { id, bytes }: Gl
   return bytes.equals(Buffer.from(await response.arrayBuffer()));
 }
 
-/** Reads the metadata of a public image that every host in the cluster is allowed to see. */
+/**
+ * Reads a public image's record, manifest and first pack descriptor, which every host in the cluster is allowed to see.
+ */
 export async function readPublicMetadata(host: HostileHost, holder: Member, { key }: GlanceImage) {
   const topic = topicOfRef(key.ref);
   const record = recordsAnswer.decode(await host.sendQuery(holder, 'records', { topic })).records[0] as ImageRecord;

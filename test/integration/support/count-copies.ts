@@ -1,5 +1,5 @@
-// Preload with `node --import`. Counts the bytes that the main thread copies between buffers, and prints `copied REPORT
-// BYTES` on each SIGUSR2.
+// Preload with `node --import`. Counts the bytes that the main thread copies between buffers. On each SIGUSR2, prints
+// `copied REPORT BYTES`, where REPORT is a sequence number.
 import { isMainThread } from 'node:worker_threads';
 
 type Method = (this: Uint8Array, ...args: unknown[]) => unknown;

@@ -1,6 +1,6 @@
 // Preload with `node --import`. Counts the bytes that a process hashes, and prints `hashed REPORT TOTAL SHA512 MAIN` on
-// each SIGUSR2. TOTAL and SHA512 are summed over all threads. MAIN counts only main-thread inputs that are large enough
-// to be image data.
+// each SIGUSR2. REPORT is a sequence number. TOTAL and SHA512 are summed over all threads. MAIN counts only main-thread
+// inputs that are large enough to be image data.
 import crypto from 'node:crypto';
 import { createRequire, syncBuiltinESMExports } from 'node:module';
 import { getEnvironmentData, isMainThread, setEnvironmentData } from 'node:worker_threads';

@@ -1,5 +1,5 @@
-// Preloaded into `quarry writer`. Kills the disk writer just before one of the final steps of placing a disk, selected
-// by QUARRY_LAST_STEP.
+// Preloaded into `quarry writer`. Kills the disk writer just before one of the final steps of handing a prepared disk
+// to Nova. QUARRY_LAST_STEP selects the step.
 import fs from 'node:fs/promises';
 import { syncBuiltinESMExports } from 'node:module';
 

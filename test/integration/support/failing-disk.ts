@@ -12,7 +12,7 @@ import { getEnvironmentData, isMainThread, setEnvironmentData } from 'node:worke
 const CODES = ['ENOSPC', 'EIO', 'EMFILE', 'EROFS', 'HANG', 'THROW'];
 const TEXTS = ['No space left on device', 'Input/output error', 'Too many open files', 'Read-only file system'];
 const [CODE, CALLS, FIRST, COUNT] = [0, 1, 2, 3];
-/** Excludes `packages/cache`, from which a daemon that runs from source loads its code. */
+/** Matches the cache directory, but not `packages/cache`, from which a daemon that runs from source loads its code. */
 const CACHE_PATH = /(?<!\/packages)\/cache(\/|$)/;
 
 type Call = (...args: unknown[]) => unknown;

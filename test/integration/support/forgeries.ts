@@ -12,13 +12,16 @@ import type { Member } from './cluster.ts';
 
 interface Signers {
   readonly hostile: Signer;
-  /** The cluster key. Tests use it to sign messages that a seeder could have sent earlier. */
+  /** The cluster key. Tests use it to sign genuine messages that the attacker could have captured from a seeder. */
   readonly seeder: Signer;
 }
 
 const impostor = ({ hostile, seeder }: Signers): Signer => ({ ...hostile, publicKey: seeder.publicKey });
 
-/** The last tombstone is the genuine one for `deleted`. Once it takes effect, the host has processed all the others. */
+/**
+ * Returns forged tombstones for `images`, followed by a genuine one for `deleted`. Once the genuine one takes effect,
+ * the host has processed all the others.
+ */
 export async function forgedTombstones(
   images: readonly GlanceImage[],
   signers: Signers & { readonly deleted: GlanceImage },

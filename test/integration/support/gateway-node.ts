@@ -28,8 +28,8 @@ export async function startGatewayNode(
 }
 
 /**
- * Resolves once the node lists all these images, even if only as offers. A node finishes caching a snapshot only after
- * it has responded to Nova.
+ * Resolves once the node lists all these images, even if only as offers. Tests must wait for this, because a node
+ * finishes caching a snapshot only after it has responded to Nova.
  */
 export function awaitListed(node: Member, images: readonly string[]): Promise<void> {
   return lists(node, images, () => true);

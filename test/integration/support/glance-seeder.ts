@@ -42,7 +42,8 @@ export async function startGlanceSeeder(
   const listen = `/ip4/127.0.0.1/tcp/${await findFreePort()}`;
   const flags = [...flagArgs({ data: directory, listen, origin: 'glance', 'origin-url': glanceUrl }), ...ownFlags];
   if (!ownFlags.includes('--watch')) {
-    // Use an on-request policy, because a seeder that does not watch Glance would read all images at every startup.
+    // Poll Glance with an on-request policy, because a seeder with polling disabled would read all images at every
+    // startup.
     const policy = join(cluster.root, `${name}-policy.toml`);
     await writeFile(policy, '[[rule]]\nname = "all"\naction = "on-request"\n');
     flags.push('--watch', '1h', '--watch-policy', policy);

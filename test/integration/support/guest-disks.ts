@@ -12,7 +12,7 @@ export interface GuestDisks {
   readonly snapshot: string;
 }
 
-/** Each run of data is followed by three runs of free space. */
+/** Each 1 MiB of data is followed by 3 MiB of free space. */
 const RUNS_PER_DATA = 4;
 
 /** Creates an instance's disk before and after its guest has changed `changedFraction` of the data. */

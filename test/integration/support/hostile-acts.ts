@@ -30,8 +30,8 @@ export function largeNeedOf(pack: PackId, wanted: readonly number[] = segments):
 }
 
 /**
- * Serves chunk requests from `bytes`, the pack's content. `bytesPerSecond` limits all responses combined, and 0 means
- * that nothing is sent.
+ * Serves chunk requests from `bytes`, the pack's content. `bytesPerSecond` limits all responses combined. If it is 0,
+ * nothing is sent.
  */
 export function serveAt(bytesPerSecond: number, descriptor: PackDescriptor, bytes: Buffer) {
   const sent = { requests: 0, bytes: 0, freeAtMs: 0 };

@@ -36,7 +36,8 @@ export type HostileHost = Awaited<ReturnType<typeof startIdentity>>;
 export type Session = ReturnType<typeof sessionOn>;
 
 /**
- * Starts compromised hosts. The cluster key is used only to issue the certificates they had before being compromised.
+ * Creates a factory for compromised hosts. The cluster key is used only to issue the certificates that the hosts
+ * received before they were compromised.
  */
 export function createHostileMachine(clusterKey: ClusterKey) {
   const closers: (() => unknown)[] = [];

@@ -45,8 +45,8 @@ export function rawImageOf(bytes: Buffer): GlanceImage {
 }
 
 /**
- * `name` is the name of the node, which the caller starts afterward. Requires the prerequisites checked by
- * `missingForFuse`.
+ * Starts the disk writer and the FUSE server for the node called `name`, which the caller starts afterward. Requires
+ * the prerequisites that `missingForFuse` checks.
  */
 export async function startLazyHost({ root }: Pick<Cluster, 'root'>, name: string): Promise<LazyHost> {
   const data = join(root, name);
@@ -79,7 +79,7 @@ async function fetchLink(url: string, base: string): Promise<string> {
   const get = async (path: string): Promise<string> => (await fetch(url + path, { headers })).text();
   const part = `${base}.part`;
   await using _lock = await acquireLock(base, { clock: systemClock, signal: new AbortController().signal });
-  // The gateway hides the hash as soon as the node has found the raw image.
+  // Wait until the node has found the raw image. From then on, the gateway omits the hash from the image metadata.
   await until(async () => !(await get('')).includes('os_hash_value'));
   using _opening = openLikeNova(part);
   await get('/file');

@@ -15,12 +15,16 @@ import { createCluster, daemonScript, type Cluster, type Member } from './cluste
 import { startGatewayNode } from './gateway-node.ts';
 import { startGlanceSeeder } from './glance-seeder.ts';
 
-/** The gateway only forwards images smaller than 1 MiB, so the base image must exceed that size after compression. */
+/**
+ * The gateway passes images smaller than 1 MiB through without caching them, so the compressed base image must be
+ * larger than that.
+ */
 const BASE_BYTES = 3 * 2 ** 20;
 /** Quarry uses fixed 64 KiB chunks for a raw image only if the image looks like a disk. */
 const EXT4_SIGNATURE = { offset: 0x438, bytes: [0x53, 0xef] };
 /**
- * The disk ends in the middle of a chunk, so the raw image of a qcow2 file ends with a pack that the seeder creates.
+ * The extra 512 bytes make the disk end in the middle of a chunk. The seeder must then create a new pack for the last
+ * chunk of a qcow2 file's raw image.
  */
 const CHANGED_BYTES = 2 ** 20 + 512;
 const FORMATS = { qcow2: ['-O', 'qcow2'], compressed: ['-c', '-O', 'qcow2'], raw: ['-O', 'raw'] } as const;

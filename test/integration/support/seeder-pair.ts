@@ -18,7 +18,7 @@ export interface SeederControl {
 
 const IDENTITY_FILE = 'identity.key';
 
-/** `joining` in the result contains the flags that let a node find both seeders. */
+/** Prepares two seeders without starting them. `joining` in the result contains the flags that let a node find both. */
 export async function createSeederPair(cluster: Cluster, flags: readonly string[] = []) {
   const describe = async (name: string) => {
     const directory = join(cluster.root, name);

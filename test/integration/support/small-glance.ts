@@ -1,5 +1,5 @@
-// An in-process fake Glance for tests that need many daemons but no real service. It accepts every token except
-// `LISTING_TOKEN` for downloads.
+// An in-process fake Glance for tests that need many daemons but no real service. Any token except `LISTING_TOKEN` can
+// download images.
 import { randomBytes, randomUUID } from 'node:crypto';
 import { once } from 'node:events';
 import { createServer } from 'node:http';

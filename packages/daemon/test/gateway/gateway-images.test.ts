@@ -29,7 +29,7 @@ function service(
 ): {
   readonly images: ImageService;
   readonly disk: { readonly cache: PackCache; readonly catalog: ImageCatalog };
-  /** Stores a record from another node that maps the ID and hash of `image` to different data. */
+  /** Stores a forged record from another node that maps the ID and hash of `image` to different data. */
   readonly plantFalseRecord: () => Promise<void>;
 } {
   const swarm: Swarm & ImageReads = {

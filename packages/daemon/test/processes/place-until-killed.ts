@@ -1,5 +1,5 @@
-// Repeatedly creates base files under the directory given as the argument until it is killed. Prints a line before each
-// image.
+// Repeatedly creates base files in the directory given as the first argument, until the process is killed. Prints a
+// line before each image.
 import { rm } from 'node:fs/promises';
 import { createTestNode } from '../../../image/test/support/test-node.ts';
 import { openRawFileHost, publishRelatedRawImages } from '../support/raw-file-host.ts';

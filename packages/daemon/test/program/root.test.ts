@@ -1,4 +1,4 @@
-// Operators often run commands as root that write files for the daemon's user. These tests require root.
+// Operators often use root to run commands that write files for the daemon's user. These tests require root.
 import { chown, lchown, mkdir, mkdtemp, rename, rm, symlink } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';

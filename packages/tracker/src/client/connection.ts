@@ -13,7 +13,10 @@ import type { MemberNotice, Part } from '../stream-messages.ts';
 const SILENT_TICKS = 12;
 /** Updates sent less than this far apart are batched into one message. */
 const MIN_GAP_MS = 5;
-/** Rate limit for urgent updates that bypass batching. A higher rate would exhaust the host's credit at the tracker. */
+/**
+ * Rate limit for urgent updates that bypass batching. A higher rate would exceed the tracker's per-host limit (see
+ * `credit.ts`).
+ */
 const URGENT_UPDATES = { tokensPerSecond: 200, burst: 2000 };
 
 /** The host's side of a session with one tracker. */
@@ -46,7 +49,7 @@ export interface TrackerLink {
   readonly stream: MessageStream;
   /** Limits the processing time that an untrusted tracker can consume on this host. */
   readonly credit: Credit | undefined;
-  /** Corrects a member entry from the tracker, whose claim about the member's role may not be trustworthy. */
+  /** Corrects the role in a member entry, because an untrusted tracker could report a node as a seeder. */
   readonly verify: (member: Member) => Member;
 }
 

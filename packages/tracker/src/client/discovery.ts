@@ -9,7 +9,10 @@ const FIRST_PAUSE_MS = 1000;
 const MAX_PAUSE_MS = 16_000;
 const MAX_RUNNING = 8;
 const MAX_RESPONSE_BYTES = 16_384;
-/** Hosts that know the seeder's address reconnect on their own within this time. */
+/**
+ * Interval between batches of dials to absent members. Hosts that know the seeder's address reconnect on their own
+ * within this time.
+ */
 const DIAL_EVERY_MS = 5000;
 const MAX_DIALED = 32;
 
@@ -84,8 +87,9 @@ export function createDiscovery(deps: {
 }
 
 /**
- * Returns a function, to be called on each tick, that dials saved members that are not connected, a batch at a time.
- * They may not know this seeder's new address. Once connected, they query it as they would any other peer.
+ * Returns a function, to be called on each tick, that dials the saved members that are not connected, a batch at a
+ * time. Those members may not know this seeder's new address. Once connected, they discover its tracker with the usual
+ * query.
  */
 export function createAbsentMemberDialer(deps: {
   readonly network: Pick<Network, 'dial'>;

@@ -4,8 +4,8 @@ import type { Member } from '../members/member.ts';
 
 export interface Candidate extends Pick<Member, 'peer' | 'role' | 'addresses'> {
   /**
-   * True for this host while no other host uses its tracker. It then ranks last, since the others may not know about
-   * it.
+   * True if the candidate is this host and no other host uses its tracker. Such a candidate ranks last, because the
+   * other hosts may not know about it.
    */
   readonly isUnused?: boolean;
 }
@@ -30,7 +30,9 @@ export interface ElectionState {
   /** All candidates in rank order, including this host. */
   readonly ranked: readonly Candidate[];
   readonly attempts: ReadonlyMap<PeerId, Attempt>;
-  /** The earliest and the latest time at which a host without a tracker falls back to its own. */
+  /**
+   * The earliest and the latest time at which a host that has found no tracker falls back to acting as its own tracker.
+   */
   readonly standaloneNotBeforeMs: number;
   readonly standaloneAtLatestMs: number;
 }

@@ -16,10 +16,11 @@ import { createDiscovery, createAbsentMemberDialer } from './discovery.ts';
 import { compareCandidates, nextCandidate, retryAfterMs } from './election.ts';
 import type { Attempt, Candidate } from './election.ts';
 
-/** How long a node waits at startup for its bootstrap connections before it falls back to its own tracker. */
+/** How long a node waits at startup for its bootstrap connections before it acts as its own tracker. */
 const JOIN_MS = 3000;
 /**
- * After losing its tracker, a host falls back to its own if it finds no other within this time. The search continues.
+ * After losing its tracker, a host acts as its own tracker if it finds no other within this time. It keeps searching
+ * for a better one.
  */
 const STANDALONE_AFTER_MS = 3000;
 const ATTEMPT_MS = 10_000;
@@ -29,7 +30,7 @@ export interface ClientDeps {
   readonly server: TrackerServer;
   readonly roster: Roster;
   readonly self: () => Member;
-  /** Called on every tick. See `followHostList`. */
+  /** Applies the operator's host list to the roster. Called on every tick. See `followHostList`. */
   readonly updateRoster: () => void;
   /** Whether the configuration lists other hosts. */
   readonly expectsPeers: boolean;
@@ -147,8 +148,8 @@ export class Client implements TrackerClient {
   }
 
   /**
-   * The saved member list is frozen while the cluster has lost its seeders, because trackers use it to divide the
-   * origin limit.
+   * Whether new hosts may be added to the roster. The roster is frozen while the cluster has lost its seeders, because
+   * trackers use it to divide the origin limit among hosts.
    */
   #admitsMembers(): boolean {
     const tracker = this.#current?.candidate;
@@ -253,7 +254,7 @@ export class Client implements TrackerClient {
     });
     try {
       const signal = AbortSignal.any([timeout.signal, this.#closing.signal]);
-      // A neighbor can report false addresses, so every other attempt uses only the saved ones.
+      // A neighbor can report forged addresses, so every second attempt uses only the addresses in the roster.
       const saved = failures % 2 === 0 ? this.roster().get(peer)?.addresses : undefined;
       await network.dial(peer, saved ?? addresses, { signal });
       return await network.openMessages(peer, TRACKER_PROTOCOL, { ...streamLimits, signal });

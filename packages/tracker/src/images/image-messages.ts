@@ -25,7 +25,8 @@ export interface Lookup {
   readonly id: number;
   readonly topic: string;
   /**
-   * What to return: a `few` holders and a parent, `many` holders, only the `parent` (for a pack), or only `tombstones`.
+   * What to return: `few` (a few holders and a parent), `many` (more holders), `parent` (only a parent, for a pack) or
+   * `tombstones` (only tombstones). See `LookupAnswer.parent`.
    */
   readonly wants: 'few' | 'many' | 'parent' | 'tombstones';
 }
@@ -41,7 +42,10 @@ export interface LookupAnswer {
   readonly tombstones: readonly Uint8Array[];
   /** Whether there are more holders than listed. A `many` lookup returns more of them. */
   readonly hasMore: boolean;
-  /** True if the tracker is still settling or the host is being rate limited. The host should retry. */
+  /**
+   * True if the tracker has just taken over and is still waiting for hosts, or if the requester is rate limited. The
+   * requester should retry.
+   */
   readonly isIncomplete: boolean;
 }
 

@@ -5,7 +5,10 @@ import type { Session } from '../service.ts';
 import { MAX_LOOKUP_RESULTS } from './image-messages.ts';
 import type { RelayedTombstone } from './image-messages.ts';
 
-/** When a sender exceeds one of its limits, its own oldest tombstone is dropped. Only `perImage` applies to seeders. */
+/**
+ * Limits on stored tombstones. When a sender exceeds `perImage` or `perNode`, its own oldest tombstone is dropped.
+ * Seeders are subject only to `perImage`.
+ */
 const TOMBSTONES = { perImage: 4, perNode: 2048, total: 2 ** 18 } as const;
 
 interface TombstoneTable {
@@ -61,8 +64,9 @@ export function createTombstoneTable(): TombstoneTable {
 }
 
 /**
- * The first `roots` requesters of a topic within `ms` have no parent. Later ones are assigned an earlier requester as
- * their parent.
+ * Hosts that look up the same topic within `ms` form a tree, so that they fetch the manifest and descriptors from each
+ * other. The first `roots` requesters have no parent, and each later one is assigned an earlier requester as its
+ * parent.
  */
 const TREES = { roots: 24, children: 8, ms: 10_000, max: 65_536 } as const;
 

@@ -60,7 +60,9 @@ export interface HostEntry {
 
 export const MAX_ADDRESSES = 16;
 
-/** Whether a host has lost its first address, which is the one in use. If so, its connections have died silently. */
+/**
+ * Whether a host no longer has its first address, which is the one in use. If so, its connections have died silently.
+ */
 export function hasMoved(before: Pick<Member, 'addresses'> | undefined, now: Pick<Member, 'addresses'>): boolean {
   const hostOf = (address: string): string | undefined => address.split('/')[2];
   const [first] = before?.addresses ?? [];

@@ -53,8 +53,8 @@ export function createRoster(
 
 /**
  * Syncs the roster with the signed host list: drops banned or removed hosts, and adds listed nodes that have connected
- * at least once. An offline node therefore keeps its share of the origin limit even after a seeder is restored. Listed
- * seeders are not added, because one of them is the restored seeder's former identity.
+ * at least once. An offline node therefore keeps its share of the origin limit even after a seeder is restored from a
+ * backup. Listed seeders are not added, because the list may still contain the restored seeder's former identity.
  */
 export function followHostList(
   roster: Roster,

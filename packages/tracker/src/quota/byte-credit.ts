@@ -36,7 +36,10 @@ export function createByteCredit(): ByteCredit {
   let recentBytes = 0;
   let acceptableBytes = 0;
   let rate = 0;
-  /** Undefined once the credit has run out, because there is then nothing to catch up on. */
+  /**
+   * When `takeEvenly` can next spend credit. Undefined once the credit has run out, because there is then nothing to
+   * catch up on.
+   */
   let evenAtMs: number | undefined;
   const take = (maxBytes: number): number => {
     let taken = 0;

@@ -5,9 +5,9 @@ import type { Clock, AbortOptions } from '@quarry/runtime';
 import type { Demand, Read } from './quota-requests.ts';
 
 /**
- * A read loses its slot when its consumer falls `MAX_LAG_MS` behind a rate of `MIN_BYTES_PER_MS`. This only happens
- * while another caller on this host is waiting, because the read remains open at the origin. Fairness between hosts is
- * up to the tracker.
+ * A read loses its slot when its consumer falls `MAX_LAG_MS` behind a rate of `MIN_BYTES_PER_MS`. Because the read
+ * stays open at the origin anyway, the slot is taken away only while another caller on this host is waiting. The
+ * tracker handles fairness between hosts.
  */
 const MAX_LAG_MS = 3000;
 const MIN_BYTES_PER_MS = 2000;
@@ -67,7 +67,7 @@ export function createReadOpener(clock: Clock, demand: Demand, requests: Request
     return {
       async take(bytes, options = {}) {
         if (!demand.reads.has(read)) {
-          if (!isRequesting) requestAgain().catch(() => wake()); // the read was released, or `take` also rejects
+          if (!isRequesting) requestAgain().catch(() => wake()); // released, or `take` below reports the error
           let stop = (): void => {};
           await abortable(options.signal, (resolve) => {
             wake = resolve;

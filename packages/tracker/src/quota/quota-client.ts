@@ -56,8 +56,8 @@ export function createQuotaClient(
   isSendLimited = limitsSending();
 
   /**
-   * If `read` is undefined, the bytes are for sending, and the call resolves with the first grant even if it is
-   * smaller.
+   * Waits for quota. If `read` is undefined, the quota is for sending to a peer, and the call resolves with the first
+   * grant even if that is less than `bytes`.
    */
   const take = async (
     read: Read | undefined,

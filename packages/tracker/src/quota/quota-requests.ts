@@ -32,8 +32,8 @@ const POLL_MS = 50;
 /** A seeder that has not sent anything for this long stops requesting quota in advance. */
 const SENDING_MS = 250;
 /**
- * With more takers than this, one peer's connections are less than a quarter of them, so pacing would only waste CPU
- * time.
+ * Pacing stops one peer from increasing its share by opening more connections. With more waiting callers than this, one
+ * peer has less than a quarter of them anyway, so pacing would only waste CPU time.
  */
 const MAX_EVEN_TAKERS = 48;
 /**
@@ -60,7 +60,10 @@ export function createQuotaRequests(
   let takenBytes = 0;
   let totalBytes = 0;
   let reported = '';
-  /** `starvedMs` changes by `starving` every millisecond, and decreases with each grant. */
+  /**
+   * How long the tracker has withheld this host's share. Changes by `starving` every millisecond, and decreases with
+   * each grant.
+   */
   let starvedMs = 0;
   let starving = 0;
   let lacksSlot = false;
@@ -84,8 +87,8 @@ export function createQuotaRequests(
   const isServed = ({ read, isUrgent }: Taker): boolean => !demand.isPaused || (isUrgent && !read);
   const takeCredit = (taker: Taker): number => {
     if (!taker.read) sentAtMs = atMs;
-    // While this host is sending, pace its origin reads too. Otherwise they would consume every grant before the
-    // senders.
+    // While this host is sending, pace its origin reads too. Otherwise the reads would consume each grant before the
+    // senders could use it.
     const isEven = isSending() && demand.takers.size <= MAX_EVEN_TAKERS;
     return isEven ? credit.takeEvenly(taker.bytes) : credit.take(taker.bytes);
   };

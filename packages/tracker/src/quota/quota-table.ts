@@ -17,7 +17,8 @@ export interface QuotaTable {
 /** The token bucket accumulates at most this much time's worth of unused quota. */
 const BURST_MS = 100;
 /**
- * Size of one grant, as time at the full rate. Grants are smaller if serving every host once would exceed `ROUND_MS`.
+ * Size of one grant, in milliseconds at the full rate. Grants are smaller if serving every host once would take longer
+ * than `ROUND_MS`.
  */
 const GRANT_MS = 50;
 const ROUND_MS = 1000;
@@ -37,7 +38,8 @@ interface Host {
 
 const SEEDERS = '';
 /**
- * Seeders serve all hosts. With this minimum weight, one node can take at most a quarter of the limit away from them.
+ * Minimum fair-queueing weight of the seeders as a group. Seeders serve all hosts, so a single node (weight 1) can take
+ * at most a quarter of the limit away from them.
  */
 const MIN_SEEDER_WEIGHT = 3;
 

@@ -20,13 +20,16 @@ interface Read {
   sinceMs: number;
 }
 
-/** After waiting this long, a read preempts a slot from a host that holds at least two more slots than its own host. */
+/**
+ * After waiting this long, a read preempts a slot from another host if that host holds at least two more slots than the
+ * read's host.
+ */
 const UNFAIR_MS = 5000;
 /** If there is only one slot, a read preempts it after waiting this long. */
 const ONLY_SLOT_MS = 600_000;
 /**
- * If this tracker's share is less than one slot, one read at a time is allowed after this wait (`ALONE_MS` for an
- * isolated host, otherwise `NO_SLOT_MS`). This exception exceeds the limit on concurrent reads.
+ * If this tracker's share of the read limit is less than one slot, it still allows one read at a time after this wait
+ * (`ALONE_MS` for an isolated host, otherwise `NO_SLOT_MS`). The cluster can then exceed its limit on concurrent reads.
  */
 const ALONE_MS = 10_000;
 export const NO_SLOT_MS = 300_000;

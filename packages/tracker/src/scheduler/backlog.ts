@@ -7,7 +7,8 @@ import type { StreamTable } from './stream-table.ts';
 const ACTIVE_NEEDS = 192;
 
 /**
- * Nodes are the best source, then seeders, then the origin, because the latter two are rate limited or can be paused.
+ * Sources are graded from nodes (2) to seeders (1) to the origin (0), because seeders and the origin are rate limited
+ * or can be paused.
  */
 const BEST_GRADE = 2;
 const gradeOf = (nodes: number, seeders: number): number => (nodes > 0 ? BEST_GRADE : Math.min(seeders, 1));

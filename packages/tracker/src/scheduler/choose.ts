@@ -18,7 +18,10 @@ export const MAX_TRIED = 64;
 
 /** Maximum number of origin streams for one group of hosts. An origin stream cannot be relayed until it finishes. */
 const ORIGIN_STREAMS = 6;
-/** Maximum relay depth for a host that has just started, while the relay has not received any data yet. */
+/**
+ * A host that has just started downloading skips a relay that is deeper than this in the distribution tree and has not
+ * received any data yet.
+ */
 const MAX_NEW_DEPTH = 6;
 /**
  * After this long without a stream, a host can read from a busy source, whose slots may be occupied by slow readers.
@@ -32,8 +35,8 @@ const SOON_MS = 1000;
 const isGood = (host: Host): boolean => host.leafUntilMs === 0 && !host.isSuspended && host.slots > STREAMS / 2;
 
 /**
- * Ensures that each segment is read from a root (a seeder or the origin) once and enters each zone once. Beyond that,
- * the segment that is rarest in the host's zone comes first.
+ * Chooses the host's next segment and its source. Each segment is read from a root (a seeder or the origin) only once
+ * and enters each zone only once. Otherwise, the segment that is rarest in the host's zone comes first.
  */
 export function choose(host: Host, origin: Host | undefined): Choice | undefined {
   const rare: Need[] = [];
@@ -93,8 +96,8 @@ function poolFor(need: Need): Pool | undefined {
 
 function hasAny(sources: Set<Host>, need: Need): boolean {
   if (sources.size === 0) return false;
-  // The shortcut does not apply to seeders, because a seeder can be listed as a source of a segment that it needs
-  // itself.
+  // Skip the search if the host avoids no source. A seeder must always search, because it can be listed as a source of
+  // a segment that it needs itself.
   if (need.host.avoided.size === 0 && !need.host.isRoot) return true;
   return sources.values().some((source) => trusts(need, source));
 }
@@ -142,8 +145,8 @@ function isLastSource(host: Host, { open, waiting, sources }: Pool): boolean {
 function costOf(source: Host, need: Need): number {
   const relay = need.segment.streams.get(source.peer);
   const depth = relay?.depth ?? 0;
-  // Hosts that arrive one by one would form a long chain, so they wait for the next periodic check and then form a
-  // tree.
+  // Hosts that arrive one by one would form a long relay chain. Rejecting deep relays makes them wait for the next
+  // periodic check, when they form a tree instead.
   const isEarly = depth > MAX_NEW_DEPTH && need.host.busyMs === 0 && relay?.need.permille === 0;
   if (isEarly || !trusts(need, source) || isBehind(source, need)) return Infinity;
   return source.sending.size + STREAMS - source.slots + depth + STREAMS * source.complaints.size;
@@ -176,7 +179,8 @@ export function otherSource(need: Need, extraSlots = 2): Host | undefined {
 }
 
 /**
- * A slow or suspect host does not fetch a segment on behalf of others if one of the waiting hosts can do so instead.
+ * Whether a slow or suspended host should let another waiting host fetch the segment first, because the others would
+ * depend on it.
  */
 function leavesToOthers({ host }: Need, { waiting }: Pool, mustHaveOrigin = false): boolean {
   const canFetch = (other: Need): boolean => isGood(other.host) && (other.hasOrigin || !mustHaveOrigin);
@@ -220,8 +224,8 @@ export function freeSeeder(need: Need): Host | undefined {
 const admits = (root: Host, { segment }: Need): boolean => root.usedSlots < root.slots * (segment.isShared ? 2 : 1);
 
 /**
- * Returns a partial holder of the segment. If no root is available, a suspended holder also qualifies, because the
- * complaints against it may have been false.
+ * Returns a host that has part of the segment. If neither a seeder nor the origin is available, a suspended holder also
+ * qualifies, because the complaints against it may have been unfounded.
  */
 export function lastHolder(need: Need): Host | undefined {
   const { pack, index } = need.segment;
@@ -255,8 +259,8 @@ export function isUnavailable(need: Need, nowMs: number): boolean {
 }
 
 /**
- * Whether the host should fetch the entire segment. If the waiting hosts need more than the sources can send,
- * transferring it once in full is cheaper than many partial transfers.
+ * Whether the host should fetch the entire segment instead of only the chunks it needs. If the waiting hosts need more
+ * than the sources can send, one full transfer that can be relayed is cheaper than many partial transfers.
  */
 export function takesWhole({ need, source }: Choice): boolean {
   const { host, segment, share } = need;

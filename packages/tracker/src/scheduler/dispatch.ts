@@ -50,8 +50,8 @@ export function dispatch(table: StreamTable, isSettling: boolean, nowMs: number)
   }
 
   /**
-   * Assigns a new source to a broken stream so that its downstream readers can continue. If there is none, they are
-   * reassigned too.
+   * Assigns a new source to a broken stream so that its downstream readers can continue. If no source is available,
+   * cancels the stream, and its downstream readers are reassigned too.
    */
   function reassign(need: Need): void {
     const source = nextSource(need);
@@ -63,7 +63,8 @@ export function dispatch(table: StreamTable, isSettling: boolean, nowMs: number)
   function serve(host: Host): void {
     refill(table, host);
     const lacksUrgentSource = !dispatchUrgent(table, host, isSettling, nowMs);
-    // A host that relays little is given fewer streams, so that the other hosts' uplinks can meet their own demand.
+    // A suspended host or a leaf relays little, so give it fewer streams to leave the other hosts' uplinks for hosts
+    // that do relay.
     const maxStreams = host.isSuspended ? 1 : STREAMS - (host.leafUntilMs === 0 ? 0 : 1);
     const streams = host.receiving.size - Math.min(URGENT_STREAMS, countUrgentStreams(host));
     const hasSpace = host.queue.length > 0 && streams < maxStreams;

@@ -1,8 +1,8 @@
 /**
- * The first reader of a segment is at the top of its distribution tree, so all other readers depend on it. However, its
- * source may be slow because of the origin limit or a pause, and replacing the reader makes a root (a seeder or the
- * origin) resend data. The first reader is therefore replaced quickly only if another reader of the same source is much
- * faster.
+ * The first reader of a segment is at the top of its distribution tree, so all other readers depend on it. A slow first
+ * reader is not necessarily at fault, because its source may be paused or held back by the origin limit. Replacing it
+ * also makes a root (a seeder or the origin) resend data. It is therefore replaced quickly only if another reader of
+ * the same source is much faster.
  */
 import { isUrgentPart } from './model.ts';
 import type { Host, Stream } from './model.ts';
@@ -10,7 +10,8 @@ import { GIVE_UP_MS, LAG_FACTOR, REPLACE_MS, STALL } from './progress.ts';
 import { rateOf } from './speeds.ts';
 
 /**
- * A trial replaces first readers that advance by less than `fraction` of the segment in `STALL.ms` and are below
+ * A trial replaces slow first readers to find out whether others would be faster. It runs at most once per `everyMs`,
+ * and covers readers that advance by less than `fraction` of the segment per `STALL.ms` and have not reached
  * `maxPermille`.
  */
 const TRIAL = { fraction: 0.3, maxPermille: 500, everyMs: 60_000 };

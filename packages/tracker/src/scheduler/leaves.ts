@@ -1,6 +1,6 @@
 /**
- * A leaf is a host that receives slowly. To avoid delaying other hosts, it serves only complete segments and does not
- * relay.
+ * How long a host remains a leaf after it was last slow. A leaf receives slowly, so to avoid delaying other hosts, it
+ * serves only complete segments and does not relay.
  */
 import type { Host, Need } from './model.ts';
 import { LATE_MS } from './progress.ts';
@@ -10,7 +10,9 @@ import type { StreamTable } from './stream-table.ts';
 const LEAF_MS = 3000;
 /** A host remains a leaf while it receives at less than this fraction of the other hosts' current rate. */
 const SLOW_FRACTION = 0.5;
-/** A leaf is promoted early once it reaches `fraction` of the typical rate and has not been slow for `afterMs`. */
+/**
+ * A host stops being a leaf early once it reaches `fraction` of the typical rate and has not been slow for `afterMs`.
+ */
 const RECOVERED = { fraction: 0.7, afterMs: 1000 };
 /** If this many different sources lag for the same reader, the reader is considered the cause. */
 const MIN_LAGGING_SOURCES = 3;

@@ -4,8 +4,8 @@ import type { ScheduledHost } from './scheduler-port.ts';
 import type { PackNeed } from '../segments/segment-messages.ts';
 
 /**
- * Number of segments that a host receives concurrently, and also sends. With unequal limits, downloads take 15 to 35%
- * longer.
+ * Number of segments that a host receives concurrently, and also the number that it sends. If the two limits differ,
+ * downloads take 15 to 35% longer.
  */
 export const STREAMS = 4;
 /**
@@ -48,7 +48,7 @@ export class Host {
   /** Until when the host is a leaf: a slow receiver that serves only complete segments. 0 if it is not a leaf. */
   leafUntilMs = 0;
   isSuspended = false;
-  /** Bytes that seeders have sent in place of this node, as probes to compare speeds. */
+  /** Total size of the probes against this node: segments that a seeder sent in its place to compare their speeds. */
   probedBytes = 0;
   /** For a root, the last stream that it completed. */
   lastSent: { readonly reader: PeerId; readonly rate: number; readonly atMs: number } | undefined;
@@ -69,7 +69,7 @@ export class Host {
   /** For how long, and until when, in-flight data from streams that the host dropped may still occupy its link. */
   drainingMs = 0;
   drainedAtMs: number = -Infinity;
-  /** How long the host has had needs, and how long it has had at most one stream to serve them. */
+  /** How long the host has had needs, and how long it has had at most one incoming stream despite those needs. */
   busyMs = 0;
   starvedMs = 0;
 
@@ -154,7 +154,10 @@ export class Need {
   isBackground = false;
   stream: Stream | undefined;
   permille = 0;
-  /** Prevents a delayed progress report from reviving a stream that this tracker has already canceled. */
+  /**
+   * Whether this tracker has assigned a stream for the need. Prevents a delayed progress report from reviving a
+   * canceled stream.
+   */
   wasAssigned = false;
   isUnavailable = false;
   /** Partial holders that turned out not to have the needed chunks. */
@@ -191,8 +194,8 @@ export class Stream {
   /** Whether, when the stream started, the source had only part of the segment and was not receiving the rest. */
   isFromPart = false;
   /**
-   * True if the stream has lost its source. It keeps its downstream readers until the next scheduling round reassigns
-   * it.
+   * True if the stream has lost its source. A broken stream keeps its downstream readers until the next scheduling
+   * round reassigns it.
    */
   isBroken = false;
   reportedAtMs: number;
@@ -241,8 +244,8 @@ export const isFree = (host: Host): boolean => host.usedSlots < host.slots;
 export const trusts = ({ host }: Need, source: Host): boolean => source !== host && !host.avoided.has(source.peer);
 
 /**
- * Bit offsets in a holding, which has 64 bits per kind. A segment is `SEEN` if it is complete and this tracker saw its
- * stream finish.
+ * Bit offsets into a `Host.holdings` mask, which has 64 bits for each of the three kinds. A segment is `SEEN` if it is
+ * complete and this tracker saw its stream finish.
  */
 export const WHOLE = 0;
 export const PARTIAL = 64;
@@ -259,8 +262,8 @@ export function isBehind(source: Host, need: Need): boolean {
   const relay = relayedBy(source.peer, need.segment);
   if (relay === undefined || need.urgentPosition === undefined) return false;
   const lead = relay.need.position - need.position;
-  // The next chunk of a non-urgent stream can take a long time to arrive, so the relay must already be ahead. The
-  // exception is a need for the entire segment, which should be read from a seeder only once.
+  // A non-urgent stream can be slow to deliver its next chunk, so such a relay must be strictly ahead. A need for the
+  // entire segment accepts a relay at the same position, so that the segment is read from a seeder only once.
   return relay.isUrgent || need.share === 1 ? lead < 0 : lead <= 0;
 }
 

@@ -21,7 +21,10 @@ import { replaceStalled } from './urgent-stalls.ts';
 
 /** A host that has not reported on a stream for this long is assumed not to be running it. */
 const SILENT_MS = 5000;
-/** The cluster is considered overloaded for `lastsMs` if most readers, and at least `minReaders`, report late. */
+/**
+ * The cluster is considered overloaded for `lastsMs` if most readers, and at least `minReaders`, report late. During
+ * that time, silent or stalled streams are kept for up to `timeoutMs`.
+ */
 const OVERLOAD = { minReaders: 4, lastsMs: 15_000, timeoutMs: 30_000 };
 /** A node is credited with a good transfer if it reached this fraction of the typical stream rate. */
 const GOOD_FACTOR = 0.75;

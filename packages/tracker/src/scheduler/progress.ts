@@ -10,8 +10,8 @@ export const LAG_FACTOR = 0.4;
 /** After this much lag, a stream is reassigned to another node, which is cheap. */
 const MOVE_MS = 450;
 /**
- * Additional lag after which a segment's first reader is replaced, or a source is abandoned. Either can put load on a
- * root.
+ * Additional lag after which a segment's first reader is replaced (`REPLACE_MS`) or a source is abandoned
+ * (`GIVE_UP_MS`). Either action can add load on a seeder or the origin.
  */
 export const REPLACE_MS = 1000;
 export const GIVE_UP_MS = 2500;
@@ -25,8 +25,8 @@ export const LATE_MS: number = 2 * REPORT_MS;
 /** A stream has fallen behind its relay if the relay has received this much more of the segment. */
 const BEHIND_PERMILLE = 100;
 /**
- * Hosts relay data in blocks of this size, so progress is reported in steps. A stream is allowed the time for
- * `MIN_BLOCKS`.
+ * Hosts relay data in blocks of this size, so progress is reported in steps. A lagging stream is not reassigned before
+ * a typical stream would have received `MIN_BLOCKS` blocks.
  */
 const BLOCK_BYTES = 256 * 1024;
 const MIN_BLOCKS = 3;

@@ -29,7 +29,7 @@ export class Reputation {
 
   /**
    * Suspends the source once two readers have complained. Complaints from a reader that fails with many sources are
-   * ignored, because the reader itself is the cause.
+   * ignored, because the reader itself is the likely cause.
    */
   complain(source: Host, reader: Host, reason: string, nowMs: number): void {
     const unconfirmed = [...reader.avoided.keys()].filter((peer) => !this.offenders.has(peer));

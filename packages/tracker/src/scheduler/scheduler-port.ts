@@ -11,7 +11,7 @@ export interface ScheduledHost {
 
 /**
  * Assigns a source to each segment that a host needs. The scheduler performs no I/O and has no clock. It must tolerate
- * false information in any update from any host, and its memory use per host is bounded.
+ * incorrect or malicious updates from any host, and its memory use per host is bounded.
  */
 export interface Scheduler {
   join(host: ScheduledHost, nowMs: number): void;
@@ -46,8 +46,8 @@ export interface SchedulerStats {
   /** The number of needed segments that have no stream. */
   readonly waitingSegments: number;
   /**
-   * The number of streams from a seeder or the origin, and how many of them resent a segment that had already been read
-   * from one.
+   * The number of streams from a root (a seeder or the origin), and how many of those carried a segment that had
+   * already been read from a root.
    */
   readonly originStreams: number;
   readonly repeatedOriginStreams: number;

@@ -1,5 +1,5 @@
 /**
- * If every node that has a segment is slow, comparing nodes with each other cannot reveal it. As a probe, a seeder
+ * If every node that has a segment is slow, comparing those nodes with each other reveals nothing. As a probe, a seeder
  * therefore sends one segment in place of a node. Probes load the Glance store's link, so they are rare, and a node is
  * replaced only if the seeder is much faster.
  */
@@ -18,11 +18,11 @@ export const SLOW_FACTOR = 4;
 export const PROBE_AFTER_MS = 2500;
 const MIN_REMAINING_MS = 5000;
 /**
- * The threshold for background downloads. They look slow because they yield to every guest read, and no user is waiting
- * for them.
+ * Replaces `MIN_REMAINING_MS` for background downloads, which look slow because they yield to every guest read. No user
+ * is waiting for them.
  */
 const MIN_BACKGROUND_REMAINING_MS = 300_000;
-/** Cluster-wide pause between probes, after a probe that the node passed. */
+/** Cluster-wide pause between probes. Skipped after a probe in which the seeder was much faster than the node. */
 const CLUSTER_GAP_MS = 3000;
 /** A node sends this many segments between probes, unless that takes longer than `MAX_GAP_MS`. */
 const GAP_SEGMENTS = 128;
@@ -84,8 +84,8 @@ export class SeederProbes {
   }
 
   /**
-   * Returns this stream's probe, only once, as soon as the seeder has outperformed the node. The next probe can then
-   * start immediately.
+   * If the stream is a probe and the seeder has proved much faster than the node, removes and returns the probe. The
+   * next probe can then start immediately.
    */
   takeLoser(stream: Stream, nowMs: number): Probe | undefined {
     const probe = this.#running.get(stream);

@@ -9,7 +9,7 @@ import type { Choice, Host, Need, Stream } from './model.ts';
 /** One stream is reserved for the other segments, which are fetched in the order that the host requested. */
 const MAX_SOLE_STREAMS = STREAMS - 1;
 
-/** Picks the next segment that has a sole holder, preferring the free node from which the host needs the most bytes. */
+/** Picks the next segment that only one node has, preferring the free node from which the host needs the most bytes. */
 export function fromSoleHolder(host: Host): Choice | undefined {
   if (countSole(host.receiving) >= MAX_SOLE_STREAMS) return undefined;
   const work = new Map<Host, { readonly need: Need; readonly source: Host; bytes: number }>();
@@ -24,7 +24,8 @@ export function fromSoleHolder(host: Host): Choice | undefined {
 }
 
 /**
- * Relay streams claim each slot as soon as it frees up, so a node can send one sole-holder segment beyond its slots.
+ * A node can exceed its upload slots by one sole-holder segment, because relay streams would otherwise claim each slot
+ * as soon as it frees up.
  */
 function hasSpace(source: Host): boolean {
   return isFree(source) || (source.usedSlots === source.slots && countSole(source.sending) === 0);

@@ -13,7 +13,7 @@ const MAX_SEEDER_SLOTS = 192;
 const MAX_ORIGIN_SLOTS = 32;
 
 /**
- * Measures transfer rates, because hosts often do not know their link speed. Medians keep a few false reports from
+ * Measures transfer rates, because hosts often do not know their link speed. Medians keep a few forged reports from
  * skewing the results.
  */
 export class Speeds {
@@ -41,9 +41,9 @@ export class Speeds {
 }
 
 /**
- * Sets the number of upload slots of each root. Streams share a root's link equally, whatever its speed, and `STREAMS`
- * shared segments are in flight at a time. Segments that only one host needs get slots in proportion to their total
- * size, so that both kinds finish together.
+ * Sets the number of upload slots of each root (seeder or origin). A root's streams share its link equally, and
+ * `STREAMS` of them carry segments that several hosts need. Segments that only one host needs get slots in proportion
+ * to their total size, so that both kinds finish at about the same time.
  */
 export function setRootSlots({ hosts, roots, origin }: StreamTable): void {
   let ownBytes = 0;

@@ -43,7 +43,10 @@ export class StreamTable {
   readonly broken: Set<Stream> = new Set();
   /** Needs whose stream was started or canceled since the last notice. */
   readonly unannounced: Set<Need> = new Set();
-  /** How many hosts have any part of each pack. Their holdings all share the `id` string, which halves memory use. */
+  /**
+   * How many hosts have any part of each pack. All `Host.holdings` maps reuse this `id` string as their key, which
+   * halves memory use.
+   */
   readonly packCounts: Map<PackId, { readonly id: PackId; nodes: number; seeders: number }> = new Map();
   /**
    * Segments that are no longer needed but whose last need was urgent, oldest first. They are retained because another
@@ -134,8 +137,8 @@ export class StreamTable {
       if (need.stream === undefined) segment.demand += share - need.share;
       // A new fetch may need different chunks of the segment, and must be notified again if the segment is unavailable.
       Object.assign(need, { share, bytes: segmentBytes || 1, hasOrigin, isBackground, isUnavailable: false });
-      // Every urgent read resends all needs for its pack, which must not restart the source search of another urgent
-      // need.
+      // Every urgent read resends all needs for its pack. Keep `tried` if an urgent need is unchanged, so that its
+      // source search does not restart.
       if (urgentPosition === undefined || urgentPosition !== need.urgentPosition) need.tried = [];
       this.#setUrgent(need, urgentPosition);
     }

@@ -64,8 +64,8 @@ function applyEnd({ table, reputation, monitor }: Parts, host: Host, end: Stream
     const rest = (host.holdings.get(pack) ?? 0n) & ~bitOf(PARTIAL, segment);
     if (outcome === 'whole') table.setHolding(host, pack, rest | whole);
     if (outcome === 'partial' && need) table.setHolding(host, pack, rest | bitOf(PARTIAL, segment));
-    // The host now has more of the segment, so let readers retry it. Readers with an origin or a seeder do not depend
-    // on it.
+    // The host now has more of the segment, so let waiting readers that already tried it try again. Skip readers that
+    // can use an origin or a seeder instead.
     for (const other of outcome === 'partial' && stream ? stream.need.segment.all.waiting : [])
       if (!other.hasOrigin && other.segment.seeders.size === 0)
         other.tried = other.tried.filter((peer) => peer !== host.peer);
@@ -82,7 +82,7 @@ function applyEnd({ table, reputation, monitor }: Parts, host: Host, end: Stream
   }
   const failures = need.failures++;
   if (source === undefined) return;
-  // Do not penalize a relay yet: it is missing the chunks if its own source failed.
+  // Do not penalize a relay yet, because it may lack the chunks only because its own source failed.
   if (outcome === 'absent' && parent !== undefined && failures < 2) return;
   const isBrief = outcome === 'failed' || source.isRoot;
   reputation.avoid(source, host, nowMs + (isBrief ? RETRY_MS * 2 ** Math.min(failures, 4) : AVOID_MS));

@@ -1,6 +1,6 @@
 /**
- * Chooses the source for an urgent need, one on which a reader is blocked. It occupies no slot and waits for no other
- * stream.
+ * Chooses the source for an urgent need, one on which a reader is blocked. An urgent stream occupies no upload slot and
+ * does not queue behind other streams.
  */
 import { lastHolder } from './choose.ts';
 import { PARTIAL, URGENT_STREAMS, canFeed, holds, isBehind, isUrgentPart, trusts } from './model.ts';
@@ -8,7 +8,10 @@ import type { Host, Need } from './model.ts';
 
 /** Maximum number of hosts of each kind that a search considers. */
 const CANDIDATES = 64;
-/** A second reader halves a source's speed, which is weighted the same as this many relay hops. */
+/**
+ * The cost of each stream that a source is already sending, in relay hops. It is high because a second reader halves
+ * the source's speed.
+ */
 const LOAD_COST = 8;
 
 /** Returns undefined if no source is known. Pass undefined as `origin` while origin reads must not be assigned. */
@@ -31,8 +34,8 @@ export function readySource(need: Need): Host | undefined {
   const isResponsive = (source: Host): boolean => !host.stalledPeers.has(source.peer);
   const isGoodNode = (node: Host): boolean => isResponsive(node) && node.urgentSending < URGENT_STREAMS;
   const isGoodAndReady = (node: Host): boolean => isGoodNode(node) && isReady(node);
-  // Guess at most once, because a wrong guess costs a round trip. Never guess for an entire segment, which can be
-  // relayed if it comes from a seeder.
+  // A guess picks a node that may have the chunks. Guess at most once, because a wrong guess costs a round trip. Never
+  // guess for an entire segment, because a stream from a seeder could be relayed to other hosts.
   const mayGuess = tried.length === 0 && need.share < 1;
   return (
     best(need, zonePool.sources, isGoodAndReady) ??
@@ -45,7 +48,10 @@ export function readySource(need: Need): Host | undefined {
   );
 }
 
-/** Guests that boot from the same image read the same chunks, often at the same time. */
+/**
+ * Yields the hosts that are urgently fetching the same chunks. Guests that boot from the same image often read them at
+ * the same time.
+ */
 function* readersOfSameChunks({ segment, position }: Need): Generator<Host> {
   for (const stream of segment.streams.values())
     if (isUrgentPart(stream) && stream.from !== undefined && stream.need.position === position) yield stream.need.host;

@@ -1,6 +1,6 @@
 /**
- * Replaces the stalled source of an urgent need much sooner than for other needs, without filing a complaint against
- * it.
+ * Replaces the stalled source of an urgent need much sooner than for other needs. No complaint is filed against the
+ * source.
  */
 import { STREAMS } from './model.ts';
 import type { Host, Stream } from './model.ts';
@@ -13,7 +13,10 @@ import { readySource } from './urgent-sources.ts';
 export const URGENT_STALL = { ms: 450, bytes: 12_288, fraction: 0.2 } as const;
 const MAX_DOUBLINGS = 6;
 const TLS_RECORD_BYTES = 16_384;
-/** The timeout is longer if the source is itself waiting for an urgent stream, or if there is no other source. */
+/**
+ * Multipliers for the stall timeout: `RELAY_FACTOR` if the source is itself waiting for an urgent stream, and
+ * `RESTART_FACTOR` if there is no other source.
+ */
 const RELAY_FACTOR = 4;
 const RESTART_FACTOR = 10;
 /** How long a stalled source ranks last for the same reader's urgent needs. */
@@ -52,7 +55,10 @@ export function noteDropped(host: Host, nowMs: number): void {
   host.drainedAtMs = nowMs + host.drainingMs;
 }
 
-/** The time to transmit one TLS record on the host's link. The cap also applies if the link speed is unknown. */
+/**
+ * The time to transmit one TLS record on the host's link, capped at `URGENT_STALL.ms`. Returns the cap if the link
+ * speed is unknown.
+ */
 function recordMsOf({ linkRate }: Host): number {
   return Math.min(URGENT_STALL.ms, (1000 * TLS_RECORD_BYTES) / linkRate);
 }

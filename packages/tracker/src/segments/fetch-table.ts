@@ -9,7 +9,10 @@ import { LOCAL, type Provenance, type RunningFetch } from './running-fetch.ts';
 import type { SegmentId } from './segment-messages.ts';
 import { chunksIn } from './segment-sets.ts';
 
-/** A fetch that has received nothing for this long no longer pauses other fetches. Its source may itself be paused. */
+/**
+ * A fetch that has received nothing for this long no longer pauses lower-priority fetches, because its source may
+ * itself be paused.
+ */
 const IDLE_MS = 5000;
 
 export interface MissingInPack {
@@ -170,8 +173,8 @@ export class FetchTable {
 }
 
 /**
- * A chunk is transferred only once, so only the highest-priority fetch that was missing it attributes it to its source.
- * The others count it as local.
+ * Credits the chunks to the fetches. Each chunk is transferred only once, so only the highest-priority fetch that was
+ * missing it counts it as coming from `from`. The other fetches count it as local.
  */
 function creditOnce(fetches: readonly RunningFetch[], pack: PackId, want: PieceWant, from: Provenance): void {
   let uncounted = want.mask;

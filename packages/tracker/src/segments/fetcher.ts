@@ -12,7 +12,10 @@ import { REPORT_MS, segmentChannel, UNTRUSTED_SPREAD_MS } from './segment-messag
 import type { SegmentNotice } from './segment-messages.ts';
 import { createSegmentQueries } from './segment-queries.ts';
 
-/** A fetch fails if it makes no progress for `giveUpMs`, on this host or on any other, unless it is paused. */
+/**
+ * Creates the fetcher. A fetch that is not paused fails if neither this host nor any other makes progress on its data
+ * for `giveUpMs`.
+ */
 export function createFetcher(deps: FetcherDeps, options: { readonly giveUpMs: number }): Fetcher {
   const fetcher = new SegmentFetcher(deps, options.giveUpMs);
   return {

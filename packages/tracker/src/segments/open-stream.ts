@@ -19,7 +19,10 @@ interface OpenerEvents {
   readonly onUncached: (stream: AssignedStream, piece: VerifiedPiece) => Promise<unknown>;
 }
 
-/** The returned function returns undefined if the stream's source is not a known member. */
+/**
+ * Creates a function that starts a stream's transfer. That function returns undefined if the stream's source is not a
+ * known member.
+ */
 export function createStreamOpener(
   { client, transfer, cache, clock, logger }: FetcherDeps,
   fetches: FetchTable,
@@ -28,8 +31,8 @@ export function createStreamOpener(
   const receiveInMemory = createMemoryStreams(transfer, clock);
 
   /**
-   * Each fetch's origin can read only the chunks of its own image. Later fetches find many of their chunks already
-   * cached.
+   * Splits the requested chunks among the fetches' origins, because each origin can read only the chunks of its own
+   * image. Parts are computed lazily, so later ones omit the chunks that earlier ones have cached.
    */
   function* originParts(pack: PackId, asked: ChunkSet): Generator<OriginPart> {
     for (const fetch of fetches.all) {

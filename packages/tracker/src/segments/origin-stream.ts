@@ -9,7 +9,10 @@ export interface OriginPart {
   readonly onError: (error: unknown) => void;
 }
 
-/** Reads a segment that no host has from origins into the cache. The origins enforce the rate limit themselves. */
+/**
+ * Reads a segment from its origins into the cache, for when no host has it. The origins enforce the rate limit
+ * themselves.
+ */
 export function receiveFromOrigin(
   deps: { readonly cache: Pick<PackCache, 'present'>; readonly clock: Clock },
   { descriptor, parts }: { readonly descriptor: PackDescriptor; readonly parts: Iterable<OriginPart> },

@@ -7,7 +7,8 @@ import type { FetchPriority } from '@quarry/content';
  */
 export const QUIET_MS = 1000;
 /**
- * The delay before read-ahead resumes. It also applies to background work after `MAX_YIELD_MS`, to prevent starvation.
+ * The delay before read-ahead resumes. Background work also uses this shorter delay once it has been yielding for
+ * `MAX_YIELD_MS`, so that it does not starve.
  */
 export const SHORT_QUIET_MS = 100;
 export const MAX_YIELD_MS = 10_000;
@@ -45,7 +46,8 @@ export const firstGate: PriorityGate = {
 };
 
 /**
- * `active` holds the priorities of the fetches that are receiving data or are about to. Call this whenever they change.
+ * Computes the next gate state. `active` holds the priorities of the fetches that are receiving data or are about to.
+ * Call this whenever those priorities change.
  */
 export function nextGate(before: PriorityGate, active: ReadonlySet<FetchPriority>, nowMs: number): PriorityGate {
   const highest = highestOf(active);

@@ -12,8 +12,8 @@ import { isWholeIn } from './segment-sets.ts';
 import { Streams } from './streams.ts';
 
 /**
- * Far more than a tracker normally assigns. The cap stops a malicious tracker from making this host open more
- * connections.
+ * Maximum number of concurrent streams, far more than a tracker normally assigns. Stops a malicious tracker from making
+ * this host open unlimited connections.
  */
 const MAX_STREAMS = 64;
 
@@ -146,7 +146,8 @@ export class Receiving {
       ban(assignment.source, 'it sent corrupt data');
     }
     observe?.(stream.eventOf(result, clock.now()));
-    // Only aborted streams need this. For a current stream, the end report that follows shortly covers its chunks.
+    // Report the chunks that an aborted stream has written. Any other stream is about to send an end report, which
+    // covers its chunks.
     if (stream.abort.signal.aborted) this.#reporter.changed(assignment.pack);
   }
 

@@ -16,7 +16,10 @@ export interface Reporter {
   /** Schedules a call to `review`, and reports the resulting changes. */
   reviewSoon(): void;
   reportProgress(): void;
-  /** Sends all holdings and stream progress to a new tracker. The caller must report the packs that it needs. */
+  /**
+   * Sends all holdings and stream progress to a new tracker. The caller must also call `changed` for each pack that it
+   * needs.
+   */
   reportAll(): void;
 }
 

@@ -21,7 +21,7 @@ export interface MissingInSegment extends Readonly<Record<FetchPriority, readonl
 export interface StreamState {
   /** The chunks that the stream has not delivered yet. */
   readonly left: readonly number[];
-  /** The number of chunks that the stream can deliver in less time than it takes to start a new stream. */
+  /** The number of chunks that the running stream can deliver in the time it would take to start a new one. */
   readonly soonCount: number;
   /** The urgent chunks for which the stream was opened. */
   readonly urgent: readonly number[];
@@ -29,8 +29,8 @@ export interface StreamState {
   readonly waitedAtMs: number | undefined;
   readonly isInMemory: boolean;
   /**
-   * Other hosts relay a stream of an entire segment, so it keeps running at the priorities of the fetches that it has
-   * already served.
+   * For a stream of an entire segment, the priorities of the fetches that it has already served. Other hosts may be
+   * relaying such a stream, so it continues while any of these priorities is allowed to run.
    */
   readonly relayedFor: readonly FetchPriority[];
 }
@@ -61,8 +61,8 @@ export function decideRequest(missing: MissingInSegment, stream: StreamState | u
 }
 
 /**
- * Whether to keep the stream, because a new one would not deliver these urgent chunks sooner or would only delay
- * earlier ones.
+ * Whether to keep the running stream for these urgent chunks. It is kept if a new stream would not deliver them sooner,
+ * or would delay the urgent chunks that this one was opened for.
  */
 function deliversNext({ left, soonCount, urgent: opened }: StreamState, urgent: readonly number[]): boolean {
   const isUrgent = new Set(urgent);

@@ -22,8 +22,8 @@ const SETTLE_MS = 3000;
 /** A session is closed after ten seconds without a message. */
 const SILENT_TICKS = 40;
 /**
- * A host that has been silent for three seconds may already use another tracker, so it no longer counts toward this
- * tracker's share.
+ * A host that has been silent for three seconds may already use another tracker, so it no longer counts toward
+ * `TrackerContext.share`.
  */
 const SHARING_TICKS = 12;
 /** Credit charged for a `Hello`, in bytes. Broadcasting the change to all hosts is charged in addition. */
@@ -129,8 +129,8 @@ export class Server implements TrackerServer {
     stream.listen({ onMessage: (bytes) => this.#receive(link, bytes), onClose: () => this.#end(link) });
     const isFull = this.#links.size >= MAX_MEMBERS && peer !== this.#deps.self;
     if (this.#isClosed || isFull) return stream.close();
-    // Reject hosts with low credit. A host starts by sending its full state, so attempts that fail halfway would drain
-    // the credit as fast as it is replenished.
+    // Reject hosts with low credit. A host starts each session by sending its full state, so repeated attempts that run
+    // out of credit halfway would keep the credit from recovering.
     if (this.#credit.isLow(peer)) return stream.close();
     this.#links.set(peer, link);
     this.#cancelTick ??= this.#deps.clock.after(TICK_MS, () => this.#tick());
@@ -144,8 +144,8 @@ export class Server implements TrackerServer {
   }
 
   /**
-   * Seeders are not charged because they hold the cluster key, and this host is not because it would reconnect
-   * immediately.
+   * Seeders are not charged, because they hold the cluster key. This host is not charged either, because it would
+   * reconnect immediately if its session were closed.
    */
   #isCharged({ peer, certificate }: Link): boolean {
     return certificate.role === 'node' && peer !== this.#deps.self;

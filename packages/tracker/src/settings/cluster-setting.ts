@@ -5,8 +5,8 @@ import type { HostEntry } from '../members/member.ts';
 import type { OriginLimit } from '../quota/quota-messages.ts';
 
 /**
- * A change to the host list. Each kind is a separate subject, so a seeder with an incomplete list cannot undo an
- * approval by listing a host again, and an approval cannot undo a removal.
+ * A change to the host list. Each kind has its own subject (see `subjectOf`), so a seeder with an incomplete list
+ * cannot undo an approval by listing a host again, and an approval cannot undo a removal.
  */
 export type HostChange =
   | ({ readonly kind: 'host' } & HostEntry)
@@ -35,8 +35,8 @@ export interface Issuer {
 export interface ClusterSetting {
   readonly change: SettingChange;
   /**
-   * Unix time in milliseconds on the issuer's clock. Always later than every setting on the subject known to the
-   * issuer.
+   * Unix time in milliseconds on the issuer's clock. Always later than every setting with the same subject that the
+   * issuer knows about.
    */
   readonly issuedAtMs: number;
   /** The issuer's raw Ed25519 public key, 32 bytes. */
@@ -48,8 +48,8 @@ export interface ClusterSetting {
 /** Maximum number of certificates that seeders issue for join tokens over the lifetime of a cluster key. */
 export const MAX_CERTIFICATES = 8000;
 /**
- * Maximum number of subjects. Each host uses at most four, so joins cannot exhaust the space needed for a ban or a
- * removal.
+ * Maximum number of stored settings, one per subject. Each host uses at most four, so joins cannot exhaust the space
+ * needed for a ban or a removal.
  */
 export const MAX_SETTINGS = 32_768;
 const CONTEXT = Buffer.from('quarry order\n');
@@ -70,8 +70,8 @@ export function subjectOf({ change }: Pick<ClusterSetting, 'change'>): string {
 }
 
 /**
- * Whether the setting supersedes the table's entry for its subject, or has a new subject that still fits. The signature
- * breaks timestamp ties.
+ * Whether the setting should be stored: it supersedes the table's entry for its subject, or its subject is new and the
+ * table is not full. The signature breaks timestamp ties.
  */
 export function isNewIn(table: ReadonlyMap<string, ClusterSetting>, setting: ClusterSetting): boolean {
   const known = table.get(subjectOf(setting));

@@ -11,8 +11,8 @@ import { isLastMessage, messagesOf, settingsChannel, settingsOf } from './settin
 
 export interface SettingsClient {
   /**
-   * Signs a change, applies it locally, and sends it to all members. Rejects on a node, or if this host cannot apply
-   * it.
+   * Signs a change, applies it locally, and sends it to all members. Rejects if this host is not a seeder or cannot
+   * apply the change.
    */
   issue(change: SettingChange, options?: AbortOptions): Promise<IssueReport>;
   /** Like `issue`, but does not wait for confirmations. */
@@ -31,8 +31,7 @@ export interface SettingsClientDeps {
   readonly clock: Clock;
   readonly logger: Logger;
   /**
-   * Settings saved by previous runs. The client sends them to a tracker that is missing them, but does not apply them
-   * again.
+   * Settings saved by previous runs. The client uploads any that the tracker is missing, but does not apply them again.
    */
   readonly saved: readonly ClusterSetting[];
   /**
@@ -59,12 +58,13 @@ export function createSettingsClient(client: TrackerClient, deps: SettingsClient
   const followed = new Map<string, ClusterSetting>();
   for (const setting of deps.saved) if (isNewIn(followed, setting)) followed.set(subjectOf(setting), setting);
   /**
-   * Settings received from the current tracker. Undefined once it has sent a forged setting, so that it cannot cause
-   * more work.
+   * Settings received from the current tracker. Set to undefined after the tracker sends a forged setting, so that its
+   * further settings are ignored instead of verified.
    */
   let received: Map<string, ClusterSetting> | undefined;
   /**
-   * A new tracker's settings for the subjects that this host knows. Undefined once its initial table has been received.
+   * A new tracker's settings for the subjects that this host knows. Set to undefined once the tracker's initial table
+   * has fully arrived.
    */
   let firstTable: Map<string, ClusterSetting> | undefined;
   const confirmListeners = new Set<ConfirmListener>();
@@ -115,8 +115,8 @@ export function createSettingsClient(client: TrackerClient, deps: SettingsClient
       );
   };
   /**
-   * Sends the settings that the tracker is missing. It first waits for pending saves, because the tracker that sent
-   * those may be gone.
+   * Sends the settings that the tracker is missing. Waits for pending saves first, so that settings from a previous
+   * tracker are included.
    */
   const sendMissing = (table: ReadonlyMap<string, ClusterSetting>): void =>
     void lock.run(async () => {
@@ -184,9 +184,10 @@ async function awaitConfirmations(
 }
 
 /**
- * A seeder can always update a limit that it signed itself. The seeder acting as the tracker also replaces another
- * seeder's limit, unless it has no limit of its own: a new or restored seeder must not lift the limit. A budget set by
- * an operator counts as every seeder's own limit.
+ * Whether this seeder should sign its own limit for the cluster. A seeder can always update a limit that it signed
+ * itself. The seeder acting as the tracker also replaces another seeder's limit, but only if it has a limit of its own,
+ * because a new or restored seeder must not lift the limit. A budget set by an operator counts as every seeder's own
+ * limit.
  */
 function isLimitToSign(
   own: OriginLimit,

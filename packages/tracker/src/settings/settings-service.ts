@@ -51,8 +51,7 @@ export function serveSettings(tracker: Tracker, deps: { readonly cluster: Uint8A
           for (const other of others) context.send(other, { kind, settings: [encoded] });
         }
       } finally {
-        // Broadcast these as one batch: the host list has thousands of entries, and a node uploads all of them to a
-        // restored seeder.
+        // Broadcast host list changes as one batch, because a node uploads thousands of entries to a restored seeder.
         if (hostChanges.length > 0) context.broadcast({ kind: 'known', settings: hostChanges });
       }
     },

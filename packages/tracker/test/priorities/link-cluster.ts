@@ -80,8 +80,8 @@ export class LinkHost {
   /** A stalled host sends nothing. */
   isStalled = false;
   /**
-   * With `full`, streams into the cache reject. With `failing`, the daemon also knows about the fault. With `hanging`,
-   * they never finish.
+   * The cache's simulated state. Streams into the cache never finish with `hanging`, and reject with any other fault.
+   * With `lost`, the pack is also missing from the cache.
    */
   cache: 'good' | 'full' | 'failing' | 'hanging' | 'lost' = 'good';
 

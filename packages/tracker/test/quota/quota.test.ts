@@ -146,8 +146,8 @@ describe('the byte rate limit', () => {
   test('does not let hosts save up quota for a burst', async () => {
     const { clock, nodes } = await startCluster(rate(10 * MB), 8);
     const stopped = nodes.map(() => Promise.withResolvers<void>());
-    // Each host in turn reads at full speed for a second, then stops while holding the quota that it requested in
-    // advance.
+    // Each host in turn reads at full speed for a second, then stops while still holding unused quota that it requested
+    // in advance.
     const reads = [];
     for (const [at, node] of nodes.entries()) {
       const untilMs = clock.now() + 1000;

@@ -34,7 +34,7 @@ export interface HostOptions {
   down?: number;
   /** A frozen host transfers no data and handles no messages. */
   readonly isFrozen?: (nowMs: number) => boolean;
-  /** Falsifies the host's reports. */
+  /** Rewrites the host's reports, to simulate a malicious host. */
   readonly falsify?: (update: SegmentUpdate) => SegmentUpdate;
 }
 

@@ -34,7 +34,7 @@ function signerOf(name: string): Signer {
   };
 }
 
-/** The seeders are S and T. */
+/** The cluster key, held by the seeders S and T. */
 const clusterKey = signerOf('cluster');
 const issuerOf = (name: string, authority = clusterKey) => ({ publicKey: signerOf(name).publicKey, authority });
 const signed = (change: SettingChange, atMs: number): Promise<ClusterSetting> =>
@@ -86,7 +86,10 @@ function createWorld() {
       };
       return { ...host, followed, limits, issue, signLimit: () => settings.signLimit() };
     },
-    /** Adds a malicious host that can send arbitrary messages. As a tracker, it sends whatever `onJoin` sends. */
+    /**
+     * Adds a malicious host that can send arbitrary messages. If it becomes the tracker, it calls `onJoin` to send
+     * settings to each joining host.
+     */
     addHostile: (name: string, onJoin?: (send: (settings: readonly Uint8Array[]) => void) => void) => {
       const host: LocalHost = create(name).host;
       host.tracker.serve(settingsChannel, (context) => ({

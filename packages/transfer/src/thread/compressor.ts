@@ -46,12 +46,13 @@ const NODE_BYTES_PER_SECOND = 10e9 / 8;
 /** The typical compression speed is weighted like an initial measurement of this size. */
 const TYPICAL_BYTES = 2 ** 20;
 /**
- * Caps a sample at this multiple of the average, because the thread may have been descheduled during the measurement.
+ * A compression time sample is capped at this multiple of the average, because the thread may have been descheduled
+ * during the measurement.
  */
 const MAX_SLOWDOWN = 2;
 /**
- * Weight of an uncompressed record. It pulls the average back toward the typical speed, so a slow period does not
- * disable compression permanently.
+ * Each record sent uncompressed adds a sample at the typical compression speed, with this weight. This pulls the
+ * average back, so a slow period does not disable compression permanently.
  */
 const UNMEASURED_WEIGHT = 1 / 8;
 

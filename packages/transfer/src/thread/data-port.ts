@@ -32,7 +32,8 @@ type Client = ReturnType<PairKeys['forClient']>;
 /** All hosts in a cluster may connect at the same time. */
 const BACKLOG = 1024;
 /**
- * A paused socket does not notice that the client has disconnected, so it is dropped from the queue after this long.
+ * A socket is dropped after waiting this long in the handshake queue, because a paused socket does not notice that its
+ * client has disconnected.
  */
 const MAX_WAIT_MS = 10_000;
 const HANDSHAKE_TIMEOUT_MS = 20_000;

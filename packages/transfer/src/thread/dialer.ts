@@ -13,8 +13,8 @@ import { MAX_PEERS } from '../thread-protocol.ts';
 export interface Dialer {
   takeIdle(peer: PeerId): Connection | undefined;
   /**
-   * Resolves to undefined if no endpoint responds in time, or immediately during the backoff after a failure, unless
-   * `probeMs` is set.
+   * Resolves to undefined if no endpoint responds in time. During the backoff after a failure, resolves to undefined
+   * immediately. `probeMs` bypasses the backoff and sets the timeout.
    */
   dial(peer: PeerId, endpoints: readonly Endpoint[], probeMs?: number): Promise<Connection | undefined>;
   /** Returns a connection to the pool for the next request. */

@@ -47,8 +47,8 @@ type Reply = { readonly id: number; readonly value: number };
 /** Probes bypass the upload limits, so they have their own per-peer rate limit. */
 const PROBES = { burst: 128, perSecond: 4 };
 /**
- * Maximum unused allowance that another thread receives in advance, in bytes. It also never receives more than one
- * slice.
+ * Maximum number of bytes that the first thread grants to another thread in advance. The advance is also capped at one
+ * slice of the rate limit.
  */
 const MAX_SPARE_BYTES = 4 * 2 ** 20;
 
@@ -65,7 +65,7 @@ export function createOwnLimits(
     if (request.kind === 'probe') return Number(admitsProbe(request.peer));
     const limit = limits[request.direction];
     await limit.take(request.bytes, { ...request.turn, signal });
-    // No extra bytes are available while any stream is waiting for the limit, so every stream then has to queue.
+    // `tryTake` fails while any stream is waiting for the limit, so a thread cannot use spare bytes to jump the queue.
     const spareBytes = limit.slice(MAX_SPARE_BYTES);
     return limit.bytesPerSecond < Infinity && limit.tryTake(spareBytes) ? spareBytes : 0;
   };

@@ -4,9 +4,9 @@ import type { Counters } from '../counters.ts';
 /**
  * Measures link speed at the receiver, because socket buffers hide it from the sender.
  *
- * Only time within a record is counted. A source writes each record in one go, so this excludes its disk reads,
- * compression and waiting for chunks. Only idle time is counted, so a busy receiver does not mistake its own load for a
- * slow link.
+ * Only time within a record is counted. A source writes each record in one go, so this excludes the time that the
+ * source spends reading from disk, compressing and waiting for chunks. Only the thread's idle time is counted, so a
+ * busy receiver does not mistake its own load for a slow link.
  * @param idleMs returns the total time that the thread has spent waiting for events
  * @returns a function to call for each read from the connection, before the bytes are parsed
  */

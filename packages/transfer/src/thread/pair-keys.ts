@@ -9,16 +9,16 @@ import { MAX_PEERS } from '../thread-protocol.ts';
 
 /**
  * Derives TLS pre-shared keys. The key for a client and server pair is HKDF-SHA256 of their X25519 shared secret, with
- * the cluster's public key as the salt and both peer IDs, in order, as the info. Computing it requires one of their
- * private keys. The client uses its certificate as the PSK identity, so a single handshake proves both identities and
- * that the client is allowed to connect.
+ * the cluster's public key as the salt and both peer IDs, in order, as the info. Computing the key requires one of the
+ * two private keys. The client uses its certificate header as the PSK identity, so a single handshake proves both
+ * identities and that the client is allowed to connect.
  */
 export interface PairKeys {
-  /** This host's PSK identity: the head of its certificate, in base64url. */
+  /** This host's PSK identity: its certificate header, in base64url. */
   readonly identity: string;
   /** Returns undefined if `server` is not the peer ID of an Ed25519 key. */
   forServer(server: PeerId): Buffer | undefined;
-  /** Returns undefined unless the PSK identity is a certificate issued by this cluster. */
+  /** Returns undefined unless the PSK identity is the header of a certificate issued by this cluster. */
   forClient(identity: string): { readonly peer: PeerId; readonly psk: Buffer } | undefined;
 }
 

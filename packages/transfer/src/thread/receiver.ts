@@ -120,8 +120,8 @@ function runJob(deps: ReceiverDeps, job: ReceiveJob, onEnd: (result: JobResult) 
       responseEnd = writing(() => reader.read(bytes, length));
       if (isCharging || download.bytesPerSecond < Infinity) owedBytes += length;
       if (isCharging) return;
-      // Charge the limit in batches of up to one record. Charging each read would cost an additional thread too many
-      // messages.
+      // Charge the limit in batches of up to one record. On an additional thread, each charge can be a message to the
+      // first thread, which is too expensive for every read.
       if (owedBytes >= download.slice(BLOCK_BYTES) || (responseEnd && owedBytes > 0)) void chargeLimit(used);
       else if (responseEnd) finish(responseEnd);
     };

@@ -104,8 +104,8 @@ function nextRecord(
 async function wokenOrWritten(response: SegmentResponse, writes: Int32Array, seen: number): Promise<void> {
   const written = Promise.resolve(Atomics.waitAsync(writes, 0, seen).value);
   const result = await Promise.race([written, woken(response)]);
-  // `Atomics.waitAsync` cannot be canceled, so notify to keep it from leaking. Other responses wake up too and resume
-  // waiting.
+  // `Atomics.waitAsync` cannot be canceled, so notify to keep the pending wait from leaking. Other responses also wake
+  // up, and then resume waiting.
   if (result === undefined) Atomics.notify(writes, 0);
 }
 

@@ -23,8 +23,8 @@ interface Client {
 /** Longer than the client's timeout for idle connections. */
 const IDLE_MS = 60_000;
 /**
- * A request and its `PRIORITIZE` normally arrive in a few reads. The cap stops a peer from wasting CPU time with many
- * tiny writes.
+ * Maximum number of socket reads per request. A request and its `PRIORITIZE` normally need only a few, so this stops a
+ * peer from wasting CPU time with many tiny writes.
  */
 const MAX_PIECES_PER_REQUEST = 16;
 

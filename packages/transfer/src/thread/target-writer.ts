@@ -6,8 +6,8 @@ import type { ReceiveJob } from '../thread-protocol.ts';
 import { decodeFrame } from './frames.ts';
 
 /**
- * Each announcement makes the main thread update the index, and read and send a block, so chunks written within this
- * interval are announced together.
+ * Chunks written within this interval are announced to the cache together, because each announcement makes the main
+ * thread update the index and then read and send a block.
  */
 const ANNOUNCE_GAP_MS = 500;
 const URGENT_ANNOUNCE_GAP_MS = 20;
@@ -83,7 +83,8 @@ export function createTargetWriter(job: ReceiveJob, clock: Clock): TargetWriter 
 }
 
 /**
- * `announce` makes the written chunks visible in the cache, either immediately or at the end of the current interval.
+ * The returned `announce` makes the written chunks visible in the cache, either immediately or at the end of the
+ * current interval.
  */
 function createAnnouncer({ target, isUrgent }: ReceiveJob, clock: Clock) {
   let gapMs = isUrgent ? URGENT_ANNOUNCE_GAP_MS : ANNOUNCE_GAP_MS;

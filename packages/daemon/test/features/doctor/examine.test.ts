@@ -204,7 +204,7 @@ describe('quarry doctor', () => {
     const url = await fixture.serve((_, response) => response.writeHead(300).end());
     const clock = { ...systemClock, wallMs: () => systemClock.wallMs() + aheadMs };
     const members = [1, 2, 3].map(() => member({ clockAheadMs: aheadMs }));
-    // Outliers with an incorrect clock of their own must not affect the result.
+    // Add two hosts whose own clocks are far off. They must not affect the result.
     members.push(member({ clockAheadMs: 500_000 }), member({ clockAheadMs: -500_000 }));
     const examinedHost = fixture.examinedHost(
       { 'origin.kind': 'glance', 'origin.url': url },
