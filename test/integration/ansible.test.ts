@@ -58,7 +58,7 @@ describeWith(['ansible-core'], 'the Ansible role', () => {
     }
   });
 
-  test('joins without an operator-supplied token, approves only its own node when another host has the same name, and reports only real changes', async () => {
+  test('joins without an operator-supplied token, and approves its own node but not another with the same name', async () => {
     const cluster = await createCluster();
     onTestFinished(() => cluster.stop());
     const path = (name: string): string => join(cluster.root, name);

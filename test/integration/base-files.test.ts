@@ -197,7 +197,7 @@ describeWithOpenStack('base files', () => {
       ['lazy', 'lazy'],
       ['late', 'auto'],
     ] as const)(
-      'serves correct data from a lazy base file before it becomes a regular file (image %s, node restarted in mode %s)',
+      'serves correct data before the file becomes a regular file (image %s, node restarted in mode %s)',
       async ([name, mode]) => {
         await startNode('lazy', '--download-rate', '1MiB/s');
         const disk = await spawn(name);

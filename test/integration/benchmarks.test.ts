@@ -67,7 +67,7 @@ describe('npm run bench', () => {
     [...missingForFuse, ...(isInstalled('xfsprogs') ? [] : ['xfsprogs'])],
     'the shelve/unshelve benchmark (night)',
     () => {
-      test('reads at most 1% of the changed blocks to unshelve from a local replica on XFS, and all of them once after a restart', () => {
+      test("reads at most 1% of a local replica's changed blocks to unshelve on XFS, and all of them once after a restart", () => {
         const { status, stdout, stderr, left } = run('night', '--size', '128MiB', '--only', 'xfs');
         expect({ status, stderr, left }).toEqual({ status: 0, stderr: expect.not.stringContaining('Error'), left: [] });
         const { xfs } = (jsonLine(stdout) as unknown as { nights: { xfs: readonly Step[] } }).nights;

@@ -54,7 +54,7 @@ describeIf(canRun ? [] : ['root, Landlock and xfsprogs'], 'quarry compact', () =
     expect(await site.compact()).toMatchObject({ compactedFiles: 4, duplicateBytes: 0, freedBytes: 0 });
   });
 
-  test('skips compacted images and reads a new image less than three times, even after the original source of its blocks is deleted', async () => {
+  test('skips compacted images and reads less than 3x the size of a new one, even after the first image is deleted', async () => {
     const site = await siteWith(4);
     await site.compact();
     const runCold = async () => {

@@ -213,7 +213,7 @@ describeWithChromium('the console', () => {
       });
     });
 
-    test('shows on a seeder the stats and downloads reported by the nodes that trust it', async () => {
+    test('shows the stats and downloads that nodes report to a seeder they trust', async () => {
       await open({ url: urls.read }, async (page) => {
         await show(page, 'hosts');
         await page.locator('tbody tr', { hasText: 'rack-1' }).filter({ hasText: 'MiB' }).waitFor();
@@ -376,7 +376,7 @@ describeWithChromium('the console', () => {
     });
   });
 
-  test('keeps showing the last data and its timestamp while the daemon is down, and reconnects when it returns', async () => {
+  test('shows the last data with its timestamp while the daemon is down, and then reconnects', async () => {
     const settings = { members: 3, images: 3, transfers: 1, fetches: 2, mayControl: false };
     const first = await serveSampleConsole(settings);
     const { url } = first;

@@ -110,7 +110,7 @@ describeIf(missingForFuse, 'download records', () => {
     }
   });
 
-  test("never records more bytes than a source sent, and sums all hosts in the seeder's console", async () => {
+  test("never records more bytes than a source sent, and shows the total for all hosts in the seeder's console", async () => {
     const [first, second] = nodes as [GatewayNode, GatewayNode];
     const ofFirst = bytesOf(await expectSameBytesEverywhere(first));
     const ofSecond = bytesOf(await expectSameBytesEverywhere(second));

@@ -55,7 +55,7 @@ test('explain identifies a slow disk', async () => {
   await node.kill();
 });
 
-test('explain identifies a local rate limit, both on the host and from a trusted seeder, and after a restart', async () => {
+test('explain identifies a local rate limit when run on the host, on a trusted seeder, or after a restart', async () => {
   const node = await start('slow-link', ['--download-rate', '1MiB/s']);
   await fetchTo(node, 'link');
   const explanation = await explain(node, 'link');
@@ -76,7 +76,7 @@ test('explain identifies a local rate limit, both on the host and from a trusted
   await again.kill();
 });
 
-test('explain identifies a peer that sent corrupt data by name', async () => {
+test('explain names the peer that sent corrupt data', async () => {
   const malicious = await start('malicious', [], [await writeCorruptingDaemon(at('malicious.mjs'))]);
   await fetchTo(malicious, 'corrupted');
   await seeder.client.call(changeLimits, { uploadBytesPerSecond: MIB });

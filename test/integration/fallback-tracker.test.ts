@@ -49,7 +49,7 @@ test('a local ban blocks the data port in both directions, even though the track
   }
 });
 
-test('a node that crashes while the seeder is down finds its peers in its saved list, and they agree on a fallback tracker', async () => {
+test('a node that crashes while the seeder is down rejoins from its saved peer list and agrees on a fallback tracker', async () => {
   const saved = ({ directory }: Member) => readFile(join(directory, 'members.json'), 'utf8').catch(() => '');
   await until(async () => (await saved(reader)).includes(holder.id) && (await saved(holder)).includes(reader.id));
   await Promise.all([seeder.kill(), reader.kill()]);

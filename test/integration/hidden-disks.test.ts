@@ -66,7 +66,7 @@ describeIf(missing, '--hide-disks', () => {
     },
   );
 
-  test('exits the standby so that it is restarted when _base is created, because it cannot read the new directory', async () => {
+  test('exits the standby when _base is created, because only a restarted process can read the new directory', async () => {
     const { host, other } = await createSite();
     await rm(host.nova.baseDirectory, { recursive: true });
     const { closed } = await start(host, ['standby'], { QUARRY_STANDBY_DIRECTORY: other });

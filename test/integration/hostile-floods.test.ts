@@ -45,7 +45,7 @@ describe("a seeder's tracker under a flood", () => {
     expect(await originBytesOf(node)).toBe(0);
   });
 
-  test('spends little CPU time on needs that are repeatedly added and withdrawn', async ({ expect }) => {
+  test('spends little CPU time on segment requests that are repeatedly added and withdrawn', async ({ expect }) => {
     await using world = await createAttackedCluster([image]);
     const { seeder } = world;
     const node = await world.startNode('node');

@@ -156,7 +156,7 @@ test('hosts that repeatedly offer the correct chunks but send no data cannot for
   await Promise.all(hosts.map((host) => host.network.close()));
 });
 
-test('requests to the seeder reveal nothing without the image key, delete nothing, and cause at most one read from Glance', async () => {
+test('requests to the seeder reveal nothing without the image key, delete nothing, and read an image only once', async () => {
   const host = await world.hostile.join(world.seeder);
   const ask = async (kind: 'await' | 'follow' | 'deleted', key: GlanceImage['key']) => {
     const { state, reason } = await askSeeder(host, world.seeder, { kind, key });

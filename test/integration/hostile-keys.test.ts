@@ -72,7 +72,7 @@ test('a host that holds one image reads the blocks shared with a second image fr
   await until(async () => Number(local.exec(await node.client.call(showMetrics))?.[1]) === common.length);
 });
 
-test('a seeder requests both correctly and incorrectly guessed blocks in an offer, so it does not reveal which guess is right', async () => {
+test('a seeder does not reveal which guessed block in an offer is correct, because it requests both guesses', async () => {
   const host = await world.hostile.join(world.seeder);
   const known = await packsOf(host, shared);
   const { dedupScope } = known[0] as PackDescriptor;

@@ -24,7 +24,7 @@ import { until } from './support/until.ts';
 const [image, unseeded] = [newImage(4), newImage(4)];
 
 describe('a malicious cluster member', { retry: 1 }, () => {
-  test('is blocked on both ports by a single ban, even with new keys, and even by a host that was offline during the ban', async ({
+  test('is blocked on both ports by one ban, even with new keys or on a host that was offline during the ban', async ({
     expect,
   }) => {
     await using world = await createAttackedCluster([image]);
@@ -78,7 +78,7 @@ describe('a malicious cluster member', { retry: 1 }, () => {
     await expect(readPublicMetadata(named, returned, image)).rejects.toThrow();
   });
 
-  test('receives only one share when it requests the entire Glance read limit, so another host can still read', async ({
+  test('receives only its share when it requests the entire Glance read limit, so another host can still read', async ({
     expect,
   }) => {
     const RATE = 2e6;

@@ -113,7 +113,7 @@ describe('a malicious reader', { retry: 1 }, () => {
     expect(await originBytesOf(world.victim)).toBe(0);
   });
 
-  test('does not suspend an honest host when one reader complains from many addresses and sessions', async ({
+  test('does not suspend an honest host when one reader reports corrupt data from many addresses and sessions', async ({
     expect,
   }) => {
     await using world = await prepare(0);

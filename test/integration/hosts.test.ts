@@ -202,7 +202,7 @@ test('audit and the removal of an offline host report the keys that another seed
   await expect.poll(usableShare).toBe(1);
 });
 
-test("a seeder restored from only the cluster key recovers the host list and reserves an offline host's share of the read limit", async () => {
+test("a seeder restored from only the cluster key recovers the host list and an offline host's read limit share", async () => {
   await site.powerOff(shared);
   const before = await nodesOf(site.seeder);
   const savedOn = async ({ directory }: { readonly directory: string }) =>

@@ -101,7 +101,7 @@ describe('quarry join', () => {
     await host.process.stop();
   });
 
-  test('enables fast unshelve using the Nova API on the Glance host, and changes nothing if it cannot find that API', async () => {
+  test('enables fast unshelve if it finds the Nova API on the Glance host, and otherwise changes nothing', async () => {
     await using server = createServer(({ url }, response) =>
       response.end(url === '/compute/v2.1/' ? JSON.stringify({ version: { id: 'v2.1' } }) : '{}'),
     );
@@ -269,7 +269,7 @@ describe('quarry join', () => {
     await Promise.all([node, late, second].map(({ process }) => process.stop()));
   });
 
-  test("preserves the seeder's Glance read limit across a node restart, and discards it when the node joins another cluster", async () => {
+  test("keeps the seeder's Glance read limit across a node restart, but not after the node joins another cluster", async () => {
     const { first, node } = await startCluster('limited', '--origin-rate', '1MB/s');
     const limitOf = async ({ client }: Host) => (await client.call(showStatus)).originBudget?.budget.bytesPerSecond;
     for (const name of ['orders.json', 'members.json']) await until(() => existsSync(at('limited-node', 'data', name)));

@@ -178,7 +178,7 @@ os._exit(syscall(${submit}, context, c.c_long(1), c.byref(read)) - 1)`;
     await expect(expectRead(handle, 0, 4096)).rejects.toMatchObject({ code: 'EIO' });
   });
 
-  test('returns EIO instead of zeros if the completed file is truncated', async () => {
+  test('returns EIO instead of zeros if the fully downloaded file is truncated', async () => {
     await announce();
     await put(lazyRawPath(directory, name), imageData.subarray(0, 100_000));
     await expect(fs.readFile(file)).rejects.toMatchObject({ code: 'EIO' });
@@ -258,19 +258,22 @@ os._exit(syscall(${submit}, context, c.c_long(1), c.byref(read)) - 1)`;
     expect((await runAs(107, 'cat a.image')).output).toContain('Permission denied');
   });
 
-  test.for(['chmod -R go= .', 'rm *.raw'])('keeps serving a completed file to a guest after "%s"', async (repair) => {
-    await Promise.all([announce(), complete(), complete(otherName)]);
-    await using handle = await fs.open(file, DIRECT);
-    await fs.rm(lazyInfoPath(directory, name));
-    // The FUSE server removes released files in a periodic sweep. The second removal proves that a sweep has seen the
-    // open handle.
-    await until(() => !existsSync(lazyRawPath(directory, otherName)));
-    await complete(otherName);
-    await until(() => !existsSync(lazyRawPath(directory, otherName)));
-    answer = (response) => response.writeHead(404).end();
-    await runAs(NOVA, repair);
-    await expectRead(handle, 0, 4096);
-  });
+  test.for(['chmod -R go= .', 'rm *.raw'])(
+    'keeps serving a fully downloaded file to a guest after "%s"',
+    async (repair) => {
+      await Promise.all([announce(), complete(), complete(otherName)]);
+      await using handle = await fs.open(file, DIRECT);
+      await fs.rm(lazyInfoPath(directory, name));
+      // The FUSE server removes released files in a periodic sweep. The second removal proves that a sweep has seen the
+      // open handle.
+      await until(() => !existsSync(lazyRawPath(directory, otherName)));
+      await complete(otherName);
+      await until(() => !existsSync(lazyRawPath(directory, otherName)));
+      answer = (response) => response.writeHead(404).end();
+      await runAs(NOVA, repair);
+      await expectRead(handle, 0, 4096);
+    },
+  );
 
   test('forwards reads to the daemon and waits for it while a chmod has made the directory inaccessible', async () => {
     await announce();
@@ -331,7 +334,7 @@ os._exit(syscall(${submit}, context, c.c_long(1), c.byref(read)) - 1)`;
   );
 
   test.for([true, false])(
-    'allows a copy to another host to start only once the lazy file is complete (completes: %s)',
+    'starts a copy to another host only once the lazy file is fully downloaded (download finishes: %s)',
     async (isCompleted) => {
       await announce();
       const copy = join(root, 'copy');

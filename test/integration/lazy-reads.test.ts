@@ -63,7 +63,7 @@ async function expectRead({ socket, name }: LazyBase, offset: number, length: nu
 }
 
 describeIf(missingForFuse, 'lazy file', () => {
-  test('serves reads ahead of the background download, and completes despite node kills, a purge and a seeder outage', async () => {
+  test('serves reads ahead of the download, which finishes despite node kills, a purge and a seeder outage', async () => {
     await using host = await startLazyHost(cluster, 'node');
     const startNode = () =>
       startGatewayNode(cluster, 'node', glance.url, ['--bootstrap', seeder.address, ...host.flags]);

@@ -13,7 +13,7 @@ import { until } from './support/until.ts';
 const IN_15_DAYS = `const { now } = Date; Date.now = () => now() + ${15 * 86_400_000};`;
 const presentBytes = async (host: Member): Promise<number> => (await statusOf(host)).cache.presentBytes;
 
-test('a host deletes an image that no other daemon knows, and all remaining images after 14 days without a seeder', async () => {
+test('a host deletes an image that all other daemons have forgotten, and the rest after 14 days without a seeder', async () => {
   const deleted = newImage(2, 'private');
   const living = newImage(1, 'private');
   const glance = await startSmallGlance([deleted, living]);

@@ -42,7 +42,7 @@ describe('seeder shutdown on SIGTERM during downloads', () => {
   });
   afterAll(() => cluster.stop());
 
-  test('reports what the seeder is waiting for, and stops it only when the nodes can finish with correct data', async () => {
+  test('reports what it is waiting for, and exits only when the nodes can finish their downloads without it', async () => {
     process.kill(seeder.process.pid, 'SIGTERM');
     let status: DaemonStatus;
     do {

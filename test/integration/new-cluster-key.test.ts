@@ -113,7 +113,7 @@ async function startSite() {
 }
 
 describeWithOpenStack('cluster key rotation', () => {
-  test('serves an unshelve from the second replica only, and the doctor detects the forged base files', async () => {
+  test('unshelves using only the second replica, and the doctor detects the forged base files', async () => {
     const site = await startSite();
     const { cluster, at, baseOf, novaOn, startHost } = site;
     const old = await site.startSeeder();

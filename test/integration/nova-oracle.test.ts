@@ -160,7 +160,7 @@ function runSequences(isOwn: (index: number) => boolean, tallies: Record<Mode, T
 
     // These recovery scenarios read the image from the seeder, so it must fit in the seeder's cache.
     const repairs = seedsOf(mode) === DEFAULT_SEEDS.lazy && !isFull ? Object.entries(REPAIRS) : [];
-    test.for(repairs)('completes a lazy file %s', { concurrent: false }, async ([, steps]) => {
+    test.for(repairs)('finishes downloading a lazy file %s', { concurrent: false }, async ([, steps]) => {
       const tally = newTally();
       expect(await findDifference(withQuarry, steps, tally)).toBeUndefined();
       expect(tally.whileLazy).toBe(1);
@@ -183,7 +183,7 @@ function runSequences(isOwn: (index: number) => boolean, tallies: Record<Mode, T
     if (mode !== 'whole') return;
     const tightHosts = missingForFuse.length === 0 ? tightHostsOf(seedsOf(mode)) : [];
     test.for(tightHosts.filter((_, index) => isOwn(index)))(
-      'fits every workload that fits on the disk with stock Nova: $name, seed $seed',
+      'has enough disk space whenever stock Nova does: $name, seed $seed',
       { concurrent: false },
       async ({ flags, prepared, seed }, { onTestFinished }) => {
         const { cloud, api, mounts, seeder, hosts } = withQuarry;

@@ -87,7 +87,7 @@ describeWith([...glancePackages, 'python3-nova', 'python3-pip', 'python3-wheel']
     return stderr;
   };
 
-  test("loads in current and Ussuri-style nova-compute, delivers images across users, and falls back to Nova's download on any error", async () => {
+  test("loads in current and Ussuri-style nova-compute, and delivers images or falls back to Nova's download", async () => {
     expect(await unittest('tests.test_with_nova')).not.toContain('skipped');
   });
 

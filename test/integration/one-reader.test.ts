@@ -88,7 +88,7 @@ describeWithGlance('concurrent downloads of an uncached image on three hosts', (
     await glance.delete(image.id);
   });
 
-  test('reads the image from Glance once when two seeders watch the store, and both sign the same manifest', async () => {
+  test('reads the image from Glance once when two seeders poll Glance, and both sign the same manifest', async () => {
     const cluster = await openCluster();
     const flags = [...NO_RAW_IMAGES, '--watch', '1h'];
     const first = await startGlanceSeeder(cluster, glance.url, { name: 'seeder-1', flags });

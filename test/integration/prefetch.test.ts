@@ -60,7 +60,7 @@ const listPins = async () => (await seeder.client.call(showPins)).pins;
 const copiedFraction = async (): Promise<number> =>
   (await listPins()).reduce((sum, { presentBytes }) => sum + presentBytes, 0) / (NODES * IMAGE_BYTES);
 
-test('a prefetch to twelve nodes can be removed and repeated, and completes after a seeder crash without starting over', async () => {
+test('a prefetch to twelve nodes can be removed and repeated, and resumes after a seeder crash', async () => {
   const request = { images: ['base'], nodes: [], zones: [], percent: 100 };
   // At this rate, the transfers are still in progress when the prefetch is removed.
   await seeder.client.call(changeLimits, { uploadBytesPerSecond: IMAGE_BYTES / 200 });

@@ -14,7 +14,7 @@ import { imageOfBytes, startSmallGlance, type GlanceImage } from './support/smal
 
 const DISK_BYTES = 2 ** 20;
 
-describeWith(['qemu-utils', 'Landlock'], 'a seeder watching a Glance with a compressed image', () => {
+describeWith(['qemu-utils', 'Landlock'], 'a seeder that polls a Glance containing a compressed image', () => {
   let cluster: Cluster;
   let image: GlanceImage;
   let glance: Awaited<ReturnType<typeof startSmallGlance>>;

@@ -150,7 +150,7 @@ describeWithOpenStack('a shelved snapshot', () => {
     expect(await seeder.countSigned()).toEqual({ offered: 2, adopted: 0, chunked: 0 });
   });
 
-  test('caches only the changed blocks of a public base image, survives its deletion, and shares nothing with a private one', async () => {
+  test('caches only the changed blocks if the base image is public, and all data if it is private', async () => {
     const { seeder, hosts, boot, shelve, unshelve } = await openCluster();
     const shelveNew = async (visibility: Visibility) => {
       const base = await boot(visibility);
@@ -207,7 +207,7 @@ describeWithOpenStack('a shelved snapshot', () => {
     expect(await statusOf(hosts.other)).toContain(`no seeder has signed image ${id} (no seeder is connected)`);
   });
 
-  test('falls back to Glance while the seeder is frozen, reports the reason in "quarry status", and is signed later', async () => {
+  test('falls back to Glance while the seeder is frozen, and reports the reason in "quarry status"', async () => {
     const { seeder, hosts, boot, shelve, unshelve, statusOf } = await openCluster({}, ['--gateway-stall', '10s']);
     const base = await boot('public');
     const { process: frozen } = seeder.member();
@@ -223,7 +223,7 @@ describeWithOpenStack('a shelved snapshot', () => {
     await hasSigned(hosts.shelving, [id]);
   });
 
-  test('falls back to Glance if the seeder is not allowed to read the snapshot, and reports the reason in "quarry status"', async () => {
+  test('falls back to Glance if the seeder may not read the snapshot, and reports the reason in "quarry status"', async () => {
     const { seeder, hosts, boot, shelve, unshelve, statusOf } = await openCluster({ token: cloud.bob.token });
     const id = await shelve(await boot('public'));
     await unshelve(id);

@@ -83,7 +83,7 @@ async function startFullCloud(ageDays: number) {
   return { cluster, glance, snapshot, seeder, node, runOn, hasReason };
 }
 
-test('warns on the seeder while no host has capacity for a recent snapshot, and reports how much cache is missing', async () => {
+test('warns on the seeder if no host has capacity for a recent snapshot, and reports how much cache to add', async () => {
   const { snapshot, seeder, node, runOn, hasReason } = await startFullCloud(0);
   await until(() => hasReason('no-capacity'));
   const { out } = await runOn(seeder, 'status');
@@ -97,7 +97,7 @@ test('warns on the seeder while no host has capacity for a recent snapshot, and 
   expect((await runOn(node, 'shelved')).err).toContain('run this command on a seeder');
 });
 
-test('does not warn about a snapshot that is no longer recent, and makes it ready with the suggested fix', async () => {
+test('does not warn about an old snapshot, which becomes ready after the suggested prefetch', async () => {
   const { cluster, glance, snapshot, seeder, runOn, hasReason } = await startFullCloud(40);
   await until(() => hasReason('old'));
   const { out } = await runOn(seeder, 'status');

@@ -80,7 +80,7 @@ os.set_inheritable(unread, True); os.dup2(out, 1); os.dup2(out, 2); os.execvp(sy
 const hasLoopDevice = process.getuid?.() === 0 && spawnSync('losetup', ['--find']).status === 0;
 
 describeIf(hasLoopDevice ? [] : ['permission to attach a loop device'], 'a hung log disk', () => {
-  test('does not keep a node from starting, serving and stopping, and receives the log lines later', async () => {
+  test('does not keep a node from starting, serving or stopping, and only delays its log lines', async () => {
     const shell = (script: string): void => void execFileSync('sh', ['-ec', script], { cwd: cluster.root });
     shell('mkdir logs; truncate -s 8M disk; mkfs.ext4 -q disk; mount -o loop disk logs');
     onTestFinished(() => shell('umount --lazy logs'));

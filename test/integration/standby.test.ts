@@ -131,7 +131,7 @@ test('withholds requests from a node that has crashed twice, unless no standby i
   await node.kill();
 });
 
-test("applies the host's share of the rate limit in the standby, and rejects a snapshot whose instance has a stale disk", async () => {
+test("limits the standby to the host's share of the read limit, and rejects an unshelve over a stale disk", async () => {
   await using host = await createStandbyHost(cluster, 'safe');
   const instances = join(cluster.root, 'instances');
   const node = await host.startNode(glance.url, ['--unshelve-instances', instances, '--origin-rate', '1MiB/s']);
@@ -169,7 +169,7 @@ test("continues a download that started on the standby at the cluster's rate lim
   await node.kill();
 });
 
-test("keeps the standby's memory use low, and exits the standby for an upgrade only when Nova is not using it", async () => {
+test('the standby uses little memory, and exits for an upgrade only when Nova is not using it', async () => {
   await using host = await createStandbyHost(cluster, 'upgraded');
   await (await host.startNode(glance.url)).kill('SIGTERM');
   host.standby().signal('SIGHUP');

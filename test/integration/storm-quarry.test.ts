@@ -91,7 +91,7 @@ describeWithNetwork('Quarry in the load test', () => {
   afterEach(() => lifecycle.close());
   afterAll(() => rm(root, { recursive: true, force: true, maxRetries: 3 }));
 
-  test('delivers the same image correctly to all hosts with peer transfers, and recovers a killed host', async () => {
+  test('delivers one image to all hosts using peer transfers, and recovers after a host is killed', async () => {
     const prepared = await prepare(stormOf(''));
     expect(await Promise.all([0, 1, 2, 3].map((host) => prepared.unshelve(host)))).toEqual([0, 0, 0, 0]);
     const { sources, explanation, causes } = await prepared.attempt.stats({ signal });

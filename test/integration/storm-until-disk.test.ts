@@ -22,7 +22,7 @@ async function runStorm(args: readonly string[]): Promise<{ readonly code: numbe
 }
 
 describeWithNetwork('a load test with a compressed image', () => {
-  test.runIf(isInstalled('qemu-utils'))('measures the time until Quarry has placed the base files', async () => {
+  test.runIf(isInstalled('qemu-utils'))('measures the time until Quarry has written the base files', async () => {
     const small = ['--scenario', 'same-image', '--hosts', '2', '--scale', '1/256', '--link', '1Gbit/s'];
     const { code, out, err } = await runStorm([...small, '--compressed', '--against', 'direct']);
     expect(err).toContain('quarry placed 2 of 2 base files');

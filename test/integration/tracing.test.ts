@@ -115,7 +115,7 @@ describe('tracing', () => {
   const start = (name: string, ...flags: string[]): Promise<Member> =>
     cluster.startNode(name, ['--bootstrap', seeder.address, ...flags]);
 
-  test('records the time spent on each cause as a child span of the download', async () => {
+  test('records the time attributed to each cause of delay as a child span of the download', async () => {
     const node = await start('traced', '--trace-endpoint', endpoint);
     await fetchImage(node.client, { image: 'one', destination: at('one') });
     await collector.until((spans) => spans.some(({ name }) => name === 'download'));

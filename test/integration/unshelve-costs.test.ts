@@ -67,7 +67,7 @@ function expectAbout(what: string, countedMiB: number, expectedMiB: number, opti
 
 describeWithOpenStack('an unshelve', () => {
   describeIf([...missingForFuse, ...missingForCtime], 'with a lazy base file', () => {
-    test('keeps image data off the store and the main threads, writes changes twice, and scans an unchanged base file once', async () => {
+    test('reads nothing from the store, writes changed blocks twice, and scans an unchanged base file only once', async () => {
       const hook = join(import.meta.dirname, 'support/count-hashes.ts');
       const site = await startUnshelveSite({ nodeFlags: [`--import=${hook}`], hasFuse: true });
       const processes = [site.node.process, site.writer];

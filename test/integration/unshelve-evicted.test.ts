@@ -25,7 +25,7 @@ async function readMetric({ client }: Member, name: string): Promise<number> {
 
 describeWithOpenStack('an unshelve', () => {
   describeIf(missingForFuse, 'with changed blocks that exist only in Glance', () => {
-    test('prepares the disk with at most one read of the snapshot, and uses a lazy base file if the changes fit in the cache', async () => {
+    test('prepares the disk from one read of the snapshot, with a lazy base file if the changes fit in the cache', async () => {
       const site = await startUnshelveSite({
         nodeFlags: [],
         hasFuse: true,

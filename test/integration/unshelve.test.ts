@@ -375,7 +375,7 @@ describeWithOpenStack('disk preparation for an unshelve', () => {
     await expectSlow(await shelveAndUnshelve(), 'seeder-settings', 'seeder.rawImages is off');
   });
 
-  test('reports a slow unshelve caused by a wrong host name, and explains it on a seeder after the host restarts', async () => {
+  test('reports a slow unshelve due to a wrong host name, which a seeder can explain after the host restarts', async () => {
     await startWriter('qcow2');
     apiChanges.server = { tenant_id: 'p', hostId: createHash('sha224').update('pc1.example').digest('hex') };
     const snapshot = await shelveAndUnshelve();

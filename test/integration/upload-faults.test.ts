@@ -144,7 +144,7 @@ describeWith([...glancePackages, 'nginx-light', 'python3-nova'], 'a shelve with 
     expect(outcomes).toMatchObject({ 'qcow2 at 0': 'damaged', 'raw at 0': 'damaged' });
   });
 
-  test('stores a complete snapshot if the upload only pauses, for any length of time', async () => {
+  test('stores a complete snapshot if the upload pauses at any point but no fault occurs', async () => {
     const outcomes = await shelveDuring(await start('direct'), async () => {});
     expect(new Set(Object.values(outcomes))).toEqual(new Set(['complete']));
   });

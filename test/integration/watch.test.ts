@@ -21,7 +21,7 @@ const BYTES = 64 * 1024;
 const OWNER = 'alpha';
 const WITHIN_MS = 120_000;
 
-describeWithGlance('a seeder watching a real Glance', () => {
+describeWithGlance('a seeder that polls a real Glance', () => {
   let dir: string;
   let cluster: Cluster;
   let glance: Glance;

@@ -36,7 +36,7 @@ function suite(commandOf: (writer: readonly string[], socketPath: string) => rea
     await host.remove();
   });
 
-  test('places a disk, and leaves the disk in place for Nova when stopped', async () => {
+  test('writes a prepared disk, and leaves it for Nova when stopped', async () => {
     await host.spawn();
     expect(await writer.inspectDisks({ snapshot, instance })).toMatchObject({ isSpawning: true, suspects: [] });
     const raw = Buffer.alloc(2 ** 20, 'the disk');

@@ -68,7 +68,7 @@ async function openCheck(hostile: Libp2pNetwork, victim: Libp2pNetwork) {
   return check;
 }
 
-test("does not report a clone when a malicious peer reflects the host's messages or replays those of a previous run", async () => {
+test("does not report a clone when a malicious peer reflects or replays the host's own messages", async () => {
   const identity = await createIdentity(systemRandom);
   const hostile = await startNode({}, { clock: createVirtualClock() });
   const before = await startHost(identity, 1000);

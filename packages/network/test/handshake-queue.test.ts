@@ -31,7 +31,7 @@ function setUp() {
 const begun = (handshakes: readonly { readonly state: string }[]): number =>
   handshakes.filter(({ state }) => state === 'begun').length;
 
-test('rate-limits a handshake flood from any addresses and keys, and delays a cluster host only briefly', async () => {
+test('rate-limits a handshake flood regardless of its addresses and keys, and barely delays a cluster host', async () => {
   const floods = fc.record({
     addressCount: fc.constantFrom(1, 2, 16, 17, 5000),
     perStep: fc.integer({ min: 20, max: 300 }),

@@ -82,7 +82,7 @@ describe('identity file', () => {
     ],
     ['is readable by other users', async (path: string) => await chmod(path, 0o644)],
   ] as const)(
-    'rejects an identity file that %s, reports its path and a fix, and leaves it unchanged',
+    'rejects an identity file that %s with its path and a fix, without modifying the file',
     async ([, damage]) => {
       const path = await newPath();
       await loadIdentity(path, systemRandom);

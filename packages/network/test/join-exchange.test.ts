@@ -128,7 +128,7 @@ async function dialWithoutCertificate(address: string, before: Uint8Array): Prom
 /** An empty Noise message is two zero bytes. */
 const emptyMessages = (count: number): Uint8Array => new Uint8Array(2 * count);
 
-test('does not give a modified client a connection through the join handshake', async () => {
+test('does not let a modified client turn the join handshake into a regular connection', async () => {
   const { address, network, seen } = await startSeeder();
   const connected: string[] = [];
   network.listen({ peerConnected: (peer) => void connected.push(peer) });

@@ -18,7 +18,7 @@ test('drops connections of the owner that has the most when the limit is exceede
   expect(connections.add('f', 'stranger')).toBeUndefined();
 });
 
-test('drops the new connection rather than an established one when their owners have equally many', () => {
+test('drops the new connection rather than an established one if no other owner has more connections', () => {
   const connections = createLimitedConnections<string>({ max: 3, drops: 'newest' });
   for (const name of ['a', 'b']) connections.add(name, 'attacker');
   connections.add('one', 'one host');

@@ -160,7 +160,7 @@ describe('peer without a certificate', () => {
 });
 
 describe('peer connections', () => {
-  test('rejects an address at which a different peer responds than expected', async () => {
+  test('fails to dial an address if the peer that responds is not the expected one', async () => {
     const [one, other] = [await startNode(), await startNode()];
     const absent = await createIdentity(systemRandom);
     const there = address(other).replace(other.peerId, absent.peerId);

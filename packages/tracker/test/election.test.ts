@@ -164,7 +164,7 @@ describe('tracker election', () => {
     expect(shareOf('s')).toBe(1);
   });
 
-  test('never lets the quota shares exceed 1 under any sequence of restarts and partitions', async () => {
+  test('never lets the sum of the quota shares exceed 1 under any sequence of restarts and partitions', async () => {
     const nodes = Array.from('abcd');
     const step = fc.record({ remote: fc.subarray(nodes), restarted: fc.subarray(['s', ...nodes]) });
     await fc.assert(
@@ -228,7 +228,7 @@ describe('a second seeder', () => {
     expect(shareOf('a')).toBe(1 / 6);
   });
 
-  test('fails over to the second seeder even if a neighbor reports a false address for it', async () => {
+  test('fails over to the second seeder even if a neighbor reports a forged address for it', async () => {
     const { clock, start } = createCluster();
     const first = start('s', { role: 'seeder' });
     const second = start('t', { role: 'seeder' });

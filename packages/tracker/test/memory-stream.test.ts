@@ -6,7 +6,7 @@ import { expect, test } from 'vitest';
 import { samplePack } from '../../content/test/conformance/sample-pack.ts';
 import { createMemoryStreams } from '../src/segments/memory-stream.ts';
 
-test("hands out an in-memory stream's buffer without copying, and reuses it only after all pieces are released", async () => {
+test("passes on an in-memory stream's buffer without copying, and reuses it once all pieces are released", async () => {
   const { descriptor } = samplePack({ seed: 1, chunkCount: 20 });
   const request = { descriptor, segment: 0, chunks: fullChunkSet(descriptor.chunkCount) } as SegmentRequest;
   const targets: unknown[] = [];

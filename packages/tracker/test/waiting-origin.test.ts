@@ -18,7 +18,7 @@ test('does not queue a fetch from a seeder behind origin reads that are waiting 
   expect(fetch.state).toBe('done');
 });
 
-test('does not time out fetches queued behind others on the same host, but does time out one without a source', async () => {
+test('times out a fetch without a source, but not fetches queued behind others on the same host', async () => {
   const { start, clock } = createFetchCluster();
   const [seeder, host] = [await start('s', { role: 'seeder' }), await start('a')];
   for (let piece = 0; piece < 30; piece += 1) await seeder.cache.writePiece(pack.piece(piece, 15));

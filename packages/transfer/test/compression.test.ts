@@ -107,7 +107,7 @@ describe('the decision to compress', () => {
     expect(Array.from({ length: 20 }, () => send()).slice(15)).not.toContain(false);
   });
 
-  test('ignores one slow attempt, but stops compressing while the thread remains slow', () => {
+  test('ignores one slow compression attempt, but stops compressing for as long as the thread stays slow', () => {
     const { machine, connect } = startSender();
     const send = connect(300 * MBIT);
     machine.msPerBlock = 100;

@@ -143,7 +143,7 @@ describe('segment transfers', () => {
     expect(await client.read(4)).toEqual(absentRecord(4));
   });
 
-  test('sends frames of at most one block over a slow link, and smaller frames for an urgent request', async () => {
+  test('sends compressed frames of at most one block over a slow link, and smaller ones for an urgent request', async () => {
     const pack = newPack({ isCompressible: true, chunkBytes: () => 65_536 });
     await c.put(pack);
     const client = await rawClient(c);
@@ -211,7 +211,7 @@ describe('segment transfers', () => {
 });
 
 describe('streams in progress', () => {
-  test('relays chunks along a chain of hosts before the segment is complete, even if downstream hosts request first', async () => {
+  test('relays chunks along a chain of hosts while the segment arrives, even if downstream hosts request first', async () => {
     const pack = newPack();
     const source = await stalledSource(chunks(pack, 0, 3));
     const last = await a.receive(c, pack);
@@ -264,7 +264,7 @@ describe('streams in progress', () => {
     expect(await child.done).toMatchObject({ outcome: 'complete' });
   });
 
-  test('keeps the complete chunks of the last record when a connection breaks, and responds to the downstream host', async () => {
+  test('keeps and relays the complete chunks of the last record when a connection breaks', async () => {
     const pack = newPack();
     const source = await rawServer((_, socket) => socket.end(chunks(pack, 0, 8).subarray(0, 7000)));
     const child = await c.receive(b, pack);
@@ -338,7 +338,7 @@ describe('damaged and corrupt data', () => {
     await expect.poll(() => a.chunksOf(pack)).toEqual(good);
   });
 
-  test('asks a malicious peer to verify its chunks, then reports it as corrupt, and never caches or relays the bad data', async () => {
+  test('reports a peer as corrupt after a verified retry fails, and never caches or relays its bad data', async () => {
     const pack = newPack();
     const wrong = Buffer.alloc(pack.chunk(2).length);
     const attacker = await rawServer(({ isChecked }, socket) =>
@@ -405,7 +405,7 @@ describe('access control', () => {
     for (const response of responses) expect(await response).toEqual({ bytes: absentRecord(8), atMs: a.clock.now() });
   });
 
-  test('rejects a client without a cluster certificate or without the private key for its peer ID', async () => {
+  test('rejects a client that lacks a cluster certificate or the private key for its peer ID', async () => {
     const before = a.transfer.stats().refusedConnections;
     await expect(
       connectRaw({ ...(await newCredentials(newClusterKey())), cluster: a.deps.cluster }, a),
@@ -414,7 +414,7 @@ describe('access control', () => {
     await until(() => a.transfer.stats().refusedConnections === before + 2);
   });
 
-  test("sends no request to a server without the cluster's public key and the private key for its peer ID", async () => {
+  test("sends no request to a server that lacks the cluster's public key or the private key for its peer ID", async () => {
     const subject = ['-subj', '/CN=127.0.0.1', '-addext', 'subjectAltName=IP:127.0.0.1'];
     const pem = execFileSync('openssl', ['req', '-x509', '-newkey', 'ed25519', '-nodes', '-keyout', '-', ...subject], {
       stdio: ['ignore', 'pipe', 'ignore'],
@@ -489,7 +489,7 @@ describe('access control', () => {
     expect(await first.read(1)).toHaveLength(0);
   });
 
-  test('evicts a pack even if a peer has stopped reading it', async () => {
+  test('evicts a pack even if a peer stops reading in the middle of a response', async () => {
     const pack = newPack();
     await a.put(pack);
     limitQuota(4);
@@ -670,7 +670,7 @@ describe('routing', () => {
       });
   });
 
-  test('fails streams but keeps their chunks if the thread dies, and restarts it on the same port', async () => {
+  test('fails streams but keeps their chunks if the thread dies, and restarts the thread on the same port', async () => {
     const pack = newPack();
     const stream = await b.receive(await stalledSource(chunks(pack, 0, 3)), pack);
     await until(() => stream.receivedBytes() > 0);

@@ -109,7 +109,7 @@ describe('data probes', () => {
   });
 
   test.each(['unreachable', 'unknown'] as const)(
-    'two malicious hosts cannot get honest hosts blamed for stalled transfers while all other probes are %s',
+    'blames no honest host for stalls caused by two malicious hosts while all other probes are %s',
     async (others) => {
       const isHostile = (host: string): boolean => host === 'h1' || host === 'h2';
       const { problemsAfter } = startCluster(8, (a, b) => (isHostile(a) || isHostile(b) ? 'stalled' : others));

@@ -144,7 +144,7 @@ test('still serves the image from Glance if the read limiter fails', async () =>
 });
 
 test.for([0, 1])(
-  'a false record from a node never causes Nova to receive incorrect data (%i trusted seeders)',
+  'a forged record from a node never causes Nova to receive incorrect data (%i trusted seeders)',
   async (length) => {
     const { images, plantFalseRecord } = service(Array.from({ length }, () => createSigner().publicKey));
     await plantFalseRecord();

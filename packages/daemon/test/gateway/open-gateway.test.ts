@@ -66,7 +66,7 @@ async function starting(flags: Record<string, string> = {}): Promise<{
   return { gateway, url: `http://127.0.0.1:${String(port)}/v2/images/${ID}`, probed: probed.promise };
 }
 
-test('the gateway responds before its node has started, and serves the waiting downloads once it has', async () => {
+test('the gateway responds while its node is starting, and serves waiting downloads once the node is up', async () => {
   const { gateway, url, probed } = await starting();
   expect((await fetch(url)).status).toBe(200);
   const download = fetch(`${url}/file`).then((response) => response.arrayBuffer());

@@ -91,7 +91,7 @@ test('removes a deleted image with its raw image and pin within ten minutes, and
   }
 });
 
-test('after reconnecting, removes an image whose deletion the host missed as soon as it is no longer in use', async () => {
+test('after reconnecting, removes an image whose deletion the host missed, once the image is no longer in use', async () => {
   const { add, restart, left, glance, clock, facts } = await createWorld();
   const { ref } = await add();
   const leases = await restart();
@@ -125,7 +125,7 @@ test.for([1, 5, 13])(
   },
 );
 
-test('a slow seeder can still renew leases after a forward clock jump, and a backward jump does not extend them', async () => {
+test('images survive a forward clock jump if a seeder responds late, and a backward jump extends no lease', async () => {
   const { add, restart, left, clock, facts } = await createWorld();
   await add();
   const offer = await add(['image'], createSigner());

@@ -19,14 +19,14 @@ function findClone(role: Role, clone: Clone) {
   return { clock, warnings, leaveCluster };
 }
 
-test('of two nodes with the same identity, the one that started later leaves the cluster and warns until restarted', async () => {
+test('of two nodes with the same identity, the newer one leaves the cluster and warns until it is restarted', async () => {
   const { clock, warnings, leaveCluster } = findClone('node', { isThisHost: true });
   await clock.advance(HOUR_MS);
   expect(leaveCluster).toHaveBeenCalledOnce();
   expect(warnings.all).toMatchObject([{ message: expect.stringContaining('quarry join --force') }]);
 });
 
-test('of two nodes with the same identity, the one that started first stays and does not warn', () => {
+test('of two nodes with the same identity, the older one stays in the cluster and does not warn', () => {
   const { warnings, leaveCluster } = findClone('node', { isThisHost: false });
   expect([warnings.all, leaveCluster.mock.calls]).toEqual([[], []]);
 });

@@ -89,7 +89,7 @@ describe('a running stream', () => {
     );
   });
 
-  test('keeps a stream that has delivered its own urgent chunks only if it delays new urgent chunks briefly', () => {
+  test('keeps a stream without urgent chunks of its own only if it barely delays new urgent chunks', () => {
     fc.assert(
       fc.property(missingSets, streams, gates, (missing, any, gate) => {
         const stream = { ...any, urgent: [] };
@@ -119,7 +119,7 @@ describe('a running stream', () => {
   });
 });
 
-test('resumes a priority only after a quiet period without higher priorities, and always after the longest one', () => {
+test('resumes a priority only after higher priorities have been quiet, and at the latest after QUIET_MS', () => {
   const step = fc.record({ active: fc.subarray([...PRIORITIES]), forMs: fc.nat(2 * QUIET_MS) });
   fc.assert(
     fc.property(fc.array(step, { maxLength: 40, size: 'max' }), (steps) => {

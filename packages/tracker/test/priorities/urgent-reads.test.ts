@@ -257,7 +257,7 @@ describe('background work', () => {
     expect(await time(fill)).toBeLessThan(MAX_YIELD_MS + 3 * linkMs(2 * SEGMENT, 100));
   });
 
-  test('does not penalize a host whose background fetch pauses, or block the hosts that read from it', async () => {
+  test('neither penalizes a relay whose background fetch pauses nor blocks the hosts that read from it', async () => {
     const { host, nodes, clock, time, suspended } = await startLinkCluster(
       Array(4).fill({ bytesPerSecond: 100 * MBIT }),
     );

@@ -122,7 +122,7 @@ test('does not exceed the concurrent read limit when Nova stops consuming its do
   expect(opened).toBe(2);
 });
 
-test('keeps a download trickling after it loses its slot, and gives it the next slot ahead of most new reads', async () => {
+test('keeps a download trickling after it loses its slot, and resumes it ahead of most new reads', async () => {
   const { clock, nodes } = await startCluster({ bytesPerSecond: Infinity, reads: 1 }, ['S1', 'Na']);
   const open = (caller: string) => (nodes[0] as (typeof nodes)[number]).quota.openOriginRead({ caller });
   const opening = open('nova');

@@ -173,7 +173,7 @@ describe('the byte rate limit', () => {
     expect(sum(reads) / (100 * MB)).toBeCloseTo(0.5, 1);
   });
 
-  test('prioritizes an urgent response but leaves a quarter of the limit to the others', async () => {
+  test('prioritizes an urgent response but leaves a quarter of the limit to non-urgent ones', async () => {
     const { clock, seeder } = await startCluster(rate(MB), 1);
     const sent = { urgent: 0, others: 0 };
     const send = async (kind: keyof typeof sent): Promise<void> => {
@@ -366,7 +366,7 @@ describe('quota settings', () => {
     expect(seeder.quota.sendQuota.isLimited()).toBe(false);
   });
 
-  test('applies a signed limit to running reads, retains it after losing the tracker, and can lift it', async () => {
+  test('applies a signed limit to running reads until it is lifted, even after losing the tracker', async () => {
     const { clock, seeder, node } = await startCluster(none, 1);
     const reading = read(node, 100_000, () => clock.sleep(10));
     const changes: boolean[] = [];

@@ -109,7 +109,7 @@ describe('a segment that no host has in full', () => {
     expect(decide()).toEqual(['a reads 0 from b']);
   });
 
-  it('assigns the origin read to one host that has an origin, and distributes the segment after it finishes', () => {
+  it('assigns the origin read to one host with origin access, and distributes the segment afterwards', () => {
     const { send, decide, end } = setUp();
     send('a', { needs: [needOf([0])] });
     for (const name of ['b', 'c']) send(name, { needs: [needOf([0], { hasOrigin: true })] });
@@ -252,7 +252,7 @@ it('bounds the number of holdings and needs stored per node', () => {
 });
 
 it.each(['seeder', 'holder'])(
-  'limits a host that marks all needs urgent to 12 streams, and keeps the slots of the %s free for others',
+  'limits a host that marks all needs urgent to 12 streams, none of which takes a slot on the %s',
   (source) => {
     const { table, send, decide, hold } = setUp();
     hold(source, range(64));

@@ -149,7 +149,7 @@ describe('the signed encoding of a setting', () => {
       );
   });
 
-  test('breaks ties between settings with the same timestamp, and accepts only known subjects when the table is full', async () => {
+  test('breaks timestamp ties between settings, and accepts only known subjects when the table is full', async () => {
     const [one, other] = [await signed(budget(1), 5), await signed(budget(2), 5)];
     const table = (setting: ClusterSetting) => new Map([[subjectOf(setting), setting]]);
     expect(isNewIn(table(one), other)).not.toBe(isNewIn(table(other), one));
@@ -199,7 +199,7 @@ describe('distribution of settings', () => {
     expect(a.followed.length).toBe(1100);
   });
 
-  test('distributes a saved setting without reapplying it, and supersedes it even if its timestamp is in the future', async () => {
+  test('forwards a saved setting without reapplying it, and supersedes it despite its future timestamp', async () => {
     const { add, clock } = createWorld();
     const [seeder, node] = [add('S', { saved: [await signed(budget(8e6), 9e15)] }), add('a')];
     await clock.advance(5000);

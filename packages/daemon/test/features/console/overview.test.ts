@@ -119,7 +119,7 @@ test.each([10, 900, 2500, 20_000])(
   },
 );
 
-test('prefetches and signing count as Glance store reads but not as deliveries, and later downloads replace them', async () => {
+test('prefetches and signing count as store reads but not deliveries, and later downloads replace them in the list', async () => {
   const cluster = createLocalCluster();
   const seeder = addHost(cluster, 'A', { role: 'seeder' });
   const [early, late] = [addHost(cluster, 'c'), addHost(cluster, 'd')];

@@ -248,7 +248,7 @@ describe('quarry doctor', () => {
     ['seeder', ['seeder'], false],
     ['node', ['seeder', 'seeder'], false],
   ] as const)(
-    'recommends a second seeder without raising a warning, on a %s with the peers %j: %s',
+    'recommends a second seeder only if there is just one, without a warning (role: %s, peers: %j, advised: %s)',
     async ([role, others, isAdvised]) => {
       const daemon = healthyDaemon({ members: others.map((other) => member({ role: other })) });
       const advice = { level: 'ok', advice: expect.stringContaining('second seeder') };
@@ -258,7 +258,7 @@ describe('quarry doctor', () => {
     },
   );
 
-  test('identifies the tracker, and warns if it is a fallback node or has suspended a host as a source', async () => {
+  test('identifies the tracker, and warns about a fallback tracker or a host that is suspended as a source', async () => {
     const tracker = { peer: PEER, host: 'compute-3', isFallback: false };
     const found = (more: object, check: string) =>
       findingsFor(

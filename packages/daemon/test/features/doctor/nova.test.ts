@@ -93,7 +93,7 @@ test('warns instead of passing if Nova cannot be found', async () => {
   expect(await check()).toMatchObject([{ level: 'warning', message: expect.stringContaining('cannot check') }]);
 });
 
-test('checks a containerized nova-compute against its own files, and does not let a second process mask a finding', async () => {
+test('checks each containerized nova-compute process against its own configuration files', async () => {
   await write('nova.conf', `[glance]\n${ADVICE}`);
   const addNova = async (pid: number, lines: string): Promise<void> => {
     await write(`../../proc/${pid}/cmdline`, '/var/lib/kolla/venv/bin/python3\0/var/lib/kolla/venv/bin/nova-compute\0');

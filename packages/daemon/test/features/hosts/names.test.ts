@@ -41,7 +41,7 @@ test('refuses joins once too many hosts are awaiting approval', () => {
 });
 
 test.for([true, false])(
-  'a replacement host inherits the group of the certificate that it revokes (connected: %s)',
+  'a reinstalled host inherits the group of the certificate that it replaces (connected: %s)',
   (isConnected) => {
     const host = hostOf('new', { isConnected });
     for (const request of [{ hosts: ['c1'] }, { hosts: [], isAll: true }])
@@ -49,7 +49,7 @@ test.for([true, false])(
   },
 );
 
-test("a machine that took a host's name during a reboot cannot be approved while that host is connected again", () => {
+test("a machine that took a host's name during a reboot cannot be approved once the original host has reconnected", () => {
   const hosts = [connected(old), connected(hostOf('other'))];
   expect(planApproval({ hosts: [], isAll: true }, hosts)).toMatchObject({
     approvals: [],

@@ -31,7 +31,7 @@ test('concurrent unshelves share the unpinned space of a full cache', async () =
   expect(cache.usage().cachedBytes).toBe(pinned.bytes.length + capacityBytes);
 });
 
-test("does not use the free space reserve of a cache disk that is separate from Nova's", async () => {
+test("keeps the free space reserve if the cache is on a different disk from Nova's instances", async () => {
   const cacheBudget = { reachableBytes: async () => 100, freeBytes: async () => 10 };
   const space = createPreparerSpace(
     { ...createTestNode(), cacheBudget, stayWithinBudget: async () => {} },

@@ -94,7 +94,7 @@ test.each([
   [update, snapshot, 10],
   [snapshot, update, 4],
 ])(
-  'for related images, additionally caches only the chunks that are missing from the first base file (%#)',
+  "the cache stores a related image's shared chunks separately only if the first base file lacks them (%#)",
   async (first, second, cached) => {
     const paths = [await host.place(first, 'a'), await host.place(second, 'b')];
     const sizes = await Promise.all(paths.map(async (path) => 512 * (await stat(path)).blocks));

@@ -29,7 +29,7 @@ function expectTop(chosen: readonly PopularImage[], candidates: readonly Request
   expect(new Set(chosen.map(({ image }) => image)).size).toBe(chosen.length);
 }
 
-test('selects the most requested signed public images, and only lists project images', () => {
+test('selects the most requested signed public images, and lists project images without selecting them', () => {
   fc.assert(
     fc.property(imageLists, counts, (images, count) => {
       const { taken, ofProjects } = rankPopular(images, count);

@@ -12,7 +12,7 @@ import { forecastOf, readinessOf } from '../../support/forecasts.ts';
 const GIB = 2 ** 30;
 const oneOfEach = unreadyReasons.map((reason) => forecastOf({ reason }));
 
-test('does not warn about snapshots that are replicating, on offline hosts, or unreplicated by configuration', () => {
+test('does not warn about replication in progress, disabled replication, offline hosts or old snapshots', () => {
   const quiet = oneOfEach.filter((forecast) => shelvedFindings(summarizeReasons([forecast])).length === 0);
   expect(quiet.map(({ unready }) => unready?.reason)).toEqual([
     'replicating',
