@@ -130,8 +130,8 @@ export interface PreparedDisks {
     },
   ): Promise<Preparation | 'placed' | undefined>;
   /**
-   * Called when a client requests image data, or when Glance does not return the image's metadata to a client. Must not
-   * throw.
+   * Called when a client requests image data. Also called when Glance does not return the image's metadata, because
+   * Nova then copies the base file from another host. Must not throw.
    */
   noteDownload?(image: ImageRef): void;
   /** Called instead of `plan` for an active image that has no Glance hash that Quarry can verify. Must not throw. */

@@ -24,7 +24,7 @@ test.for([1, 12, 75, 150])(
   },
 );
 
-test('still times out a hung step, even among very many concurrent requests', async () => {
+test('still times out a hung step, even among 1000 concurrent requests', async () => {
   expect(await countInTime(1, 10_001)).toBe(0);
   expect(await countInTime(1000, 180_000)).toBe(0);
 });

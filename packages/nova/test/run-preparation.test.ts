@@ -6,7 +6,7 @@ test.each([
   { stallMs: 30_000, searchMs: 10_000, searches: 1 },
   { stallMs: 120_000, searchMs: 1000, searches: 1 },
   { stallMs: 120_000, searchMs: 10_000, searches: 4 },
-])('retries an unsuccessful search only if it timed out and the plan has time left: %j', async (given) => {
+])('retries a raw image search only if it timed out and the planning step has time left: %j', async (given) => {
   const clock = createVirtualClock();
   let [nowMs, searches] = [0, 0];
   await searchInTime({ clock: { ...clock, now: () => nowMs }, planMs: planMsFor(given) }, async () => {

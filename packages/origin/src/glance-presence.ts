@@ -69,8 +69,8 @@ export async function findPresence(
   if (status === forbidden || (status === ok && text.includes(POLICY_TEXT))) return { kind: 'hidden' };
   // Also try an unused ID, because a server that ignores the marker returns 200 for every ID.
   if (status !== ok || (await listAfter(UNUSED_ID)) !== badRequest) return { kind: 'absent' };
-  // Check once more, because an existing image is also a valid marker, and the 404 could have come from a lagging
-  // database.
+  // Glance accepts both deleted and existing images as the list `marker`, and the first 404 could have come from a
+  // lagging database, so request the image again before reporting it as deleted.
   const again = await get(`/${ref}`, what);
   if (again.status === ok) return await presenceIn(again);
   if (again.status !== notFound) throw await failed(again, what, { ref });

@@ -46,7 +46,7 @@ const MIN_OWN_CONNECTION_BYTES = 2 ** 20;
 const TLS_ERROR = /CERT|TLS|SSL|SELF_SIGNED|UNABLE_TO/;
 
 interface HttpClientOptions {
-  /** See `secureContextOf`. */
+  /** A file or directory of PEM CA certificates. Default: the host's trust store. See `secureContextOf`. */
   readonly caFile?: string | undefined;
 }
 

@@ -189,9 +189,9 @@ function createRequestStarter(clock: Clock, isCrowded: () => boolean): (connecti
 }
 
 /**
- * Returns the connections that can be closed, least useful first. Timed-out unauthenticated connections come first.
- * Authenticated connections follow only if they occupy more than half of the slots, starting with callers that have
- * very many connections, and then the slowest.
+ * Returns the connections that can be closed, least useful first. Unauthenticated connections that are past their
+ * deadline come first. Authenticated connections follow, but only the excess over half of all connections: first those
+ * of callers that hold more than an eighth of all connections, then those waiting on the client, then the slowest.
  */
 function findOverdue(all: readonly Connection[], nowMs: number, limits: ConnectionLimits): readonly Connection[] {
   const { requestMs, keptRequests = 0 } = limits;

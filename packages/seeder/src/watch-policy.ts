@@ -8,7 +8,7 @@ import type { ListedImage } from './watch-state.ts';
 /** A rule matches an image if all of its conditions hold. An empty list matches any image. */
 export interface WatchRule {
   readonly name: string;
-  /** With `on-request`, the image is read only when a host requests or offers it. */
+  /** `on-request` means that the image is read only when a host requests or offers it. */
   readonly action: 'take' | 'on-request' | 'skip';
   /** Images with a higher priority are read first. */
   readonly priority: number;

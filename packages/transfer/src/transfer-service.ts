@@ -36,8 +36,9 @@ export interface TransferDeps {
   readonly network: Pick<Network, 'dial' | 'hostOf' | 'openBytes' | 'handleBytes'>;
   /** An `Identity`. The first 32 bytes of the raw key are the Ed25519 seed. */
   readonly identity: { readonly peerId: PeerId; readonly privateKey: { readonly raw: Uint8Array } };
-  /** See `Credentials`. */
+  /** This host's certificate, signed with the cluster key. */
   readonly certificate: { readonly encoded: Uint8Array };
+  /** The cluster's public key: a raw 32-byte Ed25519 key. */
   readonly cluster: Uint8Array;
   /** Whether the peer is allowed to read from this host. Called for every request. */
   readonly admits: (peer: PeerId) => boolean;

@@ -7,7 +7,7 @@ import { createNovaListener, findGatewaySocket } from './nova-listener.ts';
 import { createPassthroughParts } from './passthrough-parts.ts';
 
 export interface PassthroughGateway extends Omit<Gateway, 'listen'> {
-  /** See `createNovaListener`. */
+  /** Makes the gateway start listening for Nova's requests. See `createNovaListener`. */
   readonly listen: () => Promise<void>;
 }
 

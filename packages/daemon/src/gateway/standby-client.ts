@@ -11,7 +11,7 @@ interface StandbyClientDeps {
   readonly clock: Clock;
   readonly logger: Logger;
   readonly warnings: Pick<Warnings, 'set'>;
-  /** See `createNovaListener`. */
+  /** Makes the gateway start listening for Nova's requests. See `createNovaListener`. */
   readonly listen: () => Promise<void>;
   /** See `Gateway.setShared`. */
   readonly setShared: (isShared: boolean) => void;

@@ -12,7 +12,7 @@ export const CALL_BLOCKS = 64;
 /** Identifies one version of a file in the directory. */
 export interface FileVersion {
   readonly name: string;
-  /** See `stampOf`. */
+  /** Identifies this version of the file. See `stampOf`. */
   readonly stamp: string;
 }
 
@@ -22,7 +22,7 @@ export interface BlockPosition extends FileVersion {
 }
 
 export interface Block {
-  /** See `shortDigestAt`. */
+  /** 53 bits of the block's digest. See `shortDigestAt`. */
   readonly digest: number;
   /** Physical offset on the disk, in bytes. Absent for a hole. */
   readonly address?: number;

@@ -31,20 +31,20 @@ export interface SignRequest {
   readonly kind: 'await' | 'offer' | 'follow' | 'deleted' | 'leave' | 'refill' | 'adopt' | 'replica';
   readonly key: ImageKey;
   /**
-   * The host's own record of the image or its raw image. With `follow`, it only selects the content that `proof`
-   * covers.
+   * The host's own record of the image or its raw image. In a `follow` request, it only selects the content that
+   * `proof` covers.
    */
   readonly offer?: ImageRecord | undefined;
   /** Proof that the host knows the chunks of its offer. Added by `askSeeder`. */
   readonly proof?: Uint8Array | undefined;
   /**
-   * With `adopt` and `replica`: a seeder has already read the image in the background, so no seeder is allowed to do so
-   * again.
+   * In an `adopt` or `replica` request: a seeder has already read the image in the background, so no seeder is allowed
+   * to do so again.
    */
   readonly wasReadInBackground?: boolean | undefined;
   /**
-   * With `await` and `refill`: no download is waiting, so any read from the Glance store is queued as a background
-   * read.
+   * In an `await` or `refill` request: no download is waiting, so any read from the Glance store is queued as a
+   * background read.
    */
   readonly isPrefetch?: boolean | undefined;
 }
@@ -53,8 +53,8 @@ export interface SignAnswer {
   /** `working` means that the image is queued or being read. `gone` means that Glance has no image with this key. */
   readonly state: 'signed' | 'working' | 'refused' | 'gone';
   /**
-   * An explanation for operators, set with `refused` and `gone`. In a `signed` response to `follow`, it explains why
-   * there is no raw image.
+   * An explanation for operators, set if `state` is `refused` or `gone`. In a `signed` response to `follow`, it
+   * explains why there is no raw image.
    */
   readonly reason: string;
   /**
@@ -64,23 +64,23 @@ export interface SignAnswer {
   /** Total bytes that the seeder has read or hashed since startup, across all images. */
   readonly workedBytes: number;
   /**
-   * With `working`: the seeder is waiting for a rate limit, an offer, a raw image or another seeder, which does not
-   * count as a stall.
+   * If `state` is `working`: whether the seeder is waiting for a rate limit, an offer, a raw image or another seeder,
+   * which does not count as a stall.
    */
   readonly isQueued?: boolean | undefined;
-  /** With `working`: an estimate of how much `workedBytes` will grow before this image is signed. */
+  /** If `state` is `working`: an estimate of how much `workedBytes` will grow before this image is signed. */
   readonly aheadBytes?: number | undefined;
   /**
-   * Bytes of this image that the seeder has read from the Glance store. With `working`, these bytes are wasted if the
-   * hosts stop waiting.
+   * Bytes of this image that the seeder has read from the Glance store. While `state` is `working`, these bytes are
+   * wasted if the hosts stop waiting.
    */
   readonly storeBytes?: number | undefined;
   /**
-   * With `working`: the seeder is waiting for a response from the Glance store, for this image or one ahead of it in
-   * the queue.
+   * If `state` is `working`: whether the seeder is waiting for a response from the Glance store, for this image or one
+   * ahead of it in the queue.
    */
   readonly awaitsStore?: boolean | undefined;
-  /** With `working`: the number of downloads that recently waited for this seeder, including this one. */
+  /** If `state` is `working`: the number of downloads that recently waited for this seeder, including this one. */
   readonly waitingDownloads?: number | undefined;
   /** The image's secret. Sent only to a host that offered the manifest that the seeder signed. */
   readonly secret?: Uint8Array | undefined;

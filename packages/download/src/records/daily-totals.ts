@@ -8,7 +8,7 @@ import { endOf, isDelivery, isFailure, sourcesSchema, type DownloadRecord } from
 import { whyNotShared } from './explain-download.ts';
 
 export interface DayTotals {
-  /** See `dayOf`. */
+  /** The date in this host's time zone, as days since 1970. */
   readonly day: number;
   /** Number of successful deliveries (see `isDelivery`). `failed` counts failed downloads of any kind. */
   readonly images: number;

@@ -96,8 +96,8 @@ export function planMsFor({ stallMs }: { readonly stallMs: number }): number {
 }
 
 /**
- * Retries a search that timed out, for as long as the plan has time left, because on a busy host the response may just
- * be slow.
+ * Retries a search that timed out, for as long as the planning step has time left (`planMs`), because on a busy host
+ * the response may just be slow.
  */
 export async function searchInTime<T>(
   { clock, planMs = MIN_STEP_MS }: { readonly clock: Clock; readonly planMs?: number },

@@ -16,7 +16,7 @@ const http = process.getBuiltinModule('node:http');
 type Fields = Readonly<Record<string, string>>;
 type Call = (writer: DiskWriter, fields: Fields, exchange: Exchange, options: PlaceOptions) => Promise<unknown>;
 
-/** See `DiskRequest`. */
+/** A request's body, and the callbacks that `decodeDisk` uses to receive a disk's data. */
 interface Exchange {
   readonly body: IncomingMessage;
   readonly takeChannel: (name: string) => number;

@@ -20,7 +20,7 @@ export interface StoreReplicationDeps extends SeederReadsDeps, Pick<KnownSnapsho
   readonly isMakingRawImage: (image: ImageRef) => boolean;
   readonly wantedReplicas: () => number;
   readonly recentMs: number;
-  /** See `decideReads`. */
+  /** The fraction of a cache (0 to 1) that replicas can fill. */
   readonly pinnedFraction: number;
 }
 

@@ -45,9 +45,9 @@ export function listExtents({ fd, position, length }: FileRange): DiskExtent[] {
 }
 
 /**
- * Flushes a file and returns the offset, disk address and length of each run of contiguous extents. Resolves to
- * undefined if any extent is not shared or has special flags (such as inline data), or if the kernel cannot provide the
- * map. Runs on the Node.js thread pool.
+ * Flushes a file and returns the offset, disk address and length of each run of contiguous data extents. Unwritten
+ * (preallocated) extents are skipped. Resolves to undefined if any data extent is not shared or has special flags (such
+ * as inline data), or if the kernel cannot provide the map. Runs on the Node.js thread pool.
  */
 export async function listSharedRuns(fd: number): Promise<readonly number[] | undefined> {
   const answer = Buffer.alloc(MAP.end + EXTENTS_PER_CALL * EXTENT.end);

@@ -78,7 +78,7 @@ function findEmptyPacks({ cache }: SigningDeps, { packs }: Manifest): ReadonlySe
 
 interface Comparison {
   readonly expected: ImageHash;
-  /** See `hashManifest`. */
+  /** Packs whose chunks were all just verified on receipt, so `hashManifest` does not verify them again. */
   readonly freshPacks: ReadonlySet<PackId>;
   readonly head: Uint8Array;
 }

@@ -8,8 +8,8 @@ import { PresenceCache, type Presence, type PresenceDeps } from './presence-cach
 import { background, findFreshlyListed, type Watch } from './watch-poll.ts';
 
 /**
- * With `unknown`, the lease keeps its current expiry time. With `pending`, the seeder is still querying Glance and the
- * host should retry.
+ * If the verdict is `unknown`, the lease keeps its current expiry time. `pending` means that the seeder is still
+ * querying Glance and the host should retry.
  */
 export type LeaseVerdict = 'unknown' | 'renewed' | 'refused' | 'pending';
 

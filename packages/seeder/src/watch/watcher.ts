@@ -39,7 +39,7 @@ interface WatcherOptions {
    * The poll interval. With 0, the origin is listed only on command, and images are read only when hosts request them.
    */
   readonly everyMs: number;
-  /** See `mayStart`. */
+  /** Maximum number of requested images to read concurrently. See `mayStart`. */
   readonly maxConcurrent: number;
   readonly hours: readonly HourSpan[];
 }

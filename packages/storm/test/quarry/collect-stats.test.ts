@@ -28,7 +28,7 @@ function nodeWith(...durations: readonly number[]): object {
   return { client: { call } };
 }
 
-test('explains the slowest download on the three slowest hosts, and reports the cause of every download', async () => {
+test("explains the slowest download on the three slowest hosts, and lists each download's bottleneck", async () => {
   const nodes = [nodeWith(3000), nodeWith(4000, 4500), undefined, nodeWith(1000), nodeWith(2000)];
   const cluster = { nodes } as unknown as Parameters<typeof collectStats>[1];
   const { sources, explanation, causes } = await collectStats(context, cluster, 1000, {

@@ -80,8 +80,8 @@ export class LinkHost {
   /** A stalled host sends nothing. */
   isStalled = false;
   /**
-   * The cache's simulated state. Streams into the cache never finish with `hanging`, and reject with any other fault.
-   * With `lost`, the pack is also missing from the cache.
+   * The cache's simulated state. Streams into the cache never finish in the `hanging` state, and reject in any other
+   * fault state. In the `lost` state, the pack is also missing from the cache.
    */
   cache: 'good' | 'full' | 'failing' | 'hanging' | 'lost' = 'good';
 

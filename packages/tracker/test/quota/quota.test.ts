@@ -161,7 +161,7 @@ describe('the byte rate limit', () => {
     expect(sum(reads) - before).toBeLessThan(4 * MB);
   });
 
-  test('gives half of the limit to a seeder that is sending', async () => {
+  test("splits the limit evenly between a seeder's uploads and the nodes' Glance reads", async () => {
     const { clock, seeder, nodes } = await startCluster(rate(10 * MB), 5);
     const reads = nodes.map((node) => read(node, 100_000));
     let sentBytes = 0;
