@@ -3,6 +3,7 @@ import { join } from 'node:path';
 import type { DownloadSummary } from '@quarry/summaries';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 import { listImages, showStatus } from '../../packages/daemon/src/control/control-api.ts';
+import { showPins } from '../../packages/daemon/src/features/pins/api.ts';
 import { listFetches } from '../../packages/daemon/src/features/explain/index.ts';
 import { createGlanceClient } from '../glance/glance-client.ts';
 import { readAccessLog, readsOfImageData } from '../openstack/access-log.ts';
@@ -154,10 +155,15 @@ describeWithOpenStack('a shelved snapshot', () => {
     const { seeder, hosts, boot, shelve, unshelve } = await openCluster();
     const shelveNew = async (visibility: Visibility) => {
       const base = await boot(visibility);
-      const before = await presentBytes(hosts.shelving);
       const id = await shelve(base);
       await hasSigned(hosts.shelving, [id]);
-      return { base, id, cachedBytes: (await presentBytes(hosts.shelving)) - before };
+      // Measure the replica rather than the whole cache, which also starts to fetch the base image at this point.
+      const findReplica = async () =>
+        (await hosts.shelving.client.call(showPins)).pins.find(
+          ({ image, wantedBytes }) => image === id && wantedBytes > 0,
+        );
+      await expect.poll(findReplica).toBeDefined();
+      return { base, id, cachedBytes: (await findReplica())?.wantedBytes };
     };
     const { base, id, cachedBytes } = await shelveNew('public');
     expect(cachedBytes).toBeLessThanOrEqual(1.1 * CHANGED_BYTES);
