@@ -10,7 +10,12 @@ export interface NovaApiChanges {
   findStatus?: ((headers: IncomingHttpHeaders) => number | Promise<number>) | undefined;
   /** Additional fields to include in each instance. */
   server?: object | undefined;
+  /** The instances that are being shelved, each with the ID of the image that it was created from. */
+  shelving?: ReadonlyMap<string, string> | undefined;
 }
+
+const UNSHELVING = { 'OS-EXT-STS:vm_state': 'shelved_offloaded', 'OS-EXT-STS:task_state': 'spawning' };
+const SHELVING = { 'OS-EXT-STS:vm_state': 'active', 'OS-EXT-STS:task_state': 'shelving_image_uploading' };
 
 /**
  * Starts a fake Nova API that responds to `GET /servers/{id}` as if the instance were being unshelved. The real API
@@ -23,8 +28,9 @@ export async function startNovaApi(
   const server = createServer((request, response) => {
     if (request.url === '/v2.1/') return void response.end(JSON.stringify({ version: { id: 'v2.1' } }));
     const instance = /^\/v2[.]1\/servers\/([^/]+)$/.exec(request.url ?? '')?.[1] ?? '';
-    const id = imageOf(instance);
-    const states = { 'OS-EXT-STS:vm_state': 'shelved_offloaded', 'OS-EXT-STS:task_state': 'spawning' };
+    const createdFrom = changes.shelving?.get(instance);
+    const id = createdFrom ?? imageOf(instance);
+    const states = createdFrom === undefined ? UNSHELVING : SHELVING;
     const shown = { id: instance, image: { id }, flavor: { disk: 0 }, ...states, ...changes.server };
     void Promise.resolve(changes.findStatus?.(request.headers) ?? changes.status ?? 200).then((status) => {
       response.writeHead(id === undefined || request.headers['x-auth-token'] === undefined ? 404 : status);

@@ -51,7 +51,9 @@ export function chunkNeeds(manifest: Manifest, descriptorOf: (pack: PackId) => P
  */
 export function packMisuse(manifest: Manifest, descriptor: PackDescriptor): string | undefined {
   const { id, dedupScope } = descriptor;
-  if (dedupScope !== manifest.dedupScope && dedupScope !== publicScope) {
+  const { privateBase } = manifest;
+  const allowedScope = privateBase?.packs.has(id) ? privateBase.key.dedupScope : manifest.dedupScope;
+  if (dedupScope !== allowedScope && dedupScope !== publicScope) {
     return `manifest ${manifest.id} of ${manifest.dedupScope} uses pack ${id}, which belongs to ${dedupScope}`;
   }
   if (descriptor.secret && !manifest.secrets.has(id)) {

@@ -6,7 +6,7 @@ import { manifestIdFrom, publicScope } from './ids.ts';
 import type { DedupScope, PackId } from './ids.ts';
 import type { ImageHash } from './image-key.ts';
 import { encodeManifest } from './manifest.ts';
-import type { ExtentTable, Manifest } from './manifest.ts';
+import type { ExtentTable, Manifest, PrivateBase } from './manifest.ts';
 import { packLocator } from './pack-secret.ts';
 
 const FIRST_EXTENTS = 64;
@@ -45,8 +45,10 @@ export function createManifestBuilder(options: {
   readonly dedupScope: DedupScope;
   readonly chunker: ChunkerSpec;
   readonly hash?: ImageHash | undefined;
+  /** The packs that count as borrowed if the image uses them. Their secrets must still be added with `addSecret`. */
+  readonly privateBase?: PrivateBase | undefined;
 }): ManifestBuilder {
-  const { chunker } = options;
+  const { chunker, privateBase } = options;
   const columns = createColumns();
   const packs: PackId[] = [];
   const packIndex = new Map<PackId, number>();
@@ -105,6 +107,7 @@ export function createManifestBuilder(options: {
         const secret = knownSecrets.get(pack);
         if (secret) secrets.set(pack, secret);
       }
+      const borrowed = new Set(secrets.keys().filter((pack) => privateBase?.packs.has(pack)));
       const withoutId = {
         imageBytes,
         dedupScope: options.dedupScope,
@@ -112,6 +115,7 @@ export function createManifestBuilder(options: {
         hash,
         packs: [...packs],
         secrets,
+        ...(privateBase && borrowed.size > 0 && { privateBase: { key: privateBase.key, packs: borrowed } }),
         extents,
       };
       return { id: manifestIdFrom(digestOf(encodeManifest(withoutId))), ...withoutId };

@@ -4,11 +4,11 @@ import { cdc64k, fixed64k, isFixed } from './chunker.ts';
 import type { ChunkerSpec } from './chunker.ts';
 import { digestOf } from './digest.ts';
 import { extentProblem, ZEROS } from './extents.ts';
-import { dedupScope as checkedScope, idBytes, manifestIdFrom, packIdFrom, publicScope } from './ids.ts';
+import { dedupScope as checkedScope, idBytes, imageRef, manifestIdFrom, packIdFrom, publicScope } from './ids.ts';
 import type { ManifestId, PackId, DedupScope } from './ids.ts';
 import { readImageHash, writeImageHash } from './image-key.ts';
 import { packLocator } from './pack-secret.ts';
-import type { ImageHash } from './image-key.ts';
+import type { ImageHash, ImageKey } from './image-key.ts';
 
 // Each encoded extent starts with a tag. For a run of zeros, the tag is followed by the length. For chunks, it is
 // followed by the distance from the last chunk used in that pack, the chunk count minus one and, unless chunks have a
@@ -16,8 +16,11 @@ import type { ImageHash } from './image-key.ts';
 const MAGIC = 'QMF1';
 /** Magic number of a manifest that lists at least one private pack by its secret. */
 const PRIVATE_MAGIC = 'QMF3';
+/** Magic number of a manifest that borrows at least one pack from a private base image. */
+const BORROWING_MAGIC = 'QMF4';
 const KIND_ID = 0;
 const KIND_SECRET = 1;
+const KIND_BORROWED = 2;
 const TAG_ZEROS = 0;
 const TAG_NEXT_PACK = 1;
 const TAG_FIRST_KNOWN_PACK = 2;
@@ -33,17 +36,19 @@ const CHUNKERS: readonly { readonly code: number; readonly spec: ChunkerSpec }[]
  * or the decoder.
  */
 export function encodeManifest(manifest: Omit<Manifest, 'id'>): Uint8Array {
-  const { chunker, extents, packs, secrets, imageBytes } = manifest;
+  const { chunker, extents, packs, secrets, imageBytes, privateBase } = manifest;
   const writer = new ByteWriter(256 + packs.length * (limits.digestBytes + 1) + extents.count * 4);
-  writer.magic(secrets.size > 0 ? PRIVATE_MAGIC : MAGIC);
+  writer.magic(magicOf(manifest));
   writer.text(manifest.dedupScope);
   writeChunker(writer, chunker);
   writer.varint(imageBytes);
   writeImageHash(writer, manifest.hash);
+  if (privateBase) writeBaseKey(writer, privateBase.key);
   writer.varint(packs.length);
   for (const pack of packs) {
     const secret = secrets.get(pack);
-    if (secrets.size > 0) writer.u8(secret ? KIND_SECRET : KIND_ID);
+    const secretKind = privateBase?.packs.has(pack) ? KIND_BORROWED : KIND_SECRET;
+    if (secrets.size > 0) writer.u8(secret ? secretKind : KIND_ID);
     writer.raw(secret ?? idBytes(pack));
   }
   writer.varint(extents.count);
@@ -84,18 +89,58 @@ export function decodeManifest(bytes: Uint8Array, expectedId?: ManifestId): Mani
     });
   }
   const reader = new ByteReader(bytes, 'manifest');
-  const isPrivate = Buffer.from(bytes.subarray(0, PRIVATE_MAGIC.length)).toString('latin1') === PRIVATE_MAGIC;
-  reader.magic(isPrivate ? PRIVATE_MAGIC : MAGIC);
+  const found = Buffer.from(bytes.subarray(0, MAGIC.length)).toString('latin1');
+  const isPrivate = found === PRIVATE_MAGIC || found === BORROWING_MAGIC;
+  reader.magic(isPrivate ? found : MAGIC);
   const text = reader.text();
   const dedupScope = reader.checked(() => checkedScope(text));
   if (isPrivate && dedupScope === publicScope) throw reader.malformed('is public but lists private packs');
   const chunker = readChunker(reader);
   const imageBytes = readImageBytes(reader);
   const hash = readImageHash(reader);
-  const { packs, secrets } = readPacks(reader, isPrivate);
+  const baseKey = found === BORROWING_MAGIC ? readBaseKey(reader) : undefined;
+  const { packs, secrets, borrowed } = readPacks(reader, isPrivate);
+  if (baseKey && borrowed.size === 0) throw reader.malformed('specifies a base image but borrows no pack from it');
+  if (!baseKey && borrowed.size > 0) throw reader.malformed('borrows packs but specifies no base image');
   const extents = readExtents(reader, { chunker, imageBytes, packCount: packs.length });
   reader.end();
-  return { id, imageBytes, dedupScope, chunker, hash, packs, secrets, extents };
+  const manifest = { id, imageBytes, dedupScope, chunker, hash, packs, secrets, extents };
+  return baseKey ? { ...manifest, privateBase: { key: baseKey, packs: borrowed } } : manifest;
+}
+
+/** Returns the private packs that belong to the image itself, which excludes those borrowed from its base image. */
+export function ownPacksOf({ secrets, privateBase }: Manifest): PackId[] {
+  return [...secrets.keys()].filter((pack) => !privateBase?.packs.has(pack));
+}
+
+/** Returns the packs that other images can also use: the public ones, and those borrowed from a private base image. */
+export function sharedPacksOf({ packs, secrets, privateBase }: Manifest): PackId[] {
+  return packs.filter((pack) => !secrets.has(pack) || privateBase?.packs.has(pack));
+}
+
+function magicOf({ secrets, privateBase }: Omit<Manifest, 'id'>): string {
+  if (privateBase) return BORROWING_MAGIC;
+  return secrets.size > 0 ? PRIVATE_MAGIC : MAGIC;
+}
+
+function writeBaseKey(writer: ByteWriter, key: PrivateBaseKey): void {
+  writer.text(key.ref);
+  writer.text(key.dedupScope);
+  writer.varint(key.imageBytes);
+  writeImageHash(writer, key.hash);
+  writer.raw(key.secret);
+}
+
+function readBaseKey(reader: ByteReader): PrivateBaseKey {
+  const refText = reader.text();
+  const ref = reader.checked(() => imageRef(refText));
+  const scopeText = reader.text();
+  const dedupScope = reader.checked(() => checkedScope(scopeText));
+  if (dedupScope === publicScope) throw reader.malformed('borrows packs from a public image');
+  const imageBytes = readImageBytes(reader);
+  const hash = readImageHash(reader);
+  if (!hash) throw reader.malformed('specifies a base image without a hash');
+  return { ref, dedupScope, imageBytes, hash, secret: reader.copy(limits.digestBytes) };
 }
 
 export function readImageBytes(reader: ByteReader): number {
@@ -138,22 +183,23 @@ function isSameChunker(a: ChunkerSpec, b: ChunkerSpec): boolean {
   return a.name === b.name && a.minBytes === b.minBytes && a.meanBytes === b.meanBytes && a.maxBytes === b.maxBytes;
 }
 
-function readPacks(reader: ByteReader, isPrivate: boolean): Pick<Manifest, 'packs' | 'secrets'> {
+function readPacks(reader: ByteReader, isPrivate: boolean) {
   const count = reader.count('packs', limits.maxManifestPacks, limits.digestBytes + Number(isPrivate));
   const packs: PackId[] = [];
   const secrets = new Map<PackId, Uint8Array>();
+  const borrowed = new Set<PackId>();
   for (let i = 0; i < count; i += 1) {
     const kind = isPrivate ? reader.u8() : KIND_ID;
-    if (kind !== KIND_ID && kind !== KIND_SECRET)
-      throw reader.malformed(`contains a pack entry of unknown kind ${kind}`);
+    if (kind > KIND_BORROWED) throw reader.malformed(`contains a pack entry of unknown kind ${kind}`);
     const name = reader.view(limits.digestBytes);
     const pack = kind === KIND_ID ? packIdFrom(name) : packLocator(name);
     packs.push(pack);
-    if (kind === KIND_SECRET) secrets.set(pack, new Uint8Array(name));
+    if (kind !== KIND_ID) secrets.set(pack, new Uint8Array(name));
+    if (kind === KIND_BORROWED) borrowed.add(pack);
   }
   if (new Set(packs).size !== count) throw reader.malformed('lists the same pack twice');
   if (isPrivate && secrets.size === 0) throw reader.malformed('uses the format for private packs but lists none');
-  return { packs, secrets };
+  return { packs, secrets, borrowed };
 }
 
 function readExtents(
@@ -225,7 +271,7 @@ function unzigzag(value: number): number {
 export interface Manifest {
   readonly id: ManifestId;
   readonly imageBytes: number;
-  /** The image's dedup scope. Each of its packs belongs to this scope or to `public`. */
+  /** The image's dedup scope. Each of its packs belongs to this scope or to `public`, unless it is borrowed. */
   readonly dedupScope: DedupScope;
   readonly chunker: ChunkerSpec;
   /** The hash of the entire image, if one was computed during ingest. */
@@ -237,7 +283,22 @@ export interface Manifest {
    * Empty for a public image.
    */
   readonly secrets: ReadonlyMap<PackId, Uint8Array>;
+  /** Set only for a shelved snapshot that borrows packs from the private image that its instance was created from. */
+  readonly privateBase?: PrivateBase | undefined;
   readonly extents: ExtentTable;
+}
+
+/** Identifies a private image, and grants access to its records and manifests. */
+export interface PrivateBaseKey extends ImageKey {
+  readonly dedupScope: DedupScope;
+  /** The image's 32-byte secret. See `deriveImageSecret`. */
+  readonly secret: Uint8Array;
+}
+
+export interface PrivateBase {
+  readonly key: PrivateBaseKey;
+  /** The borrowed packs. Never empty, and `Manifest.secrets` contains the secret of each one. */
+  readonly packs: ReadonlySet<PackId>;
 }
 
 /**

@@ -58,8 +58,8 @@ export function hashedPiece(descriptor: PackDescriptor, piece: number, bytes: Ui
 }
 
 /**
- * Marks chunks as verified after checking only their length. Use this only for data that a `Transfer` has just verified
- * in memory.
+ * Marks chunks as verified after checking only their length. Use this only for data whose digests have just been
+ * checked in memory, by a `Transfer` or an ingest.
  */
 export function receivedPiece(
   descriptor: PackDescriptor,

@@ -8,10 +8,11 @@ import { limitedOrigin, type OriginReader } from './direct/limited-origin.ts';
 import { Driver, type DriverDeps } from './driver.ts';
 import type { FetchListener, ImageFileDeps } from './file/file-port.ts';
 import { downloadDefaults, type DownloadTuning } from './options.ts';
-import { findImage, type FindImageDeps, type FoundManifest } from './resolving/find-image.ts';
+import { findImage, type FindImageDeps, type FindImageOptions, type FoundManifest } from './resolving/find-image.ts';
 import type { ClusterPort } from './resolver.ts';
 
 export type ManifestDeps = Omit<FindImageDeps, 'origin'>;
+type SearchOptions = Pick<FindImageOptions, 'searchMs' | 'secret' | 'signal'>;
 
 export interface DownloadDeps
   extends Omit<ImageFileDeps, 'catalog'>,
@@ -147,10 +148,10 @@ async function withFirstBlock(
 export async function findManifest(
   deps: ManifestDeps,
   { ref, imageBytes, hash, dedupScope }: ImageKey & { readonly dedupScope: DedupScope | undefined },
-  { searchMs, signal }: AbortOptions & { readonly searchMs: number },
+  { searchMs, secret, signal }: SearchOptions,
 ): Promise<FoundManifest | undefined> {
   const described: OriginImage = { ref, name: ref, imageBytes, hash, format: undefined, version: hash.value };
-  return (await findImage(deps, ref, { signal, searchMs, described, dedupScope })).found;
+  return (await findImage(deps, ref, { signal, searchMs, described, dedupScope, secret })).found;
 }
 
 /**
@@ -175,7 +176,7 @@ export async function findRawImageWhenSigned(
 export async function findRawImage(
   deps: ManifestDeps,
   image: ImageKey & { readonly dedupScope: DedupScope | undefined },
-  options: AbortOptions & { readonly searchMs: number },
+  options: SearchOptions,
 ): Promise<FoundManifest | undefined> {
   const key = possibleRawImageKey(image);
   return key && (await findManifest(deps, { ...key, dedupScope: image.dedupScope }, options));
@@ -191,4 +192,18 @@ export async function findPublicRawImage(
   const finder = { ...deps, origin: undefined };
   const { found } = await findImage(finder, ref, { signal, searchMs: 0, dedupScope: publicScope });
   return found?.manifest.dedupScope === publicScope ? found : undefined;
+}
+
+/**
+ * Finds the manifest that snapshots of a private image deduplicate against: that of its raw image, or else that of its
+ * file. Uses only what is already signed, so it never makes a seeder read from the Glance store.
+ */
+export async function findPrivateBase(
+  deps: ManifestDeps,
+  image: ImageKey & { readonly dedupScope: DedupScope; readonly secret?: Uint8Array },
+  { signal }: AbortOptions,
+): Promise<FoundManifest | undefined> {
+  const options = { searchMs: 0, secret: image.secret, signal };
+  const found = (await findRawImage(deps, image, options)) ?? (await findManifest(deps, image, options));
+  return found?.manifest.dedupScope === image.dedupScope ? found : undefined;
 }

@@ -4,6 +4,7 @@ export {
   createDownload,
   findRawImage,
   findManifest,
+  findPrivateBase,
   findPublicRawImage,
   findRawImageWhenSigned,
 } from './download.ts';
@@ -22,7 +23,7 @@ export { createClusterImages } from './images/cluster-images.ts';
 export { digestOfContent } from './images/digest-of-content.ts';
 export type * from './images/images-port.ts';
 export type { SignAnswer, SignRequest } from './images/sign-messages.ts';
-export { addPacks, addPublicPacks, getDescriptors, listImage } from './resolving/descriptors.ts';
+export { addPacks, addSharedPacks, getDescriptors, listImage } from './resolving/descriptors.ts';
 export { findImage, fits, type FindImageDeps, type FoundManifest } from './resolving/find-image.ts';
 export { isTrusted, usableRecords, type Trust } from './resolving/usable-records.ts';
 export { fillFromBytes } from './file/fill-from-bytes.ts';

@@ -9,3 +9,4 @@ export { gatewayDefaults, type GatewayTuning } from './options.ts';
 export { openSpool, type Spool, type SpoolFile, type SpoolOptions } from './spool.ts';
 export type * from './ports.ts';
 export { findAllowedImage } from './glance/image-metadata.ts';
+export type { Uploader } from './ports.ts';

@@ -19,6 +19,8 @@ export interface PendingImage {
   readonly ref: ImageRef;
   /** `public`, or the owner's project. */
   readonly dedupScope: DedupScope;
+  /** The image name in Glance, which the user chooses. */
+  readonly name?: string;
   /** The `base_image_ref` property. A snapshot shares most of its data with this image. */
   readonly baseImage: ImageRef | undefined;
   /** The `instance_uuid` property. Snapshots of the same instance share most of their chunks. */
@@ -48,6 +50,24 @@ export interface GlanceImage extends PendingImage {
  * caller must return the buffers to the pool.
  */
 export type ReadUpload = (pool: BufferPool) => AsyncIterable<Uint8Array>;
+
+/** The client of an upload. */
+export interface Uploader {
+  readonly caller: GlanceCaller;
+  /**
+   * Asks Glance for another image with the uploader's tokens. Resolves to undefined unless the image is active and the
+   * uploader is allowed to download it, and rejects if that cannot be determined.
+   */
+  readonly findAllowed: (ref: ImageRef, options: { readonly signal: AbortSignal }) => Promise<GlanceImage | undefined>;
+  /** Resolves once the ingest should start reading, because the upload has finished or is blocked. Never rejects. */
+  readonly overdue: Promise<void>;
+}
+
+interface IngestOptions {
+  readonly confirm: (imageBytes: number) => Promise<ImageHash>;
+  readonly uploader: Uploader;
+  readonly signal: AbortSignal;
+}
 
 /** Registers the source of a download's progress statistics. Called before the first bytes are available. */
 type Follow = (source: ProgressSource) => void;
@@ -84,11 +104,7 @@ export interface ImageService {
       readonly follow: Follow;
     },
   ): Promise<OpenedImage>;
-  ingest(
-    image: PendingImage,
-    read: ReadUpload,
-    options: { readonly confirm: (imageBytes: number) => Promise<ImageHash>; readonly signal: AbortSignal },
-  ): Promise<void>;
+  ingest(image: PendingImage, read: ReadUpload, options: IngestOptions): Promise<void>;
   /**
    * Records which caller is requesting an image. Called before `open`, before `PreparedDisks.plan`, and before `ingest`
    * finishes.

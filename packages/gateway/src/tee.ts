@@ -42,6 +42,7 @@ const WAKE_SHARES = 1 / 16;
 
 /** Each stream is guaranteed this fraction of `maxAheadBytes`, regardless of the number of streams. */
 const MIN_SHARE = 1 / 16;
+const BLOCKED_MS = 1000;
 /** All streams in this process that are buffering data for a second reader. They share one memory budget. */
 const bufferingTees = new Set<Tee>();
 
@@ -50,6 +51,8 @@ export class Tee {
   readonly first: AsyncIterable<Uint8Array>;
   /** Called when the second reader is dropped after a stall, because a hung reader would not notice that on its own. */
   onStall: (reason: GatewayError) => void = () => {};
+  /** Called when the first reader has been blocked for `BLOCKED_MS`, which is long before that counts as a stall. */
+  onBlocked: () => void = () => {};
   readonly #deps: TeeDeps;
   readonly #options: TeeOptions;
   readonly #backlog: Backlog;
@@ -162,10 +165,12 @@ export class Tee {
       this.#fail(reason);
       this.onStall(reason);
     });
+    const cancelBlocked = this.#deps.clock.after(BLOCKED_MS, () => this.onBlocked());
     this.#startSpilling(); // this stream's memory share might have shrunk
     this.#wakeSecond();
     while (this.#exceedsShares(MAX_SHARES)) await new Promise<void>((resolve) => (this.#wakeFirst = resolve));
     cancel();
+    cancelBlocked();
   }
 
   #keep(bytes: Uint8Array): void {

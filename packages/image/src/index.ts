@@ -38,3 +38,4 @@ export { createRangeReader, type ReadRange } from './create-range-reader.ts';
 export { createCompute, type Compute, type ComputeOptions } from './threads/compute.ts';
 export type { DataPart, HashPart } from './threads/hash-tasks.ts';
 export { createImageHasher, type ImageHasher } from './threads/image-hasher.ts';
+export type { IngestBase } from './ingest/ingest-port.ts';

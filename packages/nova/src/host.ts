@@ -1,7 +1,7 @@
 /** Entry point for CLI commands. It avoids loading the modules that only the daemon needs. */
 export { provideBaseDirectory } from './base-directory.ts';
 export { baseFileFindings, type BaseFileVerdict } from './doctor/base-file-findings.ts';
-export { createNovaApi, findNovaUrl } from './nova-api.ts';
+export { createNovaApi, findNovaUrl, type NovaApi } from './nova-api.ts';
 export { findNovaProcesses, type NovaProcess } from './nova-process.ts';
 export { basePathOf, openBaseFile } from './open-base-file.ts';
 export { findUnsupportedFileSystem, parseNovaConfig } from './writer/nova-config.ts';

@@ -173,7 +173,7 @@ export type WithHost<T extends { readonly node: string }> = T & { readonly host:
  * - `prefetch`: to download a pinned image, such as a replica of a shelved snapshot.
  * - `seed`: a seeder fetches it from other hosts in order to sign it.
  */
-export type DownloadVia = 'gateway' | 'file' | 'base' | 'lazy' | 'unshelve' | 'prefetch' | 'seed';
+export type DownloadVia = 'gateway' | 'file' | 'base' | 'lazy' | 'unshelve' | 'prefetch' | 'seed' | 'shelve';
 
 const PURPOSES: Readonly<Record<DownloadVia, string>> = {
   gateway: 'ordinary download',
@@ -183,6 +183,7 @@ const PURPOSES: Readonly<Record<DownloadVia, string>> = {
   unshelve: 'fast unshelve',
   prefetch: 'replication',
   seed: 'signing',
+  shelve: 'shelve',
 };
 
 /**

@@ -50,10 +50,11 @@ export async function startReplicaSite() {
   const cluster = stoppedLater(await createCluster());
   const root = await realpath(cluster.root);
   const snapshots = new Map<string, string>();
+  const shelving = new Map<string, string>();
   const [glance, nova, api] = await Promise.all([
     startGlance({ dir: join(root, 'glance') }).then(stoppedLater),
     startNovaClient(root).then(stoppedLater),
-    startNovaApi((instance) => snapshots.get(instance)).then(stoppedLater),
+    startNovaApi((instance) => snapshots.get(instance), { shelving }).then(stoppedLater),
   ]);
   const identity = { userId: 'user', projectId: 'project', token: randomUUID() };
   const novaOn = (host: ReplicaHost | 'without Quarry') =>
@@ -89,7 +90,9 @@ export async function startReplicaSite() {
       const instance = randomUUID();
       const { rawPath, path } = await writeImage(Buffer.concat([base.bytes, compressibleBytes(CHANGED_BYTES)]), format);
       const upload = { path, base: base.id, instance, name: 'web-shelved' };
+      shelving.set(instance, base.id);
       const id = await novaOn(host).shelve({ ...upload, format: format === 'raw' ? 'raw' : 'qcow2' });
+      shelving.delete(instance);
       snapshots.set(instance, id);
       return { id, base: base.id, instance, path: rawPath, imageBytes: (await stat(path)).size };
     },

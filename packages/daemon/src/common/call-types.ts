@@ -25,6 +25,8 @@ export interface PurgeReport {
    * purge on each host separately.
    */
   readonly told: number;
+  /** Snapshots on this host that borrow packs from a purged image. Those packs stay cached until they are deleted. */
+  readonly borrowers: readonly string[];
 }
 
 /** The images that a command would affect, with the number of affected bytes in each. */

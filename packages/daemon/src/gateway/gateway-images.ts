@@ -2,15 +2,20 @@
 import type { ImageReads, ImageRef, OriginImage, PackId, PackReference } from '@quarry/content';
 import { createDownload, findManifest, findPublicRawImage, limitedBytes, openImageFile } from '@quarry/download';
 import type { DownloadDeps, GlanceTokens } from '@quarry/download';
+import type { Downloads } from '@quarry/download/records';
 import type { GlanceImage, ImageService } from '@quarry/gateway';
-import { dataBytesOf, ingestImage, type Compute, type IngestDeps } from '@quarry/image';
+import { dataBytesOf, ingestImage, type Compute, type IngestDeps, type IngestResult } from '@quarry/image';
 import { errorCode, messageOf, unlessAborted, within, type Abortable, type Logger } from '@quarry/runtime';
 import { findLocalManifest } from '../images/list-images.ts';
+import { recordDedup, type DedupOutcome } from '../images/record-dedup.ts';
 import { createDownloadSpace, type DownloadSpaceDeps } from './download-space.ts';
+import { findSnapshotBase, type SnapshotBase, type SnapshotBaseDeps } from './find-snapshot-base.ts';
 
 interface GatewayImagesDeps extends Omit<DownloadDeps, 'compute'>, IngestDeps, Omit<DownloadSpaceDeps, 'clock'> {
   readonly compute: Compute;
   readonly reads: ImageReads;
+  readonly downloads: Pick<Downloads, 'begin'>;
+  readonly nova: SnapshotBaseDeps['nova'];
   /** Called when a client requests an image. */
   readonly onRequested: (image: GlanceImage) => void;
   /** See `ClusterImages.noteCaller`. */
@@ -74,8 +79,8 @@ export function createGatewayImages(deps: GatewayImagesDeps, { stallMs }: { read
     },
     limit: (bytes, { signal, caller }) =>
       limitedBytes(reads, { signal, caller: caller?.headers['x-auth-token'] }, () => bytes),
-    async ingest(image, read, { confirm, signal }) {
-      let reference: PackReference | undefined;
+    async ingest(image, read, { confirm, uploader, signal }) {
+      const references: PackReference[] = [];
       let cancelTick = (): void => {};
       const tick = (): void => {
         if (signal.aborted) return; // seeders must not wait for an offer from a hung ingest
@@ -88,14 +93,17 @@ export function createGatewayImages(deps: GatewayImagesDeps, { stallMs }: { read
         deps.cacheLoss?.().throwIfAborted();
         // Protect the base image from eviction while the snapshot's chunks are deduplicated against it.
         const baseManifest = image.baseImage && (await findLocalManifest(catalog, image.baseImage));
-        if (baseManifest) reference = cache.reference(baseManifest.packs);
+        if (baseManifest) references.push(cache.reference(baseManifest.packs));
         const { ref, dedupScope, baseImage } = image;
-        const remotePacks =
+        const findingRemotePacks =
           baseImage && deps.hasSeeder()
-            ? await within(deps.clock, tuning.stallMs, signal, (abortOptions) =>
+            ? within(deps.clock, tuning.stallMs, signal, (abortOptions) =>
                 findRawImagePacks(parts, baseImage, abortOptions),
               ).catch(() => undefined) // without them, the snapshot stores its own chunks
             : undefined;
+        const search = await findSnapshotBase(parts, image, uploader, { minWaitMs: tuning.stallMs, signal });
+        if (search.base) references.push(cache.reference(search.base.manifest.packs));
+        const remotePacks = await findingRemotePacks;
         // Start a worker thread first, or the main thread would hash the first chunks.
         await unlessAborted(compute.warmUp(), { signal });
         const pool = compute.blocks.openPool();
@@ -103,21 +111,24 @@ export function createGatewayImages(deps: GatewayImagesDeps, { stallMs }: { read
         // record signed by a seeder is trusted immediately, so when the gateway runs on a seeder, compute Glance's
         // default hash here.
         const hash = deps.signer.authority && 'sha512';
-        await ingestImage(
+        const result = await ingestImage(
           deps,
           { ref, dedupScope, bytes: read(pool), pool, hash, statedHash: confirm },
           {
             signal,
             remotePacks,
+            base: search.base,
             discardOnFailure: true,
             // Skip the sync so that Nova does not wait for it. Glance holds the durable copy, which can be re-read
             // after a crash.
             isDurable: false,
           },
         );
+        const outcome = dedupOutcomeOf(search, result);
+        if (outcome) recordDedup(deps, ref, outcome);
       } finally {
         cancelTick();
-        reference?.release();
+        for (const reference of references) reference.release();
         await deps.stayWithinBudget(0);
       }
     },
@@ -125,6 +136,13 @@ export function createGatewayImages(deps: GatewayImagesDeps, { stallMs }: { read
       deps.noteCaller(ref, { authToken: headers['x-auth-token'], serviceToken: headers['x-service-token'] }),
     forget: (image) => deps.forget(image),
   };
+}
+
+/** Returns undefined if the upload has no private base image. */
+function dedupOutcomeOf({ base, reason }: SnapshotBase, { manifest, report }: IngestResult): DedupOutcome | undefined {
+  if (!base) return reason === undefined ? undefined : { reason };
+  if (manifest.privateBase) return { baseImage: base.key.ref, ownBytes: report.newBytes };
+  return { reason: `it shares no private chunks with image ${base.key.ref}. This is expected if it is compressed` };
 }
 
 /** Caches the pack descriptors of an image's public raw image, and returns the IDs of those packs. */

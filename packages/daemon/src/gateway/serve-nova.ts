@@ -6,6 +6,7 @@
  */
 import { isOfImage } from '@quarry/content';
 import type { PreparedDisks } from '@quarry/gateway';
+import { createNovaApi } from '@quarry/nova/host';
 import { createLifecycle } from '@quarry/runtime';
 import type { Lifecycle } from '@quarry/runtime';
 import { reportDeleted } from '../cluster/report-deleted.ts';
@@ -30,6 +31,7 @@ export function serveNova(
 ): () => Promise<void> {
   const { metrics, downloads } = cluster;
   const { swarm, reads } = unlessPartitioned(cluster.swarm);
+  const { url: novaUrl } = novaSectionOf(base.config);
   const connected = createLifecycle();
   lifecycle.onClose('the gateway', () => connected.close());
   return async () => {
@@ -41,6 +43,8 @@ export function serveNova(
         ...images.downloadDeps,
         swarm,
         reads,
+        downloads,
+        nova: novaUrl === '' ? undefined : createNovaApi({ url: novaUrl, caFile: base.config.origin.caFile }),
         signer: disk.signer,
         growHeap: cluster.growHeap,
         stayWithinBudget: images.stayWithinBudget,

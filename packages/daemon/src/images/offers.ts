@@ -6,15 +6,18 @@
  */
 import { asImage, fullChunkSet, limits, imageKeyOf, isOwnRecord, publicScope } from '@quarry/content';
 import type { ImageKey, ImageRecord, Manifest, PackId, Signer } from '@quarry/content';
-import { addPublicPacks, fillFromManifest, findManifest, isTrusted, openImageFile } from '@quarry/download';
+import { addSharedPacks, fillFromManifest, findManifest, isTrusted, openImageFile } from '@quarry/download';
 import type { DownloadDeps, SeederCalls, SignAnswer, SignRequest } from '@quarry/download';
+import type { Downloads } from '@quarry/download/records';
 import { isAllPresent, rangeOf, removeImage } from '@quarry/image';
 import { createSemaphore, errorCode } from '@quarry/runtime';
 import type { Abortable, Lifecycle } from '@quarry/runtime';
+import { recordDedup } from './record-dedup.ts';
 import type { Leases } from './leases.ts';
 
 export interface OffersDeps extends DownloadDeps {
   readonly signer: Signer;
+  readonly downloads: Pick<Downloads, 'begin'>;
   readonly leases: Pick<Leases, 'noteAccepted'>;
   readonly cacheBudget: { noteUpload(): void };
   readonly swarm: DownloadDeps['swarm'] & Pick<SeederCalls, 'seedersFor' | 'askSeeder' | 'reportUpload'>;
@@ -108,7 +111,7 @@ async function repeatOffer(deps: OffersDeps, { key, record, withSlot }: Offer, {
   const { cache, catalog, clock, signer, swarm } = deps;
   const manifest = await catalog.findManifest(record.manifest, { signal });
   const round = async (): Promise<Outcome> => {
-    if (manifest && record.dedupScope !== publicScope) await addPublicPacks(deps, manifest, { signal });
+    if (manifest && record.dedupScope !== publicScope) await addSharedPacks(deps, manifest, { signal });
     const kind = canSend(deps, record, manifest) ? 'offer' : 'follow';
     const request = { kind, key: asImage(key), offer: record } as const;
     const outcome = await askSeeders(deps, request, { signal });
@@ -208,6 +211,10 @@ async function cacheSigned(
     await catalog.putRecord(record, { signal });
     // Ask again, because a seeder pins a snapshot only on a host that proves that it has the signed manifest.
     if (manifest.id !== own.manifest) await askSeeders(deps, request, { signal });
+    if (offered?.privateBase && !manifest.privateBase)
+      recordDedup(deps, key.ref, {
+        reason: 'the base image was deleted or signed again before the snapshot was signed',
+      });
     logger.info('offer signed', { image: own.ref, isSameManifest: manifest.id === own.manifest });
     return true;
   } catch (error) {

@@ -59,7 +59,21 @@ export async function purgeImages(
       notified += 1;
     }
   }
-  return { images, packs, bytes, told: notified };
+  return { images, packs, bytes, told: notified, borrowers: await findBorrowers(catalog, images, { signal }) };
+}
+
+async function findBorrowers(
+  catalog: ImageCatalog,
+  bases: readonly ImageRef[],
+  { signal }: AbortOptions,
+): Promise<ImageRef[]> {
+  const borrowers = new Set<ImageRef>();
+  for (const record of await Array.fromAsync(catalog.listRecords({ signal }))) {
+    const manifest = record.secret && (await catalog.findManifest(record.manifest, { signal }));
+    const base = manifest?.privateBase?.key.ref;
+    if (base && bases.includes(base)) borrowers.add(asImage(record).ref);
+  }
+  return [...borrowers];
 }
 
 /** Finds the records that `what` selects. A raw image's record is returned under the reference of its image. */

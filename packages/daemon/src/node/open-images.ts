@@ -24,6 +24,7 @@ import { createRetiredPacks } from '../images/retired-packs.ts';
 import { createSkippedItems } from '../images/skipped-items.ts';
 import { createCacheBudget, readDiskSpace } from '../images/cache-budget.ts';
 import type { DiskSpace } from '../images/cache-budget.ts';
+import { withBaseImageKeys } from '../operator/base-image-keys.ts';
 import { createKeyRecorder } from '../operator/host-events.ts';
 import type { OperatorState } from '../operator/operator-state.ts';
 import { openOrigin, seedSources } from './image-sources.ts';
@@ -67,7 +68,11 @@ export async function openImages({ base, disk, operator, cluster }: ImageParts, 
   const restored = (): readonly FoundManifest[] => seeder?.restorer.restored() ?? [];
   const labels = await openImageLabels(base, lifecycle);
   const nameOf = (image: ImageRef): string => labels.of(image).name;
-  const recordKey = createKeyRecorder({ clock, hostList, self: self.peer, audit: operator.audit, nameOf });
+  const recordKey = withBaseImageKeys(
+    createKeyRecorder({ clock, hostList, self: self.peer, audit: operator.audit, nameOf }),
+    disk.catalog,
+    lifecycle,
+  );
   const forget = (image: ImageRef): Promise<unknown> => imageLifecycle.forget(image, 'purged');
   const pinning = await connectPins(
     { base, disk, operator, cluster, freeBytes, restored, recordKey, forget },
@@ -154,7 +159,7 @@ export async function openImages({ base, disk, operator, cluster }: ImageParts, 
     /** The dependencies of `createDownload`: those of an image file, plus the origin read limits. */
     downloadDeps,
     /** The dependencies for offering an image to the seeders and waiting for its signature. */
-    offersDeps: { ...downloadDeps, signer: disk.signer, leases, cacheBudget },
+    offersDeps: { ...downloadDeps, signer: disk.signer, downloads: cluster.downloads, leases, cacheBudget },
     peers: () => swarm.members().length,
   };
 }

@@ -42,7 +42,8 @@ interface KeyRecorderDeps {
 }
 
 /**
- * Logs that an image's key was issued to a peer. `reason` is `token`, `upload`, or the owner of a pin. Never rejects.
+ * Logs that an image's key was issued to a peer. `reason` is `token`, `upload`, `base` (see `withBaseImageKeys`), or the
+ * owner of a pin. Never rejects.
  */
 export type RecordKey = (peer: PeerId, image: ImageRef, reason: string) => Promise<void>;
 

@@ -5,6 +5,7 @@ import { createMemoryImageCatalog, createMemoryPackCache } from '@quarry/content
 import type { GlanceImage, ImageService } from '@quarry/gateway';
 import { createCompute, ingestImage } from '@quarry/image';
 import { CodedError, createSeededRandom, createVirtualClock, silentLogger } from '@quarry/runtime';
+import { createDownloadTable } from '@quarry/download/records';
 import { expect, test } from 'vitest';
 import { createGatewayImages } from '../../src/gateway/gateway-images.ts';
 import { createSigner } from '../support/signer.ts';
@@ -48,6 +49,8 @@ function service(
       ...disk,
       ...base,
       swarm,
+      downloads: createDownloadTable(base),
+      nova: undefined,
       reads: { ...swarm, ...reads },
       compute: createCompute({ maxThreads: 0 }),
       signer: ownSigner,
@@ -94,8 +97,9 @@ const opening = {
 };
 const collect = async (opened: { readonly bytes: AsyncIterable<Uint8Array> }): Promise<Buffer> =>
   Buffer.concat(await Array.fromAsync(opened.bytes));
+const uploader = { caller: { headers: {} }, findAllowed: async () => undefined, overdue: Promise.resolve() };
 const upload = (images: ImageService, uploaded: Uint8Array, hash: ImageHash): Promise<void> =>
-  images.ingest(image, () => inBlocks(uploaded), { signal, confirm: async () => hash });
+  images.ingest(image, () => inBlocks(uploaded), { signal, uploader, confirm: async () => hash });
 
 test('reads an unsigned image from Glance and does not cache it', async () => {
   const { images, disk } = service([createSigner().publicKey]);

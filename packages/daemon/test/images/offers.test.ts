@@ -5,6 +5,7 @@ import { removeImage } from '@quarry/image';
 import { CodedError, createLifecycle, createSeededRandom } from '@quarry/runtime';
 import { expect, onTestFinished, test } from 'vitest';
 import { readImage } from '../../../image/test/support/read-image.ts';
+import { createDownloadTable } from '@quarry/download/records';
 import { createCacheBackedSwarm } from '../../../image/test/support/cache-backed-swarm.ts';
 import { RED, strayPacks, validOffer } from '../../../seeder/test/signing/offering.ts';
 import { idle, startGlanceSeeder } from '../../../seeder/test/watch/watching-seeder.ts';
@@ -42,7 +43,14 @@ async function start(fields: Record<string, unknown> = {}) {
       const lifecycle = createLifecycle();
       onTestFinished(() => lifecycle.close());
       await startOffers(
-        { ...host, swarm, trust: seeder.trust, cacheBudget: { noteUpload() {} }, leases: { noteAccepted() {} } },
+        {
+          ...host,
+          swarm,
+          trust: seeder.trust,
+          downloads: createDownloadTable(host),
+          cacheBudget: { noteUpload() {} },
+          leases: { noteAccepted() {} },
+        },
         lifecycle,
       );
       return lifecycle;

@@ -11,7 +11,7 @@ export interface DownloadRecord
   extends Pick<DownloadSummary, 'fetch' | 'image' | 'beganAtMs' | 'durationMs' | 'error' | 'bytesBySource'> {
   readonly via: DownloadVia;
   readonly result: DownloadResult;
-  /** The error message, if known. */
+  /** The error message, if known. For `shelve`, a clause that says whether the snapshot was deduplicated. */
   readonly message?: string | undefined;
   /** Why the download could not use other hosts, if known: an error code or a keyword such as `no-hash`. */
   readonly trouble?: string | undefined;
@@ -65,7 +65,7 @@ export const sourcesSchema: Schema<BytesBySource> = v.looseObject(
  * it from the Glance store.
  */
 export function isDelivery({ via }: { readonly via: string }): boolean {
-  return via !== 'prefetch' && via !== 'seed';
+  return via !== 'prefetch' && via !== 'seed' && via !== 'shelve';
 }
 
 /**

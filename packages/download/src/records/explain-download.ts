@@ -70,6 +70,7 @@ function slowUnshelveReason({ slowUnshelve }: DownloadRecord): string | undefine
 }
 
 function causeOf(record: DownloadRecord): MainCause {
+  if (record.via === 'shelve') return { cause: record.message ?? '', bottleneck: 'other' };
   if (isSuccess(record)) {
     const slowReason = slowUnshelveReason(record);
     return slowReason === undefined ? mainCause(record) : { cause: slowReason, bottleneck: 'other' };
@@ -230,6 +231,7 @@ function causeText(record: DownloadRecord, cause: Cause): string {
 function explanationLines(record: DownloadRecord, place: DownloadPlace): string[] {
   const { durationMs, streams, beside, waits, slowUnshelve: slow } = record;
   const { local, peer, seeder, origin } = record.bytesBySource;
+  if (record.via === 'shelve') return [`Snapshot ${record.image} was ${record.message}.`];
   const words = [headline(record, place)];
   if (slow) words.push(`This unshelve was slow (${slow.cause}): ${slow.reason}.`, `Fix: ${slow.fix}`);
   const changes = changesOf(record);

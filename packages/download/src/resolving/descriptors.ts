@@ -1,3 +1,4 @@
+import { sharedPacksOf } from '@quarry/content';
 import type { ImageCatalog, ImageRecord, Manifest, PackDescriptor, PackId, PackCache, Swarm } from '@quarry/content';
 import { createSemaphore, type Clock, type Logger, type Random, type AbortOptions } from '@quarry/runtime';
 import { ImageError, cacheFailure } from '@quarry/image';
@@ -62,16 +63,16 @@ export async function addPacks(
 }
 
 /**
- * Caches the missing descriptors of an image's public packs, without their chunks. A host that stores only the changed
+ * Caches the missing descriptors of an image's shared packs, without their chunks. A host that stores only the changed
  * blocks of a snapshot needs these descriptors to offer the snapshot to a new seeder. Failures are only logged, so this
  * rejects only with the signal's reason.
  */
-export async function addPublicPacks(
+export async function addSharedPacks(
   deps: Parameters<typeof getDescriptors>[0] & { readonly cache: PackCache; readonly logger: Logger },
   manifest: Manifest,
   { signal }: AbortOptions,
 ): Promise<void> {
-  const packs = manifest.packs.filter((pack) => !manifest.secrets.has(pack) && !deps.cache.present(pack));
+  const packs = sharedPacksOf(manifest).filter((pack) => !deps.cache.present(pack));
   try {
     const descriptors = await getDescriptors(deps, { ...manifest, packs }, { searchMs: 0, signal });
     await addPacks(deps, descriptors.values(), { signal });

@@ -32,6 +32,8 @@ export interface FindImageOptions extends Pick<Expectation, 'publishedAfterMs'> 
   readonly dedupScope?: DedupScope | undefined;
   /** A record that the caller already has, in which case only its manifest is looked up. */
   readonly record?: ImageRecord | undefined;
+  /** The secret of a private image, if the caller already has it. Otherwise it is requested from a seeder. */
+  readonly secret?: Uint8Array | undefined;
 }
 
 export interface FoundImage {
@@ -72,7 +74,7 @@ export async function findImage(deps: FindImageDeps, ref: ImageRef, options: Fin
     return { found: { record: certain, manifest: known }, described, rivals: 0, reason: undefined };
 
   let seen = here;
-  const secret = record && usableRecords([record], trust, { ref })[0]?.secret;
+  const secret = record ? usableRecords([record], trust, { ref })[0]?.secret : options.secret;
   const request = async (): Promise<FoundManifest | undefined> => {
     const { imageBytes, hash, dedupScope } = record ?? {
       ...expected,

@@ -167,7 +167,7 @@ export async function findAllowedImage(
   deps: GlanceDeps,
   { ref, rawHeaders }: { readonly ref: ImageRef; readonly rawHeaders: RawHeaders },
   { signal }: { readonly signal: AbortSignal },
-): Promise<{ readonly image: GlanceImage | undefined; readonly status: number }> {
+): Promise<{ readonly image: GlanceImage | undefined; readonly isActive: boolean; readonly status: number }> {
   const details = await showImage(deps, ref, rawHeaders, { signal });
   const image = details.record && boundImage(details.record);
   const probe = image && (await probeImage(deps, { path: `/v2/images/${ref}/file`, rawHeaders, image }, { signal }));
@@ -184,5 +184,9 @@ export async function findAllowedImage(
     const message = `Glance failed to look up image ${ref} (HTTP ${status})`;
     throw new GatewayError('GATEWAY_GLANCE_UNREACHABLE', message, { details: { ref, status }, canRetry: true });
   }
-  return { image: probe && isAllowedBy(probe) ? image : undefined, status };
+  return {
+    image: probe && isAllowedBy(probe) ? image : undefined,
+    isActive: details.record?.status === 'active',
+    status,
+  };
 }

@@ -35,6 +35,7 @@ export async function streamUpload(
   const tee = record && new Tee(client.read(), { spool: overflow, clock }, teeOptions);
   if (tee && record) {
     const seeding = seed(record, (pool) => tee.readSecond(pool));
+    tee.onBlocked = () => seeding.hurry();
     tee.onStall = (reason) => seeding.refuse(reason);
     void seeding.ended.then(() => tee.close());
   }

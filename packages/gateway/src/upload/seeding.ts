@@ -1,6 +1,6 @@
 import type { ImageHash } from '@quarry/content';
 import { errorCode, messageOf, type Logger } from '@quarry/runtime';
-import type { ImageService, PendingImage, ReadUpload } from '../ports.ts';
+import type { ImageService, PendingImage, ReadUpload, Uploader } from '../ports.ts';
 import { notShared, type StoredMetadata } from './stored-metadata.ts';
 
 /** The result of ingesting an upload. */
@@ -19,6 +19,8 @@ export interface Seeding {
    * with Glance's hash.
    */
   accept(): void;
+  /** Signals that the upload is blocked because the ingest is not reading. */
+  hurry(): void;
   /** Aborts the ingest and deletes its data. */
   refuse(reason: unknown): void;
   /** Resolves once the image has been published or all of its data has been discarded. */
@@ -29,9 +31,14 @@ export interface SeedingDeps {
   readonly images: Pick<ImageService, 'ingest'>;
   readonly logger: Logger;
   readonly stored: Pick<StoredMetadata, 'find'>;
+  readonly uploader: Omit<Uploader, 'overdue'>;
 }
 
-export function startSeeding({ images, logger, stored }: SeedingDeps, image: PendingImage, read: ReadUpload): Seeding {
+export function startSeeding(
+  { images, logger, stored, uploader }: SeedingDeps,
+  image: PendingImage,
+  read: ReadUpload,
+): Seeding {
   const refusing = new AbortController();
   const { signal } = refusing;
   let accept: () => void = () => {};
@@ -40,6 +47,10 @@ export function startSeeding({ images, logger, stored }: SeedingDeps, image: Pen
     signal.addEventListener('abort', () => reject(signal.reason), { once: true });
   });
   accepted.catch(() => {}); // the ingest can fail before it awaits this promise
+
+  const overdue = Promise.withResolvers<void>();
+  const hurry = (): void => overdue.resolve();
+  accepted.then(hurry, hurry);
 
   const confirm = async (uploadedBytes: number): Promise<ImageHash> => {
     await accepted;
@@ -64,7 +75,7 @@ export function startSeeding({ images, logger, stored }: SeedingDeps, image: Pen
   };
   const ingest = async (): Promise<SeedingEnd> => {
     try {
-      await images.ingest(image, counted, { confirm, signal });
+      await images.ingest(image, counted, { confirm, uploader: { ...uploader, overdue: overdue.promise }, signal });
       return { isSeeded: true, reason: undefined };
     } catch (error) {
       const why = signal.aborted ? (signal.reason as unknown) : error;
@@ -73,5 +84,5 @@ export function startSeeding({ images, logger, stored }: SeedingDeps, image: Pen
       return { isSeeded: false, reason: errorCode(why) ?? 'unknown' };
     }
   };
-  return { readBytes: () => readBytes, accept, refuse: (reason) => refusing.abort(reason), ended: ingest() };
+  return { readBytes: () => readBytes, accept, hurry, refuse: (reason) => refusing.abort(reason), ended: ingest() };
 }

@@ -9,7 +9,8 @@ import { sendError } from '../ranges/write-body.ts';
 import type { Exchange, Handler, HandlerDeps } from '../exchange.ts';
 import { tryShowImage } from '../forward.ts';
 import { GatewayError } from '../gateway-error.ts';
-import type { GlanceMetadata } from '../glance/image-metadata.ts';
+import { findAllowedImage, type GlanceMetadata } from '../glance/image-metadata.ts';
+import type { Uploader } from '../ports.ts';
 import { createClientBody, peekBody, type ClientBody } from './client-body.ts';
 import { streamUpload, type PutResponse } from './put-image.ts';
 import { startSeeding, type Seeding, type SeedingEnd } from './seeding.ts';
@@ -46,7 +47,7 @@ export function createUploadHandler(deps: HandlerDeps, permits: UploadPermits): 
         client,
         record,
         seed(image, read) {
-          seeding = startSeeding({ images, logger, stored }, image, read);
+          seeding = startSeeding({ images, logger, stored, uploader: uploaderOf(deps, exchange) }, image, read);
           return seeding;
         },
       });
@@ -70,6 +71,19 @@ export function createUploadHandler(deps: HandlerDeps, permits: UploadPermits): 
       reason: errorCode(failure) ?? reason,
       durationMs: clock.now() - exchange.startedAtMs,
     });
+  };
+}
+
+function uploaderOf(deps: HandlerDeps, { caller, request }: Exchange): Omit<Uploader, 'overdue'> {
+  return {
+    caller,
+    async findAllowed(ref, options) {
+      const { image, isActive } = await findAllowedImage(deps, { ref, rawHeaders: request.rawHeaders }, options);
+      // Glance lets an administrator download a deactivated image.
+      if (!image || !isActive) return undefined;
+      deps.images.noteCaller?.(ref, caller);
+      return image;
+    },
   };
 }
 

@@ -3,8 +3,9 @@ import type { ChunkLocation, ManifestBuilder, PackDescriptor, PackId, PackCache 
 import { cacheFailure } from '../image-error.ts';
 import { imageDefaults } from '../options.ts';
 import type { Compute } from '../threads/compute.ts';
+import { BaseChunkWriter } from './base-chunk-writer.ts';
 import type { ChunkSink } from './chunk-image.ts';
-import type { IngestReport } from './ingest-port.ts';
+import type { IngestBase, IngestReport } from './ingest-port.ts';
 import { shareOf } from './ingest-share.ts';
 import { createKnownChunks, type FoundChunks, type KnownChunks } from './known-chunks.ts';
 import { PackWriter, type OwnLocation, type PackWriterOptions } from './pack-writer.ts';
@@ -43,6 +44,8 @@ export class ChunkPacker implements ChunkSink {
   readonly #signal: AbortSignal | undefined;
   readonly #known: KnownChunks;
   readonly #writer: PackWriter;
+  readonly #baseWriter: BaseChunkWriter;
+  readonly #base: IngestBase | undefined;
   readonly #ownPacks = new Set<PackId>();
   readonly #log = new PlacementLog();
   readonly #sums = { zeroBytes: 0, knownBytes: 0, repeatedBytes: 0, newBytes: 0, chunks: 0 };
@@ -59,14 +62,19 @@ export class ChunkPacker implements ChunkSink {
       readonly earlierPacks?: ReadonlySet<PackId> | undefined;
       /** See `IngestOptions.remotePacks`. */
       readonly remotePacks?: ReadonlySet<PackId> | undefined;
+      readonly base?: IngestBase | undefined;
     },
   ) {
-    const { dedupScope, earlierPacks, remotePacks, signal } = options;
+    const { dedupScope, earlierPacks, remotePacks, base, signal } = options;
     this.#deps = deps;
     this.#signal = signal;
-    const scopes = dedupScope === publicScope ? [publicScope] : [dedupScope, publicScope];
+    this.#base = base;
+    this.#baseWriter = new BaseChunkWriter(deps.cache);
+    const scopes = [...new Set([dedupScope, base?.key.dedupScope ?? dedupScope, publicScope])];
+    const basePacks =
+      base && new Set(base.manifest.packs.filter((pack) => !base.manifest.privateBase?.packs.has(pack)));
     const isOwn = (pack: PackId): boolean => this.#ownPacks.has(pack) || earlierPacks?.has(pack) === true;
-    this.#known = createKnownChunks(deps, { scopes, isOwn, remotePacks, signal });
+    this.#known = createKnownChunks(deps, { scopes, isOwn, remotePacks, basePacks, signal });
     this.#writer = new PackWriter(deps, {
       ...options,
       onPack: (pack) => {
@@ -115,7 +123,9 @@ export class ChunkPacker implements ChunkSink {
     const ids = await this.flush();
     for (const pack of this.#log.replay(builder, ids)) {
       const access = this.#deps.cache.access(pack);
-      if (access?.kind === 'secret') builder.addSecret(pack, access.secret);
+      // The cache no longer reports the secrets of a base image that was deleted during the ingest.
+      const secret = access?.kind === 'secret' ? access.secret : this.#base?.manifest.secrets.get(pack);
+      if (secret) builder.addSecret(pack, secret);
     }
     return { ...this.#sums, newPacks: ids.length };
   }
@@ -168,6 +178,9 @@ export class ChunkPacker implements ChunkSink {
       this.#sums.zeroBytes += zeroBytes;
       this.#log.addZeros(zeroBytes);
     }
+    await this.#baseWriter.flush({ signal: this.#signal }).catch((error: unknown) => {
+      throw cacheFailure('caching chunks of the base image', error, this.#signal);
+    });
     this.#writer.whenWritten(onWritten);
     this.#writer.forget(finishedPacks);
     await this.#writer.awaitSpace();
@@ -182,7 +195,7 @@ export class ChunkPacker implements ChunkSink {
       this.#sums.repeatedBytes += length;
       return this.#logOwn(own, length);
     }
-    const location = this.#follow(digest) ?? found.locations[index];
+    const location = this.#follow(digest) ?? this.#unlessDeleted(found.locations[index]);
     if (!location) {
       const added = this.#writer.add(key, digest, bytes);
       this.#sums.newBytes += length;
@@ -194,6 +207,12 @@ export class ChunkPacker implements ChunkSink {
     this.#log.addChunk(pack, location.chunk, length);
     const descriptor = this.#previous?.location.pack === pack ? this.#previous.descriptor : found.descriptors.get(pack);
     this.#previous = { location, descriptor };
+    if (descriptor && this.#known.isMissingFromBase(location)) this.#baseWriter.add(descriptor, location.chunk, bytes);
+  }
+
+  /** The base image may have been deleted since the lookup, after which its packs no longer accept missing chunks. */
+  #unlessDeleted(location: ChunkLocation | undefined): ChunkLocation | undefined {
+    return location && this.#base && !this.#known.isKnown(location) ? undefined : location;
   }
 
   #logOwn({ packNumber, chunk }: OwnLocation, length: number): void {

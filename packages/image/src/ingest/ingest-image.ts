@@ -1,5 +1,6 @@
 import {
   createManifestBuilder,
+  ownPacksOf,
   rawImageRef,
   publicScope,
   refuseRawImageName,
@@ -23,7 +24,7 @@ import { createCompute, threadsForIngest, type Compute } from '../threads/comput
 import { createImageHasher } from '../threads/image-hasher.ts';
 import { ChunkPacker } from './chunk-packer.ts';
 import { chunkImage, sizeMismatch } from './chunk-image.ts';
-import type { ImageSource, IngestReport } from './ingest-port.ts';
+import type { ImageSource, IngestBase, IngestReport } from './ingest-port.ts';
 import { countIngest } from './ingest-share.ts';
 import { makeEndable } from './source-blocks.ts';
 
@@ -58,6 +59,11 @@ export interface IngestOptions {
    * chunks even if this host does not have them, so the caller must ensure that some host retains them.
    */
   readonly remotePacks?: ReadonlySet<PackId> | undefined;
+  /**
+   * A private image whose own packs this private image can borrow. The caller must have checked that the uploader is
+   * allowed to download it. When the ingest finishes, the cache holds every borrowed chunk.
+   */
+  readonly base?: IngestBase | undefined;
 }
 
 export interface IngestProgress {
@@ -88,7 +94,7 @@ export async function ingestImage(
   options: IngestOptions = {},
 ): Promise<IngestResult> {
   const { cache, catalog, signer, clock, logger } = deps;
-  const { signal, onProgress, remotePacks } = options;
+  const { signal, onProgress, remotePacks, base } = options;
   const startedAtMs = clock.now();
   using _counted = countIngest();
   const reading = makeEndable(source.bytes);
@@ -97,7 +103,7 @@ export async function ingestImage(
   const seed = source.dedupScope === publicScope ? undefined : await saltSeed(signer, source);
   const earlierPacks = seed && (await findEarlierPacks(catalog, source, { signal }));
   const compute = deps.compute ?? createCompute({ maxThreads: threadsForIngest() });
-  const packOptions = { dedupScope: source.dedupScope, seed, earlierPacks, remotePacks, signal };
+  const packOptions = { dedupScope: source.dedupScope, seed, earlierPacks, remotePacks, base, signal };
   const packer = new ChunkPacker({ cache, compute }, packOptions);
   const onBatch = (readBytes: number): void =>
     onProgress?.({ readBytes, imageBytes: source.imageBytes, newBytes: packer.newBytes });
@@ -113,7 +119,8 @@ export async function ingestImage(
     const statedHash = await source.statedHash?.(imageBytes);
     if (computedHash) checkHash({ ref: source.ref, expectedHash: statedHash }, computedHash);
     const hash = statedHash ?? computedHash;
-    const builder = createManifestBuilder({ dedupScope: source.dedupScope, chunker, hash });
+    const privateBase = base && { key: base.key, packs: new Set(ownPacksOf(base.manifest)) };
+    const builder = createManifestBuilder({ dedupScope: source.dedupScope, chunker, hash, privateBase });
     const { newPacks, ...sums } = await packer.finish(builder);
     const manifest = builder.build();
     const record = await signImageRecord(
@@ -179,8 +186,8 @@ async function findEarlierPacks(
     if (record.dedupScope !== dedupScope || record.hash?.value !== expectedHash?.value) continue;
     const manifest = await catalog.findManifest(record.manifest, abortOptions);
     // Check the manifest's hash too, because any host can sign a record that points to another image's manifest.
-    if (manifest?.hash?.value === expectedHash?.value)
-      for (const pack of manifest?.secrets.keys() ?? []) packs.add(pack);
+    if (manifest && manifest.hash?.value === expectedHash?.value)
+      for (const pack of ownPacksOf(manifest)) packs.add(pack);
   }
   return packs;
 }

@@ -1,4 +1,4 @@
-import type { ChunkerSpec, DedupScope, ImageHash, ImageKey, ImageRef } from '@quarry/content';
+import type { ChunkerSpec, DedupScope, ImageHash, ImageKey, ImageRef, Manifest, PrivateBaseKey } from '@quarry/content';
 import type { BufferPool } from '@quarry/runtime';
 import type { SkippedZeros } from './open-sparse.ts';
 
@@ -34,6 +34,13 @@ export interface ImageSource {
    * requested.
    */
   readonly rawImageOf?: ImageKey | undefined;
+}
+
+/** The private base image of a snapshot. */
+export interface IngestBase {
+  readonly key: PrivateBaseKey;
+  /** The signed manifest of the base image or of its raw image. The descriptors of its packs must be cached. */
+  readonly manifest: Manifest;
 }
 
 export interface IngestReport {

@@ -1,11 +1,12 @@
-/** Caches the chunks that a shelved snapshot shares with public images on the host that holds the replica. */
-import { intersect, receivedOf } from '@quarry/content';
-import type { ImageRef, PackId, PackWant } from '@quarry/content';
-import { fillFromLocalFile, findPublicRawImage, listImage, openImageFile } from '@quarry/download';
+/** Caches the chunks that a shelved snapshot shares with its base images on the host that holds the replica. */
+import { intersect, ownPacksOf, receivedOf } from '@quarry/content';
+import type { ImageRef, PackId, PackWant, PrivateBaseKey } from '@quarry/content';
+import { fillFromLocalFile, findPrivateBase, findPublicRawImage, listImage, openImageFile } from '@quarry/download';
 import type { FoundManifest, ManifestDeps } from '@quarry/download';
-import { bytesInRanges } from '@quarry/image';
+import { bytesInRanges, dataBytesOf } from '@quarry/image';
 import { errorCode, unlessAborted, within, type Abortable } from '@quarry/runtime';
-import { missingChunksOf, segmentsOf, totalBytesOf, wholeSegmentsOf, type PinNeeds } from './decide-space.ts';
+import { missingChunksOf, segmentsOf, totalBytesOf, unionOf, wholeSegmentsOf, type PinNeeds } from './decide-space.ts';
+import { findNeeds } from './describe-pinned.ts';
 import { sliceRanges, type FillDeps, type FillPolicy } from './fill-work.ts';
 import { rangesInPacks } from './pin-work.ts';
 
@@ -23,10 +24,17 @@ export type BaseDeps = FillDeps &
 /** A rate limiter. Call it with the size of each step, and await the result before starting the next step. */
 export type Pace = (bytes: number, options: Abortable) => Promise<void>;
 
+/** A base image whose record this host has added to its catalog. */
+interface ListedBase {
+  readonly image: ImageRef;
+  readonly rawImage: FoundManifest;
+  /** Chunks of the base image to cache on a best-effort basis, even if the snapshot does not use them. */
+  readonly extra?: PinNeeds;
+}
+
 export interface WantedBase {
   readonly snapshot: ImageRef;
-  /** See `WantedPin.baseImage`. */
-  readonly baseImage: ImageRef | undefined;
+  readonly bases: readonly ListedBase[];
   /** The required chunks. The descriptors of their packs must already be cached. */
   readonly needs: PinNeeds;
 }
@@ -70,15 +78,16 @@ export async function fillBase(
   policy: BasePolicy,
   options: Abortable,
 ): Promise<void> {
-  const { snapshot, baseImage, needs } = wanted;
-  const segments = wholeSegmentsOf(needs.chunks);
+  const { snapshot, bases, needs } = wanted;
+  const all = unionOf([{ needs }, ...bases.flatMap(({ extra }) => (extra ? { needs: extra } : []))]);
+  const segments = wholeSegmentsOf(all.chunks);
   const findMissing = (chunks = segments) => missingChunksOf(chunks, (pack) => deps.cache.present(pack));
-  const missingBytes = (): number => totalBytesOf({ ...needs, chunks: findMissing() });
-  const rawImage = baseImage && segments.size > 0 ? await listBaseImage(deps, baseImage, options) : undefined;
+  const missingBytes = (): number => totalBytesOf({ ...all, chunks: findMissing() });
   const fill = async (): Promise<void> => {
-    const packs = new Set(findMissing().keys());
-    if (baseImage && rawImage && packs.size > 0)
-      await takeFromBaseFile(deps, { baseImage, rawImage, packs }, policy, options);
+    for (const { image: baseImage, rawImage } of bases) {
+      const packs = new Set(findMissing().keys());
+      if (packs.size > 0) await takeFromBaseFile(deps, { baseImage, rawImage, packs }, policy, options);
+    }
     if (findMissing().size === 0) return;
     const start = { image: snapshot, via: 'prefetch', totalBytes: missingBytes(), ...options } as const;
     await deps.downloads.run(start, async ({ follow }) => {
@@ -95,7 +104,8 @@ export async function fillBase(
       await fetchAll(needs.chunks);
       // Completing the segments is best effort. They can include qcow2 metadata, which Nova's raw base files do not
       // contain, so no host may have those chunks once the base image is retired.
-      await fetchAll(segments).catch(() => options.signal.throwIfAborted());
+      for (const optional of [all.chunks, segments])
+        await fetchAll(optional).catch(() => options.signal.throwIfAborted());
     });
   };
   if (findMissing().size > 0) await policy.downloading.run(fill, options);
@@ -125,14 +135,43 @@ async function fetchFromHosts({ swarm }: BaseDeps, want: PackWant, { signal }: A
  * replicas after the last snapshot that uses them is deleted. Returns the raw image, or undefined if it is retired or
  * cannot currently be found.
  */
-async function listBaseImage(deps: BaseDeps, image: ImageRef, options: Abortable): Promise<FoundManifest | undefined> {
+export async function listPublicBase(
+  deps: BaseDeps,
+  image: ImageRef,
+  options: Abortable,
+): Promise<ListedBase | undefined> {
   try {
     const rawImage = await findPublicRawImage(deps, image, options);
     if (rawImage) await listImage(deps, rawImage, options);
-    return rawImage;
+    return rawImage && { image, rawImage };
   } catch (error) {
     options.signal.throwIfAborted();
     deps.logger.info('cannot fetch the image record of a base image', { image, error });
+    return undefined;
+  }
+}
+
+/**
+ * Like `listPublicBase`, for the private image from which a snapshot borrows packs. No seeder is guaranteed to keep that
+ * image, and an unshelve needs all of it as the disk's backing file. This host therefore also caches the chunks that the
+ * guest has overwritten, provided that the size of the image `fits`.
+ */
+export async function listPrivateBase(
+  deps: BaseDeps,
+  key: PrivateBaseKey,
+  { fits, signal }: Abortable & { readonly fits: (bytes: number) => boolean },
+): Promise<ListedBase | undefined> {
+  try {
+    const rawImage = await findPrivateBase(deps, key, { signal });
+    if (!rawImage || !fits(dataBytesOf(rawImage.manifest))) return undefined;
+    await listImage(deps, rawImage, { signal });
+    await using file = openImageFile(deps, rawImage);
+    await file.describe(undefined, { signal });
+    const { needs } = await findNeeds(deps, rawImage, ownPacksOf(rawImage.manifest), { signal });
+    return { image: key.ref, rawImage, extra: needs };
+  } catch (error) {
+    signal.throwIfAborted();
+    deps.logger.info('cannot fetch the image record of a base image', { image: key.ref, error });
     return undefined;
   }
 }

@@ -1,19 +1,26 @@
 /**
  * Downloads replicas of shelved snapshots. A replica contains everything that an unshelve reads, so that no seeder is
- * needed: the image record and chunks of both the Glance file and its raw image. A snapshot's public chunks come from
- * its base image. They are shared by all replicas on a host, and are retained even if the base image is deleted from
- * Glance.
+ * needed: the image record and chunks of both the Glance file and its raw image. A snapshot's public and borrowed
+ * chunks come from its base images. They are shared by all replicas on a host, and are retained even if a base image is
+ * deleted from Glance.
  */
-import { imageKeyOf } from '@quarry/content';
-import type { Manifest, PackId, PackReference } from '@quarry/content';
-import { addPublicPacks, listImage, type FoundManifest } from '@quarry/download';
+import { imageKeyOf, ownPacksOf, sharedPacksOf } from '@quarry/content';
+import type { PackReference } from '@quarry/content';
+import { addSharedPacks, listImage, type FoundManifest } from '@quarry/download';
 import { createSemaphore, messageOf } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import { keepsBase } from '../pin.ts';
 import { createReplicaPolicy, createPace } from './replica-policy.ts';
 import { packSizesOf, progressOf, sumOf, unionOf } from './decide-space.ts';
 import { findNeeds, findPinned, type NeededImage } from './describe-pinned.ts';
-import { fillBase, readBaseAhead, type BaseDeps, type BasePolicy } from './fill-base.ts';
+import {
+  fillBase,
+  listPrivateBase,
+  listPublicBase,
+  readBaseAhead,
+  type BaseDeps,
+  type BasePolicy,
+} from './fill-base.ts';
 import { fetchMissing, MAX_DESCRIBED, type FillPolicy } from './fill-work.ts';
 import { keyOfPin, type SavedPin } from './pin-table.ts';
 import type { PinJob, PinWork } from './pin-work.ts';
@@ -47,7 +54,7 @@ export class SnapshotWork implements PinWork {
   readonly #findRawImage: RawImageSearch;
   readonly #describing = createSemaphore(MAX_DESCRIBED);
   /**
-   * References that keep a full cache from evicting the descriptors of public packs. Keyed by pin, then by manifest ID.
+   * References that keep a full cache from evicting the descriptors of shared packs. Keyed by pin, then by manifest ID.
    */
   readonly #references = new Map<string, Map<string, PackReference>>();
 
@@ -66,6 +73,13 @@ export class SnapshotWork implements PinWork {
     // Only a new pin scans its base file. Otherwise, rechecking all pins after a restart would start all scans at once.
     const isNew = job.savedPacks().length === 0;
     const file = await this.#describe(() => findPinned(this.#deps, job), { signal });
+    // No seeder is guaranteed to keep borrowed chunks, so protect them from eviction until they are pinned.
+    const borrowed = this.#deps.cache.reference(file.found.manifest.privateBase?.packs ?? []);
+    return await this.#fill(job, file, isNew).finally(() => borrowed.release());
+  }
+
+  async #fill(job: PinJob, file: NeededImage, isNew: boolean): Promise<string | undefined> {
+    const { signal } = job;
     if (!job.isComplete) await this.#pin(job, file, []);
     await fetchMissing(this.#deps, file, this.#policy, { signal });
     let partialReason: string | undefined;
@@ -131,23 +145,29 @@ export class SnapshotWork implements PinWork {
   }
 
   /**
-   * Pins and fetches the public chunks of the snapshot's forms (file and raw image). Rejects with the reason if this
+   * Pins and fetches the shared chunks of the snapshot's forms (file and raw image). Rejects with the reason if this
    * host cannot currently obtain all of them.
    */
   async #copyBase(job: PinJob, forms: readonly NeededImage[]): Promise<void> {
     const { pin, signal } = job;
     const { cache } = this.#deps;
-    const packs = [...new Set(forms.flatMap(({ found }) => publicPacksOf(found.manifest)))];
+    const packs = [...new Set(forms.flatMap(({ found }) => sharedPacksOf(found.manifest)))];
     if (!packs.every((pack) => cache.present(pack))) throw new Error('no host has sent their digests');
     const describe = ({ found }: NeededImage): Promise<NeededImage> =>
-      this.#describing.run(() => findNeeds(this.#deps, found, publicPacksOf(found.manifest), { signal }), { signal });
+      this.#describing.run(() => findNeeds(this.#deps, found, sharedPacksOf(found.manifest), { signal }), { signal });
     const needs = unionOf(await Promise.all(forms.map(describe)));
     const capacity = await job.readCapacity();
     if (capacity.isVacating) throw new Error('this host is draining, or its cache disk is failing');
     if (!keepsBase(sumOf(packSizesOf(needs).values()), capacity.capacityWithBasesBytes))
       throw new Error('they would use more than half of the replica capacity. Raise cache.maxBytes');
     await job.save([...new Set([...job.savedPacks(), ...packs])]);
-    await fillBase(this.#deps, { snapshot: pin.image, baseImage: pin.baseImage, needs }, this.#basePolicy, { signal });
+    const privateBase = forms[0]?.found.manifest.privateBase;
+    const fits = (bytes: number): boolean => keepsBase(bytes, capacity.capacityWithBasesBytes);
+    const bases = [
+      pin.baseImage && needs.chunks.size > 0 ? await listPublicBase(this.#deps, pin.baseImage, { signal }) : undefined,
+      privateBase && (await listPrivateBase(this.#deps, privateBase.key, { fits, signal })),
+    ].filter((base) => base !== undefined);
+    await fillBase(this.#deps, { snapshot: pin.image, bases, needs }, this.#basePolicy, { signal });
     // Mark the shared packs as recently used so that they are evicted last. A full cache evicts pinned packs in LRU
     // order, and evicting a pack removes every pin that depends on it.
     cache.reference(packs).release();
@@ -156,7 +176,7 @@ export class SnapshotWork implements PinWork {
   #describe(find: () => Promise<FoundManifest>, options: Abortable): Promise<NeededImage> {
     return this.#describing.run(async () => {
       const found = await find();
-      return await findNeeds(this.#deps, found, [...found.manifest.secrets.keys()], options);
+      return await findNeeds(this.#deps, found, ownPacksOf(found.manifest), options);
     }, options);
   }
 
@@ -179,11 +199,7 @@ export class SnapshotWork implements PinWork {
     const references = this.#references.get(key) ?? new Map<string, PackReference>();
     this.#references.set(key, references);
     if (!references.has(manifest.id))
-      references.set(manifest.id, cache.reference(publicPacksOf(manifest), { keepsOnlyDescriptors: true }));
-    await addPublicPacks(this.#deps, manifest, { signal });
+      references.set(manifest.id, cache.reference(sharedPacksOf(manifest), { keepsOnlyDescriptors: true }));
+    await addSharedPacks(this.#deps, manifest, { signal });
   }
-}
-
-function publicPacksOf({ packs, secrets }: Manifest): readonly PackId[] {
-  return packs.filter((pack) => !secrets.has(pack));
 }

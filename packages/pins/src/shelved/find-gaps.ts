@@ -7,9 +7,9 @@ import type { ChunkSet, ImageRef, PackId, PeerId, UsedChunks } from '@quarry/con
 import type { Abortable } from '@quarry/runtime';
 import { findUnreplicated, type ChunksByPack, type Holdings } from '../cluster/find-unreplicated.ts';
 import { unionOf } from '../host/decide-space.ts';
-import type { GlanceSnapshot, SnapshotCache } from './snapshots.ts';
+import type { GlanceSnapshot } from './snapshots.ts';
 
-export interface GapDeps extends Pick<SnapshotCache, 'cache'> {
+export interface GapDeps {
   readonly holdings: Holdings;
   /** The connected compute hosts. */
   readonly nodes: () => readonly PeerId[];
@@ -27,6 +27,8 @@ interface NeededSnapshot {
    */
   readonly file: UsedChunks | undefined;
   readonly needs: UsedChunks | undefined;
+  /** See `ImageNeeds.ownPacks`. Covers both the file and its raw image. */
+  readonly ownPacks: ReadonlySet<PackId>;
 }
 
 export interface Gap {
@@ -49,14 +51,14 @@ export async function findGaps(
   const notOnHosts = await findUnreplicated(deps.holdings, { chunks, hosts: deps.nodes() }, options);
   const seeders = notOnHosts.size > 0 ? deps.seeders() : [];
   const onlyInStore = await findUnreplicated(deps.holdings, { chunks: notOnHosts, hosts: seeders }, options);
-  const isPublic = (pack: PackId): boolean => deps.cache.access(pack)?.kind === 'open';
 
-  return snapshots.map(({ snapshot, file, needs }): Gap => {
+  return snapshots.map(({ snapshot, file, needs, ownPacks }): Gap => {
     const lacking = needs && [...partOf(needs, notOnHosts).keys()];
     // A replica may hold only partial segments of a retired base image, and the tracker does not report those. If only
-    // public packs appear to be missing, trust a host's report that its replica is complete.
+    // shared packs appear to be missing, trust a host's report that its replica is complete.
     const isReady =
-      lacking?.every(isPublic) === true && (lacking.length === 0 || deps.hasCompleteReplica(snapshot.ref));
+      lacking?.every((pack) => !ownPacks.has(pack)) === true &&
+      (lacking.length === 0 || deps.hasCompleteReplica(snapshot.ref));
     const missing = file && partOf(file, onlyInStore);
     // Even without its raw image, a snapshot can still be served from the caches as the Glance file.
     const avoidsStore = missing?.size === 0 || (needs !== undefined && partOf(needs, onlyInStore).size === 0);

@@ -5,7 +5,7 @@ import type { GapDeps } from './find-gaps.ts';
 import { readNeeds, type SnapshotCache } from './snapshots.ts';
 
 /**
- * Whether the connected compute hosts hold all private chunks of a signed image. Rejects with the errors of
+ * Whether the connected compute hosts hold all chunks of a signed image's own packs. Rejects with the errors of
  * `Fetcher.holdings`.
  */
 export async function isOnHosts(
@@ -15,6 +15,6 @@ export async function isOnHosts(
 ): Promise<boolean> {
   const needs = await readNeeds(deps, ref);
   if (!needs) return false;
-  const chunks = new Map(needs.chunks.entries().filter(([pack]) => deps.cache.access(pack)?.kind === 'secret'));
+  const chunks = new Map(needs.chunks.entries().filter(([pack]) => needs.ownPacks.has(pack)));
   return (await findUnreplicated(deps.holdings, { chunks, hosts: deps.nodes() }, options)).size === 0;
 }

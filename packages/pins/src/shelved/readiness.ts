@@ -1,13 +1,13 @@
 /** Computes how much a mass unshelve would read from the Glance store right now. */
 import { possibleRawImageRef, publicScope } from '@quarry/content';
-import type { ImageRef, UsedChunks } from '@quarry/content';
+import type { ImageRef, PackId, UsedChunks } from '@quarry/content';
 import { counted, formatBytes, isTimeout, unlessAborted, within } from '@quarry/runtime';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
 import { sumOf, unionOf } from '../host/decide-space.ts';
 import { findGaps, type Gap, type GapDeps } from './find-gaps.ts';
 import type { SnapshotForecast, BackgroundReads, Unready } from './forecast.ts';
 import { isOnHosts } from './is-on-hosts.ts';
-import { ageOf, findSigned, readNeeds, type GlanceSnapshot, type SnapshotCache } from './snapshots.ts';
+import { ageOf, findSigned, readNeeds, type GlanceSnapshot, type ImageNeeds, type SnapshotCache } from './snapshots.ts';
 
 export interface Readiness {
   /** The total number of shelved snapshots, and how many of them have all their chunks on connected compute hosts. */
@@ -51,8 +51,8 @@ interface KnownSnapshot {
    * `file` and `rawImage` are each undefined if this seeder does not have the signed manifest. Without a raw image, all
    * hosts read the file.
    */
-  readonly file: UsedChunks | undefined;
-  readonly rawImage: UsedChunks | undefined;
+  readonly file: ImageNeeds | undefined;
+  readonly rawImage: ImageNeeds | undefined;
   readonly isMakingRawImage: boolean;
 }
 
@@ -87,13 +87,20 @@ export function createReadiness(deps: ReadinessDeps, closing: Abortable): () => 
     const isListed = listedAtMs !== undefined && clock.wallMs() - listedAtMs <= MAX_LIST_AGE_MS;
     const snapshots = deps.snapshots();
     const forecasts: SnapshotForecast[] = [];
+    const replicatedBases = new Set<ImageRef | undefined>();
     let forms: ReadonlySet<SnapshotForm> | undefined;
     let storeBytes = 0;
     let workMs = 0;
     let beganMs = clock.now();
     for await (const group of readGroups(deps, snapshots, options)) {
       if (group.some(dependsOnForm)) forms ??= await deps.requestForms(options);
-      const read = group.map((known) => ({ ...known, needs: needsIn(forms ?? new Set(), known) }));
+      const read = group.map((known) => ({
+        ...known,
+        needs: needsIn(forms ?? new Set(), known),
+        ownPacks: ownPacksIn(known),
+      }));
+      for (const { snapshot, file } of group)
+        if (deps.hasCompleteReplica(snapshot.ref)) replicatedBases.add(file?.privateBase);
       for (const gap of await findGaps(deps, read, options)) {
         forecasts.push(forecastOf(deps, gap));
         storeBytes += gap.storeBytes;
@@ -102,7 +109,8 @@ export function createReadiness(deps: ReadinessDeps, closing: Abortable): () => 
       beganMs = clock.now();
     }
     const readySnapshots = forecasts.filter(({ unready }) => !unready).length;
-    const caveat = caveatOf(isListed, await findAbsentBases(deps, snapshots, options));
+    const uncovered = snapshots.filter(({ baseImage }) => !replicatedBases.has(baseImage));
+    const caveat = caveatOf(isListed, await findAbsentBases(deps, uncovered, options));
     last = {
       snapshots: snapshots.length,
       readySnapshots,
@@ -139,6 +147,10 @@ function dependsOnForm({ file, rawImage, isMakingRawImage }: KnownSnapshot): boo
   return rawImage ? rawImage.chunks.keys().some((pack) => !file.chunks.has(pack)) : isMakingRawImage;
 }
 
+function ownPacksIn({ file, rawImage }: KnownSnapshot): ReadonlySet<PackId> {
+  return new Set([...(file?.ownPacks ?? []), ...(rawImage?.ownPacks ?? [])]);
+}
+
 /**
  * Returns the chunks needed to unshelve the snapshot on any host, or undefined if this seeder does not know them yet.
  */
@@ -150,8 +162,8 @@ function needsIn(forms: ReadonlySet<SnapshotForm>, snapshot: KnownSnapshot): Use
 }
 
 /**
- * Finds the private base images that no host has cached. A replica includes all blocks that it shares with a private
- * base image, but Nova still needs that image as the disk's backing file.
+ * Finds the private base images that no host has cached. Even if a snapshot borrows nothing from its base image, Nova
+ * needs that image as the disk's backing file.
  */
 async function findAbsentBases(deps: ReadinessDeps, snapshots: readonly GlanceSnapshot[], options: Abortable) {
   const absent: GlanceSnapshot[] = [];

@@ -49,6 +49,8 @@ const MAX_GROWTH = 4;
 
 interface Row extends SizedRecord {
   readonly privatePacks: readonly PackId[];
+  /** Whether the snapshot borrows packs from a private base image. */
+  readonly isBorrowing: boolean;
   readonly reportedBytes: number;
 }
 
@@ -77,7 +79,9 @@ export function createSnapshotTable(
   return {
     find,
     createEstimate() {
-      const samples = Map.groupBy(rows.values(), ({ record }) => deps.describe(record.ref)?.baseImage);
+      // A snapshot that a seeder reads from the Glance store never borrows, so one that does would be a misleading sample.
+      const candidates = rows.values().filter(({ isBorrowing }) => !isBorrowing);
+      const samples = Map.groupBy(candidates, ({ record }) => deps.describe(record.ref)?.baseImage);
       return async ({ imageBytes, baseImage, format }) => {
         const base = baseImage && (await find(baseImage, []));
         const sample = closestTo(imageBytes, (baseImage && samples.get(baseImage)) ?? []);
@@ -109,20 +113,23 @@ function closestTo(imageBytes: number, rows: readonly Row[]): Row | undefined {
   return rows.reduce((best, row) => (best && distanceOf(best) <= distanceOf(row) ? best : row), rows[0]);
 }
 
-async function readSize(deps: SnapshotCache, image: ImageRef): Promise<Pick<Row, 'size' | 'privatePacks'> | undefined> {
+async function readSize(
+  deps: SnapshotCache,
+  image: ImageRef,
+): Promise<Pick<Row, 'size' | 'privatePacks' | 'isBorrowing'> | undefined> {
   const file = await readNeeds(deps, image);
   if (!file) return undefined;
   const rawImageRef = possibleRawImageRef(image);
   const rawImage = (rawImageRef && (await readNeeds(deps, rawImageRef))) ?? file;
-  const isPrivate = (pack: PackId): boolean => deps.cache.access(pack)?.kind === 'secret';
+  const isOwn = (pack: PackId): boolean => file.ownPacks.has(pack) || rawImage.ownPacks.has(pack);
   const select = ({ chunks, meanChunkBytes }: UsedChunks, which: (pack: PackId) => boolean): UsedChunks => ({
     chunks: new Map(chunks.entries().filter(([pack]) => which(pack))),
     meanChunkBytes,
   });
   const both = unionOf([{ needs: file }, { needs: rawImage }]);
-  const own = select(both, isPrivate);
+  const own = select(both, isOwn);
   // When a base image is compressed, snapshots share chunks only with its raw image.
-  const basePacks = packSizesOf(select(own.chunks.size > 0 ? both : rawImage, (pack) => !isPrivate(pack)));
+  const basePacks = packSizesOf(select(own.chunks.size > 0 ? both : rawImage, (pack) => !isOwn(pack)));
   const size = { bytes: totalBytesOf(own), basePacks, baseBytes: sumOf(basePacks.values()) };
-  return { size, privatePacks: [...own.chunks.keys()] };
+  return { size, privatePacks: [...own.chunks.keys()], isBorrowing: file.privateBase !== undefined };
 }

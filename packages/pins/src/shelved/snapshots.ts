@@ -1,4 +1,4 @@
-import { usedChunks } from '@quarry/content';
+import { ownPacksOf, usedChunks } from '@quarry/content';
 import type {
   DedupScope,
   ImageCatalog,
@@ -6,6 +6,7 @@ import type {
   ImageRecord,
   ImageRef,
   PackCache,
+  PackId,
   UsedChunks,
 } from '@quarry/content';
 import { usableRecords } from '@quarry/download';
@@ -70,12 +71,22 @@ export async function findSigned(
   return usableRecords(await catalog.findRecords(ref), trust, { ref });
 }
 
+export interface ImageNeeds extends UsedChunks {
+  /** The private packs that belong to the image itself. All others are shared with its base images. */
+  readonly ownPacks: ReadonlySet<PackId>;
+  /** The private image from which it borrows packs. */
+  readonly privateBase: ImageRef | undefined;
+}
+
 /**
  * Returns the chunks that an image uses, or undefined if this host is missing its signed manifest or any of its pack
  * descriptors.
  */
-export async function readNeeds(deps: SnapshotCache, ref: ImageRef): Promise<UsedChunks | undefined> {
+export async function readNeeds(deps: SnapshotCache, ref: ImageRef): Promise<ImageNeeds | undefined> {
   const [record] = await findSigned(deps, ref);
   const manifest = record && (await deps.catalog.findManifest(record.manifest));
-  return manifest && usedChunks(manifest, (pack) => deps.cache.present(pack)?.chunkCount);
+  const used = manifest && usedChunks(manifest, (pack) => deps.cache.present(pack)?.chunkCount);
+  return (
+    manifest && used && { ...used, ownPacks: new Set(ownPacksOf(manifest)), privateBase: manifest.privateBase?.key.ref }
+  );
 }

@@ -33,7 +33,11 @@ const SALT_CONTEXT = Buffer.from('quarry raw image salt v1\0', 'latin1');
 export async function reorderChunks(secret: Uint8Array, file: Manifest, read: ReadRange): Promise<ReorderedChunks> {
   const { virtualBytes, tables } = await readGuestRuns({ fileBytes: file.imageBytes, read });
   if (virtualBytes > limits.maxImageBytes) throw refusal("the image's virtual disk is larger than 16 TiB");
-  const builder = createManifestBuilder({ dedupScope: file.dedupScope, chunker: fixed64k });
+  const builder = createManifestBuilder({
+    dedupScope: file.dedupScope,
+    chunker: fixed64k,
+    privateBase: file.privateBase,
+  });
   for (const [pack, packSecret] of file.secrets) builder.addSecret(pack, packSecret);
   const newPacks: ReorderedChunks['newPacks'][number][] = [];
   const head = Buffer.alloc(CHUNK_BYTES);

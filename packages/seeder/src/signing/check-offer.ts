@@ -1,7 +1,8 @@
 /**
  * Fetches an offered manifest from its host, and validates everything that can be checked without the chunks. Knowing a
  * digest does not grant access to the data, so a signed manifest can reference only public packs that the seeder
- * already knows, and packs created exclusively for this image.
+ * already knows, packs created exclusively for this image, and packs of one signed private base image. The offer must
+ * contain the secret of each private pack, which proves that its host can already read them.
  */
 import {
   asImage,
@@ -14,10 +15,11 @@ import {
   isRawImage,
   isOfImage,
   limits,
+  ownPacksOf,
   publicScope,
 } from '@quarry/content';
-import type { DedupScope, ImageKey, Manifest, PackDescriptor, PackId } from '@quarry/content';
-import { addPacks, type DescribedManifest } from '@quarry/download';
+import type { DedupScope, ImageKey, Manifest, PackDescriptor, PackId, PrivateBase } from '@quarry/content';
+import { addPacks, findPrivateBase, type DescribedManifest } from '@quarry/download';
 import { filterUnusedPacks } from '@quarry/image';
 import type { Abortable } from '@quarry/runtime';
 import { SeederError } from '../seeder-error.ts';
@@ -25,7 +27,7 @@ import { manifestParts } from './manifest-parts.ts';
 import type { AdoptDeps, Offer } from './signing-port.ts';
 import type { PacedOptions } from './wait-budget.ts';
 
-type CheckDeps = Pick<AdoptDeps, 'cache' | 'catalog' | 'swarm'>;
+type CheckDeps = Pick<AdoptDeps, 'cache' | 'catalog' | 'swarm' | 'trust' | 'clock' | 'random' | 'logger'>;
 
 function badOffer(reason: string): SeederError {
   return new SeederError('SEEDER_BAD_OFFER', reason);
@@ -55,18 +57,21 @@ export async function requestOffered(
 
 /**
  * Validates the packs of an offered manifest and caches their descriptors. Resolves to false if the manifest references
- * public packs that belong to other images and are unknown to the seeder. Some descriptors may remain cached after a
- * false result or an error.
+ * public packs that belong to other images and are unknown to the seeder, or borrows packs that no signed base image
+ * owns. Some descriptors may remain cached after a false result or an error.
  * @throws SeederError SEEDER_BAD_OFFER, SEEDER_OFFER_TIMEOUT; ContentError CONTENT_MALFORMED; the signal's reason
  */
 export async function addOfferedPacks(
-  { cache, catalog, swarm }: CheckDeps,
+  deps: CheckDeps,
   { peer }: Offer,
   manifest: Manifest,
   { signal, onBytes }: Pick<PacedOptions, 'signal' | 'onBytes'>,
 ): Promise<boolean> {
-  const ownPacks = new Set(manifest.packs.filter((pack) => cache.access(pack)?.kind !== 'open'));
-  if (manifest.secrets.size > maxOwnPacks(manifest))
+  const { cache, catalog, swarm } = deps;
+  const { privateBase } = manifest;
+  const isBorrowed = (pack: PackId): boolean => privateBase?.packs.has(pack) === true;
+  const ownPacks = new Set(manifest.packs.filter((pack) => cache.access(pack)?.kind !== 'open' && !isBorrowed(pack)));
+  if (ownPacksOf(manifest).length > maxOwnPacks(manifest))
     throw badOffer('the offer references more new packs than the image can fill');
   const knownPacks = [...ownPacks].filter((pack) => cache.access(pack) !== undefined);
   const unusedPacks = await filterUnusedPacks(catalog, knownPacks, { signal });
@@ -74,13 +79,15 @@ export async function addOfferedPacks(
   const isPublic = manifest.dedupScope === publicScope;
   if (!isPublic && ownPacks.values().some((pack) => !manifest.secrets.has(pack))) return false;
   if (ownPacks.size > maxOwnPacks(manifest)) return false;
+  if (privateBase && !(await ownsBorrowedPacks(deps, privateBase, { signal }))) return false;
 
   for (const part of manifestParts(manifest)) {
     const descriptors = new Map<PackId, PackDescriptor>();
     for (const pack of part.packs) {
-      const descriptor = ownPacks.has(pack)
-        ? await swarm.requestDescriptor(peer, pack, { secret: manifest.secrets.get(pack), signal })
-        : await cache.findPack(pack, { signal });
+      const secret = manifest.secrets.get(pack);
+      let descriptor = ownPacks.has(pack) ? undefined : await cache.findPack(pack, { signal });
+      if (ownPacks.has(pack) || isBorrowed(pack))
+        descriptor ??= await swarm.requestDescriptor(peer, pack, { secret, signal });
       signal.throwIfAborted();
       if (!descriptor) throw new SeederError('SEEDER_OFFER_TIMEOUT', `the host did not send pack ${pack}`);
       if (ownPacks.has(pack)) onBytes(descriptor.digests.length);
@@ -92,6 +99,16 @@ export async function addOfferedPacks(
     await addPacks({ cache }, descriptors.values(), { signal });
   }
   return true;
+}
+
+/**
+ * Whether the base image is still signed and owns all packs that the offer borrows. Packs that the base image itself
+ * borrows do not count. A negative result does not make the offer invalid, because the base image may have been deleted
+ * or signed again since the upload.
+ */
+async function ownsBorrowedPacks(deps: CheckDeps, { key, packs }: PrivateBase, options: Abortable): Promise<boolean> {
+  const base = await findPrivateBase(deps, key, options);
+  return base !== undefined && packs.isSubsetOf(new Set(ownPacksOf(base.manifest)));
 }
 
 /**

@@ -1,7 +1,9 @@
 /**
- * Handles offers that reference public packs that this seeder did not create, as happens after the cluster key is
- * replaced. The seeder must not adopt those packs, because an attacker could fill them with guesses at the content of
- * future private images. Instead it reads only the image data and rechunks it.
+ * Signs an offer whose manifest the seeder must not adopt, by reading only the image data from the hosts and rechunking
+ * it. There are two cases:
+ * - An offer that predates a new cluster key can reference public packs that this seeder did not create, and that could
+ *   contain guesses at the content of future private images.
+ * - An offer can borrow packs from a private base image that has since been deleted or signed again.
  */
 import { chunkOffset, fullChunkSet, limits, publicScope } from '@quarry/content';
 import type { Manifest, PackDescriptor, PackId, PackCache, ReadChunks } from '@quarry/content';

@@ -23,6 +23,7 @@ const KEY_REASONS: Readonly<Record<string, string>> = {
   upload: "because it already held all of the image's data",
   shelve: 'to hold a replica of the shelved snapshot',
   prefetch: 'for a prefetch',
+  base: 'together with the key for a snapshot that borrows its chunks',
 };
 
 export const audit: Feature = { name: 'audit', addCommands, open };

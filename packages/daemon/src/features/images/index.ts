@@ -57,6 +57,9 @@ function imagesText(images: readonly ImageListing[]): string {
   );
 }
 
+const BORROWED_DATA_REMAINS =
+  'These shelved snapshots borrow chunks from a deleted image. Those chunks stay cached until the snapshots are purged or deleted:';
+
 function addPurge(cli: Cli): void {
   const command = addConfirmFlags(
     cli.program
@@ -71,11 +74,14 @@ function addPurge(cli: Cli): void {
     const where = isClusterWide ? 'from all hosts. On this host:' : 'from this host:';
     const preview = () => send(api.previewPurge, { what });
     if (!(await confirm(session, flags, preview, (list) => `To be deleted ${where} ${list}`))) return;
-    terminal.result(await send(api.purgeImages, { what, isClusterWide }), ({ images, bytes, told: notified }) =>
-      [
-        `Deleted ${counted(images.length, 'image')} from this host and freed ${formatBytes(bytes)}.`,
-        ...(isClusterWide ? [`The other hosts were instructed to delete ${counted(notified, 'image')}.`] : []),
-      ].join('\n'),
+    terminal.result(
+      await send(api.purgeImages, { what, isClusterWide }),
+      ({ images, bytes, told: notified, borrowers }) =>
+        [
+          `Deleted ${counted(images.length, 'image')} from this host and freed ${formatBytes(bytes)}.`,
+          ...(isClusterWide ? [`The other hosts were instructed to delete ${counted(notified, 'image')}.`] : []),
+          ...(borrowers.length > 0 ? [BORROWED_DATA_REMAINS, ...borrowers.map((snapshot) => `  ${snapshot}`)] : []),
+        ].join('\n'),
     );
   });
 }
