@@ -7,7 +7,7 @@ import type { DedupScope, PackId } from '../src/ids.ts';
 import type { ImageHash } from '../src/image-key.ts';
 import type { ImageRecordFields } from '../src/image-record.ts';
 import { createManifestBuilder } from '../src/manifest-builder.ts';
-import type { Manifest } from '../src/manifest.ts';
+import { encodeManifest, type Manifest } from '../src/manifest.ts';
 import { createPackDescriptor } from '../src/pack-codec.ts';
 import type { PackDescriptor } from '../src/pack-descriptor.ts';
 
@@ -124,6 +124,20 @@ export const anyRecordFields: fc.Arbitrary<ImageRecordFields> = fc.record({
   manifest: fc.uint8Array({ minLength: 32, maxLength: 32 }).map((bytes) => manifestIdFrom(bytes)),
   publishedAtMs: fc.nat({ max: Number.MAX_SAFE_INTEGER }),
 });
+
+/** A manifest that borrows at least one of its private packs from a base image. */
+export const anyBorrowing: fc.Arbitrary<Pick<Fitting, 'manifest'>> = fc
+  .tuple(
+    anyFitting.filter(({ manifest }) => manifest.secrets.size > 0),
+    anyRecordFields.filter((fields) => fields.dedupScope !== publicScope && fields.hash !== undefined),
+    fc.uint8Array({ minLength: 32, maxLength: 32 }),
+    fc.integer({ min: 1, max: 2 }),
+  )
+  .map(([{ manifest }, { ref, dedupScope: owner, imageBytes, hash }, secret, count]) => {
+    const key = { ref, dedupScope: owner, imageBytes, hash: hash as ImageHash, secret };
+    const borrowing = { ...manifest, privateBase: { key, packs: new Set(manifest.secrets.keys().take(count)) } };
+    return { manifest: { ...borrowing, id: manifestIdFrom(digestOf(encodeManifest(borrowing))) } };
+  });
 
 /** Corrupts a valid encoding by changing, deleting or inserting a few bytes, or by truncating it. */
 export function damaged(encoded: fc.Arbitrary<Uint8Array>): fc.Arbitrary<Uint8Array> {

@@ -69,6 +69,22 @@ function contentManifest(): Manifest {
   return builder.build({ hash: { algorithm: 'sha256', value: `${'00'.repeat(31)}ff` } });
 }
 
+function borrowingManifest(): Manifest {
+  const key = {
+    ref: imageRef('golden'),
+    dedupScope: project,
+    imageBytes: 32_772,
+    hash: { algorithm: 'sha256', value: `${'00'.repeat(31)}ff` },
+    secret: new Uint8Array(32).fill(0x77),
+  } as const;
+  const privateBase = { key, packs: new Set([table.id]) };
+  const builder = createManifestBuilder({ dedupScope: dedupScope('project:p2'), chunker: cdc64k, privateBase });
+  if (table.secret) builder.addSecret(table.id, table.secret);
+  builder.addChunk(table.id, 0, 16384);
+  builder.addChunk(uniform.id, 0, 65536);
+  return builder.build();
+}
+
 /** RFC 8032, section 7.1, test 1. */
 const seed = Buffer.from('9d61b19deffd5a60ba844af492ec2cc44449c5697b326919703bac031cae7f60', 'hex');
 const pkcs8 = Buffer.concat([Buffer.from('302e020100300506032b657004220420', 'hex'), seed]);
@@ -133,6 +149,7 @@ describe('FORMAT.md', () => {
   test.for([
     ['manifest-fixed', fixedManifest()],
     ['manifest-content', contentManifest()],
+    ['manifest-borrowing', borrowingManifest()],
   ] as const)('gives the correct encoding for the %s example', ([name, manifest]) => {
     expect(example(name)).toBe(wrapped(encodeManifest(manifest)));
     expect(example(`${name}-id`)).toBe(manifest.id);

@@ -1,18 +1,21 @@
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { ByteWriter } from '../src/bytes.ts';
+import { packMisuse } from '../src/chunk-needs.ts';
 import { cdc64k, fixed64k } from '../src/chunker.ts';
 import { dedupScope, publicScope } from '../src/ids.ts';
 import type { PackId } from '../src/ids.ts';
 import { limits } from '../src/limits.ts';
 import { createManifestBuilder } from '../src/manifest-builder.ts';
-import { decodeManifest, encodeManifest } from '../src/manifest.ts';
+import { decodeManifest, encodeManifest, ownPacksOf, sharedPacksOf } from '../src/manifest.ts';
+import type { PrivateBaseKey } from '../src/manifest.ts';
+import type { PackDescriptor } from '../src/pack-descriptor.ts';
 import { packLocator } from '../src/pack-secret.ts';
-import { anyFitting, bitFlips, damaged, truncations } from './arbitraries.ts';
+import { anyBorrowing, anyFitting, bitFlips, damaged, truncations } from './arbitraries.ts';
 import { allocatedBytes, errorCodeOf, unlessRejected } from './hostile.ts';
 import { propertyRuns } from '../../../test/setup/property-runs.ts';
 
-const anyManifest = anyFitting.map(({ manifest }) => manifest);
+const anyManifest = fc.oneof(anyFitting, anyBorrowing).map(({ manifest }) => manifest);
 const [packA, packB] = ['aa'.repeat(32) as PackId, 'bb'.repeat(32) as PackId];
 
 describe('manifest codec', () => {
@@ -44,7 +47,8 @@ describe('manifest codec', () => {
   });
 
   test('rejects every truncation and bit flip of a manifest', () => {
-    for (const { manifest } of fc.sample(anyFitting, { numRuns: propertyRuns(8), seed: 7 })) {
+    const plain = fc.sample(anyFitting, { numRuns: propertyRuns(8), seed: 7 });
+    for (const { manifest } of [...plain, ...fc.sample(anyBorrowing, { numRuns: propertyRuns(1), seed: 7 })]) {
       const good = encodeManifest(manifest);
       for (const bytes of truncations(good)) {
         expect(errorCodeOf(() => decodeManifest(bytes, manifest.id))).toBe('CONTENT_DIGEST_MISMATCH');
@@ -64,6 +68,13 @@ function forged(parts: {
   /** If set, encodes a project's manifest in the private format, with these pack entry kinds. */
   readonly kinds?: readonly number[];
   readonly owner?: string;
+  /** If set, encodes a borrowing manifest. Omitted fields of the base image's key are valid. */
+  readonly base?: {
+    readonly ref?: string;
+    readonly owner?: string;
+    readonly imageBytes?: number;
+    readonly hash?: readonly number[];
+  };
   readonly chunker?: typeof fixed64k;
   readonly code?: number;
   readonly imageBytes: number;
@@ -73,14 +84,22 @@ function forged(parts: {
   readonly extents: readonly (readonly number[])[];
   readonly extentCount?: number;
 }): Uint8Array {
-  const { chunker = fixed64k, packs = [], extents, kinds } = parts;
+  const { chunker = fixed64k, packs = [], extents, kinds, base } = parts;
   const writer = new ByteWriter();
-  writer.magic(kinds ? 'QMF3' : 'QMF1');
+  const privateMagic = base ? 'QMF4' : 'QMF3';
+  writer.magic(kinds ? privateMagic : 'QMF1');
   writer.text(parts.owner ?? (kinds ? 'project:red' : 'public'));
   writer.u8(parts.code ?? (chunker.name === 'fixed-64k' ? 1 : 2));
   for (const bytes of [chunker.minBytes, chunker.meanBytes, chunker.maxBytes]) writer.varint(bytes);
   writer.varint(parts.imageBytes);
   writer.raw(Uint8Array.from(parts.hash ?? [0]));
+  if (base) {
+    writer.text(base.ref ?? 'golden');
+    writer.text(base.owner ?? 'project:blue');
+    writer.varint(base.imageBytes ?? 7);
+    writer.raw(Uint8Array.from(base.hash ?? [2, ...new Uint8Array(32)]));
+    writer.raw(new Uint8Array(32).fill(9));
+  }
   writer.varint(parts.packCount ?? packs.length);
   for (const [i, pack] of packs.entries()) {
     if (kinds) writer.u8(kinds[i] ?? 0);
@@ -166,6 +185,78 @@ describe('manifests with private packs', () => {
   });
 });
 
+describe('manifests that borrow packs', () => {
+  const packC = 'cc'.repeat(32) as PackId;
+  const locatorOf = (secret: string): PackId => packLocator(Buffer.from(secret, 'hex'));
+  const borrowing = (changes: Partial<Parameters<typeof forged>[0]> = {}): Uint8Array =>
+    forged({
+      base: {},
+      kinds: [2, 1, 0],
+      imageBytes: 3 * one,
+      packs: [packA, packB, packC],
+      extents: [0, 1, 2].map(() => [NEXT, 0, 0]),
+      ...changes,
+    });
+
+  test("decodes the base image's key, and distinguishes borrowed, own and public packs", () => {
+    const bytes = borrowing();
+    const manifest = decodeManifest(bytes);
+    bytes.fill(0);
+    expect(manifest.privateBase).toEqual({
+      key: {
+        ref: 'golden',
+        dedupScope: 'project:blue',
+        imageBytes: 7,
+        hash: { algorithm: 'sha256', value: '00'.repeat(32) },
+        secret: new Uint8Array(32).fill(9),
+      },
+      packs: new Set([locatorOf(packA)]),
+    });
+    expect(ownPacksOf(manifest)).toEqual([locatorOf(packB)]);
+    expect(sharedPacksOf(manifest)).toEqual([locatorOf(packA), packC]);
+  });
+
+  test("includes the base image's key only if the manifest uses one of its packs", () => {
+    const key = decodeManifest(borrowing()).privateBase?.key as PrivateBaseKey;
+    const privateBase = { key, packs: new Set([locatorOf(packA), locatorOf(packB)]) };
+    const builder = createManifestBuilder({ dedupScope: dedupScope('project:red'), chunker: fixed64k, privateBase });
+    for (const secret of [packA, packB, packC]) builder.addSecret(locatorOf(secret), Buffer.from(secret, 'hex'));
+    builder.addChunk(locatorOf(packC), 0, one);
+    expect(builder.build().privateBase).toBeUndefined();
+    builder.addChunk(locatorOf(packA), 0, one);
+    expect(builder.build().privateBase).toEqual({ key, packs: new Set([locatorOf(packA)]) });
+  });
+
+  test.for([
+    ['that is public', borrowing({ owner: 'public' })],
+    ['that borrows no pack', borrowing({ kinds: [1, 1, 0] })],
+    ['that specifies no base image', forged({ kinds: [2], imageBytes: one, packs: [packA], extents: [[NEXT, 0, 0]] })],
+    ['that lists a pack as both borrowed and its own', borrowing({ packs: [packA, packA, packC] })],
+    ['with an unknown kind of pack entry', borrowing({ kinds: [2, 3, 0] })],
+    ['whose base image is public', borrowing({ base: { owner: 'public' } })],
+    ['whose base image has an invalid dedup scope', borrowing({ base: { owner: 'blue' } })],
+    ['whose base image has an invalid reference', borrowing({ base: { ref: 'a\nb' } })],
+    ['whose base image has no hash', borrowing({ base: { hash: [0] } })],
+  ] as const)('rejects one %s', ([, bytes]) => {
+    expect(errorCodeOf(() => decodeManifest(bytes))).toBe('CONTENT_MALFORMED');
+  });
+
+  test('rejects a base image larger than 16 TiB', () => {
+    const bytes = borrowing({ base: { imageBytes: 2 ** 44 + 1 } });
+    expect(errorCodeOf(() => decodeManifest(bytes))).toBe('CONTENT_TOO_LARGE');
+  });
+
+  test("allows only borrowed packs to belong to the base image's dedup scope", () => {
+    const manifest = decodeManifest(borrowing());
+    const allowedScopes = (secret: string): string[] =>
+      ['project:red', 'project:blue', 'project:green'].filter((scope) => {
+        const pack = { id: locatorOf(secret), dedupScope: dedupScope(scope), secret: Buffer.from(secret, 'hex') };
+        return packMisuse(manifest, pack as Partial<PackDescriptor> as PackDescriptor) === undefined;
+      });
+    expect([packA, packB].map(allowedScopes)).toEqual([['project:blue'], ['project:red']]);
+  });
+});
+
 describe('malformed manifests', () => {
   const a = [packA];
   const ab = [packA, packB];
@@ -179,7 +270,7 @@ describe('malformed manifests', () => {
       'that uses the private format but lists no private pack',
       forged({ kinds: [0], imageBytes: one, packs: a, extents: [[NEXT, 0, 0]] }),
     ],
-    ['with an unknown kind of pack entry', forged({ kinds: [2], imageBytes: one, packs: a, extents: [[NEXT, 0, 0]] })],
+    ['with an unknown kind of pack entry', forged({ kinds: [3], imageBytes: one, packs: a, extents: [[NEXT, 0, 0]] })],
     [
       'that lists the same pack by both secret and locator',
       forged({
@@ -361,7 +452,7 @@ describe('oversized manifests', () => {
 describe('manifest size', () => {
   test('the size limit accommodates the maximum number of packs and extents in their longest encoding', () => {
     const longestExtent = 3 + 2 + 2 + 5;
-    const longest = 256 + limits.maxManifestPacks * (1 + 32) + limits.maxManifestExtents * longestExtent;
+    const longest = 1024 + limits.maxManifestPacks * (1 + 32) + limits.maxManifestExtents * longestExtent;
     expect(longest).toBeLessThan(limits.maxManifestBytes);
   });
 

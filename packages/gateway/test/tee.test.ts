@@ -71,6 +71,29 @@ describe('Tee', () => {
     expect(two).toEqual(one);
   });
 
+  test('reports that the first reader is blocked after one second, without dropping the second reader', async () => {
+    const tee = new Tee(chunksOf(100), { clock }, OPTIONS);
+    const blockedAtMs: number[] = [];
+    tee.onBlocked = () => void blockedAtMs.push(clock.now());
+    const first = drain(tee.first);
+    while (clock.pending === 0) await turn();
+    await clock.advance(OPTIONS.stallMs - 1);
+    expect(blockedAtMs).toEqual([1000]);
+    expect((await drain(secondOf(tee))).equals(await first)).toBe(true);
+  });
+
+  test('does not report a block that lasts less than one second', async () => {
+    const tee = new Tee(chunksOf(100), { clock }, OPTIONS);
+    let isBlocked = false;
+    tee.onBlocked = () => void (isBlocked = true);
+    const first = drain(tee.first);
+    while (clock.pending === 0) await turn();
+    await clock.advance(999);
+    await Promise.all([first, drain(secondOf(tee))]);
+    await clock.advance(OPTIONS.stallMs);
+    expect(isBlocked).toBe(false);
+  });
+
   test('does not read the source until the first reader requests data', async () => {
     let requested = 0;
     const source = (async function* () {

@@ -4,7 +4,10 @@ import type { Manifest } from '@quarry/content';
 import { readGuestRuns } from '@quarry/qcow2';
 import { createSeededRandom } from '@quarry/runtime';
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from 'vitest';
+import { ingestPrivate } from '../../../image/test/support/private-images.ts';
 import { readImage } from '../../../image/test/support/read-image.ts';
+import { createTestNode } from '../../../image/test/support/test-node.ts';
+import { reorderChunks } from '../../src/raw-images/reorder-chunks.ts';
 import { createSeederWithRawImages } from './seeder-with-raw-images.ts';
 import type { SeederWithRawImages } from './seeder-with-raw-images.ts';
 import { writeQcow2 } from './write-qcow2.ts';
@@ -40,6 +43,16 @@ test("builds a snapshot's raw image from its qcow2 header, tables and first chun
   const disk = Buffer.alloc(20 * CHUNK);
   for (const number of [0, 2, 7, 9, 19]) disk.set(chunk(number), number * CHUNK);
   expect((await readImage(seeder, rawImage)).equals(disk)).toBe(true);
+});
+
+test('marks the packs that a snapshot borrows as borrowed in its raw image too', async () => {
+  const host = createTestNode();
+  const base = await ingestPrivate(host, 'golden', writeQcow2({ virtualBytes: 4 * CHUNK, clusters: clustersAt(0, 1) }));
+  const file = writeQcow2({ virtualBytes: 4 * CHUNK, clusters: clustersAt(3, 1, 0) });
+  const { key, manifest } = await ingestPrivate(host, 'vm-shelved', file, { base });
+  const read = async (offset: number, length: number): Promise<Buffer> => file.subarray(offset, offset + length);
+  const rawImage = (await reorderChunks(key.secret, manifest, read)).manifest;
+  expect(rawImage.privateBase).toEqual({ key: base.key, packs: new Set(base.manifest.packs) });
 });
 
 test.each([publicScope, dedupScope('project:a')])(

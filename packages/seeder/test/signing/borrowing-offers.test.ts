@@ -1,0 +1,100 @@
+// Tests offers that borrow packs from a private base image.
+import { ownPacksOf } from '@quarry/content';
+import type { PackDescriptor, PackId } from '@quarry/content';
+import { removeImage, type IngestBase } from '@quarry/image';
+import { expect, onTestFinished, test } from 'vitest';
+import { diskImage, noise } from '../../../image/test/support/any-image.ts';
+import { ingestPrivate } from '../../../image/test/support/private-images.ts';
+import { openDiskSeeder } from '../test-seeder.ts';
+import { BLUE, CHUNK_BYTES, forgeOffer, putImage, RED, strayPacks } from './offering.ts';
+
+const golden = diskImage(6, 1);
+const changes = noise(2 * CHUNK_BYTES, 2);
+const snapshot = Buffer.concat([golden.subarray(0, 4 * CHUNK_BYTES), changes]);
+
+/** Starts a seeder that has signed `golden` in the blue project, and a host that has uploaded it. */
+async function start() {
+  const seeder = await openDiskSeeder({});
+  onTestFinished(seeder.close);
+  const host = { ...seeder.addHost(), compute: seeder.compute };
+  const upload = async (name: string, bytes: Buffer, options: Parameters<typeof ingestPrivate>[3] = {}) => {
+    const { scope = RED } = options;
+    const image = await putImage(seeder, name, bytes, scope);
+    const offered = await ingestPrivate(host, name, bytes, { ...options, scope });
+    const sign = async () => {
+      seeder.originUse.readBytes = 0;
+      const offers = [{ peer: host.peer, record: offered.record }];
+      const { manifest } = await seeder.signing.signImage(seeder.origin, image, { offers });
+      return { manifest, originBytes: seeder.originUse.readBytes };
+    };
+    return { ...offered, sign };
+  };
+  const base = await upload('golden', golden, { scope: BLUE });
+  await base.sign();
+  return { seeder, host, upload, base };
+}
+
+type Site = Awaited<ReturnType<typeof start>>;
+
+test("signs an offer that borrows from another project's image, and fetches only its changed blocks", async () => {
+  const { seeder, upload, base } = await start();
+  const offered = await upload('snapshot', snapshot, { base });
+  seeder.traffic.receivedBytes = 0;
+
+  const { manifest, originBytes } = await offered.sign();
+
+  expect(manifest.id).toBe(offered.manifest.id);
+  expect(manifest.privateBase?.packs).toEqual(new Set(base.manifest.packs));
+  expect([originBytes, seeder.traffic.receivedBytes]).toEqual([0, changes.length]);
+  expect((await seeder.read(offered.key.ref)).equals(snapshot)).toBe(true);
+});
+
+const unusableBases: Record<string, (site: Site) => Promise<IngestBase>> = {
+  async 'has been deleted'({ seeder, base }) {
+    await removeImage(seeder, base.key.ref);
+    return base;
+  },
+  'was never signed by a seeder': ({ upload }) => upload('unsigned', golden, { scope: BLUE }),
+  async 'is not the image that owns the packs'({ upload, base }) {
+    const other = await upload('other', diskImage(2, 5), { scope: BLUE });
+    await other.sign();
+    return { key: other.key, manifest: base.manifest };
+  },
+  'is specified with the wrong hash': async ({ base }) => ({
+    key: { ...base.key, hash: { algorithm: 'sha256', value: '0'.repeat(64) } },
+    manifest: base.manifest,
+  }),
+  async 'has itself borrowed the packs'({ upload, base }) {
+    const parent = await upload('parent', golden, { scope: BLUE, base });
+    expect(ownPacksOf((await parent.sign()).manifest)).toEqual([]);
+    return { key: parent.key, manifest: base.manifest };
+  },
+};
+
+test.for(Object.entries(unusableBases))(
+  'rechunks an offer without reading the origin if its base image %s',
+  async ([, prepare]) => {
+    const site = await start();
+    const base = await prepare(site);
+    const offered = await site.upload('snapshot', snapshot, { base });
+    expect(offered.manifest.privateBase?.packs).toEqual(new Set(base.manifest.packs));
+
+    const { manifest, originBytes } = await offered.sign();
+
+    expect([originBytes, manifest.privateBase]).toEqual([0, undefined]);
+    expect(manifest.packs.filter((pack) => base.manifest.packs.includes(pack))).toEqual([]);
+    expect((await site.seeder.read(offered.key.ref)).equals(snapshot)).toBe(true);
+    expect(await strayPacks(site.seeder)).toEqual([]);
+  },
+);
+
+test("rejects an offer that uses a base image's pack without marking it as borrowed", async () => {
+  const { seeder, host, base } = await start();
+  const image = await putImage(seeder, 'snapshot', golden, BLUE);
+  const pack = (await host.cache.findPack(base.manifest.packs[0] as PackId)) as PackDescriptor;
+  const places = Array.from({ length: pack.chunkCount }, (_, chunk) => ({ pack, chunk }));
+
+  await seeder.signing.signImage(seeder.origin, image, { offers: [await forgeOffer(host, image, places)] });
+
+  expect(seeder.logged('offer rejected')).toMatchObject([{ code: 'SEEDER_BAD_OFFER' }]);
+});
