@@ -28,8 +28,8 @@ export interface ScanReport {
   /** Like `uniqueBytes`, but for all images found. This is a range if only some of them were read. */
   readonly allUniqueBytes: { readonly least: number; readonly most: number };
   /**
-   * Data that is duplicated across private images and cached more than once, because private images cannot share
-   * chunks.
+   * Data that is duplicated across private images and cached more than once. This is an upper bound, because the scan
+   * ignores chunks that a shelved snapshot borrows from its private base image.
    */
   readonly behindBordersBytes: number;
   /** Sampling interval: one in this many chunks is counted, selected by digest. */
@@ -164,7 +164,7 @@ interface TableEntry {
   readonly image: number;
   /** Number of images that use this cached chunk, which is 1 unless the chunk is public. */
   readonly images: number;
-  /** True if this entry duplicates a chunk of another private image, because private images cannot share chunks. */
+  /** True if this entry duplicates a chunk of another private image. */
   readonly isPrivateDuplicate: boolean;
 }
 
@@ -185,7 +185,8 @@ export type DigestTable = ReturnType<typeof createDigestTable>;
 /**
  * Tracks the chunks that a scan has seen. Each time there are too many, the table halves its sampling rate, selecting
  * digests by their low bits. Every occurrence of a sampled chunk is counted, so multiplying a total by 2^level gives an
- * unbiased estimate. As in the cache, a chunk that is not public counts once for each private image that contains it.
+ * unbiased estimate. A chunk that is not public counts once for each private image that contains it, as it does in
+ * the cache unless a snapshot borrows it.
  *
  * `dedupScopeOf` maps an image to a small number that identifies its dedup scope, where 0 is the public scope. A chunk
  * counts toward `maxChunks` once for each dedup scope that contains it.

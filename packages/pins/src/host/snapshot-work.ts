@@ -44,7 +44,8 @@ const MAX_WAIT_MS = 30_000;
 /**
  * Invariants:
  * - A pin that cannot obtain the raw image or the base image is reported as complete but partial, and retries later.
- *   The private chunks of the Glance file are enough to avoid reading the snapshot from the Glance store.
+ *   The Glance file's own packs are enough to avoid reading the snapshot from the Glance store, as long as some host
+ *   has the chunks of its base image.
  * - The records and chunks of a complete pin survive a power failure.
  */
 export class SnapshotWork implements PinWork {

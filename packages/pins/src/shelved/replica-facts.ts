@@ -31,7 +31,7 @@ export interface Snapshot {
    */
   readonly secret: string;
   readonly project: string;
-  /** The size of the snapshot's private chunks. */
+  /** The size of the chunks in the snapshot's own packs, which excludes borrowed ones. */
   readonly bytes: number;
   /** The size of each public pack that the snapshot uses. Replicas on the same host share these packs. */
   readonly basePacks: ReadonlyMap<PackId, number>;

@@ -31,7 +31,7 @@ export interface SnapshotTable {
   find(image: ImageRef, pins: readonly PinStatus[]): Promise<SizedRecord | undefined>;
   /** Creates an estimator whose samples are the snapshots that `find` has returned so far. */
   createEstimate(): Estimate;
-  /** Whether this seeder's own cache holds all private chunks of an image that `find` has returned. */
+  /** Whether this seeder's own cache holds all chunks in the own packs of an image that `find` has returned. */
   isInCache(image: ImageRef): boolean;
   /** Drops the entries for which `isKept` returns false. */
   retain(isKept: (image: ImageRef) => boolean): void;

@@ -9,7 +9,7 @@ import type { Signing, SigningDeps } from '../signing/signing-port.ts';
 
 export interface DeliveriesDeps extends Pick<SigningDeps, 'clock' | 'logger' | 'rawImageBuilder'> {
   readonly signing: Signing;
-  /** Whether compute hosts have all private chunks of this signed image or raw image. */
+  /** Whether compute hosts have all chunks in the own packs of this signed image or raw image. */
   readonly isOnHosts: (ref: ImageRef, options: Abortable) => Promise<boolean>;
 }
 
