@@ -5,6 +5,7 @@ import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
 import type { Row } from '../../packages/storm/src/month/evaluate-month.ts';
+import type { MonthResult } from '../../packages/storm/src/month/month-result.ts';
 import { runQuarry } from './support/cluster.ts';
 
 test('the latest snapshots are ready after several shelve/unshelve cycles, even with full caches', {
@@ -18,8 +19,15 @@ test('the latest snapshots are ready after several shelve/unshelve cycles, even 
   const args = ['month', '--days', '4', '--hosts', '4', '--json', json, '--report', report];
   const { code, out, err } = await runQuarry(args, { script });
   expect(code, err + out).toBe(0);
-  const { rows } = JSON.parse(await readFile(json, 'utf8')) as { readonly rows: readonly Row[] };
-  expect(rows.map(({ isMet }) => isMet)).toEqual(Array(6).fill(true));
+  const { rows, days } = JSON.parse(await readFile(json, 'utf8')) as MonthResult & { readonly rows: readonly Row[] };
+  expect(rows.map(({ isMet }) => isMet)).toEqual(Array(7).fill(true));
+  const baseStates = days.flatMap(({ unshelves }) => unshelves.flatMap(({ borrowedFrom }) => borrowedFrom ?? []));
+  expect(new Set(baseStates)).toEqual(new Set(['available', 'deleted', 'unshared']));
+  const shelves = days.flatMap(({ goldenShelves }) => goldenShelves);
+  expect(
+    shelves.some(({ isAllowed }) => !isAllowed),
+    'an instance must be shelved without access',
+  ).toBe(true);
   expect(out, 'every cache must fill up').not.toContain('NEVER');
   expect((await readFile(report, 'utf8')).match(/<rect /g)).toHaveLength(2 * 4);
 });

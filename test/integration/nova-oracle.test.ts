@@ -32,8 +32,15 @@ import { createFuseHost, missingForFuse } from './support/fuse-host.ts';
 import type { FuseHost } from './support/fuse-host.ts';
 import { startGlanceSeeder } from './support/glance-seeder.ts';
 
-/** The seeds used when neither QUARRY_ORACLE_SEED nor QUARRY_ORACLE_SEQUENCES is set. */
-const DEFAULT_SEEDS: Record<Mode, readonly number[]> = { whole: [1, 2, 11], joined: [4, 15, 22], lazy: [6, 22] };
+/**
+ * The seeds used when neither QUARRY_ORACLE_SEED nor QUARRY_ORACLE_SEQUENCES is set. Each of the two large seeds
+ * unshares and deletes golden images while snapshots borrow from them, and shelves an instance that has lost access.
+ */
+const DEFAULT_SEEDS: Record<Mode, readonly number[]> = {
+  whole: [1, 2, 11, 28_336],
+  joined: [4, 15, 22],
+  lazy: [6, 22, 26_216],
+};
 const { QUARRY_ORACLE_MODE: chosenMode, QUARRY_ORACLE_SEED: first, QUARRY_ORACLE_SEQUENCES: count } = process.env;
 const modes = MODES.filter((mode) => mode === (chosenMode ?? mode));
 if (modes.length === 0) throw new Error(`QUARRY_ORACLE_MODE must be one of ${MODES.join(', ')}`);
@@ -46,6 +53,8 @@ const hasFullSeeder = (mode: Mode): boolean => mode === 'joined' || process.env.
 const STOCK_NOVA_EVERY = 5;
 /** A sequence uses one core. With at least this many sequences, two run in parallel. */
 const MIN_FOR_TWO_SITES = 12;
+/** About one sequence in three unshelves a borrowing snapshot, so a run of this length practically always has one. */
+const MIN_FOR_BORROWING = 40;
 
 const TIGHT_HOSTS = [
   { name: 'gateway only', flags: ['--min-free', '0.01', '--unshelve-nova', ''], prepared: 0, seed: 1 },
@@ -78,7 +87,7 @@ function stepsOf(seed: number): readonly Step[] {
 }
 
 const newTally = (): Tally => {
-  const placed = { prepared: 0, needed: 0, whole: 0, lazy: 0 };
+  const placed = { prepared: 0, needed: 0, whole: 0, lazy: 0, borrowed: {} };
   const operated = { operations: 0, whileLazy: 0, outages: {} };
   return { steps: 0, faults: 0, repeated: 0, unshelves: 0, ...placed, links: 0, refused: 0, damaged: 0, ...operated };
 };
@@ -103,7 +112,7 @@ async function findDifference(site: Site, steps: readonly Step[], tally: Tally):
 
 test('generates the same steps from a seed on every machine', () => {
   const steps = JSON.stringify([1, 2, 3].map(generateSteps));
-  expect(createHash('sha256').update(steps).digest('hex').slice(0, 16)).toBe('5d844d93843d8152');
+  expect(createHash('sha256').update(steps).digest('hex').slice(0, 16)).toBe('caf572682f52a1ae');
 });
 
 /** Returns a function that registers a service to be stopped after the current suite. */
@@ -250,6 +259,13 @@ describeWithOpenStack('random actions and faults', () => {
         expect(tally[mode === 'lazy' ? 'lazy' : 'whole']).toBeGreaterThan(tally.needed / 2);
         if (mode !== 'lazy') expect([tally.lazy, tally.damaged > 0]).toEqual([0, true]);
         expect(tally.links > 0).toBe(mode !== 'whole');
+      });
+
+      test('the sequences unshelve snapshots that borrow from a golden image', () => {
+        const [seeds, states] = [seedsOf(mode), Object.keys(tallies[mode].borrowed)];
+        const isDefault = seeds === DEFAULT_SEEDS[mode];
+        if (isDefault || seeds.length >= MIN_FOR_BORROWING) expect(states).not.toEqual([]);
+        if (isDefault && mode !== 'joined') expect(states).toEqual(expect.arrayContaining(['deleted', 'unshared']));
       });
     });
 });

@@ -2,7 +2,7 @@
 import { createPrng } from '../corpus/prng.ts';
 import type { Prng } from '../corpus/prng.ts';
 import { addOperations } from './generate-operations.ts';
-import { applyStep, emptyModel, itemOf, MIB, REFUSED_FORMATS, USUAL_FORMATS } from './model.ts';
+import { applyStep, emptyModel, isAvailable, itemOf, MIB, REFUSED_FORMATS, USUAL_FORMATS } from './model.ts';
 import type { Claims, Content, Extent, Fault, HostIndex, Instance, Model, Project, Step } from './model.ts';
 
 /** No more actions are added once a sequence has this many steps. Any shelved instances are then unshelved. */
@@ -11,7 +11,12 @@ const STEPS = 17;
  * Seeds without operator actions. Those actions restart daemons, which takes seconds, so most of the default seeds are
  * listed here.
  */
-const WITHOUT_OPERATIONS = [1, 4, 11, 15, 22];
+const WITHOUT_OPERATIONS = [1, 4, 11, 15, 22, 26_216, 28_336];
+/**
+ * Default seeds that were chosen for their coverage of public images. All other seeds also upload golden images, which
+ * are private or shared base images.
+ */
+const WITHOUT_GOLDEN_IMAGES = [1, 2, 4, 6, 11, 15, 22];
 const MAX_INSTANCES = 3;
 const FLAVORS_MIB = [6, 8, 10];
 const CLUSTER_BYTES = 65_536;
@@ -20,7 +25,7 @@ const HOSTS: readonly HostIndex[] = [0, 1];
 
 /** Returns the steps for a seed. The result is identical on every machine. */
 export function generateSteps(seed: number): readonly Step[] {
-  const sequence = new Sequence(createPrng(seed));
+  const sequence = new Sequence(createPrng(seed), { hasGoldenImages: !WITHOUT_GOLDEN_IMAGES.includes(seed) });
   sequence.publish();
   sequence.create();
   while (sequence.steps.length < STEPS) sequence.act();
@@ -32,9 +37,11 @@ class Sequence {
   readonly steps: Step[] = [];
   #model: Model = emptyModel;
   readonly #prng: Prng;
+  readonly #hasGoldenImages: boolean;
 
-  constructor(prng: Prng) {
+  constructor(prng: Prng, { hasGoldenImages }: { readonly hasGoldenImages: boolean }) {
     this.#prng = prng;
+    this.#hasGoldenImages = hasGoldenImages;
   }
 
   /** Picks a random action and adds its steps, if the current state allows that action. */
@@ -78,12 +85,16 @@ class Sequence {
   create(): void {
     if (this.#model.instances.length >= MAX_INSTANCES) return;
     const owner = this.#pick(['alice', 'alice', 'bob'] as const);
-    const image = this.#pick(this.#usableImages(owner));
+    const isGolden = this.#hasGoldenImages && this.#isOneIn(2);
+    const image = isGolden ? this.#uploadGolden(owner) : this.#pick(this.#usableImages(owner));
     const step = { do: 'create', owner, image, flavorMib: this.#pick(FLAVORS_MIB), host: this.#pick(HOSTS) } as const;
-    if (!this.#isOneIn(6)) return this.#addRisky(step, 3);
-    // Delete the image while its base file may still be lazy.
-    this.#addRisky({ ...step, staysLazy: true }, 3);
-    this.#delete(image);
+    if (this.#isOneIn(6)) {
+      // Delete the image while its base file may still be lazy.
+      this.#addRisky({ ...step, staysLazy: true }, 3);
+      return this.#delete(image);
+    }
+    this.#addRisky(step, 3);
+    if (isGolden && !this.#isOneIn(3)) this.#shelve(this.#model.instances.length - 1);
   }
 
   unshelveAll(): void {
@@ -91,6 +102,17 @@ class Sequence {
       const host = this.#pick(HOSTS);
       this.#add({ do: 'unshelve', instance, host, retryHost: host });
     }
+  }
+
+  /** Uploads an image that `user` either owns or receives from the other project. Returns its index. */
+  #uploadGolden(user: Project): number {
+    const image = this.#model.images.length;
+    const owner = this.#pick(['alice', 'bob'] as const);
+    const [host, format, content] = [this.#pick(HOSTS), this.#pick(USUAL_FORMATS), this.#content(this.#pick([3, 4]))];
+    this.#add({ do: 'upload', owner, host, format, content, claims: { name: 'golden' } });
+    if (owner !== user) this.#add({ do: 'share', image, member: user });
+    if (!this.#isOneIn(6)) this.#seedLatest();
+    return image;
   }
 
   #write(instance: number): void {
@@ -111,7 +133,13 @@ class Sequence {
 
   #shelve(instance: number): void {
     if (!this.#isOneIn(4)) this.#write(instance);
-    this.#addRisky({ do: 'shelve', instance });
+    const { image, owner } = itemOf(this.#model.instances, instance);
+    const base = itemOf(this.#model.images, image);
+    if (this.#hasGoldenImages && base.owner !== 'operator' && isAvailable(base, owner)) {
+      // Unless the shelve waits, the base image may disappear before the seeder has signed the snapshot.
+      this.#addRisky({ do: 'shelve', instance, awaitsSignature: !this.#isOneIn(4) });
+      if (!this.#isOneIn(3)) this.#withdraw(image);
+    } else this.#addRisky({ do: 'shelve', instance });
     if (this.#isOneIn(4)) this.#seedLatest();
     if (this.#isOneIn(4)) this.#editSnapshot(instance);
     if (this.#isOneIn(2)) this.#unshelve(instance);
@@ -140,6 +168,13 @@ class Sequence {
 
   #seedLatest(): void {
     this.#add({ do: 'seed', image: this.#model.images.length - 1 });
+  }
+
+  /** The owner of a golden image unshares or deletes it. */
+  #withdraw(image: number): void {
+    const { member } = itemOf(this.#model.images, image);
+    if (member === undefined || this.#isOneIn(3)) this.#delete(image);
+    else this.#add({ do: 'unshare', image, member });
   }
 
   /** A user uploads an image that Nova rejects, and tries to rebuild an instance from it. */
@@ -228,9 +263,7 @@ class Sequence {
   }
 
   #usableImages(project: Project): number[] {
-    return this.#model.images.flatMap(({ owner, isDeleted }, index) =>
-      !isDeleted && (owner === project || owner === 'operator') ? [index] : [],
-    );
+    return this.#model.images.flatMap((image, index) => (isAvailable(image, project) ? [index] : []));
   }
 
   #instances(matches: (instance: Instance) => boolean): number[] {

@@ -58,12 +58,14 @@ export type Step = {
   | { do: 'upload'; owner: Project | 'operator'; host: HostIndex; format: Format; content: Content; claims: Claims }
   | { do: 'edit'; image: number; claims: Claims }
   | { do: 'delete'; image: number; host: HostIndex }
+  | { do: 'share'; image: number; member: Project }
+  | { do: 'unshare'; image: number; member: Project }
   | { do: 'seed'; image: number }
   | { do: 'clean'; host: HostIndex }
   | { do: 'create'; owner: Project; image: number; flavorMib: number; host: HostIndex }
   | { do: 'write'; instance: number; extent: Extent }
   | { do: 'snapshot'; instance: number; name: string }
-  | { do: 'shelve'; instance: number }
+  | { do: 'shelve'; instance: number; awaitsSignature?: boolean }
   | { do: 'unshelve'; instance: number; host: HostIndex; retryHost: HostIndex }
   | { do: 'rebuild'; instance: number; image: number }
   | { do: 'resize'; instance: number; flavorMib: number }
@@ -108,6 +110,8 @@ export interface Image {
   readonly owner: Project | 'operator';
   readonly content: Content;
   readonly isDeleted: boolean;
+  /** The project that the image is currently shared with. */
+  readonly member?: Project | undefined;
   /** Whether Nova rejects the image's format. */
   readonly isRefused?: boolean;
 }
@@ -122,8 +126,8 @@ export interface Instance {
   /** Index of the snapshot image of a shelved instance. */
   readonly snapshot?: number;
   /**
-   * Set if the base image was deleted before an unshelve. Nova then flattens the disk, unless the image is still in
-   * `_base`.
+   * Set if the base image was deleted or unshared before an unshelve. Nova then flattens the disk, unless the image is
+   * still in `_base`.
    */
   readonly mayBeFlat?: boolean;
 }
@@ -140,6 +144,11 @@ export function itemOf<Item>(list: readonly Item[], index: number | undefined): 
   const item = list[index ?? -1];
   if (item === undefined) throw new Error(`index ${index} is out of range for a list of ${list.length} items`);
   return item;
+}
+
+/** Whether Glance lets the project download the image. */
+export function isAvailable({ owner, member, isDeleted }: Image, project: Project): boolean {
+  return !isDeleted && (owner === 'operator' || owner === project || member === project);
 }
 
 /** Returns the model after a step. Faults do not affect the result, because a failed step is retried. */
@@ -161,6 +170,10 @@ export function applyStep(model: Model, step: Step): Model {
     };
   }
   if (step.do === 'delete') return { instances, images: without(step.image) };
+  if (step.do === 'share' || step.do === 'unshare') {
+    const member = step.do === 'share' ? step.member : undefined;
+    return { instances, images: images.with(step.image, { ...itemOf(images, step.image), member }) };
+  }
   if (step.do === 'create') return { images, instances: [...instances, spawn(step.owner, step.image, step.flavorMib)] };
   if (!('instance' in step) || step.do === 'migrate') return model;
 
@@ -176,7 +189,7 @@ export function applyStep(model: Model, step: Step): Model {
     case 'shelve':
       return { images: withSnapshot, instances: changed({ state: 'shelved', snapshot: images.length }) };
     case 'unshelve': {
-      const mayBeFlat = itemOf(images, instance.image).isDeleted;
+      const mayBeFlat = !isAvailable(itemOf(images, instance.image), owner);
       return { images: without(instance.snapshot), instances: changed({ state: 'active', mayBeFlat }) };
     }
     case 'rebuild':

@@ -3,6 +3,7 @@ import { randomUUID } from 'node:crypto';
 import { existsSync } from 'node:fs';
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
+import { checkBorrowing, findBaseState, type BaseState } from './borrowing.ts';
 import {
   checkQcow2,
   copyDisk,
@@ -13,7 +14,7 @@ import {
   pathInBase,
   writeAsGuest,
 } from './disk-files.ts';
-import { applyStep, itemOf } from './model.ts';
+import { applyStep, isAvailable, itemOf } from './model.ts';
 import type { Claims, Fault, HostIndex, Model, Outage, Step, StepOf } from './model.ts';
 import { operate, throttle } from './operate.ts';
 import { runInOutage } from './run-in-outage.ts';
@@ -43,6 +44,8 @@ export interface Tally {
   refused: number;
   /** Unshelves that ran with a corrupt byte in the base image's base file. */
   damaged: number;
+  /** Unshelves of snapshots that borrow packs from a private base image, by the state of that image. */
+  borrowed: Partial<Record<BaseState, number>>;
   /** Operator actions, and how many of them ran while a lazy file was incomplete. */
   operations: number;
   whileLazy: number;
@@ -64,7 +67,7 @@ interface StepAttempt {
 }
 
 /** Steps that do not touch disks. Comparing the files is deferred to the next step or the end of the sequence. */
-const NON_DISK_STEPS: readonly Step['do'][] = ['upload', 'seed', 'edit', 'throttle'];
+const NON_DISK_STEPS: readonly Step['do'][] = ['upload', 'seed', 'edit', 'share', 'throttle'];
 const DONE: Outcome = { error: undefined, faultFired: false };
 
 /** Runs a step and compares the result with the model. A step is allowed to fail once, and only if its fault fired. */
@@ -124,6 +127,10 @@ async function tryStep(step: Step, attempt: StepAttempt): Promise<Outcome> {
       }
       return DONE;
     }
+    case 'share':
+    case 'unshare':
+      await changeMember(step, world);
+      return DONE;
     case 'seed': {
       const { isRefused } = itemOf(world.model.images, step.image);
       await seeder?.seed(itemOf(world.imageIds, step.image), { getsRawImage: !isRefused });
@@ -157,6 +164,16 @@ async function tryStep(step: Step, attempt: StepAttempt): Promise<Outcome> {
     case 'migrate':
       return await move(step, attempt);
   }
+}
+
+async function changeMember(step: StepOf<'share' | 'unshare'>, world: World): Promise<void> {
+  const { url } = world.site.cloud.glance;
+  const { owner } = itemOf(world.model.images, step.image);
+  const path = `/${itemOf(world.imageIds, step.image)}`;
+  const { projectId: member } = world.identityOf(step.member);
+  if (step.do === 'unshare') return void (await world.request(url, owner, 'DELETE', `${path}/members/${member}`));
+  await world.request(url, owner, 'PATCH', path, [{ op: 'replace', path: '/visibility', value: 'shared' }]);
+  await world.request(url, owner, 'POST', `${path}/members`, { member });
 }
 
 async function spawn(step: StepOf<'create' | 'rebuild'>, attempt: StepAttempt): Promise<Outcome> {
@@ -205,8 +222,10 @@ async function snapshot(step: StepOf<'snapshot' | 'shelve'>, attempt: StepAttemp
   }
   world.imageIds.push(id);
   await world.checkSnapshot(id, content);
-  if (!outcome.faultFired && !attempt.outage) await hosts[host].cached(id);
+  const isUndisturbed = !outcome.faultFired && !attempt.outage;
+  if (isUndisturbed) await hosts[host].cached(id);
   if (step.do === 'shelve') {
+    if (isUndisturbed) await checkBorrowing(world, step, { id, host });
     world.placements.delete(instance);
     await rm(world.directoryOf(instance, host), { recursive: true });
   }
@@ -224,7 +243,7 @@ async function unshelve(step: StepOf<'unshelve'>, attempt: StepAttempt): Promise
   const server = world.save(instance, world.model, { image, taskState: 'spawning' });
   const baseImage = pathInBase(host.instancesPath, server.baseImage);
   const isCached = (await kindOf(baseImage)) !== undefined;
-  const isFlat = itemOf(world.model.images, shelved.image).isDeleted && !isCached;
+  const isFlat = !isAvailable(itemOf(world.model.images, shelved.image), shelved.owner) && !isCached;
   const disk = join(world.directoryOf(instance, index), 'disk');
   // About half of the steps corrupt the base file. The disk must still be correct, because Nova's rebase reads the base
   // image. This is skipped if the first attempt finished the disk: that disk is reused, and no disk survives later
@@ -238,6 +257,8 @@ async function unshelve(step: StepOf<'unshelve'>, attempt: StepAttempt): Promise
     tally.damaged += 1;
   }
   if (!attempt.fault && !attempt.outage) tally.unshelves += 1;
+  const baseState = await findBaseState(world, instance);
+  if (baseState) tally.borrowed[baseState] = (tally.borrowed[baseState] ?? 0) + 1;
   world.lastHosts.set(instance, index);
   world.placements.set(instance, { host: index, backing: isFlat ? undefined : server.baseImage });
   await world.request(host.endpoint(), shelved.owner, 'DELETE', `/${image}`);
@@ -283,7 +304,8 @@ async function runNova(attempt: StepAttempt, instance: number, index: HostIndex,
   if (fault) return await runWithFault(world.site, { call, host, identity, fault });
   const id = itemOf(world.imageIds, image);
   const isMissing = (await kindOf(pathInBase(host.instancesPath, id))) === undefined;
-  const isNeeded = isMissing && !itemOf(next.images, image).isDeleted && (await world.site.seeder?.hasRawImage(id));
+  const isNeeded =
+    isMissing && isAvailable(itemOf(next.images, image), owner) && (await world.site.seeder?.hasRawImage(id));
   if (isNeeded && call.do !== 'snapshot') tally.needed += 1;
   const before = await host.countPlaced();
   const outcome = await runWithFault(world.site, { call, host, identity });

@@ -4,6 +4,7 @@ import { join } from 'node:path';
 import { startProcess } from '@quarry/storm';
 import type { RunningProcess } from '@quarry/storm';
 import { listImages, showMetrics } from '../../packages/daemon/src/control/control-api.ts';
+import { listFetches } from '../../packages/daemon/src/features/explain/index.ts';
 import { daemonScript, flagArgs } from '../integration/support/cluster.ts';
 import type { Cluster } from '../integration/support/cluster.ts';
 import type { FuseHost, FuseService } from '../integration/support/fuse-host.ts';
@@ -40,6 +41,11 @@ export interface Host {
   settle(): Promise<void>;
   /** Waits until the daemon has cached an image uploaded through its gateway. The image may not be signed yet. */
   cached(image: string): Promise<void>;
+  /**
+   * Whether a snapshot uploaded from this host borrows packs from a private base image, according to `quarry explain`.
+   * Undefined if the daemon has no such record.
+   */
+  isBorrowing(image: string): Promise<boolean | undefined>;
   /** Returns the number of disks and base files that the daemon has placed since it started. */
   countPlaced(): Promise<Record<'prepared' | 'whole' | 'lazy', number>>;
   /** Stops the standby, the disk writer and the FUSE server. The daemon is stopped by the test cluster. */
@@ -69,6 +75,7 @@ export async function createPlainHosts(cluster: Cluster, glanceUrl: string): Pro
     start: nothing,
     settle: nothing,
     cached: nothing,
+    isBorrowing: async () => false,
     countPlaced: async () => ({ prepared: 0, whole: 0, lazy: 0 }),
     stop: nothing,
   });
@@ -148,6 +155,10 @@ export async function createQuarryHost(cluster: Cluster, name: string, options: 
       if (mode !== 'whole' && !files) await startFiles();
     },
     cached: (id) => until(async () => (await daemon().client.call(listImages, {})).some(({ image }) => image === id)),
+    async isBorrowing(id) {
+      const records = await daemon().client.call(listFetches, {});
+      return records.find(({ image, via }) => image === id && via === 'shelve')?.cause.startsWith('deduplicated');
+    },
     async countPlaced() {
       const text = await daemon().client.call(showMetrics);
       const count = (metric: string, result: string): number =>

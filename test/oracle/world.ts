@@ -47,6 +47,8 @@ export class World {
   readonly placements = new Map<number, Placement>();
   /** The host that each instance was most recently scheduled to. */
   readonly lastHosts = new Map<number, HostIndex>();
+  /** The host that uploaded each snapshot that borrows packs from its base image, keyed by the snapshot's ID. */
+  readonly borrowers = new Map<string, HostIndex>();
   readonly #isChecked = rememberChecks();
 
   constructor(site: Site) {

@@ -1,6 +1,6 @@
 /**
  * A stand-in for Glance. It implements the subset of the Image API v2 that Nova and Quarry use in a load test, plus one
- * Nova API call, and accepts a single token for a single project.
+ * Nova API call. Unless `projects` is set, it accepts a single token, which can access every image.
  *
  * When run as a program, it listens in the origin's network namespace and prints a line once it is ready. Each line on
  * standard input sets the failure mode for image downloads and is acknowledged with a line of output.
@@ -25,6 +25,8 @@ export type GlanceFailure = 'works' | 'errors' | 'hangs' | 'truncates';
 export interface EmbeddedGlanceOptions {
   /** The token that requests must send in the X-Auth-Token header. */
   readonly token: string;
+  /** Project IDs by token. A project can access only public images, its own, and those shared with it. */
+  readonly projects?: ReadonlyMap<string, string>;
   /** Holds one file per image, named after the image ID. */
   readonly storeDirectory: string;
   /** Delay before the first byte of a range response. */
@@ -78,8 +80,9 @@ const UNSHELVING = {
 
 export function createEmbeddedGlance(
   { clock }: { readonly clock: Pick<Clock, 'after' | 'sleep' | 'wallMs'> },
-  { token, storeDirectory, readDelayMs, hasRanges = true, workers, onRead, stateOf, images }: EmbeddedGlanceOptions,
+  options: EmbeddedGlanceOptions,
 ): EmbeddedGlance {
+  const { token, projects, storeDirectory, readDelayMs, hasRanges = true, workers, onRead, stateOf, images } = options;
   const owner = randomUUID().replaceAll('-', '');
   const records = new Map<string, ImageJson>();
   /**
@@ -87,6 +90,10 @@ export function createEmbeddedGlance(
    * deletion.
    */
   const deleted = new Set<string>();
+  /** One entry, `IMAGE/PROJECT`, for each project that an image is shared with. */
+  const members = new Set<string>();
+  const isVisible = ({ id, owner, visibility }: ImageJson, project: string | undefined): boolean =>
+    project === undefined || visibility === 'public' || owner === project || members.has(`${id}/${project}`);
   const add = (id: string, properties: Readonly<Record<string, unknown>>): ImageJson => {
     const record = newRecord(id, clock.wallMs(), { owner, ...properties });
     records.set(id, record);
@@ -125,35 +132,12 @@ export function createEmbeddedGlance(
     if (failing === 'truncates') response.socket?.end();
     else response.end();
   };
-  const receive = async (request: IncomingMessage, response: ServerResponse, record: ImageJson): Promise<void> => {
-    if (record['status'] !== 'queued') return sendJson(response, 409, `Image ${record.id} already has data.`);
-    record['status'] = 'saving';
-    const hash = createHash('sha512');
-    const md5 = createHash('md5');
-    const part = `${fileOf(record)}.part`;
-    let size = 0;
-    request.on('data', (bytes: Buffer) => {
-      hash.update(bytes);
-      md5.update(bytes);
-      size += bytes.length;
-    });
-    try {
-      await pipeline(request, createWriteStream(part));
-      await rename(part, fileOf(record));
-    } catch (error) {
-      record['status'] = 'queued';
-      await rm(part, { force: true });
-      throw error;
-    }
-    activate(record, size, hash.digest('hex'));
-    record['checksum'] = md5.digest('hex');
-    response.writeHead(204).end();
-  };
   const respond = async (request: IncomingMessage, response: ServerResponse): Promise<void> => {
     const path = (request.url ?? '').split('?')[0] ?? '';
     response.setHeader('Date', new Date(clock.wallMs()).toUTCString());
     if (path === '/v2.1/') return sendJson(response, 200, { version: { id: 'v2.1' } });
-    if (request.headers['x-auth-token'] !== token) {
+    const project = projects?.get(String(request.headers['x-auth-token']));
+    if (request.headers['x-auth-token'] !== token && project === undefined) {
       response.setHeader('WWW-Authenticate', `Keystone uri="http://${request.headers.host}"`);
       return sendJson(response, 401, 'The token is not valid.');
     }
@@ -166,13 +150,15 @@ export function createEmbeddedGlance(
     const server = findServer(path, records, stateOf);
     if (server) return sendJson(response, 200, { server });
     if (path === '/v2/images') {
-      if (request.method === 'GET') return sendList(request, response, [...records.values()], deleted);
+      const visible = [...records.values()].filter((each) => isVisible(each, project));
+      if (request.method === 'GET') return sendList(request, response, visible, deleted);
       const { id = randomUUID(), ...properties } = (await json(request)) as { id?: string };
       return sendJson(response, 201, add(id, properties));
     }
-    const [, id = '', data = ''] = /^\/v2\/images\/([^/]+)(\/file)?$/.exec(path) ?? [];
+    const [, id = '', data = '', member] =
+      /^\/v2\/images\/([^/]+)(\/file|\/members)?(?:(?<=\/members)\/(\w+))?$/.exec(path) ?? [];
     const record = records.get(id);
-    if (!record) return sendJson(response, 404, `No image found with ID ${id}`);
+    if (!record || !isVisible(record, project)) return sendJson(response, 404, `No image found with ID ${id}`);
     switch (`${request.method} ${data}`) {
       case 'GET ':
         return sendJson(response, 200, record);
@@ -185,16 +171,53 @@ export function createEmbeddedGlance(
         deleted.add(id);
         await rm(fileOf(record), { force: true });
         return void response.writeHead(204).end();
+      case 'POST /members':
+        members.add(`${id}/${((await json(request)) as { member: string }).member}`);
+        return sendJson(response, 200, {});
+      case 'DELETE /members':
+        members.delete(`${id}/${member}`);
+        return void response.writeHead(204).end();
       case 'GET /file':
         return await send(request, response, record);
       case 'PUT /file':
-        return await receive(request, response, record);
+        return await receive(request, response, record, fileOf(record));
       default:
         return sendJson(response, 405, 'The method is not allowed for this resource.');
     }
   };
   glance.server.on('request', withWorkers(clock, workers, respond));
   return glance;
+}
+
+/** Stores an image's data in `file`, and activates the image. */
+async function receive(
+  request: IncomingMessage,
+  response: ServerResponse,
+  record: ImageJson,
+  file: string,
+): Promise<void> {
+  if (record['status'] !== 'queued') return sendJson(response, 409, `Image ${record.id} already has data.`);
+  record['status'] = 'saving';
+  const hash = createHash('sha512');
+  const md5 = createHash('md5');
+  const part = `${file}.part`;
+  let size = 0;
+  request.on('data', (bytes: Buffer) => {
+    hash.update(bytes);
+    md5.update(bytes);
+    size += bytes.length;
+  });
+  try {
+    await pipeline(request, createWriteStream(part));
+    await rename(part, file);
+  } catch (error) {
+    record['status'] = 'queued';
+    await rm(part, { force: true });
+    throw error;
+  }
+  activate(record, size, hash.digest('hex'));
+  record['checksum'] = md5.digest('hex');
+  response.writeHead(204).end();
 }
 
 /** Returns the Nova API's server object if the path refers to an instance that has a snapshot. */

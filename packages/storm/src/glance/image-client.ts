@@ -16,12 +16,14 @@ import type { GeneratedImage } from '../toolkit/images.ts';
  * error.
  */
 export interface ImageClient {
-  /** Uploads a public qcow2 image and resolves to its ID. */
+  /** Uploads a qcow2 image, which is public unless its properties say otherwise, and resolves to its ID. */
   publish(image: ImageFile, options: UploadOptions): Promise<string>;
   /** Uploads an instance's qcow2 snapshot and resolves to its ID. */
   shelve(disk: ImageFile, baseImageId: string, options: UploadOptions): Promise<string>;
   download(id: string, file: string, options: SendOptions): Promise<void>;
   delete(id: string, options: Abortable): Promise<void>;
+  share(id: string, project: string, options: Abortable): Promise<void>;
+  unshare(id: string, project: string, options: Abortable): Promise<void>;
 }
 
 type ImageFile = Pick<GeneratedImage, 'name' | 'path'>;
@@ -92,6 +94,13 @@ export function createImageClient(url: string, token: string): ImageClient {
     },
     async delete(id, options) {
       await send(deleteRequest(id), beginAction(), options);
+    },
+    async share(id, member, options) {
+      const body = { type: 'application/json', json: { member } };
+      await send({ method: 'POST', path: `/v2/images/${id}/members`, body }, beginAction(), options);
+    },
+    async unshare(id, member, options) {
+      await send({ method: 'DELETE', path: `/v2/images/${id}/members/${member}` }, beginAction(), options);
     },
   };
 }

@@ -11,6 +11,7 @@ export interface Row {
 
 const WEEK_DAYS = 7;
 const MIN_PREPARED_FRACTION = 0.99;
+const MIN_BORROWING_FRACTION = 0.9;
 const MAX_STORE_FRACTION = 0.02;
 const MAX_FORECAST_ERROR = 0.1;
 const MAX_CPU_GROWTH = 1.3;
@@ -58,11 +59,12 @@ export function evaluateMonth({ days: [, ...days], privateBytes }: MonthResult):
       isMet: Math.max(freshError, allError) <= MAX_FORECAST_ERROR,
     },
     {
-      what: 'private data of deleted snapshots left at the end',
+      what: 'private data of deleted images left at the end',
       measured: `${formatBytes(atEnd.leftBytes)} (after deleting all: ${formatBytes(afterDeletingAll.leftBytes)})`,
       wanted: 'none',
       isMet: atEnd.leftBytes + afterDeletingAll.leftBytes === 0 && atEnd.livingBytes > 0,
     },
+    checkBorrowing(days),
     ...(days.length >= 2 * WEEK_DAYS ? [checkCpuTime(days)] : []),
   ];
 }
@@ -91,6 +93,19 @@ function checkWorstDay(days: readonly DayResult[]): Row {
     measured: `${percent(fractionOf(worst))} (day ${worst.day})`,
     wanted: 'below 100%',
     isMet: fractionOf(worst) < 1,
+  };
+}
+
+function checkBorrowing(days: readonly DayResult[]): Row {
+  const shelves = days.flatMap(({ goldenShelves }) => goldenShelves);
+  const allowed = shelves.filter(({ isAllowed }) => isAllowed);
+  const borrowing = allowed.filter(({ isBorrowing }) => isBorrowing).length;
+  const forbidden = shelves.filter(({ isAllowed, isBorrowing }) => isBorrowing && !isAllowed).length;
+  return {
+    what: 'snapshots deduplicated against their golden image',
+    measured: `${borrowing} of ${allowed.length} (without access: ${forbidden} of ${shelves.length - allowed.length})`,
+    wanted: 'at least 90% (none)',
+    isMet: borrowing / allowed.length >= MIN_BORROWING_FRACTION && forbidden === 0,
   };
 }
 

@@ -1,4 +1,7 @@
-/** Searches every file on every machine for data that guests wrote, without relying on Quarry's file formats. */
+/**
+ * Searches every file on every machine for the data of guests and golden images, without relying on Quarry's file
+ * formats.
+ */
 import { hash } from 'node:crypto';
 import { readdir, readFile } from 'node:fs/promises';
 import { basename, join } from 'node:path';
@@ -7,13 +10,13 @@ import { CLUSTER_BYTES, findMarks, MARKED_BYTES } from './guest-disks.ts';
 import { listBaseFiles } from './nova-host.ts';
 
 export interface PrivateBytes {
-  /** Bytes of deleted snapshots found in files that nothing uses any more, and the paths of those files. */
+  /** Bytes of deleted images found in files that nothing uses any more, and the paths of those files. */
   readonly leftBytes: number;
   readonly files: readonly string[];
-  /** Bytes of deleted snapshots found in files that also hold a cluster of an existing snapshot or a base file. */
+  /** Bytes of deleted images found in files that also hold a cluster of an existing image or a base file. */
   readonly sharedBytes: number;
   /**
-   * Guest bytes that also belong to an existing snapshot or a base file. A non-zero count proves that the search works.
+   * Private bytes that also belong to an existing image or a base file. A non-zero count proves that the search works.
    */
   readonly livingBytes: number;
 }

@@ -17,13 +17,18 @@ export const BASE_BYTES: number = (BASE_CLUSTERS + QCOW2_CLUSTERS) * CLUSTER_BYT
 /** Bytes of a snapshot that are not in its base image. */
 export const CHANGED_BYTES: number = (GUEST.clusters + QCOW2_CLUSTERS) * CLUSTER_BYTES;
 
-/** Every block of this size that a guest writes starts with a marker. */
+/** Every block of this size that a guest writes, or that is part of a golden image, starts with a marker. */
 export const MARKED_BYTES = 4096;
 const MARK_PREFIX = 'private bytes of guest ';
 const MARK_END = ';';
 
+/** Base images from this number upwards are golden images. They belong to a project, so their data is private. */
+export const FIRST_GOLDEN = 1000;
+
 export function baseContent(base: number): Buffer {
-  return Buffer.concat([noise(`base ${base}`, BASE_CLUSTERS * CLUSTER_BYTES)], DISK_BYTES);
+  const bytes = noise(`base ${base}`, BASE_CLUSTERS * CLUSTER_BYTES);
+  if (base >= FIRST_GOLDEN) addMarks(bytes, `image ${base}`);
+  return Buffer.concat([bytes], DISK_BYTES);
 }
 
 export interface GuestWrite {
@@ -40,7 +45,7 @@ export function guestWrite(instance: number, shelve: number): GuestWrite {
   const first = GUEST.first + (shelve % 2) * clusters;
   const name = `${instance}.${shelve}`;
   const bytes = noise(`guest ${name}`, clusters * CLUSTER_BYTES);
-  for (let at = 0; at < bytes.length; at += MARKED_BYTES) bytes.write(`${MARK_PREFIX}${name}.${at}${MARK_END}`, at);
+  addMarks(bytes, name);
   return { offset: first * CLUSTER_BYTES, bytes };
 }
 
@@ -54,12 +59,16 @@ export function diskContent(instance: { readonly number: number; readonly base: 
   return disk;
 }
 
-/** Finds guest markers at any offset. Each marker identifies one block of one write. */
+/** Finds markers at any offset. Each marker identifies one block of one write or golden image. */
 export function findMarks(bytes: Buffer): string[] {
   const marks: string[] = [];
   for (let at = bytes.indexOf(MARK_PREFIX); at >= 0; at = bytes.indexOf(MARK_PREFIX, at + 1))
     marks.push(bytes.toString('latin1', at + MARK_PREFIX.length, bytes.indexOf(MARK_END, at)));
   return marks;
+}
+
+function addMarks(bytes: Buffer, name: string): void {
+  for (let at = 0; at < bytes.length; at += MARKED_BYTES) bytes.write(`${MARK_PREFIX}${name}.${at}${MARK_END}`, at);
 }
 
 function noise(name: string, length: number): Buffer {

@@ -15,12 +15,14 @@ import { instanceOf } from '../glance/nova-requests.ts';
 import { LoadTestError } from '../load-test-error.ts';
 import { runToEnd } from '../toolkit/processes.ts';
 import { DAY_MS, type Calendar } from './calendar.ts';
+import type { GoldenImage, Withdrawal } from './golden-images.ts';
 import { baseContent, diskContent, guestWrite } from './guest-disks.ts';
-import { NovaHost, type GlanceImage } from './nova-host.ts';
+import { NovaHost, type GlanceImage, type Guest } from './nova-host.ts';
 import type { Instance, Placement } from './plan-month.ts';
 
 interface CloudSite extends Abortable {
   readonly directory: string;
+  readonly projects: number;
   readonly calendar: Calendar;
   readonly lifecycle: Lifecycle;
 }
@@ -34,18 +36,24 @@ export interface Traffic {
 }
 
 const RUNNING = { 'OS-EXT-STS:vm_state': 'active', 'OS-EXT-STS:task_state': null };
+const SHELVING = { ...RUNNING, 'OS-EXT-STS:task_state': 'shelving_image_uploading' };
 
 const nameOf = ({ number }: Instance): string => `vm-${number}`;
+const projectIdOf = (project: number): string => String(project + 1).repeat(32);
 
 export class MonthCloud {
+  /** An administrator's token. */
   readonly token: string = randomUUID();
   /** Holds one file per image, named after the image ID. */
   readonly storeDirectory: string;
   readonly #site: CloudSite;
   readonly #hosts = new Map<number, NovaHost>();
   readonly #bases = new Map<number, GlanceImage>();
+  /** The golden images that have not been deleted. */
+  readonly #goldenImages = new Map<number, GoldenImage>();
   readonly #snapshots = new Map<Instance, GlanceImage>();
   readonly #running = new Map<Instance, NovaHost>();
+  readonly #shelving = new Set<Instance>();
   readonly #shelveCounts = new Map<Instance, number>();
   #traffic: Traffic = { storeBytes: new Map(), aloneBytes: 0 };
   #url = '';
@@ -65,10 +73,16 @@ export class MonthCloud {
       const { storeBytes } = this.#traffic;
       storeBytes.set(id, (storeBytes.get(id) ?? 0) + bytes);
     };
-    const stateOf = (id: string): object | undefined =>
-      this.#running.keys().some((instance) => instanceOf(nameOf(instance)) === id) ? RUNNING : undefined;
+    const stateOf = (id: string): object | undefined => {
+      const instance = this.#running.keys().find((each) => instanceOf(nameOf(each)) === id);
+      if (!instance) return undefined;
+      return { ...(this.#shelving.has(instance) ? SHELVING : RUNNING), image: { id: this.baseOf(instance).id } };
+    };
+    const projects = new Map(
+      Array.from({ length: this.#site.projects }, (_, project) => [this.#tokenOf(project), projectIdOf(project)]),
+    );
     const clock = { ...systemClock, wallMs: () => calendar.wallMs() };
-    const options = { token, storeDirectory, readDelayMs: 0, hasRanges: false, onRead, stateOf, images: [] };
+    const options = { token, projects, storeDirectory, readDelayMs: 0, hasRanges: false, onRead, stateOf, images: [] };
     const { server } = createEmbeddedGlance({ clock }, options);
     await once(server.listen(0, '127.0.0.1'), 'listening');
     lifecycle.onClose('Glance', () => server.close().closeAllConnections());
@@ -85,11 +99,11 @@ export class MonthCloud {
       this.#traffic.aloneBytes += bytes;
     };
     const cloud = { onNeeded, today: () => this.#day, signal: this.#site.signal };
-    this.#hosts.set(host, new NovaHost(instancesPath, createImageClient(this.#url, this.token), cloud));
+    this.#hosts.set(host, new NovaHost(instancesPath, this.#url, cloud));
   }
 
   useGateway(host: number, url: string): void {
-    found(this.#hosts, host).images = createImageClient(url, this.token);
+    found(this.#hosts, host).endpoint = url;
   }
 
   takeTraffic(): Traffic {
@@ -106,14 +120,40 @@ export class MonthCloud {
     return found(this.#bases, base);
   }
 
-  async publish(base: number): Promise<void> {
+  async publish(base: number, properties: Readonly<Record<string, unknown>> = {}): Promise<void> {
     const { directory, signal } = this.#site;
     const name = `base-${base}`;
     const path = join(directory, name);
     await writeFile(`${path}.raw`, baseContent(base));
     await runToEnd(['qemu-img', 'convert', '-f', 'raw', '-O', 'qcow2', `${path}.raw`, path], { signal });
-    const id = await createImageClient(this.#url, this.token).publish({ name, path }, { signal });
+    const id = await createImageClient(this.#url, this.token).publish({ name, path }, { signal, properties });
     this.#bases.set(base, await this.#describe(id));
+  }
+
+  async publishGolden(golden: GoldenImage): Promise<void> {
+    const { base, owner, user } = golden;
+    await this.publish(base, { owner: projectIdOf(owner), visibility: user === owner ? 'private' : 'shared' });
+    this.#goldenImages.set(base, golden);
+    if (user === owner) return;
+    const images = createImageClient(this.#url, this.#tokenOf(owner));
+    await images.share(found(this.#bases, base).id, projectIdOf(user), { signal: this.#site.signal });
+  }
+
+  /** Deletes or unshares a golden image directly in Glance, so no gateway sees the request. */
+  async withdraw({ base, kind }: Withdrawal): Promise<void> {
+    const { owner, user } = found(this.#goldenImages, base);
+    const image = found(this.#bases, base);
+    if (kind === 'deleted') {
+      this.#goldenImages.delete(base);
+      return await this.#deleteImage(image);
+    }
+    const images = createImageClient(this.#url, this.#tokenOf(owner));
+    await images.unshare(image.id, projectIdOf(user), { signal: this.#site.signal });
+    image.withdrawn = kind;
+  }
+
+  async deleteGoldenImages(): Promise<void> {
+    for (const base of this.#goldenImages.keys()) await this.withdraw({ base, kind: 'deleted' });
   }
 
   async retire(base: number): Promise<void> {
@@ -122,7 +162,7 @@ export class MonthCloud {
 
   async boot({ instance, host }: Placement): Promise<void> {
     const nova = found(this.#hosts, host);
-    await nova.boot(nameOf(instance), this.baseOf(instance));
+    await nova.boot(this.#guestOf(instance), this.baseOf(instance));
     this.#running.set(instance, nova);
   }
 
@@ -133,8 +173,10 @@ export class MonthCloud {
     await nova.write(nameOf(instance), guestWrite(instance.number, count));
     this.#shelveCounts.set(instance, count + 1);
     const at = new Date(this.#site.calendar.wallMs() - ageDays * DAY_MS).toISOString().replace(/\.\d+Z$/, 'Z');
-    const properties = { owner: String(instance.project + 1).repeat(32), created_at: at, updated_at: at };
-    const id = await nova.shelve(nameOf(instance), this.baseOf(instance), properties);
+    const properties = { owner: projectIdOf(instance.project), created_at: at, updated_at: at };
+    this.#shelving.add(instance);
+    const id = await nova.shelve(this.#guestOf(instance), this.baseOf(instance), properties);
+    this.#shelving.delete(instance);
     this.#running.delete(instance);
     this.#snapshots.set(instance, await this.#describe(id));
   }
@@ -142,7 +184,7 @@ export class MonthCloud {
   /** Unshelves the instance and resolves to whether Quarry prepared its disk. */
   async unshelve({ instance, host }: Placement): Promise<boolean> {
     const nova = found(this.#hosts, host);
-    const isPrepared = await nova.unshelve(nameOf(instance), this.snapshotOf(instance), this.baseOf(instance));
+    const isPrepared = await nova.unshelve(this.#guestOf(instance), this.snapshotOf(instance), this.baseOf(instance));
     this.#snapshots.delete(instance);
     this.#running.set(instance, nova);
     return isPrepared;
@@ -182,13 +224,21 @@ export class MonthCloud {
     this.#day = day;
   }
 
+  #tokenOf(project: number): string {
+    return `${this.token}-${project}`;
+  }
+
+  #guestOf(instance: Instance): Guest {
+    return { name: nameOf(instance), token: this.#tokenOf(instance.project) };
+  }
+
   async #deleteImage(image: GlanceImage): Promise<void> {
     await createImageClient(this.#url, this.token).delete(image.id, { signal: this.#site.signal });
-    image.isDeleted = true;
+    image.withdrawn = 'deleted';
   }
 
   async #describe(id: string): Promise<GlanceImage> {
-    return { id, sizeBytes: (await stat(join(this.storeDirectory, id))).size, isDeleted: false };
+    return { id, sizeBytes: (await stat(join(this.storeDirectory, id))).size };
   }
 }
 

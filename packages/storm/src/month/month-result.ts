@@ -9,6 +9,8 @@ export interface UnshelveResult {
   readonly isOfLastNight: boolean;
   readonly isRight: boolean;
   readonly isPrepared: boolean;
+  /** If the snapshot borrows packs from a golden image, the state of that image during the unshelve. */
+  readonly borrowedFrom: 'available' | 'deleted' | 'unshared' | undefined;
   /** Size of the snapshot in Glance. Without Quarry, Nova reads at least this much. */
   readonly imageBytes: number;
   /**
@@ -27,11 +29,22 @@ export interface UnshelveResult {
   readonly unshelveBytes: number;
 }
 
+/** The shelve of an instance that was created from a golden image. */
+export interface GoldenShelve {
+  readonly snapshot: string;
+  /** Whether the instance's project could still download the golden image. */
+  readonly isAllowed: boolean;
+  readonly isBorrowing: boolean;
+  /** What `quarry explain` reports on the shelving host. */
+  readonly outcome: string | undefined;
+}
+
 export interface DayResult {
   readonly day: number;
   /** For example, "compute-2 reinstalled". */
   readonly events: readonly string[];
   readonly shelves: number;
+  readonly goldenShelves: readonly GoldenShelve[];
   readonly unshelves: readonly UnshelveResult[];
   /** Total image bytes read from the Glance store, and the bytes that Nova would have read without Quarry. */
   readonly storeBytes: number;
@@ -54,8 +67,8 @@ export interface MonthResult extends Pick<MonthOptions, 'seed' | 'hosts'> {
   readonly seederCacheBytes: number;
   readonly days: readonly DayResult[];
   /**
-   * The guest data found on the machines one night after the last day, and again one night after all snapshots and base
-   * files were deleted.
+   * The private data found on the machines one night after the last day, and again one night after all golden images,
+   * snapshots and base files were deleted.
    */
   readonly privateBytes: { readonly atEnd: PrivateBytes; readonly afterDeletingAll: PrivateBytes };
 }

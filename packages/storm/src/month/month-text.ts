@@ -36,8 +36,8 @@ export function monthNotes(result: MonthResult): readonly string[] {
     `The test started with ${oldSnapshots} pre-existing snapshots. ${days.slice(0, 1).map(dayText).join('')}.`,
     `Cache size: ${formatBytes(hostCacheBytes)} per host, ${formatBytes(seederCacheBytes)} per seeder.`,
     `Days with a full cache before the mass unshelve, out of ${days.length}: ${fullness.join(', ')}.`,
-    `The search for private data found ${formatBytes(atEnd.livingBytes)} from existing snapshots and base files, ` +
-      `and ${formatBytes(atEnd.sharedBytes)} from deleted snapshots in packs that are still in use.`,
+    `The search for private data found ${formatBytes(atEnd.livingBytes)} from existing images and base files, ` +
+      `and ${formatBytes(atEnd.sharedBytes)} from deleted images in packs that are still in use.`,
     ...[...new Set([...atEnd.files, ...afterDeletingAll.files])].map(
       (path) => `Private data was left behind in ${path}`,
     ),

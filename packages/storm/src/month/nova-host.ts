@@ -4,16 +4,24 @@ import { mkdir, readdir, rm, writeFile } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
 import { createKeyedSemaphore, systemClock as clock } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
-import type { ImageClient } from '../glance/image-client.ts';
+import { createImageClient } from '../glance/image-client.ts';
 import { instanceOf } from '../glance/nova-requests.ts';
 import { acceptDownload, acquireLock, basePathOf, makeDisk } from '../nova-compute.ts';
 import { runToEnd } from '../toolkit/processes.ts';
+import type { Withdrawal } from './golden-images.ts';
 import type { GuestWrite } from './guest-disks.ts';
 
 export interface GlanceImage {
   readonly id: string;
   readonly sizeBytes: number;
-  isDeleted: boolean;
+  /** Set once the projects that use the image can no longer download it. */
+  withdrawn?: Withdrawal['kind'];
+}
+
+export interface Guest {
+  readonly name: string;
+  /** The token of the instance's project, which Nova sends to Glance. */
+  readonly token: string;
 }
 
 interface Cloud extends Abortable {
@@ -37,8 +45,8 @@ export async function listBaseFiles(instancesPath: string): Promise<readonly str
  * is reinstalled.
  */
 export class NovaHost {
-  /** Client for either Glance or the gateway. */
-  images: ImageClient;
+  /** URL of either Glance or the gateway. */
+  endpoint: string;
   readonly #instancesPath: string;
   readonly #options: Abortable;
   readonly #cloud: Cloud;
@@ -49,8 +57,8 @@ export class NovaHost {
   /** File locks do not provide exclusion within a process, so Nova also takes an in-process lock. */
   readonly #oneAtATime = createKeyedSemaphore(1);
 
-  constructor(instancesPath: string, images: ImageClient, cloud: Cloud) {
-    this.images = images;
+  constructor(instancesPath: string, endpoint: string, cloud: Cloud) {
+    this.endpoint = endpoint;
     this.#instancesPath = instancesPath;
     this.#cloud = cloud;
     this.#options = { signal: cloud.signal };
@@ -60,9 +68,9 @@ export class NovaHost {
     return join(this.#instancesPath, instanceOf(name), 'disk');
   }
 
-  async boot(name: string, image: GlanceImage): Promise<void> {
+  async boot({ name, token }: Guest, image: GlanceImage): Promise<void> {
     const disk = await this.#createDirectory(name);
-    await makeDisk({ base: await this.#fetch(image), disk }, this.#options);
+    await makeDisk({ base: await this.#fetch(image, token), disk }, this.#options);
   }
 
   async write(name: string, { offset, bytes }: GuestWrite): Promise<void> {
@@ -74,28 +82,33 @@ export class NovaHost {
   }
 
   /** Uploads the snapshot, deletes the disk, and resolves to the snapshot's ID. */
-  async shelve(name: string, base: GlanceImage, properties: Readonly<Record<string, unknown>>): Promise<string> {
+  async shelve(
+    { name, token }: Guest,
+    base: GlanceImage,
+    properties: Readonly<Record<string, unknown>>,
+  ): Promise<string> {
     const disk = this.diskOf(name);
     const path = `${disk}.snapshot`;
     await runToEnd(['qemu-img', 'convert', '-f', 'qcow2', '-O', 'qcow2', disk, path], this.#options);
-    const id = await this.images.shelve({ name, path }, base.id, { ...this.#options, properties });
+    const images = createImageClient(this.endpoint, token);
+    const id = await images.shelve({ name, path }, base.id, { ...this.#options, properties });
     this.#usedOnDay.set(basePathOf(this.#instancesPath, base.id), this.#cloud.today());
     await this.destroy(name);
     return id;
   }
 
   /** Unshelves the instance and deletes its snapshot, as Nova does. Resolves to whether Quarry prepared the disk. */
-  async unshelve(name: string, snapshot: GlanceImage, baseImage: GlanceImage): Promise<boolean> {
+  async unshelve({ name, token }: Guest, snapshot: GlanceImage, baseImage: GlanceImage): Promise<boolean> {
     const disk = await this.#createDirectory(name);
-    const base = await this.#fetch(snapshot);
+    const base = await this.#fetch(snapshot, token);
     const isPrepared = existsSync(disk);
     // If the base image is no longer available, rebase onto an empty backing file name, which flattens the disk.
     const fetchBaseImage = async (): Promise<string> =>
-      baseImage.isDeleted && !existsSync(basePathOf(this.#instancesPath, baseImage.id))
+      baseImage.withdrawn && !existsSync(basePathOf(this.#instancesPath, baseImage.id))
         ? ''
-        : await this.#fetch(baseImage);
+        : await this.#fetch(baseImage, token);
     await makeDisk({ base, disk, fetchBaseImage }, this.#options);
-    await this.images.delete(snapshot.id, this.#options);
+    await createImageClient(this.endpoint, token).delete(snapshot.id, this.#options);
     return isPrepared;
   }
 
@@ -123,16 +136,16 @@ export class NovaHost {
   }
 
   /** Ensures that the image is in `_base`, and resolves to the path of its base file. */
-  async #fetch(image: GlanceImage): Promise<string> {
+  async #fetch(image: GlanceImage, token: string): Promise<string> {
     const base = basePathOf(this.#instancesPath, image.id);
     this.#usedOnDay.set(base, this.#cloud.today());
-    if (!image.isDeleted && !this.#ownFiles.has(basename(base))) this.#cloud.onNeeded(image.sizeBytes);
+    if (!image.withdrawn && !this.#ownFiles.has(basename(base))) this.#cloud.onNeeded(image.sizeBytes);
     this.#ownFiles.add(basename(base));
-    await this.#oneAtATime(base, () => this.#downloadUnlessCached(image, base), this.#options);
+    await this.#oneAtATime(base, () => this.#downloadUnlessCached(image, base, token), this.#options);
     return base;
   }
 
-  async #downloadUnlessCached(image: GlanceImage, base: string): Promise<void> {
+  async #downloadUnlessCached(image: GlanceImage, base: string, token: string): Promise<void> {
     await mkdir(dirname(base), { recursive: true });
     await using _lock = await acquireLock(base, { clock, ...this.#options });
     if (existsSync(base)) return;
@@ -140,7 +153,8 @@ export class NovaHost {
     const onProgress = (bytes: number): void => {
       receivedBytes = bytes;
     };
-    await this.images.download(image.id, `${base}.part`, { ...this.#options, onProgress });
+    const images = createImageClient(this.endpoint, token);
+    await images.download(image.id, `${base}.part`, { ...this.#options, onProgress });
     // The download is empty if Quarry wrote the raw file itself.
     await acceptDownload(base, { isQcow2: receivedBytes > 0 }, this.#options);
   }

@@ -4,6 +4,7 @@
  */
 import { createSeededRandom } from '@quarry/runtime';
 import type { Random } from '@quarry/runtime';
+import { planGoldenDay, type GoldenDay, type GoldenImage } from './golden-images.ts';
 import { BASE_BYTES, CHANGED_BYTES } from './guest-disks.ts';
 
 export interface MonthOptions {
@@ -36,6 +37,7 @@ export interface PlannedDay {
   readonly day: number;
   /** The new base image is published before the boots, and the old one is deleted after them. */
   readonly replacement: { readonly published: number; readonly retired: number } | undefined;
+  readonly golden: GoldenDay;
   readonly boots: readonly Placement[];
   /** Every running instance is shelved. */
   readonly shelves: readonly Placement[];
@@ -71,6 +73,7 @@ const OLD_RETURNING_FRACTION = 0.3;
 /** Fraction of unshelved instances that their users delete on the same day. */
 const DELETED_FRACTION = 0.15;
 const REPLACE_EVERY_DAYS = 10;
+const NEXT_MORNING = { afterDays: 0, isDeleted: false };
 
 /** Deterministic: the same options always produce the same plan. */
 export function planMonth(options: MonthOptions): MonthPlan {
@@ -82,6 +85,8 @@ export function planMonth(options: MonthOptions): MonthPlan {
   let instances = 0;
   const place = (instance: Instance): Placement => ({ instance, host: rng.below(hosts) });
   const create = (base: number): Placement => place({ number: instances++, project: rng.below(PROJECTS), base });
+  const createFromGolden = ({ base, user }: GoldenImage): Placement =>
+    place({ number: instances++, project: user, base });
   const outcomes: { readonly instance: Instance; readonly day: number; readonly isDeleted: boolean }[] = [];
 
   // Create enough recent snapshots to fill the caches on their own.
@@ -96,27 +101,42 @@ export function planMonth(options: MonthOptions): MonthPlan {
   const schedule: PlannedDay[] = [];
   let bases = FIRST_BASES.slice(1);
   let running: readonly Placement[] = [];
+  const firstInstances = new Set<Instance>();
   for (let day = 1; day <= days; day += 1) {
     const [retired = 0] = bases;
     const replacement = day % REPLACE_EVERY_DAYS === 2 ? { published: retired + bases.length, retired } : undefined;
     if (replacement) bases = [...bases.slice(1), replacement.published];
     const offered = bases.toReversed();
-    const boots = Array.from({ length: Math.max(1, shelvesPerNight - running.length) }, (_, index) =>
-      create(offered[index % offered.length] ?? 0),
+    const golden = planGoldenDay(day, PROJECTS);
+    // The first instance of a golden image returns every morning for as long as the image is available. With any seed,
+    // a borrowing snapshot is therefore unshelved after its base image was deleted or unshared.
+    const firstBoots = golden.published.map(createFromGolden);
+    for (const { instance } of firstBoots) firstInstances.add(instance);
+    const isRegular = (instance: Instance): boolean =>
+      firstInstances.has(instance) && golden.available.some(({ base }) => base === instance.base);
+    const publicBoots = Array.from(
+      { length: Math.max(1, shelvesPerNight - running.length - golden.available.length) },
+      (_, index) => create(offered[index % offered.length] ?? 0),
     );
+    const goldenBoots = firstBoots.length > 0 ? firstBoots : golden.available.map(createFromGolden);
+    const boots = [...goldenBoots, ...publicBoots];
     const shelves = [...running, ...boots];
     for (const { instance } of shelves) {
-      const { afterDays, isDeleted } = pickOutcome(rng);
+      const { afterDays, isDeleted } = isRegular(instance) ? NEXT_MORNING : pickOutcome(rng);
       outcomes.push({ instance, day: day + afterDays, isDeleted });
     }
     const due = outcomes.filter((outcome) => outcome.day === day);
     const unshelves = due.filter(({ isDeleted }) => !isDeleted).map(({ instance }) => place(instance));
-    const staying = unshelves.filter(() => rng.next() >= DELETED_FRACTION).slice(0, shelvesPerNight - 1);
+    const staying = [
+      ...unshelves.filter(({ instance }) => isRegular(instance)),
+      ...unshelves.filter(({ instance }) => !isRegular(instance) && rng.next() >= DELETED_FRACTION),
+    ].slice(0, shelvesPerNight - 1);
     const deletions = [
       ...due.filter(({ isDeleted }) => isDeleted),
       ...unshelves.filter((each) => !staying.includes(each)),
     ].map(({ instance }) => instance);
-    schedule.push({ day, replacement, boots, shelves, faults: pickFaults(day, hosts, rng), unshelves, deletions });
+    const faults = pickFaults(day, hosts, rng);
+    schedule.push({ day, replacement, golden, boots, shelves, faults, unshelves, deletions });
     running = staying;
   }
   return {
@@ -143,7 +163,7 @@ function createRng(random: Random): Rng {
 function pickOutcome(rng: Rng): { readonly afterDays: number; readonly isDeleted: boolean } {
   const { nextMorning, later, deleted } = OUTCOME_PROBABILITIES;
   const drawn = rng.next();
-  if (drawn < nextMorning) return { afterDays: 0, isDeleted: false };
+  if (drawn < nextMorning) return NEXT_MORNING;
   if (drawn >= nextMorning + later + deleted) return { afterDays: Infinity, isDeleted: false };
   return { afterDays: 1 + rng.below(MAX_LATER_DAYS), isDeleted: drawn >= nextMorning + later };
 }

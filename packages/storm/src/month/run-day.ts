@@ -1,17 +1,20 @@
-import { showShelved } from '@quarry/daemon';
+import { listFetches, showShelved } from '@quarry/daemon';
 import { systemClock as clock } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import { awaitIdle, type IdleResult } from './await-idle.ts';
 import { HOUR_MS, type Calendar } from './calendar.ts';
+import { FIRST_GOLDEN } from './guest-disks.ts';
 import type { MonthCloud, Traffic } from './month-cloud.ts';
 import type { Machine, MonthCluster } from './month-cluster.ts';
-import { sumOf, type DayResult, type UnshelveResult } from './month-result.ts';
+import { sumOf, type DayResult, type GoldenShelve, type UnshelveResult } from './month-result.ts';
 import type { MachineFault, Placement, PlannedDay } from './plan-month.ts';
 
 export interface MonthContext extends Abortable {
   readonly calendar: Calendar;
   readonly cloud: MonthCloud;
   readonly cluster: MonthCluster;
+  /** IDs of the snapshots that borrow packs from a golden image. */
+  readonly borrowers: Set<string>;
 }
 
 const PAST_TENSE = { restart: 'restarted', crash: 'crashed', reinstall: 'reinstalled' };
@@ -19,10 +22,11 @@ const PAST_TENSE = { restart: 'restarted', crash: 'crashed', reinstall: 'reinsta
 /** Runs one simulated day, from noon to noon. */
 export async function runDay(context: MonthContext, planned: PlannedDay): Promise<DayResult> {
   const { calendar, cloud, cluster } = context;
-  const { day, replacement, boots, shelves, faults, deletions } = planned;
+  const { day, replacement, golden, boots, shelves, faults, deletions } = planned;
   const beganMs = clock.now();
   await cloud.beginDay(day);
   if (replacement) await cloud.publish(replacement.published);
+  for (const image of golden.published) await cloud.publishGolden(image);
   const idleResults = [await awaitIdle(cluster.machines, 'short', context)];
   await calendar.advance(12 * HOUR_MS);
   idleResults.push(await awaitIdle(cluster.machines, 'short', context));
@@ -30,8 +34,13 @@ export async function runDay(context: MonthContext, planned: PlannedDay): Promis
   if (replacement) await cloud.retire(replacement.retired);
   await Promise.all(shelves.map(({ instance }) => cloud.shelve(instance)));
   idleResults.push(await awaitIdle(cluster.machines, 'long', context));
+  const goldenShelves = await recordBorrowers(context, shelves);
 
   const events = replacement ? ['base image replaced'] : [];
+  if (golden.withdrawal) {
+    await cloud.withdraw(golden.withdrawal);
+    events.push(`golden image ${golden.withdrawal.kind}`);
+  }
   idleResults.push(await passHalfNight(context));
   for (const fault of faults) events.push(await injectFault(context, fault));
   idleResults.push(await passHalfNight(context));
@@ -44,6 +53,7 @@ export async function runDay(context: MonthContext, planned: PlannedDay): Promis
     day,
     events,
     shelves: shelves.length,
+    goldenShelves,
     unshelves,
     storeBytes: sumOf([...evening.storeBytes, ...morning.storeBytes], ([, bytes]) => bytes),
     aloneBytes: evening.aloneBytes + morning.aloneBytes,
@@ -59,6 +69,21 @@ export async function passHalfNight(context: MonthContext): Promise<IdleResult> 
   return await awaitIdle(context.cluster.machines, 'long', context);
 }
 
+/** Asks the shelving hosts which snapshots of golden images are borrowing, and adds those to `borrowers`. */
+async function recordBorrowers(context: MonthContext, shelves: readonly Placement[]): Promise<readonly GoldenShelve[]> {
+  const { cloud, cluster, borrowers, signal } = context;
+  const lists = await Promise.all(cluster.hosts.map(({ daemon }) => daemon.client.call(listFetches, {}, { signal })));
+  const results: GoldenShelve[] = [];
+  for (const { instance, host } of shelves.filter((each) => each.instance.base >= FIRST_GOLDEN)) {
+    const { id } = cloud.snapshotOf(instance);
+    const outcome = lists[host]?.find(({ image, via }) => image === id && via === 'shelve')?.cause;
+    const isBorrowing = outcome?.startsWith('deduplicated') === true;
+    if (isBorrowing) borrowers.add(id);
+    results.push({ snapshot: id, isAllowed: !cloud.baseOf(instance).withdrawn, isBorrowing, outcome });
+  }
+  return results;
+}
+
 /** Injects the fault and resolves to its description for the report. */
 async function injectFault(context: MonthContext, fault: MachineFault): Promise<string> {
   const { cloud, cluster } = context;
@@ -72,7 +97,8 @@ async function injectFault(context: MonthContext, fault: MachineFault): Promise<
 }
 
 /** Runs the day's mass unshelve, with all unshelves running concurrently. */
-async function runUnshelves({ cloud, cluster, signal }: MonthContext, planned: PlannedDay, evening: Traffic) {
+async function runUnshelves(context: MonthContext, planned: PlannedDay, evening: Traffic) {
+  const { cloud, cluster, borrowers, signal } = context;
   const { snapshots: forecasts } = await cluster.seeders[0].daemon.client.call(showShelved, {}, { signal });
   const unshelve = async (placement: Placement) => {
     const snapshot = cloud.snapshotOf(placement.instance);
@@ -95,6 +121,7 @@ async function runUnshelves({ cloud, cluster, signal }: MonthContext, planned: P
       isOfLastNight: planned.shelves.some((each) => each.instance === instance),
       isRight: await cloud.isDiskCorrect(instance),
       isPrepared,
+      borrowedFrom: borrowers.has(snapshot.id) ? (cloud.baseOf(instance).withdrawn ?? 'available') : undefined,
       imageBytes: snapshot.sizeBytes,
       foretoldBytes: forecast?.storeBytes,
       unready: forecast?.unready?.reason,

@@ -42,10 +42,10 @@ export async function runMonth(plan: MonthPlan, { logs, onDay, signal }: RunOpti
     await mkdir(join(directory, 'calendar'));
     const calendar = await createCalendar(join(directory, 'calendar'));
     const site = { directory, calendar, lifecycle, signal: AbortSignal.any([signal, lifecycle.signal]) };
-    const cloud = new MonthCloud(site);
+    const cloud = new MonthCloud({ ...site, projects: plan.projects });
     const glance = { glanceUrl: await cloud.start(), token: cloud.token };
     const cluster = await createMonthCluster({ ...site, ...glance, script, logs: logs ?? directory }, plan);
-    const context = { calendar, cloud, cluster, signal };
+    const context = { calendar, cloud, cluster, borrowers: new Set<string>(), signal };
 
     await createOldSnapshots(context, plan);
     await cluster.install();
@@ -80,8 +80,8 @@ async function createOldSnapshots({ cloud, cluster }: MonthContext, { past }: Mo
 }
 
 /**
- * Searches the machines for guest data twice. The first search tolerates deleted data in packs that are still in use,
- * so a second search runs after all snapshots and base files have been deleted.
+ * Searches the machines for private data twice. The first search tolerates deleted data in packs that are still in use,
+ * so a second search runs after all golden images, snapshots and base files have been deleted.
  */
 async function searchMachines(context: MonthContext): Promise<MonthResult['privateBytes']> {
   const { cloud, cluster } = context;
@@ -93,6 +93,7 @@ async function searchMachines(context: MonthContext): Promise<MonthResult['priva
   };
   await cloud.deleteAll('running');
   const atEnd = await searchNextMorning();
+  await cloud.deleteGoldenImages();
   await cloud.deleteAll('shelved');
   await cloud.beginDay(Infinity);
   return { atEnd, afterDeletingAll: await searchNextMorning() };

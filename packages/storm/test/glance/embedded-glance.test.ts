@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto';
 import { afterEach, beforeEach, expect, test } from 'vitest';
-import { ID, serveGlance } from './served-glance.ts';
+import { ID, serveGlance, TENANT } from './served-glance.ts';
 import type { ServedGlance } from './served-glance.ts';
 
 const BYTES = Uint8Array.from({ length: 300_000 }, (_, i) => (i * 7) % 251);
@@ -17,6 +17,18 @@ const dataOf = async (range?: string): Promise<Response> =>
 test('rejects requests with an invalid token', async () => {
   for (const path of ['/v2/images', `/v2/images/${ID}/file`, '/v2/schemas/image'])
     expect((await served.request(path, { headers: { 'x-auth-token': 'other' } })).status).toBe(401);
+});
+
+test("shows another project's image only while it is shared", async () => {
+  const post = (path: string, body: object) => served.request(path, { method: 'POST', body: JSON.stringify(body) });
+  const show = async (id: string): Promise<number> =>
+    (await served.request(`/v2/images/${id}`, { headers: { 'x-auth-token': TENANT.token } })).status;
+  await post('/v2/images', { id: 'golden', visibility: 'shared' });
+  expect([await show(ID), await show('golden')]).toEqual([200, 404]);
+  await post('/v2/images/golden/members', { member: TENANT.project });
+  expect(await show('golden')).toBe(200);
+  await served.request(`/v2/images/golden/members/${TENANT.project}`, { method: 'DELETE' });
+  expect(await show('golden')).toBe(404);
 });
 
 test('returns the metadata of known images, and 404 for unknown ones', async () => {

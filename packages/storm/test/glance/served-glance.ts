@@ -9,6 +9,8 @@ import type { EmbeddedGlance } from '../../src/glance/embedded-glance.ts';
 
 export const ID = '3f1e2d4c-0000-4000-8000-00000000000a';
 export const TOKEN = 'secret';
+/** A project without administrator rights. */
+export const TENANT = { token: 'tenant-secret', project: 'beta' };
 
 type Requesting = Omit<RequestInit, 'headers'> & { readonly headers?: Readonly<Record<string, string>> };
 
@@ -32,7 +34,8 @@ export async function serveGlance(
   await writeFile(join(directory, ID), bytes);
   const sha512 = createHash('sha512').update(bytes).digest('hex');
   const images = [{ id: ID, name: 'base', sizeBytes: bytes.length, sha512, visibility: 'public' }] as const;
-  const options = { token: TOKEN, storeDirectory: directory, readDelayMs: 0, workers, images };
+  const projects = new Map([[TENANT.token, TENANT.project]]);
+  const options = { token: TOKEN, projects, storeDirectory: directory, readDelayMs: 0, workers, images };
   const glance = createEmbeddedGlance({ clock }, options);
   await new Promise<void>((resolve) => glance.server.listen(0, '127.0.0.1', resolve));
   const url = `http://127.0.0.1:${(glance.server.address() as AddressInfo).port}`;

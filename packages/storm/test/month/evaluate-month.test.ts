@@ -9,13 +9,23 @@ const unshelve: UnshelveResult = {
   isOfLastNight: true,
   isRight: true,
   isPrepared: true,
+  borrowedFrom: undefined,
   imageBytes: 100,
   foretoldBytes: 0,
   unready: undefined,
   shelveBytes: 0,
   unshelveBytes: 0,
 };
-const goodDay = { events: [], shelves: 1, unshelves: [unshelve], storeBytes: 0, aloneBytes: 100, cpuSeconds: 1 };
+const golden = { snapshot: '', isAllowed: true, isBorrowing: true, outcome: undefined };
+const goodDay = {
+  events: [],
+  shelves: 1,
+  goldenShelves: [golden],
+  unshelves: [unshelve],
+  storeBytes: 0,
+  aloneBytes: 100,
+  cpuSeconds: 1,
+};
 const nothing = { leftBytes: 0, files: [], sharedBytes: 0, livingBytes: 1 };
 
 /** Returns fifteen passing days, with `change` applied to one of them. */
@@ -42,6 +52,9 @@ test.each([
   ['forecast', monthWith(2, withUnshelve({ isOfLastNight: false, unshelveBytes: 141 }))],
   ['private data', monthWith(2, {}, { ...nothing, leftBytes: 1 })],
   ['private data', monthWith(2, {}, { ...nothing, livingBytes: 0 })],
+  ['golden image', monthWith(2, { goldenShelves: Array(2).fill({ ...golden, isBorrowing: false }) })],
+  ['golden image', monthWith(2, { goldenShelves: [{ ...golden, isAllowed: false }] })],
+  ['golden image', { ...monthWith(1, {}), days: monthWith(1, {}).days.map((day) => ({ ...day, goldenShelves: [] })) }],
   ['CPU time', monthWith(15, { cpuSeconds: 3.2 })],
 ])('fails only the "%s" check when a single measurement misses its target', (what, month) => {
   expect(evaluateMonth(month).filter(({ isMet }) => !isMet)).toMatchObject([{ what: expect.stringContaining(what) }]);

@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
 import { findPrivateBytes } from '../../src/month/find-private-bytes.ts';
-import { baseContent, guestWrite } from '../../src/month/guest-disks.ts';
+import { baseContent, CLUSTER_BYTES, FIRST_GOLDEN, guestWrite } from '../../src/month/guest-disks.ts';
 
 const living = guestWrite(1, 0).bytes;
 const deleted = guestWrite(2, 0).bytes;
@@ -36,6 +36,14 @@ test("tolerates deleted data in a pack that holds an existing snapshot's data, b
     'a/2.pack': Buffer.concat([deleted, baseContent(0)]),
   });
   expect(found).toMatchObject({ leftBytes: deleted.length, sharedBytes: deleted.length });
+});
+
+test("finds a deleted golden image's data, unless an existing snapshot still uses its pack", async () => {
+  const golden = baseContent(FIRST_GOLDEN);
+  const goldenBytes = 32 * CLUSTER_BYTES;
+  expect(await search({ 'a/1.pack': golden })).toMatchObject({ leftBytes: goldenBytes });
+  const found = await search({ 'a/1.pack': golden, 'glance/borrower': golden.subarray(0, CLUSTER_BYTES) });
+  expect(found).toMatchObject({ leftBytes: 0, sharedBytes: goldenBytes - CLUSTER_BYTES });
 });
 
 test('tolerates deleted data on a host whose base file still contains it, but not on other hosts', async () => {

@@ -17,9 +17,14 @@ test('plans only actions that are valid for the current state of the instance an
       const shelved = new Set(past.map(({ instance }) => instance));
       const running = new Map<unknown, number>();
       const bases = new Set([1, 2]);
-      for (const { replacement, boots, shelves, unshelves, deletions } of schedule) {
+      const users = new Map<number, number>();
+      for (const { replacement, golden, boots, shelves, unshelves, deletions } of schedule) {
         if (replacement) expect(bases.add(replacement.published).delete(replacement.retired)).toBe(true);
-        expect(boots.every(({ instance }) => bases.has(instance.base))).toBe(true);
+        for (const { base, user } of golden.published) users.set(base, user);
+        expect(boots.every(({ instance: { base, project } }) => bases.has(base) || users.get(base) === project)).toBe(
+          true,
+        );
+        if (golden.withdrawal) users.delete(golden.withdrawal.base);
         for (const { instance, host } of boots) running.set(instance, host);
         expect(new Map(shelves.map(({ instance, host }) => [instance, host]))).toEqual(running);
         running.clear();
@@ -28,6 +33,21 @@ test('plans only actions that are valid for the current state of the instance an
         for (const { instance, host } of unshelves) running.set(instance, host);
         expect(deletions.every((instance) => running.delete(instance) || shelved.delete(instance))).toBe(true);
       }
+    }),
+    { numRuns: 20 },
+  );
+});
+
+test('unshelves a fresh snapshot of each golden image on the morning after its project loses access to it', () => {
+  fc.assert(
+    fc.property(seeds, (seed) => {
+      const kinds = monthOf(seed).schedule.flatMap(({ golden: { withdrawal, available }, shelves, unshelves }) => {
+        if (!withdrawal || !available.some(({ base }) => base === withdrawal.base)) return [];
+        const fresh = shelves.map(({ instance }) => instance).filter(({ base }) => base === withdrawal.base);
+        expect(unshelves.some(({ instance }) => fresh.includes(instance))).toBe(true);
+        return withdrawal.kind;
+      });
+      expect(new Set(kinds)).toEqual(new Set(['deleted', 'unshared']));
     }),
     { numRuns: 20 },
   );
