@@ -60,7 +60,7 @@ export interface Uploader {
    */
   readonly findAllowed: (ref: ImageRef, options: { readonly signal: AbortSignal }) => Promise<GlanceImage | undefined>;
   /** Resolves once the ingest should start reading, because the upload has finished or is blocked. Never rejects. */
-  readonly overdue: Promise<void>;
+  readonly overdue: Promise<'finished' | 'blocked'>;
 }
 
 interface IngestOptions {

@@ -23,3 +23,4 @@ export {
   type Unready,
   type UnreadyReason,
 } from './shelved/forecast.ts';
+export { keepsBase } from './pin.ts';

@@ -5,18 +5,22 @@
  *
  * Deduplication is only an optimization, so every failure results in a reason rather than an error.
  */
-import { imageRef, isGlanceId, publicScope } from '@quarry/content';
+import { imageRef, isGlanceId, packBytes, publicScope } from '@quarry/content';
 import type { ImageRef } from '@quarry/content';
 import { findPrivateBase, findPublicRawImage, openImageFile, type DownloadDeps } from '@quarry/download';
 import type { PendingImage, Uploader } from '@quarry/gateway';
 import type { IngestBase } from '@quarry/image';
-import type { NovaApi } from '@quarry/nova/host';
-import { isShelvedName } from '@quarry/pins';
-import { messageOf, unlessAborted, type Abortable, type Clock } from '@quarry/runtime';
+import { isElsewhere, type NovaApi } from '@quarry/nova/host';
+import { isShelvedName, keepsBase } from '@quarry/pins';
+import { formatBytes, messageOf, unlessAborted, type Abortable, type Clock } from '@quarry/runtime';
 
 export interface SnapshotBaseDeps extends DownloadDeps {
   /** Undefined if `nova.url` is not set. */
   readonly nova: Pick<NovaApi, 'show'> | undefined;
+  /** Resolves to this host's name in Nova, as reported by the disk writer. */
+  readonly findNovaHost: (options: Abortable) => Promise<string | undefined>;
+  /** Resolves to this host's `capacityWithBasesBytes`. */
+  readonly readReplicaCapacity: () => Promise<number>;
 }
 
 /** `reason` is a clause for operators. Both fields are undefined if the upload has no private base image. */
@@ -29,9 +33,9 @@ export interface SnapshotBase {
 const MAX_WAIT_MS = 240_000;
 
 /**
- * The upload continues into the spool in the meantime. This function waits for at least `minWaitMs`, and beyond that
- * only while the upload is running freely, so that it delays neither the upload nor the offer of a large snapshot.
- * Rejects only with the signal's reason.
+ * The upload continues into the spool in the meantime, and this function gives up as soon as the upload is blocked.
+ * Otherwise it waits for at least `minWaitMs`, and beyond that only while the upload is running, so that it does not
+ * delay the offer. Rejects only with the signal's reason.
  */
 export async function findSnapshotBase(
   deps: SnapshotBaseDeps,
@@ -78,6 +82,11 @@ async function lookUp(
   // Checking this first saves two requests to Glance for every instance of a public image.
   if (await isPublic(ref)) return {};
 
+  // Users can also set `instance_uuid`, so it must not select an instance whose data this host does not already have.
+  progress.waitingFor = 'the disk writer';
+  if (shown.hostId !== undefined && isElsewhere(shown, (await deps.findNovaHost(options)) ?? ''))
+    return { reason: 'Nova reports that its instance is on another host' };
+
   progress.waitingFor = 'Glance';
   const allowed = await findAllowed(ref, options);
   if (!allowed) return { reason: `image ${ref} is deleted, deactivated, or not available to the user who shelved` };
@@ -87,15 +96,23 @@ async function lookUp(
   const found = await findPrivateBase(deps, allowed, options);
   const secret = found?.record.secret;
   if (!found || !secret) return { reason: `no connected host has a signed manifest of image ${ref}` };
+  if (found.manifest.privateBase) return { reason: `image ${ref} itself borrows chunks from another image` };
   await using file = openImageFile(deps, found);
-  await file.describe(undefined, options);
+  const descriptorOf = await file.describe(undefined, options);
+  // A replica does not pin a base image of this size, so the borrowed chunks could be evicted from every host.
+  const baseBytes = found.manifest.packs.reduce((sum, pack) => sum + packBytes(descriptorOf(pack)), 0);
+  if (!keepsBase(baseBytes, await deps.readReplicaCapacity()))
+    return {
+      reason: `image ${ref} (${formatBytes(baseBytes)}) exceeds half of this host's replica capacity. Raise cache.maxBytes`,
+    };
   const { imageBytes, hash, dedupScope } = allowed;
   return { base: { key: { ref, imageBytes, hash, dedupScope, secret }, manifest: found.manifest } };
 }
 
-function startDeadline(clock: Clock, minWaitMs: number, overdue: Promise<void>): Abortable & Disposable {
+function startDeadline(clock: Clock, minWaitMs: number, overdue: Uploader['overdue']): Abortable & Disposable {
   const expired = new AbortController();
   const expire = (): void => expired.abort(new Error('the search for the base image timed out'));
+  void overdue.then((cause) => (cause === 'blocked' ? expire() : undefined));
   const cancels = [
     clock.after(minWaitMs, () => void overdue.then(expire)),
     clock.after(Math.max(minWaitMs, MAX_WAIT_MS), expire),

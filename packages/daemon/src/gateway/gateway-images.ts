@@ -11,11 +11,14 @@ import { recordDedup, type DedupOutcome } from '../images/record-dedup.ts';
 import { createDownloadSpace, type DownloadSpaceDeps } from './download-space.ts';
 import { findSnapshotBase, type SnapshotBase, type SnapshotBaseDeps } from './find-snapshot-base.ts';
 
-interface GatewayImagesDeps extends Omit<DownloadDeps, 'compute'>, IngestDeps, Omit<DownloadSpaceDeps, 'clock'> {
+interface GatewayImagesDeps
+  extends Pick<SnapshotBaseDeps, 'nova' | 'findNovaHost' | 'readReplicaCapacity'>,
+    Omit<DownloadDeps, 'compute'>,
+    IngestDeps,
+    Omit<DownloadSpaceDeps, 'clock'> {
   readonly compute: Compute;
   readonly reads: ImageReads;
   readonly downloads: Pick<Downloads, 'begin'>;
-  readonly nova: SnapshotBaseDeps['nova'];
   /** Called when a client requests an image. */
   readonly onRequested: (image: GlanceImage) => void;
   /** See `ClusterImages.noteCaller`. */

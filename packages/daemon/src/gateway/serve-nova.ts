@@ -45,6 +45,8 @@ export function serveNova(
         reads,
         downloads,
         nova: novaUrl === '' ? undefined : createNovaApi({ url: novaUrl, caFile: base.config.origin.caFile }),
+        findNovaHost: async (options) => (await disk.writer.status(options)).host,
+        readReplicaCapacity: async () => (await images.pins.readCapacity()).capacityWithBasesBytes,
         signer: disk.signer,
         growHeap: cluster.growHeap,
         stayWithinBudget: images.stayWithinBudget,

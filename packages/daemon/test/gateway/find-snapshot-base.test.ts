@@ -1,3 +1,4 @@
+import { createHash } from 'node:crypto';
 import { imageRef, publicScope, rawImageRef } from '@quarry/content';
 import type { GlanceImage, PendingImage, Uploader } from '@quarry/gateway';
 import { ingestImage } from '@quarry/image';
@@ -17,6 +18,8 @@ const OTHER = imageRef('22222222-2222-4222-8222-222222222222');
 const PUBLIC = imageRef('33333333-3333-4333-8333-333333333333');
 const never = (): Promise<never> => new Promise(() => {});
 
+const hostIdOf = (host: string): string => createHash('sha224').update(`tenant${host}`).digest('hex');
+
 type Instance = NonNullable<Awaited<ReturnType<NovaApi['show']>>>;
 const shelving: Instance = {
   vmState: 'active',
@@ -24,7 +27,7 @@ const shelving: Instance = {
   image: GOLDEN,
   flavorGiB: 1,
   project: 'tenant',
-  hostId: '',
+  hostId: hostIdOf('this-host'),
 };
 
 /** Creates a host whose seeder has signed two private images and a public one. Glance allows both private images. */
@@ -47,17 +50,39 @@ async function start() {
   const show = vi.fn<NovaApi['show']>(async () => shelving);
   const findAllowed = vi.fn<Uploader['findAllowed']>(async (ref) => inGlance(ref === GOLDEN ? golden : other));
   const swarm = createCacheBackedSwarm(host.cache, [seeder]);
-  const overdue = Promise.withResolvers<void>();
+  const overdue = Promise.withResolvers<Awaited<Uploader['overdue']>>();
   const uploader = { caller: { headers: { 'x-auth-token': 'token' } }, findAllowed, overdue: overdue.promise };
+  const readReplicaCapacity = vi.fn(async () => 2 ** 30);
   const upload = new AbortController();
   const find = (changes: Partial<PendingImage> = {}, { hasNova = true, minWaitMs = MIN_WAIT_MS } = {}) => {
-    const deps = { ...host, swarm, trust: { keys: [seeder.signer.publicKey] }, nova: hasNova ? { show } : undefined };
+    const deps = {
+      ...host,
+      swarm,
+      trust: { keys: [seeder.signer.publicKey] },
+      nova: hasNova ? { show } : undefined,
+      findNovaHost: async () => 'this-host',
+      readReplicaCapacity,
+    };
     const image = { ref: imageRef('snapshot'), dedupScope: TENANT_SCOPE, name: 'web-shelved', instance: 'web' };
     const options = { minWaitMs, signal: upload.signal };
     return findSnapshotBase(deps, { ...image, baseImage: undefined, ...changes }, uploader, options);
   };
   const allowed = inGlance(golden);
-  return { seeder, host, swarm, golden, allowed, addRawImage, show, findAllowed, uploader, overdue, upload, find };
+  return {
+    seeder,
+    host,
+    swarm,
+    golden,
+    allowed,
+    addRawImage,
+    show,
+    findAllowed,
+    uploader,
+    overdue,
+    upload,
+    find,
+    readReplicaCapacity,
+  };
 }
 
 type Site = Awaited<ReturnType<typeof start>>;
@@ -128,6 +153,16 @@ test.for<[string, string, (site: Site) => unknown]>([
   ],
   ['the instance has no image', 'no image', ({ show }) => show.mockResolvedValue({ ...shelving, image: undefined })],
   ['the image ID is not valid', 'no image', ({ show }) => show.mockResolvedValue({ ...shelving, image: '../x' })],
+  [
+    'the instance is on another host',
+    'another host',
+    ({ show }) => show.mockResolvedValue({ ...shelving, hostId: hostIdOf('other-host') }),
+  ],
+  [
+    'a replica could not pin the image',
+    'replica capacity',
+    ({ readReplicaCapacity, golden }) => readReplicaCapacity.mockResolvedValue(golden.manifest.imageBytes),
+  ],
   ['the Nova API fails', 'the Nova API failed: HTTP 503', ({ show }) => show.mockRejectedValue(failure)],
   ['Glance refuses the image', 'not available', ({ findAllowed }) => findAllowed.mockResolvedValue(undefined)],
   ['Glance fails', 'Glance failed: HTTP 503', ({ findAllowed }) => findAllowed.mockRejectedValue(failure)],
@@ -160,21 +195,30 @@ describe('the deadline', () => {
     ['the Nova API', ({ show }) => show.mockImplementation(never)],
     ['Glance', ({ findAllowed }) => findAllowed.mockImplementation(never)],
     ['the seeders', ({ swarm }) => vi.spyOn(swarm, 'findRecords').mockImplementation(never)],
-  ])('waits for %s for the minimum time if the upload is already overdue', async ([service, hang]) => {
+  ])('waits for %s for the minimum time if the upload has already finished', async ([service, hang]) => {
     const site = await start();
     hang(site);
-    site.overdue.resolve();
+    site.overdue.resolve('finished');
     const after = follow(site);
     expect(await after(MIN_WAIT_MS - 1)).toBeUndefined();
     expect(await after(1)).toEqual({ reason: `${service} did not respond in time` });
   });
 
-  test('waits beyond the minimum time until the upload is overdue, and then cancels its request', async () => {
+  test('gives up as soon as the upload is blocked', async () => {
+    const site = await start();
+    site.show.mockImplementation(never);
+    const after = follow(site);
+    expect(await after(1)).toBeUndefined();
+    site.overdue.resolve('blocked');
+    expect(await after(0)).toEqual(timedOut);
+  });
+
+  test('waits beyond the minimum time until the upload finishes, and then cancels its request', async () => {
     const site = await start();
     site.show.mockImplementation(never);
     const after = follow(site);
     expect(await after(2 * MIN_WAIT_MS)).toBeUndefined();
-    site.overdue.resolve();
+    site.overdue.resolve('finished');
     expect(await after(0)).toEqual(timedOut);
     expect(site.show.mock.lastCall?.[2]?.signal?.aborted).toBe(true);
   });

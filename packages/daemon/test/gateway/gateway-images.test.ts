@@ -51,6 +51,8 @@ function service(
       swarm,
       downloads: createDownloadTable(base),
       nova: undefined,
+      findNovaHost: async () => undefined,
+      readReplicaCapacity: async () => 0,
       reads: { ...swarm, ...reads },
       compute: createCompute({ maxThreads: 0 }),
       signer: ownSigner,
@@ -97,7 +99,11 @@ const opening = {
 };
 const collect = async (opened: { readonly bytes: AsyncIterable<Uint8Array> }): Promise<Buffer> =>
   Buffer.concat(await Array.fromAsync(opened.bytes));
-const uploader = { caller: { headers: {} }, findAllowed: async () => undefined, overdue: Promise.resolve() };
+const uploader = {
+  caller: { headers: {} },
+  findAllowed: async () => undefined,
+  overdue: Promise.resolve('finished' as const),
+};
 const upload = (images: ImageService, uploaded: Uint8Array, hash: ImageHash): Promise<void> =>
   images.ingest(image, () => inBlocks(uploaded), { signal, uploader, confirm: async () => hash });
 

@@ -115,7 +115,10 @@ export function createDownloadTable(deps: DownloadTableDeps, saved: readonly Dow
       // Replication of a snapshot can finish after its unshelve, and must not hide the record that explains the slow
       // unshelve.
       const awaited = ofImage.findLast(({ via }) => via === 'gateway' || via === 'unshelve');
-      const found = records.find(({ fetch }) => fetch === what) ?? (awaited?.slowUnshelve ? awaited : ofImage.at(-1));
+      // Likewise, it must not hide the record that explains how the snapshot was deduplicated.
+      const shelve = ofImage.findLast(({ via }) => via === 'shelve');
+      const latest = awaited ? ofImage.at(-1) : (shelve ?? ofImage.at(-1));
+      const found = records.find(({ fetch }) => fetch === what) ?? (awaited?.slowUnshelve ? awaited : latest);
       return found && explainDownload(found, place);
     },
     bytesByVia() {

@@ -48,9 +48,10 @@ export function startSeeding(
   });
   accepted.catch(() => {}); // the ingest can fail before it awaits this promise
 
-  const overdue = Promise.withResolvers<void>();
-  const hurry = (): void => overdue.resolve();
-  accepted.then(hurry, hurry);
+  const overdue = Promise.withResolvers<Awaited<Uploader['overdue']>>();
+  const hurry = (): void => overdue.resolve('blocked');
+  const finish = (): void => overdue.resolve('finished');
+  accepted.then(finish, finish);
 
   const confirm = async (uploadedBytes: number): Promise<ImageHash> => {
     await accepted;

@@ -110,7 +110,7 @@ export class PinService {
       if (decided instanceof RunningPin) added.push(decided);
       else refused.push(decided);
     await this.#awaitSettled([...added, ...removed], request.waitMs, { signal });
-    const capacity = request.isListing && from.isTrusted ? await this.#readCapacity() : undefined;
+    const capacity = request.isListing && from.isTrusted ? await this.readCapacity() : undefined;
 
     const isVisible = ({ pin }: RunningPin): boolean => from.isTrusted || pin.requester === from.peer;
     const listed = request.isListing ? this.#live().filter(isVisible) : [];
@@ -228,7 +228,7 @@ export class PinService {
   #create(pin: Pin, record: ImageRecord | undefined): RunningPin {
     const { works, clock, logger } = this.#deps;
     const reserve = (running: RunningPin, needs: PinNeeds): Promise<void> => this.#reserve(running, needs);
-    const space = { reserve, readCapacity: () => this.#readCapacity() };
+    const space = { reserve, readCapacity: () => this.readCapacity() };
     const running = new RunningPin(
       { table: this.#table, work: works[pin.owner], ...space, clock, logger },
       pin,
@@ -256,7 +256,8 @@ export class PinService {
     return this.#deps.isApproved(requester) ? requester : WAITING_HOSTS;
   }
 
-  async #readCapacity(): Promise<ReplicaCapacity & { readonly isVacating: boolean }> {
+  /** Returns the space that replicas of shelved snapshots can use on this host. */
+  async readCapacity(): Promise<ReplicaCapacity & { readonly isVacating: boolean }> {
     const { isDraining, readSpace } = this.#deps;
     // If the cache disk is failing, report zero capacity. The host's status reports the fault itself.
     const space = isDraining() ? undefined : await readSpace().catch(() => undefined);

@@ -74,9 +74,23 @@ export class SnapshotWork implements PinWork {
     // Only a new pin scans its base file. Otherwise, rechecking all pins after a restart would start all scans at once.
     const isNew = job.savedPacks().length === 0;
     const file = await this.#describe(() => findPinned(this.#deps, job), { signal });
-    // No seeder is guaranteed to keep borrowed chunks, so protect them from eviction until they are pinned.
-    const borrowed = this.#deps.cache.reference(file.found.manifest.privateBase?.packs ?? []);
-    return await this.#fill(job, file, isNew).finally(() => borrowed.release());
+    const borrowed = await this.#protectBorrowed(job, file);
+    return await this.#fill(job, file, isNew).finally(() => borrowed?.release());
+  }
+
+  /**
+   * No seeder is guaranteed to keep borrowed chunks, so they are protected from eviction until they are pinned. A base
+   * image that is too large to be pinned is not protected, because it would displace other replicas.
+   */
+  async #protectBorrowed(job: PinJob, { found: { manifest } }: NeededImage): Promise<PackReference | undefined> {
+    const { cache } = this.#deps;
+    if (!manifest.privateBase) return undefined;
+    const { packs } = manifest.privateBase;
+    const chunkCount = sumOf(Array.from(packs, (pack) => cache.present(pack)?.chunkCount ?? 0));
+    const { capacityWithBasesBytes } = await job.readCapacity();
+    return keepsBase(chunkCount * manifest.chunker.meanBytes, capacityWithBasesBytes)
+      ? cache.reference(packs)
+      : undefined;
   }
 
   async #fill(job: PinJob, file: NeededImage, isNew: boolean): Promise<string | undefined> {

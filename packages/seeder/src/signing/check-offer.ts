@@ -10,6 +10,7 @@ import {
   chunkNeeds,
   countChunks,
   decodeManifest,
+  digestEquals,
   encodeManifest,
   fixed64k,
   isRawImage,
@@ -102,13 +103,16 @@ export async function addOfferedPacks(
 }
 
 /**
- * Whether the base image is still signed and owns all packs that the offer borrows. Packs that the base image itself
- * borrows do not count. A negative result does not make the offer invalid, because the base image may have been deleted
- * or signed again since the upload.
+ * Whether the base image is still signed and owns all packs that the offer borrows, and the offer has its key. A base
+ * image that itself borrows is refused, because its key would lead to yet another image. A negative result does not make
+ * the offer invalid, because the base image may have been deleted or signed again since the upload.
  */
 async function ownsBorrowedPacks(deps: CheckDeps, { key, packs }: PrivateBase, options: Abortable): Promise<boolean> {
-  const base = await findPrivateBase(deps, key, options);
-  return base !== undefined && packs.isSubsetOf(new Set(ownPacksOf(base.manifest)));
+  // The offered secret is untrusted, so the lookup must not use it.
+  const { secret, ...image } = key;
+  const base = await findPrivateBase(deps, image, options);
+  if (!base?.record.secret || !digestEquals(base.record.secret, secret) || base.manifest.privateBase) return false;
+  return packs.isSubsetOf(new Set(ownPacksOf(base.manifest)));
 }
 
 /**

@@ -1,5 +1,5 @@
 // Tests offers that borrow packs from a private base image.
-import { ownPacksOf } from '@quarry/content';
+import { deriveImageSecret, ownPacksOf } from '@quarry/content';
 import type { PackDescriptor, PackId } from '@quarry/content';
 import { removeImage, type IngestBase } from '@quarry/image';
 import { expect, onTestFinished, test } from 'vitest';
@@ -27,7 +27,9 @@ async function start() {
       const { manifest } = await seeder.signing.signImage(seeder.origin, image, { offers });
       return { manifest, originBytes: seeder.originUse.readBytes };
     };
-    return { ...offered, sign };
+    // A host takes the base image's secret from the record that a seeder has signed.
+    const key = { ...offered.key, secret: await deriveImageSecret(seeder.signer, offered.key) };
+    return { ...offered, key, sign };
   };
   const base = await upload('golden', golden, { scope: BLUE });
   await base.sign();
@@ -62,6 +64,10 @@ const unusableBases: Record<string, (site: Site) => Promise<IngestBase>> = {
   },
   'is specified with the wrong hash': async ({ base }) => ({
     key: { ...base.key, hash: { algorithm: 'sha256', value: '0'.repeat(64) } },
+    manifest: base.manifest,
+  }),
+  'is specified with the wrong secret': async ({ base }) => ({
+    key: { ...base.key, secret: new Uint8Array(32) },
     manifest: base.manifest,
   }),
   async 'has itself borrowed the packs'({ upload, base }) {
