@@ -20,6 +20,8 @@ export interface Image {
 
 export interface Glance {
   readonly url: string;
+  /** The instances that the Nova API reports as shelving. */
+  readonly shelving: Set<string>;
   /** Total bytes of image data read from the Glance store. */
   sentBytes(): number;
   /** Creates an image in the `queued` state, ready for an upload. */
@@ -30,9 +32,11 @@ export interface Glance {
 const timeOf = (ms = Date.now()): string => new Date(ms).toISOString().replace(/\.\d+Z$/, 'Z');
 const DAY_MS = 86_400_000;
 const UNSHELVING = { 'OS-EXT-STS:vm_state': 'shelved_offloaded', 'OS-EXT-STS:task_state': 'spawning' };
+const SHELVING = { 'OS-EXT-STS:vm_state': 'active', 'OS-EXT-STS:task_state': 'shelving_image_uploading' };
 
 export async function startGlance(lifecycle: Lifecycle): Promise<Glance> {
   const images = new Map<string, Image>();
+  const shelving = new Set<string>();
   let sentBytes = 0;
 
   const create: Glance['create'] = (content, fields) => {
@@ -69,8 +73,11 @@ export async function startGlance(lifecycle: Lifecycle): Promise<Glance> {
     const [, , kind, id = '', file] = path.split('/');
     if (kind === 'servers') {
       const snapshot = images.values().find(({ record }) => record.instance_uuid === id);
-      const server = snapshot && { id, image: { id: snapshot.id }, flavor: { disk: 0 }, ...UNSHELVING };
-      return server ? [200, { server }] : [404, {}];
+      if (!snapshot) return [404, {}];
+      const state = shelving.has(id)
+        ? { image: { id: snapshot.record.base_image_ref }, ...SHELVING }
+        : { image: { id: snapshot.id }, ...UNSHELVING };
+      return [200, { server: { id, flavor: { disk: 0 }, ...state } }];
     }
     const image = images.get(id);
     if (!image) return [404, { message: `No image found with ID ${id}` }];
@@ -91,6 +98,7 @@ export async function startGlance(lifecycle: Lifecycle): Promise<Glance> {
   lifecycle.onClose('Glance', () => server.close().closeAllConnections());
   return {
     url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`,
+    shelving,
     sentBytes: () => sentBytes,
     create,
     add: (content, fields) => store(create(content, fields), content.read()),

@@ -11,15 +11,19 @@ import { bundled } from '../processes.ts';
 import { baseDisk, changedDisk, checkDisk, countRuns, type Disk } from './disks.ts';
 import { beginStep, tableOf, type Step } from './resource-usage.ts';
 import { destroy, diskPathOf, shelve, unshelve } from './nova.ts';
-import { MKFS, startSite, waitFor, type Host, type Site } from './site.ts';
+import { startSite, waitFor, type Host, type Site } from './site.ts';
 
 /** The size of the base image, as a fraction of the size of the changed blocks. */
 const BASE_FRACTION = 0.2;
-const fileSystems = Object.keys(MKFS) as readonly (keyof typeof MKFS)[];
+const PARTS = {
+  xfs: { fileSystem: 'xfs', visibility: 'public' },
+  ext4: { fileSystem: 'ext4', visibility: 'public' },
+  'xfs-private-base': { fileSystem: 'xfs', visibility: 'private' },
+} as const;
 
 export const night: Bench = {
   about: 'I/O and CPU time on each machine for shelving, replicating and unshelving one snapshot',
-  parts: fileSystems,
+  parts: Object.keys(PARTS),
   sizeBytes: 512 * 2 ** 20,
   runs: 1,
   async run(options) {
@@ -30,17 +34,17 @@ export const night: Bench = {
     const base = baseDisk(BASE_FRACTION * sizeBytes);
     const disk = changedDisk(base, sizeBytes);
     const nights: Record<string, readonly Step[]> = {};
-    for (const fileSystem of fileSystems.filter((name) => only.length === 0 || only.includes(name))) {
+    for (const [name, part] of Object.entries(PARTS).filter(([name]) => only.length === 0 || only.includes(name))) {
       const lifecycle = createLifecycle();
       try {
-        const site = await startSite(base, { command, directory, fileSystem, lifecycle, signal });
-        nights[fileSystem] = await runCycle(site, disk, options);
+        const site = await startSite(base, { command, directory, ...part, lifecycle, signal });
+        nights[name] = await runCycle(site, disk, options);
       } finally {
         await lifecycle.close();
       }
     }
     const changedRuns = countRuns(disk);
-    const tables = Object.entries(nights).map(([fileSystem, steps]) => tableOf(fileSystem, steps));
+    const tables = Object.entries(nights).map(([name, steps]) => tableOf(name, steps));
     const heading = `${formatBytes(sizeBytes)} of changed blocks in ${changedRuns} extents. Sizes are in MiB.`;
     return { text: [heading, ...tables].join('\n\n'), stats: { runs: 1, changedRuns, nights } };
   },

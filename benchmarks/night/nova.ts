@@ -32,6 +32,7 @@ function beginAction(host: Host, { signal }: Abortable) {
 export async function shelve(site: Site, host: Host, disk: Disk, options: Abortable): Promise<Image> {
   const fields = { image_type: 'snapshot', instance_uuid: randomUUID(), base_image_ref: site.baseImage };
   const image = site.glance.create(qcow2Of(disk), { name: 'server-shelved', ...fields });
+  site.glance.shelving.add(fields.instance_uuid);
   using action = beginAction(host, options);
   await action.finish(image.id);
   await action.finish(`${image.id}/file`, image.content.read());
@@ -44,7 +45,13 @@ export function diskPathOf({ instances }: Host, { record }: Image): string {
 }
 
 /** Performs Nova's steps of an unshelve, up to the point where the guest could start. */
-export async function unshelve({ prefix }: Site, host: Host, image: Image, { signal }: Abortable): Promise<void> {
+export async function unshelve(
+  { glance, prefix }: Site,
+  host: Host,
+  image: Image,
+  { signal }: Abortable,
+): Promise<void> {
+  glance.shelving.delete(String(image.record.instance_uuid));
   const disk = diskPathOf(host, image);
   const snapshotFile = basePathOf(host.instances, image.id);
   await mkdir(dirname(disk));

@@ -45,6 +45,8 @@ interface SiteOptions extends Abortable {
   readonly command: readonly string[];
   readonly directory: string;
   readonly fileSystem: keyof typeof MKFS;
+  /** The base image's visibility in Glance. */
+  readonly visibility: 'public' | 'private';
   /** Closing it stops the processes and deletes their files. */
   readonly lifecycle: Lifecycle;
 }
@@ -68,7 +70,7 @@ export function waitFor(findProblem: () => Promise<string | undefined>, { signal
 /** Creates and mounts a loop device on a sparse file, with discard enabled so that freed blocks are released. */
 async function mountVolume({ directory, fileSystem, lifecycle, signal }: SiteOptions): Promise<string> {
   const [root, volume] = [join(directory, fileSystem), join(directory, 'volume')];
-  await mkdir(root);
+  await mkdir(root, { recursive: true });
   await runToEnd(['truncate', '--size=500G', volume], { signal });
   await runToEnd([...MKFS[fileSystem], volume], { signal });
   await runToEnd(['mount', '-o', 'loop,discard', volume, root]);
@@ -84,13 +86,15 @@ async function mountVolume({ directory, fileSystem, lifecycle, signal }: SiteOpt
  * start.
  */
 export async function startSite(base: Disk, options: SiteOptions): Promise<Site> {
-  const { command, lifecycle, signal } = options;
+  const { command, visibility, lifecycle, signal } = options;
   const cluster = await createCluster({ command, directory: await mountVolume(options) });
   lifecycle.onClose('the daemons', () => cluster.stop());
   const glance = await startGlance(lifecycle);
   const { url } = glance;
-  const { id: baseImage } = await glance.add(qcow2Of(base), { name: 'base', visibility: 'public', owner: 'operator' });
+  const { id: baseImage } = await glance.add(qcow2Of(base), { name: 'base', visibility, owner: 'operator' });
   const seeder = await startGlanceSeeder(cluster, url, { token: TOKEN, flags: [...FLAGS, '--watch', '1m'] });
+  // A seeder reads a private image only on request.
+  if (visibility === 'private') await seeder.seed(baseImage, { getsRawImage: false });
   await waitFor(
     async () =>
       (await seeder.hasRawImage(baseImage)) ? undefined : "the seeder has not created the base image's raw image",

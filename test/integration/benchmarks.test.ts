@@ -67,19 +67,27 @@ describe('npm run bench', () => {
     [...missingForFuse, ...(isInstalled('xfsprogs') ? [] : ['xfsprogs'])],
     'the shelve/unshelve benchmark (night)',
     () => {
-      test("reads at most 1% of a local replica's changed blocks to unshelve on XFS, and all of them once after a restart", () => {
-        const { status, stdout, stderr, left } = run('night', '--size', '128MiB', '--only', 'xfs');
-        expect({ status, stderr, left }).toEqual({ status: 0, stderr: expect.not.stringContaining('Error'), left: [] });
-        const { xfs } = (jsonLine(stdout) as unknown as { nights: { xfs: readonly Step[] } }).nights;
-        expect(xfs.map(({ storeBytes }) => storeBytes)).toEqual(Array(8).fill(0));
-        const [onA = 0, onB = 0, restarted = 0, again = 0] = xfs.slice(3).map(({ readBytes }) => readBytes / 2 ** 20);
-        // The first unshelve in a process also reads program files. A full read of the base image would add 25 MiB.
-        const [changedMiB, codeMiB] = [128, 8];
-        expect(Math.max(onA, onB)).toBeLessThan(changedMiB / 100 + codeMiB);
-        expect(restarted).toBeGreaterThan(changedMiB);
-        expect(again).toBeLessThan(changedMiB / 100);
-        expect(commandLines().filter((line) => line.includes(directory))).toEqual([]);
-      });
+      test.for(['xfs', 'xfs-private-base'])(
+        "reads at most 1% of a local replica's changed blocks to unshelve, and all of them once after a restart (%s)",
+        (part) => {
+          const { status, stdout, stderr, left } = run('night', '--size', '128MiB', '--only', part);
+          expect({ status, stderr, left }).toEqual({
+            status: 0,
+            stderr: expect.not.stringContaining('Error'),
+            left: [],
+          });
+          const { nights } = jsonLine(stdout) as unknown as { nights: Record<string, readonly Step[]> };
+          const xfs = nights[part] ?? [];
+          expect(xfs.map(({ storeBytes }) => storeBytes)).toEqual(Array(8).fill(0));
+          const [onA = 0, onB = 0, restarted = 0, again = 0] = xfs.slice(3).map(({ readBytes }) => readBytes / 2 ** 20);
+          // The first unshelve in a process also reads program files. A full read of the base image would add 25 MiB.
+          const [changedMiB, codeMiB] = [128, 8];
+          expect(Math.max(onA, onB)).toBeLessThan(changedMiB / 100 + codeMiB);
+          expect(restarted).toBeGreaterThan(changedMiB);
+          expect(again).toBeLessThan(changedMiB / 100);
+          expect(commandLines().filter((line) => line.includes(directory))).toEqual([]);
+        },
+      );
     },
   );
 

@@ -72,7 +72,7 @@ export async function startReplicaSite() {
     startSeeder: (name: string, flags: readonly string[] = []) =>
       startGlanceSeeder(cluster, glance.url, { name, flags, token: identity.token }),
     startHost: (name: string, flags: readonly string[]) =>
-      startHost(cluster, { root, glanceUrl: glance.url, novaUrl: api.url }, name, flags),
+      startHost(cluster, { root, glanceUrl: glance.url, novaUrl: api.url }, name, flags, stoppedLater),
     async publish(visibility: 'community' | 'shared'): Promise<BaseImage> {
       const bytes = compressibleBytes(BASE_BYTES);
       bytes.set(EXT4_SIGNATURE.bytes, EXT4_SIGNATURE.offset);
@@ -113,17 +113,19 @@ export async function startReplicaSite() {
   };
 }
 
-async function startHost(
+/** Starts a node and a disk writer. The node stops with the cluster, and `stopLater` must stop the disk writer. */
+export async function startHost(
   cluster: Cluster,
   { root, glanceUrl, novaUrl }: Readonly<Record<'root' | 'glanceUrl' | 'novaUrl', string>>,
   name: string,
   joining: readonly string[],
+  stopLater: (writer: { stop(): Promise<void> }) => unknown,
 ) {
   const instances = join(root, `${name}-instances`);
   const socket = join(root, `${name}-writer`);
   await mkdir(join(instances, '_base'), { recursive: true });
   const args = ['writer', '--listen', socket, '--nova-set', `instances_path=${instances}`, '--unshelve-nova', novaUrl];
-  stoppedLater(startProcess('the disk writer', [process.execPath, daemonScript, ...args]));
+  stopLater(startProcess('the disk writer', [process.execPath, daemonScript, ...args]));
   const flags = ['--unshelve-nova', novaUrl, '--unshelve-instances', instances, '--unshelve-writer', socket];
   const startNode = () => startGatewayNode(cluster, name, glanceUrl, [...joining, ...flags]);
   let node = await startNode();
@@ -144,7 +146,7 @@ async function startHost(
   };
 }
 
-async function countPrepared({ client }: Member): Promise<number> {
+export async function countPrepared({ client }: Member): Promise<number> {
   const metrics = await client.call(showMetrics);
   return Number(/^quarry_unshelve_disks_total\{.*result="prepared".*\} (\d+)$/m.exec(metrics)?.[1] ?? 0);
 }

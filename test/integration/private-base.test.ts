@@ -1,0 +1,242 @@
+// Tests when a shelved snapshot borrows the chunks of its private base image, with real daemons, a real Glance and
+// Keystone, and Nova's own code. The tests share one site, and each uses its own images.
+import { createLifecycle } from '@quarry/runtime';
+import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest';
+import { evictPacks, listImages, searchAudit, showStatus } from '../../packages/daemon/src/control/control-api.ts';
+import { eventOf } from '../../packages/daemon/src/control/read-audit.ts';
+import { createGlanceClient } from '../glance/glance-client.ts';
+import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
+import type { Member } from './support/cluster.ts';
+import { hasSigned } from './support/gateway-node.ts';
+import { changeDisk, createInstance, maxReplicaBytes, startPrivateBaseSite } from './support/private-base-site.ts';
+import type { Golden, PrivateBaseSite, Snapshot } from './support/private-base-site.ts';
+import type { ReplicaHost } from './support/replica-site.ts';
+import { until } from './support/until.ts';
+
+const MIB = 2 ** 20;
+/** Large enough that a replica without deduplication exceeds `maxReplicaBytes`. */
+const GOLDEN_MIB = 6;
+const CHANGED_MIB = 2;
+
+async function findListing({ client }: Member, { id }: Golden) {
+  return (await client.call(listImages, {})).find(({ image }) => image === id);
+}
+
+describeWithOpenStack('a shelved snapshot', () => {
+  const lifecycle = createLifecycle();
+  let site: PrivateBaseSite;
+  let a: ReplicaHost;
+  let b: ReplicaHost;
+  beforeAll(async () => {
+    site = await startPrivateBaseSite(lifecycle);
+    [a, b] = await Promise.all([site.startHost('a'), site.startHost('b')]);
+  });
+  afterAll(() => lifecycle.close());
+  afterEach(async () => {
+    site.apiChanges.findStatus = undefined;
+    await site.seeder.start();
+  });
+
+  /** Publishes a golden image and boots it on `host`. */
+  const bootGolden = async (host = a, format: 'raw' | 'qcow2' | 'compressed' = 'qcow2'): Promise<Golden> => {
+    const golden = await site.publish({ dataMiB: GOLDEN_MIB, format });
+    await site.boot(host, golden);
+    if (format !== 'raw') await until(() => site.seeder.hasRawImage(golden.id));
+    return golden;
+  };
+  const expectBorrows = async (snapshot: Snapshot, golden: Golden, changedMiB = CHANGED_MIB): Promise<void> => {
+    expect(await site.explain(snapshot)).toMatch(
+      new RegExp(`was deduplicated against private base image ${golden.id}`),
+    );
+    expect(await site.awaitReady(snapshot)).toBeLessThanOrEqual(maxReplicaBytes(changedMiB));
+    expect(await site.countStoreBytes(snapshot)).toBe(0);
+  };
+  const expectSelfContained = async (snapshot: Snapshot, reason: string): Promise<void> => {
+    expect(await site.explain(snapshot)).toContain(`not deduplicated against a private base image, because ${reason}`);
+    expect(await site.awaitReady(snapshot)).toBeGreaterThan(GOLDEN_MIB * MIB);
+    expect(await site.countStoreBytes(snapshot)).toBe(0);
+  };
+  /** Fails if `run` causes any of these images to be read from the Glance store. */
+  const withoutStoreReads = async (images: readonly Golden[], run: () => Promise<void>): Promise<void> => {
+    const before = await site.countStoreBytes(...images);
+    await run();
+    expect(await site.countStoreBytes(...images)).toBe(before);
+  };
+  const expectUnshelves = async (host: ReplicaHost, snapshot: Snapshot): Promise<void> => {
+    await site.expectPrepared(host, snapshot);
+    expect(await site.countStoreBytes(snapshot)).toBe(0);
+  };
+
+  describe('borrows the chunks of its golden image', () => {
+    test.for([
+      ['raw', 'raw'],
+      ['raw', 'qcow2'],
+      ['compressed', 'qcow2'],
+    ] as const)('when the image is %s and the snapshot is %s', async ([goldenFormat, snapshotFormat]) => {
+      const golden = await bootGolden(a, goldenFormat);
+      await withoutStoreReads([golden], async () => {
+        const snapshot = await site.shelve(a, await createInstance(golden), snapshotFormat);
+        await expectBorrows(snapshot, golden);
+        await expectUnshelves(b, snapshot);
+      });
+    });
+
+    test('when the image is qcow2, and again when the instance is later shelved on another host', async () => {
+      const golden = await bootGolden();
+      await withoutStoreReads([golden], async () => {
+        const first = await site.shelve(a, await createInstance(golden));
+        await expectBorrows(first, golden);
+        await expectUnshelves(b, first);
+        await site.cloud.as(site.cloud.alice).delete(first.id);
+        await site.awaitForgotten(first);
+
+        const second = await site.shelve(b, { ...first.instance, disk: await changeDisk(first.instance.disk, 3) });
+        await expectBorrows(second, golden, 2 * CHANGED_MIB);
+        await expectUnshelves(a, second);
+      });
+    });
+
+    test('when the image is itself a snapshot, so that base_image_ref names its public ancestor', async () => {
+      const ancestor = await site.publish({ dataMiB: GOLDEN_MIB, visibility: 'community' });
+      await site.boot(a, ancestor);
+      await until(() => site.seeder.hasRawImage(ancestor.id));
+      const template = await createInstance(ancestor, 2);
+      const golden = await site.takeSnapshot(a, { ...template, disk: await changeDisk(template.disk, 3) });
+      await hasSigned(a.node(), [golden.id]);
+      await site.boot(a, golden);
+      await until(() => site.seeder.hasRawImage(golden.id));
+
+      await withoutStoreReads([ancestor, golden], async () => {
+        const snapshot = await site.shelve(a, { ...(await createInstance(golden)), baseImageRef: ancestor.id });
+        await expectBorrows(snapshot, golden);
+        await expectUnshelves(b, snapshot);
+      });
+    });
+
+    test('and the audit log and `quarry purge` report where those chunks are', async () => {
+      const golden = await bootGolden();
+      const snapshot = await site.shelve(a, await createInstance(golden));
+      await expectBorrows(snapshot, golden);
+      const listKeys = async () => {
+        const query = { sinceMs: 0, limit: 100, image: golden.id };
+        return (await site.seeder.member().client.call(searchAudit, query)).entries.map(eventOf);
+      };
+      const key = { peer: b.node().id, image: golden.id, reason: 'base' };
+      await expect.poll(listKeys).toContainEqual(expect.objectContaining(key));
+
+      const purged = await site.run(b.node(), 'purge', golden.id, '--yes');
+      expect(purged).toMatchObject({ code: 0, out: expect.stringMatching(`borrow chunks[^]*\\n  ${snapshot.id}\\n$`) });
+      await withoutStoreReads([golden], () => expectUnshelves(b, snapshot));
+    });
+  });
+
+  describe('stays ready, while later snapshots no longer borrow,', () => {
+    const withdrawals = {
+      async deleted(golden: Golden) {
+        await site.cloud.as(site.cloud.bob).delete(golden.id);
+        await site.awaitForgotten(golden);
+      },
+      async deactivated(golden: Golden) {
+        await site.cloud.as(site.cloud.nova).deactivate(golden.id);
+        await site.awaitForgotten(golden);
+      },
+      unshared: (golden: Golden) => site.unshare(golden),
+    };
+
+    test.for(['deleted', 'deactivated', 'unshared'] as const)('after its golden image is %s', async (how) => {
+      const golden = await bootGolden();
+      await withoutStoreReads([golden], async () => {
+        const earlier = await site.shelve(a, await createInstance(golden));
+        await expectBorrows(earlier, golden);
+        await withdrawals[how](golden);
+
+        const later = await site.shelve(a, await createInstance(golden));
+        await expectSelfContained(later, `image ${golden.id} is deleted, deactivated, or not available`);
+        expect(await site.awaitReady(earlier)).toBeLessThanOrEqual(maxReplicaBytes(CHANGED_MIB));
+        // Even without Quarry, Nova can unshelve an instance of a deactivated image only where its base file exists.
+        await expectUnshelves(how === 'deactivated' ? a : b, earlier);
+      });
+    });
+  });
+
+  describe('becomes ready without borrowing, and without a store read,', () => {
+    test('if its golden image is deleted between the upload and the signing', async () => {
+      const golden = await bootGolden();
+      // The seeder cannot sign the snapshot until Glance has returned its metadata.
+      using held = site.seederProxy.hold((path) => path.startsWith('/v2/images/') && !path.includes(golden.id));
+      const snapshot = await site.shelve(a, await createInstance(golden));
+      expect(await site.explain(snapshot)).toContain('was deduplicated');
+      // Delete through the other host, because the seeder handles only one request per host at a time.
+      await createGlanceClient(b.node().url, site.cloud.bob.token).delete(golden.id);
+      for (const member of site.listMembers()) await until(async () => !(await findListing(member, golden)));
+      held[Symbol.dispose]();
+
+      await site.awaitReady(snapshot);
+      await expectSelfContained(snapshot, 'the base image was deleted or signed again before the snapshot was signed');
+      await expectUnshelves(b, snapshot);
+    });
+
+    test.for([
+      ['fails', () => 503, 'a request to the Nova API failed'],
+      ['never responds', () => new Promise<number>(() => {}), 'the Nova API did not respond in time'],
+    ] as const)('if the Nova API %s', async ([, findStatus, reason]) => {
+      const golden = await bootGolden();
+      site.apiChanges.findStatus = findStatus;
+      await withoutStoreReads([golden], async () => {
+        await expectSelfContained(await site.shelve(a, await createInstance(golden)), reason);
+      });
+    });
+
+    test('if base_image_ref is forged to name another private image with the same data', async () => {
+      const [actual, claimed] = [await bootGolden(), await bootGolden()];
+      await withoutStoreReads([actual, claimed], async () => {
+        const snapshot = await site.shelve(a, { ...(await createInstance(claimed)), image: actual.id });
+        await expectSelfContained(snapshot, `it shares no private chunks with image ${actual.id}`);
+      });
+    });
+
+    test("if the seeder is down, and no host has the golden image's manifest", async () => {
+      const golden = await site.publish({ dataMiB: GOLDEN_MIB });
+      await site.seeder.seed(golden.id, { getsRawImage: true });
+      await withoutStoreReads([golden], async () => {
+        await site.seeder.kill('SIGTERM');
+        const snapshot = await site.shelve(a, await createInstance(golden));
+        await site.explain(snapshot);
+        await site.seeder.start();
+        await expectSelfContained(snapshot, `no connected host has a signed manifest of image ${golden.id}`);
+      });
+    });
+  });
+
+  // Eviction affects every image on a daemon, so this test runs last.
+  test('borrows from a golden image that the seeder has evicted, whether or not another host has it', async () => {
+    const uncached = await bootGolden(b);
+    await b.node().client.call(evictPacks, { maxBytes: 0 });
+    const cachedOnB = await bootGolden(b);
+    // A seeder protects an image that it has just read for a host, until it needs the space or is restarted.
+    await site.seeder.kill('SIGTERM');
+    await site.seeder.start();
+    const isConnected = async ({ client }: Member): Promise<boolean> => {
+      const { peers, tracker } = await client.call(showStatus);
+      return peers === 2 && JSON.stringify(tracker).includes(site.seeder.id);
+    };
+    for (const member of site.listMembers()) await until(() => isConnected(member));
+    await site.seeder.member().client.call(evictPacks, { maxBytes: 0 });
+    for (const member of site.listMembers())
+      for (const golden of member === b.node() ? [uncached] : [uncached, cachedOnB]) {
+        const { localBytes = 0, rawImageBytes = 0 } = (await findListing(member, golden)) ?? {};
+        // Its qcow2 tables can be identical to those of a public image, which the seeder retains.
+        expect(localBytes + rawImageBytes).toBeLessThan(MIB);
+      }
+
+    await withoutStoreReads([uncached, cachedOnB], async () => {
+      const ofUncached = await site.shelve(a, await createInstance(uncached));
+      const ofCached = await site.shelve(a, await createInstance(cachedOnB));
+      await expectBorrows(ofUncached, uncached);
+      await expectBorrows(ofCached, cachedOnB);
+      // The blocks that the guest overwrote in the uncached image exist only in the store and in B's base file.
+      await expectUnshelves(b, ofUncached);
+      await expectUnshelves(a, ofCached);
+    });
+  });
+});

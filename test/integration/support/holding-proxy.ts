@@ -1,0 +1,36 @@
+import { once } from 'node:events';
+import { createServer, request as sendRequest } from 'node:http';
+import type { AddressInfo } from 'node:net';
+
+export interface HoldingProxy {
+  readonly url: string;
+  /** Delays every request whose path `matches`, until the result is disposed. */
+  hold(matches: (path: string) => boolean): Disposable;
+  stop(): Promise<void>;
+}
+
+/** Starts an HTTP proxy for `targetUrl`, so that a test can act before selected requests reach the server. */
+export async function startHoldingProxy(targetUrl: string): Promise<HoldingProxy> {
+  let held: { readonly matches: (path: string) => boolean; readonly released: Promise<void> } | undefined;
+  const server = createServer(async (request, response) => {
+    const { url: path = '', method, headers } = request;
+    if (held?.matches(path)) await held.released;
+    const forwarded = sendRequest(targetUrl + path, { method, headers, agent: false }, (reply) => {
+      reply.on('error', () => response.destroy());
+      reply.pipe(response.writeHead(reply.statusCode ?? 502, reply.headers));
+    });
+    forwarded.on('error', () => response.destroy());
+    response.on('close', () => forwarded.destroy());
+    request.pipe(forwarded);
+  });
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  return {
+    url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`,
+    hold(matches) {
+      const { promise: released, resolve } = Promise.withResolvers<void>();
+      held = { matches, released };
+      return { [Symbol.dispose]: resolve };
+    },
+    stop: async () => server.close().closeAllConnections(),
+  };
+}
