@@ -39,7 +39,7 @@ async function countAllocatedBytes(directories: readonly string[]): Promise<numb
 }
 
 /** Returns the files that contain `marker`. */
-async function searchFiles(directories: readonly string[], marker: Uint8Array): Promise<string[]> {
+async function searchFiles(directories: readonly string[], marker: Buffer): Promise<string[]> {
   const matches: string[] = [];
   for (const path of await listFiles(directories))
     if ((await readFile(path).catch(ignoreMissing))?.includes(marker)) matches.push(path);

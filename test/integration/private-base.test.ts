@@ -177,8 +177,8 @@ describeWithOpenStack('a shelved snapshot', () => {
     });
 
     test.for([
-      ['fails', () => 503, 'a request to the Nova API failed'],
-      ['never responds', () => new Promise<number>(() => {}), 'the Nova API did not respond in time'],
+      ['fails', (): number => 503, 'a request to the Nova API failed'],
+      ['never responds', (): Promise<number> => new Promise<number>(() => {}), 'the Nova API did not respond in time'],
     ] as const)('if the Nova API %s', async ([, findStatus, reason]) => {
       const golden = await bootGolden();
       site.apiChanges.findStatus = findStatus;
