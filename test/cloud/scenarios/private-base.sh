@@ -60,7 +60,7 @@ shared_base_image() {
   WHO=admin set_property "$image" os_shutdown_timeout 0
   project=$(sql 'select id from keystone.project where name = "alpha"')
   WHO=admin api POST "$GLANCE/images/$image/members" "{member: \"$project\"}" > /dev/null
-  create_flavor one 1 2> /dev/null || true # The flavor may already exist.
+  WHO=admin create_flavor one 1 2> /dev/null || true # The flavor may already exist.
   create_used_instances 2 "$image" c1 $GOLDEN_CHANGED_MIB
   await_raw_image "$image"
 
