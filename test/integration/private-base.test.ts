@@ -176,9 +176,16 @@ describeWithOpenStack('a shelved snapshot', () => {
       await expectUnshelves(b, snapshot);
     });
 
+    // Only the upload's request hangs. When Nova reads the snapshot's metadata afterward, the node queries the API again
+    // to find out whether that is an unshelve, and would wait for its full timeout.
+    const hangOnce = (): Promise<number> => {
+      site.apiChanges.findStatus = undefined;
+      return new Promise(() => {});
+    };
+
     test.for([
       ['fails', (): number => 503, 'a request to the Nova API failed'],
-      ['never responds', (): Promise<number> => new Promise<number>(() => {}), 'the Nova API did not respond in time'],
+      ['never responds', hangOnce, 'the Nova API did not respond in time'],
     ] as const)('if the Nova API %s', async ([, findStatus, reason]) => {
       const golden = await bootGolden();
       site.apiChanges.findStatus = findStatus;
