@@ -1,5 +1,5 @@
 import { once } from 'node:events';
-import { createServer, request as sendRequest } from 'node:http';
+import { createServer, type IncomingMessage, request as sendRequest, type ServerResponse } from 'node:http';
 import type { AddressInfo } from 'node:net';
 
 export interface HoldingProxy {
@@ -12,7 +12,7 @@ export interface HoldingProxy {
 /** Starts an HTTP proxy for `targetUrl`, so that a test can act before selected requests reach the server. */
 export async function startHoldingProxy(targetUrl: string): Promise<HoldingProxy> {
   let held: { readonly matches: (path: string) => boolean; readonly released: Promise<void> } | undefined;
-  const server = createServer(async (request, response) => {
+  async function forward(request: IncomingMessage, response: ServerResponse): Promise<void> {
     const { url: path = '', method, headers } = request;
     if (held?.matches(path)) await held.released;
     const forwarded = sendRequest(targetUrl + path, { method, headers, agent: false }, (reply) => {
@@ -22,7 +22,8 @@ export async function startHoldingProxy(targetUrl: string): Promise<HoldingProxy
     forwarded.on('error', () => response.destroy());
     response.on('close', () => forwarded.destroy());
     request.pipe(forwarded);
-  });
+  }
+  const server = createServer((request, response) => void forward(request, response));
   await once(server.listen(0, '127.0.0.1'), 'listening');
   return {
     url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`,
