@@ -17,7 +17,8 @@ test('lists the snapshots that are not ready, followed by the fix for each reaso
     db-shelved   6f1c2a4e-0000-4000-8000-000000000000    5 min  replication-failed    20.0 GiB  its disk is failing
 
     1 of 3 snapshots can be unshelved without reading from the Glance store.
-    1 replication-failed (20.0 GiB): A host cannot finish downloading its replica. Cause: its disk is failing.
+    1 replication-failed (20.0 GiB): A host cannot finish downloading its replica. Cause: its disk is
+    failing.
       Find the host with "quarry pin", then run "quarry doctor" on it.
     1 old (20.0 GiB): No new replicas are created for snapshots older than pins.recentMs.
       If you expect the instance to be unshelved, run "quarry prefetch IMAGE --hosts HOST"."
