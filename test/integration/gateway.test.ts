@@ -11,6 +11,7 @@ import { openSpool } from '@quarry/gateway';
 import { silentLogger, systemClock } from '@quarry/runtime';
 import { afterAll, afterEach, beforeAll, expect, onTestFinished, test } from 'vitest';
 import { createUpstream } from '../../packages/gateway/src/glance/upstream.ts';
+import { createThrottle } from '../../packages/gateway/src/glance/throttle.ts';
 import { gatewayDefaults } from '../../packages/gateway/src/options.ts';
 import { tokenExpires } from '../../packages/gateway/src/token-expiry.ts';
 import { patternBytes } from '../../packages/gateway/test/support/glance-images.ts';
@@ -159,7 +160,7 @@ describeWithOpenStack('the gateway in front of a real Glance', () => {
     const clock = { ...systemClock, sleep: async (ms: number) => void slept.push(ms) };
     const upstream = createUpstream({ clock: systemClock }, { url: cloud.glance.url });
     const headers = ['X-Auth-Token', cloud.alice.token, 'X-Service-Token', cloud.nova.token];
-    await tokenExpires({ clock, upstream, tuning: gatewayDefaults }, headers, new AbortController());
+    await tokenExpires({ clock, upstream, throttle: createThrottle(clock, upstream), tuning: gatewayDefaults }, headers, new AbortController());
     upstream.close();
     expect(slept[0]).toBe(gatewayDefaults.reserveAfterMs);
     expect(slept[1]).toBeGreaterThan(0);

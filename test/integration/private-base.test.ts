@@ -1,5 +1,8 @@
 // Tests when a shelved snapshot borrows the chunks of its private base image, with real daemons, a real Glance and
-// Keystone, and Nova's own code. The tests share one site, and each uses its own images.
+// Keystone, and Nova's own code. Also tests the request budget, which differs for public and private base images. The
+// tests share one site, and each uses its own images.
+import { mkdir, rm, writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
 import { createLifecycle } from '@quarry/runtime';
 import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest';
 import { evictPacks, listImages, searchAudit, showStatus } from '../../packages/daemon/src/control/control-api.ts';
@@ -8,8 +11,9 @@ import { createGlanceClient } from '../glance/glance-client.ts';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
 import type { Member } from './support/cluster.ts';
 import { hasSigned } from './support/gateway-node.ts';
+import { startHoldingProxy, type HoldingProxy } from './support/holding-proxy.ts';
 import { changeDisk, createInstance, maxReplicaBytes, startPrivateBaseSite } from './support/private-base-site.ts';
-import type { Golden, PrivateBaseSite, Snapshot } from './support/private-base-site.ts';
+import type { Golden, NovaHost, PrivateBaseSite, Snapshot } from './support/private-base-site.ts';
 import type { ReplicaHost } from './support/replica-site.ts';
 import { until } from './support/until.ts';
 
@@ -176,16 +180,9 @@ describeWithOpenStack('a shelved snapshot', () => {
       await expectUnshelves(b, snapshot);
     });
 
-    // Only the upload's request hangs. When Nova reads the snapshot's metadata afterward, the node queries the API again
-    // to find out whether that is an unshelve, and would wait for its full timeout.
-    const hangOnce = (): Promise<number> => {
-      site.apiChanges.findStatus = undefined;
-      return new Promise(() => {});
-    };
-
     test.for([
       ['fails', (): number => 503, 'a request to the Nova API failed'],
-      ['never responds', hangOnce, 'the Nova API did not respond in time'],
+      ['never responds', (): Promise<number> => new Promise(() => {}), 'the Nova API did not respond in time'],
     ] as const)('if the Nova API %s', async ([, findStatus, reason]) => {
       const golden = await bootGolden();
       site.apiChanges.findStatus = findStatus;
@@ -215,7 +212,7 @@ describeWithOpenStack('a shelved snapshot', () => {
     });
   });
 
-  // Eviction affects every image on a daemon, so this test runs last.
+  // Eviction affects every image on a daemon, so the tests that rely on cached images run before this one.
   test('borrows from a golden image that the seeder has evicted, whether or not another host has it', async () => {
     const uncached = await bootGolden(b);
     await b.node().client.call(evictPacks, { maxBytes: 0 });
@@ -244,6 +241,112 @@ describeWithOpenStack('a shelved snapshot', () => {
       // The blocks that the guest overwrote in the uncached image exist only in the store and in B's base file.
       await expectUnshelves(b, ofUncached);
       await expectUnshelves(a, ofCached);
+    });
+  });
+
+  // These tests add a third host, so they run last. The expected values are documented in docs/reference/openstack.md.
+  describe("adds only the documented requests with the tenant's token to those of stock Nova", () => {
+    let proxy: HoldingProxy;
+    let stock: NovaHost;
+    let c: ReplicaHost;
+    let linux: Golden;
+    /** Shelved before host C existed, so that C has no key for it. */
+    let foreign: Snapshot;
+    beforeAll(async () => {
+      linux = await site.publish({ dataMiB: GOLDEN_MIB, visibility: 'community' });
+      await site.boot(a, linux);
+      await until(() => site.seeder.hasRawImage(linux.id));
+      foreign = await site.shelve(a, await createInstance(linux));
+      await site.awaitReady(foreign);
+      proxy = await startHoldingProxy(site.cloud.glance.url);
+      lifecycle.onClose('the proxy', () => proxy.stop());
+      c = await site.startHost('c', [], proxy.url);
+      stock = { instances: join(site.root, 'stock'), node: () => proxy };
+      await mkdir(join(stock.instances, '_base'), { recursive: true });
+    });
+
+    /** Counts the requests that host C, stock Nova and the seeder send with the tenant's token during `action`. */
+    const countRequests = async (base: Golden, action: () => Promise<unknown>): Promise<Map<string, number>> => {
+      const proxies = [proxy, site.seederProxy];
+      const before = proxies.map(({ requests }) => requests.length);
+      await action();
+      const counts = new Map<string, number>();
+      for (const { method, url = '', headers } of proxies.flatMap(({ requests }, i) => requests.slice(before[i]))) {
+        if (headers['x-auth-token'] !== site.cloud.alice.token) continue;
+        const line = `${method} ${url.replace(base.id, 'BASE').replace(/[0-9a-f-]{36}/, 'SNAPSHOT')}`;
+        counts.set(line, (counts.get(line) ?? 0) + 1);
+      }
+      return counts;
+    };
+    const findExtraRequests = async (base: Golden, onStock: () => Promise<unknown>, onC: () => Promise<unknown>) => {
+      const [ofStock, ofQuarry] = [await countRequests(base, onStock), await countRequests(base, onC)];
+      expect(ofStock.size).toBeGreaterThan(0);
+      const lines = [...new Set([...ofStock.keys(), ...ofQuarry.keys()])];
+      const differences = lines.map((line) => [line, (ofQuarry.get(line) ?? 0) - (ofStock.get(line) ?? 0)] as const);
+      return Object.fromEntries(differences.filter(([, extra]) => extra !== 0));
+    };
+    const extraForBoot = (image: Golden) =>
+      findExtraRequests(
+        image,
+        () => site.boot(stock, image),
+        () => site.boot(c, image),
+      );
+    const extraForUnshelve = (base: Golden, snapshot: Snapshot) =>
+      findExtraRequests(
+        base,
+        () => site.unshelve(stock, snapshot),
+        () => site.expectPrepared(c, snapshot),
+      );
+    const shelveOnC = async (base: Golden) => {
+      const [first, second] = [await createInstance(base), await createInstance(base)];
+      // Nova deletes the disk only after the upload. Until then, it resembles the stale disk of a failed unshelve.
+      const directory = join(c.instances, second.id);
+      await mkdir(directory);
+      await writeFile(join(directory, 'disk'), '');
+      let novaRequests = 0;
+      site.apiChanges.findStatus = () => {
+        novaRequests += 1;
+        return 200;
+      };
+      let snapshot: Snapshot | undefined;
+      const extra = await findExtraRequests(
+        base,
+        () => site.shelve(stock, first),
+        async () => {
+          snapshot = await site.shelve(c, second);
+          await site.awaitReady(snapshot);
+        },
+      );
+      await rm(directory, { recursive: true });
+      return { extra, novaRequests, snapshot: snapshot ?? expect.unreachable() };
+    };
+    const BASE_PROBE = { 'GET /v2/images/BASE/file': 1 };
+
+    test('for a public image', async () => {
+      expect(await extraForBoot(linux)).toEqual({});
+      expect(await extraForUnshelve(linux, foreign)).toEqual({ ...BASE_PROBE, 'GET /v2/images/SNAPSHOT/file': 1 });
+      const { snapshot, ...shelve } = await shelveOnC(linux);
+      expect(shelve).toEqual({ extra: {}, novaRequests: 1 });
+      expect(await extraForUnshelve(linux, snapshot)).toEqual(BASE_PROBE);
+    });
+
+    test("for another project's golden image", async () => {
+      const golden = await bootGolden();
+      expect(await extraForBoot(golden)).toEqual(BASE_PROBE);
+      const { snapshot, ...shelve } = await shelveOnC(golden);
+      expect(shelve).toEqual({ extra: { ...BASE_PROBE, 'GET /v2/images/BASE': 1 }, novaRequests: 1 });
+      expect(await extraForUnshelve(golden, snapshot)).toEqual({ ...BASE_PROBE, 'GET /v2/images/BASE': 1 });
+      expect(await extraForUnshelve(golden, snapshot)).toEqual(BASE_PROBE);
+    });
+
+    test('and falls back to the ordinary download, without a retry, if the probe of the base image is throttled', async () => {
+      await Promise.all([site.boot(stock, linux), site.boot(c, linux)]);
+      const { snapshot } = await shelveOnC(linux);
+      using _throttled = proxy.throttle((path) => path.includes(linux.id));
+      const counts = await countRequests(linux, () => site.unshelve(c, snapshot));
+      expect([...counts].filter(([line]) => line.includes('BASE')).map(([, count]) => count)).toEqual([1]);
+      expect(await site.countStoreBytes(snapshot)).toBe(0);
+      expect((await site.run(c.node(), 'explain', snapshot.id)).out).toContain('glance-limit');
     });
   });
 });

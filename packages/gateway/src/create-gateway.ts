@@ -6,9 +6,11 @@ import { callerOf, route } from './exchange.ts';
 import type { Exchange, GatewayDeps, Handler, Route } from './exchange.ts';
 import { forward, forwardDeletion } from './forward.ts';
 import { clientDisconnected, GatewayError } from './gateway-error.ts';
+import { createThrottle } from './glance/throttle.ts';
 import { createUpstream, type Upstream, type UpstreamOptions } from './glance/upstream.ts';
 import { withDefaults, type GatewayTuning } from './options.ts';
 import { sendError } from './ranges/write-body.ts';
+import { createBaseImages } from './read/base-images.ts';
 import { forwardMetadata } from './read/prepared-disks.ts';
 import { FileRequest } from './read/serve-file.ts';
 import { createRecentMetadata } from './recent-metadata.ts';
@@ -193,10 +195,11 @@ function createHandlers(
   tuning: GatewayTuning,
   permits: UploadPermits,
 ): Handlers {
+  const glance = { clock: deps.clock, upstream, throttle: createThrottle(deps.clock, upstream), tuning };
   const parts = {
     ...deps,
-    upstream,
-    tuning,
+    ...glance,
+    baseImages: createBaseImages(glance),
     records: createRecentMetadata(deps.clock),
     preparations: new Map(),
     endedWaits: new Map(),

@@ -3,11 +3,13 @@ import type { IncomingMessage, ServerResponse } from 'node:http';
 import { imageRef, type ImageRef } from '@quarry/content';
 import type { Clock, Logger } from '@quarry/runtime';
 import type { GlanceMetadata } from './glance/image-metadata.ts';
+import type { Throttle } from './glance/throttle.ts';
 import type { Upstream } from './glance/upstream.ts';
 import type { UpstreamResponse } from './glance/upstream-messages.ts';
 import { endToEndHeaders, type RawHeaders } from './headers.ts';
 import type { GatewayTuning } from './options.ts';
 import type { GlanceCaller, GatewayObserver, ImageService, Preparation, PreparedDisks } from './ports.ts';
+import type { BaseImages } from './read/base-images.ts';
 import type { Spool } from './spool.ts';
 
 /** An HTTP request to the gateway, together with its response. */
@@ -65,8 +67,10 @@ export interface GatewayDeps {
 /** Dependencies and state shared by the request handlers. */
 export interface HandlerDeps extends GatewayDeps {
   readonly upstream: Upstream;
+  readonly throttle: Throttle;
   readonly tuning: GatewayTuning;
   readonly records: RecentMetadata;
+  readonly baseImages: BaseImages;
   /**
    * Disks that Quarry plans to prepare for an unshelve, keyed by `downloadKey`. In each case, the gateway removed the
    * hash from the image metadata that it sent to the client.
@@ -83,8 +87,15 @@ export interface HandlerDeps extends GatewayDeps {
 
 /** Image metadata that Glance recently returned to clients of this gateway. See `recent-metadata.ts`. */
 export interface RecentMetadata {
-  /** Replaces the metadata stored for this caller. Pass undefined if Glance's response contained no usable metadata. */
-  note(show: Exchange, record: GlanceMetadata | undefined): void;
+  /**
+   * Replaces the metadata stored for this caller, and waits for its watchers. Pass undefined if Glance's response
+   * contained no usable metadata.
+   */
+  note(show: Exchange, record: GlanceMetadata | undefined): Promise<void>;
+  /** Records that Glance has accepted an upload, after which Nova fetches the metadata once more. */
+  noteUpload(upload: Exchange): void;
+  /** Whether this is the metadata request that follows an upload. Returns true only once for each upload. */
+  takeUpload(show: Exchange): boolean;
   /** Notifies watchers that Glance has deleted an image. */
   noteDeletion(image: ImageRef): void;
   /** Removes and returns the metadata last sent to this caller. Returns undefined if it is older than `maxAgeMs`. */
@@ -96,8 +107,11 @@ export interface RecentMetadata {
 }
 
 export interface MetadataWatcher {
-  /** `rawHeaders` are the headers of the caller's metadata request, which carry its current tokens. */
-  onMetadata(record: GlanceMetadata | undefined, rawHeaders: RawHeaders): void;
+  /**
+   * `rawHeaders` are the headers of the caller's metadata request, which carry its current tokens. The response to that
+   * request waits for the result, which must not reject.
+   */
+  onMetadata(record: GlanceMetadata | undefined, rawHeaders: RawHeaders): Promise<void>;
   onDeleted(): void;
 }
 

@@ -1,6 +1,6 @@
 import { pipeline, Readable, Transform } from 'node:stream';
 import { errorCode, messageOf, untilAborted } from '@quarry/runtime';
-import { hasBody, writeHeadOf, type Exchange, type HandlerDeps } from './exchange.ts';
+import { downloadKey, hasBody, writeHeadOf, type Exchange, type HandlerDeps } from './exchange.ts';
 import { writeBody, type BodyListener } from './ranges/write-body.ts';
 import { GatewayError } from './gateway-error.ts';
 import { boundImage, showImage, type GlanceMetadata } from './glance/image-metadata.ts';
@@ -19,14 +19,10 @@ export async function forward(deps: HandlerDeps, exchange: Exchange): Promise<vo
  * Sends the client's request to Glance unchanged, except that image metadata and image data are always requested
  * uncompressed, because the gateway has to read them. Rejects with the same errors as `Upstream.request`.
  */
-export function requestFromGlance(
-  { upstream }: GlanceDeps,
-  exchange: Exchange,
-  isData = false,
-): Promise<UpstreamResponse> {
+export function requestFromGlance(deps: GlanceDeps, exchange: Exchange, isData = false): Promise<UpstreamResponse> {
   const { request, response, route, signal } = exchange;
   const isRead = route.kind === 'show' || route.kind === 'file-get';
-  return upstream.request({
+  const forwarded = {
     method: request.method ?? 'GET',
     path: request.url ?? '/',
     rawHeaders: isRead
@@ -36,7 +32,24 @@ export function requestFromGlance(
     signal,
     onContinue: () => response.writeContinue(),
     isData,
-  });
+  };
+  const send = () => deps.upstream.request(forwarded);
+  // The authorization probe has already counted as the client's request, so a read of the data waits for any client.
+  return isData ? deps.throttle.required(forwarded, send) : sendForClient(deps, exchange, send);
+}
+
+/**
+ * Sends the client's request, or one that replaces it. For Nova, this waits for a rate limit (see `Throttle.required`).
+ * Other clients receive the 429, and so does a request with a body, which cannot be sent twice.
+ */
+export function sendForClient(
+  { throttle }: GlanceDeps,
+  exchange: Exchange,
+  send: () => Promise<UpstreamResponse>,
+): Promise<UpstreamResponse> {
+  const { request, signal } = exchange;
+  if (downloadKey(exchange) === undefined || hasBody(request)) return send();
+  return throttle.required({ path: request.url ?? '/', rawHeaders: request.rawHeaders, signal }, send);
 }
 
 /** Relays a Glance response to the client. If this function rejects, the caller must abort the connection. */
@@ -121,7 +134,10 @@ export async function forwardDeletion(deps: HandlerDeps, exchange: Exchange): Pr
   // Glance cannot return it after the deletion.
   const image = findImage(deps.records.take(exchange, Infinity)) ?? findImage(await tryShowImage(deps, exchange));
   const answer = await requestFromGlance(deps, exchange);
-  if (answer.status === 204 && exchange.route.image) deps.records.noteDeletion(exchange.route.image);
+  if (answer.status === 204 && exchange.route.image) {
+    deps.records.noteDeletion(exchange.route.image);
+    deps.baseImages.note(exchange.route.image, undefined);
+  }
   const forgotten = answer.status === 204 && image ? forget(deps, image) : undefined;
   await relayResponse(deps, exchange, answer);
   await Promise.race([forgotten, untilAborted(exchange.signal)]); // do not outlast the shutdown grace period

@@ -3,6 +3,8 @@ import { CodedError } from '@quarry/runtime';
 export type GatewayErrorCode =
   /** Glance is unreachable, or closed the connection before responding. */
   | 'GATEWAY_GLANCE_UNREACHABLE'
+  /** Glance is rate-limiting the caller's token, so Quarry skipped a request that Nova does not need. */
+  | 'GATEWAY_THROTTLED'
   /** Timed out waiting for data from Glance or from the client. */
   | 'GATEWAY_STALLED'
   /** Glance's response was truncated. */

@@ -8,5 +8,6 @@ export type { UpstreamResponse, UpstreamRequest } from './glance/upstream-messag
 export { gatewayDefaults, type GatewayTuning } from './options.ts';
 export { openSpool, type Spool, type SpoolFile, type SpoolOptions } from './spool.ts';
 export type * from './ports.ts';
-export { findAllowedImage } from './glance/image-metadata.ts';
+export { findAllowedImage, mayDownload } from './glance/image-metadata.ts';
+export { createThrottle } from './glance/throttle.ts';
 export type { Uploader } from './ports.ts';

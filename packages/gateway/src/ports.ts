@@ -122,7 +122,8 @@ export interface ImageService {
  */
 export interface PreparedDisks {
   /**
-   * Called whenever a client fetches image metadata, which Nova does before and after each download. Resolves to:
+   * Called whenever a client fetches image metadata, which Nova does before and after each download. The request that
+   * follows an upload is an exception. Resolves to:
    * - a `Preparation` if one can replace the download;
    * - `placed` if a preparation has just replaced Nova's file with the raw image;
    * - undefined for a regular download.
@@ -131,25 +132,13 @@ export interface PreparedDisks {
    */
   plan(
     image: GlanceImage,
-    options: {
-      readonly caller: GlanceCaller;
-      readonly client?: DownloadClient;
-      /**
-       * Looks up another image in Glance with the same credentials. Resolves to undefined if the caller is not allowed
-       * to read it, and rejects if that cannot be determined.
-       */
-      readonly findAllowed: (
-        ref: ImageRef,
-        abortOptions: { readonly signal: AbortSignal },
-      ) => Promise<GlanceImage | undefined>;
-      readonly signal: AbortSignal;
-    },
+    options: { readonly caller: GlanceCaller; readonly client?: DownloadClient; readonly signal: AbortSignal },
   ): Promise<Preparation | 'placed' | undefined>;
   /**
    * Called when a client requests image data. Also called when Glance does not return the image's metadata, because
-   * Nova then copies the base file from another host. Must not throw.
+   * Nova then copies the base file from another host. In that case there is no `caller`. Must not throw.
    */
-  noteDownload?(image: ImageRef): void;
+  noteDownload?(image: ImageRef, caller?: GlanceCaller): void;
   /** Called instead of `plan` for an active image that has no Glance hash that Quarry can verify. Must not throw. */
   noteNoHash?(image: Omit<GlanceImage, 'hash' | 'imageBytes'>, caller: GlanceCaller): void;
 }
@@ -168,6 +157,11 @@ export interface Preparation {
   run(options: {
     /** The client that requested the download. Its tokens can be newer than the ones passed to `plan`. */
     readonly caller: GlanceCaller;
+    /**
+     * Looks up the snapshot's base image with the caller's tokens. Resolves to undefined if the caller is not allowed to
+     * download it, and rejects if that cannot be determined.
+     */
+    readonly findAllowed: (ref: ImageRef, options: { readonly signal: AbortSignal }) => Promise<GlanceImage | undefined>;
     /** Sends the response headers, which causes Nova to open and truncate its file. */
     readonly beginResponse: () => void;
     /**

@@ -1,7 +1,7 @@
 /**
  * Remembers the image metadata that Glance recently returned to Nova through this gateway. Nova fetches the metadata
- * immediately before and after an upload, and before deleting a snapshot. Reusing it avoids an extra request, which
- * would wait in Glance's queue again, and whose tokens could have expired by then.
+ * immediately before and after a download or an upload. Reusing it avoids an extra request, which would count toward
+ * the project's rate limit, would wait in Glance's queue again, and whose tokens could have expired by then.
  *
  * Invariant: a request only ever receives metadata that Glance returned for the same image, request ID and user token.
  */
@@ -12,17 +12,30 @@ import type { GlanceMetadata } from './glance/image-metadata.ts';
 
 /** Maximum number of metadata entries. The oldest entry is evicted first. */
 const MAX_RECORDS = 4096;
+/** Users can choose the request ID, so a much later request with the same ID may belong to another action. */
+const MAX_UPLOAD_AGE_MS = 300_000;
 
 export function createRecentMetadata(clock: Pick<Clock, 'now'>): RecentMetadata {
   const records = new Map<string, { readonly record: GlanceMetadata | undefined; readonly atMs: number }>();
+  const uploadTimes = new Map<string, number>();
   const watchers = new Map<Exchange, MetadataWatcher & { readonly key: string | undefined }>();
   return {
-    note(show, record) {
+    async note(show, record) {
       const key = keyOf(show);
       if (key === undefined) return;
       setRecent(records, key, { record, atMs: clock.now() }, MAX_RECORDS);
       for (const watcher of watchers.values())
-        if (watcher.key === key) watcher.onMetadata(record, show.request.rawHeaders);
+        if (watcher.key === key) await watcher.onMetadata(record, show.request.rawHeaders);
+    },
+    noteUpload(upload) {
+      const key = keyOf(upload);
+      if (key !== undefined) setRecent(uploadTimes, key, clock.now(), MAX_RECORDS);
+    },
+    takeUpload(show) {
+      const key = keyOf(show) ?? '';
+      const atMs = uploadTimes.get(key) ?? -Infinity;
+      uploadTimes.delete(key);
+      return clock.now() - atMs <= MAX_UPLOAD_AGE_MS;
     },
     noteDeletion(image) {
       for (const [{ route }, watcher] of watchers) if (route.image === image) watcher.onDeleted();

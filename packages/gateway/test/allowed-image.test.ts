@@ -3,7 +3,7 @@
 import { imageRef } from '@quarry/content';
 import { systemClock as clock } from '@quarry/runtime';
 import { expect, onTestFinished, test } from 'vitest';
-import { createUpstream, findAllowedImage, gatewayDefaults } from '../src/index.ts';
+import { createThrottle, createUpstream, findAllowedImage, gatewayDefaults } from '../src/index.ts';
 import { startUploadGlance } from './upload/support/upload-glance.ts';
 
 const ACTIVE = { status: 'active', size: 1234, os_hash_algo: 'sha512', os_hash_value: 'ab'.repeat(64) };
@@ -27,7 +27,8 @@ async function check(findFault: (number: number, hasServiceToken: boolean) => nu
     return status !== undefined;
   };
   const wanted = { ref: imageRef(glance.add(ACTIVE).id), rawHeaders: ['X-Auth-Token', 'a', 'X-Service-Token', 'b'] };
-  const { image } = await findAllowedImage({ upstream, clock, tuning: gatewayDefaults }, wanted, new AbortController());
+  const deps = { upstream, clock, throttle: createThrottle(clock, upstream), tuning: gatewayDefaults };
+  const { image } = await findAllowedImage(deps, wanted, new AbortController());
   return image !== undefined;
 }
 

@@ -122,21 +122,6 @@ test('does not prepare a disk for a caller that Glance rejects', async () => {
   expect(requested).toBe(0);
 });
 
-test('checks access to the base image with the token of the same caller', async () => {
-  const allowed: boolean[] = [];
-  const { gateway, glance } = await start(asGlance, {
-    preparedDisks: {
-      async plan({ ref, baseImage = ref }, { findAllowed, signal }) {
-        for (const id of [ref, baseImage]) allowed.push((await findAllowed(id, { signal }))?.ref === id);
-        return undefined;
-      },
-    },
-  });
-  await show(gateway.url);
-  expect(allowed).toEqual([true, false]);
-  expect(new Set(glance.requests.map((request) => request.headers['x-auth-token']))).toEqual(new Set(['secret']));
-});
-
 test('returns an error instead of the metadata if Nova must not download the image', async () => {
   const refusal = new GatewayError('GATEWAY_UPLOAD_REJECTED', 'a stale disk already exists');
   const { gateway } = await start(asGlance, { preparedDisks: { plan: () => Promise.reject(refusal) } });

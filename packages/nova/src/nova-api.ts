@@ -1,5 +1,5 @@
 import { text } from 'node:stream/consumers';
-import { messageOf, requestOverHttp, secureContextOf } from '@quarry/runtime';
+import { isCodedError, messageOf, requestOverHttp, secureContextOf } from '@quarry/runtime';
 import type { AbortOptions } from '@quarry/runtime';
 import { BUSY_STATUSES, isNovaBusy, NovaError } from './nova-error.ts';
 
@@ -50,6 +50,7 @@ const MICROVERSION = { 'openstack-api-version': 'compute 2.47' };
 export const NOVA_TIMEOUT_MS = 60_000;
 /** Maximum number of attempts for a request while the Nova API is overloaded (see `isNovaBusy`). */
 const MAX_TRIES = 3;
+const TOO_MANY_REQUESTS = 429;
 
 export interface NovaApi {
   readonly url: string;
@@ -136,6 +137,8 @@ async function retryIfBusy<T>(request: () => Promise<T>, { signal }: AbortOption
     try {
       return await request();
     } catch (error) {
+      // Only Quarry needs the response, so it does not wait for a rate limit.
+      if (isCodedError(error) && error.details.status === TOO_MANY_REQUESTS) throw error;
       if (tries === MAX_TRIES || signal?.aborted || !isNovaBusy(error)) throw error;
     }
   }

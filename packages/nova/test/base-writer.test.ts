@@ -167,7 +167,7 @@ describeWith(['qemu-utils', 'python3'], 'a lazy file link that backs a stopped i
 /** Returns what the standby decides when a client reads the image's metadata. */
 function planWithoutNode(request: string) {
   const guard = createDiskGuard(writerDeps.clock, { instancesPath: join(base, '../..'), novaUrl: '' });
-  const requester = { caller: { headers: { 'x-openstack-request-id': request } }, findAllowed: async () => undefined };
+  const requester = { caller: { headers: { 'x-openstack-request-id': request } } };
   return guard.plan({ ref: image, name: 'linux' } as GlanceImage, {
     ...requester,
     signal: new AbortController().signal,

@@ -6,6 +6,7 @@ import { listGlanceMetadata } from './glance-list.ts';
 import { checksumIn, imageOf, recordOf } from './glance-image.ts';
 import { createHttpClient, httpStatus, type HttpResponse } from './http-client.ts';
 import { findPresence, type GlancePresence } from './glance-presence.ts';
+import { createGlanceThrottle } from './glance-throttle.ts';
 import { rangeOf } from './image-file.ts';
 import { changedError, originDefaults, OriginError } from './options.ts';
 import { createRangeMemory, failed, plain, readBody, readJson } from './read-body.ts';
@@ -38,6 +39,8 @@ export interface GlanceOrigin extends Origin {
    * a valid ID.
    */
   listRecords(options?: ListOptions & { readonly changedSinceMs?: number | undefined }): AsyncIterable<GlanceListing>;
+  /** Whether Glance has asked this account to wait, and that time has not passed yet. */
+  readonly isThrottled: () => boolean;
 }
 
 /** An image's Glance metadata, and the corresponding `OriginImage` if its data is readable. */
@@ -70,6 +73,7 @@ export function createGlanceOrigin({ clock, token }: GlanceOriginDeps, options: 
   const client = createHttpClient(options.url.replace(/\/v2\/*$/, ''), { caFile: options.caFile });
   const scope = createCallScope(clock, idleTimeoutMs, kind);
   const ranges = createRangeMemory();
+  const throttle = createGlanceThrottle(clock);
 
   /** Returns the authentication headers. `refused` holds the headers that Glance just rejected, if any. */
   const credentials = async (call: Call, refused?: Headers): Promise<Headers> => {
@@ -85,7 +89,8 @@ export function createGlanceOrigin({ clock, token }: GlanceOriginDeps, options: 
   ): Promise<HttpResponse> => {
     const send = async (secrets: Headers): Promise<HttpResponse> => {
       const request = { method: 'GET', path: `/v2/images${path}`, what, dataBytes } as const;
-      return plain(await client.request({ ...request, headers: { ...headers, ...secrets } }, call), what);
+      const once = () => client.request({ ...request, headers: { ...headers, ...secrets } }, call);
+      return plain(await throttle.run({ what, call, isData: path.endsWith('/file') }, once), what);
     };
     const secrets = await credentials(call);
     const response = await send(secrets);
@@ -156,6 +161,7 @@ export function createGlanceOrigin({ clock, token }: GlanceOriginDeps, options: 
       });
     },
     canRange,
+    isThrottled: throttle.isThrottled,
     async close() {
       scope.close();
       await client.close();

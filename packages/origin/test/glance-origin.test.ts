@@ -31,7 +31,6 @@ describe('Glance status codes', () => {
     [404, 'ORIGIN_NOT_FOUND', false],
     [410, 'ORIGIN_GONE', false],
     [418, 'ORIGIN_BAD_RESPONSE', false],
-    [429, 'ORIGIN_UNAVAILABLE', true],
     [500, 'ORIGIN_UNAVAILABLE', true],
     [502, 'ORIGIN_UNAVAILABLE', true],
     [503, 'ORIGIN_UNAVAILABLE', true],

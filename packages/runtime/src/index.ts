@@ -46,6 +46,7 @@ export type { Logger, LogFields } from './logger.ts';
 export { createLifecycle } from './lifecycle.ts';
 export type { Lifecycle } from './lifecycle.ts';
 export { findInheritedSocket, parseListenFds } from './listen-fds.ts';
+export { MAX_THROTTLED_MS, throttleDelayMs } from './retry-after.ts';
 export { createRateLimit, createTokenBucket } from './rate-limit.ts';
 export type { RateLimit, TokenBucket } from './rate-limit.ts';
 export { TurnQueue, type TurnOptions } from './turn-queue.ts';

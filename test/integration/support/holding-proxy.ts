@@ -6,14 +6,22 @@ export interface HoldingProxy {
   readonly url: string;
   /** Delays every request whose path `matches`, until the result is disposed. */
   hold(matches: (path: string) => boolean): Disposable;
+  /** Responds with 429 to every request whose path `matches`, until the result is disposed. */
+  throttle(matches: (path: string) => boolean): Disposable;
+  /** All requests so far, including throttled ones. */
+  readonly requests: readonly Pick<IncomingMessage, 'method' | 'url' | 'headers'>[];
   stop(): Promise<void>;
 }
 
 /** Starts an HTTP proxy for `targetUrl`, so that a test can act before selected requests reach the server. */
 export async function startHoldingProxy(targetUrl: string): Promise<HoldingProxy> {
   let held: { readonly matches: (path: string) => boolean; readonly released: Promise<void> } | undefined;
+  let isThrottled: ((path: string) => boolean) | undefined;
+  const requests: HoldingProxy['requests'][number][] = [];
   async function forward(request: IncomingMessage, response: ServerResponse): Promise<void> {
     const { url: path = '', method, headers } = request;
+    requests.push({ method, url: path, headers });
+    if (isThrottled?.(path)) return void response.writeHead(429, { 'retry-after': '60' }).end();
     if (held?.matches(path)) await held.released;
     const forwarded = sendRequest(targetUrl + path, { method, headers, agent: false }, (reply) => {
       reply.on('error', () => response.destroy());
@@ -32,6 +40,11 @@ export async function startHoldingProxy(targetUrl: string): Promise<HoldingProxy
       held = { matches, released };
       return { [Symbol.dispose]: resolve };
     },
+    throttle(matches) {
+      isThrottled = matches;
+      return { [Symbol.dispose]: () => (isThrottled = undefined) };
+    },
+    requests,
     stop: async () => server.close().closeAllConnections(),
   };
 }

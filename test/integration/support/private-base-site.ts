@@ -61,6 +61,12 @@ export interface Snapshot {
   readonly shelvedOn: ReplicaHost;
 }
 
+/** A compute host, with or without Quarry. `url` is its Glance endpoint. */
+export interface NovaHost {
+  readonly instances: string;
+  node(): { readonly url: string };
+}
+
 interface PublishOptions {
   readonly dataMiB: number;
   readonly format?: keyof typeof FORMATS;
@@ -107,7 +113,7 @@ export async function startPrivateBaseSite(lifecycle: Lifecycle) {
   const seeder = await startGlanceSeeder(cluster, seederProxy.url, { token: cloud.nova.token, flags });
   const hosts: ReplicaHost[] = [];
 
-  const novaOn = (host: ReplicaHost) =>
+  const novaOn = (host: NovaHost) =>
     nova.at(host.node().url, cloud.alice, { DEFAULT: { instances_path: host.instances } });
   const callMembers = async (method: string, path: string, body?: object): Promise<void> => {
     const headers = { 'x-auth-token': cloud.bob.token, 'content-type': 'application/json' };
@@ -120,7 +126,7 @@ export async function startPrivateBaseSite(lifecycle: Lifecycle) {
     await runToEnd(['qemu-img', 'convert', '-f', 'qcow2', ...FORMATS[format], disk.path, path]);
     return { path, [Symbol.asyncDispose]: () => rm(path) };
   };
-  const upload = async (host: ReplicaHost, instance: Instance, name: string, format: 'raw' | 'qcow2') => {
+  const upload = async (host: NovaHost, instance: Instance, name: string, format: 'raw' | 'qcow2') => {
     await using file = await convert(instance.disk, format);
     const { id, baseImageRef: base } = instance;
     return await novaOn(host).shelve({ path: file.path, base, instance: id, name, format });
@@ -131,8 +137,22 @@ export async function startPrivateBaseSite(lifecycle: Lifecycle) {
   const run = ({ directory }: Member, ...args: string[]) =>
     cluster.run(...args, '--socket', join(directory, 'control.sock'));
 
+  /** Unshelves the instance, checks that its disk is correct, and deletes the instance. The snapshot stays in Glance. */
+  const unshelve = async (host: NovaHost, { id, instance }: Pick<Snapshot, 'id' | 'instance'>): Promise<void> => {
+    shelving.delete(instance.id);
+    snapshots.set(instance.id, id);
+    const diskBytes = instance.disk.sizeMiB * MIB;
+    const shelved = { instance: instance.id, snapshot: id, base: instance.baseImageRef, diskBytes };
+    const disk = await novaOn(host).unshelveDisk(shelved);
+    await runToEnd(['qemu-img', 'compare', '-f', 'qcow2', '-F', 'qcow2', disk.path, instance.disk.path]);
+    await rm(join(host.instances, instance.id), { recursive: true });
+    await rm(basePathOf(host.instances, id));
+  };
+
   return {
     cloud,
+    root,
+    unshelve,
     seeder,
     /** Forwards the seeder's requests to Glance. */
     seederProxy,
@@ -141,8 +161,8 @@ export async function startPrivateBaseSite(lifecycle: Lifecycle) {
     listReplicas,
     /** Runs a `quarry` command on a daemon. */
     run,
-    async startHost(name: string, hostFlags: readonly string[] = []): Promise<ReplicaHost> {
-      const urls = { root, glanceUrl: cloud.glance.url, novaUrl: api.url };
+    async startHost(name: string, hostFlags: readonly string[] = [], glanceUrl = cloud.glance.url) {
+      const urls = { root, glanceUrl, novaUrl: api.url };
       const host = await startHost(cluster, urls, name, [...seeder.joining, ...hostFlags], started);
       hosts.push(host);
       await until(async () => (await host.node().client.call(showStatus)).members >= 2);
@@ -160,7 +180,7 @@ export async function startPrivateBaseSite(lifecycle: Lifecycle) {
     },
     unshare: ({ id }: Golden) => callMembers('DELETE', `${id}/members/${cloud.alice.projectId}`),
     /** Creates a root disk from the image, so that the host has both its base file and its chunks. */
-    async boot(host: ReplicaHost, { id }: Golden): Promise<void> {
+    async boot(host: NovaHost, { id }: Golden): Promise<void> {
       const instance = randomUUID();
       await novaOn(host).spawnDisk({ instance, image: id });
       await rm(join(host.instances, instance), { recursive: true });
@@ -169,7 +189,7 @@ export async function startPrivateBaseSite(lifecycle: Lifecycle) {
     async takeSnapshot(host: ReplicaHost, instance: Instance): Promise<Golden> {
       return { id: await upload(host, instance, 'golden', 'qcow2'), disk: instance.disk };
     },
-    async shelve(host: ReplicaHost, instance: Instance, format: 'raw' | 'qcow2' = 'qcow2'): Promise<Snapshot> {
+    async shelve<Host extends NovaHost>(host: Host, instance: Instance, format: 'raw' | 'qcow2' = 'qcow2') {
       shelving.set(instance.id, instance.image);
       const id = await upload(host, instance, 'desktop-shelved', format);
       return { id, instance, shelvedOn: host };
@@ -201,21 +221,11 @@ export async function startPrivateBaseSite(lifecycle: Lifecycle) {
       for (const { client } of listMembers())
         await until(async () => (await client.call(listImages, {})).every(({ image }) => image !== id));
     },
-    /**
-     * Unshelves the instance, checks that its disk was prepared and is correct, and deletes the instance. The snapshot
-     * stays in Glance.
-     */
-    async expectPrepared(host: ReplicaHost, { id, instance }: Snapshot): Promise<void> {
-      shelving.delete(instance.id);
-      snapshots.set(instance.id, id);
+    /** Like `unshelve`, but also checks that the disk was prepared. */
+    async expectPrepared(host: ReplicaHost, snapshot: Pick<Snapshot, 'id' | 'instance'>): Promise<void> {
       const before = await countPrepared(host.node());
-      const diskBytes = instance.disk.sizeMiB * MIB;
-      const shelved = { instance: instance.id, snapshot: id, base: instance.baseImageRef, diskBytes };
-      const disk = await novaOn(host).unshelveDisk(shelved);
-      await runToEnd(['qemu-img', 'compare', '-f', 'qcow2', '-F', 'qcow2', disk.path, instance.disk.path]);
-      expect(await countPrepared(host.node()), `${id} in ${host.instances}`).toBe(before + 1);
-      await rm(join(host.instances, instance.id), { recursive: true });
-      await rm(basePathOf(host.instances, id));
+      await unshelve(host, snapshot);
+      expect(await countPrepared(host.node()), `${snapshot.id} in ${host.instances}`).toBe(before + 1);
     },
     /** Returns the number of bytes of these images that Glance has sent. */
     async countStoreBytes(...images: readonly { readonly id: string }[]): Promise<number> {

@@ -180,7 +180,7 @@ function deferredParts(findParts: (options: AbortOptions) => Promise<Passthrough
     },
     preparedDisks: {
       plan: async (image, options) => (await findParts(options)).preparedDisks?.plan(image, options),
-      noteDownload: (image) => void findParts({}).then(({ preparedDisks }) => preparedDisks?.noteDownload?.(image)),
+      noteDownload: (...args) => void findParts({}).then(({ preparedDisks }) => preparedDisks?.noteDownload?.(...args)),
       noteNoHash: (...args) => void findParts({}).then(({ preparedDisks }) => preparedDisks?.noteNoHash?.(...args)),
     },
   };

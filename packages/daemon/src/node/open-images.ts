@@ -102,7 +102,7 @@ export async function openImages({ base, disk, operator, cluster }: ImageParts, 
   const demand = await openImageDemand({ ...base, self, swarm, memberReports: cluster.memberReports }, lifecycle);
 
   swarm.handle({
-    ...(isSeeder && glance && { mayDownload: createTokenCheck(base, lifecycle) }),
+    ...(isSeeder && glance && { mayDownload: createTokenCheck({ ...base, glance }, lifecycle) }),
     onSecret: recordKey,
     async findOwnTokens() {
       // Ignore the error, because the origin needs the same token and reports why it is unavailable.

@@ -39,11 +39,14 @@ export interface DownloadTable extends Downloads {
   causeSince(beganMs: number, bytesBySource: BytesBySource): MainCause | undefined;
   /** Adds a listener that is called whenever a download finishes. The listener must not throw. */
   onEnded(listener: EndListener): void;
-  /** Sets the function that checks each finished download for a slow unshelve. The function must not throw. */
+  /**
+   * Sets the function that checks each finished download for a slow unshelve. The function must not throw or reject. If
+   * it returns a promise, the record is listed at once, but receives its cause and reaches the listeners only later.
+   */
   explainUnshelves(explain: ExplainUnshelve): void;
 }
 
-type ExplainUnshelve = (record: DownloadRecord) => SlowUnshelve | undefined;
+type ExplainUnshelve = (record: DownloadRecord) => SlowUnshelve | undefined | Promise<SlowUnshelve | undefined>;
 
 type EndListener = (
   record: DownloadRecord,
@@ -77,14 +80,20 @@ export function createDownloadTable(deps: DownloadTableDeps, saved: readonly Dow
 
   const record = ({ fetch, image, via, bytes }: Running, end: DownloadEnd & { durationMs: number }) => {
     const measured = maker.recordOf({ ...end, fetch, image, via, bytesBySource: bytes().bytesBySource });
-    const slowUnshelve = explainUnshelve?.(measured);
-    const completed = slowUnshelve ? { ...measured, slowUnshelve } : measured;
     maker.noteEnd();
-    addBytes(endedBytes, via, completed.bytesBySource);
-    records = [...records, completed].slice(-MAX_RECORDS);
-    const summary = summarizeDownload(completed, place);
-    for (const listener of listeners) listener(completed, { summary, traceparent: end.traceparent });
-    return summary;
+    addBytes(endedBytes, via, measured.bytesBySource);
+    records = [...records, measured].slice(-MAX_RECORDS);
+    const complete = (slowUnshelve: SlowUnshelve | undefined): DownloadSummary => {
+      const completed = slowUnshelve ? { ...measured, slowUnshelve } : measured;
+      if (slowUnshelve) records = records.map((each) => (each === measured ? completed : each));
+      const summary = summarizeDownload(completed, place);
+      for (const listener of listeners) listener(completed, { summary, traceparent: end.traceparent });
+      return summary;
+    };
+    const explained = explainUnshelve?.(measured);
+    if (!(explained instanceof Promise)) return complete(explained);
+    void explained.then(complete);
+    return summarizeDownload(measured, place);
   };
   const watch: Downloads['watch'] = ({ image, via, beganMs = clock.now() }, bytes) => {
     const beganAtMs = clock.wallMs() - (clock.now() - beganMs);

@@ -1,5 +1,5 @@
 import { parseGlanceMetadata, type ImageHash, type ImageRef } from '@quarry/content';
-import { errorCode, withShortStrings } from '@quarry/runtime';
+import { errorCode, throttleDelayMs, withShortStrings, type Abortable } from '@quarry/runtime';
 import { GatewayError } from '../gateway-error.ts';
 import { endToEndHeaders, findHeader, type RawHeaders } from '../headers.ts';
 import type { GlanceImage } from '../ports.ts';
@@ -27,8 +27,8 @@ export interface ImageDetails {
 
 /**
  * Fetches image metadata from Glance, using the caller's headers.
- * @throws GatewayError the errors of `Upstream.request`; GATEWAY_BAD_RESPONSE if a 200 response does not contain valid
- *   metadata for this image; the signal's abort reason
+ * @throws GatewayError the errors of `Upstream.request` and `Throttle.optional`; GATEWAY_BAD_RESPONSE if a 200 response
+ *   does not contain valid metadata for this image; the signal's abort reason
  */
 export async function showImage(
   deps: GlanceDeps,
@@ -38,9 +38,8 @@ export async function showImage(
 ): Promise<ImageDetails> {
   const headers = endToEndHeaders(rawHeaders, TRANSFER_HEADERS);
   headers.push('Accept', 'application/json', 'Accept-Encoding', 'identity');
-  const answer = await retryIfBusy(deps, () =>
-    deps.upstream.get({ path: `/v2/images/${ref}`, rawHeaders: headers, signal }),
-  );
+  const request = { path: `/v2/images/${ref}`, rawHeaders: headers, signal };
+  const answer = await deps.throttle.optional(request, () => retryIfBusy(deps, () => deps.upstream.get(request)));
   const body = await deps.upstream.readResponse(answer, withShortStrings);
   return { status: answer.status, record: answer.status === 200 ? parseMetadata(body.toString(), ref) : undefined };
 }
@@ -55,19 +54,19 @@ const MAX_ATTEMPTS = 4;
  * about the image.
  */
 export function isBusy(status: number): boolean {
-  return [429, 502, 503, 504].includes(status);
+  return [502, 503, 504].includes(status);
 }
 
 /**
  * Retries a request if an overloaded Glance resets the connection or its proxy returns a busy status. There is no
  * backoff, because the request has already waited in a queue, and because the client must find out immediately if
- * Glance is down.
+ * Glance is down. A response that asks for a delay is left to `Throttle`.
  */
-async function retryIfBusy({ upstream }: GlanceDeps, send: () => Promise<UpstreamResponse>): Promise<UpstreamResponse> {
+async function retryIfBusy({ upstream, clock }: GlanceDeps, send: () => Promise<UpstreamResponse>): Promise<UpstreamResponse> {
   for (let tries = 1; tries < MAX_ATTEMPTS; tries += 1) {
     try {
       const answer = await send();
-      if (!isBusy(answer.status)) return answer;
+      if (!isBusy(answer.status) || throttleDelayMs(answer, clock.wallMs()) !== undefined) return answer;
       upstream.discardResponse(answer);
     } catch (error) {
       if (errorCode(error) !== 'GATEWAY_GLANCE_UNREACHABLE') throw error;
@@ -146,10 +145,16 @@ export function probeRange(image: Pick<GlanceImage, 'imageBytes'>): string {
   return `bytes=${image.imageBytes}-`;
 }
 
+interface Probe {
+  readonly path: string;
+  readonly rawHeaders: RawHeaders;
+  readonly image: Pick<GlanceImage, 'imageBytes'>;
+}
+
 /** Checks with Glance whether a caller is allowed to download an image, without reading any data. See `probeRange`. */
 export function probeImage(
   deps: GlanceDeps,
-  { path, rawHeaders, image }: { readonly path: string; readonly rawHeaders: RawHeaders; readonly image: GlanceImage },
+  { path, rawHeaders, image }: Probe,
   { signal }: { readonly signal: AbortSignal },
 ): Promise<UpstreamResponse> {
   const headers = endToEndHeaders(rawHeaders, ['content-length', 'range']);
@@ -157,36 +162,76 @@ export function probeImage(
   return retryIfBusy(deps, () => deps.upstream.request({ method: 'GET', path, rawHeaders: headers, signal }));
 }
 
+interface Access {
+  readonly isAllowed: boolean;
+  /** The status of Glance's last response. */
+  readonly status: number;
+}
+
+/**
+ * Checks with an optional probe that a caller with these headers is allowed to download an image.
+ * @throws GatewayError the errors of `Upstream.request` and `Throttle.optional`; GATEWAY_GLANCE_UNREACHABLE if Glance
+ *   reports a server-side failure
+ */
+export function mayDownload(
+  deps: GlanceDeps,
+  image: Pick<GlanceImage, 'ref' | 'imageBytes'>,
+  callerHeaders: RawHeaders,
+  { signal }: Abortable,
+): Promise<Access> {
+  const path = `/v2/images/${image.ref}/file`;
+  return withValidTokens(image.ref, callerHeaders, async (rawHeaders) => {
+    const send = () => probeImage(deps, { path, rawHeaders, image }, { signal });
+    const probe = await deps.throttle.optional({ path, rawHeaders, signal }, send);
+    deps.upstream.discardResponse(probe);
+    return { isAllowed: isAllowedBy(probe), status: probe.status };
+  });
+}
+
+interface ImageLookup {
+  readonly ref: ImageRef;
+  readonly rawHeaders: RawHeaders;
+  /** Provides the metadata. Defaults to `showImage`. */
+  readonly show?: (rawHeaders: RawHeaders) => Promise<ImageDetails>;
+}
+
 /**
  * Looks up an image in Glance and checks that a caller with these headers is allowed to download it. In the result,
  * `image` is undefined if access is denied or the image has no hash, and `status` is the status of Glance's last
  * response.
- * @throws GatewayError the errors of `showImage`; GATEWAY_GLANCE_UNREACHABLE if Glance reports a server-side failure
+ * @throws GatewayError the errors of `showImage` and `mayDownload`
  */
 export async function findAllowedImage(
   deps: GlanceDeps,
-  { ref, rawHeaders }: { readonly ref: ImageRef; readonly rawHeaders: RawHeaders },
-  { signal }: { readonly signal: AbortSignal },
+  { ref, rawHeaders: callerHeaders, show }: ImageLookup,
+  options: Abortable,
 ): Promise<{ readonly image: GlanceImage | undefined; readonly isActive: boolean; readonly status: number }> {
-  const details = await showImage(deps, ref, rawHeaders, { signal });
+  const details = await withValidTokens(ref, callerHeaders, async (rawHeaders) => ({
+    ...(await (show?.(rawHeaders) ?? showImage(deps, ref, rawHeaders, options))),
+    rawHeaders,
+  }));
+  const isActive = details.record?.status === 'active';
   const image = details.record && boundImage(details.record);
-  const probe = image && (await probeImage(deps, { path: `/v2/images/${ref}/file`, rawHeaders, image }, { signal }));
-  if (probe) deps.upstream.discardResponse(probe);
-  const { status } = probe ?? details;
-  // Glance rejects an expired service token even if the user token is still valid, so retry with only the user token.
+  if (!image) return { image, isActive, status: details.status };
+  const { isAllowed, status } = await mayDownload(deps, image, details.rawHeaders, options);
+  return { image: isAllowed ? image : undefined, isActive, status };
+}
+
+/**
+ * Glance rejects an expired service token even if the user token is still valid, so this repeats a rejected request
+ * with only the user token.
+ * @throws GatewayError GATEWAY_GLANCE_UNREACHABLE if Glance reports a server-side failure
+ */
+async function withValidTokens<Result extends { readonly status: number }>(
+  ref: ImageRef,
+  rawHeaders: RawHeaders,
+  send: (rawHeaders: RawHeaders) => Promise<Result>,
+): Promise<Result> {
+  const result = await send(rawHeaders);
+  const { status } = result;
   if (status === 401 && findHeader(rawHeaders, 'x-service-token') !== undefined)
-    return await findAllowedImage(
-      deps,
-      { ref, rawHeaders: endToEndHeaders(rawHeaders, ['x-service-token']) },
-      { signal },
-    );
-  if (status >= 500 || isBusy(status)) {
-    const message = `Glance failed to look up image ${ref} (HTTP ${status})`;
-    throw new GatewayError('GATEWAY_GLANCE_UNREACHABLE', message, { details: { ref, status }, canRetry: true });
-  }
-  return {
-    image: probe && isAllowedBy(probe) ? image : undefined,
-    isActive: details.record?.status === 'active',
-    status,
-  };
+    return await withValidTokens(ref, endToEndHeaders(rawHeaders, ['x-service-token']), send);
+  if (status < 500) return result;
+  const message = `Glance failed to look up image ${ref} (HTTP ${status})`;
+  throw new GatewayError('GATEWAY_GLANCE_UNREACHABLE', message, { details: { ref, status }, canRetry: true });
 }

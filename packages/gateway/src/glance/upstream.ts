@@ -5,6 +5,7 @@ import { GatewayError } from '../gateway-error.ts';
 import { endToEndHeaders, findHeader } from '../headers.ts';
 import { gatewayDefaults, type GatewayTuning } from '../options.ts';
 import { findGlance, readData, readMetadata, SAFE_METHODS, sendRequest, StaleConnection } from './send-request.ts';
+import type { Throttle } from './throttle.ts';
 import { createUploadAgent } from './upload-agent.ts';
 import type { UpstreamRequest, UpstreamResponse } from './upstream-messages.ts';
 
@@ -130,6 +131,7 @@ function asRequested({ method, rawHeaders: requested }: UpstreamRequest, answer:
 /** The dependencies needed to send a request to Glance. */
 export interface GlanceDeps {
   readonly upstream: Upstream;
+  readonly throttle: Throttle;
   readonly clock: Clock;
   readonly tuning: GatewayTuning;
 }

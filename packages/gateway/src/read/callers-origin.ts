@@ -1,5 +1,5 @@
 import type { ByteRange } from '@quarry/content';
-import { CodedError, isCodedError, messageOf } from '@quarry/runtime';
+import { CodedError, errorCode, isCodedError, messageOf } from '@quarry/runtime';
 import type { Exchange, HandlerDeps } from '../exchange.ts';
 import { requestFromGlance } from '../forward.ts';
 import { GatewayError } from '../gateway-error.ts';
@@ -21,6 +21,8 @@ export interface CallersOrigin extends GlanceOrigin {
   recycle(bytes: Uint8Array): void;
 }
 
+type RequestedPart = ByteRange & { readonly isToEnd: boolean };
+
 /** A response whose body starts `skipBytes` before the requested range. */
 interface Opened {
   readonly answer: UpstreamResponse;
@@ -32,6 +34,8 @@ interface Opened {
  * attempt.
  */
 const MAX_WASTED_RESPONSES = 2;
+/** A series of range requests fetches the image's metadata at most once in this interval. */
+const RECHECK_MS = 60_000;
 
 /**
  * Creates the origin for one download. Failed reads reject with a GatewayError, with `canRetry` set if a later attempt
@@ -46,6 +50,7 @@ export function createCallersOrigin(
   const answers = new WeakMap<Uint8Array, UpstreamResponse>();
   let firstResponse: UpstreamResponse | undefined;
   let canRange = true;
+  let checkedAtMs = -Infinity;
   // These counters are shared by a preparation and the download that follows it.
   const breaks = { furthestBytes: 0, wastedResponses: 0 };
 
@@ -58,6 +63,13 @@ export function createCallersOrigin(
     deps.upstream.discardResponse(answer);
     throw refused(answer.status, allowed);
   };
+  const requestLater = async (requesting: Exchange, range: RequestedPart): Promise<Opened | undefined> => {
+    if (deps.clock.now() - checkedAtMs >= RECHECK_MS) {
+      await checkUnchanged(deps, requesting, allowed);
+      checkedAtMs = deps.clock.now();
+    }
+    return await requestRange(deps, requesting, allowed, range);
+  };
   const query = async (range: ByteRange, signal: AbortSignal): Promise<Opened> => {
     const isToEnd = range.offset + range.length >= allowed.range.offset + allowed.range.length;
     const isAsRequested = range.offset === allowed.range.offset && range.length === allowed.range.length;
@@ -66,7 +78,7 @@ export function createCallersOrigin(
     try {
       opened = await (isAsRequested && !exchange.response.headersSent
         ? requestFirst(requesting)
-        : requestRange(deps, requesting, allowed, { ...range, isToEnd }));
+        : requestLater(requesting, { ...range, isToEnd }));
       if (opened && isToEnd) reserved.noteOwnResponse(opened.answer);
       if (opened && (opened.answer.status === 206 || range.length === allowed.image.imageBytes)) return opened;
     } catch (error) {
@@ -129,31 +141,41 @@ export function createCallersOrigin(
   };
 }
 
+const CHANGED = 'the image changed in Glance';
+
 /**
- * Requests a byte range from Glance, after checking that the image is unchanged, because an image ID can be reused.
- * Resolves to undefined if the Glance store does not support ranges and the range ends before the end of the download.
+ * Checks that the image is unchanged, because an image ID can be reused. If Glance throttles the request, only the size
+ * and the checksum of each response are compared.
+ */
+async function checkUnchanged(deps: HandlerDeps, { request, signal }: Exchange, allowed: AllowedRead): Promise<void> {
+  const details = await showImage(deps, allowed.image.ref, request.rawHeaders, { signal }).catch((error: unknown) => {
+    if (errorCode(error) !== 'GATEWAY_THROTTLED') throw error;
+  });
+  if (!details) return;
+  if (details.status !== 200) throw refused(details.status, allowed);
+  const now = details.record && boundImage(details.record);
+  if (!now || !isSameContent(now, allowed.image)) throw cannotResume(allowed, CHANGED);
+}
+
+/**
+ * Requests a byte range from Glance. Resolves to undefined if the Glance store does not support ranges and the range
+ * ends before the end of the download.
  */
 async function requestRange(
   deps: HandlerDeps,
   { request, signal }: Exchange,
   allowed: AllowedRead,
-  { offset, length, isToEnd }: ByteRange & { readonly isToEnd: boolean },
+  { offset, length, isToEnd }: RequestedPart,
 ): Promise<Opened | undefined> {
   const { image } = allowed;
-  const changed = (why: string): GatewayError => {
-    const message = `cannot resume the download of image ${image.ref}: ${why}`;
-    return new GatewayError('GATEWAY_CONTENT_MISMATCH', message, { details: { ref: image.ref } });
-  };
-  const details = await showImage(deps, image.ref, request.rawHeaders, { signal });
-  if (details.status !== 200) throw refused(details.status, allowed);
-  const now = details.record && boundImage(details.record);
-  if (!now || !isSameContent(now, image)) throw changed('the image changed in Glance');
-
+  const changed = (why: string): GatewayError => cannotResume(allowed, why);
   const headers = endToEndHeaders(request.rawHeaders, ['accept-encoding', 'content-length', 'content-range', 'range']);
   headers.push('Accept-Encoding', 'identity'); // the data sent so far was uncompressed
   const path = request.url ?? '/';
-  const query = (range: readonly string[]): Promise<UpstreamResponse> =>
-    deps.upstream.request({ method: 'GET', path, rawHeaders: [...headers, ...range], signal, isData: true });
+  const query = (range: readonly string[]): Promise<UpstreamResponse> => {
+    const ranged = { method: 'GET', path, rawHeaders: [...headers, ...range], signal, isData: true };
+    return deps.throttle.required(ranged, () => deps.upstream.request(ranged));
+  };
   const isWhole = length === image.imageBytes;
   const span = `${offset}-${offset + length - 1}`;
   let answer = await query(isWhole ? [] : ['Range', `bytes=${span}`]);
@@ -164,10 +186,12 @@ async function requestRange(
   }
   const isPart = answer.status === 206;
   const range = answer.header('content-range');
+  const md5 = answer.header('content-md5')?.toLowerCase();
   const sentBytes = answer.header('content-length');
   try {
     if (!isPart && answer.status !== 200) throw refused(answer.status, allowed);
     if (isEncoded(answer)) throw changed('a proxy compressed the response');
+    if (md5 !== undefined && allowed.checksum !== undefined && md5 !== allowed.checksum) throw changed(CHANGED);
     if (isPart && range !== `bytes ${span}/${image.imageBytes}`)
       throw changed(`Glance sent a different range: ${JSON.stringify(range)}`);
     if (sentBytes !== undefined && Number(sentBytes) !== (isPart ? length : image.imageBytes))
@@ -177,6 +201,11 @@ async function requestRange(
     deps.upstream.discardResponse(answer);
     throw error;
   }
+}
+
+function cannotResume({ image: { ref } }: AllowedRead, why: string): GatewayError {
+  const message = `cannot resume the download of image ${ref}: ${why}`;
+  return new GatewayError('GATEWAY_CONTENT_MISMATCH', message, { details: { ref } });
 }
 
 function refused(status: number, { image: { ref } }: AllowedRead): GatewayError {

@@ -70,7 +70,8 @@ export function decideByProbe(
 ): ForwardRead | { readonly kind: 'allowed' | 'refused' } {
   const { status } = probe;
   if (isAllowedBy(probe)) return { kind: 'allowed' };
-  if (status === 401 || status === 403 || status === 404) return { kind: 'refused' };
+  // Forwarding the request after a 429 or a `Retry-After` would be an immediate retry.
+  if ([401, 403, 404, 429].includes(status) || probe.header('retry-after') !== undefined) return { kind: 'refused' };
   return { kind: 'pass', reason: 'unclear-probe' };
 }
 

@@ -43,6 +43,7 @@ export function downloadClientOf(deps: HandlerDeps, exchange: Exchange, ref: Ima
     },
     probeStore: (options) =>
       requestFirstByte(deps, exchange, ref, options).catch((error: unknown) => {
+        if (errorCode(error) === 'GATEWAY_THROTTLED') return true;
         deps.logger.debug('the Glance store is not responding', { image: ref, error });
         return false;
       }),
@@ -54,14 +55,16 @@ export function downloadClientOf(deps: HandlerDeps, exchange: Exchange, ref: Ima
  * Resolves to true if Glance denies the request, so that the download proceeds and the client receives that denial.
  */
 async function requestFirstByte(
-  { upstream }: HandlerDeps,
+  { upstream, throttle }: HandlerDeps,
   { request }: Exchange,
   ref: ImageRef,
   { signal }: Abortable,
 ): Promise<boolean> {
   const headers = endToEndHeaders(request.rawHeaders, ['content-length', 'content-range', 'range']);
-  const query = (range: readonly string[]) =>
-    upstream.request({ method: 'GET', path: `/v2/images/${ref}/file`, rawHeaders: [...headers, ...range], signal });
+  const query = (range: readonly string[]) => {
+    const probe = { method: 'GET', path: `/v2/images/${ref}/file`, rawHeaders: [...headers, ...range], signal };
+    return throttle.optional(probe, () => upstream.request(probe));
+  };
   let answer = await query(['Range', 'bytes=0-0']);
   if (answer.status === 400) {
     upstream.discardResponse(answer); // Glance rejects unsupported ranges without contacting the store

@@ -6,12 +6,11 @@
  */
 import { createHash } from 'node:crypto';
 import { Readable } from 'node:stream';
-import type { ImageRef } from '@quarry/content';
-import { unlessAborted, type Abortable } from '@quarry/runtime';
+import { unlessAborted } from '@quarry/runtime';
 import { downloadKey, type Exchange, type HandlerDeps } from '../exchange.ts';
 import { requestFromGlance, relayResponse, withHeaders, withLinksToClient } from '../forward.ts';
 import { GatewayError } from '../gateway-error.ts';
-import { boundImage, findAllowedImage, parseMetadata, type GlanceMetadata } from '../glance/image-metadata.ts';
+import { boundImage, parseMetadata, type GlanceMetadata } from '../glance/image-metadata.ts';
 import { readBody } from '../glance/upstream.ts';
 import type { UpstreamResponse } from '../glance/upstream-messages.ts';
 import type { GlanceImage, Preparation } from '../ports.ts';
@@ -31,7 +30,7 @@ export async function forwardMetadata(deps: HandlerDeps, exchange: Exchange): Pr
 async function withChanges(deps: HandlerDeps, exchange: Exchange, answer: UpstreamResponse): Promise<UpstreamResponse> {
   const isPlain = answer.status === 200 && answer.header('content-encoding') === undefined;
   // Invalidate any previously stored metadata, even if this response contains none to replace it.
-  deps.records.note(exchange, undefined);
+  await deps.records.note(exchange, undefined);
   if (!isPlain || downloadKey(exchange) === undefined) return answer;
   const blocks: Buffer[] = [];
   const rest = readBody(answer, deps.clock, deps.tuning.stallMs);
@@ -44,7 +43,8 @@ async function withChanges(deps: HandlerDeps, exchange: Exchange, answer: Upstre
   }
   const body = Buffer.concat(blocks);
   const metadata = metadataIn(body, exchange);
-  deps.records.note(exchange, metadata);
+  if (metadata) deps.baseImages.note(metadata.ref, metadata);
+  await deps.records.note(exchange, metadata);
   const changes = deps.preparedDisks && (await findChanges(deps, exchange, metadata));
   if (!changes) return { ...answer, body: Readable.from([body]) };
   const bytes = Buffer.from(JSON.stringify({ ...(JSON.parse(body.toString()) as object), ...changes }));
@@ -63,23 +63,19 @@ async function findChanges(
   metadata: GlanceMetadata | undefined,
 ): Promise<object | undefined> {
   takePreparation(deps, exchange); // discard any stale preparation
+  const followsUpload = deps.records.takeUpload(exchange);
   if (metadata?.status !== 'active') return undefined;
-  const { request, caller, signal } = exchange;
+  const { caller, signal } = exchange;
   const image = boundImage(metadata);
   if (!image) {
     deps.preparedDisks?.noteNoHash?.(metadata, caller);
     return undefined;
   }
-  const findAllowed = async (ref: ImageRef, options: Abortable): Promise<GlanceImage | undefined> => {
-    const allowed = await findAllowedImage(deps, { ref, rawHeaders: request.rawHeaders }, options);
-    // A 401 means that the token has expired, and must not be mistaken for a deleted image.
-    if (allowed.status === 401) throw new GatewayError('GATEWAY_BAD_RESPONSE', 'Glance no longer accepts the token');
-    if (allowed.image) deps.images.noteCaller?.(ref, caller);
-    return allowed.image;
-  };
   deps.images.noteCaller?.(image.ref, caller);
+  // No download follows, and a plan would make the shelve wait for the Nova API.
+  if (followsUpload) return undefined;
   const client = downloadClientOf(deps, exchange, image.ref);
-  const preparation = await deps.preparedDisks?.plan(image, { caller, client, findAllowed, signal });
+  const preparation = await deps.preparedDisks?.plan(image, { caller, client, signal });
   if (preparation === 'placed') return { disk_format: 'raw' };
   // Require a checksum, because if the preparation fails, `Content-Md5` is the client's only way to verify the image.
   if (!preparation || metadata.checksum === undefined) return undefined;
@@ -114,7 +110,7 @@ export function takePreparation({ preparations }: HandlerDeps, exchange: Exchang
  * the image.
  */
 export async function enterDownload(deps: HandlerDeps, exchange: Exchange): Promise<Disposable> {
-  if (exchange.route.image) deps.preparedDisks?.noteDownload?.(exchange.route.image);
+  if (exchange.route.image) deps.preparedDisks?.noteDownload?.(exchange.route.image, exchange.caller);
   if (downloadKey(exchange) !== undefined) {
     const findExclusion = (): Promise<void> | undefined => othersOf(deps, exchange).find(Boolean);
     for (let ended = findExclusion(); ended !== undefined; ended = findExclusion())

@@ -1,14 +1,15 @@
-import { createByteCounter, type DownloadEnd, type OpenedImage } from '@quarry/content';
-import { errorCode, messageOf } from '@quarry/runtime';
+import { createByteCounter, type DownloadEnd, type ImageRef, type OpenedImage } from '@quarry/content';
+import { errorCode, messageOf, type Abortable } from '@quarry/runtime';
 import { downloadEndOf } from '../download-end.ts';
 import { hasBody, writeHead, writeHeadOf, type Exchange, type HandlerDeps } from '../exchange.ts';
-import { requestFromGlance, relayResponse, withLength } from '../forward.ts';
+import { requestFromGlance, relayResponse, sendForClient, withLength } from '../forward.ts';
 import { isSameContent, probeImage, showImage, type ImageDetails } from '../glance/image-metadata.ts';
 import type { UpstreamResponse } from '../glance/upstream-messages.ts';
 import { endToEndHeaders } from '../headers.ts';
-import type { Preparation, Served } from '../ports.ts';
-import { writeBody } from '../ranges/write-body.ts';
+import type { GlanceImage, Preparation, Served } from '../ports.ts';
+import { sendError, writeBody } from '../ranges/write-body.ts';
 import { GatewayError } from '../gateway-error.ts';
+import { MAX_METADATA_AGE_MS } from './base-images.ts';
 import { createCallersOrigin, type CallersOrigin } from './callers-origin.ts';
 import { decideByProbe, decideRead, isExpected, lengthOf, servedHead, type AllowedRead } from './decide-read.ts';
 import { checkedBytes, enterDownload, excludeOthers, takePreparation } from './prepared-disks.ts';
@@ -19,8 +20,8 @@ import { reserveResponse } from './reserved-response.ts';
 type Allowed = AllowedRead & { readonly requestId: string | undefined };
 
 /**
- * Handles `GET /v2/images/{id}/file`. For every request, it fetches the image metadata from Glance and checks that the
- * caller is authorized. The data comes from the node's download, which can itself read from Glance. Unusual requests
+ * Handles `GET /v2/images/{id}/file`. For every request, it checks with Glance that the caller is authorized. That
+ * probe replaces the client's request, and the metadata is the one that Nova has just fetched. The data comes from the node's download, which can itself read from Glance. Unusual requests
  * and images are forwarded to Glance.
  */
 export class FileRequest {
@@ -67,11 +68,13 @@ export class FileRequest {
   async #authorize(): Promise<Allowed | undefined> {
     const { route, request, signal } = this.#exchange;
     const { headers, rawHeaders, url: path = '/' } = request;
-    let details: ImageDetails | undefined;
+    const record = this.#deps.records.take(this.#exchange, MAX_METADATA_AGE_MS);
+    let details: ImageDetails | undefined = record && { status: 200, record };
     try {
-      if (route.image) details = await showImage(this.#deps, route.image, rawHeaders, { signal });
+      if (route.image) details ??= await showImage(this.#deps, route.image, rawHeaders, { signal });
     } catch (error) {
       signal.throwIfAborted();
+      if (errorCode(error) === 'GATEWAY_THROTTLED') return this.#forwardToGlance('throttled');
       if (errorCode(error) !== 'GATEWAY_BAD_RESPONSE') throw error;
     }
     if (!details) return this.#forwardToGlance('odd-record');
@@ -81,7 +84,9 @@ export class FileRequest {
     const read = decideRead(requested, details, this.#deps.tuning.minImageBytes);
     if (read.kind === 'pass') return this.#forwardToGlance(read.reason);
 
-    const probe = await probeImage(this.#deps, { path, rawHeaders, image: read.image }, { signal });
+    const probe = await sendForClient(this.#deps, this.#exchange, () =>
+      probeImage(this.#deps, { path, rawHeaders, image: read.image }, { signal }),
+    );
     const verdict = decideByProbe(probe);
     if (verdict.kind === 'refused') return this.#relay(probe);
     this.#deps.upstream.discardResponse(probe);
@@ -119,6 +124,8 @@ export class FileRequest {
     } catch (error) {
       const isGlanceDown = error instanceof GatewayError && error.canRetry && error.details.status === undefined;
       if (signal.aborted || isGlanceDown || errorCode(error) === 'IMAGE_STALLED') throw error;
+      // Forwarding the request would be an immediate retry.
+      if (error instanceof GatewayError && error.details.status === 429) return sendError(response, 429, error.message);
       return await this.#forwardToGlance(errorCode(error) ?? 'unknown');
     }
     const recycle = (block: Uint8Array): void => {
@@ -161,7 +168,9 @@ export class FileRequest {
       response.flushHeaders();
     };
     const options = { beginResponse, excludeOthers: () => excludeOthers(this.#deps, this.#exchange), origin, signal };
-    if (isSameContent(preparation.image, allowed.image) && (await preparation.run({ ...options, caller }))) {
+    const findAllowed = (ref: ImageRef, abortOptions: Abortable) => this.#findBaseImage(allowed, ref, abortOptions);
+    const isCurrent = isSameContent(preparation.image, allowed.image);
+    if (isCurrent && (await preparation.run({ ...options, caller, findAllowed }))) {
       this.#audit.served = 'prepared';
       return writeBody(this.#exchange, []);
     }
@@ -169,6 +178,14 @@ export class FileRequest {
     const opened = await this.#open(allowed, origin);
     const bytes = opened.isSigned ? opened.bytes : checkedBytes(allowed.image, opened.bytes);
     await this.#writeBody(bytes, (block) => opened.recycle(block));
+  }
+
+  async #findBaseImage(snapshot: Allowed, ref: ImageRef, options: Abortable): Promise<GlanceImage | undefined> {
+    const { request, caller } = this.#exchange;
+    const lookup = { ref, scope: snapshot.image.dedupScope, rawHeaders: request.rawHeaders };
+    const image = await this.#deps.baseImages.findAllowed(lookup, options);
+    if (image) this.#deps.images.noteCaller?.(ref, caller);
+    return image;
   }
 
   async #forwardToGlance(reason: string): Promise<undefined> {

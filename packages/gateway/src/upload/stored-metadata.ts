@@ -21,31 +21,44 @@ export interface StoredMetadata extends Disposable {
 /** Initial delay between metadata requests. It doubles after each request. */
 const FIRST_PAUSE_MS = 250;
 const MAX_PAUSE_MS = 30_000;
+/** How long to wait for Nova's own request, which can be queued at Glance or can have reached the standby. */
+const NOVA_SHOW_MS = 10_000;
 
-/**
- * Starts watching for the uploaded image's metadata. Must be called before the upload response is sent. `onDeleted` is
- * called if a client of this gateway deletes the image.
- */
+interface WatchedUpload {
+  readonly ref: ImageRef;
+  /** Whether Nova will fetch the metadata after the upload, in which case the gateway first waits for that request. */
+  readonly isNovaSnapshot: boolean;
+  /** Called when the client has fetched the new metadata. The response waits for the result, which must not reject. */
+  readonly onShown: () => Promise<void>;
+  /** Called if a client of this gateway deletes the image. */
+  readonly onDeleted: () => void;
+}
+
+/** Starts watching for the uploaded image's metadata. Must be called before the upload response is sent. */
 export function watchStoredMetadata(
   deps: HandlerDeps,
   exchange: Exchange,
-  { ref, onDeleted }: { readonly ref: ImageRef; readonly onDeleted: () => void },
+  { ref, isNovaSnapshot, onShown, onDeleted }: WatchedUpload,
 ): StoredMetadata {
   const { clock, tuning, records } = deps;
   let rawHeaders: RawHeaders = exchange.request.rawHeaders;
   let shown: GlanceMetadata | undefined;
   const showing = Promise.withResolvers<GlanceMetadata>();
+  const lagging = Promise.withResolvers<void>();
   const watch = records.watch(exchange, {
     onDeleted,
-    onMetadata(record, newerHeaders) {
+    async onMetadata(record, newerHeaders) {
       rawHeaders = newerHeaders;
-      if (!record || predatesUpload(record)) return;
+      if (!record) return;
+      if (predatesUpload(record)) return lagging.resolve();
       shown = record;
       showing.resolve(record);
+      await onShown();
     },
   });
 
   const poll = async ({ signal }: Abortable): Promise<GlanceMetadata> => {
+    if (isNovaSnapshot) await Promise.race([lagging.promise, clock.sleep(NOVA_SHOW_MS, { signal })]);
     const beganMs = clock.now();
     for (let pauseMs = FIRST_PAUSE_MS; ; pauseMs = Math.min(MAX_PAUSE_MS, 2 * pauseMs)) {
       let why: string;

@@ -35,11 +35,16 @@ export function createUploadHandler(deps: HandlerDeps, permits: UploadPermits): 
     const client = createClientBody(request, response, { clock }, { idleMs: tuning.clientIdleMs });
     let seeding: Seeding | undefined;
     const onDeleted = (): void => seeding?.refuse(notShared(ref, 'it was deleted'));
-    using stored = watchStoredMetadata(deps, exchange, { ref, onDeleted });
+    const awaitPublication = async (): Promise<void> => {
+      if (seeding && client.readBytes - seeding.readBytes() <= tuning.publishBytes) await published(deps, seeding);
+    };
+    const recent = records.take(exchange, MAX_METADATA_AGE_MS);
+    const isNovaSnapshot = recent?.instance !== undefined;
+    using stored = watchStoredMetadata(deps, exchange, { ref, isNovaSnapshot, onShown: awaitPublication, onDeleted });
     let failure: unknown;
     const history = permits.take(exchange);
     try {
-      const record = records.take(exchange, MAX_METADATA_AGE_MS) ?? (await tryShowImage(deps, exchange));
+      const record = recent ?? (await tryShowImage(deps, exchange));
       if (record) exchange.accept();
       if (mayBeSnapshot(exchange, record)) await requireFirstAttempt(exchange, client, history, record);
       const put = await streamUpload(deps, {
@@ -54,7 +59,9 @@ export function createUploadHandler(deps: HandlerDeps, permits: UploadPermits): 
       if (put.answer.status < 300) {
         if (seeding && record) images.noteCaller?.(record.ref, exchange.caller);
         seeding?.accept();
-        if (seeding && client.readBytes - seeding.readBytes() <= tuning.publishBytes) await published(deps, seeding);
+        records.noteUpload(exchange);
+        // Nova's snapshot is published during its next request, which provides the hash.
+        if (!isNovaSnapshot) await awaitPublication();
       } else seeding?.refuse(uploadRejected(put.answer.status));
       respondWith(exchange, client, put);
     } catch (error) {

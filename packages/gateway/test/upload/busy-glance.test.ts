@@ -38,14 +38,16 @@ const lagging =
     response.end(JSON.stringify({ ...record, status: state, size: null, os_hash_algo: null, os_hash_value: null }));
 const FAULTS: readonly (readonly [string, Fault])[] = [
   ['a connection reset', (response) => response.socket?.resetAndDestroy()],
-  ...[404, 500, 502, 503, 504].map((code) => [`HTTP ${code}`, status(code)] as const),
+  ...[404, 429, 500, 502, 503, 504].map((code) => [`HTTP ${code}`, status(code)] as const),
   ...['queued', 'saving', 'active'].map((state) => [`status ${state} and no hash`, lagging(state)] as const),
 ];
 
-test('reuses the metadata that Nova just fetched for an upload, even if the service token was renewed', async () => {
-  const { record, call, put, uploaded, methods } = await start();
+test('uses only the metadata that Nova fetches before and after an upload, even if the service token was renewed', async () => {
+  const { record, call, put, uploaded, methods, time } = await start();
   await call('GET');
+  time.isStopped = true;
   await put(record.id, BYTES, { ...NOVA, 'X-Service-Token': 'new' });
+  await call('GET');
   expect([(await uploaded()).seeded, methods()]).toEqual(['seeded', ['GET', 'PUT', 'GET']]);
 });
 

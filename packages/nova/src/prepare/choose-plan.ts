@@ -38,7 +38,7 @@ interface BaseFilePlan {
   readonly lazyObstacle: string | undefined;
 }
 
-interface UnshelvePlan extends DiskPlan, Pick<BaseInspection, 'guestObstacle'> {
+interface UnshelvePlan extends Omit<DiskPlan, 'baseImage'>, Pick<BaseInspection, 'guestObstacle'> {
   readonly kind: 'disk';
   readonly lazyObstacle: string | undefined;
 }

@@ -1,16 +1,15 @@
-/** Gathers the facts for `decideCause`. Nova is waiting in the meantime, so failed queries are not retried. */
+/** Gathers the facts for `decideCause`. This happens only once a download has started, and Nova never waits for it. */
 import { stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { SignatureReport, Swarm } from '@quarry/content';
 import type { SlowUnshelve } from '@quarry/download/records';
-import type { GlanceImage } from '@quarry/gateway';
-import { isTimeout, messageOf } from '@quarry/runtime';
+import type { GlanceCaller, GlanceImage } from '@quarry/gateway';
+import { isTimeout, messageOf, type Abortable } from '@quarry/runtime';
 import type { NovaApi, NovaInstance } from '../nova-api.ts';
 import { instanceFilesOf, SPAWN_MS } from '../writer/instance-files.ts';
 import { downloadOf, hasShelvedName } from './decide.ts';
-import type { Requester } from './plan-disk.ts';
 import type { PreparerDeps } from './preparer-deps.ts';
-import type { TimedStep, TimedSteps } from './run-preparation.ts';
+import { createTimedSteps, type TimedStep } from './run-preparation.ts';
 import { isUnshelving } from '../unshelve-obstacle.ts';
 import { describeSetup, slowBecause } from '../slow/causes.ts';
 import { decideCause, type CauseFacts, type PlanTrace } from '../slow/decide-cause.ts';
@@ -18,12 +17,14 @@ import type { UnshelveNotes } from '../slow/unshelve-notes.ts';
 
 type DiagnosisDeps = Pick<PreparerDeps, 'nova' | 'writer' | 'settings' | 'clock'>;
 
-interface EndedPlan extends Pick<Requester, 'caller'>, TimedSteps {
+interface EndedPlan {
   readonly image: GlanceImage;
   readonly request: string;
   /** A timestamp from `Clock.now`. */
   readonly beganMs: number;
   readonly trace: PlanTrace;
+  /** The timeout for each query. */
+  readonly timeoutMs: number;
 }
 
 /** The cause to report if a disk was planned but the gateway never ran the preparation. */
@@ -48,28 +49,32 @@ export function withStoreReads(deps: PreparerDeps, notes: UnshelveNotes): Prepar
   return { ...deps, swarm: { ...deps.swarm, awaitSignature } };
 }
 
-/**
- * Records the cause to report if the unshelve turns out slow because an ordinary download follows this plan. Never
- * rejects.
- */
-export async function notePlan(deps: DiagnosisDeps, notes: UnshelveNotes, plan: EndedPlan): Promise<void> {
+/** Records how to find the cause if the unshelve turns out slow because an ordinary download follows this plan. */
+export function notePlan(deps: DiagnosisDeps, notes: UnshelveNotes, plan: EndedPlan): void {
   const { image, request, beganMs, trace } = plan;
   const { nova } = deps;
   if (trace.hasDisk) return notes.set(image, { request, beganMs, slow: NOT_RUN });
   const isConcurrent = trace.isSecondClient || trace.inspection?.isDownloading;
   if (!nova || notes.hasBegun(image.ref, request) || (isConcurrent && notes.isOpen(image.ref))) return;
-  notes.set(image, { request, slow: await diagnosePlan({ ...deps, nova }, plan) });
+  if (!mayBeUnshelve(plan)) return notes.set(image, { request });
+  notes.set(image, { request, diagnose: (caller, options) => diagnosePlan({ ...deps, nova }, plan, caller, options) });
+}
+
+function mayBeUnshelve({ image, trace }: EndedPlan): boolean {
+  if (trace.inspection?.stage === 'cached' || trace.inspection?.stage === 'placed') return false;
+  return hasShelvedName(image) || trace.disks?.isSpawning === true;
 }
 
 /** Determines why a plan did not produce a disk. Returns undefined if the download is not part of an unshelve. */
 async function diagnosePlan(
   deps: DiagnosisDeps & { readonly nova: NovaApi },
-  { image, trace, caller, step, novaStep }: EndedPlan,
+  { image, trace, timeoutMs }: EndedPlan,
+  caller: GlanceCaller,
+  { signal }: Abortable,
 ): Promise<SlowUnshelve | undefined> {
   const { nova, writer, settings } = deps;
   const { instance: id } = downloadOf(image);
-  if (trace.inspection?.stage === 'cached' || trace.inspection?.stage === 'placed') return undefined;
-  if (!hasShelvedName(image) && !trace.disks?.isSpawning) return undefined;
+  const { step, novaStep } = createTimedSteps(deps.clock, () => timeoutMs, { signal });
   if (id === undefined)
     return slowBecause('snapshot', "the snapshot's instance_uuid property does not identify an instance");
   const response = await readNovaResponse(

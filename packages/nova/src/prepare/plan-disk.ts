@@ -1,4 +1,4 @@
-import type { ImageRef, SignatureReport, SignatureWait } from '@quarry/content';
+import type { SignatureReport, SignatureWait } from '@quarry/content';
 import { findRawImage, findManifest, findRawImageWhenSigned, type FoundManifest } from '@quarry/download';
 import type { GlanceImage, PreparedDisks } from '@quarry/gateway';
 import type { Abortable } from '@quarry/runtime';
@@ -71,21 +71,17 @@ export async function clearStaleDisks(
  */
 export async function planDisk(
   deps: PreparerDeps,
-  { image, requester: { client, findAllowed }, probes, steps: { novaStep }, signal }: DiskQuery,
+  { image, requester: { client }, probes, steps: { novaStep }, signal }: DiskQuery,
   host: string,
-): Promise<DiskPlan> {
-  const { instance = '', baseImage: named } = downloadOf(image);
+): Promise<Omit<DiskPlan, 'baseImage'>> {
+  const { instance = '' } = downloadOf(image);
   const details = await novaStep((options) => probes.showInstance(instance, options));
   const reason = findObstacle(image, details, host);
   if (reason !== undefined || !details) throw new ObstacleError(slowBecause('snapshot', reason ?? ''));
   const rawImage = await awaitRawImage(deps, image, { client, signal });
   if (rawImage.manifest.imageBytes > maxDiskBytesOf(details))
     throw new ObstacleError(slowBecause('snapshot', "the snapshot's disk is larger than the flavor's root disk"));
-  // Look up the base image only after waiting for the raw image, because the host keeps the caller's tokens for an
-  // image for only a few minutes. There is no timeout, because stock Nova would also wait for Glance's response about
-  // the base image.
-  const baseImage = named === undefined ? undefined : await findAllowed(named as ImageRef, { signal });
-  return { image, rawImage, instance, baseImage };
+  return { image, rawImage, instance };
 }
 
 /**

@@ -10,6 +10,7 @@
  * If either phase declines, Nova receives the ordinary download and the log has the reason. Nova's operation fails, and
  * can be retried, in two cases: a stale disk cannot be moved aside, or an error occurs after the response has started.
  */
+import { imageRef } from '@quarry/content';
 import type { GlanceImage, Preparation, PreparedDisks } from '@quarry/gateway';
 import type { Abortable } from '@quarry/runtime';
 import { tokensIn } from '../nova-api.ts';
@@ -19,6 +20,7 @@ import type { PlanTrace } from '../slow/decide-cause.ts';
 import type { UnshelveNotes } from '../slow/unshelve-notes.ts';
 import { createBaseImages, type BaseImages } from './base-images.ts';
 import { choosePlan, setAsideOrRefuseStaleDisks, type Plan, type Planner } from './choose-plan.ts';
+import { downloadOf } from './decide.ts';
 import { createDeclines } from './declines.ts';
 import { createDownloadClaims } from './download-claims.ts';
 import { createHandover } from './handover.ts';
@@ -86,7 +88,7 @@ async function planDownload(
   });
 
   // 4. Record the cause in case this unshelve turns out slow.
-  if (!signal.aborted) await notePlan(deps, notes, { image, request, beganMs, trace, caller, ...steps });
+  if (!signal.aborted) notePlan(deps, notes, { image, request, beganMs, trace, timeoutMs: timeoutMs() });
   if (plan === undefined || plan === 'placed') return plan;
   return { image, run: (options) => runPlan(preparer, plan, options) };
 }
@@ -123,7 +125,11 @@ async function placeFiles(
     const { isLazy, fetchedBytes } = await provideBaseFile(deps, { ...plan, origin }, handover, { signal });
     return observer.placedBase(plan.image, { isLazy, fetchedBytes, durationMs: clock.now() - startedAtMs });
   }
-  const { unconfirmed, fetchedBytes } = await placeDisk(deps, { ...plan, origin }, handover, { signal });
+  // Nova can request the metadata several times, so look up the base image only now: once, and after the request that
+  // Nova cannot do without. There is no timeout, because stock Nova would also wait for Glance.
+  const named = downloadOf(plan.image).baseImage;
+  const baseImage = named === undefined ? undefined : await options.findAllowed(imageRef(named), { signal });
+  const { unconfirmed, fetchedBytes } = await placeDisk(deps, { ...plan, baseImage, origin }, handover, { signal });
   if (unconfirmed) return observer.declined('disk');
   observer.preparedDisk(plan.image, { fetchedBytes, durationMs: clock.now() - startedAtMs });
 }

@@ -37,6 +37,7 @@ export const FIXES = {
   'not-ready':
     'Run "quarry status" on a seeder to see which snapshots and base images are missing from the hosts, and how to fix that.',
   network: 'Run "quarry doctor" on this host, and check that the other hosts and Glance are working.',
+  'glance-limit': 'If this happens often, raise the rate limit in front of Glance (docs/reference/openstack.md).',
   'host-disk': 'Free some space on this host, or repair its disk. Run "quarry doctor" to check the disk.',
   snapshot: 'No action needed. This affects only this snapshot.',
   'base-image': 'No action needed. This affects only snapshots that use this base image.',
@@ -79,6 +80,7 @@ const BY_CODE: readonly (readonly [RegExp, Kind])[] = [
   [/^WRITER_UNREACHABLE$/, ['writer']],
   [/^WRITER_(FAILED|NO_DOWNLOAD|BAD_REQUEST)$/, ['writer', 'if-repeated']],
   [/^(IMAGE_NO_SPACE|WRITER_DISK_FULL|ENOSPC|EIO|CACHE_\w+)$/, ['host-disk', 'if-repeated']],
+  [/^GATEWAY_THROTTLED$/, ['glance-limit', 'if-repeated']],
   [/^EACCES$/, ['instances-path']],
   [/^(IMAGE_CHUNKS_ABSENT|IMAGE_UNKNOWN_LAYOUT|SWARM_NO_SOURCE)$/, ['not-ready']],
   [/^(IMAGE_STALLED|SWARM_PARTITIONED|GATEWAY_GLANCE_UNREACHABLE)$/, ['network']],

@@ -4,8 +4,8 @@
  */
 import { isSuccess, publicScope } from '@quarry/content';
 import type { DownloadRecord, SlowUnshelve } from '@quarry/download/records';
-import type { GlanceImage } from '@quarry/gateway';
-import { formatBytes, setRecent, type Clock } from '@quarry/runtime';
+import type { GlanceCaller, GlanceImage } from '@quarry/gateway';
+import { formatBytes, setRecent, type Abortable, type Clock } from '@quarry/runtime';
 import { slowBecause } from './causes.ts';
 
 type Snapshot = Pick<GlanceImage, 'ref' | 'dedupScope' | 'baseImage'>;
@@ -16,7 +16,9 @@ interface Outcome {
   /**
    * The cause to report if an ordinary download follows. Undefined if that download would not be part of an unshelve.
    */
-  readonly slow: SlowUnshelve | undefined;
+  readonly slow?: SlowUnshelve | undefined;
+  /** Determines `slow` in the background, once this request has started its download. Never rejects. */
+  readonly diagnose?: ((caller: GlanceCaller, options: Abortable) => Promise<SlowUnshelve | undefined>) | undefined;
   /** When Nova started waiting, as a timestamp from `Clock.now`. Defaults to now. */
   readonly beganMs?: number;
 }
@@ -27,7 +29,7 @@ export interface UnshelveNotes {
   /** Replaces only the cause. Called after a preparation has failed. */
   setCause(snapshot: string, slow: SlowUnshelve): void;
   /** Records that a client requested this image's data. */
-  noteDownload(image: string): void;
+  noteDownload(image: string, caller?: GlanceCaller): void;
   /** Records that a seeder read this image from the Glance store while this host was waiting. */
   noteStoreRead(image: string): void;
   /**
@@ -40,10 +42,15 @@ export interface UnshelveNotes {
   /** Whether a cause is recorded for this image and its download has not finished yet. */
   isOpen(image: string): boolean;
   /** See `DownloadTable.explainUnshelves`. */
-  explain(record: DownloadRecord): SlowUnshelve | undefined;
+  explain(record: DownloadRecord): SlowUnshelve | undefined | Promise<SlowUnshelve | undefined>;
+  /** Cancels any running diagnosis. */
+  readonly close: () => void;
 }
 
-interface Note extends Required<Outcome> {
+interface Note extends Outcome {
+  readonly beganMs: number;
+  /** Set while `diagnose` is running. */
+  diagnosis?: Promise<void> | undefined;
   readonly snapshot: Snapshot;
   slow: SlowUnshelve | undefined;
   degradation?: SlowUnshelve;
@@ -57,6 +64,13 @@ const MAX_REASON_LENGTH = 1000;
 export function createUnshelveNotes(clock: Pick<Clock, 'now'>): UnshelveNotes {
   const notes = new Map<string, Note>();
   const storeReadTimes = new Map<string, number>();
+  const closing = new AbortController();
+
+  const runDiagnosis = async (note: Note, caller: GlanceCaller): Promise<void> => {
+    const slow = await note.diagnose?.(caller, closing);
+    note.slow ??= closing.signal.aborted ? undefined : slow;
+    note.diagnosis = undefined;
+  };
 
   const explainPrepared = ({ snapshot, beganMs }: Note, { bytesBySource }: DownloadRecord): string | undefined => {
     const wasRead = (image = ''): boolean => {
@@ -71,16 +85,21 @@ export function createUnshelveNotes(clock: Pick<Clock, 'now'>): UnshelveNotes {
   };
 
   return {
-    set(snapshot, { request, slow, beganMs = clock.now() }) {
-      setRecent(notes, snapshot.ref, { snapshot, request, slow, beganMs, stage: 'planned' }, MAX_IMAGES);
+    set(snapshot, { request, slow, diagnose, beganMs = clock.now() }) {
+      setRecent(notes, snapshot.ref, { snapshot, request, slow, diagnose, beganMs, stage: 'planned' }, MAX_IMAGES);
     },
     setCause(snapshot, slow) {
       const note = notes.get(snapshot);
       if (note) note.slow = slow;
     },
-    noteDownload(image) {
+    noteDownload(image, caller) {
       const note = notes.get(image);
-      if (note?.stage === 'planned') note.stage = 'begun';
+      if (note?.stage !== 'planned') return;
+      if (note.diagnose) {
+        if (!caller || caller.headers['x-openstack-request-id'] !== note.request) return;
+        note.diagnosis = runDiagnosis(note, caller);
+      }
+      note.stage = 'begun';
     },
     noteStoreRead: (image) => setRecent(storeReadTimes, image, clock.now(), MAX_IMAGES),
     noteDegradation(snapshot, slow) {
@@ -93,12 +112,14 @@ export function createUnshelveNotes(clock: Pick<Clock, 'now'>): UnshelveNotes {
     },
     isOpen(image) {
       const note = notes.get(image);
-      return note?.slow !== undefined && note.stage !== 'ended';
+      return (note?.slow ?? note?.diagnosis) !== undefined && note?.stage !== 'ended';
     },
     explain(record) {
       const note = notes.get(record.image);
       // A failed download reports its own error. The note stays open, because the client may retry.
       if (!note || note.stage === 'ended' || !isSuccess(record)) return undefined;
+      // This was another client's download.
+      if (note.diagnose && note.stage === 'planned') return undefined;
       if (!['unshelve', 'gateway', 'base'].includes(record.via)) return undefined;
       note.stage = 'ended';
       if (record.via === 'unshelve') {
@@ -109,9 +130,13 @@ export function createUnshelveNotes(clock: Pick<Clock, 'now'>): UnshelveNotes {
           ? (notReady ?? note.degradation)
           : (note.degradation ?? notReady);
       }
-      const { slow, snapshot } = note;
-      const dedupScope = snapshot.dedupScope === publicScope ? undefined : snapshot.dedupScope;
-      return slow && { ...slow, reason: slow.reason.slice(0, MAX_REASON_LENGTH), dedupScope };
+      return note.diagnosis?.then(() => causeIn(note)) ?? causeIn(note);
     },
+    close: () => closing.abort(new Error('the node is stopping')),
   };
+}
+
+function causeIn({ slow, snapshot }: Note): SlowUnshelve | undefined {
+  const dedupScope = snapshot.dedupScope === publicScope ? undefined : snapshot.dedupScope;
+  return slow && { ...slow, reason: slow.reason.slice(0, MAX_REASON_LENGTH), dedupScope };
 }

@@ -48,6 +48,8 @@ export interface DaemonFacts {
    * lock the account.
    */
   readonly readToken?: (() => Promise<string>) | undefined;
+  /** Whether Glance has asked the daemon's own account to wait. */
+  readonly isGlanceThrottled?: (() => boolean) | undefined;
   /** Checks registered by features, keyed by name. */
   readonly checks: ReadonlyMap<string, (options: Abortable) => Promise<readonly Finding[]>>;
 }

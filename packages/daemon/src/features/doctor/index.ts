@@ -102,6 +102,7 @@ function factsOf({ base, disk, operator, cluster, images }: Core) {
     maxBytes: base.config.cache.maxBytes,
     pinnedPacks,
     readToken: images.token,
+    isGlanceThrottled: images.glance?.isThrottled,
   } satisfies Omit<DaemonFacts, 'uptimeMs' | 'checks'>;
 }
 

@@ -31,15 +31,16 @@ export async function connectNova(node: NovaNode): Promise<void> {
   lazyFiles.onComplete(novaLazyDirectory(instancesPath), createLinkService(writer, base.logger));
   const use = watchNovaUse(base.clock, instancesPath);
   const notes = createUnshelveNotes(base.clock);
+  node.onClose(notes.close);
   const unplanned = reportSlowUnshelves({ ...base, downloads: cluster.downloads, metrics: node.metrics }, notes);
   const disks: PreparedDisks = writesNovaFiles(node.settings)
     ? await openPreparer(node, instancesPath, use, notes)
     : createDiskGuard(base.clock, { instancesPath, novaUrl: url });
   if (base.config.gateway.glance !== '') node.addCheck('nova', () => use.check());
   node.prepareDisks({
-    noteDownload(image) {
+    noteDownload(image, caller) {
       use.noteDownload(image);
-      notes.noteDownload(image);
+      notes.noteDownload(image, caller);
     },
     noteNoHash: unplanned.noteNoHash,
     plan(image, options) {

@@ -131,7 +131,7 @@ export function checkGlance(seen: GlanceProbe): readonly Finding[] {
     findings.push(
       warning(
         `Glance takes ${(tookMs / 1000).toFixed(1)} s to respond`,
-        'Every download waits for three Glance responses. Check the load on Glance, and check DNS.',
+        'Every download waits for several Glance responses. Check the load on Glance, and check DNS.',
       ),
     );
   else findings.push(ok(`Glance at ${seen.url} responds in ${Math.max(1, Math.round(tookMs))} ms`));
@@ -148,6 +148,13 @@ export function checkGlance(seen: GlanceProbe): readonly Finding[] {
       token.error(
         "Glance rejects this host's token (HTTP 401)",
         'An application credential with access rules requires the rule "GET /v2/**", and "service_type = image" in the [keystone_authtoken] section of glance-api.conf. A token in origin.tokenFile may have expired or may belong to another cloud.',
+      ),
+    );
+  else if (listStatus === 429)
+    findings.push(
+      token.warning(
+        "Glance is rate-limiting this host's account (HTTP 429)",
+        "Quarry resumes its requests when Glance allows it. If this happens often, raise the limit for the account's project.",
       ),
     );
   else if (listStatus !== undefined && listStatus !== 200)
@@ -169,6 +176,7 @@ async function list(
   const none = { listStatus: undefined, tokenError: undefined };
   const readToken = daemon?.readToken ?? tokenFrom(origin);
   if (!readToken || origin.kind !== 'glance') return none;
+  if (daemon?.isGlanceThrottled?.()) return { ...none, listStatus: 429 };
   let token: string;
   try {
     token = await readToken();
