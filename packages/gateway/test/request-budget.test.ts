@@ -39,11 +39,10 @@ async function startSite({ visibility = 'public', prepares = true } = {}) {
     found: [] as (boolean | string | undefined)[],
     sent: [] as { readonly kind: Kind; readonly atMs: number }[],
   };
-  // Sleeps of whole seconds come from the throttle, except for the one before the token's expiry is looked up.
-  const reserveAfterMs = 3_600_001;
+  const reserveAfterMs = 3_600_000;
   const sleep: Clock['sleep'] = async (ms, options) => {
-    if (ms % 1000 === 0) site.nowMs += ms;
-    else await systemClock.sleep(ms, options);
+    if (ms === reserveAfterMs) await systemClock.sleep(ms, options);
+    else site.nowMs += ms;
   };
   const preparedDisks: PreparedDisks = {
     plan: async (planned) => ({
@@ -72,7 +71,7 @@ async function startSite({ visibility = 'public', prepares = true } = {}) {
     else asGlance(request);
   };
   const clock = { ...systemClock, now: () => site.nowMs, sleep };
-  const { gateway } = await start(answer, { clock, reserveAfterMs, ...(prepares && { preparedDisks }) });
+  const { gateway } = await start(answer, { clock, downloadClock: systemClock, reserveAfterMs, ...(prepares && { preparedDisks }) });
   gateway.images.onOpen = async (_, options) => openBytes(bytes, options);
   const get = (path: string, headers: Record<string, string> = NOVA) => query(gateway.url, path, { headers });
   return Object.assign(site, {

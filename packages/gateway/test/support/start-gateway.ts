@@ -30,6 +30,7 @@ export async function startGateway(
   glanceUrl: string,
   {
     clock = systemClock,
+    downloadClock = clock,
     preparedDisks,
     overflow,
     download,
@@ -37,11 +38,12 @@ export async function startGateway(
   }: {
     readonly download?: Parameters<typeof createMemoryImages>[1];
     readonly clock?: Clock;
+    readonly downloadClock?: Clock;
     readonly preparedDisks?: PreparedDisks;
     readonly overflow?: Spool;
   } & Partial<GatewayOptions> = {},
 ): Promise<TestGateway> {
-  const images = createMemoryImages(clock, download);
+  const images = createMemoryImages(downloadClock, download);
   const downloads = createDownloadTable({ clock });
   const served: ServedDownload[] = [];
   const answered: { route: string; status: number }[] = [];
