@@ -69,6 +69,7 @@ export async function startTinyImages(
       bytes.write(id, bytes.length - id.length);
       await send('GET', `${uploadUrl}/v2/images/${id}`);
       await send('PUT', `${uploadUrl}/v2/images/${id}/file`, bytes);
+      await send('GET', `${uploadUrl}/v2/images/${id}`);
       return id;
     },
     addRecord: () => create({ name: randomUUID(), ...ACTIVE }),

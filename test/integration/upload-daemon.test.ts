@@ -80,6 +80,7 @@ describe('an upload through a daemon', () => {
     expect(glance.data.size).toBe(0);
     await show(id, 'req-2');
     expect((await put(id, 'req-2')).status).toBe(204);
+    await show(id, 'req-2');
   });
 });
 

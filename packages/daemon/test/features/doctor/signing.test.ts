@@ -54,6 +54,15 @@ test.for([
   expect(await findingsFor(seeder, 'glance-token')).toMatchObject([{ level, advice: expect.stringContaining(advice) }]);
 });
 
+test("reports a rate limit on the seeder's account without sending another request with its token", async () => {
+  const readToken = (): Promise<string> => Promise.reject(new Error('the token must not be used'));
+  const daemon = healthyDaemon({ readToken, isGlanceThrottled: () => true });
+  const seeder = fixture.examinedHost(await glanceWith(200), { role: 'seeder', daemon });
+  expect(await findingsFor(seeder, 'glance-token')).toMatchObject([
+    { level: 'warning', message: expect.stringContaining('rate-limiting') },
+  ]);
+});
+
 test('skips the Glance account and polling checks on a node', async () => {
   const node = fixture.examinedHost(await glanceWith(403), { role: 'node' });
   for (const check of ['account', 'deletions']) expect(await findingsFor(node, check)).toEqual([]);
