@@ -160,7 +160,11 @@ describeWithOpenStack('the gateway in front of a real Glance', () => {
     const clock = { ...systemClock, sleep: async (ms: number) => void slept.push(ms) };
     const upstream = createUpstream({ clock: systemClock }, { url: cloud.glance.url });
     const headers = ['X-Auth-Token', cloud.alice.token, 'X-Service-Token', cloud.nova.token];
-    await tokenExpires({ clock, upstream, throttle: createThrottle(clock, upstream), tuning: gatewayDefaults }, headers, new AbortController());
+    await tokenExpires(
+      { clock, upstream, throttle: createThrottle(clock, upstream), tuning: gatewayDefaults },
+      headers,
+      new AbortController(),
+    );
     upstream.close();
     expect(slept[0]).toBe(gatewayDefaults.reserveAfterMs);
     expect(slept[1]).toBeGreaterThan(0);

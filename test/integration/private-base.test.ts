@@ -257,7 +257,9 @@ describeWithOpenStack('a shelved snapshot', () => {
       await site.boot(a, linux);
       await until(() => site.seeder.hasRawImage(linux.id));
       foreign = await site.shelve(a, await createInstance(linux));
-      await site.awaitReady(foreign);
+      const countComplete = async () =>
+        (await site.listReplicas(foreign)).filter(({ state, reason }) => state === 'complete' && reason === '').length;
+      await until(async () => (await countComplete()) === 2 && (await site.seeder.hasRawImage(foreign.id)));
       proxy = await startHoldingProxy(site.cloud.glance.url);
       lifecycle.onClose('the proxy', () => proxy.stop());
       c = await site.startHost('c', [], proxy.url);

@@ -161,7 +161,10 @@ export interface Preparation {
      * Looks up the snapshot's base image with the caller's tokens. Resolves to undefined if the caller is not allowed to
      * download it, and rejects if that cannot be determined.
      */
-    readonly findAllowed: (ref: ImageRef, options: { readonly signal: AbortSignal }) => Promise<GlanceImage | undefined>;
+    readonly findAllowed: (
+      ref: ImageRef,
+      options: { readonly signal: AbortSignal },
+    ) => Promise<GlanceImage | undefined>;
     /** Sends the response headers, which causes Nova to open and truncate its file. */
     readonly beginResponse: () => void;
     /**

@@ -71,7 +71,12 @@ async function startSite({ visibility = 'public', prepares = true } = {}) {
     else asGlance(request);
   };
   const clock = { ...systemClock, now: () => site.nowMs, sleep };
-  const { gateway } = await start(answer, { clock, downloadClock: systemClock, reserveAfterMs, ...(prepares && { preparedDisks }) });
+  const { gateway } = await start(answer, {
+    clock,
+    downloadClock: systemClock,
+    reserveAfterMs,
+    ...(prepares && { preparedDisks }),
+  });
   gateway.images.onOpen = async (_, options) => openBytes(bytes, options);
   const get = (path: string, headers: Record<string, string> = NOVA) => query(gateway.url, path, { headers });
   return Object.assign(site, {

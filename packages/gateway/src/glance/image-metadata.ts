@@ -62,7 +62,10 @@ export function isBusy(status: number): boolean {
  * backoff, because the request has already waited in a queue, and because the client must find out immediately if
  * Glance is down. A response that asks for a delay is left to `Throttle`.
  */
-async function retryIfBusy({ upstream, clock }: GlanceDeps, send: () => Promise<UpstreamResponse>): Promise<UpstreamResponse> {
+async function retryIfBusy(
+  { upstream, clock }: GlanceDeps,
+  send: () => Promise<UpstreamResponse>,
+): Promise<UpstreamResponse> {
   for (let tries = 1; tries < MAX_ATTEMPTS; tries += 1) {
     try {
       const answer = await send();
