@@ -1,6 +1,7 @@
 import type { IncomingMessage, RequestListener, Server, ServerResponse } from 'node:http';
 import { Server as TcpServer, type AddressInfo, type Socket } from 'node:net';
 import { createClientConnections, errorCode, isCodedError, messageOf, type Logger } from '@quarry/runtime';
+import { createBaseImages } from './base-images.ts';
 import { createServer } from './create-server.ts';
 import { callerOf, route } from './exchange.ts';
 import type { Exchange, GatewayDeps, Handler, Route } from './exchange.ts';
@@ -10,7 +11,6 @@ import { createThrottle } from './glance/throttle.ts';
 import { createUpstream, type Upstream, type UpstreamOptions } from './glance/upstream.ts';
 import { withDefaults, type GatewayTuning } from './options.ts';
 import { sendError } from './ranges/write-body.ts';
-import { createBaseImages } from './read/base-images.ts';
 import { forwardMetadata } from './read/prepared-disks.ts';
 import { FileRequest } from './read/serve-file.ts';
 import { createRecentMetadata } from './recent-metadata.ts';

@@ -2,6 +2,7 @@
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { imageRef, type ImageRef } from '@quarry/content';
 import type { Clock, Logger } from '@quarry/runtime';
+import type { BaseImages } from './base-images.ts';
 import type { GlanceMetadata } from './glance/image-metadata.ts';
 import type { Throttle } from './glance/throttle.ts';
 import type { Upstream } from './glance/upstream.ts';
@@ -9,7 +10,6 @@ import type { UpstreamResponse } from './glance/upstream-messages.ts';
 import { endToEndHeaders, type RawHeaders } from './headers.ts';
 import type { GatewayTuning } from './options.ts';
 import type { GlanceCaller, GatewayObserver, ImageService, Preparation, PreparedDisks } from './ports.ts';
-import type { BaseImages } from './read/base-images.ts';
 import type { Spool } from './spool.ts';
 
 /** An HTTP request to the gateway, together with its response. */

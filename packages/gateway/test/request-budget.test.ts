@@ -133,7 +133,7 @@ describe('the base image of a prepared disk', () => {
   test('is probed for every unshelve, while concurrent unshelves share one metadata request', async () => {
     const site = await startSite();
     site.beforeBaseShow = () => until(() => site.lookups === 5);
-    await Promise.all([...'abcde'].map((token) => site.download(novaHeaders(token))));
+    await Promise.all([1, 2, 3, 4, 5].map((n) => site.download(novaHeaders(`user-${n}`))));
     expect([site.timesOf('base show').length, site.timesOf('base probe').length]).toEqual([1, 5]);
     expect(site.found).toEqual([true, true, true, true, true]);
   });

@@ -6,7 +6,6 @@ import { createHash } from 'node:crypto';
 import { MAX_THROTTLED_MS, setRecent, throttleDelayMs, type Clock } from '@quarry/runtime';
 import { GatewayError } from '../gateway-error.ts';
 import { findHeader, type RawHeaders } from '../headers.ts';
-import type { Upstream } from './upstream.ts';
 import type { UpstreamRequest, UpstreamResponse } from './upstream-messages.ts';
 
 type Target = Pick<UpstreamRequest, 'path' | 'rawHeaders' | 'signal'>;
@@ -29,7 +28,7 @@ export interface Throttle {
 const TOO_MANY_REQUESTS = 429;
 const MAX_DELAYS = 4096;
 
-export function createThrottle(clock: Clock, upstream: Pick<Upstream, 'discardResponse'>): Throttle {
+export function createThrottle(clock: Clock, upstream: { discardResponse(answer: UpstreamResponse): void }): Throttle {
   /** When requests may resume, keyed by a token for optional requests, and by a token and a path for required ones. */
   const resumeTimes = new Map<string, number>();
   const remainingMs = (key: string): number => Math.max(0, (resumeTimes.get(key) ?? -Infinity) - clock.now());

@@ -1,5 +1,6 @@
 import { createByteCounter, type DownloadEnd, type ImageRef, type OpenedImage } from '@quarry/content';
 import { errorCode, messageOf, type Abortable } from '@quarry/runtime';
+import { MAX_METADATA_AGE_MS } from '../base-images.ts';
 import { downloadEndOf } from '../download-end.ts';
 import { hasBody, writeHead, writeHeadOf, type Exchange, type HandlerDeps } from '../exchange.ts';
 import { requestFromGlance, relayResponse, sendForClient, withLength } from '../forward.ts';
@@ -9,7 +10,6 @@ import { endToEndHeaders } from '../headers.ts';
 import type { GlanceImage, Preparation, Served } from '../ports.ts';
 import { sendError, writeBody } from '../ranges/write-body.ts';
 import { GatewayError } from '../gateway-error.ts';
-import { MAX_METADATA_AGE_MS } from './base-images.ts';
 import { createCallersOrigin, type CallersOrigin } from './callers-origin.ts';
 import { decideByProbe, decideRead, isExpected, lengthOf, servedHead, type AllowedRead } from './decide-read.ts';
 import { checkedBytes, enterDownload, excludeOthers, takePreparation } from './prepared-disks.ts';

@@ -7,12 +7,12 @@
  */
 import { publicScope, type DedupScope, type ImageRef } from '@quarry/content';
 import { createSingleFlight, setRecent, type Abortable } from '@quarry/runtime';
-import { GatewayError } from '../gateway-error.ts';
-import { boundImage, findAllowedImage, showImage } from '../glance/image-metadata.ts';
-import type { GlanceMetadata, ImageDetails } from '../glance/image-metadata.ts';
-import type { GlanceDeps } from '../glance/upstream.ts';
-import type { RawHeaders } from '../headers.ts';
-import type { GlanceImage } from '../ports.ts';
+import { GatewayError } from './gateway-error.ts';
+import { boundImage, findAllowedImage, showImage } from './glance/image-metadata.ts';
+import type { GlanceMetadata, ImageDetails } from './glance/image-metadata.ts';
+import type { GlanceDeps } from './glance/upstream.ts';
+import type { RawHeaders } from './headers.ts';
+import type { GlanceImage } from './ports.ts';
 
 interface Lookup {
   readonly ref: ImageRef;
