@@ -9,17 +9,19 @@ ACTION_SECONDS=400
 
 https() { on controller curl -sS --cacert "$CA_BUNDLE" "$@"; }
 
+new_token() {
+  local who=${WHO:-alice} project
+  case $who in alice) project=alpha ;; bob) project=beta ;; *) project=$who ;; esac
+  jq -n --arg user "$who" --arg project "$project" '{id: "default"} as $domain | {auth: {
+    identity: {methods: ["password"], password: {user: {name: $user, password: "secret", domain: $domain}}},
+    scope: {project: {name: $project, domain: $domain}}}}' |
+    https --max-time 120 -o /dev/null -w '%header{x-subject-token}' --json @- $KEYSTONE/auth/tokens
+}
+
 # Keystone tokens expire after an hour, so a cached token is replaced after 20 minutes.
 token() {
-  local who=${WHO:-alice} project
-  local file=$CLOUD/token-$who
-  case $who in alice) project=alpha ;; bob) project=beta ;; *) project=$who ;; esac
-  if [ -z "$(find "$file" -mmin -20 -size +0 2> /dev/null)" ]; then
-    jq -n --arg user "$who" --arg project "$project" '{id: "default"} as $domain | {auth: {
-      identity: {methods: ["password"], password: {user: {name: $user, password: "secret", domain: $domain}}},
-      scope: {project: {name: $project, domain: $domain}}}}' |
-      https --max-time 120 -o /dev/null -w '%header{x-subject-token}' --json @- $KEYSTONE/auth/tokens > "$file"
-  fi
+  local file=$CLOUD/token-${WHO:-alice}
+  [ -n "$(find "$file" -mmin -20 -size +0 2> /dev/null)" ] || new_token > "$file"
   cat "$file"
 }
 

@@ -70,12 +70,11 @@ is_ready() {
     jq -e --arg id "$1" 'any(.snapshots[]; .image == $id and .unready == null)' > /dev/null
 }
 
-# busy_day LABEL IMAGE SECONDS [FUNCTION]: concurrently shelves twice as many instances as Glance has workers, then
-# unshelves each on the other host. A transfer takes SECONDS while all workers are busy. FUNCTION is called for each
-# snapshot between the two phases.
-# Sets FAILED_SHELVES, FAILED_UNSHELVES, TOTAL_KIB, and SLOWEST_MS for the unshelve phase.
-busy_day() {
-  local workers host id since start shelve_kib all=() shelved=() running=()
+# mass_shelve LABEL IMAGE SECONDS: concurrently shelves twice as many instances as Glance has workers. A transfer takes
+# SECONDS while all workers are busy, and the link to Glance stays that slow.
+# Sets SHELVED, FAILED_SHELVES, SHELVE_POSITION (a log position) and the results of while_listing.
+mass_shelve() {
+  local workers host id start all=()
   workers=$(glance_workers)
   for host in "${COMPUTES[@]}"; do
     create_used_instances "$workers" "$2" "$host" $BUSY_CHANGED_MIB
@@ -84,22 +83,30 @@ busy_day() {
   done
   slow_store "$((workers * (BUSY_BASE_MIB + BUSY_CHANGED_MIB) * 8400 / $3))kbit"
 
-  since=$(log_position) start=$SECONDS
+  SHELVE_POSITION=$(log_position) start=$SECONDS
   while_listing run_concurrently try_shelve "${all[@]}"
-  mapfile -t shelved < <(with_status SHELVED_OFFLOADED "${all[@]}")
-  FAILED_SHELVES=$((${#all[@]} - ${#shelved[@]}))
+  mapfile -t SHELVED < <(with_status SHELVED_OFFLOADED "${all[@]}")
+  FAILED_SHELVES=$((${#all[@]} - ${#SHELVED[@]}))
   echo "TIMING $1, mass shelve: $FAILED_SHELVES of ${#all[@]} shelves failed, in $((SECONDS - start)) s." \
     "Slowest listing $SLOWEST_MS ms, $FAILED_LISTINGS failed"
-  [ ${#shelved[@]} -gt 0 ] || fail "all shelves failed"
-  for id in "${shelved[@]}"; do "${4:-true}" "$(shelved_image "$id")"; done
-  shelve_kib=$(downloaded_kib "$since")
+  [ ${#SHELVED[@]} -gt 0 ] || fail "all shelves failed"
+}
+
+# busy_day LABEL IMAGE SECONDS [FUNCTION]: runs mass_shelve, then unshelves each instance on the other host. FUNCTION is
+# called for each snapshot between the two phases.
+# Sets FAILED_SHELVES, FAILED_UNSHELVES, TOTAL_KIB, and SLOWEST_MS for the unshelve phase.
+busy_day() {
+  local id start shelve_kib running=()
+  mass_shelve "$1" "$2" "$3"
+  for id in "${SHELVED[@]}"; do "${4:-true}" "$(shelved_image "$id")"; done
+  shelve_kib=$(downloaded_kib "$SHELVE_POSITION")
 
   start=$SECONDS
-  while_listing run_concurrently try_unshelve "${shelved[@]}"
-  mapfile -t running < <(with_status ACTIVE "${shelved[@]}")
-  FAILED_UNSHELVES=$((${#shelved[@]} - ${#running[@]}))
-  TOTAL_KIB=$(downloaded_kib "$since")
-  echo "TIMING $1, mass unshelve: $FAILED_UNSHELVES of ${#shelved[@]} unshelves failed, in $((SECONDS - start)) s." \
+  while_listing run_concurrently try_unshelve "${SHELVED[@]}"
+  mapfile -t running < <(with_status ACTIVE "${SHELVED[@]}")
+  FAILED_UNSHELVES=$((${#SHELVED[@]} - ${#running[@]}))
+  TOTAL_KIB=$(downloaded_kib "$SHELVE_POSITION")
+  echo "TIMING $1, mass unshelve: $FAILED_UNSHELVES of ${#SHELVED[@]} unshelves failed, in $((SECONDS - start)) s." \
     "Slowest listing $SLOWEST_MS ms, $FAILED_LISTINGS failed"
   echo "TIMING $1, read from Glance: $shelve_kib KiB before the unshelves, $((TOTAL_KIB - shelve_kib)) KiB during them"
   fast_link controller
