@@ -1,5 +1,6 @@
 import { join } from 'node:path';
 import type { ImageRef } from '@quarry/content';
+import type { HostGroups } from '@quarry/pins';
 import { errorCode, readSaved } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger, AbortOptions } from '@quarry/runtime';
 import { amount, fromJson, tryParse } from '@quarry/runtime/schema';
@@ -15,6 +16,7 @@ interface DemandDeps {
   readonly config: Config;
   readonly self: { readonly role: Role };
   readonly swarm: Pick<QuarrySwarm, 'members' | 'requestReport'>;
+  readonly hostList: Pick<HostGroups, 'groupOf'>;
   readonly memberReports: Pick<MemberReports, 'provide'>;
   readonly clock: Clock;
   readonly logger: Logger;
@@ -35,7 +37,10 @@ const MAX_PER_DAY = 100_000;
 
 export type ImageDemand = Awaited<ReturnType<typeof openImageDemand>>;
 
-/** Tracks how often each image is requested on this host. A seeder also aggregates the counts from the other hosts. */
+/**
+ * Tracks how often each image is requested on this host. A seeder also aggregates the counts from approved hosts, and
+ * from no others, because the counts decide what `quarry prefetch --popular` pins on every host.
+ */
 export async function openImageDemand(deps: DemandDeps, lifecycle: Lifecycle) {
   const { clock, logger, swarm } = deps;
   const path = join(deps.config.node.dataDirectory, 'demand.json');
@@ -49,6 +54,7 @@ export async function openImageDemand(deps: DemandDeps, lifecycle: Lifecycle) {
     content: () => ({ version: 1, images: counts.state(clock.wallMs()) }),
   });
   deps.memberReports.provide('demand', () => ({ images: counts.top(MAX_REPORTED, clock.wallMs()) }));
+  const isApproved = (peer: string): boolean => deps.hostList.groupOf(peer) !== undefined;
   const reports = new Map<string, { readonly atMs: number; readonly images: ReadonlyMap<string, number> }>();
   /** Requests per day, summed over all other hosts. */
   let reported: ReadonlyMap<string, number> = new Map();
@@ -61,14 +67,14 @@ export async function openImageDemand(deps: DemandDeps, lifecycle: Lifecycle) {
     /** Returns an image's requests per day. On a seeder, this includes other hosts' counts as of the last `refresh`. */
     perDay: (image: ImageRef): number => (reported.get(image) ?? 0) + counts.perDay(image, clock.wallMs()),
     /**
-     * On a seeder, collects the counts from all other hosts. Resolves to the peer IDs of the hosts that did not
+     * On a seeder, collects the counts from the approved hosts. Resolves to the peer IDs of those that did not
      * respond, whose last report remains valid for a day. Rejects only if the signal is aborted, with the signal's
      * reason.
      */
     async refresh({ signal }: AbortOptions): Promise<{ readonly unreachable: readonly string[] }> {
       const unreachable: string[] = [];
       await requestFromEach(
-        deps.self.role === 'seeder' ? swarm.members() : [],
+        deps.self.role === 'seeder' ? swarm.members().filter(({ peer }) => isApproved(peer)) : [],
         { clock, signal },
         async ({ peer }, options) => {
           const images = reportedCounts(await swarm.requestReport(peer, 'demand', {}, options));
@@ -81,7 +87,7 @@ export async function openImageDemand(deps: DemandDeps, lifecycle: Lifecycle) {
       );
       const sums = new Map<string, number>();
       for (const [peer, { atMs, images }] of reports) {
-        if (clock.now() - atMs > DAY_MS) reports.delete(peer);
+        if (clock.now() - atMs > DAY_MS || !isApproved(peer)) reports.delete(peer);
         else for (const [image, perDay] of images) sums.set(image, (sums.get(image) ?? 0) + perDay);
       }
       reported = sums;

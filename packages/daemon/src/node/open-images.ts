@@ -99,7 +99,10 @@ export async function openImages({ base, disk, operator, cluster }: ImageParts, 
   const hasPeers = createPeerCheck({ base, disk, cluster });
   const seederDeps = { base, disk, cluster, hasPeers, imageLifecycle, labels, freeBytes, originReads };
   const seeder = isSeeder ? await openSeeder(seederDeps, lifecycle) : undefined;
-  const demand = await openImageDemand({ ...base, self, swarm, memberReports: cluster.memberReports }, lifecycle);
+  const demand = await openImageDemand(
+    { ...base, self, swarm, hostList, memberReports: cluster.memberReports },
+    lifecycle,
+  );
 
   swarm.handle({
     ...(isSeeder && glance && { mayDownload: createTokenCheck({ ...base, glance }, lifecycle) }),

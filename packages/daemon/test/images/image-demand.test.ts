@@ -16,8 +16,11 @@ const [base, web, other] = ['base', 'web', 'other'].map(imageRef) as [
   ReturnType<typeof imageRef>,
 ];
 const clock = createVirtualClock();
+const unapproved = new Set<string>();
+const hostList = { groupOf: (peer: string) => (unapproved.has(peer) ? undefined : 'default') };
 let directory: string;
 beforeEach(async () => {
+  unapproved.clear();
   directory = await mkdtemp(join(tmpdir(), 'quarry-demand-'));
 });
 afterEach(() => rm(directory, { recursive: true, force: true }));
@@ -39,7 +42,7 @@ async function during(
     },
   };
   const config = loadConfig({ flags: { 'node.dataDirectory': directory } });
-  const deps = { config, clock, logger: silentLogger, self: { role: 'seeder' as const }, swarm };
+  const deps = { config, clock, logger: silentLogger, self: { role: 'seeder' as const }, swarm, hostList };
   await use(await openImageDemand({ ...deps, memberReports: { provide() {} } }, lifecycle));
   await lifecycle.close();
 }
@@ -101,4 +104,20 @@ test('a seeder sums the request counts of all hosts, ignores malformed entries, 
       n4: new Error('refused'),
     },
   );
+});
+
+test('counts the demand of a host only while it is approved', async () => {
+  const answers = { honest: { images: [[base, 5]] }, other: { images: [[web, 1000]] } };
+  await during(async (demand) => {
+    const readDemand = async () => {
+      const { unreachable } = await demand.refresh({});
+      return [demand.perDay(base), demand.perDay(web), ...unreachable];
+    };
+    unapproved.add('other');
+    expect(await readDemand()).toEqual([5, 0]);
+    unapproved.clear();
+    expect(await readDemand()).toEqual([5, 1000]);
+    unapproved.add('other');
+    expect(await readDemand()).toEqual([5, 0]);
+  }, answers);
 });
