@@ -15,7 +15,7 @@ export type { HostStates, Moves } from './shelved/find-moves.ts';
 export { isOnHosts } from './shelved/is-on-hosts.ts';
 export { createReadiness, type Readiness, type SnapshotForm } from './shelved/readiness.ts';
 export { ShelvedReplicas } from './shelved/shelved-replicas.ts';
-export { isShelvedName } from './shelved/snapshots.ts';
+export { isShelvedSnapshot } from './shelved/snapshots.ts';
 export {
   unreadyReasons,
   type SnapshotForecast,

@@ -1,11 +1,13 @@
 // Tests that each shelved snapshot is replicated to two hosts, and that the seeder knows which snapshots still depend
 // on the Glance store.
+import { publicScope } from '@quarry/content';
 import type { ImageKey, ImageRef } from '@quarry/content';
 import type { FoundManifest } from '@quarry/download';
 import { createLifecycle } from '@quarry/runtime';
 import * as fc from 'fast-check';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { sliceRanges } from '../src/host/fill-work.ts';
+import type { ShelvedOn } from '../src/pin.ts';
 import { pinAnswer, pinRequest } from '../src/pin-messages.ts';
 import { createReadiness } from '../src/shelved/readiness.ts';
 import type { ReadinessDeps, SnapshotForm } from '../src/shelved/readiness.ts';
@@ -33,6 +35,8 @@ async function start(zones: readonly string[]) {
   const nodes: Host[] = [];
   for (const [index, zone] of zones.entries()) nodes.push(await world.add(`n${index + 1}`, { zone }));
   const createdAtMs = new Map<ImageRef, number>();
+  /** The images that are public or community images in Glance. */
+  const published = new Set<ImageRef>();
   const reported: Offer[] = [];
   const settings = { replicas: 2, isDeciding: true };
   let readings = 0;
@@ -42,7 +46,12 @@ async function start(zones: readonly string[]) {
     clock: { ...world.clock, now: () => world.clock.now() + (readings += 1) / 1e9 },
     trust,
     hosts: world.replicaHosts,
-    describe: (image) => ({ ...listedOf(web), ref: image, createdAtMs: createdAtMs.get(image) }),
+    describe: (image) => ({
+      ...listedOf(web),
+      ref: image,
+      createdAtMs: createdAtMs.get(image),
+      ...(published.has(image) && { dedupScope: publicScope }),
+    }),
     isDeciding: () => settings.isDeciding,
     reportOffer: (offer) => void reported.push(offer),
     wantedReplicas: () => settings.replicas,
@@ -69,8 +78,18 @@ async function start(zones: readonly string[]) {
     nodes.flatMap((node) =>
       world.members.has(node.peer) && node.pins().imagesOf('shelve').has(record.ref) ? node.peer : [],
     );
+  /** Makes a host report a complete replica of the image, whatever the seeder requests. */
+  const forgePin = ({ peer }: Host, { record }: FoundManifest, shelvedOn: ShelvedOn): void => {
+    const name = { owner: 'shelve', image: record.ref, manifest: record.manifest, requester: '' } as const;
+    const progress = { state: 'complete', isPartial: false, reason: '', wantedBytes: 1, presentBytes: 1 } as const;
+    world.handlers.set(peer, async () =>
+      pinAnswer.encode({ pins: [{ ...name, ...progress, lifeMs: Infinity, shelvedOn }] }),
+    );
+  };
   return {
     ...world,
+    published,
+    forgePin,
     seeder,
     nodes: nodes as [Host, Host, Host, Host],
     deps,
@@ -402,6 +421,76 @@ describe('shelved snapshot replication', () => {
     await clock.advance(5 * MINUTE_MS);
     expect(hostsOf(web)).toEqual(['n1', 'n2']);
     expect(received.flatMap((bytes) => pinRequest.decode(bytes).add)).toEqual([]);
+  });
+
+  test('does not pin a community image that is named like a shelved snapshot', async () => {
+    const { nodes, shelve, published, clock } = await start(['a', 'b']);
+    const community = await imageOf('community', [1]);
+    published.add(community.record.ref);
+    await shelve(nodes[0], community);
+    await clock.advance(MINUTE_MS);
+    expect(nodes.flatMap((node) => node.pins().list())).toEqual([]);
+  });
+
+  test('removes the replicas of a snapshot that becomes a community image', async () => {
+    const { nodes, shelve, hostsOf, published, clock } = await start(['a', 'b']);
+    for (const image of snapshots) await shelve(nodes[0], image);
+    published.add(web.record.ref);
+    await clock.advance(MINUTE_MS);
+    expect(snapshots.map(hostsOf)).toEqual([[], ['n1', 'n2'], ['n1', 'n2']]);
+  });
+
+  test.for([
+    { what: 'a public image', seeds: [1], group: 'default' },
+    { what: 'a public image', seeds: [1], group: undefined },
+    { what: 'a private image', seeds: [4], group: undefined },
+  ])('does not replicate $what for which a host in group $group forges a pin', async ({ seeds, group }) => {
+    const { seeder, nodes, forgePin, hostsOf, published, groups, clock } = await start(['a', 'b', 'a']);
+    const image = await imageOf('bait', seeds);
+    if (image.record.dedupScope === publicScope) published.add(image.record.ref);
+    await Promise.all([seeder.download(image), nodes[2].download(image)]);
+    groups.set('n3', group);
+    forgePin(nodes[2], image, { host: 'n1', group: 'default' });
+    await clock.advance(15 * MINUTE_MS);
+    expect(hostsOf(image)).toEqual([]);
+  });
+
+  test.for([
+    { host: 'n3', group: 'default' },
+    { host: 'n3', group: 'bank' },
+    { host: 'n3', group: '' },
+    { host: '', group: 'default' },
+  ])('keeps and repairs the replicas when an unapproved host reports a pin from %j', async (shelvedOn) => {
+    const { nodes, shelve, forgePin, hostsOf, groups, expelled, clock } = await start(['a', 'a', 'b', 'a', 'a']);
+    groups.set('n3', undefined).set('n4', 'bank').set('n5', 'bank');
+    await shelve(nodes[0], web);
+    forgePin(nodes[2], web, shelvedOn);
+    await clock.advance(15 * MINUTE_MS);
+    expect(hostsOf(web)).toEqual(['n1', 'n2']);
+    groups.set('n4', 'default');
+    expelled.add('n2');
+    await nodes[1].stop();
+    await clock.advance(MINUTE_MS);
+    expect(hostsOf(web)).toEqual(['n1', 'n4']);
+  });
+
+  test('does not record an unapproved host as the shelving host of a snapshot that approved hosts hold', async () => {
+    const { nodes, shelve, deps, groups, clock } = await start(['a', 'b', 'a']);
+    groups.set('n3', undefined);
+    await shelve(nodes[0], web);
+    const noted: ShelvedOn[] = [];
+    const other = new ShelvedReplicas({ ...deps, noteShelvedOn: (_, shelvedOn) => void noted.push(shelvedOn) });
+    const lifecycle = createLifecycle();
+    onTestFinished(() => lifecycle.close());
+    void other.run(lifecycle);
+    await clock.advance(5000);
+    other.noteOffer({
+      image: web.record.ref,
+      host: nodes[2].peer,
+      shelvedOn: { host: 'n3', group: '' },
+      isPinned: true,
+    });
+    expect(noted.filter(({ host }) => host !== 'n1')).toEqual([]);
   });
 });
 

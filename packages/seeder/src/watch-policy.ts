@@ -64,7 +64,14 @@ export function defaultPolicy(recentMs: number): WatchPolicy {
   return {
     rules: [
       { ...anyImage, name: 'public', priority: 10, visibility: ['public'] },
-      { ...anyImage, name: 'shelved', priority: 5, names: ['*-shelved'], maxAgeMs: recentMs },
+      {
+        ...anyImage,
+        name: 'shelved',
+        priority: 5,
+        visibility: ['private', 'shared'],
+        names: ['*-shelved'],
+        maxAgeMs: recentMs,
+      },
       { ...anyImage, name: 'snapshots', properties: { image_type: 'snapshot' }, maxAgeMs: recentMs },
       { ...anyImage, name: 'community', visibility: ['community'] },
       { ...anyImage, name: 'others', action: 'on-request' },

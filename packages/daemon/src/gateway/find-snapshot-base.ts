@@ -11,7 +11,7 @@ import { findPrivateBase, findPublicRawImage, openImageFile, type DownloadDeps }
 import type { PendingImage, Uploader } from '@quarry/gateway';
 import type { IngestBase } from '@quarry/image';
 import { isElsewhere, type NovaApi } from '@quarry/nova/host';
-import { isShelvedName, keepsBase } from '@quarry/pins';
+import { isShelvedSnapshot, keepsBase } from '@quarry/pins';
 import { formatBytes, messageOf, unlessAborted, type Abortable, type Clock } from '@quarry/runtime';
 
 export interface SnapshotBaseDeps extends DownloadDeps {
@@ -43,8 +43,8 @@ export async function findSnapshotBase(
   uploader: Uploader,
   { minWaitMs, signal }: Abortable & { readonly minWaitMs: number },
 ): Promise<SnapshotBase> {
-  const { instance, name = '', dedupScope } = image;
-  if (instance === undefined || !isShelvedName(name) || dedupScope === publicScope) return {};
+  const { instance } = image;
+  if (instance === undefined || !isShelvedSnapshot(image)) return {};
   using deadline = startDeadline(deps.clock, minWaitMs, uploader.overdue);
   const options = { signal: AbortSignal.any([signal, deadline.signal]) };
   const progress = { waitingFor: 'the Nova API' };

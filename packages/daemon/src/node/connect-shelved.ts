@@ -5,7 +5,7 @@
 import { deriveImageSecret, imageRef, publicScope } from '@quarry/content';
 import type { ImageKey, ImageRecord, ImageRef, PeerId } from '@quarry/content';
 import type { GlanceOrigin } from '@quarry/origin';
-import { createReadiness, findGroupViolation, isOnHosts, isShelvedName, ShelvedReplicas } from '@quarry/pins';
+import { createReadiness, findGroupViolation, isOnHosts, isShelvedSnapshot, ShelvedReplicas } from '@quarry/pins';
 import type { ChosenHost, Readiness, RequestPins, SnapshotForm } from '@quarry/pins';
 import type { Abortable, Lifecycle } from '@quarry/runtime';
 import { textAs } from '@quarry/runtime/schema';
@@ -87,7 +87,7 @@ export async function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle):
       const facts = {
         ...cluster.fileDeps,
         // Skip snapshots without a hash: Nova's snapshots of Ceph-backed disks have none, and no host downloads them.
-        snapshots: () => watched.images().filter(({ name, hash }) => isShelvedName(name) && hash !== undefined),
+        snapshots: () => watched.images().filter((image) => isShelvedSnapshot(image) && image.hash !== undefined),
         describe: (image: ImageRef) => watched.find(image),
         isMakingRawImage: (image: ImageRef) => parts.rawImageBuilder?.isBuilding(image) === true,
         recentMs: parts.pinLimits.recentMs,

@@ -1,10 +1,10 @@
 /** Collects the placement inputs for every snapshot that has a pin or a source. */
-import { imageKeyOf } from '@quarry/content';
+import { imageKeyOf, publicScope } from '@quarry/content';
 import type { ImageKey, ImageRecord, ImageRef } from '@quarry/content';
 import { findHome, renewedHome, type HostGroups } from '../groups.ts';
 import type { ShelvedOn, WantedPin } from '../pin.ts';
 import type { Snapshot } from './replica-facts.ts';
-import { replicaOf, holdersIn, isFromStore, unprovenSnapshotOf } from './listed-pins.ts';
+import { crediblePins, replicaOf, holdersIn, isFromStore, unprovenSnapshotOf } from './listed-pins.ts';
 import type { KnownSnapshot, ListedPin } from './listed-pins.ts';
 import type { SizedRecord, SnapshotTable } from './snapshot-table.ts';
 import { ageOf, type GlanceSnapshot } from './snapshots.ts';
@@ -75,6 +75,11 @@ export async function findKnownSnapshots(
     const glance = describe(image);
     if (!glance) continue;
     const age = ageOf(glance, round.wallMs, recentMs);
+    if (glance.dedupScope === publicScope) {
+      // The owner has published the snapshot, or a malicious host has fabricated the pin.
+      snapshots.push(...pins.map((listed) => ({ ...unprovenSnapshotOf(listed, age), isMisplaced: true })));
+      continue;
+    }
     const found = await round.table.find(
       image,
       pins.map(({ pin }) => pin),
@@ -83,9 +88,9 @@ export async function findKnownSnapshots(
     if (unsigned) round.onUnsigned(unsigned);
     // A pin with the correct manifest ID proves that the host has read the snapshot. A pin with any other ID is not
     // treated as a replica, but still counts against the host's capacity.
-    const { proven = [], unproven = [] } = Object.groupBy(pins, ({ pin }) =>
-      pin.manifest === found?.record.manifest ? 'proven' : 'unproven',
-    );
+    const matching = pins.filter(({ pin }) => pin.manifest === found?.record.manifest);
+    const proven = crediblePins(matching, hostList);
+    const unproven = pins.filter(({ listing }) => !proven.some((other) => other.listing === listing));
     if (found) snapshots.push({ ...snapshotOf(found, glance, proven), ...age });
     const isMisplaced = proven.some(({ pin }) => pin.state === 'complete');
     snapshots.push(...unproven.map((listed) => ({ ...unprovenSnapshotOf(listed, age), isMisplaced })));

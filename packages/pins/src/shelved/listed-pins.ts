@@ -1,7 +1,7 @@
 /** Converts the pin listings reported by hosts into inputs for replica placement. */
 import type { ImageRef } from '@quarry/content';
 import { renewedHome } from '../groups.ts';
-import type { Holder } from '../groups.ts';
+import type { Holder, HostGroups } from '../groups.ts';
 import type { PinStatus, ShelvedOn, WantedPin } from '../pin.ts';
 import type { Replica, HostCapacity, Snapshot } from './replica-facts.ts';
 import type { Listing } from './listings.ts';
@@ -50,6 +50,22 @@ export function unprovenSnapshotOf(listed: ListedPin, age: Pick<Snapshot, 'ageMs
     pins: [listed],
     wanted: undefined,
   };
+}
+
+/**
+ * Returns those of a snapshot's pins that placement can rely on. A host that was never approved can report any pin, so
+ * it counts only as the shelving host of a snapshot that no approved host holds.
+ */
+export function crediblePins(
+  pins: readonly ListedPin[],
+  hostList: Pick<HostGroups, 'lastGroupOf'>,
+): readonly ListedPin[] {
+  const approved = pins.filter(({ listing }) => hostList.lastGroupOf(listing.host.peer) !== undefined);
+  if (approved.length > 0) return approved;
+  return pins.map(({ listing, pin }) => ({
+    listing,
+    pin: { ...pin, shelvedOn: { host: listing.host.peer, group: '' } },
+  }));
 }
 
 /** Whether the replica was created from the Glance store while the shelving host was unknown. */

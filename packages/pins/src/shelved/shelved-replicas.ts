@@ -3,7 +3,7 @@
  * snapshot on the host that offered it, and a single deciding seeder makes all other placement decisions. Pins are
  * stored on the hosts, so another seeder can take over at any time.
  */
-import { isOfImage } from '@quarry/content';
+import { isOfImage, publicScope } from '@quarry/content';
 import type { ImageKey, ImageRecord, ImageRef, ManifestId, PeerId } from '@quarry/content';
 import { createExpiringMap, createSemaphore } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
@@ -14,13 +14,13 @@ import { decideReplicas } from './decide-replicas.ts';
 import { decisionOf, findMoves, type Decision, type HostStates, type Moves } from './find-moves.ts';
 import type { Unready } from './forecast.ts';
 import { findKnownSnapshots, wantedPinOf, type KnownSnapshotsDeps } from './known-snapshots.ts';
-import { holdersIn, capacityOf, type KnownSnapshot } from './listed-pins.ts';
+import { crediblePins, holdersIn, capacityOf, type KnownSnapshot } from './listed-pins.ts';
 import { ABSENCE_MS, createListings } from './listings.ts';
 import type { Listing, Listings, ListingsDeps } from './listings.ts';
 import { requestsFor } from './pin-requests.ts';
 import type { Refusal } from './seeder-reads.ts';
 import { createSnapshotTable, type SnapshotTable } from './snapshot-table.ts';
-import { findSigned, isShelvedName, type SnapshotCache } from './snapshots.ts';
+import { findSigned, isShelvedSnapshot, type SnapshotCache } from './snapshots.ts';
 import { StoreReplication, type ClusterFacts, type StoreReplicationDeps } from './store-replication.ts';
 
 export interface ShelvedReplicasDeps
@@ -107,8 +107,9 @@ export class ShelvedReplicas {
     const { describe, wantedReplicas, hosts, hostList, isDeciding, reportOffer } = this.#deps;
     const image = key.ref;
     const glance = describe(image);
-    if (!glance || !isShelvedName(glance.name) || wantedReplicas() === 0) return;
-    const record = (await findSigned(this.#deps, image)).find(isOfImage(key));
+    if (!glance || !isShelvedSnapshot(glance) || wantedReplicas() === 0) return;
+    const records = (await findSigned(this.#deps, image)).filter(isOfImage(key));
+    const record = records.find(({ dedupScope }) => dedupScope !== publicScope);
     if (!record || this.#requested.get(record.manifest)?.has(host)) return;
     this.#listings.update(hosts());
     const listing = this.#listings.findOrAdd(host);
@@ -131,7 +132,8 @@ export class ShelvedReplicas {
       const pin = listing.pins.get(ref);
       return pin?.manifest === manifest ? { listing, pin } : [];
     });
-    return holdersIn(pins, this.#deps.describe(ref)?.shelvedOn ?? this.#offers.get(ref)?.shelvedOn);
+    const remembered = this.#deps.describe(ref)?.shelvedOn ?? this.#offers.get(ref)?.shelvedOn;
+    return holdersIn(crediblePins(pins, this.#deps.hostList), remembered);
   }
 
   /** Whether a connected host has reported a complete replica with nothing missing. */
@@ -183,7 +185,11 @@ export class ShelvedReplicas {
   }
 
   #rememberOffer(offer: Offer): void {
-    const { describe, noteShelvedOn, clock } = this.#deps;
+    const { describe, noteShelvedOn, hostList, clock } = this.#deps;
+    const wasApproved = (host: PeerId): boolean => hostList.lastGroupOf(host) !== undefined;
+    const isReplicated = this.#listings.all().some(({ host, pins }) => pins.has(offer.image) && wasApproved(host.peer));
+    // An unapproved host could otherwise take existing replicas out of their group, and so out of their allowance.
+    if (isReplicated && !wasApproved(offer.host)) return;
     this.#offers.set(offer.image, { ...offer, atMs: clock.now() });
     if (!describe(offer.image)?.shelvedOn) noteShelvedOn(offer.image, offer.shelvedOn);
   }

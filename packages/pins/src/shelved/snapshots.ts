@@ -1,4 +1,4 @@
-import { ownPacksOf, usedChunks } from '@quarry/content';
+import { ownPacksOf, publicScope, usedChunks } from '@quarry/content';
 import type {
   DedupScope,
   ImageCatalog,
@@ -49,9 +49,15 @@ export interface SnapshotCache {
   readonly trust: Trust;
 }
 
-/** Matches the name that Nova gives to the snapshot of a shelved instance (`nova/compute/api.py`, `API.shelve`). */
-export function isShelvedName(name: string): boolean {
-  return name.endsWith('-shelved');
+/**
+ * Matches the name that Nova gives to the snapshot of a shelved instance (`nova/compute/api.py`, `API.shelve`). Public
+ * and community images never match, because their replicas would not count toward the allowance of their project.
+ */
+export function isShelvedSnapshot(image: {
+  readonly name?: string | undefined;
+  readonly dedupScope?: DedupScope | undefined;
+}): boolean {
+  return image.name?.endsWith('-shelved') === true && image.dedupScope !== publicScope;
 }
 
 export function ageOf(

@@ -1,6 +1,6 @@
 import type { ImageCatalog } from '@quarry/content';
 import type { GlanceOrigin } from '@quarry/origin';
-import { isShelvedName } from '@quarry/pins';
+import { isShelvedSnapshot } from '@quarry/pins';
 import type { Abortable } from '@quarry/runtime';
 import { DaemonError } from '../../common/daemon-error.ts';
 import type { ImageLabels } from '../../images/image-names.ts';
@@ -21,8 +21,10 @@ export async function findShelved(
   { signal }: Abortable,
 ): Promise<readonly string[]> {
   const ids = new Set<string>();
-  for await (const image of glance?.list({ signal }) ?? catalog.listRecords({ signal }))
-    if (isShelvedName(('name' in image ? image : labels.of(image.ref)).name)) ids.add(image.ref);
+  for await (const image of glance?.list({ signal }) ?? catalog.listRecords({ signal })) {
+    const { name } = 'name' in image ? image : labels.of(image.ref);
+    if (isShelvedSnapshot({ name, dedupScope: image.dedupScope })) ids.add(image.ref);
+  }
   // Skip old snapshots. A long-running cloud has thousands of them, and a prefetch would read them all from the Glance
   // store.
   for (const { image, unready } of (await shelved.readiness())?.forecasts ?? [])
@@ -30,6 +32,6 @@ export async function findShelved(
   if (ids.size > 0) return [...ids].sort();
   throw new DaemonError(
     'DAEMON_IMAGE_NOT_FOUND',
-    'no recent image has a name matching "*-shelved". Run the command on a seeder',
+    'no recent private image has a name matching "*-shelved". Run the command on a seeder',
   );
 }

@@ -2,7 +2,7 @@ import { mkdir } from 'node:fs/promises';
 import { availableParallelism } from 'node:os';
 import { dirname, join } from 'node:path';
 import type { GlanceOrigin } from '@quarry/origin';
-import { isShelvedName } from '@quarry/pins';
+import { isShelvedSnapshot } from '@quarry/pins';
 import { createRateLimit, readSaved, replaceFile } from '@quarry/runtime';
 import type { Logger } from '@quarry/runtime';
 import {
@@ -53,8 +53,8 @@ export async function openWatcher(
   const lister = glance ? listGlance(glance, deps.skipped) : listOrigin(origin, deps.skipped);
   // With replication enabled, a shelved snapshot is read in the background only if some host has capacity for a
   // replica. With replication disabled, the snapshot can only be stored on this seeder, so no host is required.
-  const needsReplicaHost: WatcherDeps['needsReplicaHost'] = ({ name }) =>
-    isShelvedName(name) && pinLimits.shelvedReplicas > 1;
+  const needsReplicaHost: WatcherDeps['needsReplicaHost'] = (image) =>
+    isShelvedSnapshot(image) && pinLimits.shelvedReplicas > 1;
   const watcher = createWatcher(
     { ...deps, table, file, lister, seedService, needsReplicaHost },
     { store: kind, everyMs: watch.everyMs, maxConcurrent: MAX_CONCURRENT, hours },
