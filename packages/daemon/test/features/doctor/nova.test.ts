@@ -53,6 +53,16 @@ test.for([
   },
 );
 
+test('warns about [glance] timeout in addition to other findings, but not about an empty or unrelated one', async () => {
+  const timeout = { level: 'warning', message: expect.stringMatching(/\[glance\] timeout .* 60 s/) };
+  await write('nova.conf', `[glance]\n${ADVICE}\ntimeout = 60`);
+  expect(await check()).toMatchObject([{ level: 'ok' }, timeout]);
+  await write('nova.conf', '[glance]\ntimeout = 60');
+  expect(await check()).toMatchObject([{ message: expect.stringContaining('is not set') }, timeout]);
+  await write('nova.conf', `[glance]\n${ADVICE}\ntimeout =\n#timeout = 60\n[neutron]\ntimeout = 60`);
+  expect(await check()).toMatchObject([{ level: 'ok' }]);
+});
+
 test('the removal check reports only the nova.conf line that points to the gateway, directly or through a proxy', async () => {
   const proxy = await fixture.serve((_, response) =>
     response.writeHead(200, { 'content-type': 'text/plain', 'content-length': 0 }).end(),
@@ -107,6 +117,8 @@ test('checks each containerized nova-compute process against its own configurati
   const bypassed = { level: 'warning', message: expect.stringContaining('api_servers') };
   await addNova(7, `${ADVICE}\napi_servers = http://controller:9292`);
   expect(await check()).toMatchObject([bypassed]);
+  await addNova(8, `${ADVICE}\ntimeout = 60`);
+  expect(await check()).toContainEqual(expect.objectContaining({ message: expect.stringContaining('timeout') }));
   await addNova(8, ADVICE);
   expect(await check()).toMatchObject([bypassed, { level: 'ok' }]);
   await addNova(7, ADVICE);

@@ -44,13 +44,27 @@ export async function checkNova(host: Host, { signal }: Abortable): Promise<read
   for (const process of processes) {
     const nova = { files: await readFilesOfProcess(process), root: join(process.directory, 'root') };
     findings.push(...(await checkSettings(host, gateway, nova, { signal })));
+    findings.push(...checkTimeout(nova.files));
     findings.push(...(await checkDirectory(instancesPath, process, nova.files)));
     findings.push(...(await checkReservation(host, instancesPath, nova.files)));
     findings.push(...(await checkRestart(root, process)));
   }
   // Remove duplicates, because every child process of nova-compute produces the same findings.
   if (processes.length > 0) return [...new Map(findings.map((finding) => [finding.message, finding])).values()];
-  return await checkSettings(host, gateway, { files: await readNovaFiles({ root }), root }, { signal });
+  const files = await readNovaFiles({ root });
+  return [...(await checkSettings(host, gateway, { files, root }, { signal })), ...checkTimeout(files)];
+}
+
+/** The gateway sends nothing while it prepares a disk or waits for a seeder, which Nova's timeout takes for a failure. */
+function checkTimeout({ texts, unreadable }: NovaFiles): Finding[] {
+  const seconds = glanceSettingsIn(texts)('timeout');
+  if (seconds === '' || unreadable.length > 0) return [];
+  return [
+    findingsOf('nova').warning(
+      `[glance] timeout is set in nova.conf, so Nova abandons a fast unshelve that takes longer than ${seconds} s and downloads the whole snapshot instead`,
+      'Remove timeout from the [glance] section of nova.conf, and restart nova-compute.',
+    ),
+  ];
 }
 
 /**
