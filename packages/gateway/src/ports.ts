@@ -141,6 +141,8 @@ export interface PreparedDisks {
   noteDownload?(image: ImageRef, caller?: GlanceCaller): void;
   /** Called instead of `plan` for an active image that has no Glance hash that Quarry can verify. Must not throw. */
   noteNoHash?(image: Omit<GlanceImage, 'hash' | 'imageBytes'>, caller: GlanceCaller): void;
+  /** Called regularly while the standby also has connections from Nova. Must not throw. */
+  noteStandby?(): void;
 }
 
 /** Planned work that can replace one download. A preparation holds no resources until it runs. */

@@ -1,8 +1,13 @@
 import { link, rm, stat, symlink, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { setTimeout } from 'node:timers/promises';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { watchNovaUse, type NovaUse } from '../src/doctor/watch-nova-use.ts';
+import { lockPathOf } from '../src/writer/nova-locks.ts';
 import { createNovaHost, baseImage, snapshot, type NovaHost } from './support/nova-host.ts';
+
+/** File timestamps advance only once per kernel tick, which is at most 10 ms. */
+const FILE_TIME_STEP_MS = 20;
 
 let host: NovaHost;
 let nowMs: number;
@@ -39,6 +44,29 @@ test('does not warn about files that Quarry created or downloads that an earlier
   await rm(inCache);
   nowMs = (await stat(join(host.disk, '..'))).birthtimeMs;
   expect(await messagesOf(watch())).toEqual([]);
+});
+
+test('does not warn about a download that began before a restart and was converted after it', async () => {
+  await host.lock(baseImage);
+  nowMs = (await stat(lockPathOf(host.nova, host.base(baseImage)))).birthtimeMs;
+  const use = watch();
+  await setTimeout(FILE_TIME_STEP_MS);
+  await host.spawn();
+  await writeFile(host.base(baseImage), 'through the standby');
+  expect(await messagesOf(use)).toEqual([]);
+  await host.lock(snapshot);
+  await writeFile(host.base(snapshot), 'from Glance');
+  expect(await messagesOf(use)).toEqual([expect.stringMatching(/bypassing the gateway.* 1 image /)]);
+});
+
+test('does not warn about a download that the standby served while this daemon was running', async () => {
+  const use = watch();
+  await host.spawn();
+  await host.lock(baseImage);
+  nowMs = Date.now() + 1;
+  use.noteStandby();
+  await writeFile(host.base(baseImage), 'through the standby');
+  expect(await messagesOf(use)).toEqual([]);
 });
 
 test('warns that a missing instances directory disables the stale disk guard, once Nova requests a snapshot', async () => {

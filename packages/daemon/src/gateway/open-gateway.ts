@@ -100,7 +100,10 @@ export async function openGateway(
     { glance: { url: glance, caFile: settings.caFile || undefined }, stallMs },
   );
   const listenForNova = createNovaListener(gateway, { listen, fd }, logger);
-  const setShared = (isShared: boolean): void => gateway.setShared(isShared);
+  const setShared = (isShared: boolean): void => {
+    gateway.setShared(isShared);
+    if (isShared) node?.preparedDisks?.noteStandby?.();
+  };
   const standby = hasStandby
     ? startStandbyClient({ clock, logger, warnings, listen: listenForNova, setShared }, settings)
     : undefined;

@@ -8,6 +8,7 @@ import { counted, errorCode, setRecent, type Clock } from '@quarry/runtime';
 import { isInstanceId } from '../prepare/decide.ts';
 import { baseFilesOf, ignoreMissing, listBaseFiles, listInstances } from '../writer/instance-files.ts';
 import { findNetworkFileSystem } from '../writer/nova-config.ts';
+import { lockPathOf } from '../writer/nova-locks.ts';
 import type { Finding } from './finding.ts';
 
 export interface NovaUse {
@@ -17,6 +18,8 @@ export interface NovaUse {
    * wrote the base file.
    */
   noteDownload(image: string): void;
+  /** Records that the standby is serving Nova, so that this daemon does not see all downloads. */
+  noteStandby(): void;
   /** Records that a client requested the metadata of an instance snapshot and sent a request ID, as Nova does. */
   noteSnapshot(): void;
   check(): Promise<readonly Finding[]>;
@@ -27,31 +30,44 @@ const MAX_DOWNLOADS = 1024;
 
 export function watchNovaUse(clock: Pick<Clock, 'wallMs'>, instancesPath: string): NovaUse {
   const baseDirectory = join(instancesPath, '_base');
-  const startedAtMs = clock.wallMs();
+  /** Since this time, every request that Nova sent to the gateway has reached this daemon. */
+  let servingSinceMs = clock.wallMs();
   const requested = new Map<string, true>();
-  let lastDownloadAtMs = startedAtMs;
+  let lastDownloadAtMs = servingSinceMs;
   let hasSeenNova = false;
 
   /**
    * Counts the base files that Nova has written without the gateway. A file counts only if it is newer than both the
-   * last download through the gateway and the first instance created since this daemon started.
+   * last download through the gateway and the first instance created since this daemon began to serve Nova.
    */
   const countBypassed = async (): Promise<number> => {
     // On shared storage the files may come from Nova on another host, which uses its own gateway.
     if ((await findNetworkFileSystem(instancesPath)) !== undefined) return 0;
     const directories = (await listInstances({ instancesPath })).map((instance) => join(instancesPath, instance));
     const births = await Promise.all(directories.map(async (path) => (await examine(path))?.birthtimeMs ?? 0));
-    const sinceMs = Math.max(lastDownloadAtMs, Math.min(...births.filter((atMs) => atMs > startedAtMs)));
+    const sinceMs = Math.max(lastDownloadAtMs, Math.min(...births.filter((atMs) => atMs > servingSinceMs)));
     const unrequested = (await listBaseFiles(baseDirectory)).filter(({ base }) => !requested.has(base));
-    const files = await Promise.all(unrequested.map(({ base }) => examine(base)));
+    const verdicts = await Promise.all(unrequested.map(({ base }) => hasBypassed(base, sinceMs)));
+    return verdicts.filter(Boolean).length;
+  };
+
+  const hasBypassed = async (base: string, sinceMs: number): Promise<boolean> => {
+    const file = await examine(base);
     // Exclude the files that Quarry created, because those are symlinks or have a second hard link.
-    return files.filter((file) => file?.isFile() && file.nlink === 1 && file.birthtimeMs >= sinceMs).length;
+    if (!file?.isFile() || file.nlink !== 1 || file.birthtimeMs < sinceMs) return false;
+    // A converted file is created long after its download began, but the lock file is created before. An error is
+    // ignored, because Nova can be configured not to use lock files.
+    const lock = await lstat(lockPathOf({ instancesPath }, base)).catch(() => undefined);
+    return !lock || lock.birthtimeMs > servingSinceMs;
   };
 
   return {
     noteDownload(image) {
       lastDownloadAtMs = clock.wallMs();
       if (isInstanceId(image)) setRecent(requested, baseFilesOf({ baseDirectory }, image).base, true, MAX_DOWNLOADS);
+    },
+    noteStandby() {
+      servingSinceMs = clock.wallMs();
     },
     noteSnapshot() {
       hasSeenNova = true;
