@@ -131,7 +131,8 @@ test('a connected host deletes its private images when it is removed', async () 
   expect([await holdersOf(own), await holdersOf(disk)]).toEqual([[], ['bank-1', 'bank-2']]);
   await expect.poll(usableShare).toBe(1);
   expect(await statusText()).not.toContain('shared');
-  expect(await run('audit', '--host', 'shared')).toMatch(/joined.*was approved.*for a prefetch.*was removed/s);
+  for (const name of ['shared', 'shared.cloud.example'])
+    expect(await run('audit', '--host', name)).toMatch(/joined.*was approved.*for a prefetch.*was removed/s);
 });
 
 test('a removed host can rejoin only with a new identity, which requires approval', async () => {

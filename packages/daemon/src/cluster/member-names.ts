@@ -35,6 +35,8 @@ function matchMembers<Member extends KnownMember>(text: string, members: readonl
     members.filter(({ host, addresses }) => addresses.some((address) => `${host}:${portOf(address)}` === text)),
     members.filter(({ addresses }) => addresses.some((address) => hostOfAddress(address) === text)),
     members.filter(({ zone }) => zone !== undefined && isSameName(zone, text)),
+    // Nova can show a fully qualified name for a host that knows only its short name.
+    bestOfEachName(members.filter(({ host = '' }) => host !== '' && isSameHostName(host, text))),
   ];
   const byId =
     text.length < MIN_PEER_ID_LENGTH ? [] : members.filter(({ peer }) => peer.endsWith(text) || peer.startsWith(text));

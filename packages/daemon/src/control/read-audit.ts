@@ -5,6 +5,7 @@ import { errorCode, isSameName } from '@quarry/runtime';
 import { parseWith, tryJson, tryParse } from '@quarry/runtime/schema';
 import type { Schema } from '@quarry/runtime/schema';
 import * as v from 'valibot';
+import { isSameHostName } from '../cluster/member-names.ts';
 import type { AuditQuery } from '../common/call-types.ts';
 import type { AppendedFileOptions } from './appended-file.ts';
 import { ControlError } from './control-error.ts';
@@ -94,8 +95,5 @@ function matches(entry: AuditEntry, { keys, image, host }: AuditQuery): boolean 
     (image.length >= MIN_ID_LENGTH && event.image.startsWith(image)) ||
     isSameName(event.imageName, image);
   if (!isImage || host === undefined) return isImage;
-  return (
-    (host.length >= MIN_ID_LENGTH && event.peer.endsWith(host)) ||
-    `${event.host.toLowerCase()}.`.startsWith(`${host.toLowerCase()}.`)
-  );
+  return (host.length >= MIN_ID_LENGTH && event.peer.endsWith(host)) || isSameHostName(event.host, host);
 }

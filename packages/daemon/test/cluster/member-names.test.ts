@@ -40,9 +40,21 @@ test.each([
   expect(findMember(text, hosts)).toBe(`id-${name}`);
 });
 
-test('a fully qualified name does not match a host whose certificate has only the short name', () => {
-  const hosts = [{ peer: 'id', zone: '', host: 'c1', addresses: [] }];
-  expect(() => findMember('c1.dc2.example', hosts)).toThrow('no host in this cluster matches');
+test.each([
+  ['c1.dc1.example', ['c1', 'c2'], 'c1'],
+  ['C1.dc1.example', ['c1', 'c2'], 'c1'],
+  ['c1', ['C1.dc1.example'], 'C1.dc1.example'],
+  ['c1.dc1.example', ['c1', 'c1.dc1.example'], 'c1.dc1.example'],
+  ['c1.dc1.example', ['c1', 'c1.dc2.example'], 'c1'],
+])('resolves %s, as Nova shows it, among the hosts %j', (text, names, expected) => {
+  const hosts = names.map((host) => ({ peer: `id-${host}`, zone: '', host, addresses: [] }));
+  expect(findMember(text, hosts)).toBe(`id-${expected}`);
+});
+
+test('matches neither a host in another domain, nor a host that is named like the start of an address', () => {
+  const hosts = ['c1.dc1.example', '10', ''].map((host, at) => ({ peer: `id-${at}`, zone: '', host, addresses: [] }));
+  for (const text of ['c1.dc2.example', '10.0.0.1', '.example'])
+    expect(() => findMember(text, hosts)).toThrow('no host in this cluster matches');
 });
 
 test("rejects an ambiguous name and lists the matching hosts, even if one host claims another's name", () => {
