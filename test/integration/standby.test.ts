@@ -6,7 +6,7 @@ import { createServer } from 'node:https';
 import { join } from 'node:path';
 import { runToEnd } from '@quarry/storm';
 import { afterAll, beforeAll, expect, test } from 'vitest';
-import { showStatus } from '../../packages/daemon/src/control/control-api.ts';
+import { showHealth, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { query } from '../../packages/gateway/test/support/start-gateway.ts';
 import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
 import { describeWith } from '../setup/describe-with.ts';
@@ -123,10 +123,16 @@ test('sends new connections to the standby while the node is frozen, and to the 
 test('withholds requests from a node that has crashed twice, unless no standby is running', async () => {
   await using host = await createStandbyHost(cluster, 'crashing');
   for (let crash = 0; crash < 2; crash += 1) await (await host.startNode(glance.url)).kill();
-  const node = await host.startNode(glance.url);
+  const instances = join(cluster.root, 'crashing-instances');
+  const node = await host.startNode(glance.url, ['--unshelve-instances', instances]);
+  await mkdir(join(instances, randomUUID()), { recursive: true });
   expect(await isServedBy(node, host)).toBe(false);
+  await mkdir(join(instances, '_base'));
+  await writeFile(join(instances, '_base', 'a'.repeat(40)), 'through the standby');
   expect(await warningsOf(node)).toContain('has crashed repeatedly');
   await host.standby().kill();
+  await expect.poll(() => warningsOf(node)).not.toContain('has crashed repeatedly');
+  expect(JSON.stringify(await node.client.call(showHealth))).not.toContain('bypassing the gateway');
   expect(await isServedBy(node, host)).toBe(true);
   await node.kill();
 });

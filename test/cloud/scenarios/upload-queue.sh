@@ -80,7 +80,7 @@ scenario upload-queue-token-expiry
 upload_queue_token_expiry() {
   local image id slots user_expires service_expires both_expire since BASE_IMAGE_MIB=$BUSY_BASE_MIB
   local release=$CLOUD/release-uploads lifetime=120
-  trap 'remove_upload_queue; set_token_lifetime; rm -f "$CLOUD/token-expiring"' EXIT
+  trap 'remove_upload_queue; set_token_lifetime; restart_nova c2; rm -f "$CLOUD/token-expiring"' EXIT
   add_upload_queue
   # These tokens, and the service token that c1 obtains after its restart, outlast the scenario.
   rm -f "$release" "$CLOUD"/token-{alice,admin}
@@ -98,10 +98,13 @@ upload_queue_token_expiry() {
   slots=$(($(glance_workers) - 1)) since=$(log_position)
   for _ in $(seq $slots); do upload_until "$release" & done
   wait_until 60 has_uploads 0 $slots
+  # c2 now renews its service token for every request, and Nova can deadlock if that coincides with the start of an
+  # upload. Its two shelves therefore start one after the other.
+  act "$service_expires" '{shelve: null}'
+  wait_until $lifetime has_uploads 1 $((slots + 1))
   new_token > "$CLOUD/token-expiring"
   for id in "$user_expires" "$both_expire"; do WHO=expiring act "$id" '{shelve: null}'; done
-  act "$service_expires" '{shelve: null}'
-  wait_until $ACTION_SECONDS has_uploads 3 $((slots + 3))
+  wait_until $lifetime has_uploads 3 $((slots + 3))
   is_token_valid expiring || missed "the token expired before the uploads were queued"
   sleep $((lifetime + 1)) # c2's service tokens were issued before this, and cannot be inspected.
   ! is_token_valid expiring || missed "the token has not expired"

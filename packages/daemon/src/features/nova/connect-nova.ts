@@ -42,7 +42,7 @@ export async function connectNova(node: NovaNode): Promise<void> {
       use.noteDownload(image);
       notes.noteDownload(image, caller);
     },
-    noteStandby: use.noteStandby,
+    noteStandby: () => use.noteStandby(),
     noteNoHash: unplanned.noteNoHash,
     plan(image, options) {
       if (image.instance !== undefined) use.noteSnapshot();
