@@ -8,12 +8,13 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { Readable } from 'node:stream';
 import { buffer } from 'node:stream/consumers';
+import tls from 'node:tls';
 import { imageRef } from '@quarry/content';
 import { createUpstream } from '@quarry/gateway';
 import { createNovaApi } from '@quarry/nova/host';
 import { createGlanceOrigin, createKeystoneTokens } from '@quarry/origin';
 import { systemClock as clock } from '@quarry/runtime';
-import { afterAll, beforeAll, expect, onTestFinished, test, vi } from 'vitest';
+import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest';
 import { glanceId, glanceMetadata } from '../packages/origin/test/support/glance-like.ts';
 import { describeWith } from './setup/describe-with.ts';
 import { API_NAME, createCa, startTlsFront, type TestCa } from './setup/tls-front.ts';
@@ -23,14 +24,18 @@ const ID = glanceId(1);
 const BYTES = Buffer.alloc(2 ** 20, 1);
 const TOKEN = { issued_at: '2027-01-01T00:00:00Z', expires_at: '2027-01-01T01:00:00Z' };
 
+let connection = 'close';
+let requestCount = 0;
+
 /**
- * A fake API whose response is valid for Glance, Keystone and Nova. It closes every connection, so that each call
- * reaches the current TLS proxy.
+ * A fake API whose response is valid for Glance, Keystone and Nova. By default it closes every connection, so that each
+ * call reaches the current TLS proxy.
  */
 const api = createServer((request, response) => {
+  requestCount += 1;
   const record = { ...glanceMetadata(ID, BYTES), token: TOKEN, version: { id: 'v2.1' } };
   const body = request.url?.endsWith('/file') ? BYTES : Buffer.from(JSON.stringify(record));
-  const headers = { connection: 'close', 'content-length': body.length, 'x-subject-token': 'token' };
+  const headers = { connection, 'content-length': body.length, 'x-subject-token': 'token' };
   request.resume().once('end', () => response.writeHead(request.method === 'POST' ? 201 : 200, headers).end(body));
 });
 
@@ -109,12 +114,62 @@ describeWith(['openssl'], 'OpenStack clients', () => {
     expect(await findWorking(clients)).toEqual(Object.keys(clients));
   });
 
-  test('all clients keep their CA certificates while caFile is missing or empty', async () => {
+  const removals = [
+    ['is replaced in caFile', 'file', (path: string) => replaceFile(path, next.pem)],
+    ['was the only one in caFile', 'file', (path: string) => writeFileSync(path, '')],
+    ['was the only one in the caFile directory', 'directory', (path: string) => rmSync(join(path, '0000000a.0'))],
+    ['is replaced in the system CA bundle', 'host', (path: string) => replaceFile(path, next.pem)],
+    ['was the only one in the system CA bundle', 'host', (path: string) => writeFileSync(path, '')],
+  ] as const;
+  describe.for([
+    ['resumable TLS sessions', 'close'],
+    ['open connections', 'keep-alive'],
+  ] as const)('despite %s', ([, header]) => {
+    test.for(removals)('no client sends a request after removal of a CA that %s', async ([name, place, remove]) => {
+      const path = join(root, `${header} ${name}`);
+      (place === 'directory' ? addToDirectory : replaceFile)(path, old.pem);
+      if (place === 'host') vi.stubEnv('SSL_CERT_FILE', path);
+      connection = header;
+      onTestFinished(() => {
+        connection = 'close';
+        vi.unstubAllEnvs();
+      });
+      await using front = await startTlsFront(plainUrl, old);
+      const clients = openClients(front.url, place === 'host' ? undefined : path);
+      expect(await findWorking(clients)).toEqual(Object.keys(clients));
+      remove(path);
+      requestCount = 0;
+      expect(await findWorking(clients)).toEqual([]);
+      rmSync(path, { recursive: true });
+      expect(await findWorking(clients)).toEqual([]);
+      expect(requestCount).toBe(0);
+    });
+  });
+
+  test.for([
+    ["Node's built-in list", false],
+    ['the system CA bundle, if caFile is set', true],
+  ] as const)('no client trusts a CA that is only in %s', async ([name, hasCaFile]) => {
+    const [caFile, bundle] = [join(root, `${name}.pem`), join(root, `${name}.bundle`)];
+    writeFileSync(caFile, next.pem);
+    writeFileSync(bundle, hasCaFile ? old.pem : '');
+    vi.stubEnv('SSL_CERT_FILE', bundle);
+    const builtIn = tls.getCACertificates();
+    tls.setDefaultCACertificates([old.pem]);
+    onTestFinished(() => {
+      tls.setDefaultCACertificates(builtIn);
+      vi.unstubAllEnvs();
+    });
+    await using front = await startTlsFront(plainUrl, old);
+    expect(await findWorking(openClients(front.url, hasCaFile ? caFile : undefined))).toEqual([]);
+  });
+
+  test('all clients keep their CA certificates while caFile is missing', async () => {
     const path = join(root, 'missing');
     writeFileSync(path, old.pem);
     await using front = await startTlsFront(plainUrl, old);
     const clients = openClients(front.url, path);
-    for (const change of [() => {}, () => writeFileSync(path, ''), () => rmSync(path)]) {
+    for (const change of [() => {}, () => rmSync(path)]) {
       change();
       expect(await findWorking(clients)).toEqual(Object.keys(clients));
     }
@@ -135,6 +190,23 @@ describeWith(['openssl'], 'OpenStack clients', () => {
     expect(await findWorking(clients)).toEqual(Object.keys(clients));
     address = '127.0.0.2';
     await front.restart(old, address);
-    await expect.poll(() => findWorking(clients)).toEqual(Object.keys(clients));
+    expect(await findWorking(clients)).toEqual(Object.keys(clients));
+  });
+
+  test('all clients, including new ones, share one DNS lookup and keep working while it hangs', async () => {
+    const found = [{ address: '127.0.0.1', family: 4 }];
+    const hung = Promise.withResolvers<never>();
+    const unshared = vi.spyOn(dns, 'lookup').mockImplementation(() => {});
+    const shared = vi.spyOn(dns.promises, 'lookup').mockResolvedValue(found as never);
+    onTestFinished(() => {
+      hung.resolve(found as never);
+      vi.restoreAllMocks();
+    });
+    const url = plainUrl.replace('127.0.0.1', 'slow.invalid');
+    await createNovaApi({ url }).check({});
+    shared.mockClear().mockReturnValue(hung.promise);
+    for (const clients of [openClients(url, undefined), openClients(url, undefined)])
+      expect(await findWorking(clients)).toEqual(Object.keys(clients));
+    expect([shared.mock.calls.length, unshared.mock.calls.length]).toEqual([1, 0]);
   });
 });

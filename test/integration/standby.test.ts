@@ -1,10 +1,11 @@
 // Tests that the gateway address responds whenever Glance is up, regardless of the node's state. The oracle test checks
 // the same with Nova.
 import { randomUUID } from 'node:crypto';
-import { mkdir, readdir, readFile, rm, utimes, writeFile } from 'node:fs/promises';
+import { mkdir, readFile, rm, utimes, writeFile } from 'node:fs/promises';
 import { createServer } from 'node:https';
 import { join } from 'node:path';
 import { runToEnd } from '@quarry/storm';
+import { rootCertificates } from 'node:tls';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { showHealth, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { query } from '../../packages/gateway/test/support/start-gateway.ts';
@@ -91,7 +92,7 @@ test('switches the standby to a new Glance URL at which Glance responds', async 
 });
 
 describeWith(['openssl'], 'the standby', () => {
-  test('reaches Glance over TLS after the original CA file is removed', async () => {
+  test('reaches Glance over TLS with the latest contents of a CA file that has been removed', async () => {
     const [key, cert] = [join(cluster.root, 'key.pem'), join(cluster.root, 'cert.pem')];
     const request = 'req -x509 -newkey ed25519 -nodes -subj /CN=glance -addext subjectAltName=IP:127.0.0.1';
     await runToEnd(['openssl', ...request.split(' '), '-keyout', key, '-out', cert]);
@@ -101,9 +102,15 @@ describeWith(['openssl'], 'the standby', () => {
     const port = await findFreePort();
     server.listen(port, '127.0.0.1');
     await using host = await createStandbyHost(cluster, 'tls');
-    const node = await host.startNode(`https://127.0.0.1:${port}`, ['--glance-ca-file', cert]);
-    await expect.poll(() => readdir(join(cluster.root, 'tls-standby'))).toContain('authorities.pem');
-    await rm(cert);
+    const caFile = join(cluster.root, 'ca.pem');
+    const [earlier = '', latest] = [rootCertificates[0], await readFile(cert, 'utf8')];
+    const readCopy = () => readFile(join(cluster.root, 'tls-standby/authorities.pem'), 'utf8');
+    await writeFile(caFile, earlier);
+    const node = await host.startNode(`https://127.0.0.1:${port}`, ['--glance-ca-file', caFile]);
+    await expect.poll(readCopy).toBe(earlier);
+    await writeFile(caFile, latest);
+    await expect.poll(readCopy).toBe(latest);
+    await rm(caFile);
     await node.kill();
     expect((await query(host.url, '/v2/images', { headers })).status).toBe(200);
   });

@@ -1,5 +1,5 @@
 import { text } from 'node:stream/consumers';
-import { isCodedError, messageOf, requestOverHttp, secureContextOf } from '@quarry/runtime';
+import { isCodedError, messageOf, requestOverHttp, resolveInAdvance } from '@quarry/runtime';
 import type { AbortOptions } from '@quarry/runtime';
 import { BUSY_STATUSES, isNovaBusy, NovaError } from './nova-error.ts';
 
@@ -69,19 +69,17 @@ export interface NovaApi {
 
 interface Endpoint {
   readonly url: string;
-  /** CA certificates to trust in addition to the host's. Empty for none. */
+  /** A file or directory of PEM CA certificates. If empty, the host's trust store is used. */
   readonly caFile?: string | undefined;
 }
 
 /** Creates a client for the Nova API. `url` must end with the API version, as in "http://controller:8774/v2.1". */
 export function createNovaApi({ url, caFile }: Endpoint): NovaApi {
   const base = url.replace(/\/+$/, '');
+  if (URL.canParse(base)) resolveInAdvance({ url: new URL(base) });
   const get = async (path: string, headers: Readonly<Record<string, string>>, { signal }: AbortOptions) => {
     try {
-      const tls = base.startsWith('https:')
-        ? { secureContext: secureContextOf({ caFile, includesHost: true }) }
-        : undefined;
-      const { status, body } = await requestOverHttp(`${base}${path}`, { headers, tls, signal });
+      const { status, body } = await requestOverHttp(`${base}${path}`, { headers, caFile, signal });
       return { status, body: await text(body) };
     } catch (cause) {
       signal?.throwIfAborted();

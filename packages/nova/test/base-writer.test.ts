@@ -166,7 +166,7 @@ describeWith(['qemu-utils', 'python3'], 'a lazy file link that backs a stopped i
 
 /** Returns what the standby decides when a client reads the image's metadata. */
 function planWithoutNode(request: string) {
-  const guard = createDiskGuard(writerDeps.clock, { instancesPath: join(base, '../..'), novaUrl: '' });
+  const guard = createDiskGuard(writerDeps.clock, { instancesPath: join(base, '../..'), novaUrl: '', caFile: '' });
   const requester = { caller: { headers: { 'x-openstack-request-id': request } } };
   return guard.plan({ ref: image, name: 'linux' } as GlanceImage, {
     ...requester,

@@ -1,7 +1,7 @@
-import { isIP } from 'node:net';
 import type { Readable } from 'node:stream';
-import { errorCode, loadUndici, readOverHttp, secureContextOf } from '@quarry/runtime';
-import type { Agent, buildConnector, Dispatcher } from 'undici';
+import { errorCode, loadUndici, poolPerTrustStore, readOverHttp, resolveInAdvance, undiciConnector } from '@quarry/runtime';
+import type Undici from 'undici';
+import type { Agent, Dispatcher } from 'undici';
 import type { Call } from './call-scope.ts';
 import { originDefaults, OriginError, type OriginErrorCode } from './options.ts';
 
@@ -43,10 +43,13 @@ export interface HttpClient {
  */
 const MIN_OWN_CONNECTION_BYTES = 2 ** 20;
 
+/** Leaves enough time for a DNS lookup that has to skip two unresponsive name servers. */
+const CONNECT_TIMEOUT_MS = 20_000;
+
 const TLS_ERROR = /CERT|TLS|SSL|SELF_SIGNED|UNABLE_TO/;
 
 interface HttpClientOptions {
-  /** A file or directory of PEM CA certificates. Default: the host's trust store. See `secureContextOf`. */
+  /** A file or directory of PEM CA certificates. Default: the host's trust store. */
   readonly caFile?: string | undefined;
 }
 
@@ -58,6 +61,9 @@ interface HttpClientOptions {
 export function createHttpClient(baseUrl: string, { caFile }: HttpClientOptions = {}): HttpClient {
   const base = parseBaseUrl(baseUrl);
   const prefix = base.pathname.replace(/\/+$/, '');
+  const server = { url: base, caFile };
+  resolveInAdvance(server);
+  const closing = new AbortController();
   // Disable undici's timeouts, because `Call` enforces the idle timeout with its own clock.
   const options: Agent.Options = {
     headersTimeout: 0,
@@ -65,14 +71,25 @@ export function createHttpClient(baseUrl: string, { caFile }: HttpClientOptions 
     allowH2: false,
     keepAliveTimeout: 4_000,
   };
-  const closing = new AbortController();
-  let agent: Agent | undefined;
+  const agents = new Set<Agent>();
+  const createAgent = (undici: typeof Undici): Agent => {
+    const connect: Undici.buildConnector.connector = (...call) => {
+      // undici does not cancel a connection attempt when its request is aborted.
+      const signal = AbortSignal.any([closing.signal, AbortSignal.timeout(CONNECT_TIMEOUT_MS)]);
+      undiciConnector(server, { signal })(...call);
+    };
+    const agent = new undici.Agent({ ...options, connect });
+    agents.add(agent);
+    return agent;
+  };
+  // Closing fails only if the client has destroyed the agent in the meantime.
+  const retire = (agent: Agent): void => void agent.close().then(() => agents.delete(agent), () => {});
+  let currentAgent: (() => Agent) | undefined;
 
   const send = async (request: HttpRequest, call: Call): Promise<HttpResponse> => {
     const { method, body: sentBody, what, dataBytes = 0 } = request;
     const undici = await loadUndici();
     const path = prefix + request.path;
-    const isTls = base.protocol === 'https:';
     const isNotHttp = (cause: unknown): boolean =>
       cause instanceof undici.errors.HTTPParserError || cause instanceof undici.errors.HeadersOverflowError;
     const ending = new AbortController();
@@ -81,11 +98,8 @@ export function createHttpClient(baseUrl: string, { caFile }: HttpClientOptions 
     try {
       closing.signal.throwIfAborted();
       if (dataBytes >= MIN_OWN_CONNECTION_BYTES) {
-        const host = base.hostname.replace(/^\[|\]$/g, '');
         const requested = readOverHttp({
-          host,
-          port: Number(base.port) || (isTls ? 443 : 80),
-          tls: isTls ? { servername: isIP(host) ? '' : host, secureContext: secureContextOf({ caFile }) } : undefined,
+          server,
           path,
           headers: Object.entries({ host: base.host, ...headers }).flat(),
           signal: AbortSignal.any([ending.signal, closing.signal]),
@@ -93,10 +107,8 @@ export function createHttpClient(baseUrl: string, { caFile }: HttpClientOptions 
         const answer = await call.wait(requested, what, { isQueued: true });
         if (answer) return responseOf(answer.status, headersOf(answer.rawHeaders), answer.body, exchange);
       }
-      const connect: buildConnector.connector = (...call) =>
-        undici.buildConnector({ allowH2: false, secureContext: secureContextOf({ caFile }) })(...call);
-      agent ??= new undici.Agent({ ...options, ...(isTls && { connect }) });
-      const sent = agent.request({
+      currentAgent ??= poolPerTrustStore(server, () => createAgent(undici), retire);
+      const sent = currentAgent().request({
         origin: base.origin,
         method,
         path,
@@ -119,7 +131,7 @@ export function createHttpClient(baseUrl: string, { caFile }: HttpClientOptions 
     request: send,
     async close() {
       closing.abort(new Error('the client is closed'));
-      await agent?.destroy();
+      await Promise.all(Array.from(agents, (agent) => agent.destroy()));
     },
   };
 }

@@ -7,13 +7,6 @@ import { join } from 'node:path';
 import process from 'node:process';
 import type { SecureContext } from 'node:tls';
 
-export interface CaCertificates {
-  /** A file or directory of PEM CA certificates. If empty or undefined, the host's trust store is used. */
-  readonly caFile?: string | undefined;
-  /** Whether to trust the host's CAs in addition to those in `caFile`. */
-  readonly includesHost?: boolean;
-}
-
 /** Locations of the system CA bundle on Debian, Red Hat, SUSE and Alpine. */
 const HOST_BUNDLES = [
   '/etc/ssl/certs/ca-certificates.crt',
@@ -28,43 +21,57 @@ const HASHED_NAME = /^[0-9a-f]{8}[.]\d+$/;
 const contexts = new Map<string, { readonly stamp: string; readonly context: SecureContext }>();
 
 /**
- * Returns the TLS context for a new connection, with the current CA certificates. If `caFile` is missing or empty, for
- * example while an operator replaces it, the previous certificates remain in use.
- * @throws the errors of `readCaCertificates`, if this process has never read `caFile` successfully
+ * Returns the TLS context for a new connection. It trusts the certificates that are currently in `caFile` or, without
+ * one, in the host's trust store, but never Node's built-in list. While `caFile` cannot be read, for example because an
+ * operator is replacing it, the previous certificates remain in use.
+ * @throws the errors of `readCaCertificates`
  */
-export function secureContextOf({ caFile = '', includesHost = false }: CaCertificates): SecureContext {
-  const key = JSON.stringify([caFile, includesHost]);
-  const known = contexts.get(key);
-  const hasHost = includesHost || caFile === '';
+export function secureContextOf({ caFile = '' }: { readonly caFile?: string | undefined }): SecureContext {
+  const known = contexts.get(caFile);
   try {
-    const hostFiles = hasHost ? findHostFiles() : [];
-    const stamp = [...hostFiles, ...(caFile === '' ? [] : filesOf(caFile))].map(stampOf).join();
+    const { stamp, read } = inspectCaCertificates(caFile);
     if (known?.stamp === stamp) return known.context;
+    const text = read();
+    contexts.delete(caFile);
     const tls = process.getBuiltinModule('node:tls'); // a static import would load it in every process
-    const ofHost = hasHost ? [...tls.getCACertificates('default'), textOf(hostFiles)] : [];
-    const context = tls.createSecureContext({ ca: caFile === '' ? ofHost : [...ofHost, readCaCertificates(caFile)] });
-    contexts.set(key, { stamp, context });
+    // Pass an array, because Node.js would replace an empty string with its built-in list.
+    const context = tls.createSecureContext({ ca: [caFile === '' ? text : unlessEmpty(text)] });
+    contexts.set(caFile, { stamp, context });
     return context;
   } catch (error) {
-    if (known) return known.context;
+    if (known && contexts.has(caFile)) return known.context;
     throw error;
   }
 }
 
 /**
  * Reads PEM CA certificates from a file or directory, as OpenStack clients do.
- * @throws system errors, or Error if there are no certificates, because Node.js would then trust its built-in CAs
+ * @throws system errors, or an Error with the code NO_CA_CERTIFICATES if there are no certificates
  */
 export function readCaCertificates(path: string): string {
-  const text = textOf(filesOf(path));
-  if (text === '') throw new Error('no certificates found. If this is a directory, run "openssl rehash" on it');
-  return text;
+  return unlessEmpty(textOf(filesOf(path)));
 }
 
-/** Honors OpenSSL's environment variables, so that Quarry trusts the same CAs as `curl`. */
+/**
+ * Returns a string that changes whenever the certificates in this file or directory do, and a function that reads them.
+ * An empty path stands for the host's trust store.
+ * @throws system errors
+ */
+export function inspectCaCertificates(path: string): { readonly stamp: string; readonly read: () => string } {
+  const files = path === '' ? findHostFiles() : filesOf(path);
+  return { stamp: files.map(stampOf).join(), read: () => textOf(files) };
+}
+
+function unlessEmpty(text: string): string {
+  if (text !== '') return text;
+  const message = 'no certificates found. If this is a directory, run "openssl rehash" on it';
+  throw Object.assign(new Error(message), { code: 'NO_CA_CERTIFICATES' });
+}
+
+/** Honors the environment variables of OpenSSL and Node.js, so that Quarry trusts the same CAs as other programs. */
 function findHostFiles(): string[] {
-  const { SSL_CERT_FILE: file, SSL_CERT_DIR: directories = '' } = process.env;
-  const paths = [file ?? HOST_BUNDLES.find(existsSync) ?? '', ...directories.split(':')];
+  const { SSL_CERT_FILE: file, SSL_CERT_DIR: directories = '', NODE_EXTRA_CA_CERTS: extra = '' } = process.env;
+  const paths = [file ?? HOST_BUNDLES.find(existsSync) ?? '', ...directories.split(':'), extra];
   return paths.filter(existsSync).flatMap(filesOf);
 }
 

@@ -1,17 +1,13 @@
-import { connect as connectPlain } from 'node:net';
-import type { LookupFunction, OnReadOpts, Socket } from 'node:net';
-import process from 'node:process';
+import { once } from 'node:events';
+import { connect } from 'node:net';
+import type { OnReadOpts, Socket } from 'node:net';
 import { Readable } from 'node:stream';
-import type * as NodeTls from 'node:tls';
 import { allocateBlock } from './buffer-pool.ts';
+import { connectToServer, type HttpServer } from './connect-to-server.ts';
 import { parseResponse } from './parse-response.ts';
 
 export interface DataRequest {
-  readonly host: string;
-  readonly port: number;
-  readonly lookup?: LookupFunction | undefined;
-  /** TLS options, or undefined for plain HTTP. */
-  readonly tls?: NodeTls.ConnectionOptions | undefined;
+  readonly server: HttpServer;
   /** The path, including the query string. */
   readonly path: string;
   /** Alternating header names and values, encoded as latin1. Must include `Host`. */
@@ -59,9 +55,10 @@ const HEADER_LINE = /^([\w!#$%&'*+.^`|~-]+):[ \t]*(.*?)[ \t]*$/;
  * with a regular HTTP client. Rejects with the socket's error or the signal's reason.
  */
 export function readOverHttp(request: DataRequest | LocalRequest): Promise<DataResponse | undefined> {
-  const { path, headers, signal, onConnect } = request;
+  const { signal, onConnect } = request;
   return new Promise((resolve, reject) => {
     if (signal.aborted) return reject(signal.reason);
+    let socket: Socket | undefined;
     let head: Buffer | undefined = Buffer.alloc(0);
     let block = allocateBlock(BLOCK_BYTES);
     /** Number of bytes in `block` that have not been delivered to the consumer yet. */
@@ -82,10 +79,10 @@ export function readOverHttp(request: DataRequest | LocalRequest): Promise<DataR
     const body = new Readable({
       objectMode: true, // otherwise Node.js concatenates all buffered blocks on each read
       highWaterMark: MAX_WAITING_BYTES / BLOCK_BYTES,
-      read: () => void socket.resume(),
+      read: () => void socket?.resume(),
       destroy(error, done) {
         signal.removeEventListener('abort', onAbort);
-        socket.destroy();
+        socket?.destroy();
         done(error);
       },
     });
@@ -157,28 +154,33 @@ export function readOverHttp(request: DataRequest | LocalRequest): Promise<DataR
         return head ? onHead(bytes.subarray(0, byteLength)) : onData(byteLength);
       },
     };
-    const socket = connect(request, onread, () => onConnect?.());
+    const send = (opened: Socket): void => {
+      socket = opened;
+      if (body.destroyed) return void socket.destroy();
+      onConnect?.();
+      socket.on('error', fail);
+      socket.on('close', () => {
+        if (missingBytes === Infinity) body.push(null);
+        else if (head || missingBytes > 0) fail(connectionClosed());
+      });
+      socket.write(formatRequest(request), 'latin1');
+    };
     signal.addEventListener('abort', onAbort, { once: true });
-    socket.on('error', fail);
-    socket.on('close', () => {
-      if (missingBytes === Infinity) body.push(null);
-      else if (head || missingBytes > 0) fail(connectionClosed());
-    });
-    const lines = [`GET ${path} HTTP/1.1`];
-    for (let i = 0; i + 1 < headers.length; i += 2) lines.push(`${headers[i]}: ${headers[i + 1]}`);
-    socket.write(`${lines.join('\r\n')}\r\n\r\n`, 'latin1');
+    open(request, onread).then(send).catch(fail);
   });
 }
 
-function connect(request: DataRequest | LocalRequest, onread: OnReadOpts, onConnect: () => void): Socket {
-  if ('socketPath' in request) return connectPlain({ path: request.socketPath, onread }, onConnect);
-  const { host, port, tls, lookup } = request;
-  if (!tls) return connectPlain({ host, port, lookup, onread, noDelay: true }, onConnect);
-  // A static import would load the module in every process.
-  const { connect: connectTls }: typeof NodeTls = process.getBuiltinModule('node:tls');
-  // Node.js forwards `onread` to the underlying socket, although its type definitions omit the option.
-  const options: NodeTls.ConnectionOptions & { readonly onread: OnReadOpts } = { ...tls, host, port, lookup, onread };
-  return connectTls(options, onConnect).setNoDelay(true);
+async function open(request: DataRequest | LocalRequest, onread: OnReadOpts): Promise<Socket> {
+  if ('server' in request) return await connectToServer(request.server, { onread, signal: request.signal });
+  const socket = connect({ path: request.socketPath, onread });
+  await once(socket, 'connect'); // a Unix domain socket connects or fails immediately
+  return socket.on('error', () => {}); // the caller adds its own listener
+}
+
+function formatRequest({ path, headers }: Pick<DataRequest, 'path' | 'headers'>): string {
+  const lines = [`GET ${path} HTTP/1.1`];
+  for (let i = 0; i + 1 < headers.length; i += 2) lines.push(`${headers[i]}: ${headers[i + 1]}`);
+  return `${lines.join('\r\n')}\r\n\r\n`;
 }
 
 /**

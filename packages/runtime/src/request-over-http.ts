@@ -1,18 +1,14 @@
-import type { LookupFunction } from 'node:net';
 import process from 'node:process';
 import type { Readable } from 'node:stream';
-import type { ConnectionOptions } from 'node:tls';
 import type Undici from 'undici';
-import { secureContextOf } from './ca-certificates.ts';
+import type { AbortOptions } from './concurrency.ts';
+import { connectToServer, type HttpServer } from './connect-to-server.ts';
 
-export interface HttpRequestOptions {
+export interface HttpRequestOptions extends Pick<HttpServer, 'caFile'> {
   /** Default: GET. */
   readonly method?: 'GET' | 'OPTIONS';
   /** An object keyed by header name, or an array of alternating names and values. */
   readonly headers?: Record<string, string> | string[];
-  /** Without `secureContext`, the host's CA certificates are trusted. */
-  readonly tls?: Pick<ConnectionOptions, 'secureContext' | 'servername' | 'rejectUnauthorized'> | undefined;
-  readonly lookup?: LookupFunction | undefined;
   readonly maxHeaderBytes?: number;
   /** Aborts the request, even while the body is being read. There is no other timeout. */
   readonly signal?: AbortSignal | undefined;
@@ -40,6 +36,15 @@ export function loadUndici(): Promise<typeof Undici> {
   return loading;
 }
 
+/** Returns the `connect` option that makes undici use `connectToServer`. */
+export function undiciConnector(server: HttpServer, options: AbortOptions): Undici.buildConnector.connector {
+  return (_, done) =>
+    void connectToServer(server, options).then(
+      (socket) => done(null, socket),
+      (error: unknown) => done(error instanceof Error ? error : new Error(String(error)), null),
+    );
+}
+
 /**
  * Sends a request that does not transfer image data, on a dedicated connection. Resolves once the headers arrive,
  * regardless of the status. Does not use a proxy or follow redirects, so a token is only ever sent to the server in
@@ -47,18 +52,18 @@ export function loadUndici(): Promise<typeof Undici> {
  * @throws undici and socket errors, or the signal's reason
  */
 export async function requestOverHttp(url: URL | string, options: HttpRequestOptions): Promise<HttpResponse> {
-  const { method = 'GET', headers = {}, tls, lookup, maxHeaderBytes, signal, onConnect } = options;
-  const { origin, protocol, pathname, search } = new URL(url);
+  const { method = 'GET', headers = {}, caFile, maxHeaderBytes, signal, onConnect } = options;
+  const server = { url: new URL(url), caFile };
+  const { origin, pathname, search } = server.url;
   const { Client } = await loadUndici();
   signal?.throwIfAborted();
-  const secure = protocol === 'https:' && { ...tls, secureContext: tls?.secureContext ?? secureContextOf({}) };
   const client = new Client(origin, {
     headersTimeout: 0,
     bodyTimeout: 0,
     allowH2: false,
     ...(maxHeaderBytes !== undefined && { maxHeaderSize: maxHeaderBytes }),
-    // Pass the signal to the socket too, because undici only checks it after connecting.
-    connect: { ...secure, timeout: 0, ...(lookup && { lookup }), ...(signal && { signal }) },
+    // Pass the signal to the connector too, because undici only checks it after connecting.
+    connect: undiciConnector(server, { signal }),
   });
   if (onConnect) client.once('connect', onConnect);
   const close = (): void => void client.destroy().catch(() => {}); // the request is already finished

@@ -4,16 +4,24 @@
  */
 import type { LookupAddress } from 'node:dns';
 import dns from 'node:dns/promises';
-import type { LookupFunction } from 'node:net';
-import { callbackify } from 'node:util';
 import type { Clock } from './clock.ts';
-import { createSemaphore, unlessAborted, type AbortOptions } from './concurrency.ts';
+import { abortable, createSemaphore, unlessAborted, type AbortOptions } from './concurrency.ts';
+import { setRecent } from './expiring-map.ts';
 
-/** How long a connection waits for a fresh lookup before falling back to the previous result. */
+/** How long a lookup can delay connections before they fall back to the previous result. */
 const REFRESH_TIMEOUT_MS = 500;
+const MAX_REMEMBERED_NAMES = 64;
+
+interface Lookup {
+  readonly result: Promise<LookupAddress[]>;
+  /** When connections stop waiting for this lookup. Set by the first connection that waits. */
+  deadlineMs?: number;
+}
 
 /** Lookups in progress, shared by all callers that resolve the same name. */
-const lookups = new Map<string, Promise<LookupAddress[]>>();
+const lookups = new Map<string, Lookup>();
+/** The most recent result for each configured name. */
+const lastResults = new Map<string, LookupAddress[]>();
 /**
  * Serializes lookups of names supplied by peers. A malicious host could list any number of names whose lookups hang,
  * and lookups for Glance would queue behind them.
@@ -28,38 +36,61 @@ export function resolveName(
   name: string,
   { isConfigured = false, signal }: AbortOptions & { readonly isConfigured?: boolean },
 ): Promise<LookupAddress[]> {
-  const resolve = (): Promise<LookupAddress[]> => {
-    const running = lookups.get(name) ?? dns.lookup(name, { all: true }).finally(() => lookups.delete(name));
-    lookups.set(name, running);
-    return running;
-  };
+  const resolve = (): Promise<LookupAddress[]> => lookUp(name, isConfigured).result;
   return unlessAborted(isConfigured || lookups.has(name) ? resolve() : foreign.run(resolve, { signal }), { signal });
 }
 
 /**
- * Creates the `lookup` option for connections to one configured host. If a lookup is slow, the previous result is used.
+ * Calls `connect` with the addresses of a configured host. If the lookup is slow, the previous addresses are tried
+ * meanwhile. If the lookup then shows that the host has moved, an unfinished or failed attempt is replaced by a new one.
  */
-export function createLookup(clock: Clock, host: string): LookupFunction {
-  let last: LookupAddress[] | undefined;
-  let runningSinceMs: number | undefined;
-  const refresh = async (): Promise<LookupAddress[]> => {
-    runningSinceMs ??= clock.now();
-    try {
-      last = await resolveName(host, { isConfigured: true });
-      return last;
-    } finally {
-      runningSinceMs = undefined;
-    }
-  };
-  const find = callbackify(async (): Promise<LookupAddress[]> => {
-    const answer = refresh();
-    const runningMs = clock.now() - (runningSinceMs ?? clock.now());
-    return await new Promise((resolve, reject) => {
-      const cancel = clock.after(REFRESH_TIMEOUT_MS - runningMs, () => last && resolve(last));
-      void answer.then(resolve, reject).finally(cancel);
-    });
+export async function withAddresses<T>(
+  clock: Clock,
+  name: string,
+  connect: (addresses: readonly LookupAddress[], options: AbortOptions) => Promise<T>,
+  { signal }: AbortOptions,
+): Promise<T> {
+  const last = lastResults.get(name);
+  const lookup = lookUp(name, true);
+  if (!last || (await finishesInTime(clock, lookup, { signal })))
+    return await connect(await unlessAborted(lookup.result, { signal }), { signal });
+
+  const moved = new AbortController();
+  const current = lookup.result.catch(() => last); // the connection's own error is more informative
+  void current.then((found) => {
+    if (keyOf(found) !== keyOf(last)) moved.abort();
   });
-  refresh().catch(() => {}); // the first connection retries and reports the error
-  return (_, { all }, done) =>
-    find((error, found) => (error || all ? done(error, found) : done(null, found[0]?.address ?? '', found[0]?.family)));
+  try {
+    return await connect(last, { signal: signal ? AbortSignal.any([signal, moved.signal]) : moved.signal });
+  } catch (error) {
+    const found = await unlessAborted(current, { signal });
+    if (!moved.signal.aborted) throw error;
+    return await connect(found, { signal });
+  }
+}
+
+function lookUp(name: string, isConfigured: boolean): Lookup {
+  const running = lookups.get(name);
+  if (running) return running;
+  const result = dns.lookup(name, { all: true }).finally(() => lookups.delete(name));
+  const remember = (found: LookupAddress[]): void => setRecent(lastResults, name, found, MAX_REMEMBERED_NAMES);
+  if (isConfigured) result.then(remember, () => {}); // the callers receive the error
+  const lookup = { result };
+  lookups.set(name, lookup);
+  return lookup;
+}
+
+function finishesInTime(clock: Clock, lookup: Lookup, { signal }: AbortOptions): Promise<boolean> {
+  lookup.deadlineMs ??= clock.now() + REFRESH_TIMEOUT_MS;
+  const leftMs = lookup.deadlineMs - clock.now();
+  return abortable<boolean>(signal, (resolve) => {
+    const onFinished = (): void => resolve(true);
+    lookup.result.then(onFinished, onFinished);
+    return clock.after(leftMs, () => resolve(false));
+  });
+}
+
+/** Ignores the order, which round-robin DNS changes with every response. */
+function keyOf(addresses: readonly LookupAddress[]): string {
+  return addresses.map(({ address }) => address).toSorted().join();
 }

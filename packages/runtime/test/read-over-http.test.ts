@@ -1,10 +1,13 @@
 import { createHash, randomBytes } from 'node:crypto';
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:net';
 import type { AddressInfo, Server, Socket } from 'node:net';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
 import { setTimeout } from 'node:timers/promises';
 import { createServer as createTlsServer } from 'node:tls';
-import type { ConnectionOptions } from 'node:tls';
-import { afterEach, expect, test } from 'vitest';
+import { afterAll, afterEach, expect, test } from 'vitest';
+import { createCa } from '../../../test/setup/tls-front.ts';
 import { readOverHttp } from '../src/index.ts';
 import type { DataResponse } from '../src/index.ts';
 
@@ -18,7 +21,7 @@ type Answer = (socket: Socket, request: string) => unknown;
 /** Sends a GET request to a test server that responds using the given callback. */
 async function query(
   answer: Answer,
-  { signal = new AbortController().signal, tls }: { signal?: AbortSignal; tls?: ConnectionOptions } = {},
+  { signal = new AbortController().signal, tls }: { signal?: AbortSignal; tls?: boolean } = {},
 ): Promise<DataResponse | undefined> {
   const onSocket = (socket: Socket): void => {
     socket.on('error', () => {});
@@ -26,29 +29,24 @@ async function query(
     closing.push(() => socket.destroy());
   };
   const server: Server = tls
-    ? createTlsServer({ ...withKey, pskCallback: () => key }, onSocket)
+    ? createTlsServer(ca.server, onSocket)
     : createServer(onSocket);
   closing.push(() => server.close());
   await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve));
   const { port } = server.address() as AddressInfo;
   return await readOverHttp({
-    host: '127.0.0.1',
-    port,
+    server: { url: new URL(`${tls ? 'https' : 'http'}://127.0.0.1:${port}`), caFile },
     path: '/a?b=c',
     headers: ['Host', 'glance', 'X-A', 'ü'],
     signal,
-    tls,
   });
 }
 
-/** TLS with a pre-shared key, so that the tests need no certificate. */
-const key = randomBytes(32);
-const withKey = { ciphers: 'PSK-AES128-GCM-SHA256', maxVersion: 'TLSv1.2' } as const;
-const tls: ConnectionOptions = {
-  ...withKey,
-  pskCallback: () => ({ psk: key, identity: 'test' }),
-  checkServerIdentity: () => undefined,
-};
+const ca = createCa('test');
+const directory = mkdtempSync(join(tmpdir(), 'quarry-read-'));
+const caFile = join(directory, 'ca.pem');
+writeFileSync(caFile, ca.pem);
+afterAll(() => rmSync(directory, { recursive: true }));
 
 async function digestOf(bytes: AsyncIterable<Uint8Array>, onBlock?: () => Promise<void>): Promise<string> {
   const hash = createHash('sha256');
@@ -114,14 +112,14 @@ test('reads a large body over TLS, and discards trailing data', async () => {
   const data = randomBytes(3_000_017);
   const head = `HTTP/1.1 200 OK\r\nContent-Length: ${data.length}\r\n\r\n`;
   const answer = await query((socket) => socket.write(Buffer.concat([Buffer.from(head), data, randomBytes(300_000)])), {
-    tls,
+    tls: true,
   });
   expect(await digestOf((answer as DataResponse).body)).toBe(createHash('sha256').update(data).digest('hex'));
 });
 
 const CHUNKED = 'HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n';
 
-test.each([1, 70_001, 9_000_011].flatMap((bytes) => [{ bytes }, { bytes, tls }]))(
+test.each([1, 70_001, 9_000_011].flatMap((bytes) => [{ bytes }, { bytes, tls: true }]))(
   'reads a chunked or close-delimited body of $bytes bytes without repeating the request',
   async ({ bytes, ...options }) => {
     const data = randomBytes(bytes);

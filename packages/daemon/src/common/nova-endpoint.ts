@@ -2,7 +2,7 @@
 import { readFile, stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import { parseNovaSettings, type NovaProcess } from '@quarry/nova/host';
-import { requestOverHttp, within, type Abortable, type Clock } from '@quarry/runtime';
+import { requestOverHttp, within, type Abortable, type Clock, type HttpServer } from '@quarry/runtime';
 
 export interface Address {
   readonly host: string;
@@ -10,7 +10,8 @@ export interface Address {
 }
 
 const NOVA_SETTINGS = ['nova.conf', 'nova-compute.conf', 'nova.conf.d', 'nova-compute.conf.d'];
-const RESPONSE_TIMEOUT_MS = 5000;
+/** Includes the DNS lookup, which takes 5 s if the first name server is down. */
+const RESPONSE_TIMEOUT_MS = 9000;
 /** Grace period for containers, which copy nova.conf into place after their main process has started. */
 const COPY_WITHIN_MS = 60_000;
 /** The unit of time values in /proc (USER_HZ in proc(5)). */
@@ -45,9 +46,9 @@ export function isAddressOf({ host, port }: Address, url: URL): boolean {
  * Detects whether `url` leads to the gateway, even through a proxy. The gateway does not forward an `OPTIONS` request
  * with `Max-Forwards: 0`, and instead returns an empty text/plain response.
  */
-export async function isGateway(clock: Clock, url: URL, { signal }: Abortable): Promise<boolean> {
+export async function isGateway(clock: Clock, { url, caFile }: HttpServer, { signal }: Abortable): Promise<boolean> {
   const { status, headers, body } = await within(clock, RESPONSE_TIMEOUT_MS, signal, (options) =>
-    requestOverHttp(url, { method: 'OPTIONS', headers: { 'max-forwards': '0' }, ...options }),
+    requestOverHttp(url, { method: 'OPTIONS', headers: { 'max-forwards': '0' }, caFile, ...options }),
   );
   body.destroy();
   return status === 200 && headers['content-type'] === 'text/plain' && headers['content-length'] === '0';

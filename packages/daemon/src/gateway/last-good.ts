@@ -3,7 +3,7 @@
  */
 import { dirname, join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
-import { readCaCertificates, readSaved, replaceFile, type Lifecycle, type Logger } from '@quarry/runtime';
+import { inspectCaCertificates, readSaved, replaceFile, type Lifecycle, type Logger } from '@quarry/runtime';
 import { fromJson } from '@quarry/runtime/schema';
 import * as v from 'valibot';
 import { standbyPaths } from '../common/standby-connection.ts';
@@ -18,6 +18,8 @@ export interface LastGood {
   current(): Saved;
   /** Returns the `caFile` setting, or the path of a saved copy if the operator has since moved that file. */
   findCaCertificates(): string;
+  /** Updates the saved copy if `caFile` has changed, so that the copy does not keep a removed CA. */
+  refreshCaCertificates(): void;
   /** Saves `change`, keeping the current value of any field that is undefined. Does not wait for the write. */
   update(change: Saved): void;
 }
@@ -30,7 +32,25 @@ export async function openLastGood(logger: Logger, lifecycle: Lifecycle): Promis
   let saved = (await readSaved(path, fromJson(savedSchema), onDamaged)) ?? {};
   let writing = Promise.resolve();
   lifecycle.onClose('the last known good settings', () => writing);
+  const write = (file: string, text: string): void => {
+    writing = writing
+      .then(() => replaceFile(file, text))
+      .catch((error: unknown) => logger.error('cannot save the last known good settings', { path: file, error }));
+  };
+  let savedStamp: string | undefined;
+  const refreshCaCertificates = (): void => {
+    const caFile = saved.settings?.caFile ?? '';
+    if (caFile === '') return;
+    try {
+      const { stamp, read } = inspectCaCertificates(caFile);
+      if (stamp !== savedStamp) write(savedCaFile, read());
+      savedStamp = stamp;
+    } catch {
+      // The copy exists for this case.
+    }
+  };
   return {
+    refreshCaCertificates,
     current: () => saved,
     findCaCertificates() {
       const caFile = saved.settings?.caFile ?? '';
@@ -42,12 +62,8 @@ export async function openLastGood(logger: Logger, lifecycle: Lifecycle): Promis
       // quarry-gateway.socket checks this file for `hasSocket`, so that the socket still opens at the next boot if
       // gateway.listen has been changed or removed by then.
       const text = JSON.stringify({ ...saved, hasSocket: findGatewaySocket() !== undefined });
-      writing = writing
-        .then(async () => {
-          await replaceFile(path, `${text}\n`);
-          if (settings.caFile !== '') await replaceFile(savedCaFile, readCaCertificates(settings.caFile));
-        })
-        .catch((error: unknown) => logger.error('cannot save the last known good settings', { path, error }));
+      write(path, `${text}\n`);
+      refreshCaCertificates();
     },
   };
 }

@@ -1,9 +1,10 @@
 import { text } from 'node:stream/consumers';
-import { errorCode, messageOf, requestOverHttp, secureContextOf, within, type Clock } from '@quarry/runtime';
+import { errorCode, messageOf, requestOverHttp, within, type Clock } from '@quarry/runtime';
 import type { AbortOptions } from '@quarry/runtime';
 import type { PassthroughSettings } from '../common/standby-protocol.ts';
 
-const RESPONSE_TIMEOUT_MS = 5000;
+/** Includes the DNS lookup, which takes 5 s if the first name server is down. */
+const RESPONSE_TIMEOUT_MS = 9000;
 
 /**
  * Checks that Glance is running at the given address. Resolves to undefined if so, or else to a description of the
@@ -16,10 +17,9 @@ export async function probeGlance(
 ): Promise<string | undefined> {
   const describe = (why: string): string => `cannot find Glance at ${glance} (${why})`;
   try {
-    const tls = caFile === '' ? undefined : { secureContext: secureContextOf({ caFile }) };
     const get = (path: string) =>
       within(clock, RESPONSE_TIMEOUT_MS, signal, async (options) => {
-        const { status, body } = await requestOverHttp(glance.replace(/\/+$/, '') + path, { tls, ...options });
+        const { status, body } = await requestOverHttp(glance.replace(/\/+$/, '') + path, { caFile, ...options });
         return { status, body: await text(body) };
       });
     const versions = await get('/');

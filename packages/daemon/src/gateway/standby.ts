@@ -95,6 +95,7 @@ export async function startStandby(deps: StandbyDeps): Promise<Standby> {
   lifecycle.onClose('the gateways', () => reconcile().then(gateways.close));
 
   const tick = (): void => {
+    lastGood.refreshCaCertificates();
     void reconcile();
     cancelTick = clock.after(HEARTBEAT_MS, tick);
   };

@@ -1,5 +1,5 @@
 /** Exports recorded downloads as OpenTelemetry traces. Loaded only if `tracing.endpoint` is set. */
-import { urlToHttpOptions } from 'node:url';
+import http from 'node:http';
 import { defaultTextMapGetter, ROOT_CONTEXT, SpanKind, SpanStatusCode, trace } from '@opentelemetry/api';
 import { W3CTraceContextPropagator } from '@opentelemetry/core';
 import { OTLPTraceExporter } from '@opentelemetry/exporter-trace-otlp-http';
@@ -12,7 +12,7 @@ import {
 } from '@opentelemetry/sdk-trace';
 import type { SpanExporter } from '@opentelemetry/sdk-trace';
 import type { DownloadRecord } from '@quarry/download/records';
-import { createLookup, secureContextOf, systemClock } from '@quarry/runtime';
+import { connectToServer } from '@quarry/runtime';
 
 export interface TraceExport {
   /**
@@ -39,14 +39,20 @@ interface TraceExportOptions {
 const SEND_WITHIN_MS = 3000;
 const SEND_EVERY_MS = 2000;
 
+/** Opens a new connection for each batch, so that no connection outlives its CA. */
+function createAgent(url: URL): http.Agent {
+  const agent = Object.assign(new http.Agent(), { protocol: url.protocol, defaultPort: url.protocol === 'https:' ? 443 : 80 });
+  agent.createConnection = (_, done) =>
+    // The exporter's own timeout starts only once it is connected.
+    void connectToServer({ url }, { signal: AbortSignal.timeout(SEND_WITHIN_MS) }).then(
+      (socket) => done?.(null, socket),
+      (error: Error) => done?.(error, undefined as never),
+    );
+  return agent;
+}
+
 export function createTraceExport({ endpoint, ratio, resource, onLost }: TraceExportOptions): TraceExport {
-  const url = URL.parse(endpoint); // the exporter reports an invalid URL
-  // Use a dedicated DNS lookup. If the DNS server hangs, the default one would start another lookup for every batch,
-  // and lookups for Glance would queue behind them.
-  const lookup = url ? createLookup(systemClock, urlToHttpOptions(url).hostname ?? '') : undefined;
-  const tls = url?.protocol === 'https:' && { secureContext: secureContextOf({}) };
-  // Set a socket timeout, because the exporter's own timeout starts only once it is connected.
-  const httpAgentOptions = { keepAlive: true, lookup, timeout: SEND_WITHIN_MS, ...tls };
+  const httpAgentOptions = (): http.Agent => createAgent(new URL(endpoint));
   const exporter = new OTLPTraceExporter({ url: endpoint, timeoutMillis: SEND_WITHIN_MS, httpAgentOptions });
   const provider = new TracerProvider({
     resource: resourceFromAttributes({ ...resource }),

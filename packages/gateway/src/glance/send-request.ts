@@ -1,36 +1,29 @@
 import http, { type ClientRequest, type IncomingMessage } from 'node:http';
-import https from 'node:https';
-import { isIP, type LookupFunction } from 'node:net';
-import type { ConnectionOptions } from 'node:tls';
 import {
   requestOverHttp,
-  createLookup,
+  connectToServer,
   createStallWatch,
   errorCode,
   isCertificateError,
   messageOf,
   readOverHttp,
+  resolveInAdvance,
   secureContextOf,
   type Clock,
 } from '@quarry/runtime';
-import type { DataRequest } from '@quarry/runtime';
+import type { DataRequest, HttpServer } from '@quarry/runtime';
 import { GatewayError, type GatewayErrorCode } from '../gateway-error.ts';
 import { endToEndHeaders, findHeader, type RawHeaders } from '../headers.ts';
 import type { GatewayTuning } from '../options.ts';
+import type { AgentRequestOptions } from './agents.ts';
 import { sendBody } from './send-body.ts';
 import type { UpstreamResponse, UpstreamRequest } from './upstream-messages.ts';
 
 /** Address and timeouts of a Glance server. */
-export interface GlanceServer {
-  readonly address: URL;
-  readonly host: string;
-  readonly port: number;
-  readonly lookup: LookupFunction;
-  /** Returns the TLS options for a new connection. Undefined for plain HTTP. */
-  readonly tls: (() => ConnectionOptions) | undefined;
+export interface GlanceServer extends HttpServer {
   /** Prefixes a request path with the path of Glance's base URL. */
   readonly pathOf: (path: string) => string;
-  readonly limits: Pick<GatewayTuning, 'stallMs' | 'acceptMs' | 'responseMs' | 'maxHeaderBytes'>;
+  readonly limits: Pick<GatewayTuning, 'stallMs' | 'acceptMs' | 'responseMs' | 'maxHeaderBytes' | 'socketBufferBytes'>;
   readonly clock: Clock;
   /** Aborts when the gateway shuts down. */
   readonly closing: AbortSignal;
@@ -49,22 +42,9 @@ export function findGlance(
 ): GlanceServer {
   const address = parseUrl(url);
   const prefix = address.pathname.replace(/\/+$/, '');
-  const isTls = address.protocol === 'https:';
-  const host = address.hostname.replace(/^\[|\]$/g, '');
-  if (isTls) checkCaCertificates(caFile);
-  // Set the TLS server name explicitly, or Node would derive it from the client's Host header.
-  const servername = isIP(host) ? '' : host;
-  return {
-    ...deps,
-    address,
-    host,
-    lookup: createLookup(deps.clock, host),
-    port: Number(address.port) || (isTls ? 443 : 80),
-    tls: isTls
-      ? () => ({ rejectUnauthorized: true, secureContext: secureContextOf({ caFile }), servername })
-      : undefined,
-    pathOf: (path) => (path.startsWith('/') ? prefix + path : path),
-  };
+  if (address.protocol === 'https:') checkCaCertificates(caFile);
+  resolveInAdvance({ url: address });
+  return { ...deps, url: address, caFile, pathOf: (path) => (path.startsWith('/') ? prefix + path : path) };
 }
 
 /**
@@ -73,8 +53,7 @@ export function findGlance(
  */
 export function readData(glance: GlanceServer, request: UpstreamRequest): Promise<UpstreamResponse | undefined> {
   return withResponseTimeout(glance, request, async (sent) => {
-    const { host, port } = glance;
-    const answer = await readOverHttp({ ...sent, host, port, path: glance.pathOf(request.path) });
+    const answer = await readOverHttp({ ...sent, server: glance, path: glance.pathOf(request.path) });
     return answer && { ...answer, header: (name) => findHeader(answer.rawHeaders, name) };
   });
 }
@@ -82,9 +61,10 @@ export function readData(glance: GlanceServer, request: UpstreamRequest): Promis
 /** Sends one of the gateway's own GET requests, whose response is not image data and is not relayed to a client. */
 export function readMetadata(glance: GlanceServer, request: UpstreamRequest): Promise<UpstreamResponse> {
   return withResponseTimeout(glance, request, async (sent) => {
-    const url = glance.address.origin + glance.pathOf(request.path);
+    const url = glance.url.origin + glance.pathOf(request.path);
     const { headers, ...answer } = await requestOverHttp(url, {
       ...sent,
+      caFile: glance.caFile,
       maxHeaderBytes: glance.limits.maxHeaderBytes,
     });
     const rawHeaders = Object.entries(headers).flatMap(([name, all = []]) =>
@@ -94,7 +74,7 @@ export function readMetadata(glance: GlanceServer, request: UpstreamRequest): Pr
   });
 }
 
-type Sent = Pick<DataRequest, 'lookup' | 'tls' | 'signal' | 'onConnect'> & { readonly headers: string[] };
+type Sent = Pick<DataRequest, 'signal' | 'onConnect'> & { readonly headers: string[] };
 
 /** Sends a request without a body, with one timeout for connecting and another for receiving the response headers. */
 async function withResponseTimeout<Answer>(
@@ -111,9 +91,7 @@ async function withResponseTimeout<Answer>(
   let cancel = clock.after(limits.responseMs, onSilent);
   try {
     return await send({
-      lookup: glance.lookup,
-      tls: glance.tls?.(),
-      headers: messageHeaders(rawHeaders, method, false, glance.address.host),
+      headers: messageHeaders(rawHeaders, method, false, glance.url.host),
       signal,
       onConnect() {
         isConnected = true;
@@ -141,28 +119,29 @@ export function sendRequest(
   { method, path, rawHeaders, body, onDone, signal, onContinue }: UpstreamRequest,
   agent: http.Agent,
 ): Promise<UpstreamResponse> {
-  const { clock, tls, limits } = glance;
+  const { clock, limits } = glance;
   return new Promise((resolve, reject) => {
     const isSafe = SAFE_METHODS.has(method);
     let isConnected = false;
     let answered: IncomingMessage | undefined;
-    const headers = messageHeaders(rawHeaders, method, body !== undefined, glance.address.host);
-    const sent: ClientRequest = (tls ? https : http).request({
-      ...tls?.(),
-      host: glance.host,
-      port: glance.port,
+    const headers = messageHeaders(rawHeaders, method, body !== undefined, glance.url.host);
+    const connecting = new AbortController();
+    const options: AgentRequestOptions = {
+      connect: () => connectToServer(glance, { signal: connecting.signal, highWaterMark: limits.socketBufferBytes }),
       method,
       path: glance.pathOf(path),
       headers,
       agent,
       setHost: false,
       maxHeaderSize: limits.maxHeaderBytes,
-    });
+    };
+    const sent: ClientRequest = http.request(options);
     const fail = (code: GatewayErrorCode, why: string, cause?: unknown): GatewayError =>
       failed(glance, { method, isConnected }, code, why, cause);
     const end = (reason: unknown): void => {
       if (answered) answered.destroy(reason instanceof Error ? reason : undefined);
       else sent.destroy();
+      connecting.abort();
       reject(reason);
     };
     const onAbort = (): void => end(signal.aborted ? signal.reason : glance.closing.reason);
@@ -177,16 +156,12 @@ export function sendRequest(
     signal.addEventListener('abort', onAbort, { once: true });
     glance.closing.addEventListener('abort', onAbort, { once: true });
 
-    sent.on('socket', (socket) => {
-      const ready = (): void => {
-        isConnected = true;
-        watch.stop();
-        // Requests that modify state have no response timeout. They time out only if Glance stops accepting their body.
-        watch = createStallWatch(clock, isSafe ? limits.responseMs : limits.acceptMs, silent);
-        if (isSafe) watch.expect();
-      };
-      if (sent.reusedSocket) ready();
-      else socket.once(tls ? 'secureConnect' : 'connect', ready);
+    sent.on('socket', () => {
+      isConnected = true;
+      watch.stop();
+      // Requests that modify state have no response timeout. They time out only if Glance stops accepting their body.
+      watch = createStallWatch(clock, isSafe ? limits.responseMs : limits.acceptMs, silent);
+      if (isSafe) watch.expect();
     });
     sent.on('continue', () => onContinue?.());
     sent.on('response', (answer) => {
@@ -315,7 +290,7 @@ function withMessageOnly(cause: unknown): unknown {
 }
 
 function failed(
-  { address }: GlanceServer,
+  { url: address }: GlanceServer,
   { method, isConnected }: { readonly method: string; readonly isConnected: boolean },
   code: GatewayErrorCode,
   why: string,

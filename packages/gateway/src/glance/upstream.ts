@@ -1,12 +1,10 @@
-import http from 'node:http';
-import https from 'node:https';
-import { createStallWatch, decompressed, isCompression, loadUndici, type Clock } from '@quarry/runtime';
+import { createStallWatch, decompressed, isCompression, loadUndici, poolPerTrustStore, type Clock } from '@quarry/runtime';
 import { GatewayError } from '../gateway-error.ts';
 import { endToEndHeaders, findHeader } from '../headers.ts';
 import { gatewayDefaults, type GatewayTuning } from '../options.ts';
+import { createKeepAliveAgent, createUploadAgent } from './agents.ts';
 import { findGlance, readData, readMetadata, SAFE_METHODS, sendRequest, StaleConnection } from './send-request.ts';
 import type { Throttle } from './throttle.ts';
-import { createUploadAgent } from './upload-agent.ts';
 import type { UpstreamRequest, UpstreamResponse } from './upstream-messages.ts';
 
 type BodyFilter = (body: AsyncIterable<Uint8Array>) => AsyncIterable<Uint8Array>;
@@ -58,24 +56,16 @@ export function createUpstream({ clock }: { readonly clock: Clock }, options: Up
   const limits = { ...gatewayDefaults, ...options };
   const closing = new AbortController();
   const glance = findGlance(options, { clock, closing: closing.signal, limits });
-  const Agent = glance.tls ? https.Agent : http.Agent;
-  const common = {
-    lookup: glance.lookup,
-    noDelay: true,
-    highWaterMark: gatewayDefaults.socketBufferBytes,
-  };
-  // Close idle connections quickly, because firewalls expire them and then silently drop their packets.
-  const timeout = gatewayDefaults.idleUpstreamMs;
-  const maxFreeSockets = gatewayDefaults.maxIdleUpstreamConnections;
-  const kept = new Agent({ ...common, keepAlive: true, maxFreeSockets, timeout, scheduling: 'lifo' });
+  // A retired agent needs no cleanup, because its connections close once they are idle.
+  const kept = poolPerTrustStore(glance, createKeepAliveAgent, () => {});
   // Requests that are unsafe to retry use a new connection. The server could be closing a keep-alive connection at the
   // same moment, and there would be no way to tell how much of the request arrived.
-  const fresh = createUploadAgent(clock, { ...common, isTls: glance.tls !== undefined, graceMs: limits.stallMs });
+  const fresh = createUploadAgent(clock, limits.stallMs);
   // Load undici now, because a lazy import could later block on a hung disk, or find its files replaced by an upgrade.
   loadUndici().catch(() => {});
 
   return {
-    url: glance.address.origin + glance.pathOf('/').slice(0, -1),
+    url: glance.url.origin + glance.pathOf('/').slice(0, -1),
     async request(request) {
       closing.signal.throwIfAborted();
       request.signal.throwIfAborted();
@@ -83,7 +73,7 @@ export function createUpstream({ clock }: { readonly clock: Clock }, options: Up
       const data = request.isData ? await readData(glance, request) : undefined;
       const answer =
         data ??
-        (await sendRequest(glance, request, kept).catch((error: unknown) => {
+        (await sendRequest(glance, request, kept()).catch((error: unknown) => {
           if (!(error instanceof StaleConnection)) throw error;
           return sendRequest(glance, request, fresh);
         }));
@@ -112,7 +102,7 @@ export function createUpstream({ clock }: { readonly clock: Clock }, options: Up
     },
     close() {
       closing.abort(new GatewayError('GATEWAY_CLOSED', 'the gateway was closed'));
-      kept.destroy();
+      kept().destroy();
       fresh.destroy();
     },
   };

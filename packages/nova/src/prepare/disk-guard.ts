@@ -10,7 +10,7 @@ import { refuseStaleDisk } from './refuse-stale-disk.ts';
 interface GuardSettings {
   readonly instancesPath: string;
   readonly novaUrl: string;
-  readonly caFile?: string;
+  readonly caFile: string;
 }
 
 /**

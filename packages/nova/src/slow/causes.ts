@@ -14,7 +14,7 @@ export const FIXES = {
     'Set nova.url to the address shown by "openstack endpoint list --service nova", up to and including "/v2.1", and check that the Nova API works.',
   'nova-busy': 'If this happens often, check the load on the Nova API and the log of its proxy.',
   'nova-certificate':
-    "Add the Nova API's CA certificate to origin.caFile or to this host's trust store. The API's certificate must be valid for the host name in nova.url.",
+    "Add the Nova API's CA certificate to origin.caFile or, if that is not set, to this host's trust store. The API's certificate must be valid for the host name in nova.url.",
   'nova-access':
     'Check that nova.url belongs to this region, that Keystone accepts tokens for Nova, and that the os_compute_api:servers:show policy allows every user who can unshelve.',
   'nova-token': 'No action needed. If this happens often, raise [token] expiration in keystone.conf.',

@@ -19,6 +19,7 @@ import { dropInsOf, packagedConfig } from '../../config/config-files.ts';
 import { DEFAULT_GATEWAY, type Config } from '../../config/config.ts';
 import { novaKeyOf, novaSectionOf, writesNovaFiles } from '../../config/nova-section.ts';
 import { showStatus } from '../../control/control-api.ts';
+import { withCaCertificates } from '../../node/image-sources.ts';
 import { obtainKey } from './obtain-key.ts';
 import type { ObtainedKey } from './obtain-key.ts';
 
@@ -117,7 +118,7 @@ async function findNova({ clock, signal, terminal }: Session, config: Config): P
   if (glance === '')
     throw new CliError('CLI_BAD_ARGUMENT', '--fast-unshelve requires the Glance endpoint: add --glance URL');
   if (novaSectionOf(config).url !== '') return {};
-  const endpoint = { url: glance, caFile: config.origin.caFile };
+  const endpoint = { url: glance, caFile: withCaCertificates(config).origin.caFile };
   const finding = within(clock, FIND_NOVA_MS, signal, (options) => findNovaUrl(endpoint, options));
   const url = await finding.catch((cause: unknown) => {
     signal.throwIfAborted();

@@ -35,7 +35,7 @@ export async function connectNova(node: NovaNode): Promise<void> {
   const unplanned = reportSlowUnshelves({ ...base, downloads: cluster.downloads, metrics: node.metrics }, notes);
   const disks: PreparedDisks = writesNovaFiles(node.settings)
     ? await openPreparer(node, instancesPath, use, notes)
-    : createDiskGuard(base.clock, { instancesPath, novaUrl: url });
+    : createDiskGuard(base.clock, { instancesPath, novaUrl: url, caFile: base.config.origin.caFile });
   if (base.config.gateway.glance !== '') node.addCheck('nova', () => use.check());
   node.prepareDisks({
     noteDownload(image, caller) {

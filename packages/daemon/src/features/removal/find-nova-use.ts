@@ -25,7 +25,7 @@ export async function findNovaUse(
     if (!url) return false;
     if (gateway && isAddressOf(gateway, url)) return true;
     // Probing also detects a gateway behind a proxy, and the standby of a node that has lost its settings.
-    return await isGateway(clock, url, { signal }).catch(() => false);
+    return await isGateway(clock, { url, caFile: config.origin.caFile }, { signal }).catch(() => false);
   };
   const lines = new Set<string>();
   for (const { texts } of await Promise.all(reading)) {

@@ -1,6 +1,5 @@
 import { access, constants, readdir } from 'node:fs/promises';
 import { json, text } from 'node:stream/consumers';
-import type { SecureContext } from 'node:tls';
 import type { Finding } from '@quarry/summaries';
 import {
   requestOverHttp,
@@ -9,7 +8,6 @@ import {
   inForeignDirectory,
   isTimeout,
   messageOf,
-  secureContextOf,
   unlessAborted,
   within,
   type Abortable,
@@ -23,8 +21,6 @@ import { checkAccount, seesOtherProjects, type RequestGlance } from './signing.t
 
 /** Shorter than the overall check timeout, so that a busy Glance is reported with a specific finding. */
 const RESPONSE_TIMEOUT_MS = 9000;
-
-type Tls = { readonly secureContext: SecureContext } | undefined;
 
 interface RootResponse {
   readonly status: number;
@@ -76,17 +72,16 @@ async function probeGlance(host: ExaminedHost, url: string, { signal }: Abortabl
   const { config, clock } = host;
   try {
     const { caFile } = withCaCertificates(config).origin;
-    const tls = url.startsWith('https:') ? { secureContext: secureContextOf({ caFile }) } : undefined;
     const beganMs = clock.now();
     const { status, date, gatewayError } =
       (await queryGateway(config.gateway, signal)) ??
-      (await query(url.endsWith('/') ? url : `${url}/`, {}, tls, signal));
+      (await query(url.endsWith('/') ? url : `${url}/`, {}, caFile, signal));
     if (gatewayError !== undefined) return { kind: 'failed', status, why: gatewayError };
     const tookMs = clock.now() - beganMs;
     const atMs = date === undefined ? Number.NaN : Date.parse(date);
     // The `Date` header is truncated to whole seconds, so add the average error of half a second.
     const clockAheadMs = Number.isNaN(atMs) ? undefined : clock.wallMs() - tookMs / 2 - (atMs + 500);
-    return { kind: 'answered', url, status, tookMs, clockAheadMs, ...(await list(host, tls, signal)) };
+    return { kind: 'answered', url, status, tookMs, clockAheadMs, ...(await list(host, caFile, signal)) };
   } catch (error) {
     signal.throwIfAborted();
     return { kind: 'silent', url, why: errorCode(error) ?? messageOf(error) };
@@ -170,7 +165,7 @@ export function checkGlance(seen: GlanceProbe): readonly Finding[] {
 
 async function list(
   { config: { origin }, role, daemon }: ExaminedHost,
-  tls: Tls,
+  caFile: string,
   signal: AbortSignal,
 ): Promise<Pick<Extract<GlanceProbe, { kind: 'answered' }>, 'listStatus' | 'tokenError' | 'seesOthers'>> {
   const none = { listStatus: undefined, tokenError: undefined };
@@ -185,10 +180,10 @@ async function list(
   }
   const base = origin.url.replace(/\/$/, '');
   const headers = { 'x-auth-token': token };
-  const { status } = await query(`${base}/v2/images?limit=1`, headers, tls, signal);
+  const { status } = await query(`${base}/v2/images?limit=1`, headers, caFile, signal);
   if (role !== 'seeder' || status !== 200) return { ...none, listStatus: status };
   const request: RequestGlance = async (path) => {
-    const answer = await requestOverHttp(`${base}${path}`, { headers, tls, signal });
+    const answer = await requestOverHttp(`${base}${path}`, { headers, caFile, signal });
     const body = answer.status === 200 ? await json(answer.body) : void answer.body.destroy();
     return { status: answer.status, body };
   };
@@ -220,10 +215,10 @@ async function queryGateway(
 async function query(
   url: string,
   headers: Readonly<Record<string, string>>,
-  tls: Tls,
+  caFile: string,
   signal: AbortSignal,
 ): Promise<RootResponse> {
-  const answer = await requestOverHttp(url, { headers, tls, signal });
+  const answer = await requestOverHttp(url, { headers, caFile, signal });
   answer.body.destroy();
   return { status: answer.status, date: [answer.headers.date].flat()[0] };
 }

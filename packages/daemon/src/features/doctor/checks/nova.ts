@@ -159,7 +159,7 @@ async function checkSettings(
       ? [ok(`Nova is configured to use the gateway at ${endpoint}`)]
       : [error(`${setting}, but the gateway is at ${gatewayUrl}`, advice)];
   try {
-    return (await isGateway(clock, url, { signal }))
+    return (await isGateway(clock, { url, caFile: config.origin.caFile }, { signal }))
       ? [ok(`Nova is configured to use ${endpoint}, which reaches a Quarry gateway`)]
       : bypassed(
           `Nova is not using Quarry: ${setting}, and the server at that address is not a Quarry gateway`,

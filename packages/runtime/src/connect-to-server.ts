@@ -1,0 +1,107 @@
+/**
+ * Opens every connection to Glance, Keystone, the Nova API and the trace collector, so that all HTTP clients resolve
+ * names and verify certificates in the same way.
+ */
+import type { LookupAddress } from 'node:dns';
+import { once } from 'node:events';
+import { connect, isIP } from 'node:net';
+import type { LookupFunction, OnReadOpts, Socket } from 'node:net';
+import process from 'node:process';
+import { secureContextOf } from './ca-certificates.ts';
+import { systemClock } from './clock.ts';
+import type { AbortOptions } from './concurrency.ts';
+import { resolveName, withAddresses } from './resolve-name.ts';
+
+export interface HttpServer {
+  /** Only the scheme, host and port are used. */
+  readonly url: URL;
+  /** A file or directory of PEM CA certificates. If empty or undefined, the host's trust store is used. */
+  readonly caFile?: string | undefined;
+}
+
+interface ConnectOptions extends AbortOptions {
+  readonly onread?: OnReadOpts;
+  readonly highWaterMark?: number;
+}
+
+/** The idle time before the first TCP keepalive probe, as in Nova's client library (keystoneauth). */
+const KEEP_ALIVE_MS = 60_000;
+
+/**
+ * Resolves once the connection is open and, for HTTPS, the certificate has been verified against the current CAs. TLS
+ * sessions are never resumed, because resumption skips that verification. The signal applies only while connecting, and
+ * there is no other timeout.
+ * @throws DNS, socket and TLS errors, the errors of `secureContextOf`, or the signal's reason
+ */
+export function connectToServer({ url, caFile }: HttpServer, { signal, ...more }: ConnectOptions): Promise<Socket> {
+  const host = hostOf(url);
+  const isTls = url.protocol === 'https:';
+  const port = Number(url.port) || (isTls ? 443 : 80);
+  const open = async (addresses: readonly LookupAddress[], options: AbortOptions): Promise<Socket> => {
+    options.signal?.throwIfAborted();
+    const target = { ...more, host, port, lookup: lookupOf(addresses) };
+    const socket = isTls
+      ? // A static import would load the module in every process.
+        process.getBuiltinModule('node:tls').connect({
+          ...target,
+          servername: isIP(host) ? '' : host,
+          secureContext: secureContextOf({ caFile }),
+          rejectUnauthorized: true,
+          ALPNProtocols: ['http/1.1'],
+        })
+      : connect(target);
+    socket.on('error', () => {}); // reported by `once` below, and later by the caller's own listener
+    try {
+      await once(socket, isTls ? 'secureConnect' : 'connect', options);
+      return socket.setNoDelay(true).setKeepAlive(true, KEEP_ALIVE_MS);
+    } catch (error) {
+      socket.destroy();
+      options.signal?.throwIfAborted();
+      throw error;
+    }
+  };
+  // DNS results are shared by the whole process, so they cannot follow the clock of any one caller.
+  return isIP(host) ? open([], { signal }) : withAddresses(systemClock, host, open, { signal });
+}
+
+/** Resolves the server's name in the background, so that even the first connection has addresses to fall back on. */
+export function resolveInAdvance({ url }: HttpServer): void {
+  const host = hostOf(url);
+  if (!isIP(host)) resolveName(host, { isConfigured: true }).catch(() => {}); // the first connection reports the error
+}
+
+/**
+ * Returns a function that provides the pool of keep-alive connections for the next request. The pool is replaced
+ * whenever the CA certificates change, because a busy connection would otherwise outlive its CA indefinitely. `retire`
+ * must let running requests finish.
+ */
+export function poolPerTrustStore<Pool>(
+  { url, caFile }: HttpServer,
+  create: () => Pool,
+  retire: (pool: Pool) => void,
+): () => Pool {
+  let current: { readonly pool: Pool; readonly trust: unknown } | undefined;
+  const findTrust = (): unknown => {
+    try {
+      return url.protocol === 'https:' ? secureContextOf({ caFile }) : undefined;
+    } catch {
+      return undefined; // the new pool's first connection reports the error
+    }
+  };
+  return () => {
+    const trust = findTrust();
+    if (current && current.trust === trust) return current.pool;
+    if (current) retire(current.pool);
+    current = { pool: create(), trust };
+    return current.pool;
+  };
+}
+
+function hostOf(url: URL): string {
+  return url.hostname.replace(/^\[|\]$/g, '');
+}
+
+function lookupOf(addresses: readonly LookupAddress[]): LookupFunction {
+  return (_, { all }, done) =>
+    process.nextTick(() => (all ? done(null, [...addresses]) : done(null, addresses[0]?.address ?? '', addresses[0]?.family)));
+}
