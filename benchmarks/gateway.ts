@@ -1,5 +1,6 @@
 // Measures downloads and uploads through a node's gateway, interleaved with nginx and Glance itself as baselines.
-import { mkdir, rm, stat } from 'node:fs/promises';
+// Glance is behind a TLS proxy, as in a real cloud.
+import { mkdir, rm, stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { createLifecycle, systemClock } from '@quarry/runtime';
 import type { Lifecycle } from '@quarry/runtime';
@@ -9,6 +10,7 @@ import { listImages } from '../packages/daemon/src/control/control-api.ts';
 import { findFreePort } from '../packages/storm/src/toolkit/free-port.ts';
 import { isGlanceInstalled, startGlance } from '../test/glance/start-glance.ts';
 import type { Glance } from '../test/glance/start-glance.ts';
+import { createCa, startTlsFront } from '../test/setup/tls-front.ts';
 import { interleaved, median, ratiosOf, reportOf, resultsOf } from './bench.ts';
 import type { Bench, BenchOptions, Candidate, NotRun, Result, Sample } from './bench.ts';
 import { checkSame, warmPages, writeRandomDisk } from './files.ts';
@@ -51,7 +53,7 @@ export const gateway: Bench = {
 };
 
 function whyNot(): NotRun | undefined {
-  const missing = ['nginx', 'curl'].filter((name) => !findCommand(name));
+  const missing = ['nginx', 'curl', 'openssl'].filter((name) => !findCommand(name));
   if (!isGlanceInstalled()) missing.push('glance-api', 'uwsgi-plugin-python3');
   if (missing.length === 0) return undefined;
   const why = `not installed: ${missing.join(' and ')}; run benchmarks/install-peers.sh and deploy/install-test-packages.sh`;
@@ -64,7 +66,7 @@ interface Setup {
   readonly options: BenchOptions;
   readonly root: string;
   readonly image: string;
-  readonly glance: Glance;
+  readonly glance: Pick<Glance, 'url' | 'imagesDir'>;
   readonly nginx: Gateway;
   /** Starts a node that has a gateway but no seeder. `name` is the name of its data directory. */
   readonly startNode: (name: string) => Promise<Gateway>;
@@ -78,8 +80,16 @@ async function prepare(options: BenchOptions, root: string, lifecycle: Lifecycle
   notify('creating an image, and starting Glance, nginx, a seeder and a node with a gateway');
   const image = join(root, 'image.raw');
   await writeRandomDisk(image, sizeBytes, signal);
-  const glance = await startGlance({ dir: join(root, 'glance'), signal });
-  lifecycle.onClose('Glance', () => glance.stop());
+  const backend = await startGlance({ dir: join(root, 'glance'), signal });
+  lifecycle.onClose('Glance', () => backend.stop());
+  const ca = createCa('bench');
+  const caFile = join(root, 'ca.pem');
+  await writeFile(caFile, ca.pem);
+  process.env.CURL_CA_BUNDLE = caFile;
+  const front = await startTlsFront(backend.url, ca);
+  lifecycle.onClose('the TLS proxy', () => front[Symbol.asyncDispose]());
+  const glance = { url: front.url, imagesDir: backend.imagesDir };
+  const trusting = `--glance-ca-file=${caFile}`;
   const port = await findFreePort();
   const nginx = await startNginx(findCommand('nginx') ?? 'nginx', {
     directory: join(root, 'nginx'),
@@ -92,10 +102,10 @@ async function prepare(options: BenchOptions, root: string, lifecycle: Lifecycle
   const quarry = await prepareQuarry(root, signal);
   const startNode = async (name: string, ...joining: string[]) => {
     const listen = `127.0.0.1:${await findFreePort()}`;
-    const argv = [`--data=${join(root, name)}`, `--gateway=${listen}`, `--glance=${glance.url}`];
+    const argv = [`--data=${join(root, name)}`, `--gateway=${listen}`, `--glance=${glance.url}`, trusting];
     return { ...(await quarry.start(['node', ...argv, ...joining])), url: `http://${listen}` };
   };
-  const origin = ['--origin=glance', `--origin-url=${glance.url}`];
+  const origin = ['--origin=glance', `--origin-url=${glance.url}`, trusting];
   const seeder = await quarry.start(['seed', `--data=${join(root, 'seeder')}`, '--drain=0s', ...origin]);
   lifecycle.onClose('the seeder', () => seeder.stop());
   const node = await startNode('node', `--bootstrap=${seeder.address}`);

@@ -1,10 +1,13 @@
-// A fake Glance and Nova API. It hashes uploads but does not store them, because disk contents can be regenerated.
+// A fake Glance and Nova API, served over TLS. It hashes uploads but does not store them, because disk contents can be
+// regenerated.
 import { createHash, randomUUID } from 'node:crypto';
 import { once } from 'node:events';
-import { createServer, type IncomingMessage, type ServerResponse } from 'node:http';
+import type { IncomingMessage, ServerResponse } from 'node:http';
+import { createServer } from 'node:https';
 import type { AddressInfo } from 'node:net';
 import { pipeline } from 'node:stream/promises';
 import type { Lifecycle } from '@quarry/runtime';
+import type { TestCa } from '../../test/setup/tls-front.ts';
 import type { Content } from './disks.ts';
 
 export const TOKEN = 'token-of-the-night';
@@ -34,7 +37,7 @@ const DAY_MS = 86_400_000;
 const UNSHELVING = { 'OS-EXT-STS:vm_state': 'shelved_offloaded', 'OS-EXT-STS:task_state': 'spawning' };
 const SHELVING = { 'OS-EXT-STS:vm_state': 'active', 'OS-EXT-STS:task_state': 'shelving_image_uploading' };
 
-export async function startGlance(lifecycle: Lifecycle): Promise<Glance> {
+export async function startGlance(ca: TestCa, lifecycle: Lifecycle): Promise<Glance> {
   const images = new Map<string, Image>();
   const shelving = new Set<string>();
   let sentBytes = 0;
@@ -64,7 +67,7 @@ export async function startGlance(lifecycle: Lifecycle): Promise<Glance> {
   const handle = async (request: IncomingMessage, response: ServerResponse): Promise<Reply | undefined> => {
     const { pathname: path, searchParams } = new URL(request.url ?? '', 'http://glance');
     if (request.headers['x-auth-token'] !== TOKEN) {
-      response.setHeader('www-authenticate', `Keystone uri="http://${request.headers.host}"`);
+      response.setHeader('www-authenticate', `Keystone uri="https://${request.headers.host}"`);
       return [401, {}];
     }
     if (path === '/v3/auth/tokens') return [200, { token: { expires_at: timeOf(Date.now() + DAY_MS) } }];
@@ -86,7 +89,7 @@ export async function startGlance(lifecycle: Lifecycle): Promise<Glance> {
     if (request.method === 'DELETE') images.delete(id);
     return [204];
   };
-  const server = createServer({ keepAliveTimeout: 0, requestTimeout: 0 }, (request, response) => {
+  const server = createServer({ ...ca.server, keepAliveTimeout: 0, requestTimeout: 0 }, (request, response) => {
     const finish = ([status, body]: Reply): void =>
       void response.writeHead(status, { 'content-type': 'application/json' }).end(body && JSON.stringify(body));
     handle(request, response).then(
@@ -97,7 +100,7 @@ export async function startGlance(lifecycle: Lifecycle): Promise<Glance> {
   await once(server.listen(0, '127.0.0.1'), 'listening');
   lifecycle.onClose('Glance', () => server.close().closeAllConnections());
   return {
-    url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`,
+    url: `https://127.0.0.1:${(server.address() as AddressInfo).port}`,
     shelving,
     sentBytes: () => sentBytes,
     create,

@@ -51,7 +51,7 @@ export const night: Bench = {
 };
 
 function whyNot(): string | undefined {
-  if (!['qemu-img', 'mkfs.xfs'].every((name) => findCommand(name))) return 'requires qemu-utils and xfsprogs';
+  if (!['qemu-img', 'mkfs.xfs', 'openssl'].every((name) => findCommand(name))) return 'requires qemu-utils, xfsprogs and openssl';
   if (process.getuid?.() !== 0 || !existsSync('/dev/fuse'))
     return 'requires root privileges and /dev/fuse to mount file systems';
   return undefined;

@@ -12,6 +12,7 @@ import { startGatewayNode } from '../../test/integration/support/gateway-node.ts
 import type { GatewayNode } from '../../test/integration/support/gateway-node.ts';
 import { startGlanceSeeder } from '../../test/integration/support/glance-seeder.ts';
 import type { Seeder } from '../../test/integration/support/glance-seeder.ts';
+import { createCa } from '../../test/setup/tls-front.ts';
 import { dataOf, qcow2Of, type Disk } from './disks.ts';
 import { startGlance, TOKEN, type Glance } from './glance.ts';
 
@@ -89,10 +90,14 @@ export async function startSite(base: Disk, options: SiteOptions): Promise<Site>
   const { command, visibility, lifecycle, signal } = options;
   const cluster = await createCluster({ command, directory: await mountVolume(options) });
   lifecycle.onClose('the daemons', () => cluster.stop());
-  const glance = await startGlance(lifecycle);
+  const ca = createCa('night');
+  const caFile = join(cluster.root, 'ca.pem');
+  await writeFile(caFile, ca.pem);
+  const trusting = { 'glance-ca-file': caFile };
+  const glance = await startGlance(ca, lifecycle);
   const { url } = glance;
   const { id: baseImage } = await glance.add(qcow2Of(base), { name: 'base', visibility, owner: 'operator' });
-  const seeder = await startGlanceSeeder(cluster, url, { token: TOKEN, flags: [...FLAGS, '--watch', '1m'] });
+  const seeder = await startGlanceSeeder(cluster, url, { token: TOKEN, flags: [...FLAGS, ...flagArgs(trusting), '--watch', '1m'] });
   // A seeder reads a private image only on request.
   if (visibility === 'private') await seeder.seed(baseImage, { getsRawImage: false });
   await waitFor(
@@ -118,7 +123,7 @@ export async function startSite(base: Disk, options: SiteOptions): Promise<Site>
     const baseFile = basePathOf(instances, baseImage);
     await mkdir(join(instances, '_base'), { recursive: true });
     if (hasBaseFile) await writeFile(baseFile, dataOf(base));
-    const nova = { 'unshelve-nova': `${url}/v2.1` };
+    const nova = { ...trusting, 'unshelve-nova': `${url}/v2.1` };
     const writer = startService('writer', { ...nova, listen: socket, 'nova-set': `instances_path=${instances}` });
     const flags = flagArgs({ ...nova, 'unshelve-instances': instances, 'unshelve-writer': socket });
     const startNode = () => startGatewayNode(cluster, name, url, [...seeder.joining, ...FLAGS, ...flags]);

@@ -36,8 +36,8 @@ export function createCa(name: string): TestCa {
 export async function startTlsFront(targetUrl: string, first: TestCa) {
   const sockets = new Set<Socket>();
   const listen = async ({ server: keys }: TestCa, port: number, host: string) => {
-    const started = createServer(keys, (outer) => {
-      const inner = connect(Number(new URL(targetUrl).port), '127.0.0.1');
+    const started = createServer({ ...keys, noDelay: true }, (outer) => {
+      const inner = connect(Number(new URL(targetUrl).port), '127.0.0.1').setNoDelay(true);
       pipeline(outer, inner, outer, () => {}); // either side may close first
     });
     started.on('connection', (socket: Socket) => sockets.add(socket));

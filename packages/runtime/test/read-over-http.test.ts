@@ -6,8 +6,9 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout } from 'node:timers/promises';
 import { createServer as createTlsServer } from 'node:tls';
-import { afterAll, afterEach, expect, test } from 'vitest';
-import { createCa } from '../../../test/setup/tls-front.ts';
+import { afterAll, afterEach, beforeAll, expect, test } from 'vitest';
+import { describeWith } from '../../../test/setup/describe-with.ts';
+import { createCa, type TestCa } from '../../../test/setup/tls-front.ts';
 import { readOverHttp } from '../src/index.ts';
 import type { DataResponse } from '../src/index.ts';
 
@@ -21,7 +22,7 @@ type Answer = (socket: Socket, request: string) => unknown;
 /** Sends a GET request to a test server that responds using the given callback. */
 async function query(
   answer: Answer,
-  { signal = new AbortController().signal, tls }: { signal?: AbortSignal; tls?: boolean } = {},
+  { signal = new AbortController().signal, tls }: { signal?: AbortSignal; tls?: Tls } = {},
 ): Promise<DataResponse | undefined> {
   const onSocket = (socket: Socket): void => {
     socket.on('error', () => {});
@@ -29,24 +30,23 @@ async function query(
     closing.push(() => socket.destroy());
   };
   const server: Server = tls
-    ? createTlsServer(ca.server, onSocket)
+    ? createTlsServer(tls.ca.server, onSocket)
     : createServer(onSocket);
   closing.push(() => server.close());
   await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve));
   const { port } = server.address() as AddressInfo;
   return await readOverHttp({
-    server: { url: new URL(`${tls ? 'https' : 'http'}://127.0.0.1:${port}`), caFile },
+    server: { url: new URL(`${tls ? 'https' : 'http'}://127.0.0.1:${port}`), caFile: tls?.caFile },
     path: '/a?b=c',
     headers: ['Host', 'glance', 'X-A', 'ü'],
     signal,
   });
 }
 
-const ca = createCa('test');
-const directory = mkdtempSync(join(tmpdir(), 'quarry-read-'));
-const caFile = join(directory, 'ca.pem');
-writeFileSync(caFile, ca.pem);
-afterAll(() => rmSync(directory, { recursive: true }));
+interface Tls {
+  readonly ca: TestCa;
+  readonly caFile: string;
+}
 
 async function digestOf(bytes: AsyncIterable<Uint8Array>, onBlock?: () => Promise<void>): Promise<string> {
   const hash = createHash('sha256');
@@ -108,20 +108,9 @@ test.each([
   expect(await query((socket) => socket.write(answer))).toBeUndefined();
 });
 
-test('reads a large body over TLS, and discards trailing data', async () => {
-  const data = randomBytes(3_000_017);
-  const head = `HTTP/1.1 200 OK\r\nContent-Length: ${data.length}\r\n\r\n`;
-  const answer = await query((socket) => socket.write(Buffer.concat([Buffer.from(head), data, randomBytes(300_000)])), {
-    tls: true,
-  });
-  expect(await digestOf((answer as DataResponse).body)).toBe(createHash('sha256').update(data).digest('hex'));
-});
-
 const CHUNKED = 'HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n';
 
-test.each([1, 70_001, 9_000_011].flatMap((bytes) => [{ bytes }, { bytes, tls: true }]))(
-  'reads a chunked or close-delimited body of $bytes bytes without repeating the request',
-  async ({ bytes, ...options }) => {
+async function expectBodyWithoutLength(bytes: number, options: { readonly tls?: Tls }): Promise<void> {
     const data = randomBytes(bytes);
     const nextTurn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
     const chunks = [Buffer.from(`${CHUNKED}${bytes.toString(16)}\r\n`), data, Buffer.from('\r\n0\r\n\r\n')];
@@ -135,8 +124,33 @@ test.each([1, 70_001, 9_000_011].flatMap((bytes) => [{ bytes }, { bytes, tls: tr
       expect(await digestOf(body, nextTurn)).toBe(createHash('sha256').update(data).digest('hex'));
     }
     await closed.promise;
-  },
-);
+}
+
+const BODY_SIZES = [1, 70_001, 9_000_011];
+
+test.each(BODY_SIZES)('reads a chunked or close-delimited body of %i bytes without repeating the request', (bytes) => expectBodyWithoutLength(bytes, {}));
+
+describeWith(['openssl'], 'over TLS', () => {
+  let tls: Tls;
+  let directory: string;
+  beforeAll(() => {
+    directory = mkdtempSync(join(tmpdir(), 'quarry-read-'));
+    tls = { ca: createCa('test'), caFile: join(directory, 'ca.pem') };
+    writeFileSync(tls.caFile, tls.ca.pem);
+  });
+  afterAll(() => rmSync(directory, { recursive: true }));
+
+test('reads a large body, and discards trailing data', async () => {
+  const data = randomBytes(3_000_017);
+  const head = `HTTP/1.1 200 OK\r\nContent-Length: ${data.length}\r\n\r\n`;
+  const answer = await query((socket) => socket.write(Buffer.concat([Buffer.from(head), data, randomBytes(300_000)])), {
+    tls,
+  });
+  expect(await digestOf((answer as DataResponse).body)).toBe(createHash('sha256').update(data).digest('hex'));
+});
+
+test.each(BODY_SIZES)('reads a chunked or close-delimited body of %i bytes without repeating the request', (bytes) => expectBodyWithoutLength(bytes, { tls }));
+});
 
 test.each(['100 Continue', '102 Processing', '103 Early Hints', '104 Upload Resumption Supported'])(
   'reads the final response after an interim %s',
