@@ -51,7 +51,8 @@ export const night: Bench = {
 };
 
 function whyNot(): string | undefined {
-  if (!['qemu-img', 'mkfs.xfs', 'openssl'].every((name) => findCommand(name))) return 'requires qemu-utils, xfsprogs and openssl';
+  if (!['qemu-img', 'mkfs.xfs', 'openssl'].every((name) => findCommand(name)))
+    return 'requires qemu-utils, xfsprogs and openssl';
   if (process.getuid?.() !== 0 || !existsSync('/dev/fuse'))
     return 'requires root privileges and /dev/fuse to mount file systems';
   return undefined;

@@ -97,7 +97,10 @@ export async function startSite(base: Disk, options: SiteOptions): Promise<Site>
   const glance = await startGlance(ca, lifecycle);
   const { url } = glance;
   const { id: baseImage } = await glance.add(qcow2Of(base), { name: 'base', visibility, owner: 'operator' });
-  const seeder = await startGlanceSeeder(cluster, url, { token: TOKEN, flags: [...FLAGS, ...flagArgs(trusting), '--watch', '1m'] });
+  const seeder = await startGlanceSeeder(cluster, url, {
+    token: TOKEN,
+    flags: [...FLAGS, ...flagArgs(trusting), '--watch', '1m'],
+  });
   // A seeder reads a private image only on request.
   if (visibility === 'private') await seeder.seed(baseImage, { getsRawImage: false });
   await waitFor(

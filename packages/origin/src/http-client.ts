@@ -1,5 +1,12 @@
 import type { Readable } from 'node:stream';
-import { errorCode, loadUndici, poolPerTrustStore, readOverHttp, resolveInAdvance, undiciConnector } from '@quarry/runtime';
+import {
+  errorCode,
+  loadUndici,
+  poolPerTrustStore,
+  readOverHttp,
+  resolveInAdvance,
+  undiciConnector,
+} from '@quarry/runtime';
 import type Undici from 'undici';
 import type { Agent, Dispatcher } from 'undici';
 import type { Call } from './call-scope.ts';
@@ -83,7 +90,11 @@ export function createHttpClient(baseUrl: string, { caFile }: HttpClientOptions 
     return agent;
   };
   // Closing fails only if the client has destroyed the agent in the meantime.
-  const retire = (agent: Agent): void => void agent.close().then(() => agents.delete(agent), () => {});
+  const retire = (agent: Agent): void =>
+    void agent.close().then(
+      () => agents.delete(agent),
+      () => {},
+    );
   let currentAgent: (() => Agent) | undefined;
 
   const send = async (request: HttpRequest, call: Call): Promise<HttpResponse> => {

@@ -103,5 +103,7 @@ function hostOf(url: URL): string {
 
 function lookupOf(addresses: readonly LookupAddress[]): LookupFunction {
   return (_, { all }, done) =>
-    process.nextTick(() => (all ? done(null, [...addresses]) : done(null, addresses[0]?.address ?? '', addresses[0]?.family)));
+    process.nextTick(() =>
+      all ? done(null, [...addresses]) : done(null, addresses[0]?.address ?? '', addresses[0]?.family),
+    );
 }

@@ -92,5 +92,8 @@ function finishesInTime(clock: Clock, lookup: Lookup, { signal }: AbortOptions):
 
 /** Ignores the order, which round-robin DNS changes with every response. */
 function keyOf(addresses: readonly LookupAddress[]): string {
-  return addresses.map(({ address }) => address).toSorted().join();
+  return addresses
+    .map(({ address }) => address)
+    .toSorted()
+    .join();
 }

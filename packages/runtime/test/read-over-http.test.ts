@@ -29,9 +29,7 @@ async function query(
     socket.once('data', (request) => answer(socket, request.toString('latin1')));
     closing.push(() => socket.destroy());
   };
-  const server: Server = tls
-    ? createTlsServer(tls.ca.server, onSocket)
-    : createServer(onSocket);
+  const server: Server = tls ? createTlsServer(tls.ca.server, onSocket) : createServer(onSocket);
   closing.push(() => server.close());
   await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve));
   const { port } = server.address() as AddressInfo;
@@ -111,24 +109,26 @@ test.each([
 const CHUNKED = 'HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n';
 
 async function expectBodyWithoutLength(bytes: number, options: { readonly tls?: Tls }): Promise<void> {
-    const data = randomBytes(bytes);
-    const nextTurn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
-    const chunks = [Buffer.from(`${CHUNKED}${bytes.toString(16)}\r\n`), data, Buffer.from('\r\n0\r\n\r\n')];
-    const closed = Promise.withResolvers<void>();
-    const answers: Answer[] = [
-      (socket) => socket.on('close', () => closed.resolve()).write(Buffer.concat(chunks)),
-      (socket) => socket.end(Buffer.concat([Buffer.from('HTTP/1.0 206 OK\r\n\r\n'), data])),
-    ];
-    for (const answer of answers) {
-      const { body } = (await query(answer, options)) as DataResponse;
-      expect(await digestOf(body, nextTurn)).toBe(createHash('sha256').update(data).digest('hex'));
-    }
-    await closed.promise;
+  const data = randomBytes(bytes);
+  const nextTurn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
+  const chunks = [Buffer.from(`${CHUNKED}${bytes.toString(16)}\r\n`), data, Buffer.from('\r\n0\r\n\r\n')];
+  const closed = Promise.withResolvers<void>();
+  const answers: Answer[] = [
+    (socket) => socket.on('close', () => closed.resolve()).write(Buffer.concat(chunks)),
+    (socket) => socket.end(Buffer.concat([Buffer.from('HTTP/1.0 206 OK\r\n\r\n'), data])),
+  ];
+  for (const answer of answers) {
+    const { body } = (await query(answer, options)) as DataResponse;
+    expect(await digestOf(body, nextTurn)).toBe(createHash('sha256').update(data).digest('hex'));
+  }
+  await closed.promise;
 }
 
 const BODY_SIZES = [1, 70_001, 9_000_011];
 
-test.each(BODY_SIZES)('reads a chunked or close-delimited body of %i bytes without repeating the request', (bytes) => expectBodyWithoutLength(bytes, {}));
+test.each(BODY_SIZES)('reads a chunked or close-delimited body of %i bytes without repeating the request', (bytes) =>
+  expectBodyWithoutLength(bytes, {}),
+);
 
 describeWith(['openssl'], 'over TLS', () => {
   let tls: Tls;
@@ -140,16 +140,21 @@ describeWith(['openssl'], 'over TLS', () => {
   });
   afterAll(() => rmSync(directory, { recursive: true }));
 
-test('reads a large body, and discards trailing data', async () => {
-  const data = randomBytes(3_000_017);
-  const head = `HTTP/1.1 200 OK\r\nContent-Length: ${data.length}\r\n\r\n`;
-  const answer = await query((socket) => socket.write(Buffer.concat([Buffer.from(head), data, randomBytes(300_000)])), {
-    tls,
+  test('reads a large body, and discards trailing data', async () => {
+    const data = randomBytes(3_000_017);
+    const head = `HTTP/1.1 200 OK\r\nContent-Length: ${data.length}\r\n\r\n`;
+    const answer = await query(
+      (socket) => socket.write(Buffer.concat([Buffer.from(head), data, randomBytes(300_000)])),
+      {
+        tls,
+      },
+    );
+    expect(await digestOf((answer as DataResponse).body)).toBe(createHash('sha256').update(data).digest('hex'));
   });
-  expect(await digestOf((answer as DataResponse).body)).toBe(createHash('sha256').update(data).digest('hex'));
-});
 
-test.each(BODY_SIZES)('reads a chunked or close-delimited body of %i bytes without repeating the request', (bytes) => expectBodyWithoutLength(bytes, { tls }));
+  test.each(BODY_SIZES)('reads a chunked or close-delimited body of %i bytes without repeating the request', (bytes) =>
+    expectBodyWithoutLength(bytes, { tls }),
+  );
 });
 
 test.each(['100 Continue', '102 Processing', '103 Early Hints', '104 Upload Resumption Supported'])(

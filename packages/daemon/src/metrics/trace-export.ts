@@ -41,7 +41,10 @@ const SEND_EVERY_MS = 2000;
 
 /** Opens a new connection for each batch, so that no connection outlives its CA. */
 function createAgent(url: URL): http.Agent {
-  const agent = Object.assign(new http.Agent(), { protocol: url.protocol, defaultPort: url.protocol === 'https:' ? 443 : 80 });
+  const agent = Object.assign(new http.Agent(), {
+    protocol: url.protocol,
+    defaultPort: url.protocol === 'https:' ? 443 : 80,
+  });
   agent.createConnection = (_, done) =>
     // The exporter's own timeout starts only once it is connected.
     void connectToServer({ url }, { signal: AbortSignal.timeout(SEND_WITHIN_MS) }).then(

@@ -1,4 +1,11 @@
-import { createStallWatch, decompressed, isCompression, loadUndici, poolPerTrustStore, type Clock } from '@quarry/runtime';
+import {
+  createStallWatch,
+  decompressed,
+  isCompression,
+  loadUndici,
+  poolPerTrustStore,
+  type Clock,
+} from '@quarry/runtime';
 import { GatewayError } from '../gateway-error.ts';
 import { endToEndHeaders, findHeader } from '../headers.ts';
 import { gatewayDefaults, type GatewayTuning } from '../options.ts';
