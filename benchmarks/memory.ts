@@ -1,6 +1,6 @@
 // Measures the memory and CPU usage of an idle node in a cluster.
 import { createSemaphore, systemClock } from '@quarry/runtime';
-import { memoryOf, usageOfTree } from '@quarry/storm';
+import { memoryOf, nodeEnvironment, usageOfTree } from '@quarry/storm';
 import { createCluster } from '../test/integration/support/cluster.ts';
 import { median } from './bench.ts';
 import type { Bench } from './bench.ts';
@@ -16,7 +16,7 @@ export const memory: Bench = {
   about: `memory and CPU time of an idle node in a cluster of ${NODES}`,
   parts: [],
   async run({ directory, notify, signal }) {
-    const cluster = await createCluster({ command: await bundled(directory, signal), directory });
+    const cluster = await createCluster({ command: await bundled(directory, signal, nodeEnvironment), directory });
     try {
       notify(`starting ${NODES} nodes`);
       const first = await cluster.startNode('node-1');

@@ -7,6 +7,7 @@ import {
   daemonEnvironment,
   daemonFlags,
   makeDaemonBundle,
+  nodeEnvironment,
   pollUntilSolved,
   runToEnd,
   startDaemon,
@@ -38,7 +39,8 @@ export async function prepareQuarry(directory: string, signal: AbortSignal): Pro
       // Disable raw images, because a background conversion would skew the measurements.
       const all = [...common, '--raw-images=false', ...argv];
       const daemonCommand = [process.execPath, ...daemonFlags, script, role, ...all];
-      const daemon = await startDaemon(`quarry ${role}`, daemonCommand, { signal, env: daemonEnvironment });
+      const env = role === 'node' ? nodeEnvironment : daemonEnvironment;
+      const daemon = await startDaemon(`quarry ${role}`, daemonCommand, { signal, env });
       if (role === 'seed') await daemon.report('images');
       return daemon;
     },
@@ -46,12 +48,12 @@ export async function prepareQuarry(directory: string, signal: AbortSignal): Pro
 }
 
 /**
- * Builds the daemon bundle in `directory`, and returns the Node.js arguments that run it. Also sets the daemon's
- * environment variables for all processes started afterward.
+ * Builds the daemon bundle in `directory`, and returns the Node.js arguments that run it. Also sets `environment`
+ * for all processes started afterward.
  */
-export async function bundled(directory: string, signal: AbortSignal): Promise<readonly string[]> {
+export async function bundled(directory: string, signal: AbortSignal, environment = daemonEnvironment): Promise<readonly string[]> {
   const script = await makeDaemonBundle(join(directory, 'dist'), { signal });
-  Object.assign(process.env, daemonEnvironment);
+  Object.assign(process.env, environment);
   return [...daemonFlags, script];
 }
 

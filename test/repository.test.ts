@@ -4,7 +4,7 @@ import { readFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { expect, test } from 'vitest';
 import { version } from '../packages/daemon/src/version.ts';
-import { daemonEnvironment, daemonFlags } from '../packages/storm/src/toolkit/start-daemon.ts';
+import { daemonEnvironment, daemonFlags, nodeEnvironment } from '../packages/storm/src/toolkit/start-daemon.ts';
 
 const root = resolve(import.meta.dirname, '..');
 
@@ -39,7 +39,7 @@ test('only the root package.json has a version, and the program reports it', () 
 test.for(['node', 'seeder'])('the %s systemd unit runs the bundle with the same flags as the benchmarks', (role) => {
   const unit = readFileSync(join(root, `deploy/systemd/quarry-${role}.service`), 'utf8');
   expect(unit).toContain(`node ${daemonFlags.join(' ')} /opt/quarry/dist/quarry.mjs `);
-  const environment = Object.entries(daemonEnvironment).map(([name, value]) => `${name}=${value}`);
+  const environment = Object.entries(role === 'node' ? nodeEnvironment : daemonEnvironment).map(([name, value]) => `${name}=${value}`);
   expect(unit).toContain(`Environment=${environment.join(' ')}\n`);
 });
 

@@ -4,7 +4,7 @@
 import { existsSync } from 'node:fs';
 import { utimes } from 'node:fs/promises';
 import { createLifecycle, formatBytes, type Abortable } from '@quarry/runtime';
-import { findCommand, runToEnd } from '@quarry/storm';
+import { findCommand, nodeEnvironment, runToEnd } from '@quarry/storm';
 import { showMetrics } from '../../packages/daemon/src/control/control-api.ts';
 import type { Bench, BenchOptions } from '../bench.ts';
 import { bundled } from '../processes.ts';
@@ -30,7 +30,7 @@ export const night: Bench = {
     const { directory, sizeBytes, only, signal } = options;
     const why = whyNot();
     if (why !== undefined) return { text: `not run: ${why}`, stats: { notRun: [{ name: 'night', why }] } };
-    const command = await bundled(directory, signal);
+    const command = await bundled(directory, signal, nodeEnvironment);
     const base = baseDisk(BASE_FRACTION * sizeBytes);
     const disk = changedDisk(base, sizeBytes);
     const nights: Record<string, readonly Step[]> = {};

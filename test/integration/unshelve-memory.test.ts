@@ -2,7 +2,7 @@
 import { randomBytes } from 'node:crypto';
 import { readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { daemonEnvironment, daemonFlags, runToEnd } from '@quarry/storm';
+import { daemonFlags, nodeEnvironment, runToEnd } from '@quarry/storm';
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { showMetrics } from '../../packages/daemon/src/control/control-api.ts';
 import { measureHostMemory } from '../../packages/storm/src/run/host-memory.ts';
@@ -26,7 +26,7 @@ async function writeEverywhere(disk: string, offsetMiB: number): Promise<void> {
 
 describeWithOpenStack(`a host with ${INSTANCES} concurrent unshelves of ${DISK_GIB} GiB disks`, () => {
   test('uses less memory than the README specifies', { timeout: 900_000 }, async () => {
-    for (const [name, value] of Object.entries(daemonEnvironment)) vi.stubEnv(name, value);
+    for (const [name, value] of Object.entries(nodeEnvironment)) vi.stubEnv(name, value);
     onTestFinished(() => void vi.unstubAllEnvs());
     const site = await startUnshelveSite({ nodeFlags: daemonFlags });
     const { root, node, writer } = site;

@@ -32,7 +32,7 @@ export function secureContextOf({ caFile = '' }: { readonly caFile?: string | un
     const { stamp, read } = inspectCaCertificates(caFile);
     if (known?.stamp === stamp) return known.context;
     const text = read();
-    contexts.delete(caFile);
+    contexts.delete(caFile); // an emptied file revokes its CAs, so do not fall back on them below
     const tls = process.getBuiltinModule('node:tls'); // a static import would load it in every process
     // Pass an array, because Node.js would replace an empty string with its built-in list.
     const context = tls.createSecureContext({ ca: [caFile === '' ? text : unlessEmpty(text)] });

@@ -11,7 +11,7 @@ import { LoadTestError } from '../load-test-error.ts';
 import { findFreePort } from '../toolkit/free-port.ts';
 import { runToEnd, startProcess } from '../toolkit/processes.ts';
 import type { RunningProcess } from '../toolkit/processes.ts';
-import { daemonEnvironment, daemonFlags, startDaemon } from '../toolkit/start-daemon.ts';
+import { daemonEnvironment, daemonFlags, nodeEnvironment, startDaemon } from '../toolkit/start-daemon.ts';
 import type { RunningDaemon } from '../toolkit/start-daemon.ts';
 import { pollUntilSolved } from '../toolkit/timeouts.ts';
 import type { Calendar } from './calendar.ts';
@@ -161,7 +161,8 @@ export class Machine {
 
   #commandOf(...args: readonly string[]): readonly string[] {
     const { flags, env } = this.#site.calendar.forMachine(this.name);
-    const variables = Object.entries({ ...daemonEnvironment, ...env }).map((variable) => variable.join('='));
+    const allocator = args[0] === 'node' ? nodeEnvironment : daemonEnvironment;
+    const variables = Object.entries({ ...allocator, ...env }).map((variable) => variable.join('='));
     return ['env', ...variables, process.execPath, ...daemonFlags, ...flags, this.#site.script, ...args];
   }
 }

@@ -9,7 +9,7 @@ import type { Place } from '../network/test-network.ts';
 import { LoadTestError } from '../load-test-error.ts';
 import { runToEnd } from '../toolkit/processes.ts';
 import type { RunningProcess } from '../toolkit/processes.ts';
-import { daemonEnvironment, daemonFlags, makeDaemonBundle, startDaemon } from '../toolkit/start-daemon.ts';
+import { daemonEnvironment, daemonFlags, makeDaemonBundle, nodeEnvironment, startDaemon } from '../toolkit/start-daemon.ts';
 import type { RunningDaemon } from '../toolkit/start-daemon.ts';
 import { pollUntilSolved } from '../toolkit/timeouts.ts';
 import { nodeArgs, seederArgs } from './node-flags.ts';
@@ -96,7 +96,7 @@ export async function startCluster(context: RunContext, options: ClusterOptions)
       prefix: [...place.prefix, ...withHostName(host === undefined ? name : place.name)],
       env: {
         PATH: process.env.PATH,
-        ...daemonEnvironment,
+        ...(args[0] === 'node' ? nodeEnvironment : daemonEnvironment),
         ...(misbehavior === undefined ? {} : { QUARRY_MISBEHAVIOR: misbehavior }),
       },
       logFile: join(own, 'daemon.log'),

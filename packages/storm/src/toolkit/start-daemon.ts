@@ -76,6 +76,16 @@ export const daemonEnvironment: Readonly<Record<string, string>> = {
   MALLOC_TRIM_THRESHOLD_: '131072',
 };
 
+/**
+ * The node's allocator settings. It retains more free memory, because the kernel would otherwise have to map and zero
+ * the buffers of an upload again and again.
+ */
+export const nodeEnvironment: Readonly<Record<string, string>> = {
+  ...daemonEnvironment,
+  MALLOC_TRIM_THRESHOLD_: '16777216',
+  MALLOC_MMAP_THRESHOLD_: '4194304',
+};
+
 const root = join(import.meta.dirname, '../../../..');
 const maliciousDirectory = 'packages/storm/src/quarry/malicious';
 
