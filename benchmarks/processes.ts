@@ -51,7 +51,11 @@ export async function prepareQuarry(directory: string, signal: AbortSignal): Pro
  * Builds the daemon bundle in `directory`, and returns the Node.js arguments that run it. Also sets `environment`
  * for all processes started afterward.
  */
-export async function bundled(directory: string, signal: AbortSignal, environment = daemonEnvironment): Promise<readonly string[]> {
+export async function bundled(
+  directory: string,
+  signal: AbortSignal,
+  environment = daemonEnvironment,
+): Promise<readonly string[]> {
   const script = await makeDaemonBundle(join(directory, 'dist'), { signal });
   Object.assign(process.env, environment);
   return [...daemonFlags, script];

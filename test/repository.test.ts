@@ -39,7 +39,9 @@ test('only the root package.json has a version, and the program reports it', () 
 test.for(['node', 'seeder'])('the %s systemd unit runs the bundle with the same flags as the benchmarks', (role) => {
   const unit = readFileSync(join(root, `deploy/systemd/quarry-${role}.service`), 'utf8');
   expect(unit).toContain(`node ${daemonFlags.join(' ')} /opt/quarry/dist/quarry.mjs `);
-  const environment = Object.entries(role === 'node' ? nodeEnvironment : daemonEnvironment).map(([name, value]) => `${name}=${value}`);
+  const environment = Object.entries(role === 'node' ? nodeEnvironment : daemonEnvironment).map(
+    ([name, value]) => `${name}=${value}`,
+  );
   expect(unit).toContain(`Environment=${environment.join(' ')}\n`);
 });
 

@@ -3,6 +3,12 @@ export { memoryOf, usageOfThreads, usageOfTree } from './toolkit/process-usage.t
 export type { ThreadUsage } from './toolkit/process-usage.ts';
 export { findCommand, nodeCommand, runToEnd, startProcess } from './toolkit/processes.ts';
 export type { RunningProcess } from './toolkit/processes.ts';
-export { daemonEnvironment, daemonFlags, makeDaemonBundle, nodeEnvironment, startDaemon } from './toolkit/start-daemon.ts';
+export {
+  daemonEnvironment,
+  daemonFlags,
+  makeDaemonBundle,
+  nodeEnvironment,
+  startDaemon,
+} from './toolkit/start-daemon.ts';
 export type { RunningDaemon } from './toolkit/start-daemon.ts';
 export { pollUntilSolved } from './toolkit/timeouts.ts';
