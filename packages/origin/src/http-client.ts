@@ -80,20 +80,16 @@ export function createHttpClient(baseUrl: string, { caFile }: HttpClientOptions 
   };
   const agents = new Set<Agent>();
   const createAgent = (undici: typeof Undici): Agent => {
-    const connect: Undici.buildConnector.connector = (...call) => {
-      // undici does not cancel a connection attempt when its request is aborted.
-      const signal = AbortSignal.any([closing.signal, AbortSignal.timeout(CONNECT_TIMEOUT_MS)]);
-      undiciConnector(server, { signal })(...call);
-    };
+    // undici does not cancel a connection attempt when its request is aborted.
+    const connect = undiciConnector(server, { signal: closing.signal, timeoutMs: CONNECT_TIMEOUT_MS });
     const agent = new undici.Agent({ ...options, connect });
     agents.add(agent);
     return agent;
   };
-  // Closing fails only if the client has destroyed the agent in the meantime.
   const retire = (agent: Agent): void =>
     void agent.close().then(
       () => agents.delete(agent),
-      () => {},
+      () => {}, // the client has destroyed the agent in the meantime
     );
   let currentAgent: (() => Agent) | undefined;
 

@@ -11,6 +11,7 @@ import { secureContextOf } from './ca-certificates.ts';
 import { systemClock } from './clock.ts';
 import type { AbortOptions } from './concurrency.ts';
 import { resolveName, withAddresses } from './resolve-name.ts';
+import { within } from './within.ts';
 
 export interface HttpServer {
   /** Only the scheme, host and port are used. */
@@ -19,7 +20,9 @@ export interface HttpServer {
   readonly caFile?: string | undefined;
 }
 
-interface ConnectOptions extends AbortOptions {
+export interface ConnectOptions extends AbortOptions {
+  /** Includes the DNS lookup. Default: no timeout. */
+  readonly timeoutMs?: number;
   readonly onread?: OnReadOpts;
   readonly highWaterMark?: number;
 }
@@ -29,11 +32,15 @@ const KEEP_ALIVE_MS = 60_000;
 
 /**
  * Resolves once the connection is open and, for HTTPS, the certificate has been verified against the current CAs. TLS
- * sessions are never resumed, because resumption skips that verification. The signal applies only while connecting, and
- * there is no other timeout.
+ * sessions are never resumed, because resumption skips that verification. The signal applies only while connecting.
  * @throws DNS, socket and TLS errors, the errors of `secureContextOf`, or the signal's reason
  */
-export function connectToServer({ url, caFile }: HttpServer, { signal, ...more }: ConnectOptions): Promise<Socket> {
+export function connectToServer(server: HttpServer, { timeoutMs, ...options }: ConnectOptions): Promise<Socket> {
+  if (timeoutMs === undefined) return openSocket(server, options);
+  return within(systemClock, timeoutMs, options.signal, ({ signal }) => openSocket(server, { ...options, signal }));
+}
+
+function openSocket({ url, caFile }: HttpServer, { signal, ...more }: ConnectOptions): Promise<Socket> {
   const host = hostOf(url);
   const isTls = url.protocol === 'https:';
   const port = Number(url.port) || (isTls ? 443 : 80);

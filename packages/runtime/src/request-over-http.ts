@@ -1,8 +1,8 @@
 import process from 'node:process';
 import type { Readable } from 'node:stream';
+import { callbackify } from 'node:util';
 import type Undici from 'undici';
-import type { AbortOptions } from './concurrency.ts';
-import { connectToServer, type HttpServer } from './connect-to-server.ts';
+import { connectToServer, type ConnectOptions, type HttpServer } from './connect-to-server.ts';
 
 export interface HttpRequestOptions extends Pick<HttpServer, 'caFile'> {
   /** Default: GET. */
@@ -37,12 +37,9 @@ export function loadUndici(): Promise<typeof Undici> {
 }
 
 /** Returns the `connect` option that makes undici use `connectToServer`. */
-export function undiciConnector(server: HttpServer, options: AbortOptions): Undici.buildConnector.connector {
-  return (_, done) =>
-    void connectToServer(server, options).then(
-      (socket) => done(null, socket),
-      (error: unknown) => done(error instanceof Error ? error : new Error(String(error)), null),
-    );
+export function undiciConnector(server: HttpServer, options: ConnectOptions): Undici.buildConnector.connector {
+  const connect = callbackify(() => connectToServer(server, options));
+  return (_, done) => connect((error, socket) => (error ? done(error, null) : done(null, socket)));
 }
 
 /**

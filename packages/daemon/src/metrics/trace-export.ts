@@ -1,5 +1,6 @@
 /** Exports recorded downloads as OpenTelemetry traces. Loaded only if `tracing.endpoint` is set. */
 import http from 'node:http';
+import { callbackify } from 'node:util';
 import { defaultTextMapGetter, ROOT_CONTEXT, SpanKind, SpanStatusCode, trace } from '@opentelemetry/api';
 import { W3CTraceContextPropagator } from '@opentelemetry/core';
 import { OTLPTraceExporter } from '@opentelemetry/exporter-trace-otlp-http';
@@ -45,12 +46,12 @@ function createAgent(url: URL): http.Agent {
     protocol: url.protocol,
     defaultPort: url.protocol === 'https:' ? 443 : 80,
   });
-  agent.createConnection = (_, done) =>
-    // The exporter's own timeout starts only once it is connected.
-    void connectToServer({ url }, { signal: AbortSignal.timeout(SEND_WITHIN_MS) }).then(
-      (socket) => done?.(null, socket),
-      (error: Error) => done?.(error, undefined as never),
-    );
+  // The exporter's own timeout starts only once it is connected.
+  const connect = callbackify(() => connectToServer({ url }, { timeoutMs: SEND_WITHIN_MS }));
+  agent.createConnection = (_, done) => {
+    if (done) connect(done);
+    return undefined;
+  };
   return agent;
 }
 

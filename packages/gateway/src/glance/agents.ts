@@ -1,6 +1,7 @@
 /** The HTTP agents for Glance. They only manage connections, which each request opens itself, with or without TLS. */
 import http from 'node:http';
 import type { Socket } from 'node:net';
+import { callbackify } from 'node:util';
 import type { Clock } from '@quarry/runtime';
 import { gatewayDefaults } from '../options.ts';
 
@@ -29,11 +30,11 @@ export function createUploadAgent(clock: Clock, graceMs: number): http.Agent {
 
 function createAgent(options: http.AgentOptions, prepare: (socket: Socket) => Socket): http.Agent {
   const agent = new http.Agent(options);
-  agent.createConnection = (request, done) =>
-    void (request as AgentRequestOptions).connect().then(
-      (socket) => done?.(null, prepare(socket)),
-      (error: Error) => done?.(error, undefined as never),
-    );
+  const connect = callbackify(async (request: AgentRequestOptions) => prepare(await request.connect()));
+  agent.createConnection = (request, done) => {
+    if (done) connect(request as AgentRequestOptions, done);
+    return undefined;
+  };
   return agent;
 }
 
