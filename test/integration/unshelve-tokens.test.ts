@@ -1,7 +1,7 @@
 // Tests unshelves with expiring tokens or a busy Nova API, using real daemons, a real Glance and real Nova code.
 import { randomUUID } from 'node:crypto';
 import { existsSync } from 'node:fs';
-import { copyFile, stat } from 'node:fs/promises';
+import { copyFile, readdir, stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import { systemClock } from '@quarry/runtime';
 import { runToEnd } from '@quarry/storm';
@@ -80,6 +80,17 @@ describeWithOpenStack('an unshelve', () => {
         expect(await unshelve(shelved), what).toEqual({ isThin: true, cause });
         site.apiChanges.findStatus = undefined;
       }
+
+      // A lazy file would pin the changed blocks, in space that Nova needs for its own download.
+      const listLazyFiles = async () =>
+        (await readdir(join(site.root, 'instances', '_base', 'quarry'))).filter((name) => name.endsWith('.state'));
+      const refused = await shelve();
+      const earlierFiles = await listLazyFiles();
+      const unfinished = join(site.root, 'instances', refused.instance, 'disk.quarry');
+      site.apiChanges.findStatus = () => (existsSync(unfinished) ? 404 : 200);
+      expect((await unshelve(refused)).cause, 'the disk writer refuses the disk').toBeDefined();
+      expect(earlierFiles).toEqual(expect.arrayContaining(await listLazyFiles()));
+      site.apiChanges.findStatus = undefined;
 
       const orphan = await shelve();
       await site.glance.delete(base);

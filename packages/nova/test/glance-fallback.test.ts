@@ -90,7 +90,11 @@ async function start({ isConverted = false, space = {} as Partial<PreparerSpace>
   const take = async (bytes: number) => void (counts.limitedBytes += bytes);
   const node = connect({ ...createTestNode(), cache: cache.packs, catalog: cache.images }, [seeder], peers);
   const settings = { instancesPath, isLazy: false, readTimeoutMs: 1000 };
-  const usual = preparerDepsOf(node, { writer, settings, lazyFiles: { open: async () => ({ name: 'lazy' }) } });
+  const usual = preparerDepsOf(node, {
+    writer,
+    settings,
+    lazyFiles: { open: async () => ({ name: 'lazy', cancel: async () => {} }) },
+  });
   const reads = { openOriginRead: async () => ({ take, release() {} }) };
   const deps = { ...usual, reads, space: { ...usual.space, ...space } };
   const rawImage = (await findRawImage(deps, image, { searchMs: 0 })) ?? expect.unreachable();

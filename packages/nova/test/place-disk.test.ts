@@ -10,6 +10,7 @@ import {
   symlinkSync,
   writeFileSync,
 } from 'node:fs';
+import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { dedupScope, rawImageRef, imageRef } from '@quarry/content';
 import type { Manifest } from '@quarry/content';
@@ -146,7 +147,15 @@ describeWith(['qemu-utils', 'python3'], 'disk preparation', () => {
    * `isLazy`, plain files stand in for the files that the FUSE server would expose.
    */
   async function prepare(disk: Buffer, conditions: Conditions = {}): Promise<number> {
-    const { baseImage, isLazy = false, isGone = false, hasSpace = true, beforeScan, error } = conditions;
+    const {
+      baseImage,
+      isLazy = false,
+      isGone = false,
+      hasSpace = true,
+      beforeScan,
+      error,
+      hasBegun = false,
+    } = conditions;
     const rawImage = await publish(snapshot, disk);
     const contents = new Map([[rawImage.manifest.id, disk]]);
     if (baseImage) contents.set((await publish(baseImageId, baseImage)).manifest.id, baseImage);
@@ -156,7 +165,7 @@ describeWith(['qemu-utils', 'python3'], 'disk preparation', () => {
       lazyFiles: {
         async open({ manifest: { id: name } }, { directory }) {
           writeFileSync(join(lazyMountPath(directory), name), contents.get(name) ?? '');
-          return { name };
+          return { name, cancel: () => rm(join(lazyMountPath(directory), name)) };
         },
       },
       settings: { instancesPath: host.nova.instancesPath, isLazy, readTimeoutMs: 1000 },
@@ -172,7 +181,12 @@ describeWith(['qemu-utils', 'python3'], 'disk preparation', () => {
     const handover = createHandover(writer, novaDownload, { onBuilt: () => void host.download(), signal });
     const { fetchedBytes } = await placeDisk(
       { ...deps, baseImages: createBaseImages(deps), notes: createUnshelveNotes(deps.clock) },
-      { ...plan, origin: undefined, lazyObstacle: isLazy ? undefined : 'there is no FUSE' },
+      {
+        ...plan,
+        origin: undefined,
+        mayBeLinked: () => hasBegun,
+        lazyObstacle: isLazy ? undefined : 'there is no FUSE',
+      },
       error ? () => Promise.reject(error) : handover,
       { signal },
     );
@@ -270,6 +284,17 @@ describeWith(['qemu-utils', 'python3'], 'disk preparation', () => {
     await expect.poll(() => readdirSync(join(host.nova.baseDirectory, 'quarry'))).toEqual(['lazy']);
   });
 
+  test.for([false, true])(
+    "removes the snapshot's lazy file after a failure only if Nova can still fall back (response started: %s)",
+    async (hasBegun) => {
+      const disk = noise(2 * MIB, 24);
+      writeFileSync(host.base(baseImageId), disk.subarray(0, MIB));
+      const error = new WriterError('WRITER_REFUSED', 'the instance already has a disk');
+      await expect(prepare(disk, { isLazy: true, error, hasBegun })).rejects.toBe(error);
+      expect(readdirSync(lazyMountPath(join(host.nova.baseDirectory, 'quarry')))).toHaveLength(Number(hasBegun));
+    },
+  );
+
   test('does not take corrupt clusters from the base file', async () => {
     const baseImage = baseImageOf(3 * MIB, 8);
     const damaged = Buffer.from(baseImage);
@@ -354,6 +379,8 @@ interface Conditions {
   readonly isGone?: boolean;
   readonly hasSpace?: boolean;
   /** The error with which the disk writer rejects. */
+  /** Whether `error` occurs after the response to Nova has started. */
+  readonly hasBegun?: boolean;
   readonly error?: Error;
   /** Delays the scan of the base file. Called with the snapshot's manifest. */
   readonly beforeScan?: (manifest: Manifest) => Promise<void>;

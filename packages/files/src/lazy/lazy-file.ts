@@ -172,14 +172,19 @@ export class LazyFile {
     await this.#content.close(this.problem ?? 'the lazy file was closed');
   }
 
+  /** Stops the file for good and unpins its chunks. */
+  async release(): Promise<void> {
+    await this.stop();
+    await this.#content.release();
+  }
+
   /**
    * Removes the lazy file and its state. The complete file is left for `quarry fuse` to remove after its last reader
    * has closed it.
    */
   async remove(): Promise<void> {
     const { fileNames, states } = this.#deps;
-    await this.stop();
-    await this.#content.release();
+    await this.release();
     for (const pathOf of [lazyInfoPath, lazyHeadPath, lazyPacksPath])
       await fileNames.remove(pathOf(this.state.directory, this.#saved.name));
     await states.remove(this.state);

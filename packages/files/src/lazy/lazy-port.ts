@@ -128,6 +128,15 @@ export interface LinkService {
   findInstances?(file: LazyOwner & { readonly name: string }, abortOptions: AbortOptions): Promise<readonly string[]>;
 }
 
+export interface OpenedLazyFile {
+  readonly name: string;
+  /**
+   * Undoes `open` for a caller that is certain that its link does not exist and never will. Without this call, the
+   * chunks stay pinned for ten minutes. Has no effect if the owner existed before, or if the file was opened again.
+   */
+  cancel(): Promise<void>;
+}
+
 /**
  * Files that can be read before their chunks are cached on this host. Contract:
  * - A read of an incomplete file returns verified data of the raw image, or no data at all.
@@ -141,7 +150,7 @@ export interface LazyFiles {
    * Resolves once the file is readable and will survive a crash. `timeoutMs` is stored in `NAME.json`. Idempotent.
    * @throws LazyError; the errors of `ImageFile.describe`
    */
-  open(rawImage: RawImage, options: OpenOptions): Promise<{ name: string }>;
+  open(rawImage: RawImage, options: OpenOptions): Promise<OpenedLazyFile>;
   /** Registers the link service for a directory. */
   onComplete(directory: string, linkService: LinkService): void;
   /** Lists the files that are being filled or have not yet replaced their links. */

@@ -46,6 +46,18 @@ export async function openLazyFiles(deps: LazyFilesDeps, lifecycle: Lifecycle): 
     if ((await file.drop(label)) > 0) return;
     await file.remove().finally(() => files.delete(idOf(file)));
   };
+  /** Identifies the latest `open` call for each file. */
+  const lastOpens = new WeakMap<LazyFile, symbol>();
+  const cancelOpen = async (id: string, label: string, call: symbol): Promise<void> => {
+    const file = files.get(id);
+    if (!file || lastOpens.get(file) !== call) return;
+    if (file.state.owners.size > 1) return await drop(file, label);
+    // Unpin first, because removing the file's names fails if the disk writer is down.
+    await file
+      .release()
+      .then(() => drop(file, label))
+      .finally(() => files.delete(id));
+  };
   const fileDeps: LazyFileDeps = {
     ...deps,
     states: createLazyStates(deps.fileNames),
@@ -98,6 +110,7 @@ export async function openLazyFiles(deps: LazyFilesDeps, lifecycle: Lifecycle): 
       const name = rawImage.manifest.id;
       const id = lazyId(name, directory);
       const options = { signal: signal ? AbortSignal.any([signal, lifecycle.signal]) : lifecycle.signal };
+      const call = Symbol(label);
       const add = async (): Promise<void> => {
         const known = files.get(id);
         if (known?.state.isAbandoned && !known.isComplete) requireFullyCached(deps, rawImage);
@@ -107,6 +120,8 @@ export async function openLazyFiles(deps: LazyFilesDeps, lifecycle: Lifecycle): 
         const file =
           known ?? new LazyFile(fileDeps, { rawImage, directory, owners: new Map(), idleOwners: [], isDeleted: false });
         files.set(id, file);
+        if (isKnown) lastOpens.delete(file);
+        else lastOpens.set(file, call);
         try {
           if (file.isIdle && !idle) await checkSpace(deps, directory, [...incomplete(), file]);
           await listen();
@@ -121,7 +136,7 @@ export async function openLazyFiles(deps: LazyFilesDeps, lifecycle: Lifecycle): 
         file.wake();
       };
       await exclusively(id, add, options);
-      return { name };
+      return { name, cancel: () => exclusively(id, () => cancelOpen(id, label, call)) };
     },
     onComplete: (directory, linkService) => void linkServices.set(directory, linkService),
     findReaders: () => findLazyReaders(host.directories),

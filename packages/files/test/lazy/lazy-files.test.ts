@@ -58,6 +58,34 @@ test.for([false, true])(
   },
 );
 
+test.for([
+  ['an idle file', {}],
+  ['a file that is being filled', undefined],
+] as const)('makes the chunks of %s evictable as soon as its only owner cancels', async ([, idle]) => {
+  await using host = await createLazyHost(seeder);
+  const { daemon, directory } = host;
+  const opened = await daemon.files.open(plain, { directory, label: 'base', timeoutMs: 1000, idle });
+  await host.read(opened.name, 0, 5 * CHUNK);
+  await daemon.cache.evict(0);
+  expect(daemon.cache.usage().presentBytes).toBeGreaterThan(0);
+  await opened.cancel();
+  await daemon.cache.evict(0);
+  expect(daemon.cache.usage().presentBytes).toBe(0);
+  await expectNothingKept(host);
+});
+
+test.for(['base', 'other'])('keeps a canceled file that was also opened for the owner "%s"', async (label) => {
+  for (const canceled of [0, 1]) {
+    await using host = await createLazyHost(seeder);
+    const { daemon, directory } = host;
+    const openAs = (owner: string) => daemon.files.open(plain, { directory, label: owner, timeoutMs: 1000, idle: {} });
+    const opened = [await openAs('base'), await openAs(label)];
+    await opened[canceled]?.cancel();
+    expect((await daemon.cache.pins()).size).toBe(1);
+    await host.read(plain.manifest.id, 0, CHUNK);
+  }
+});
+
 test('serves correct data and delivers the file to every owner despite restarts, deletions and failures', async () => {
   const read = fc.record({ offset: fc.nat(rawImage.bytes.length - 1), length: fc.integer({ min: 1, max: 5 * CHUNK }) });
   const disruption = fc.constantFrom(

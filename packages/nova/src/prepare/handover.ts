@@ -29,7 +29,7 @@ interface NovaDownload extends Pick<RunOptions, 'excludeOthers'> {
 export function createHandover(
   writer: Pick<DiskWriter, 'place'>,
   { request, tokens, excludeOthers }: NovaDownload,
-  options: PlacingOptions,
+  options: Pick<PlacingOptions, 'onBuilt' | 'signal'>,
 ): Handover {
   return async (file, disk) => {
     // Block other downloads of this image. If Nova then opens its download file, this request must be Nova's.

@@ -20,9 +20,9 @@ import { openGlanceFallback, type GlanceFile } from './glance-fallback.ts';
 import type { Handover, HandoverResult } from './handover.ts';
 import type { DiskPlan } from './plan-disk.ts';
 import type { PreparerDeps } from './preparer-deps.ts';
-import { HEAD_BYTES, provideBaseFile } from './provide-base-file.ts';
+import { HEAD_BYTES, provideBaseFile, type WantedFile } from './provide-base-file.ts';
 
-export interface Unshelve extends DiskPlan, Pick<GlanceFile, 'origin'> {
+export interface Unshelve extends DiskPlan, Pick<GlanceFile, 'origin'>, Pick<WantedFile, 'mayBeLinked'> {
   /** Why no base file can be lazy on this host. Undefined if they can. */
   readonly lazyObstacle: string | undefined;
   /**
@@ -163,7 +163,7 @@ async function writeFiles(
   { unshelve, delta, handover }: { readonly unshelve: Unshelve; readonly delta: Delta; readonly handover: Handover },
   { download, signal }: StepOptions,
 ): Promise<HandoverResult> {
-  const { image, rawImage, instance } = unshelve;
+  const { image, rawImage, instance, mayBeLinked } = unshelve;
   const { backing, base, data, zeroed, changed, unchanged } = delta;
   await using snapshot = download.follow(openImageFile(deps, rawImage));
 
@@ -180,7 +180,7 @@ async function writeFiles(
   const disk = { instance, baseImage: backing?.image.ref, data, zeroed };
   const provided = await provideBaseFile(
     deps,
-    { image, rawImage, lazyObstacle, idle, prefill, download },
+    { image, rawImage, lazyObstacle, idle, prefill, download, mayBeLinked },
     (file) => handover(file, { ...disk, batches: readClusters(snapshot, changed, { signal }) }),
     { signal },
   );

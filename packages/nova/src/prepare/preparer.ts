@@ -114,22 +114,23 @@ async function placeFiles(
   plan: Plan,
   options: RunOptions & PlacingOptions & { readonly planMs: number },
 ): Promise<void> {
-  const { caller, origin, excludeOthers, onBuilt, planMs, signal } = options;
+  const { caller, origin, excludeOthers, onBuilt, hasBegun, planMs, signal } = options;
   const deps = { ...preparer.deps, baseImages: preparer.baseImages, notes: preparer.notes, planMs };
   const { clock, writer, observer } = deps;
   const startedAtMs = clock.now();
   const tokens = plan.kind === 'disk' ? tokensIn(caller.headers) : undefined;
   const handover = createHandover(writer, { request: plan.request, tokens, excludeOthers }, { onBuilt, signal });
+  const download = { origin, mayBeLinked: hasBegun };
 
   if (plan.kind === 'base-file') {
-    const { isLazy, fetchedBytes } = await provideBaseFile(deps, { ...plan, origin }, handover, { signal });
+    const { isLazy, fetchedBytes } = await provideBaseFile(deps, { ...plan, ...download }, handover, { signal });
     return observer.placedBase(plan.image, { isLazy, fetchedBytes, durationMs: clock.now() - startedAtMs });
   }
   // Nova can request the metadata several times, so look up the base image only now: once, and after the request that
   // Nova cannot do without. There is no timeout, because stock Nova would also wait for Glance.
   const named = downloadOf(plan.image).baseImage;
   const baseImage = named === undefined ? undefined : await options.findAllowed(imageRef(named), { signal });
-  const { unconfirmed, fetchedBytes } = await placeDisk(deps, { ...plan, baseImage, origin }, handover, { signal });
+  const { unconfirmed, fetchedBytes } = await placeDisk(deps, { ...plan, ...download, baseImage }, handover, { signal });
   if (unconfirmed) return observer.declined('disk');
   observer.preparedDisk(plan.image, { fetchedBytes, durationMs: clock.now() - startedAtMs });
 }

@@ -6,7 +6,7 @@ import type { IdleOptions } from '@quarry/files';
 import { novaLazyDirectory } from '@quarry/files/protocol';
 import type { GlanceImage, GlanceOrigin } from '@quarry/gateway';
 import { dataBytesOf } from '@quarry/image';
-import { errorCode, messageOf, type Abortable } from '@quarry/runtime';
+import { errorCode, messageOf, unlessAborted, within, type Abortable } from '@quarry/runtime';
 import type { BaseFile } from '../writer/disk-writer.ts';
 import { openGlanceFallback } from './glance-fallback.ts';
 import type { PreparerDeps } from './preparer-deps.ts';
@@ -32,6 +32,8 @@ export interface WantedFile extends Pick<WholeFileOptions, 'prefill'> {
    * lazy file does.
    */
   readonly download?: RunningDownload;
+  /** Whether the disk writer may have linked the file into `_base`, even if `place` has failed. Default: true. */
+  readonly mayBeLinked?: (() => boolean) | undefined;
 }
 
 export interface ProvidedFile<T> {
@@ -43,7 +45,8 @@ export interface ProvidedFile<T> {
 
 /**
  * Creates the base file of an image and calls `place` to hand it to the disk writer. The file is lazy if that is
- * requested and possible, and whole otherwise. A lazy file is closed automatically if no symlink to it appears.
+ * requested and possible, and whole otherwise. If `place` fails before the file can have been linked, its chunks
+ * become evictable at once, because Nova needs the space for its own download.
  * @throws the same errors as `downloadBaseFile` and `place`
  */
 export async function provideBaseFile<T>(
@@ -88,8 +91,8 @@ async function placeWholeFile<T>(
 
 /** Logs the reason and returns undefined if the base file must be whole. */
 async function placeLazyFile<T>(
-  { lazyFiles, logger, settings }: PreparerDeps,
-  { image: { ref: image }, rawImage, lazyObstacle, idle }: WantedFile,
+  { lazyFiles, clock, logger, settings, planMs }: PreparerDeps,
+  { image: { ref: image }, rawImage, lazyObstacle, idle, mayBeLinked }: WantedFile,
   place: (file: BaseFile) => Promise<T>,
   { signal }: Abortable,
 ): Promise<ProvidedFile<T> | undefined> {
@@ -108,7 +111,14 @@ async function placeLazyFile<T>(
     const placed = await place({ image, rawBytes: rawImage.manifest.imageBytes, name: opened.name, isLazy: true });
     return { placed, isLazy: true, fetchedBytes: 0 };
   } catch (error) {
-    if (errorCode(error) === 'WRITER_NO_LAZY_FILE') return decline(error);
+    const isUnreadable = errorCode(error) === 'WRITER_NO_LAZY_FILE';
+    if (!isUnreadable && mayBeLinked?.() !== false) throw error;
+    const cancelling = opened
+      .cancel()
+      .catch((cause: unknown) => logger.warn('cannot remove an unused lazy file', { image, error: cause }));
+    // A hung cache or disk writer must not delay Nova's download for long. The removal continues after the timeout.
+    await within(clock, planMs, signal, (options) => unlessAborted(cancelling, options)).catch(() => {});
+    if (isUnreadable) return decline(error);
     throw error;
   }
 }

@@ -35,6 +35,8 @@ type RunDeps = Pick<PreparerDeps, 'clock' | 'cacheLoss' | 'planMs'>;
 export interface PlacingOptions extends Abortable {
   /** Sends the response headers to Nova. After this call, the ordinary download is no longer possible. */
   readonly onBuilt: () => void;
+  /** Whether `onBuilt` has been called. Until then, the disk writer has not moved any file into place. */
+  readonly hasBegun: () => boolean;
 }
 
 interface Work {
@@ -62,7 +64,7 @@ export async function runPreparation(
     beginResponse();
   };
   try {
-    await work.place({ onBuilt, signal: AbortSignal.any([signal, stalled.signal]) });
+    await work.place({ onBuilt, hasBegun: () => hasBegun, signal: AbortSignal.any([signal, stalled.signal]) });
     return true;
   } catch (error) {
     const cannotFallBack = hasBegun || signal.aborted;
