@@ -7,10 +7,10 @@ const KEYSTONE_URI = /^Keystone uri=["']([^"']+)["']/i;
 const TOKENS = ['x-auth-token', 'x-service-token'];
 
 /**
- * Resolves shortly before the request's tokens expire. Glance validates a token only at the start of a request, so this
- * is the last chance to start any Glance request that will be needed later. Never resolves if Glance does not check
- * tokens. If the expiry time is unknown, the tokens are assumed to be valid for `assumedLifetimeMs` (by default,
- * indefinitely). Rejects with the signal's abort reason.
+ * Resolves shortly before the last usable token of a request expires (see `usableLifetimeOf`). Glance validates a token
+ * only at the start of a request, so this is the last chance to start any Glance request that will be needed later.
+ * Never resolves if Glance does not check tokens. If the expiry time is unknown, the tokens are assumed to be valid for
+ * `assumedLifetimeMs` (by default, indefinitely). Rejects with the signal's abort reason.
  */
 export async function tokenExpires(
   deps: GlanceDeps,
@@ -58,6 +58,21 @@ async function knownEnd(
   return endMs;
 }
 
+interface ValidToken {
+  readonly lifetimeMs: number;
+  /** Whether the token has the role that keystonemiddleware requires of a service token by default. */
+  readonly hasServiceRole: boolean;
+}
+
+/**
+ * Returns how long Glance will accept requests on behalf of the user. The user token is enough on its own, and Glance
+ * also accepts an expired user token together with a valid service token that has the service role.
+ */
+function usableLifetimeOf(user: ValidToken | undefined, service: ValidToken | undefined): number | undefined {
+  if (!user) return service?.lifetimeMs; // Glance has accepted this combination, whatever the role is called
+  return Math.max(user.lifetimeMs, service?.hasServiceRole ? service.lifetimeMs : 0);
+}
+
 /**
  * Returns the remaining lifetime of a request's tokens in milliseconds, which Keystone reports to a token's owner.
  * Returns Infinity if Glance does not check tokens, and undefined if the lifetime cannot be determined.
@@ -73,23 +88,23 @@ async function findTokenLifetime(deps: GlanceDeps, tokens: readonly string[]): P
     if (uri === undefined) return undefined;
     const keystone = upstream.at(uri.replace(/(\/v\d+(\.\d+)?)?\/*$/, ''));
     try {
-      const lifetimes: number[] = [];
+      const found: (ValidToken | undefined)[] = [];
       for (const token of tokens) {
         const tokenHeaders = ['X-Auth-Token', token, 'X-Subject-Token', token, 'Accept', 'application/json'];
         const path = '/v3/auth/tokens?nocatalog';
         const answer = await keystone.get({ path, rawHeaders: tokenHeaders, signal });
         const body = await upstream.readResponse(answer);
         const { token: issued } = JSON.parse(body.toString()) as {
-          readonly token?: { readonly expires_at?: string };
+          readonly token?: { readonly expires_at?: string; readonly roles?: readonly { readonly name?: string }[] };
         };
         // Prefer Keystone's clock, but fall back to the local one, because not every web server sends a `Date` header.
         const nowMs = Date.parse(answer.header('date') ?? '') || clock.wallMs();
-        lifetimes.push(Date.parse(issued?.expires_at ?? '') - nowMs);
+        const lifetimeMs = Date.parse(issued?.expires_at ?? '') - nowMs;
+        const hasServiceRole = issued?.roles?.some(({ name }) => name === 'service') === true;
+        // Keystone returns no details for an expired token.
+        found.push(Number.isNaN(lifetimeMs) ? undefined : { lifetimeMs, hasServiceRole });
       }
-      // Keystone returns no details for an expired user token, but Glance accepts it as long as the service token is
-      // valid.
-      const known = lifetimes.filter((lifetimeMs) => !Number.isNaN(lifetimeMs));
-      return known.length > 0 ? Math.min(...known) : undefined;
+      return usableLifetimeOf(found[0], found[1]);
     } finally {
       keystone.close();
     }

@@ -8,6 +8,7 @@ import { query } from './support/start-gateway.ts';
 import type { TestGateway } from './support/start-gateway.ts';
 
 const TOKEN = { 'x-auth-token': 'of-the-caller' };
+const BOTH_TOKENS = { ...TOKEN, 'x-service-token': 'of-nova' };
 
 interface Cloud {
   readonly glance: ScriptedGlance;
@@ -16,28 +17,43 @@ interface Cloud {
   readonly held: (() => void)[];
   /** Makes Glance reject all tokens from now on. */
   expire(): void;
+  /** Makes Glance reject requests with a service token from now on. */
+  expireServiceToken(): void;
 }
 
 /**
  * Starts a fake Glance with a Keystone that reports the given token lifetime. If the lifetime is undefined, Glance does
  * not advertise a Keystone URL.
  */
-async function startCloud(lifetimeSeconds: number | undefined, { holdsKeystone = false } = {}): Promise<Cloud> {
+async function startCloud(
+  lifetimeSeconds: number | undefined,
+  { holdsKeystone = false, serviceSeconds = 0, serviceRole = 'service' } = {},
+): Promise<Cloud> {
   let isExpired = false;
+  let isServiceExpired = false;
   const held: Cloud['held'] = [];
   const answer = (request: WireRequest): void => {
     if (request.target.startsWith('/v3/auth/tokens')) {
       const now = Date.UTC(2026, 0, 1);
-      const expires_at = new Date(now + (lifetimeSeconds ?? 0) * 1000).toISOString();
-      const body = JSON.stringify({ token: { expires_at } });
+      const isService = request.headers['x-subject-token'] === BOTH_TOKENS['x-service-token'];
+      const seconds = isService ? serviceSeconds : (lifetimeSeconds ?? 0);
+      if (seconds <= 0) return reply(request, '401 Unauthorized', [], '{"error":{"code":401}}');
+      const expires_at = new Date(now + seconds * 1000).toISOString();
+      const body = JSON.stringify({ token: { expires_at, roles: [{ name: isService ? serviceRole : 'member' }] } });
       const send = (): void => reply(request, '200 OK', [['Date', new Date(now).toUTCString()]], body);
       return holdsKeystone ? void held.push(send) : send();
     }
-    if (request.headers['x-auth-token'] !== undefined && !isExpired) return asGlance(request);
+    const isRejected = isExpired || (isServiceExpired && 'x-service-token' in request.headers);
+    if (request.headers['x-auth-token'] !== undefined && !isRejected) return asGlance(request);
     const keystone: [string, string] = ['WWW-Authenticate', `Keystone uri="${cloud.glance.url}"`];
     reply(request, '401 Unauthorized', lifetimeSeconds === undefined ? [] : [keystone]);
   };
-  const cloud = { ...(await start(answer, { reserveAfterMs: 0 })), held, expire: () => void (isExpired = true) };
+  const cloud = {
+    ...(await start(answer, { reserveAfterMs: 0 })),
+    held,
+    expire: () => void (isExpired = true),
+    expireServiceToken: () => void (isServiceExpired = true),
+  };
   return cloud;
 }
 
@@ -92,6 +108,43 @@ describe('token expiry during a download', () => {
     expect(heldRequests(cloud)).toBe(1);
     mayTake.resolve();
     expect((await answered).body.equals(bytes)).toBe(true);
+  });
+
+  it.each([
+    { userSeconds: 3600, serviceSeconds: 5, serviceRole: 'service', reserved: 0 },
+    { userSeconds: 5, serviceSeconds: 3600, serviceRole: 'service', reserved: 0 },
+    { userSeconds: 0, serviceSeconds: 3600, serviceRole: 'custom', reserved: 0 },
+    { userSeconds: 5, serviceSeconds: 3600, serviceRole: 'member', reserved: 1 },
+    { userSeconds: 5, serviceSeconds: 10, serviceRole: 'service', reserved: 1 },
+    { userSeconds: 0, serviceSeconds: 5, serviceRole: 'service', reserved: 1 },
+  ])(
+    'reserves $reserved responses if the user token lasts $userSeconds s and a $serviceRole token $serviceSeconds s',
+    async ({ userSeconds, reserved, ...service }) => {
+      const cloud = await startCloud(userSeconds, service);
+      const failing = Promise.withResolvers<never>();
+      cloud.gateway.images.onOpen = async (_, options) => openBroken(bytes, options, 131_072, () => failing.promise);
+      const answered = query(cloud.gateway.url, FILE, { headers: BOTH_TOKENS });
+      await until(() => cloud.glance.requests.filter(({ target }) => target.startsWith('/v3/auth')).length === 2);
+      await until(() => heldRequests(cloud) >= reserved);
+      // If the gateway had requested a reserved response, that request would reach Glance before these complete.
+      for (let turn = 0; turn < 5; turn += 1) await query(cloud.gateway.url, '/versions');
+      expect(heldRequests(cloud)).toBe(reserved);
+
+      if (reserved > 0) cloud.expire();
+      else if (service.serviceSeconds < userSeconds) cloud.expireServiceToken();
+      failing.reject(new Error('all peers are offline'));
+      expect((await answered).body.equals(bytes)).toBe(true);
+    },
+  );
+
+  it('reads from Glance with only the user token if the service token expires before the first byte', async () => {
+    const cloud = await startCloud(3600, { serviceSeconds: 5 });
+    cloud.gateway.images.onOriginRead = async () => {
+      cloud.expireServiceToken();
+      return { take: async () => {}, release() {} };
+    };
+    expect((await query(cloud.gateway.url, FILE, { headers: BOTH_TOKENS })).body.equals(bytes)).toBe(true);
+    expect((await query(cloud.gateway.url, FILE, { headers: BOTH_TOKENS })).status).toBe(401);
   });
 
   it('stops waiting for a seeder before the token expires', async () => {

@@ -2,6 +2,7 @@
 import type { ImageRef, DownloadClient } from '@quarry/content';
 import { CodedError, errorCode, setRecent, type Abortable } from '@quarry/runtime';
 import { downloadKey, type Exchange, type HandlerDeps } from '../exchange.ts';
+import { withUserTokenFallback } from '../glance/user-token-fallback.ts';
 import { endToEndHeaders } from '../headers.ts';
 import { tokenExpires } from '../token-expiry.ts';
 
@@ -55,15 +56,16 @@ export function downloadClientOf(deps: HandlerDeps, exchange: Exchange, ref: Ima
  * Resolves to true if Glance denies the request, so that the download proceeds and the client receives that denial.
  */
 async function requestFirstByte(
-  { upstream, throttle }: HandlerDeps,
+  deps: HandlerDeps,
   { request }: Exchange,
   ref: ImageRef,
   { signal }: Abortable,
 ): Promise<boolean> {
+  const upstream = withUserTokenFallback(deps.upstream);
   const headers = endToEndHeaders(request.rawHeaders, ['content-length', 'content-range', 'range']);
   const query = (range: readonly string[]) => {
     const probe = { method: 'GET', path: `/v2/images/${ref}/file`, rawHeaders: [...headers, ...range], signal };
-    return throttle.optional(probe, () => upstream.request(probe));
+    return deps.throttle.optional(probe, () => upstream.request(probe));
   };
   let answer = await query(['Range', 'bytes=0-0']);
   if (answer.status === 400) {

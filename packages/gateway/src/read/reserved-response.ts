@@ -9,9 +9,9 @@ import { tokenExpires } from '../token-expiry.ts';
 
 /**
  * A fallback response for a download that outlives its token. Glance validates a token only at the start of a request,
- * so the gateway sends the client's request to Glance shortly before the token expires, in case the download needs
- * Glance's data later. Because uWSGI closes connections that are not being read, the gateway slowly reads the response
- * into temporary files.
+ * so the gateway sends the client's request to Glance shortly before its last usable token expires, in case the download
+ * needs Glance's data later. Because uWSGI closes connections that are not being read, the gateway slowly reads the
+ * response into temporary files.
  */
 export interface ReservedResponse {
   /**

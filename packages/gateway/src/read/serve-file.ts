@@ -6,6 +6,7 @@ import { hasBody, writeHead, writeHeadOf, type Exchange, type HandlerDeps } from
 import { requestFromGlance, relayResponse, sendForClient, withLength } from '../forward.ts';
 import { isSameContent, probeImage, showImage, type ImageDetails } from '../glance/image-metadata.ts';
 import type { UpstreamResponse } from '../glance/upstream-messages.ts';
+import { withUserTokenFallback } from '../glance/user-token-fallback.ts';
 import { endToEndHeaders } from '../headers.ts';
 import type { GlanceImage, Preparation, Served } from '../ports.ts';
 import { sendError, writeBody } from '../ranges/write-body.ts';
@@ -25,7 +26,7 @@ type Allowed = AllowedRead & { readonly requestId: string | undefined };
  * and images are forwarded to Glance.
  */
 export class FileRequest {
-  readonly #deps: HandlerDeps;
+  #deps: HandlerDeps;
   readonly #exchange: Exchange;
   /** Values for the audit log. See `ServedDownload`. */
   readonly #audit = {
@@ -93,6 +94,8 @@ export class FileRequest {
     if (verdict.kind === 'pass') return this.#forwardToGlance(verdict.reason);
     this.#exchange.accept();
     this.#isAllowed = true;
+    // The download can outlive the service token.
+    this.#deps = { ...this.#deps, upstream: withUserTokenFallback(this.#deps.upstream) };
     this.#deps.images.noteCaller?.(read.image.ref, this.#exchange.caller);
     return { ...read, requestId: probe.header('x-openstack-request-id') };
   }
