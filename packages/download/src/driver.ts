@@ -214,8 +214,10 @@ export class Driver {
    */
   #isUsable(direct: DirectRead, offer: Observations['source']): boolean {
     const { origin, image, tuning } = this.#deps;
+    // Without range support, a new request would receive the same data again and probably stall at the same offset.
+    const isStalled = direct.hasBytes && this.#meter.originMs >= tuning.originStallMs && origin?.canRange(image);
     if (direct.failure) this.#noteFailure(direct.failure.error, offer);
-    else if (direct.hasBytes && this.#meter.originMs >= tuning.originStallMs) this.#deps.onProblem?.('IMAGE_STALLED');
+    else if (isStalled) this.#deps.onProblem?.('IMAGE_STALLED');
     else {
       const isBehind = this.#at - direct.position > MAX_BEHIND_BYTES && origin?.canRange(image) === true;
       return !isBehind && !direct.isEnded && !direct.hasPassed(this.#at);

@@ -9,6 +9,7 @@ import {
   image,
   start,
   asGlance,
+  head,
   isData,
   withData,
   rangesOf,
@@ -319,6 +320,49 @@ describe('failover during a download', () => {
     await advanceSeconds(20, clock);
     expect((await answered).body.equals(bytes)).toBe(true);
     expect(rangesOf(glance)).toEqual(['bytes=131072-300000', 'bytes=196608-300000']);
+  });
+
+  it.each([0.2, 0.45, 0.9])(
+    'reads less than two copies from a store without ranges that ends each response after about %d of the image',
+    async (fraction) => {
+      let sentBytes = 0;
+      const { gateway } = await start(
+        withData((request, n) => {
+          if (request.headers['range'] !== undefined) return reply(request, '400 Bad Request', []);
+          // Each response gets slightly further, as can happen with a proxy that limits the duration of requests.
+          const sent = bytes.subarray(0, Math.floor(fraction * bytes.length) + 100 * n);
+          sentBytes += sent.length;
+          head(request);
+          request.socket.end(sent);
+        }),
+        { download: { retryMs: 1 } },
+      );
+      expect((await query(gateway.url, FILE)).isWhole).toBe(false);
+      expect(sentBytes).toBeLessThan(2 * bytes.length);
+      expect(gateway.served).toMatchObject([{ message: expect.stringContaining('timeouts of any proxy') }]);
+    },
+  );
+
+  it('restarts a stalled response from a store without ranges only once, and then waits for it', async () => {
+    const clock = createVirtualClock();
+    const stalled: WireRequest[] = [];
+    const { gateway } = await start(
+      withData((request) => {
+        if (request.headers['range'] !== undefined) return reply(request, '400 Bad Request', []);
+        stalled.push(request);
+        head(request);
+        request.socket.write(bytes.subarray(0, 200_000));
+      }),
+      { clock, download: { originStallMs: 5000 } },
+    );
+    const answered = query(gateway.url, FILE);
+    await until(() => gateway.images.origin.takenBytes === 200_000);
+    await advanceSeconds(6, clock);
+    await until(() => gateway.images.origin.takenBytes === 400_000);
+    await advanceSeconds(60, clock);
+    expect(stalled).toHaveLength(2);
+    stalled[1]?.socket.write(bytes.subarray(200_000));
+    expect((await answered).body.equals(bytes)).toBe(true);
   });
 
   it('aborts the download only after Glance has been unresponsive for the entire idle timeout', async () => {

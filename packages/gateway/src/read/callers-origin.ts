@@ -31,7 +31,7 @@ interface Opened {
 
 /**
  * The download fails once this many full-image responses have been interrupted without getting further than an earlier
- * attempt.
+ * attempt. Without range requests, it also fails once the interrupted responses add up to the size of the image.
  */
 const MAX_WASTED_RESPONSES = 2;
 /** A series of range requests fetches the image's metadata at most once in this interval. */
@@ -52,7 +52,7 @@ export function createCallersOrigin(
   let canRange = true;
   let checkedAtMs = -Infinity;
   // These counters are shared by a preparation and the download that follows it.
-  const breaks = { furthestBytes: 0, wastedResponses: 0 };
+  const breaks = { furthestBytes: 0, wastedResponses: 0, totalBytes: 0 };
 
   const requestFirst = async (requesting: Exchange): Promise<Opened> => {
     const answer = await requestFromGlance(deps, requesting, true);
@@ -104,8 +104,11 @@ export function createCallersOrigin(
       if (answers.delete(bytes) && !answer?.recycle?.(bytes)) freeBuffer(bytes);
     },
     async *open(_, { offset = 0, length = allowed.image.imageBytes - offset, signal = exchange.signal, onSkip } = {}) {
-      if (breaks.wastedResponses >= MAX_WASTED_RESPONSES) {
-        const message = `Glance repeatedly interrupted the download of image ${allowed.image.ref}. Check the Glance log`;
+      if (
+        breaks.wastedResponses >= MAX_WASTED_RESPONSES ||
+        (!canRange && breaks.totalBytes >= allowed.image.imageBytes)
+      ) {
+        const message = `Glance repeatedly interrupted the download of image ${allowed.image.ref}. Check the Glance log, and the timeouts of any proxy in front of Glance`;
         throw new GatewayError('GATEWAY_GLANCE_TRUNCATED', message);
       }
       const { answer, skipBytes } = await query({ offset, length }, signal);
@@ -130,6 +133,7 @@ export function createCallersOrigin(
         const reachedBytes = answer.status === 200 ? offset + at : 0;
         if (reachedBytes > 0 && reachedBytes <= breaks.furthestBytes) breaks.wastedResponses += 1;
         breaks.furthestBytes = Math.max(breaks.furthestBytes, reachedBytes);
+        breaks.totalBytes += reachedBytes;
         if (isCodedError(cause) && cause.canRetry) throw cause;
         const message = `Glance interrupted the download of image ${allowed.image.ref}: ${messageOf(cause)}`;
         throw new GatewayError('GATEWAY_GLANCE_TRUNCATED', message, { canRetry: true });
