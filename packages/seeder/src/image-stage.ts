@@ -2,7 +2,7 @@
 import { shareOwnerOf } from './fair-share.ts';
 import type { Settling } from './settling.ts';
 import { evaluateImage, type WatchPolicy } from './watch-policy.ts';
-import { isPrivate, type ListedImage, type WatchedImage } from './watch-state.ts';
+import { isPrivate, type ListedImage, type WatchedImage, type WatchProblem } from './watch-state.ts';
 
 /** An image is skipped after this many failed reads that were caused by the image itself. */
 export const MAX_ATTEMPTS = 8;
@@ -11,6 +11,10 @@ export const MAX_ATTEMPTS = 8;
  * progress.
  */
 export const AWAITED_ATTEMPTS = 3;
+/** An image is skipped once failed reads have cost this multiple of its size. */
+const MAX_WASTE = 1;
+/** The most that one failed response counts toward `MAX_WASTE`, so that a single failure is always retried. */
+const RESPONSE_WASTE = MAX_WASTE / 2;
 /** Linear backoff step per failure, used while hosts are still waiting for the image. */
 const AWAITED_BACK_OFF_MS = 3000;
 /** Initial backoff delay, which doubles after each failure. */
@@ -33,20 +37,55 @@ export interface ReadFailure {
   readonly awaitsStore?: boolean;
   /** Whether Glance denied this seeder's account access to the image data. */
   readonly isForbidden?: boolean;
+  /** Bytes that the origin sent in this attempt. */
+  readonly readBytes?: number;
+  /** Number of responses that were interrupted and could not be resumed. */
+  readonly lostResponses?: number;
   readonly wallMs: number;
 }
 
-export function afterFailure(image: WatchedImage, failure: ReadFailure): WatchedImage {
+/**
+ * Returns the cost of a failed attempt, in multiples of the image size. An interrupted background read counts in full
+ * however short it was: no host needs the image yet, and the store has sent more data than the seeder has received.
+ */
+function wasteOf({ imageBytes, isAwaited }: WatchedImage, { readBytes = 0, lostResponses = 0 }: ReadFailure): number {
+  const maxWaste = Math.max(1, lostResponses) * RESPONSE_WASTE;
+  return lostResponses > 0 && !isAwaited ? maxWaste : Math.min(maxWaste, readBytes / Math.max(1, imageBytes));
+}
+
+export function hasWastedImageSize({ waste = 0 }: WatchedImage): boolean {
+  return waste >= MAX_WASTE;
+}
+
+/** A tenant's unreadable image is no reason to alert the operator, unless it has wasted the store's bandwidth. */
+function problemAfterGivingUp(image: WatchedImage): WatchProblem | undefined {
+  return hasWastedImageSize(image) || shareOwnerOf(image) === undefined ? 'read-failed' : undefined;
+}
+
+/** `read` is the image's entry at the start of the attempt. */
+export function afterFailure(known: WatchedImage, read: WatchedImage, failure: ReadFailure): WatchedImage {
   const { message, isCausedByImage, awaitsStore = false, isForbidden, wallMs } = failure;
+  const earlierWaste = known.waste ?? 0;
+  const waste = earlierWaste + wasteOf(known, failure);
+  const image = { ...known, waste };
   const ownFailures = (image.attempts > 0 ? (image.ownFailures ?? 0) : 0) + Number(isCausedByImage);
-  if (ownFailures >= MAX_ATTEMPTS)
+  const isWasteful = waste > earlierWaste && hasWastedImageSize(image);
+  if (isWasteful || ownFailures >= MAX_ATTEMPTS) {
+    // A read for a waiting host is not throttled, so it may succeed where the background reads have failed. After
+    // that, the delay doubles with each wasted response.
+    const mayRetryNow = !read.isAwaited && !hasWastedImageSize(known);
+    const doublings = Math.max(0, waste - MAX_WASTE) / RESPONSE_WASTE;
     return {
       ...image,
       attempts: MAX_ATTEMPTS,
       stage: 'skipped',
       reason: `gave up after repeated read failures: ${message}`,
+      problem: problemAfterGivingUp(image),
+      isAwaited: false,
       notBeforeMs: 0,
+      retryAtMs: mayRetryNow ? wallMs : wallMs + MAX_BACK_OFF_MS * 2 ** doublings,
     };
+  }
   // Attempts made during a store outage do not count against the reads that follow it.
   const earlier = image.awaitsStore && isCausedByImage ? ownFailures - 1 : image.attempts;
   const attempts = Math.min(MAX_ATTEMPTS - 1, earlier + 1);
@@ -131,6 +170,8 @@ export function evaluated(
     format: listed.format,
     createdAtMs: listed.createdAtMs,
     minSpaceBytes: isSame ? known.minSpaceBytes : undefined,
+    waste: isSame ? known.waste : undefined,
+    retryAtMs: isSame ? known.retryAtMs : undefined,
     stage: 'skipped',
     reason,
     isRequested,
@@ -157,7 +198,8 @@ export function evaluated(
   if (isSame && (known.stage === 'queued' || (known.notBeforeMs > wallMs && !asked.isRequested)))
     return { ...known, ...facts, isRequested, isTaken };
   // Do not requeue unchanged data, because the read would fail again.
-  if (isSame && known.attempts >= MAX_ATTEMPTS) return { ...base, reason: known.reason };
+  if (isSame && known.attempts >= MAX_ATTEMPTS)
+    return { ...base, reason: known.reason, problem: problemAfterGivingUp(base) };
   return queuedWith(base, reason, wallMs);
 }
 

@@ -18,6 +18,8 @@ export type SeederErrorCode =
   | 'SEEDER_NOT_NEEDED'
   /** The seeder's cache has no space for an image or its raw image. */
   | 'SEEDER_NO_SPACE'
+  /** The transfer of an image from the Glance store was interrupted, and the store cannot resume it. */
+  | 'SEEDER_READ_INTERRUPTED'
   /** Two files to be seeded have the same name. */
   | 'SEEDER_DUPLICATE_NAME'
   /** The image was deleted or deactivated, so the seeder does not sign it. */

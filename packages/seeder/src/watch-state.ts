@@ -53,7 +53,7 @@ export interface ListedImage {
 export type WatchStage = 'queued' | 'seeded' | 'skipped';
 
 /** Why an image is skipped even though hosts need it. `quarry status` shows a warning for these. */
-export type WatchProblem = 'no-capacity' | 'no-hash';
+export type WatchProblem = 'no-capacity' | 'no-hash' | 'read-failed';
 
 /** An image as of the latest listing, together with its state on this seeder. */
 export interface WatchedImage {
@@ -102,6 +102,10 @@ export interface WatchedImage {
   readonly attempts: number;
   /** How many of the failed `attempts` were caused by the image itself. */
   readonly ownFailures?: number | undefined;
+  /** What failed reads of this content have cost the origin, in multiples of the image size. See `wasteOf`. */
+  readonly waste?: number | undefined;
+  /** With the problem `read-failed`: the Unix time from which a host's request triggers one more read. */
+  readonly retryAtMs?: number | undefined;
   /** Number of attempts that timed out because hosts did not send the data they had offered. */
   readonly lateOffers?: number | undefined;
   /** See `ReadFailure`. */
@@ -178,6 +182,8 @@ const imageSchema: Schema<WatchedImage> = v.looseObject({
   createdAtMs: v.optional(finite),
   isRequested: v.optional(v.boolean()),
   backgroundBytes: v.optional(finite),
+  waste: v.optional(finite),
+  retryAtMs: v.optional(finite),
   shelvedOn: v.optional(v.object({ host: v.string(), group: v.string() })),
   updatedAtMs: orNone(finite),
   seeded: orNone(v.object({ content: v.string(), dedupScope: orNone(textAs<DedupScope>()), atMs: finite })),

@@ -62,6 +62,8 @@ export interface WatchTable {
   request(ref: ImageRef, demand: 'await' | 'offer'): boolean;
   /** Requeues a postponed image because a host has capacity for a replica. */
   resume(ref: ImageRef, wallMs: number): void;
+  /** Requeues an image that is skipped because of failed reads, if `WatchedImage.retryAtMs` has passed. */
+  retryForHost(ref: ImageRef, wallMs: number): void;
   /** Adds to `WatchedImage.backgroundBytes`. */
   readInBackground(ref: ImageRef, bytes: number): void;
   noteShelvedOn(ref: ImageRef, shelvedOn: WatchedImage['shelvedOn']): void;
@@ -83,8 +85,8 @@ export interface WatchTable {
   /** Reports that an image was read. If it changed during the read, it stays in the queue. */
   seeded(read: WatchedImage, wallMs: number): void;
   /**
-   * Reports a failed read. After too many failures caused by the image itself, the image is skipped until it changes or
-   * an operator retries it.
+   * Reports a failed read. After too many failures caused by the image itself, or once the failed reads add up to its
+   * size, the image is skipped until it changes, an operator retries it, or `retryForHost` requeues it.
    */
   failed(read: WatchedImage, why: ReadFailure): void;
   /** Reports that this host lost a seeded image, which queues it to be read again. */
@@ -162,6 +164,11 @@ export function createWatchTable(initial: WatchState, policy: WatchPolicy): Watc
       if (known?.stage === 'skipped' && known.notBeforeMs > 0)
         put(queuedWith(known, 'a host will store a replica of the image', wallMs));
     },
+    retryForHost(ref, wallMs) {
+      const known = images.get(ref);
+      if (known?.problem === 'read-failed' && wallMs >= (known.retryAtMs ?? 0))
+        put(queuedWith(known, 'a host needs the image', wallMs));
+    },
     readInBackground(ref, bytes) {
       const known = images.get(ref);
       if (known) put({ ...known, backgroundBytes: Math.min(known.imageBytes, (known.backgroundBytes ?? 0) + bytes) });
@@ -195,6 +202,8 @@ export function createWatchTable(initial: WatchState, policy: WatchPolicy): Watc
       put({
         ...known,
         seeded,
+        waste: undefined,
+        retryAtMs: undefined,
         isRequested: known.isRequested === true || isPrivate(read),
         ...(isLatest && known.stage === 'queued'
           ? { stage: 'seeded', attempts: 0, notBeforeMs: 0, isAwaited: false }
@@ -203,7 +212,7 @@ export function createWatchTable(initial: WatchState, policy: WatchPolicy): Watc
     },
     failed(read, why) {
       const known = images.get(read.ref);
-      if (known?.stage === 'queued' && known.content === read.content) put(afterFailure(known, why));
+      if (known?.stage === 'queued' && known.content === read.content) put(afterFailure(known, read, why));
     },
     lost(ref, wallMs) {
       const known = images.get(ref);

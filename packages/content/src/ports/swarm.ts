@@ -132,6 +132,8 @@ export type SeederObstacle =
   | 'no-capacity'
   /** No download is waiting, and the seeder has already read the image once in the background. */
   | 'already-read'
+  /** The seeder has stopped reading the image, because its failed reads add up to the image's size. */
+  | 'read-failed'
   /** The cause is the image's own state or content. */
   | 'image';
 

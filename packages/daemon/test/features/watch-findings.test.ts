@@ -16,3 +16,12 @@ test('a seeder warns about failed polls, repeatedly failed reads and suspended d
     })),
   );
 });
+
+test('a seeder keeps warning about an image that it has stopped reading', () => {
+  const images = [
+    { ...queued(8), stage: 'skipped', problem: 'read-failed', reason: 'interrupted after 15 s' } as const,
+  ];
+  expect(watchFindings({ suspended: undefined, lastPass: pass, images })).toMatchObject([
+    { message: expect.stringContaining('interrupted after 15 s'), advice: expect.stringContaining('proxy') },
+  ]);
+});

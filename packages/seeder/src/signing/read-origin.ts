@@ -2,7 +2,15 @@
 import type { Manifest, Origin } from '@quarry/content';
 import { getDescriptors } from '@quarry/download';
 import { ingestImage, openSparse, type IngestProgress, type SparseSource } from '@quarry/image';
-import { isCodedError, type BufferPool, type Clock } from '@quarry/runtime';
+import {
+  errorCode,
+  formatBytes,
+  formatDuration,
+  isCodedError,
+  messageOf,
+  type BufferPool,
+  type Clock,
+} from '@quarry/runtime';
 import { SeederError } from '../seeder-error.ts';
 import { mapManifest } from './map-manifest.ts';
 import { reserveForChunking, type FollowChunking } from './reserve-space.ts';
@@ -14,7 +22,7 @@ import type { Job, SignedImage, SigningDeps } from './signing-port.ts';
  */
 const RESUME = { maxTries: 8, pauseMs: 500 };
 
-/** @throws SeederError SEEDER_NOT_NEEDED, SEEDER_NO_SPACE; the errors of `ingestImage` */
+/** @throws SeederError SEEDER_NOT_NEEDED, SEEDER_NO_SPACE, SEEDER_READ_INTERRUPTED; the errors of `ingestImage` */
 export async function chunkFromOrigin(deps: SigningDeps, job: Job): Promise<SignedImage> {
   const { image, signal, confirm, discardOnFailure, progress } = job;
   const { ref, dedupScope, imageBytes, hash: expectedHash } = image;
@@ -31,13 +39,13 @@ export async function chunkFromOrigin(deps: SigningDeps, job: Job): Promise<Sign
     followChunking = await reserveForChunking(job, progress.leftBytes);
     return await ingestImage(deps, { ...source, ref, dedupScope, imageBytes, expectedHash, pool }, options);
   }).catch((error: unknown) => {
-    // `ingestImage` wraps errors from `pace` as source failures, so unwrap them.
+    // `ingestImage` wraps errors from `pace` and `resuming` as source failures, so unwrap them.
     throw error instanceof Error && error.cause instanceof SeederError ? error.cause : error;
   });
   return { manifest, method: 'chunked', newBytes: report.newBytes };
 }
 
-/** @throws the errors of `mapManifest` */
+/** @throws SeederError SEEDER_READ_INTERRUPTED; the errors of `mapManifest` */
 export async function mapOntoOrigin(deps: SigningDeps, job: Job, manifest: Manifest): Promise<void> {
   const { signal } = job;
   const image = { manifest, descriptors: await getDescriptors(deps, manifest, { searchMs: 0, signal }) };
@@ -112,6 +120,8 @@ async function readNow<T>(
 /**
  * Wraps an origin so that interrupted streams resume, provided that it supports range requests. For `onSkip`, see
  * `Origin.open`.
+ * @throws SeederError SEEDER_READ_INTERRUPTED, whose `details.lostResponses` counts the responses that returned data in
+ *   vain. That can be two, because the origin may have to start over before it knows that it has no range support.
  */
 function resuming(origin: Origin, clock: Clock, onSkip: (bytes: number) => Promise<void>): Origin {
   return {
@@ -119,10 +129,18 @@ function resuming(origin: Origin, clock: Clock, onSkip: (bytes: number) => Promi
     async *open(image, options = {}) {
       const { offset = 0, length = image.imageBytes - offset, signal } = options;
       let doneBytes = 0;
+      let lostResponses = 0;
+      let interruption: { readonly error: unknown; readonly afterMs: number } | undefined;
       for (let tries = 0; ; ) {
+        let firstByteAtMs: number | undefined;
+        const skip = (bytes: number): Promise<void> => {
+          firstByteAtMs ??= clock.now();
+          return onSkip(bytes);
+        };
         try {
           const rest = { offset: offset + doneBytes, length: length - doneBytes };
-          for await (const bytes of origin.open(image, { ...options, ...rest, onSkip })) {
+          for await (const bytes of origin.open(image, { ...options, ...rest, onSkip: skip })) {
+            firstByteAtMs ??= clock.now();
             doneBytes += bytes.length;
             tries = 0;
             yield bytes;
@@ -131,6 +149,16 @@ function resuming(origin: Origin, clock: Clock, onSkip: (bytes: number) => Promi
         } catch (error) {
           tries += 1;
           const isBreak = isCodedError(error) && error.canRetry && offset + doneBytes > 0 && doneBytes < length;
+          if (isBreak && firstByteAtMs !== undefined) {
+            lostResponses += 1;
+            interruption = { error, afterMs: clock.now() - firstByteAtMs };
+          }
+          if (interruption && !origin.canRange(image) && (isBreak || errorCode(error) === 'ORIGIN_NO_RANGE')) {
+            const where = `${formatDuration(interruption.afterMs)}, at ${formatBytes(offset + doneBytes)} of ${formatBytes(image.imageBytes)}`;
+            const message = `the transfer from Glance was interrupted after ${where}, and the store cannot resume it (${messageOf(interruption.error)})`;
+            const more = { cause: interruption.error, details: { lostResponses }, canRetry: true };
+            throw new SeederError('SEEDER_READ_INTERRUPTED', message, more);
+          }
           if (!isBreak || !origin.canRange(image) || tries > RESUME.maxTries) throw error;
           await clock.sleep(tries * RESUME.pauseMs, { signal });
         }

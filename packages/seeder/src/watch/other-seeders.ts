@@ -2,6 +2,7 @@
 import type { ImageKey, PeerId } from '@quarry/content';
 import type { SeederCalls, SignRequest } from '@quarry/download';
 import type { Abortable, Logger } from '@quarry/runtime';
+import { SeederError } from '../seeder-error.ts';
 
 export interface SeedersDeps {
   readonly swarm: Pick<SeederCalls, 'seedersFor' | 'askSeeder'>;
@@ -12,6 +13,8 @@ export interface SeedersDeps {
 /**
  * Whether a seeder that precedes this one in the image's seeder order is about to sign the image. With `isAwaited`,
  * that seeder is asked to prioritize it.
+ * @throws SeederError SEEDER_READ_INTERRUPTED if that seeder has given up after interrupted reads, which this seeder
+ *   must not repeat in the background
  */
 export async function isSignedEarlier(
   { swarm, self }: SeedersDeps,
@@ -23,13 +26,18 @@ export async function isSignedEarlier(
     if (seeder === self.peer) break;
     // Assume that an unresponsive seeder is busy. One that has actually failed is soon removed from the cluster
     // membership.
-    const { state } = await swarm.askSeeder(seeder, { kind, key }, options).catch(() => ({ state: 'working' }));
-    if (state === 'working' || state === 'signed') return state === 'working';
+    const answer = await swarm.askSeeder(seeder, { kind, key }, options).catch(() => undefined);
+    if (!answer || answer.state === 'working') return true;
+    if (answer.state === 'signed') return false;
+    if (answer.obstacle === 'read-failed' && !isAwaited)
+      throw new SeederError('SEEDER_READ_INTERRUPTED', `another seeder ${answer.reason}`, {
+        details: { lostResponses: 2 },
+      });
   }
   return false;
 }
 
-/** Asks the other seeders to adopt a private image instead of reading it in the background. Never rejects. */
+/** Asks the other seeders to adopt an image instead of reading it in the background. Never rejects. */
 export async function requestAdoption(
   { swarm, self, logger }: SeedersDeps,
   { key, wasReadInBackground }: Pick<SignRequest, 'key' | 'wasReadInBackground'>,

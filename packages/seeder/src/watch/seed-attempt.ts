@@ -21,7 +21,7 @@ export interface AttemptDeps {
   ) => Promise<boolean>;
   /**
    * Called for a private image that other seeders do not need to read, because this seeder has signed it or a host is
-   * reading it from the origin.
+   * reading it from the origin. Also called for an image that other seeders may have given up on.
    */
   readonly onHandled: (key: ImageKey) => void;
   readonly metrics: WatchMetrics;
@@ -34,6 +34,8 @@ export interface SeedAttempt extends Omit<SeedOptions, 'minSpaceBytes' | 'mayRet
   readonly image: WatchedImage;
   /** Whether hosts are waiting and the Glance store has not sent any data yet. */
   readonly awaitsStore: () => boolean;
+  /** Bytes that this attempt has read from the origin. */
+  readonly readBytes: () => number;
   /** Whether this attempt has read from the Glance store with no download waiting. */
   readonly hasReadInBackground: () => boolean;
   readonly isForReplica: () => boolean;
@@ -87,6 +89,8 @@ export function createSeedAttempts(deps: AttemptDeps): (attempt: SeedAttempt) =>
         isCausedByImage,
         awaitsStore,
         isForbidden,
+        readBytes: attempt.readBytes(),
+        lostResponses: isCodedError(error) ? Number(error.details.lostResponses ?? 0) : 0,
         wallMs: clock.wallMs(),
       });
       logger.warn('image not seeded', { image: image.ref, name: image.name, error });
@@ -116,7 +120,7 @@ async function seed(deps: AttemptDeps, attempt: SeedAttempt): Promise<boolean> {
     if (attempt.hasReadInBackground()) table.readInBackground(ref, imageBytes);
     metrics.count('quarry_watch_signed_images_total', 1, { method });
     logger.info('image seeded', { image: ref, name, reason, method, bytes: imageBytes });
-    if (key && isPrivate(image) && method !== 'adopted') onHandled(key);
+    if (key && (isPrivate(image) || image.retryAtMs !== undefined) && method !== 'adopted') onHandled(key);
   }
   // If the image was deleted during the read, it is no longer in the table and no later listing would clean up the new
   // record, so drop it now.

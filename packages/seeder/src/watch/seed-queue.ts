@@ -105,7 +105,7 @@ export function createSeedQueue(
       table.find(ref)?.isAwaited === true &&
       waiters.downloads().some((awaited) => awaited === ref || table.find(awaited)?.baseImage === ref);
     const facts = { image, offers: tried, demand, awaitsStore, isForReplica, hasReadInBackground, hasDownload };
-    if (await attempt({ ...facts, onRead, signal })) unsaved += 1;
+    if (await attempt({ ...facts, onRead, readBytes: () => read.doneBytes, signal })) unsaved += 1;
     if (!hasReadInBackground() && (unsaved === 0 || unsaved * IMAGES_PER_UNSAVED_READ < table.size())) return;
     unsaved = 0;
     await save();

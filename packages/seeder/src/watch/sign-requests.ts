@@ -9,7 +9,7 @@ import type { ImageRef, OriginImage, PeerId } from '@quarry/content';
 import type { SignAnswer, SignRequest } from '@quarry/download';
 import { createExpiringMap, type Abortable } from '@quarry/runtime';
 import { followsBase } from '../fair-share.ts';
-import { AWAITED_ATTEMPTS } from '../image-stage.ts';
+import { AWAITED_ATTEMPTS, hasWastedImageSize } from '../image-stage.ts';
 import type { Signing } from '../signing/signing-port.ts';
 import type { RawImageBuilder, RawImageObstacle } from '../raw-images/raw-image-port.ts';
 import { isPrivate, type WatchedImage } from '../watch-state.ts';
@@ -83,6 +83,7 @@ export function createSignRequests(deps: SignRequestsDeps, { signal }: Abortable
     if (request.wasReadInBackground) table.readInBackground(ref, key.imageBytes);
     if (kind === 'replica') return await handleReplicaRequest(key);
     if (table.find(ref)?.stage === 'seeded') await checkSeeded(kind, ref);
+    if (['await', 'refill', 'offer', 'adopt'].includes(kind)) table.retryForHost(ref, clock.wallMs());
 
     const known = table.find(ref);
     // Do not respond with `gone` based on the table alone, because the host would delete its chunks. Glance is queried
@@ -91,6 +92,7 @@ export function createSignRequests(deps: SignRequestsDeps, { signal }: Abortable
     if (known.stage === 'seeded') return awaitsRawImage(deps, request) ? QUEUED : signedVerdict(deps, request);
     const hasChanged = noteRequest(deps, request, known, from.peer);
     const image = table.queued.get(ref);
+    if (!image && hasWastedImageSize(known)) return { state: 'refused', reason: known.reason, obstacle: 'read-failed' };
     if (!image) return { state: 'refused', reason: known.reason, obstacle: listed.has(ref) ? undefined : 'image' };
     if (hasChanged || !wasQueued) queue.start();
     return queuedVerdict(deps, image, from.peer);

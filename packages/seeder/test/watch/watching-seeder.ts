@@ -21,6 +21,8 @@ interface WatchSettings {
   readonly cacheMaxBytes?: number;
   readonly everyMs?: number;
   readonly needsReplicaHost?: boolean;
+  /** The cluster's seeders. By default, this seeder is the only one. */
+  readonly swarm?: WatcherDeps['swarm'];
 }
 
 export function seedServiceOf(
@@ -59,6 +61,7 @@ export function watcherOf(
     saved = emptyState,
     everyMs = 0,
     needsReplicaHost = false,
+    swarm,
   }: WatchSettings,
 ): Watcher {
   const peer = 'seeder' as PeerId;
@@ -70,7 +73,11 @@ export function watcherOf(
       table: createWatchTable(saved, policy),
       file: { async save() {} },
       self: { peer },
-      swarm: { seedersFor: () => [peer], askSeeder: () => Promise.reject(new Error('there is no other seeder')) },
+      swarm: swarm ?? {
+        seedersFor: () => [peer],
+        askSeeder: () => Promise.reject(new Error('there is no other seeder')),
+      },
+      ...(swarm && { hasPeers: async () => true }),
       labels: { note() {} },
       isPaused: () => false,
     },
@@ -95,7 +102,7 @@ function createGlance() {
   const hidden = new Set<ImageRef>();
   const use = { lookups: 0, presences: 0, lists: 0, opened: [] as ImageRef[] };
   /** Each entry of `breaksAfter` truncates one response after that many bytes. */
-  const link = { sentBytes: 0, breaksAfter: [] as number[], hasRanges: true };
+  const link = { sentBytes: 0, breaksAfter: [] as number[], hasRanges: true, isCorrupt: false };
   const faults: { lookup?: Error; read?: Error; readWaitsFor?: Promise<void>; duringList?: () => Promise<unknown> } =
     {};
   const isShown = (ref: ImageRef): boolean => records.has(ref) && !hidden.has(ref);
@@ -120,7 +127,7 @@ function createGlance() {
       for await (const bytes of files.open(image, options)) {
         const sent = bytes.subarray(0, endsAt - link.sentBytes);
         link.sentBytes += sent.length;
-        if (sent.length > 0) yield sent;
+        if (sent.length > 0) yield link.isCorrupt ? sent.map((byte) => ~byte) : sent;
         if (sent.length < bytes.length)
           throw new CodedError('ORIGIN_TRUNCATED', 'the response was truncated', { canRetry: true });
       }

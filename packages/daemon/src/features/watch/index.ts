@@ -154,6 +154,12 @@ export function watchFindings({
       `this seeder has repeatedly failed to read ${counted(failing.length, 'image')}, for example ${failing[0].ref}: ${failing[0].reason}`,
       'Run "quarry watch --stage queued" to list them. After fixing the cause, run "quarry watch now".',
     ]);
+  const abandoned = images.filter(({ problem }) => problem === 'read-failed');
+  if (abandoned[0])
+    problems.push([
+      `this seeder has stopped reading ${counted(abandoned.length, 'image')}, for example ${abandoned[0].ref}: ${abandoned[0].reason}`,
+      'If a proxy in front of Glance limits the duration of requests, raise its timeout or this seeder\'s read rate (watch.bytesPerSecond, "quarry limits"). After fixing the cause, run "quarry watch now".',
+    ]);
   for (const { problem, cause, advice } of SKIPS) {
     const skipped = images.filter((image) => image.problem === problem);
     if (skipped[0])
