@@ -164,11 +164,7 @@ export function createWatchTable(initial: WatchState, policy: WatchPolicy): Watc
       if (known?.stage === 'skipped' && known.notBeforeMs > 0)
         put(queuedWith(known, 'a host will store a replica of the image', wallMs));
     },
-    retryForHost(ref, wallMs) {
-      const known = images.get(ref);
-      if (known?.problem === 'read-failed' && wallMs >= (known.retryAtMs ?? 0))
-        put(queuedWith(known, 'a host needs the image', wallMs));
-    },
+    retryForHost: (ref, wallMs) => retryForHost(index, ref, wallMs),
     readInBackground(ref, bytes) {
       const known = images.get(ref);
       if (known) put({ ...known, backgroundBytes: Math.min(known.imageBytes, (known.backgroundBytes ?? 0) + bytes) });
@@ -259,6 +255,12 @@ function request(index: ImageIndex, ref: ImageRef, demand: 'await' | 'offer'): b
   const wait = isWait && { isAwaited: true, attempts: 0 };
   index.put({ ...known, stage: 'queued', isRequested: true, notBeforeMs: 0, ...wait });
   return true;
+}
+
+function retryForHost(index: ImageIndex, ref: ImageRef, wallMs: number): void {
+  const known = index.all.get(ref);
+  if (known?.problem === 'read-failed' && wallMs >= (known.retryAtMs ?? 0))
+    index.put(queuedWith(known, 'a host needs the image', wallMs));
 }
 
 function defer(index: ImageIndex, ref: ImageRef, wallMs: number): void {

@@ -20,7 +20,7 @@ export function withUserTokenFallback(upstream: Upstream): Upstream {
   }
   return {
     ...upstream,
-    request: (request) => send(request, upstream.request),
-    get: (request) => send(request, upstream.get),
+    request: (request) => send(request, (attempt) => upstream.request(attempt)),
+    get: (request) => send(request, (attempt) => upstream.get(attempt)),
   };
 }

@@ -92,7 +92,7 @@ async function placeWholeFile<T>(
 /** Logs the reason and returns undefined if the base file must be whole. */
 async function placeLazyFile<T>(
   { lazyFiles, clock, logger, settings, planMs }: PreparerDeps,
-  { image: { ref: image }, rawImage, lazyObstacle, idle, mayBeLinked }: WantedFile,
+  { image: { ref: image }, rawImage, lazyObstacle, idle, mayBeLinked = () => true }: WantedFile,
   place: (file: BaseFile) => Promise<T>,
   { signal }: Abortable,
 ): Promise<ProvidedFile<T> | undefined> {
@@ -112,7 +112,7 @@ async function placeLazyFile<T>(
     return { placed, isLazy: true, fetchedBytes: 0 };
   } catch (error) {
     const isUnreadable = errorCode(error) === 'WRITER_NO_LAZY_FILE';
-    if (!isUnreadable && mayBeLinked?.() !== false) throw error;
+    if (!isUnreadable && mayBeLinked()) throw error;
     const cancelling = opened
       .cancel()
       .catch((cause: unknown) => logger.warn('cannot remove an unused lazy file', { image, error: cause }));

@@ -17,7 +17,7 @@ async function start(fraction: number, settings: Parameters<typeof startGlanceSe
   return {
     ...seeder,
     /** Lists Glance once an hour. */
-    async run(hours: number): Promise<void> {
+    run: async (hours: number): Promise<void> => {
       for (let hour = 0; hour < hours; hour += 1) {
         await watcher.pollNow();
         await idle(watcher);
@@ -26,7 +26,7 @@ async function start(fraction: number, settings: Parameters<typeof startGlanceSe
       }
     },
     /** Polls like a download, and resolves to the seeder's final response. */
-    async wait(key: ImageKey) {
+    wait: async (key: ImageKey) => {
       for (let seconds = 0; seconds < 60; seconds += 1) {
         const answer = await ask({ kind: 'await', key });
         if (answer.state !== 'working') return answer;
