@@ -233,11 +233,7 @@ export function createWatchTable(initial: WatchState, policy: WatchPolicy): Watc
     images: () => [...images.values()],
     queued,
     size: () => images.size,
-    counts() {
-      const counts = { queued: 0, seeded: 0, skipped: 0 };
-      for (const { stage } of images.values()) counts[stage] += 1;
-      return counts;
-    },
+    counts: () => countStages(index),
     state: () => ({ markMs, listedAtMs, images: [...images.values()] }),
   };
 }
@@ -255,6 +251,12 @@ function request(index: ImageIndex, ref: ImageRef, demand: 'await' | 'offer'): b
   const wait = isWait && { isAwaited: true, attempts: 0 };
   index.put({ ...known, stage: 'queued', isRequested: true, notBeforeMs: 0, ...wait });
   return true;
+}
+
+function countStages(index: ImageIndex): Record<WatchStage, number> {
+  const counts = { queued: 0, seeded: 0, skipped: 0 };
+  for (const { stage } of index.all.values()) counts[stage] += 1;
+  return counts;
 }
 
 function retryForHost(index: ImageIndex, ref: ImageRef, wallMs: number): void {
