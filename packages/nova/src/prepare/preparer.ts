@@ -130,7 +130,8 @@ async function placeFiles(
   // Nova cannot do without. There is no timeout, because stock Nova would also wait for Glance.
   const named = downloadOf(plan.image).baseImage;
   const baseImage = named === undefined ? undefined : await options.findAllowed(imageRef(named), { signal });
-  const { unconfirmed, fetchedBytes } = await placeDisk(deps, { ...plan, ...download, baseImage }, handover, { signal });
+  const unshelve = { ...plan, ...download, baseImage };
+  const { unconfirmed, fetchedBytes } = await placeDisk(deps, unshelve, handover, { signal });
   if (unconfirmed) return observer.declined('disk');
   observer.preparedDisk(plan.image, { fetchedBytes, durationMs: clock.now() - startedAtMs });
 }
