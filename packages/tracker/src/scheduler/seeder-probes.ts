@@ -60,6 +60,8 @@ export class SeederProbes {
     if (host.receiving.values().some(({ source }) => source?.isRoot === true)) return;
     // Use the peak rate for a background download, because its current rate is near zero after a pause.
     const rate = Math.max(node.sendRate, need.isBackground ? host.peakRate : host.receiveRate);
+    // Scenario: "does not probe a reader that its own download limit holds back".
+    if (host.downloadLimit <= SLOW_FACTOR * rate) return;
     const slowestRate = this.#slowest?.rate ?? Infinity;
     if (rate >= slowestRate || freeSeeder(need) === undefined) return;
     // Scenario: "keeps a slow source for a background download".

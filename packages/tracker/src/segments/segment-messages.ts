@@ -102,6 +102,8 @@ export interface SegmentUpdate {
   readonly holdings: readonly PackHolding[];
   readonly needs: readonly PackNeed[];
   readonly progress: readonly StreamProgress[];
+  /** The host's own download limit in bytes per second, or Infinity. Defaults to no limit. */
+  readonly downloadLimit?: number | undefined;
 }
 
 export interface SegmentNotice {
@@ -163,6 +165,7 @@ export const segmentChannel: Channel<SegmentUpdate, SegmentNotice> = {
     holdings: [2, pb.repeated(packHoldingMessage, MAX_ITEMS)],
     needs: [3, pb.repeated(packNeed, MAX_ITEMS)],
     progress: [4, pb.repeated(progress, MAX_ITEMS)],
+    downloadLimit: [5, pb.optional(pb.limit)],
   }),
   notice: pb.message<SegmentNotice>('SegmentNotice', {
     cancelled: [1, pb.repeated(segmentId, MAX_ITEMS)],
