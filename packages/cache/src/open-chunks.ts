@@ -88,10 +88,13 @@ async function findDamagedIn(
   const known = isOwnFile ? compared.select(pack, file) : undefined;
   const chunks: number[] = [];
   const ranges: FileRange[] = [];
+  /** Prevents hashing a chunk once for each of its repetitions in an image. */
+  const listed = new Set<number>();
   for (const { first, count, position } of places)
     for (let chunk = first; chunk < first + count; chunk += 1) {
       if (known) chunk = endOfRun(known, chunk, first + count);
-      if (chunk === first + count || !needsVerification(chunk)) continue;
+      if (chunk === first + count || listed.has(chunk) || !needsVerification(chunk)) continue;
+      listed.add(chunk);
       chunks.push(chunk);
       const length = chunkLength(descriptor, chunk);
       ranges.push({ fd: file.fd, position: position + bytesBetween(descriptor, first, chunk), length });

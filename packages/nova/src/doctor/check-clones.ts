@@ -3,6 +3,7 @@ import { join } from 'node:path';
 import { CLUSTER_BYTES } from '@quarry/qcow2';
 import { unlessAborted, type AbortOptions, type FileNames } from '@quarry/runtime';
 import { createRangeCopier, openNamelessFile } from '@quarry/runtime/linux';
+import type { DiskWriter } from '../writer/disk-writer.ts';
 import type { Finding } from './finding.ts';
 
 interface Directories {
@@ -16,15 +17,17 @@ interface Directories {
  * cannot clone is still reported as healthy.
  */
 export async function checkClones(
-  fileNames: Pick<FileNames, 'create' | 'remove'>,
+  { fileNames, writer }: { readonly fileNames: Pick<FileNames, 'create' | 'remove'>; readonly writer: Pick<DiskWriter, 'status'> },
   directories: Directories,
   options: AbortOptions,
 ): Promise<readonly Finding[]> {
+  const finding = { check: 'clones', level: 'ok' } as const;
   // Ignore errors, because other checks report a broken cache or disk writer.
+  if ((await writer.status(options).catch(() => undefined))?.preallocates)
+    return [{ ...finding, message: 'unshelves copy the changed blocks, because Nova has preallocate_images = space', advice: '' }];
   const isCloned = await unlessAborted(tryClone(fileNames, directories), options).catch(() => undefined);
   options.signal?.throwIfAborted();
   if (isCloned === undefined) return [];
-  const finding = { check: 'clones', level: 'ok' } as const;
   if (isCloned)
     return [{ ...finding, message: 'unshelves clone the changed blocks instead of copying them', advice: '' }];
   const advice = `To enable cloning, put ${directories.cacheDirectory} and the instances on the same XFS file system with reflink=1. This requires Linux 5.18.`;

@@ -7,6 +7,7 @@
  * daemon's choice. However, in an unshelve Nova rebases the disk onto the base image from its own database before the
  * guest starts. The disk writer therefore confirms with Nova that the current action is an unshelve.
  */
+import { stat } from 'node:fs/promises';
 import { join, relative } from 'node:path';
 import { isCodedError, messageOf, within, type AbortOptions, type Clock, type Logger } from '@quarry/runtime';
 import { NOVA_TIMEOUT_MS, type NovaApi, type NovaInstance } from '../nova-api.ts';
@@ -29,6 +30,8 @@ interface DiskPlacement extends Placement {
   readonly disk: NewDisk;
   /** This host's name in Nova's own configuration. */
   readonly host: string;
+  /** See `NovaConfig.preallocates`. */
+  readonly isPreallocated: boolean;
 }
 
 /**
@@ -43,14 +46,16 @@ export async function buildDisk(
   options: PlaceOptions,
 ): Promise<Unconfirmed | undefined> {
   const { nova, unused } = deps;
-  const { image: snapshot, rawBytes, disk } = placement;
+  const { image: snapshot, rawBytes, disk, isPreallocated } = placement;
   const files = instanceFilesOf(nova, disk.instance);
   const info = await readDiskInfo(files);
   if (!info) throw refused('Nova is not creating a disk for this instance');
   const base = disk.baseImage === undefined ? undefined : baseFilesOf(nova, disk.baseImage).base;
   const backingFile = base && join(info.instancesPath, relative(nova.instancesPath, base));
-  if (await writeDisk({ path: files.unfinished, virtualBytes: rawBytes, backingFile }, disk, options))
-    options.onCloned?.();
+  // Nova creates `disk.info` with the same mode as qemu-img uses for a disk, so it reflects Nova's umask and group.
+  const permissions = await stat(files.info);
+  const file = { path: files.unfinished, virtualBytes: rawBytes, backingFile, permissions, isPreallocated };
+  if (await writeDisk(file, disk, options)) options.onCloned?.();
   // Query Nova only after the last byte is written. Otherwise a compromised daemon could pass the check and then
   // withhold the last byte until Nova has moved on to an action that does not rebase the disk.
   const unconfirmed = base === undefined ? undefined : await confirmUnshelve(deps, placement, options);

@@ -193,7 +193,7 @@ export interface DiskInspection {
 export interface PlaceOptions extends AbortOptions {
   /** Called when the files are complete. Until then, Nova can still fall back to the ordinary download. */
   readonly onBuilt?: (() => void) | undefined;
-  /** Called if all of the disk's data was cloned from the source files, so that nothing had to be copied. */
+  /** Called if the disk's data was cloned from the source files, so that only repeated clusters had to be copied. */
   readonly onCloned?: (() => void) | undefined;
 }
 
@@ -216,6 +216,8 @@ export interface WriterStatus {
   readonly baseDirectory: string;
   /** This host's name in Nova. Older versions of the disk writer do not report it. */
   readonly host?: string;
+  /** Whether Nova preallocates disks, so that they are never cloned. Older versions of the disk writer omit it. */
+  readonly preallocates?: boolean;
   /** Problems that prevent the disk writer from writing any base files or disks on this host. */
   readonly problems: readonly HostProblem[];
   /** Additional problems that prevent only lazy base files. */

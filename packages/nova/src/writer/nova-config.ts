@@ -19,6 +19,8 @@ export interface NovaConfig extends NovaPaths {
   readonly imagesType: string;
   readonly forceRawImages: boolean;
   readonly verifiesSignatures: boolean;
+  /** Whether Nova reserves the space of each disk in advance, so that a full file system cannot stop a guest. */
+  readonly preallocates: boolean;
   /** Whether Nova holds a file lock in `locks` while it downloads a base file. */
   readonly locksFiles: boolean;
   /** Whether Nova copies base files from other hosts with rsync, which skips symlinks. */
@@ -87,6 +89,7 @@ export function parseNovaConfig(texts: readonly string[]): Omit<NovaConfig, 'unr
     imagesType: imagesType === 'default' ? ofDefault : imagesType,
     forceRawImages: isOn('DEFAULT.force_raw_images', true),
     verifiesSignatures: isOn('glance.verify_glance_signatures', false),
+    preallocates: textOf('DEFAULT.preallocate_images', 'none') === 'space',
     locksFiles: !isOn('oslo_concurrency.disable_process_locking', isOn('DEFAULT.disable_process_locking', false)),
     usesRsync: textOf('libvirt.remote_filesystem_transport', 'ssh') === 'rsync',
     limitsVmdk: settings.has('compute.vmdk_allowed_types'),

@@ -32,14 +32,14 @@ export async function placeDownload(
   // 1. Nova must hold the image's lock, and must not have started the download or the disk.
   const holder = await findLockHolder(nova, files.base);
   if (holder === undefined) throw refused('Nova is no longer waiting for this image');
-  const { host } = await deps.running.learnFrom(holder);
+  const { host, preallocates: isPreallocated } = await deps.running.learnFrom(holder);
   const obstacle = (await findDownloadObstacle(deps, files)) ?? (disk && (await findDiskObstacle(nova, disk.instance)));
   if (obstacle !== undefined) throw refused(obstacle);
   let unconfirmed: Unconfirmed | undefined;
   try {
     // 2. Build both files under temporary names. `buildDisk` confirms the unshelve with the Nova API.
     await takeFile(nova, clock, placement, { signal });
-    if (disk) unconfirmed = await buildDisk(deps, { ...placement, disk, host }, { signal, onCloned });
+    if (disk) unconfirmed = await buildDisk(deps, { ...placement, disk, host, isPreallocated }, { signal, onCloned });
     signal?.throwIfAborted();
 
     // 3. Let Nova open and truncate its download file. After `onBuilt`, a failure also fails Nova's operation.

@@ -1,10 +1,10 @@
 import { execFile } from 'node:child_process';
-import { constants, fstat } from 'node:fs';
+import { constants, fstat, type Stats } from 'node:fs';
 import { open, type FileHandle } from 'node:fs/promises';
 import { promisify } from 'node:util';
 import { CLUSTER_BYTES, encodeDisk } from '@quarry/qcow2';
 import { errorCode, type AbortOptions, type FileRange } from '@quarry/runtime';
-import { createRangeCopier, type RangeCopy } from '@quarry/runtime/linux';
+import { createRangeCopier, listSelfSharedRanges, setExtentSizeHint, type RangeCopy } from '@quarry/runtime/linux';
 import { FILE_MODE } from './instance-files.ts';
 import { badRequest, refused, type NewDisk } from './disk-writer.ts';
 
@@ -16,11 +16,20 @@ const MAX_DISK_BYTES = 16 * 2 ** 40;
  * timestamps.
  */
 const BACKDATED_MS = 2000;
+/** The hint that `qemu-img create` sets. Without it, concurrent guests fragment each other's disks on XFS. */
+const EXTENT_SIZE_HINT_BYTES = 2 ** 20;
 
 export interface DiskFile {
   readonly path: string;
   readonly virtualBytes: number;
   readonly backingFile: string | undefined;
+  /** The mode and group that Nova gives its new files. By default, this process determines them. */
+  readonly permissions?: Pick<Stats, 'mode' | 'gid'>;
+  /**
+   * Whether Nova will reserve the disk's space with fallocate(2). Nothing is then cloned, because overwriting a shared
+   * block needs free space that fallocate does not reserve.
+   */
+  readonly isPreallocated?: boolean;
 }
 
 /** The region of a qcow2 file that holds the guest's data, as file offsets. */
@@ -31,12 +40,12 @@ interface DataArea {
 
 /**
  * Creates and syncs a qcow2 file. The header and tables are generated here, so the daemon controls only the guest data.
- * Resolves to whether all whole clusters were cloned instead of copied. If this rejects, the caller must delete the
- * file.
+ * Resolves to whether the data was cloned instead of copied, apart from repeated clusters and a partial last one. If
+ * this rejects, the caller must delete the file.
  * @throws WriterError WRITER_BAD_REQUEST, WRITER_REFUSED; system errors; the signal's reason
  */
 export async function writeDisk(
-  { path, virtualBytes, backingFile }: DiskFile,
+  { path, virtualBytes, backingFile, permissions, isPreallocated = false }: DiskFile,
   { data, zeroed, batches }: NewDisk,
   options: AbortOptions,
 ): Promise<boolean> {
@@ -46,11 +55,14 @@ export async function writeDisk(
   const paddingBytes = data.at(-1) === clusterCount - 1 ? clusterCount * CLUSTER_BYTES - virtualBytes : 0;
   const area = { from: fileBytes - data.length * CLUSTER_BYTES, to: fileBytes - paddingBytes };
 
-  await using file = await open(path, 'wx', FILE_MODE);
+  await using file = await open(path, 'wx+', FILE_MODE & (permissions?.mode ?? FILE_MODE));
+  if (permissions) await setPermissions(file, permissions);
+  await setExtentSizeHint(file.fd, EXTENT_SIZE_HINT_BYTES);
   for (const part of head) await file.writeFile(part);
   await file.truncate(fileBytes);
   await using direct = await openDirect(path);
-  const isCloned = await copyData({ file, direct }, area, batches, options);
+  const isCloned = await copyData({ file, direct, mayClone: !isPreallocated }, area, batches, options);
+  await unshareWithItself(file, options);
   await backdateAndSync(file);
   return isCloned;
 }
@@ -69,6 +81,15 @@ function checkClusters(clusters: Uint32Array, clusterCount: number): void {
     throw badRequest('the clusters are not in ascending order, or are outside the disk');
 }
 
+/** Sets the mode explicitly, because this process may have a stricter umask than Nova. */
+async function setPermissions(file: FileHandle, { mode, gid }: Pick<Stats, 'mode' | 'gid'>): Promise<void> {
+  await file.chmod(mode & FILE_MODE);
+  await file.chown(-1, gid).catch((error: unknown) => {
+    // The disk writer is not a member of the group. The disk is still usable, because libvirt sets its owner and group.
+    if (errorCode(error) !== 'EPERM') throw error;
+  });
+}
+
 /**
  * Opens the disk with O_DIRECT. QEMU does not read the disk through the page cache, so caching the data would only cost
  * time. Resolves to undefined if the file system does not support direct I/O.
@@ -81,13 +102,13 @@ function openDirect(path: string): Promise<FileHandle | undefined> {
 }
 
 async function copyData(
-  { file, direct }: { readonly file: FileHandle; readonly direct: FileHandle | undefined },
+  { file, direct, mayClone }: { readonly file: FileHandle; readonly direct: FileHandle | undefined; readonly mayClone: boolean },
   area: DataArea,
   batches: NewDisk['batches'],
   options: AbortOptions,
 ): Promise<boolean> {
   let isCloned = true;
-  const copier = createRangeCopier({ isDirect: direct !== undefined });
+  const copier = createRangeCopier({ isDirect: direct !== undefined, mayClone });
   let { from } = area;
   for await (const ranges of batches) {
     const { whole, tail, end } = planCopies(ranges, { from, to: area.to });
@@ -95,11 +116,20 @@ async function copyData(
     if (!(await copier.copy((direct ?? file).fd, whole, options))) isCloned = false;
     // Write the partial last cluster through the page cache, because a direct write cannot end in the middle of a
     // block.
-    if (tail) await createRangeCopier().copy(file.fd, [tail], options);
+    if (tail) await createRangeCopier({ mayClone }).copy(file.fd, [tail], options);
     from = end;
   }
   if (from < area.to) throw badRequest("the disk's data is truncated");
   return isCloned;
+}
+
+/**
+ * Rewrites blocks that occur twice in the disk. The copier clones no range twice, but different ranges can share their
+ * blocks, for example after an operator has deduplicated the cache's file system.
+ */
+async function unshareWithItself({ fd }: FileHandle, options: AbortOptions): Promise<void> {
+  const copies = (await listSelfSharedRanges(fd)).map((range) => ({ ...range, to: range.position }));
+  await createRangeCopier({ mayClone: false }).copy(fd, copies, options);
 }
 
 /**

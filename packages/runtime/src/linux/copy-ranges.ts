@@ -2,25 +2,39 @@
  * Copies ranges between files on the Node.js thread pool. On XFS and btrfs, the blocks are shared instead of copied:
  * see ioctl_ficlonerange(2).
  */
-import { read, write } from 'node:fs';
+import { fstat, read, write } from 'node:fs';
 import { promisify } from 'node:util';
 import type { AbortOptions } from '../concurrency.ts';
 import type { FileRange } from '../files.ts';
 import { native, tryIoctl } from './libc.ts';
+import { RangeSet } from './range-set.ts';
 
 /** A source range and its offset in the target file. */
 export interface RangeCopy extends FileRange {
   readonly to: number;
 }
 
-/** Copies byte ranges between files. The copier reuses its buffers between calls, so calls must not overlap. */
+/**
+ * Copies byte ranges between files. The copier reuses its buffers between calls, so calls must not overlap.
+ *
+ * A copier clones each source range at most once, and never from the target itself. Repeated data is written instead,
+ * because a file that shares blocks with itself needs free space for an overwrite, and because one clone per repetition
+ * is slower than a sequential write.
+ */
 export interface RangeCopier {
   /**
-   * Copies the ranges, and resolves to whether all of them were cloned. Never writes outside the target ranges, never
-   * uses a descriptor after the promise settles, and does not sync.
+   * Copies the ranges, and resolves to whether all of them except repeated data were cloned. Never writes outside the
+   * target ranges, never uses a descriptor after the promise settles, and does not sync.
    * @throws system errors, Error with code ENODATA if a source is too short, or the signal's reason
    */
   copy(targetFd: number, copies: readonly RangeCopy[], options?: AbortOptions): Promise<boolean>;
+}
+
+interface CopierOptions {
+  /** Set if the targets are opened with O_DIRECT. The caller must then align each copy's offset and length. */
+  readonly isDirect?: boolean;
+  /** If false, the targets share no blocks with the sources. Default: true. */
+  readonly mayClone?: boolean;
 }
 
 /** Source ranges that are combined into a single write. */
@@ -43,16 +57,20 @@ const DIRECT_WRITE_BYTES = 2 ** 20;
 /** Double buffering: one block is read while the other is written. */
 const BLOCKS_IN_FLIGHT = 2;
 
+const statOf = promisify(fstat);
 const readAt = promisify(read);
 const writeAt = promisify(write);
 
-/** Set `isDirect` if the targets are opened with O_DIRECT. The caller must then align each copy's offset and length. */
-export function createRangeCopier({ isDirect = false }: { readonly isDirect?: boolean } = {}): RangeCopier {
+export function createRangeCopier({ isDirect = false, mayClone = true }: CopierOptions = {}): RangeCopier {
   const blockBytes = isDirect ? DIRECT_WRITE_BYTES : CACHED_WRITE_BYTES;
   const buffers: Uint8Array[] = [];
+  const cloned = new Map<string, RangeSet>();
   return {
     async copy(targetFd, copies, { signal } = {}) {
-      const rest = await cloneAll(targetFd, joinCopies(copies), { signal });
+      const joined = joinCopies(copies);
+      const { rest, isCloned } = mayClone
+        ? await cloneAll(targetFd, joined, cloned, { signal })
+        : { rest: joined, isCloned: false };
       const blocks = blocksOf(rest, blockBytes);
       const copyBlocks = async (_: unknown, lane: number): Promise<void> => {
         for (const block of blocks) {
@@ -63,7 +81,7 @@ export function createRangeCopier({ isDirect = false }: { readonly isDirect?: bo
       };
       for (const result of await Promise.allSettled(Array.from({ length: BLOCKS_IN_FLIGHT }, copyBlocks)))
         if (result.status === 'rejected') throw result.reason;
-      return rest.length === 0;
+      return isCloned;
     },
   };
 }
@@ -80,19 +98,48 @@ function joinCopies(copies: readonly RangeCopy[]): RangeCopy[] {
   return joined;
 }
 
-/** Clones what it can, and resolves to the remaining copies. After one failure, a source file is not tried again. */
-async function cloneAll(targetFd: number, copies: readonly RangeCopy[], { signal }: AbortOptions) {
+/**
+ * Clones what it can, and resolves to the remaining copies. After one failure, a source file is not tried again.
+ * `cloned` contains the source ranges of earlier calls, keyed by `identify`.
+ */
+async function cloneAll(
+  targetFd: number,
+  copies: readonly RangeCopy[],
+  cloned: Map<string, RangeSet>,
+  { signal }: AbortOptions,
+): Promise<{ readonly rest: readonly RangeCopy[]; readonly isCloned: boolean }> {
+  const target = await identify(targetFd);
+  const sources = new Map<number, string>();
   const failedFds = new Set<number>();
   const rest: RangeCopy[] = [];
+  let isCloned = true;
   for (const copy of copies) {
-    signal?.throwIfAborted();
-    const isAligned = [copy.position, copy.length, copy.to].every((bytes) => bytes % PAGE_BYTES === 0);
-    const isWorthTrying = isAligned && !failedFds.has(copy.fd);
-    if (isWorthTrying && (await clone(targetFd, copy))) continue;
-    if (isWorthTrying) failedFds.add(copy.fd);
-    rest.push(copy);
+    const { fd, position, length, to } = copy;
+    const source = sources.get(fd) ?? (await identify(fd));
+    sources.set(fd, source);
+    const isAligned = [position, length, to].every((bytes) => bytes % PAGE_BYTES === 0);
+    if (!isAligned) isCloned = false;
+    if (!isAligned || source === target || failedFds.has(fd)) {
+      rest.push(copy);
+      continue;
+    }
+    const ranges = cloned.get(source) ?? new RangeSet();
+    cloned.set(source, ranges);
+    for (const { from, to: end, isNew } of ranges.add(position, position + length)) {
+      signal?.throwIfAborted();
+      const part = { fd, position: from, length: end - from, to: to + from - position };
+      if (isNew && (await clone(targetFd, part))) continue;
+      if (isNew) failedFds.add(fd);
+      rest.push(part);
+    }
   }
-  return rest;
+  return { rest, isCloned: isCloned && failedFds.size === 0 };
+}
+
+/** Returns a key that is the same for all descriptors of a file. */
+async function identify(fd: number): Promise<string> {
+  const { dev, ino } = await statOf(fd, { bigint: true });
+  return `${dev} ${ino}`;
 }
 
 /** Resolves to false on any error. If the error matters, the fallback to a regular copy reports it. */
@@ -121,16 +168,27 @@ function* blocksOf(copies: readonly RangeCopy[], maxBytes: number): Generator<Bl
 
 async function copyBlock(targetFd: number, { to, sources }: Block, buffer: Uint8Array): Promise<void> {
   let filled = 0;
-  for (const { fd, position, length } of sources)
-    for (let done = 0; done < length; ) {
-      const { bytesRead } = await readAt(fd, buffer, filled, length - done, position + done);
-      if (bytesRead === 0)
-        throw Object.assign(new Error('unexpected end of file within the range being copied'), { code: 'ENODATA' });
-      done += bytesRead;
-      filled += bytesRead;
-    }
+  /** The buffer offset of each range that was read, so that a repeated range is read only once. */
+  const offsets = new Map<string, number>();
+  for (const source of sources) {
+    const key = `${source.fd} ${source.position} ${source.length}`;
+    const earlier = offsets.get(key);
+    if (earlier === undefined) await readRange(source, buffer.subarray(filled));
+    else buffer.copyWithin(filled, earlier, earlier + source.length);
+    offsets.set(key, filled);
+    filled += source.length;
+  }
   for (let done = 0; done < filled; )
     done += (await writeAt(targetFd, buffer, done, filled - done, to + done)).bytesWritten;
+}
+
+async function readRange({ fd, position, length }: FileRange, buffer: Uint8Array): Promise<void> {
+  for (let done = 0; done < length; ) {
+    const { bytesRead } = await readAt(fd, buffer, done, length - done, position + done);
+    if (bytesRead === 0)
+      throw Object.assign(new Error('unexpected end of file within the range being copied'), { code: 'ENODATA' });
+    done += bytesRead;
+  }
 }
 
 function allocateAligned(bytes: number): Uint8Array {

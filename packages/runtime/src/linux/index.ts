@@ -5,11 +5,12 @@ export { createRangeCopier, type RangeCopier, type RangeCopy } from './copy-rang
 export { duplicateSocket } from './duplicate-socket.ts';
 export { isOpenForWriting } from './is-open-for-writing.ts';
 export { callLibc, native } from './libc.ts';
-export { listExtents, type DiskExtent } from './list-extents.ts';
+export { listExtents, listSelfSharedRanges, type DiskExtent } from './list-extents.ts';
 export { detachSocket, receiveDescriptor, sendMessage } from './pass-descriptors.ts';
 export { readMounts, type Mount } from './read-mounts.ts';
 export { denyReading } from './sandbox/deny-reading.ts';
 export { NO_SANDBOX_EXIT_CODE, sandboxCommand } from './sandbox/sandbox-command.ts';
 export { setAcl, supportsAcls } from './set-acl.ts';
+export { setExtentSizeHint } from './set-extent-size-hint.ts';
 export { hasReflinks, shareBlocks } from './share-blocks.ts';
 export { tryLock } from './try-lock.ts';

@@ -50,22 +50,50 @@ export function listExtents({ fd, position, length }: FileRange): DiskExtent[] {
  * as inline data), or if the kernel cannot provide the map. Runs on the Node.js thread pool.
  */
 export async function listSharedRuns(fd: number): Promise<readonly number[] | undefined> {
-  const answer = Buffer.alloc(MAP.end + EXTENTS_PER_CALL * EXTENT.end);
+  const extents = await listAllExtents(fd);
+  if (!extents) return undefined;
   const runs: number[] = [];
+  for (const { position, address, length, flags } of extents) {
+    if ((flags & FIEMAP_EXTENT_UNWRITTEN) !== 0) continue;
+    if (!isPlainShared(flags)) return undefined;
+    const [lastPosition = -1, lastAddress = -1, lastLength = 0] = runs.slice(-3);
+    if (position === lastPosition + lastLength && address === lastAddress + lastLength)
+      runs[runs.length - 1] = lastLength + length;
+    else runs.push(position, address, length);
+  }
+  return runs;
+}
+
+/**
+ * Flushes a file and returns the ranges that must be rewritten so that it shares no blocks with itself, in ascending
+ * order. Resolves to an empty list if the kernel cannot provide the map. Runs on the Node.js thread pool.
+ */
+export async function listSelfSharedRanges(fd: number): Promise<FileRange[]> {
+  const shared = ((await listAllExtents(fd)) ?? []).filter(({ flags }) => isPlainShared(flags));
+  const ranges: FileRange[] = [];
+  let end = 0;
+  for (const { position, address, length } of shared.sort((a, b) => a.address - b.address)) {
+    if (address < end) ranges.push({ fd, position, length: Math.min(length, end - address) });
+    end = Math.max(end, address + length);
+  }
+  return ranges.sort((a, b) => a.position - b.position);
+}
+
+function isPlainShared(flags: number): boolean {
+  return (flags & ~FIEMAP_EXTENT_LAST) === FIEMAP_EXTENT_SHARED;
+}
+
+async function listAllExtents(fd: number): Promise<ReturnType<typeof decodeExtents> | undefined> {
+  const answer = Buffer.alloc(MAP.end + EXTENTS_PER_CALL * EXTENT.end);
+  const all: ReturnType<typeof decodeExtents> = [];
   for (let from = 0; ; ) {
     const request = encodeRequest(answer, from, Number.MAX_SAFE_INTEGER - from, EXTENTS_PER_CALL);
     if (!(await tryIoctl(fd, FS_IOC_FIEMAP, request))) return undefined;
     const extents = decodeExtents(answer);
-    for (const { position, address, length, flags } of extents) {
-      from = position + length;
-      if ((flags & FIEMAP_EXTENT_UNWRITTEN) !== 0) continue;
-      if ((flags & ~FIEMAP_EXTENT_LAST) !== FIEMAP_EXTENT_SHARED) return undefined;
-      const [lastPosition = -1, lastAddress = -1, lastLength = 0] = runs.slice(-3);
-      if (position === lastPosition + lastLength && address === lastAddress + lastLength)
-        runs[runs.length - 1] = lastLength + length;
-      else runs.push(position, address, length);
-    }
-    if (extents.length === 0) return runs;
+    const last = extents.at(-1);
+    if (!last) return all;
+    all.push(...extents);
+    from = last.position + last.length;
   }
 }
 
