@@ -1,7 +1,7 @@
 import { chunkOffset, hasChunk, maskedBytes } from '@quarry/content';
 import type { ChunkFile, ChunkFiles, ChunkSet, PackDescriptor, PieceRun } from '@quarry/content';
 import { errorCode } from '@quarry/runtime';
-import type { Abortable } from '@quarry/runtime';
+import type { Abortable, Verification } from '@quarry/runtime';
 import type { Calls } from './calls.ts';
 import { ioError, CacheError } from './errors.ts';
 import type { PackCacheParts } from './cache-parts.ts';
@@ -67,13 +67,14 @@ export function createChunkFiles(parts: Parts, calls: Calls): ChunkFiles {
           return await openChunks(parts, pack, descriptor, runs);
         });
       }),
-    fill: (id, wanted, write, { signal } = {}) =>
+    fill: (id, wanted, write, { signal, verification } = {}) =>
       calls.run(signal, () =>
         using(known.get(id), wanted, async (target) => {
           await parts.batcher.awaitSpace(signal);
-          await fill(parts, target, wanted.chunks, write);
+          await fill(parts, target, { chunks: wanted.chunks, verification }, write);
         }),
       ),
+    oldestVerification: (ids) => parts.compared.oldest(ids.flatMap((id) => known.findAny(id) ?? [])),
   };
 }
 
@@ -135,7 +136,7 @@ function readChunks(parts: Parts, target: Target, read: Parameters<ChunkFiles['r
 async function fill(
   parts: Parts,
   target: Target,
-  chunks: ChunkSet,
+  { chunks, verification }: { readonly chunks: ChunkSet; readonly verification: Verification | undefined },
   write: Parameters<ChunkFiles['fill']>[2],
 ): Promise<void> {
   const { marks, writer } = parts;
@@ -188,6 +189,7 @@ async function fill(
         };
         const layout = layoutOf(target, places, (place) => open.handleOf(place).fd);
         marks.noteWritten(pack);
+        if (verification && places.some((place) => !place.source)) parts.compared.backdate(pack, verification);
         const stopListening = onAnnouncement(reports, collectAll);
         try {
           await write({ ...layout, isWanted, ...reports }, recall);

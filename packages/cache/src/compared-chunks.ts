@@ -19,6 +19,10 @@ export interface ComparedChunks {
   beginVerification(pack: KnownPack, file: FileHandle): Promise<(chunks: Iterable<number>) => void>;
   /** Returns the chunks that currently need no verification, or undefined if there are none. */
   select(pack: KnownPack, file: FileHandle): ChunkSet | undefined;
+  /** Returns the oldest unexpired verification of these packs. */
+  oldest(packs: readonly KnownPack[]): Verification | undefined;
+  /** Makes the pack's results expire no later than `verification`. Call this during a write. */
+  backdate(pack: KnownPack, verification: Verification): void;
   /** Invalidates the verification results of a pack, after corrupt chunks were found in it. */
   forget(pack: KnownPack): void;
   readonly noteError: VerificationCache['noteError'];
@@ -45,6 +49,8 @@ export const NOTHING_COMPARED: ComparedChunks = {
   beginWrite: () => ({ add() {}, [Symbol.dispose]() {} }),
   beginVerification: async () => () => {},
   select: () => undefined,
+  oldest: () => undefined,
+  backdate() {},
   forget() {},
   noteError() {},
 };
@@ -94,6 +100,16 @@ export function createComparedChunks(verifications: VerificationCache): Compared
       const known = packs.get(pack);
       if (known?.writers !== 0 || !verifications.holds(known.verification, statOf(file))) return undefined;
       return intersect(known.chunks, pack.presence.durable);
+    },
+    oldest: (wanted) =>
+      wanted
+        .flatMap((pack) => packs.get(pack)?.verification ?? [])
+        .filter((verification) => verifications.usedFraction(verification) < 1)
+        .sort((a, b) => a.beganMs - b.beganMs)[0],
+    backdate(pack, verification) {
+      const known = packs.get(pack);
+      if (known && verification.beganMs < known.verification.beganMs)
+        known.verification = { ...verification, stamp: known.verification.stamp };
     },
     forget: (pack) => void packs.delete(pack),
     noteError: (error) => verifications.noteError(error),

@@ -174,6 +174,7 @@ function optionalPacks(slot: Slot, opened: () => DiskCache, { observe, limit }: 
       read: async (...args) => observe(packs().chunkFiles.read(...args)),
       open: async (...args) => observe(packs().chunkFiles.open(...args)),
       fill: async (...args) => observe(packs().chunkFiles.fill(...args)),
+      oldestVerification: (ids) => slot.cache?.packs.chunkFiles.oldestVerification(ids),
     },
     sync: async () => observe(packs().sync()),
     pin: async (...args) => observe(packs().pin(...args)),

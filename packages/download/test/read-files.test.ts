@@ -43,6 +43,7 @@ async function start(image: Uint8Array) {
     state,
     node,
     file,
+    verifications,
     async packFiles(): Promise<string[]> {
       const entries = await readdir(join(root, 'packs'), { recursive: true, withFileTypes: true });
       return entries.filter(({ name }) => name.endsWith('.pack')).map((each) => join(each.parentPath, each.name));
@@ -133,6 +134,40 @@ describeIf((await hasReliableCtime(tmpdir())) ? [] : ['TMPDIR on ext4 or XFS'], 
     expect(await host.read()).toBe(0);
     host.state.nowMs = WEEK_MS;
     expect([await host.read(), await host.read()]).toEqual([1, 0]);
+  });
+
+  test('reports the age of cached chunks until their verification expires', async () => {
+    await using host = await startWithHalf();
+    const oldestAt = (nowMs: number): number | undefined => {
+      host.state.nowMs = nowMs;
+      return host.node.cache.chunkFiles?.oldestVerification(host.file.manifest.packs)?.beganMs;
+    };
+    expect([oldestAt(WEEK_MS - 1), oldestAt(WEEK_MS)]).toEqual([0, undefined]);
+  });
+
+  test('trusts chunks from a local file only for as long as the earlier scan of that file', async () => {
+    await using host = await start(image);
+    await writeFile(join(host.root, 'base'), image);
+    await using base = await open(join(host.root, 'base'));
+    const verification = host.verifications.ofOwnFile(await base.stat({ bigint: true }));
+    const ranges = [{ from: 0, to: image.length }];
+    host.state.nowMs = WEEK_MS - 1;
+    await fillFromLocalFile(host.node, host.file, { fd: base.fd, ranges, verification }, { signal });
+    await host.node.cache.sync();
+    await readAll(host.file, ranges);
+    expect(host.state.hashedBytes).toBe(0);
+    host.state.nowMs = WEEK_MS;
+    await readAll(host.file, ranges);
+    expect(host.state.hashedBytes).toBe(image.length);
+  });
+
+  test('hashes a repeated chunk once', async () => {
+    await using host = await start(Buffer.alloc(200 * CHUNK, 0xff));
+    await host.file.fill();
+    host.state.nowMs = WEEK_MS;
+    await readAll(host.file, [{ from: 0, to: 200 * CHUNK }]);
+    expect(host.state.hashedBytes).toBeGreaterThan(0);
+    expect(host.state.hashedBytes).toBeLessThanOrEqual(8 * CHUNK);
   });
 
   test.for([

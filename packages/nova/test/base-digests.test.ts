@@ -206,10 +206,20 @@ describeIf((await canMount(XFS)) ? [] : ['root, a loop device and xfsprogs'], 'b
   test('skips the scan of a downloaded base file only if the file was created during that download', async () => {
     const readAfterLearning = async (beganWallMs: number): Promise<number> => {
       const { path, baseDigests, read } = start({ parent: disk.path });
-      await baseDigests.learn(path, beganWallMs, () => start().baseDigests.read(path, { signal }));
+      await baseDigests.learn(path, { beganWallMs }, () => start().baseDigests.read(path, { signal }));
       return await read();
     };
     expect([await readAfterLearning(Date.now()), await readAfterLearning(Date.now() + 600_000)]).toEqual([0, BYTES]);
+  });
+
+  test('trusts a base file that was cloned from the cache only for as long as the cached chunks', async () => {
+    const { path, state, verifications, baseDigests, read } = start({ parent: disk.path });
+    const verification = verifications.ofOwnFile(statSync(path, { bigint: true }));
+    state.nowMs = WEEK_MS - 1;
+    await baseDigests.learn(path, { beganWallMs: 0, verification }, () => start().baseDigests.read(path, { signal }));
+    expect(await read()).toBe(0);
+    state.nowMs = WEEK_MS;
+    expect([await read(), await read()]).toEqual([BYTES, 0]);
   });
 
   test('closes the clone of a base file that was deleted', async () => {

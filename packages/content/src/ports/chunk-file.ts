@@ -1,4 +1,4 @@
-import type { Abortable, AbortOptions, FileRange } from '@quarry/runtime';
+import type { Abortable, AbortOptions, FileRange, Verification } from '@quarry/runtime';
 import type { ChunkSet } from '../chunk-set.ts';
 import type { DigestRanges } from '../digest-ranges.ts';
 import type { PackId } from '../ids.ts';
@@ -78,12 +78,18 @@ export interface ChunkFiles {
    * Calls `write` with a target for the run's chunks that are absent and listed in `chunks`. Does nothing if there are
    * none. Written chunks are marked present each time the writer increments `announcements`, and when `write` settles.
    * A concurrent `writePiece` does not wait for `write` to finish. An error from `write` is reported as CACHE_DISK_FULL
-   * or CACHE_IO, depending on its `code`.
+   * or CACHE_IO, depending on its `code`. Pass `verification` if the chunks were not hashed just now, so that the cache
+   * trusts them only until it expires.
    */
   fill(
     pack: PackId,
     wanted: PieceRun & { readonly chunks: ChunkSet },
     write: (target: WriteTarget, recall: Abortable) => Promise<void>,
-    options?: AbortOptions,
+    options?: AbortOptions & { readonly verification?: Verification | undefined },
   ): Promise<void>;
+  /**
+   * Returns the oldest verification that still exempts chunks of these packs from hashing. A clone of the chunks must
+   * not be trusted for longer than it.
+   */
+  oldestVerification(packs: readonly PackId[]): Verification | undefined;
 }

@@ -64,6 +64,7 @@ export async function connectPins(parts: PinParts, lifecycle: Lifecycle) {
         return { maxWithBasesBytes, maxPinnedBytes: Math.min(pinLimits.maxBytes, maxWithBasesBytes) };
       },
       openBaseFile: (image) => openBaseFile(nova.instancesPath, image),
+      findVerification: async (file) => (await baseDigests.recall(file))?.verification,
       async readBaseFile(image, options) {
         if (nova.url !== '') await baseDigests.readAhead(basePathOf(nova.instancesPath, image), options);
       },

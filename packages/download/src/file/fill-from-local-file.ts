@@ -4,7 +4,7 @@ import { addChunk, chunkLength, createChunkSet, findDiffering, hasChunk } from '
 import type { ChunkFiles, PackDescriptor, WriteTarget } from '@quarry/content';
 import { digestRangesOf, imageDefaults, ImageError, imageRuns, offsetInImage } from '@quarry/image';
 import type { ImageRange } from '@quarry/image';
-import { stampOf, type Abortable, type FileRange } from '@quarry/runtime';
+import { stampOf, type Abortable, type FileRange, type Verification } from '@quarry/runtime';
 import { createRangeCopier, type RangeCopier } from '@quarry/runtime/linux';
 import type { ImageFile, ImageFileDeps } from './file-port.ts';
 
@@ -18,6 +18,13 @@ interface PlacedChunk {
   readonly position: number;
 }
 
+interface LocalFile {
+  readonly fd: number;
+  readonly ranges: readonly ImageRange[];
+  /** The earlier scan of the file, if `compute.digestRanges` reuses its digests instead of reading the file. */
+  readonly verification?: Verification | undefined;
+}
+
 /**
  * Caches the missing chunks of the ranges from a local raw file that contains them at the same offsets. The chunks are
  * verified against their digests and then cloned or copied, without any data passing through this thread.
@@ -27,7 +34,7 @@ interface PlacedChunk {
 export async function fillFromLocalFile(
   { cache, compute }: Pick<ImageFileDeps, 'cache' | 'compute'>,
   file: Pick<ImageFile, 'manifest' | 'describe'>,
-  { fd, ranges }: { readonly fd: number; readonly ranges: readonly ImageRange[] },
+  { fd, ranges, verification }: LocalFile,
   { signal }: Abortable,
 ): Promise<void> {
   const { chunkFiles } = cache;
@@ -55,7 +62,7 @@ export async function fillFromLocalFile(
         return differing === undefined;
       };
       if (differing === undefined)
-        await cacheChunks({ chunkFiles, copier, isStillValid }, descriptor, sources, { signal });
+        await cacheChunks({ chunkFiles, copier, isStillValid }, descriptor, sources, { signal, verification });
       if (differing === undefined) continue;
       const message = `the local file differs from the image at byte ${sources.get(differing)?.position}`;
       throw new ImageError('IMAGE_ORIGIN_MISMATCH', message);
@@ -87,7 +94,7 @@ async function cacheChunks(
   { chunkFiles, copier, isStillValid }: CopyDeps,
   { id, chunkCount, chunksPerPiece }: PackDescriptor,
   sources: Sources,
-  { signal }: Abortable,
+  options: Abortable & Pick<LocalFile, 'verification'>,
 ): Promise<void> {
   const chunks = createChunkSet(chunkCount);
   for (const chunk of sources.keys()) addChunk(chunks, chunk);
@@ -102,5 +109,5 @@ async function cacheChunks(
     }
     if (await isStillValid()) for (const [chunk] of wanted) Atomics.store(isWritten, chunk - first, 1);
   };
-  await chunkFiles.fill(id, { first, count: end - first, chunks }, write, { signal });
+  await chunkFiles.fill(id, { first, count: end - first, chunks }, write, options);
 }

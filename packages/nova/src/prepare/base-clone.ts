@@ -29,13 +29,14 @@ export async function isOnXfs(path: string): Promise<boolean> {
 }
 
 /**
- * Clones a base file into `directory`, which must be writable. Resolves to undefined if cloning is not possible. Never
- * rejects.
+ * Clones a base file into `directory`, which must be writable. The clone's verification starts now, unless it depends
+ * on the `inherited` one. Resolves to undefined if cloning is not possible. Never rejects.
  */
 export async function cloneBase(
   verifications: VerificationCache,
   { fd }: FileHandle,
   directory: string,
+  inherited?: Verification,
 ): Promise<BaseClone | undefined> {
   try {
     if (!(await isOnXfs(directory))) return undefined;
@@ -43,7 +44,8 @@ export async function cloneBase(
     const base = files.use(await open(`/proc/self/fd/${fd}`));
     const file = files.use(await openClone(base, directory));
     if (!file) return undefined;
-    const verification = verifications.ofOwnFile(await file.stat({ bigint: true }));
+    const own = verifications.ofOwnFile(await file.stat({ bigint: true }));
+    const verification = { ...(inherited ?? own), stamp: own.stamp };
     const kept = files.move();
     return {
       file,

@@ -8,15 +8,15 @@ import { limits, type DigestRanges } from '@quarry/content';
 import type { Compute } from '@quarry/image';
 import { CLUSTER_BYTES } from '@quarry/qcow2';
 import { createSingleFlight, stampOf } from '@quarry/runtime';
-import type { Abortable, Clock, VerificationCache, FileRange } from '@quarry/runtime';
+import type { Abortable, Clock, Verification, VerificationCache, FileRange } from '@quarry/runtime';
 import { cloneBase, isOnXfs } from './base-clone.ts';
 import { digestAt } from './compare-disks.ts';
 import { digestFile, type Pace } from './digest-file.ts';
-import { createKnownBases, type FileDigests } from './known-bases.ts';
+import { createKnownBases, type FileDigests, type RecalledDigests } from './known-bases.ts';
 
 export interface BaseDigests {
   /** Returns the digests from an earlier scan of this file, or undefined if the file must be scanned again. */
-  recall(file: FileHandle): Promise<FileDigests | undefined>;
+  recall(file: Pick<FileHandle, 'fd'>): Promise<RecalledDigests | undefined>;
   /**
    * Returns the remembered digests, or scans the file. Concurrent calls share one scan, unless the file changed between
    * them.
@@ -32,13 +32,20 @@ export interface BaseDigests {
   readAhead(path: string, options: Abortable & { readonly pace: Pace }): Promise<void>;
   /**
    * Records the digests of a file that this process has just written from verified chunks, so that the file does not
-   * need a scan. Has no effect unless the file can be cloned. A file created before `beganWallMs` is also ignored,
-   * because it may have been corrupted while it was unfinished.
+   * need a scan. Has no effect unless the file can be cloned.
    */
-  learn(path: string, beganWallMs: number, findDigests: () => Promise<FileDigests>): Promise<void>;
+  learn(path: string, source: BaseSource, findDigests: () => Promise<FileDigests>): Promise<void>;
   /** Like `Compute.digestRanges`, but uses remembered digests instead of reading whole clusters of a known file. */
   readonly digestRanges: DigestRanges;
   close(): Promise<void>;
+}
+
+/** The state at the start of the download that wrote a base file. */
+interface BaseSource {
+  /** A file created before this time is ignored, because it may have been corrupted while it was unfinished. */
+  readonly beganWallMs: number;
+  /** The oldest verification of the cached chunks that were cloned into the file. The digests expire with it. */
+  readonly verification?: Verification | undefined;
 }
 
 interface BaseDigestsDeps {
@@ -102,20 +109,20 @@ export function createBaseDigests({ clock, compute, verifications }: BaseDigests
     },
     async readAhead(path, options) {
       const { found, stamp } = await inspect(path);
-      if (found && found.usedFraction < RENEW_AT_FRACTION) return;
+      if (found && verifications.usedFraction(found.verification) < RENEW_AT_FRACTION) return;
       if (!(await canClone(path))) return; // Nova's next touch would invalidate the scan
       const pace: Pace = async (...step) => {
         if (!awaited.values().some((waiter) => waiter.stamp === stamp)) await options.pace(...step);
       };
       await flights.run(stamp, (signal) => scan(path, { signal, pace }), options);
     },
-    async learn(path, beganWallMs, findDigests) {
+    async learn(path, { beganWallMs, verification }, findDigests) {
       if (!(await isOnXfs(path))) return;
       await using file = await openBase(path);
       const stats = await file.stat({ bigint: true });
       if (Number(stats.birthtimeMs) < beganWallMs - TICK_MS) return;
       const found = await findDigests();
-      const clone = await cloneBase(verifications, file, directory);
+      const clone = await cloneBase(verifications, file, directory, verification);
       if (clone) await known.remember(stats, { ...found, verification: undefined, clone });
     },
     async digestRanges(ranges) {

@@ -111,10 +111,11 @@ async function add(deps: PreparerDeps, image: GlanceImage, options: FileOptions)
   const obstacle = findFormatObstacle(image);
   if (obstacle !== undefined) throw new Error(`Nova must download the base image itself, because ${obstacle}`);
   const wanted = { image, rawImage: await rawImageOf(deps, image, options), lazyObstacle: options.lazyObstacle };
+  const verification = deps.cache.chunkFiles?.oldestVerification(wanted.rawImage.manifest.packs);
   const place = async (file: BaseFile): Promise<boolean> => {
     const path = join(novaLazyDirectory(deps.settings.instancesPath), file.name);
     const findDigests = () => describeRawImage(deps, wanted.rawImage, options);
-    if (!file.isLazy) await deps.baseDigests.learn(path, beganWallMs, findDigests);
+    if (!file.isLazy) await deps.baseDigests.learn(path, { beganWallMs, verification }, findDigests);
     return await writer.addBase(file, options);
   };
   const { placed: isAdded, isLazy, fetchedBytes } = await provideBaseFile(deps, wanted, place, options);

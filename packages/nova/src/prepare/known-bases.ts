@@ -21,9 +21,14 @@ export interface KnownBase extends FileDigests {
   readonly clone: BaseClone | undefined;
 }
 
+export interface RecalledDigests extends FileDigests {
+  /** The verification that the digests depend on. */
+  readonly verification: Verification;
+}
+
 export interface KnownBases {
   /** Returns undefined if the open file must be scanned. Does not read any of the file's data. */
-  recall(fd: number): Promise<(FileDigests & { readonly usedFraction: number }) | undefined>;
+  recall(fd: number): Promise<RecalledDigests | undefined>;
   /** Takes ownership of the clone. */
   remember(stats: BigIntStats, base: KnownBase): Promise<void>;
   close(): Promise<void>;
@@ -80,10 +85,11 @@ export function createKnownBases(clock: Pick<Clock, 'after'>, verifications: Ver
       const isKnown =
         verifications.holds(base.verification, stats) ||
         (base.clone && (await isEqual(base, base.clone, fd).catch(onError)));
-      if (!isKnown || bases.get(key) !== base) return await drop(key, base);
+      const verification = base.verification ?? base.clone?.verification;
+      if (!isKnown || !verification || bases.get(key) !== base) return await drop(key, base);
       bases.delete(key);
       bases.set(key, base);
-      return { rawBytes: base.rawBytes, digests: base.digests, usedFraction: usedFractionOf(base) };
+      return { rawBytes: base.rawBytes, digests: base.digests, verification };
     },
     async remember(stats, base) {
       const key = keyOf(stats);

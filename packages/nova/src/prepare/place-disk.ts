@@ -223,5 +223,6 @@ async function cacheFromBacking(
 ): Promise<void> {
   if (backing?.path === undefined) return;
   await using opened = await openBase(backing.path);
-  await fillFromLocalFile(deps, file, { fd: opened.fd, ranges }, options);
+  const verification = (await deps.baseDigests.recall(opened))?.verification;
+  await fillFromLocalFile(deps, file, { fd: opened.fd, ranges, verification }, options);
 }

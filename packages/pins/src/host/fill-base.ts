@@ -4,7 +4,7 @@ import type { ImageRef, PackId, PackWant, PrivateBaseKey } from '@quarry/content
 import { fillFromLocalFile, findPrivateBase, findPublicRawImage, listImage, openImageFile } from '@quarry/download';
 import type { FoundManifest, ManifestDeps } from '@quarry/download';
 import { bytesInRanges, dataBytesOf } from '@quarry/image';
-import { errorCode, unlessAborted, within, type Abortable } from '@quarry/runtime';
+import { errorCode, unlessAborted, within, type Abortable, type Verification } from '@quarry/runtime';
 import { missingChunksOf, segmentsOf, totalBytesOf, unionOf, wholeSegmentsOf, type PinNeeds } from './decide-space.ts';
 import { findNeeds } from './describe-pinned.ts';
 import { sliceRanges, type FillDeps, type FillPolicy } from './fill-work.ts';
@@ -14,6 +14,8 @@ export type BaseDeps = FillDeps &
   ManifestDeps & {
     /** Opens Nova's base file for an image. Resolves to undefined if this host has no complete, readable base file. */
     readonly openBaseFile: (image: ImageRef) => Promise<({ readonly fd: number } & AsyncDisposable) | undefined>;
+    /** Returns the earlier scan of an open base file, if `compute.digestRanges` reuses its digests. */
+    readonly findVerification?: (file: { readonly fd: number }) => Promise<Verification | undefined>;
     /**
      * Runs the verification scan of the base file that an unshelve would otherwise need. Rejects with ENOENT or ELOOP
      * if there is no base file.
@@ -192,10 +194,11 @@ async function takeFromBaseFile(deps: BaseDeps, wanted: WantedPacks, { diskPace 
   if (!baseFile) return;
   try {
     await using file = openImageFile(deps, rawImage);
+    const verification = await deps.findVerification?.(baseFile);
     for (const slice of sliceRanges(rangesInPacks(rawImage.manifest, packs), COPIED_TOGETHER_BYTES)) {
       const ranges = slice.filter((range) => !file.has(range));
       if (ranges.length === 0) continue;
-      await fillFromLocalFile(deps, file, { fd: baseFile.fd, ranges }, options);
+      await fillFromLocalFile(deps, file, { fd: baseFile.fd, ranges, verification }, options);
       await diskPace(bytesInRanges(ranges), options);
     }
   } catch (error) {
