@@ -39,7 +39,7 @@ Requires root on Debian 12. Runs all scenarios by default. SCENARIO can be a glo
               the compute host that runs Nova and Quarry in containers: c1, c2 or none.
               Default: c2, or none for timings and --bare
   --xfs       put the instances and the cache of each compute host on one loop-mounted XFS file system.
-              Implies --kolla none
+              Implies --kolla none. The scenarios xfs-* imply this option, and are otherwise skipped
   --bare      start a cloud without Quarry and run no scenarios, to try a manual installation
   --keep      leave the cloud running at the end
   --reuse     use the running cloud, upgrade Quarry in it, and leave it running
@@ -159,8 +159,11 @@ done
 if $is_bare; then
   if $reuses || [ ${#selected[@]} -gt 0 ]; then die "--bare cannot be combined with --reuse or with scenarios."; fi
 elif [ ${#selected[@]} = 0 ]; then
-  selected=("${SCENARIOS[@]}")
+  for name in "${SCENARIOS[@]}"; do
+    [[ $name == xfs-* && $instances = plain ]] || selected+=("$name")
+  done
 fi
+[[ " ${selected[*]}" != *" xfs-"* ]] || instances=xfs
 [ $instances = plain ] || [ "${kolla:=none}" = none ] || die "--xfs requires --kolla none."
 # Debian 12's crun requires a higher locked-memory limit than many machines allow.
 [ "$SUITE" != bookworm ] || $reuses || kolla=${kolla:-none}

@@ -1,5 +1,6 @@
 // Runs random sequences of actions and faults. After each step, the hosts must have the same files that stock Nova
-// would create.
+// would create. After an unshelve, this includes the qcow2 options, owner, mode, attributes and allocation. Set TMPDIR
+// to a directory on XFS to cover cloned disks.
 //
 //   QUARRY_ORACLE_SEED=1 QUARRY_ORACLE_SEQUENCES=200 QUARRY_ORACLE_MODE=lazy npm test -- nova-oracle
 //
@@ -19,6 +20,7 @@ import { itemOf, OUTAGES, type Step } from '../oracle/model.ts';
 import { runStep } from '../oracle/run-step.ts';
 import type { Tally } from '../oracle/run-step.ts';
 import { withDeletedImage, withSnapshot } from '../oracle/repair-steps.ts';
+import { withRepeatedData } from '../oracle/repeated-data.ts';
 import { createPlainHosts, createQuarryHost, MODES } from '../oracle/start-hosts.ts';
 import type { Mode } from '../oracle/start-hosts.ts';
 import { startNovaCompute } from '../oracle/start-nova-compute.ts';
@@ -70,6 +72,9 @@ function tightHostsOf(seeds: readonly number[]): typeof TIGHT_HOSTS {
   return chosen.map((seed) => ({ ...itemOf(TIGHT_HOSTS, (seed / TIGHT_EVERY) % TIGHT_HOSTS.length), seed }));
 }
 
+/** Host 0 has Nova's defaults, and host 1 has these. */
+const OTHER_NOVA_OPTIONS = { preallocates: true, umask: 0o027 };
+
 const REPAIRS = {
   'from Glance after all data directories are wiped': withSnapshot('wipe-all'),
   'after its image is deleted and its host is wiped': withDeletedImage('wipe-host'),
@@ -87,7 +92,7 @@ function stepsOf(seed: number): readonly Step[] {
 }
 
 const newTally = (): Tally => {
-  const placed = { prepared: 0, needed: 0, whole: 0, lazy: 0, borrowed: {} };
+  const placed = { prepared: 0, thin: 0, needed: 0, whole: 0, lazy: 0, borrowed: {} };
   const operated = { operations: 0, whileLazy: 0, outages: {} };
   return { steps: 0, faults: 0, repeated: 0, unshelves: 0, ...placed, links: 0, refused: 0, damaged: 0, ...operated };
 };
@@ -157,12 +162,14 @@ function runSequences(isOwn: (index: number) => boolean, tallies: Record<Mode, T
       const flags = isFull ? ['--cache-size', '1KiB'] : [];
       const seeder = await startGlanceSeeder(cluster, cloud.glance.url, { token: cloud.nova.token, flags });
       const options = { mode, glanceUrl: cloud.glance.url, novaUrl: api.url, seeder, fuse };
-      const create = async (name: string) => startedInMode(await createQuarryHost(cluster, name, options));
+      const create = async (name: string, novaOptions = {}) =>
+        startedInMode(await createQuarryHost(cluster, name, { ...options, novaOptions }));
       withQuarry = {
         ...stockNova,
         seeder,
         isSeederFull: isFull,
-        hosts: [await create('host-0'), await create('host-1')],
+        comparesUnshelves: true,
+        hosts: [await create('host-0'), await create('host-1', OTHER_NOVA_OPTIONS)],
       };
       await Promise.all(withQuarry.hosts.map((host) => host.start()));
     });
@@ -173,6 +180,12 @@ function runSequences(isOwn: (index: number) => boolean, tallies: Record<Mode, T
       const tally = newTally();
       expect(await findDifference(withQuarry, steps, tally)).toBeUndefined();
       expect(tally.whileLazy).toBe(1);
+    });
+
+    test.runIf(isOwn(0))('produces the same disks as stock Nova from repeated data', { concurrent: false }, async () => {
+      const tally = newTally();
+      expect(await findDifference(withQuarry, withRepeatedData(), tally)).toBeUndefined();
+      expect(tally).toMatchObject({ prepared: 2, thin: 2 });
     });
 
     const seeds = seedsOf(mode).filter((_, index) => isOwn(index));
@@ -206,7 +219,7 @@ function runSequences(isOwn: (index: number) => boolean, tallies: Record<Mode, T
         const snapshotPath = join(disk.cluster.root, 'snapshot');
         // The snapshot does not fit in the cache, so the shelve must not wait for it to be cached.
         const tightHost = { ...host, cached: async () => {} };
-        const world = new World({ ...withQuarry, hosts: [tightHost, hosts[1]], snapshotPath });
+        const world = new World({ ...withQuarry, hosts: [tightHost, hosts[1]], snapshotPath, comparesUnshelves: false });
         onTestFinished(() => world.clear());
         const tally = newTally();
         await runOnTightDisk(world, disk, seed, tally);
@@ -256,6 +269,7 @@ describeWithOpenStack('random actions and faults', () => {
         // and a seeder with a full cache cannot read them, so fewer disks are prepared.
         const preparedFraction = hasFullSeeder(mode) && seeds !== DEFAULT_SEEDS[mode] ? 1 / 3 : 1 / 2;
         expect(tally.prepared).toBeGreaterThan(tally.unshelves * preparedFraction);
+        expect(tally.thin).toBeGreaterThan(0);
         expect(tally[mode === 'lazy' ? 'lazy' : 'whole']).toBeGreaterThan(tally.needed / 2);
         if (mode !== 'lazy') expect([tally.lazy, tally.damaged > 0]).toEqual([0, true]);
         expect(tally.links > 0).toBe(mode !== 'whole');

@@ -1,16 +1,18 @@
 // Tests base files on real file systems: shared blocks, full disks and process kills.
 import { spawnSync } from 'node:child_process';
-import { mkdtemp, readdir, readFile, rm } from 'node:fs/promises';
+import { mkdtemp, open, readdir, readFile, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { syncDirectory, systemClock } from '@quarry/runtime';
+import { createRangeCopier } from '@quarry/runtime/linux';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { CHUNK, numbers, openRawFileHost, publishRawImage } from '../../packages/daemon/test/support/raw-file-host.ts';
 import { publishRelatedRawImages, type RawFileHost } from '../../packages/daemon/test/support/raw-file-host.ts';
 import { createTestNode } from '../../packages/image/test/support/test-node.ts';
 import { writeDisk } from '../../packages/nova/src/writer/write-disk.ts';
 import { flatDiskOf, qcow2Of } from '../../packages/nova/test/support/nova-host.ts';
-import { nodeCommand, startProcess } from '../../packages/storm/src/toolkit/processes.ts';
+import { nodeCommand, runToEnd, startProcess } from '../../packages/storm/src/toolkit/processes.ts';
+import { describeFile } from '../oracle/file-traits.ts';
 import { describeIf, isInstalled } from '../setup/describe-with.ts';
 import { canMount, POWER_FAILURE, mountPrivately, REMOUNT, XFS } from './support/private-mount.ts';
 
@@ -48,14 +50,15 @@ async function writeChanges(
   host: RawFileHost,
   rawImage: Parameters<RawFileHost['open']>[0],
   path: string,
-): Promise<void> {
+  { isPreallocated = false } = {},
+): Promise<boolean> {
   await using file = host.open(rawImage);
   const virtualBytes = rawImage.manifest.imageBytes;
   async function* batches() {
     for await (const { ranges } of file.readFiles([{ from: 0, to: virtualBytes }])) yield ranges;
   }
   const disk = { ...flatDiskOf(Buffer.from(rawImage.bytes)), batches: batches() };
-  await writeDisk({ path, virtualBytes, backingFile: undefined }, disk, {});
+  return await writeDisk({ path, virtualBytes, backingFile: undefined, isPreallocated }, disk, {});
 }
 
 describeIf(
@@ -87,6 +90,64 @@ describeIf(
       expect(before - (await host.freeBytes())).toBeLessThan(MIB);
       expect((await host.cache.packs.evict(0)).evictedPacks).toBeGreaterThan(0);
       expect((await readFile(`${path}-2`)).equals(qcow2Of(Buffer.from(rawImage.bytes)))).toBe(true);
+    });
+
+    test('gives a disk the attributes that qemu-img sets', async () => {
+      const host = await hostOn(XFS, { hasCache: true });
+      const [path, ofNova] = [join(host.base, 'disk'), join(host.base, 'of-nova')];
+      await writeChanges(host, await publishRawImage(seeder, 'snapshot', numbers(6000, 8), 'project:a'), path);
+      await runToEnd(['qemu-img', 'create', '-f', 'qcow2', ofNova, '1M']);
+      const { xfsFlags, extentSizeHint } = await describeFile(ofNova);
+      expect(await describeFile(path)).toMatchObject({ xfsFlags, extentSizeHint });
+    });
+
+    test.for([
+      ['a copied file', [...numbers(1, 40), 100, ...numbers(1, 40)]],
+      ['overlapping copies', [...numbers(10, 20), ...numbers(1, 40), ...numbers(35, 20)]],
+      ['a run of one cluster', [1, ...Array.from({ length: 100 }, () => 2), ...numbers(3, 20)]],
+      ['a cluster that recurs throughout', numbers(2, 60).flatMap((number) => [1, number])],
+    ] as const)('clones each cluster of a disk or a base file only once, with %s', async ([, chunks]) => {
+      const host = await hostOn(XFS, { hasCache: true });
+      const rawImage = await publishRawImage(seeder, 'snapshot', chunks, 'project:a');
+      const path = join(host.base, 'disk');
+      expect(await writeChanges(host, rawImage, path)).toBe(true);
+      expect((await readFile(path)).equals(qcow2Of(rawImage.bytes))).toBe(true);
+      const sharing = { selfSharedBytes: 0, sharedBytes: new Set(chunks).size * CHUNK };
+      expect(await describeFile(path)).toMatchObject(sharing);
+      expect(await describeFile(await host.place(rawImage, 'from-cache'))).toMatchObject(sharing);
+      const uncached = await publishRawImage(seeder, 'other', chunks, 'project:b');
+      const downloaded = await host.place(uncached, 'downloaded');
+      expect((await readFile(downloaded)).equals(uncached.bytes)).toBe(true);
+      expect(await describeFile(downloaded)).toMatchObject({ selfSharedBytes: 0 });
+    });
+
+    test('does not let a disk share blocks with itself if its source files were deduplicated', async () => {
+      const { base } = await hostOn(XFS);
+      const { bytes } = await publishRawImage(seeder, 'data', numbers(1, 16));
+      await writeFile(join(base, 'one'), bytes);
+      await using one = await open(join(base, 'one'));
+      await using two = await open(join(base, 'two'), 'w+');
+      const shift = 4096;
+      await createRangeCopier().copy(two.fd, [{ fd: one.fd, position: shift, length: 8 * CHUNK, to: 0 }]);
+      async function* batches() {
+        yield [{ fd: two.fd, position: 0, length: 8 * CHUNK }];
+        yield [{ fd: one.fd, position: 0, length: bytes.length }];
+      }
+      const raw = Buffer.concat([bytes.subarray(shift, shift + 8 * CHUNK), bytes]);
+      const file = { path: join(base, 'disk'), virtualBytes: raw.length, backingFile: undefined };
+      await writeDisk(file, { ...flatDiskOf(raw), batches: batches() }, {});
+      expect((await readFile(file.path)).equals(qcow2Of(raw))).toBe(true);
+      expect(await describeFile(file.path)).toMatchObject({ selfSharedBytes: 0, sharedBytes: bytes.length });
+    });
+
+    test('lets the guest overwrite a preallocated disk on a full file system', async () => {
+      const host = await hostOn(XFS, { hasCache: true });
+      const rawImage = await publishRawImage(seeder, 'snapshot', [...numbers(1, 128), ...numbers(1, 16)], 'project:a');
+      const path = join(host.base, 'disk');
+      expect(await writeChanges(host, rawImage, path, { isPreallocated: true })).toBe(false);
+      await runToEnd(['fallocate', '-n', '-l', `${rawImage.bytes.length}`, path]);
+      await runToEnd(['fallocate', '-l', `${(await host.freeBytes()) - 2 * MIB}`, join(host.base, 'filler')]);
+      await runToEnd(['qemu-io', '-f', 'qcow2', '-t', 'none', '-c', `write 0 ${rawImage.bytes.length}`, path]);
     });
 
     test.for([true, false])(

@@ -14,6 +14,8 @@ export interface Extent {
   readonly offset: number;
   readonly bytes: number;
   readonly pattern: number;
+  /** If set, the bytes repeat with this period. */
+  readonly periodBytes?: number;
 }
 
 /** Guest-visible disk contents: zeros, overwritten by the extents in order. */
@@ -201,7 +203,8 @@ export function applyStep(model: Model, step: Step): Model {
   }
 }
 
-export function bytesOfExtent({ bytes, pattern }: Extent): Buffer {
+export function bytesOfExtent({ bytes, pattern, periodBytes }: Extent): Buffer {
+  if (periodBytes) return Buffer.alloc(bytes, bytesOfExtent({ offset: 0, bytes: periodBytes, pattern }));
   const zeros = Buffer.alloc(bytes);
   if (pattern === 0) return zeros;
   const key = Buffer.alloc(16);

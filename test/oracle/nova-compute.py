@@ -130,6 +130,8 @@ def pause_at_call(number):
 def run(command):
     CONF.set_override('instances_path', command['instancesPath'])
     CONF.set_override('endpoint_override', command['endpoint'], 'glance')
+    CONF.set_override('preallocate_images', 'space' if command.get('preallocates') else 'none')
+    os.umask(command.get('umask', 0o022))
     identity = command['identity']
     context = nova_context.RequestContext(
         user_id=identity['userId'], project_id=identity['projectId'], auth_token=identity['token'], roles=['member'],

@@ -21,6 +21,7 @@ import { runInOutage } from './run-in-outage.ts';
 import { runWithFault } from './run-with-fault.ts';
 import type { Outcome } from './run-with-fault.ts';
 import type { NovaCall } from './start-nova-compute.ts';
+import { compareWithStock, unshelveWithStockNova } from './stock-unshelve.ts';
 import type { World } from './world.ts';
 
 /** Counters that show how much a run has exercised. */
@@ -29,9 +30,14 @@ export interface Tally {
   faults: number;
   /** Steps that failed because of an injected fault and were retried. */
   repeated: number;
-  /** Fault-free unshelves, and how many disks Quarry prepared for them. */
+  /**
+   * Undisturbed unshelves, and how many disks Quarry prepared for them. This excludes retries, which reuse the first
+   * attempt's files or fall within Quarry's back-off, and edited snapshots, which may refer to another instance.
+   */
   unshelves: number;
   prepared: number;
+  /** Prepared disks whose clusters were compared with those of stock Nova's disk. */
+  thin: number;
   /**
    * Base files needed by fault-free steps for which a raw image existed, and how many Quarry supplied (whole or lazy).
    */
@@ -121,6 +127,7 @@ async function tryStep(step: Step, attempt: StepAttempt): Promise<Outcome> {
       const [{ owner }, path] = [itemOf(world.model.images, step.image), `/${itemOf(world.imageIds, step.image)}`];
       if (step.do === 'delete') await world.request(hosts[step.host].endpoint(), owner, 'DELETE', path);
       else {
+        world.edited.add(step.image);
         const properties = Object.entries(propertiesOf(world, step.claims));
         const patch = properties.map(([name, value]) => ({ op: 'add', path: `/${name}`, value }));
         await world.request(cloud.glance.url, owner, 'PATCH', path, patch);
@@ -250,13 +257,26 @@ async function unshelve(step: StepOf<'unshelve'>, attempt: StepAttempt): Promise
   // corruption of its backing file.
   const isFinished = existsSync(disk) && (await kindOf(pathInBase(host.instancesPath, image))) !== undefined;
   await using damage = step.host === step.retryHost && !isFinished ? await damageFile(baseImage) : undefined;
+  const isEdited = world.edited.has(shelved.snapshot ?? -1);
+  const before = attempt.fault || attempt.outage || isRetry || isEdited ? undefined : await host.countPlaced();
+  const unshelving = { instance, server, host };
+  const stock = world.site.comparesUnshelves ? await unshelveWithStockNova(world, unshelving) : undefined;
   const outcome = await runNova(attempt, instance, index, { do: 'spawn', server });
   if (outcome.error !== undefined) return outcome;
+  if (stock) {
+    // A disk from the first attempt may have been built on a corrupt base file, which has been repaired since.
+    const isThin = !isFinished && !isEdited && (await host.hasPreparedOverlay(image));
+    await compareWithStock(stock, unshelving, { isThin });
+    if (isThin) tally.thin += 1;
+  }
   if (damage) {
     await checkQcow2('the disk backed by a corrupt base file', disk, shelved.content, world.site);
     tally.damaged += 1;
   }
-  if (!attempt.fault && !attempt.outage) tally.unshelves += 1;
+  if (before) {
+    tally.unshelves += 1;
+    tally.prepared += (await host.countPlaced()).prepared - before.prepared;
+  }
   const baseState = await findBaseState(world, instance);
   if (baseState) tally.borrowed[baseState] = (tally.borrowed[baseState] ?? 0) + 1;
   world.lastHosts.set(instance, index);
@@ -310,7 +330,7 @@ async function runNova(attempt: StepAttempt, instance: number, index: HostIndex,
   const before = await host.countPlaced();
   const outcome = await runWithFault(world.site, { call, host, identity });
   const after = await host.countPlaced();
-  for (const kind of ['prepared', 'whole', 'lazy'] as const) tally[kind] += after[kind] - before[kind];
+  for (const kind of ['whole', 'lazy'] as const) tally[kind] += after[kind] - before[kind];
   return outcome;
 }
 

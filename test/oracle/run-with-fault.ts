@@ -30,7 +30,7 @@ export async function runWithFault(
   { nova, api, seeder }: Site,
   { call, host, identity, fault }: Attempt,
 ): Promise<Outcome> {
-  const settings = { instancesPath: host.instancesPath, endpoint: host.endpoint(), identity };
+  const settings = { ...host.novaOptions, instancesPath: host.instancesPath, endpoint: host.endpoint(), identity };
   if (!fault) return { error: await nova.run(call, settings), faultFired: false };
 
   let killed: Promise<void> | undefined;

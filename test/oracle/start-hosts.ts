@@ -12,6 +12,7 @@ import type { GatewayNode } from '../integration/support/gateway-node.ts';
 import type { Seeder } from '../integration/support/glance-seeder.ts';
 import { createStandbyHost } from '../integration/support/standby-host.ts';
 import { until } from '../integration/support/until.ts';
+import type { NovaOptions } from './start-nova-compute.ts';
 
 export const MODES = ['whole', 'joined', 'lazy'] as const;
 /**
@@ -23,6 +24,7 @@ export type Mode = (typeof MODES)[number];
 /** A compute host, with or without Quarry. */
 export interface Host {
   readonly instancesPath: string;
+  readonly novaOptions: NovaOptions;
   /** Returns the Glance endpoint URL that Nova uses on this host. */
   endpoint(): string;
   /** Returns the node daemon. Throws if it is not running. */
@@ -46,6 +48,8 @@ export interface Host {
    * Undefined if the daemon has no such record.
    */
   isBorrowing(image: string): Promise<boolean | undefined>;
+  /** Whether the daemon reports that it has prepared a disk from this snapshot as an overlay on a base image. */
+  hasPreparedOverlay(image: string): Promise<boolean>;
   /** Returns the number of disks and base files that the daemon has placed since it started. */
   countPlaced(): Promise<Record<'prepared' | 'whole' | 'lazy', number>>;
   /** Stops the standby, the disk writer and the FUSE server. The daemon is stopped by the test cluster. */
@@ -65,6 +69,7 @@ export async function createPlainHosts(cluster: Cluster, glanceUrl: string): Pro
   const nothing = async (): Promise<void> => {};
   const create = async (name: string): Promise<Host> => ({
     instancesPath: await makeInstancesPath(cluster, name),
+    novaOptions: {},
     endpoint: () => glanceUrl,
     daemon() {
       throw new Error(`${name} has no daemon`);
@@ -76,6 +81,7 @@ export async function createPlainHosts(cluster: Cluster, glanceUrl: string): Pro
     settle: nothing,
     cached: nothing,
     isBorrowing: async () => false,
+    hasPreparedOverlay: async () => false,
     countPlaced: async () => ({ prepared: 0, whole: 0, lazy: 0 }),
     stop: nothing,
   });
@@ -89,6 +95,7 @@ interface QuarryHostOptions {
   readonly seeder: Seeder;
   /** Nova's mount namespace. Not needed in `whole` mode. */
   readonly fuse: FuseHost | undefined;
+  readonly novaOptions?: NovaOptions;
 }
 
 /**
@@ -96,7 +103,7 @@ interface QuarryHostOptions {
  * start the host.
  */
 export async function createQuarryHost(cluster: Cluster, name: string, options: QuarryHostOptions): Promise<Host> {
-  const { mode, glanceUrl, novaUrl, seeder, fuse } = options;
+  const { mode, glanceUrl, novaUrl, seeder, fuse, novaOptions = {} } = options;
   const instancesPath = await makeInstancesPath(cluster, name);
   const socket = join(cluster.root, `${name}.sock`);
   const gateway = await createStandbyHost(cluster, name);
@@ -111,6 +118,7 @@ export async function createQuarryHost(cluster: Cluster, name: string, options: 
   const startWriter = async (): Promise<void> => {
     const args = ['writer', '--listen', socket, '--nova-set', `instances_path=${instancesPath}`];
     args.push('--unshelve-nova', novaUrl);
+    if (novaOptions.preallocates) args.push('--nova-set', 'preallocate_images=space');
     writer = startProcess('writer', [process.execPath, daemonScript, ...args], { prefix: fuse?.prefix ?? [] });
     await Promise.race([until(() => isListening(socket)), writer.fails]);
   };
@@ -131,6 +139,7 @@ export async function createQuarryHost(cluster: Cluster, name: string, options: 
   };
   return {
     instancesPath,
+    novaOptions,
     endpoint: () => gateway.url,
     daemon,
     isLazy: mode === 'lazy',
@@ -158,6 +167,10 @@ export async function createQuarryHost(cluster: Cluster, name: string, options: 
     async isBorrowing(id) {
       const records = await daemon().client.call(listFetches, {});
       return records.find(({ image, via }) => image === id && via === 'shelve')?.cause.startsWith('deduplicated');
+    },
+    async hasPreparedOverlay(id) {
+      const records = (await daemon().client.call(listFetches, {})).filter(({ image }) => image === id);
+      return records.some(({ changes }) => changes) && !records.some(({ slowUnshelve }) => slowUnshelve);
     },
     async countPlaced() {
       const text = await daemon().client.call(showMetrics);

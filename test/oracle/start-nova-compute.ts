@@ -13,7 +13,14 @@ export type NovaCall =
   | { readonly do: 'snapshot'; readonly server: Server; readonly image: string; readonly scratch: string }
   | { readonly do: 'clean'; readonly servers: readonly Server[] };
 
-export interface NovaSettings {
+/** The settings that an operator chooses for a host. */
+export interface NovaOptions {
+  /** Whether `preallocate_images` is `space`. */
+  readonly preallocates?: boolean;
+  readonly umask?: number;
+}
+
+export interface NovaSettings extends NovaOptions {
   readonly instancesPath: string;
   /** URL of Glance or of a gateway. */
   readonly endpoint: string;

@@ -28,6 +28,8 @@ export interface Site {
   readonly scratch: string;
   /** Path of the file that Nova extracts a snapshot to. Defaults to `scratch`. */
   readonly snapshotPath?: string;
+  /** Whether each unshelve first runs with stock Nova, for comparison. This needs disk space for a second disk. */
+  readonly comparesUnshelves?: boolean;
 }
 
 /** The location of an instance's disk. This is not part of the model, because it depends on which attempts fail. */
@@ -49,6 +51,8 @@ export class World {
   readonly lastHosts = new Map<number, HostIndex>();
   /** The host that uploaded each snapshot that borrows packs from its base image, keyed by the snapshot's ID. */
   readonly borrowers = new Map<string, HostIndex>();
+  /** The images whose properties the owner has edited, by index. */
+  readonly edited = new Set<number>();
   readonly #isChecked = rememberChecks();
 
   constructor(site: Site) {
