@@ -118,7 +118,7 @@ export function parseNovaSettings(texts: readonly string[]): ReadonlyMap<string,
   return new Map(texts.flatMap(parseIni));
 }
 
-/** Returns pairs of `section.name` and value in file order. Continuation lines are ignored. */
+/** Returns pairs of `section.name` and value in file order, without enclosing quotes. Continuation lines are ignored. */
 function parseIni(text: string): (readonly [string, string])[] {
   let section = 'DEFAULT';
   const settings: (readonly [string, string])[] = [];
@@ -126,7 +126,7 @@ function parseIni(text: string): (readonly [string, string])[] {
     const [, title] = /^\[(.+?)\]/.exec(line) ?? [];
     const [, name, value = ''] = /^([^\s#;=:][^=:]*?)\s*[=:]\s*(.*?)\s*$/.exec(line) ?? [];
     if (title !== undefined) section = title;
-    else if (name !== undefined) settings.push([`${section}.${name}`, value]);
+    else if (name !== undefined) settings.push([`${section}.${name}`, value.replace(/^(["'])(.*)\1$/, '$2')]);
   }
   return settings;
 }

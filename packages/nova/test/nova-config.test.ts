@@ -25,6 +25,7 @@ test("uses Nova's defaults for unset options, and finds no problems with them", 
     imagesType: 'qcow2',
     forceRawImages: true,
     verifiesSignatures: false,
+    preallocates: false,
     locksFiles: true,
     reservedDiskMib: 0,
     usesRsync: false,
@@ -32,6 +33,10 @@ test("uses Nova's defaults for unset options, and finds no problems with them", 
     limitsDownloads: false,
   });
   expect(problemsOf('')).toEqual([]);
+});
+
+test.for(['space', '"space"', "'space'"])('recognizes preallocate_images = %s', (value) => {
+  expect(parseNovaConfig([`[DEFAULT]\npreallocate_images = ${value}`]).preallocates).toBe(true);
 });
 
 test('lets later configuration files override earlier ones, and expands state_path in paths', () => {

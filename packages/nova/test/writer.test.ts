@@ -1,15 +1,17 @@
 // Tests the disk writer's real server and client over a socket, with real files.
 import { execFileSync } from 'node:child_process';
 import { existsSync } from 'node:fs';
+import { chmod, chown } from 'node:fs/promises';
 import { appendFile, mkdir, open as openFile, readFile, rename, rm, stat, symlink, writeFile } from 'node:fs/promises';
 import type { FileHandle } from 'node:fs/promises';
 import type { Server } from 'node:http';
 import { hostname } from 'node:os';
 import { basename, dirname, join } from 'node:path';
-import { createVirtualClock, silentLogger, systemClock } from '@quarry/runtime';
+import { createFileNames, createVirtualClock, silentLogger, systemClock } from '@quarry/runtime';
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from 'vitest';
 import { describeWith } from '../../../test/setup/describe-with.ts';
 import { closeServer, listenOn } from '../../daemon/src/control/sockets.ts';
+import { checkClones } from '../src/doctor/check-clones.ts';
 import type { NovaInstance } from '../src/nova-api.ts';
 import { NovaError } from '../src/nova-error.ts';
 import { createWriterClient } from '../src/writer/writer-client.ts';
@@ -183,6 +185,23 @@ describeWith(['qemu-utils', 'python3'], 'DiskWriter.place with a disk', () => {
     await open();
     expect(await inspectBase()).toMatchObject({ stage: 'placed' });
     expect((await writer.inspectDisks(download)).suspects).toEqual([]);
+  });
+
+  test.for(['640', '600'])("gives the disk Nova's group, and mode %s if Nova's umask requires it", async (octal) => {
+    const mode = Number.parseInt(octal, 8);
+    const gid = process.getuid?.() === 0 ? 42436 : (await stat(`${host.disk}.info`)).gid;
+    await chmod(`${host.disk}.info`, mode);
+    await chown(`${host.disk}.info`, -1, gid);
+    await place();
+    expect(await stat(host.disk)).toMatchObject({ gid, mode: 0o100000 | mode });
+  });
+
+  test('makes doctor report that preallocated disks are not cloned', async () => {
+    await open({ preallocates: true });
+    const { instancesPath } = host.nova;
+    const directories = { cacheDirectory: instancesPath, novaDirectory: instancesPath };
+    const findings = await checkClones({ fileNames: createFileNames(), writer }, directories, {});
+    expect(findings).toMatchObject([{ level: 'ok', message: expect.stringContaining('preallocate_images') }]);
   });
 
   test('writes a disk without waiting for other disks that have stalled', async () => {
