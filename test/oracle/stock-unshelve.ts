@@ -19,6 +19,8 @@ interface Unshelve {
 export interface StockFiles {
   readonly disk: Awaited<ReturnType<typeof describeDisk>>;
   readonly baseFile: Awaited<ReturnType<typeof describeFile>>;
+  /** The virtual size of the base image. */
+  readonly baseImageBytes: number;
 }
 
 /** XFS rounds allocations up to the extent size hint. */
@@ -28,13 +30,14 @@ const ROUNDING_BYTES = MIB;
 export async function unshelveWithStockNova(world: World, { instance, server, host }: Unshelve): Promise<StockFiles> {
   const { nova, cloud } = world.site;
   const { owner, image } = itemOf(world.model.instances, instance);
+  const { content } = itemOf(world.model.images, image);
   const instancesPath = `${host.instancesPath}-stock`;
   await mkdir(join(instancesPath, '_base'), { recursive: true });
   try {
     const baseFile = pathInBase(host.instancesPath, server.baseImage);
     const kind = await kindOf(baseFile);
     // Reading a lazy file would complete it.
-    const bytes = kind === 'file' ? await readFile(baseFile) : bytesOf(itemOf(world.model.images, image).content);
+    const bytes = kind === 'file' ? await readFile(baseFile) : bytesOf(content);
     if (kind) await writeFile(pathInBase(instancesPath, server.baseImage), bytes);
     const settings = { ...host.novaOptions, instancesPath, endpoint: cloud.glance.url };
     const error = await nova.run({ do: 'spawn', server }, { ...settings, identity: world.identityOf(owner) });
@@ -42,6 +45,7 @@ export async function unshelveWithStockNova(world: World, { instance, server, ho
     return {
       disk: await describeDisk(join(instancesPath, server.id, 'disk')),
       baseFile: await describeFile(pathInBase(instancesPath, server.image)),
+      baseImageBytes: content.sizeMib * MIB,
     };
   } finally {
     await rm(instancesPath, { recursive: true });
@@ -60,11 +64,14 @@ export async function compareWithStock(
   const disk = await describeDisk(join(host.instancesPath, server.id, 'disk'));
   const { allocatedBytes, sharedBytes, clusters } = disk;
   const isPreallocated = host.novaOptions.preallocates;
-  expect(disk, 'the disk').toEqual({
+  // If the base image ends within a cluster, the digests of that cluster never match, so Quarry always stores it.
+  const partial = stock.baseImageBytes / disk.header.clusterBytes;
+  const whole = (all: readonly number[]) => all.filter((cluster) => !(cluster < partial && partial < cluster + 1));
+  expectSame('the disk', { ...disk, clusters: whole(clusters) }, {
     ...stock.disk,
     allocatedBytes,
     ...(!isPreallocated && { sharedBytes }),
-    ...(!isThin && { clusters }),
+    clusters: whole(isThin ? stock.disk.clusters : clusters),
   });
   if (isThin) expect(allocatedBytes, 'allocated bytes').toBeLessThanOrEqual(stock.disk.allocatedBytes + ROUNDING_BYTES);
   if (isPreallocated) expect(allocatedBytes, 'preallocated bytes').toBeGreaterThanOrEqual(disk.header.virtualBytes);
@@ -75,6 +82,14 @@ export async function compareWithStock(
     if ((await kindOf(path)) !== 'file') continue;
     // The disk writer restores the write permission shortly after Nova has accepted the file.
     await until(async () => [mode, 0o644].includes((await describeFile(path)).mode));
-    expect(await describeFile(path), 'a base file').toMatchObject({ owner, flags, project, selfSharedBytes: 0 });
+    expectSame('a base file', await describeFile(path), { owner, flags, project, selfSharedBytes: 0 });
+  }
+}
+
+/** Compares the fields of `expected`. The message contains the values, because the oracle does not print diffs. */
+function expectSame<Traits extends object>(what: string, actual: Traits, expected: Partial<Traits>): void {
+  for (const name of Object.keys(expected) as (keyof Traits & string)[]) {
+    const [found, wanted] = [JSON.stringify(actual[name]), JSON.stringify(expected[name])];
+    if (found !== wanted) throw new Error(`${what} has ${name} ${found}, expected ${wanted}`);
   }
 }
