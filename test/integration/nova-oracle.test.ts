@@ -182,11 +182,15 @@ function runSequences(isOwn: (index: number) => boolean, tallies: Record<Mode, T
       expect(tally.whileLazy).toBe(1);
     });
 
-    test.runIf(isOwn(0))('produces the same disks as stock Nova from repeated data', { concurrent: false }, async () => {
-      const tally = newTally();
-      expect(await findDifference(withQuarry, withRepeatedData(), tally)).toBeUndefined();
-      expect(tally).toMatchObject({ prepared: 2, thin: 2 });
-    });
+    test.runIf(isOwn(0))(
+      'produces the same disks as stock Nova from repeated data',
+      { concurrent: false },
+      async () => {
+        const tally = newTally();
+        expect(await findDifference(withQuarry, withRepeatedData(), tally)).toBeUndefined();
+        expect(tally).toMatchObject({ prepared: 2, thin: 2 });
+      },
+    );
 
     const seeds = seedsOf(mode).filter((_, index) => isOwn(index));
     test.for(seeds)('produces the same disks as stock Nova for seed %i', { concurrent: false }, async (seed) => {
@@ -219,7 +223,12 @@ function runSequences(isOwn: (index: number) => boolean, tallies: Record<Mode, T
         const snapshotPath = join(disk.cluster.root, 'snapshot');
         // The snapshot does not fit in the cache, so the shelve must not wait for it to be cached.
         const tightHost = { ...host, cached: async () => {} };
-        const world = new World({ ...withQuarry, hosts: [tightHost, hosts[1]], snapshotPath, comparesUnshelves: false });
+        const world = new World({
+          ...withQuarry,
+          hosts: [tightHost, hosts[1]],
+          snapshotPath,
+          comparesUnshelves: false,
+        });
         onTestFinished(() => world.clear());
         const tally = newTally();
         await runOnTightDisk(world, disk, seed, tally);

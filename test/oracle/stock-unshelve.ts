@@ -67,12 +67,16 @@ export async function compareWithStock(
   // If the base image ends within a cluster, the digests of that cluster never match, so Quarry always stores it.
   const partial = stock.baseImageBytes / disk.header.clusterBytes;
   const whole = (all: readonly number[]) => all.filter((cluster) => !(cluster < partial && partial < cluster + 1));
-  expectSame('the disk', { ...disk, clusters: whole(clusters) }, {
-    ...stock.disk,
-    allocatedBytes,
-    ...(!isPreallocated && { sharedBytes }),
-    clusters: whole(isThin ? stock.disk.clusters : clusters),
-  });
+  expectSame(
+    'the disk',
+    { ...disk, clusters: whole(clusters) },
+    {
+      ...stock.disk,
+      allocatedBytes,
+      ...(!isPreallocated && { sharedBytes }),
+      clusters: whole(isThin ? stock.disk.clusters : clusters),
+    },
+  );
   if (isThin) expect(allocatedBytes, 'allocated bytes').toBeLessThanOrEqual(stock.disk.allocatedBytes + ROUNDING_BYTES);
   if (isPreallocated) expect(allocatedBytes, 'preallocated bytes').toBeGreaterThanOrEqual(disk.header.virtualBytes);
 

@@ -15,7 +15,12 @@ test.runIf(process.platform === 'linux')('copies a run of one cluster without re
   await using source = await openNamelessFile(tmpdir());
   await using target = await openNamelessFile(tmpdir());
   await source.writeFile(cluster);
-  const copies = Array.from({ length: COUNT }, (_, i) => ({ fd: source.fd, position: 0, length: CLUSTER, to: i * CLUSTER }));
+  const copies = Array.from({ length: COUNT }, (_, i) => ({
+    fd: source.fd,
+    position: 0,
+    length: CLUSTER,
+    to: i * CLUSTER,
+  }));
   const before = countRead();
   await createRangeCopier({ mayClone: false }).copy(target.fd, copies);
   expect(countRead() - before).toBeLessThan((COUNT * CLUSTER) / 2);

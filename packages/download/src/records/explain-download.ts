@@ -56,7 +56,8 @@ function changesOf({ isCloned, bytesBySource }: DownloadRecord): DownloadSummary
 
 const CHANGES_TEXTS = {
   cloned: 'The changed blocks were cloned from the replica on this host.',
-  copied: 'The changed blocks were copied from this host\'s cache. Run "quarry doctor" to see why they were not cloned.',
+  copied:
+    'The changed blocks were copied from this host\'s cache. Run "quarry doctor" to see why they were not cloned.',
   fetched:
     "The changed blocks were downloaded because this host had no complete replica. Quarry's weigher prefers hosts that have one.",
 };

@@ -17,14 +17,23 @@ interface Directories {
  * cannot clone is still reported as healthy.
  */
 export async function checkClones(
-  { fileNames, writer }: { readonly fileNames: Pick<FileNames, 'create' | 'remove'>; readonly writer: Pick<DiskWriter, 'status'> },
+  {
+    fileNames,
+    writer,
+  }: { readonly fileNames: Pick<FileNames, 'create' | 'remove'>; readonly writer: Pick<DiskWriter, 'status'> },
   directories: Directories,
   options: AbortOptions,
 ): Promise<readonly Finding[]> {
   const finding = { check: 'clones', level: 'ok' } as const;
   // Ignore errors, because other checks report a broken cache or disk writer.
   if ((await writer.status(options).catch(() => undefined))?.preallocates)
-    return [{ ...finding, message: 'unshelves copy the changed blocks, because Nova has preallocate_images = space', advice: '' }];
+    return [
+      {
+        ...finding,
+        message: 'unshelves copy the changed blocks, because Nova has preallocate_images = space',
+        advice: '',
+      },
+    ];
   const isCloned = await unlessAborted(tryClone(fileNames, directories), options).catch(() => undefined);
   options.signal?.throwIfAborted();
   if (isCloned === undefined) return [];

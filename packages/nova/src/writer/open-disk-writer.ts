@@ -113,7 +113,14 @@ export function openDiskWriter(nova: NovaConfig, { api, ...base }: WriterDeps): 
       const config = await running.search();
       const lazyProblems = await findLazyProblems(running);
       const problems = await findProblems(config);
-      return { instancesPath, baseDirectory, host: config.host, preallocates: config.preallocates, problems, lazyProblems };
+      return {
+        instancesPath,
+        baseDirectory,
+        host: config.host,
+        preallocates: config.preallocates,
+        problems,
+        lazyProblems,
+      };
     },
 
     async recover() {

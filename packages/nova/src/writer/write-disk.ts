@@ -102,7 +102,11 @@ function openDirect(path: string): Promise<FileHandle | undefined> {
 }
 
 async function copyData(
-  { file, direct, mayClone }: { readonly file: FileHandle; readonly direct: FileHandle | undefined; readonly mayClone: boolean },
+  {
+    file,
+    direct,
+    mayClone,
+  }: { readonly file: FileHandle; readonly direct: FileHandle | undefined; readonly mayClone: boolean },
   area: DataArea,
   batches: NewDisk['batches'],
   options: AbortOptions,

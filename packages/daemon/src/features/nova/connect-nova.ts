@@ -74,7 +74,8 @@ async function openPreparer(
   const nova = url === '' ? undefined : createNovaApi({ url, caFile: base.config.origin.caFile });
   if (nova) node.addCheck('unshelve', (options) => checkDisks({ writer, nova }, options));
   const directories = { cacheDirectory: disk.cacheDirectory, novaDirectory: novaLazyDirectory(instancesPath) };
-  if (nova) node.addCheck('clones', (options) => checkClones({ fileNames: disk.fileNames, writer }, directories, options));
+  if (nova)
+    node.addCheck('clones', (options) => checkClones({ fileNames: disk.fileNames, writer }, directories, options));
   const findCauses = () => findPersistentCauses(cluster.downloads.records(), base.clock.wallMs());
   if (nova) {
     const warning = warnOfLastingCauses({ ...base, downloads: cluster.downloads }, (options) =>
