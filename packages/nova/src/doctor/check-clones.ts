@@ -6,6 +6,11 @@ import { createRangeCopier, openNamelessFile } from '@quarry/runtime/linux';
 import type { DiskWriter } from '../writer/disk-writer.ts';
 import type { Finding } from './finding.ts';
 
+interface CloneCheckDeps {
+  readonly fileNames: Pick<FileNames, 'create' | 'remove'>;
+  readonly writer: Pick<DiskWriter, 'status'>;
+}
+
 interface Directories {
   readonly cacheDirectory: string;
   /** `_base/quarry`, in which only the disk writer can create files. */
@@ -17,15 +22,12 @@ interface Directories {
  * cannot clone is still reported as healthy.
  */
 export async function checkClones(
-  {
-    fileNames,
-    writer,
-  }: { readonly fileNames: Pick<FileNames, 'create' | 'remove'>; readonly writer: Pick<DiskWriter, 'status'> },
+  { fileNames, writer }: CloneCheckDeps,
   directories: Directories,
   options: AbortOptions,
 ): Promise<readonly Finding[]> {
   const finding = { check: 'clones', level: 'ok' } as const;
-  // Ignore errors, because other checks report a broken cache or disk writer.
+  // Ignore errors, because another check reports a broken disk writer.
   if ((await writer.status(options).catch(() => undefined))?.preallocates)
     return [
       {
@@ -34,6 +36,7 @@ export async function checkClones(
         advice: '',
       },
     ];
+  // Ignore errors, because other checks report a broken cache or disk writer.
   const isCloned = await unlessAborted(tryClone(fileNames, directories), options).catch(() => undefined);
   options.signal?.throwIfAborted();
   if (isCloned === undefined) return [];

@@ -39,7 +39,8 @@ export class RangeSet {
     let high = this.#ranges.length;
     while (low < high) {
       const middle = (low + high) >> 1;
-      if ((this.#ranges[middle]?.to ?? Infinity) < offset) low = middle + 1;
+      const range = this.#ranges[middle];
+      if (range && range.to < offset) low = middle + 1;
       else high = middle;
     }
     return low;
