@@ -276,9 +276,8 @@ async function openParts(
   };
   const sources = admittedTransfer(transfer, admits);
   const { observe } = deps;
-  const downloadLimit = (): number => rates.downloadBytesPerSecond;
   const fetcher = createFetcher(
-    { clock, logger, client, network, transfer: sources, cache, ban, observe, downloadLimit },
+    { clock, logger, client, network, transfer: sources, cache, ban, observe },
     { giveUpMs: config.limits.giveUpMs },
   );
   lifecycle.onClose('running downloads', () => fetcher.close());

@@ -54,8 +54,8 @@ export class Host {
   lastSent: { readonly reader: PeerId; readonly rate: number; readonly atMs: number } | undefined;
   /** The earliest time at which this host's speed can next be compared with a seeder's. */
   nextProbeAtMs: number = -Infinity;
-  /** The limit that the host applies to its own downloads, in bytes per second. */
-  downloadLimit: number = Infinity;
+  /** When the host last reported that its own download limit held it back. */
+  throttledAtMs: number = -Infinity;
   /** Bytes received since the last measurement, and the current and peak smoothed rates in bytes per second. */
   receivedBytes = 0;
   receiveRate = 0;

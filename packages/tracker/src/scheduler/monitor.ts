@@ -126,6 +126,8 @@ export class Monitor {
 
   /** Whether the source is so slow that it should be replaced even by a root (a seeder or the origin). */
   #isUnusable({ need, lag, stall }: Stream, nowMs: number): boolean {
+    // Scenario: "keeps the source of a reader that its own download limit holds back".
+    if (nowMs - need.host.throttledAtMs < STALL.ms) return false;
     // Scenario: "lets a single host fall back to the origin despite a malicious host".
     if (stall.ms >= STALL.ms) return true;
     // Ignore lag accumulated while most sources were slow.

@@ -54,14 +54,14 @@ export class SeederProbes {
     const { host, segment } = need;
     if (node === undefined || nowMs < Math.max(this.#nextAtMs, node.nextProbeAtMs)) return;
     if (host.busyMs < PROBE_AFTER_MS || segment.rootStreams > 0 || need.permille > MAX_PERMILLE) return;
+    // Scenario: "keeps the source of a reader that its own download limit holds back".
+    if (nowMs - host.throttledAtMs < PROBE_AFTER_MS) return;
     // Skip relays, which can only be as fast as their own source.
     if (parent && parent.source !== node) return;
     // If the reader's rate already includes a stream from a seeder, a second such stream cannot be much faster.
     if (host.receiving.values().some(({ source }) => source?.isRoot === true)) return;
     // Use the peak rate for a background download, because its current rate is near zero after a pause.
     const rate = Math.max(node.sendRate, need.isBackground ? host.peakRate : host.receiveRate);
-    // Scenario: "does not probe a reader that its own download limit holds back".
-    if (host.downloadLimit <= SLOW_FACTOR * rate) return;
     const slowestRate = this.#slowest?.rate ?? Infinity;
     if (rate >= slowestRate || freeSeeder(need) === undefined) return;
     // Scenario: "keeps a slow source for a background download".

@@ -42,7 +42,7 @@ export function applyUpdate(parts: Parts, host: Host, update: SegmentUpdate, now
   }
   for (const need of update.needs) table.setNeed(host, need);
   if (update.needs.length > 0) refill(table, host);
-  host.downloadLimit = update.downloadLimit ?? Infinity;
+  if (update.progress.some(({ isThrottled }) => isThrottled)) host.throttledAtMs = nowMs;
   for (const progress of update.progress) applyProgress(parts, host, progress, nowMs);
 }
 

@@ -3,7 +3,7 @@ import type { ChunkSet, PackDescriptor, SegmentResult, SegmentStream, SourceKind
 import type { StreamRequest, StreamState } from './stream-request.ts';
 import type { StreamEvent } from './fetcher-port.ts';
 import type { Provenance, RunningFetch } from './running-fetch.ts';
-import type { Assignment, StreamProgress } from './segment-messages.ts';
+import { REPORT_MS, type Assignment, type StreamProgress } from './segment-messages.ts';
 
 /** Approximate time to start a new stream, including the tracker's response and a new connection. */
 const RESTART_MS = 50;
@@ -36,6 +36,8 @@ export class AssignedStream {
   readonly #totalBytes: number;
   #countedBytes = 0;
   #countedWireBytes = 0;
+  /** The time spent waiting for this host's download limit, as of the last report. */
+  #reportedLimitMs = 0;
 
   constructor(plan: StreamPlan, replaced: AssignedStream | undefined, nowMs: number) {
     this.plan = plan;
@@ -105,7 +107,16 @@ export class AssignedStream {
     const partBytes = this.waitedAtMs === undefined ? 0 : Math.min(this.#countedWireBytes, this.#bytes - 1);
     const leftBytes = Math.max(0, this.#bytes - Math.max(this.#countedBytes, partBytes));
     const permille = Math.floor(1000 * (1 - leftBytes / Math.max(1, this.#totalBytes)));
-    return { ...assignment, permille, position: (this.left(present)[0] ?? first + count) - first };
+    const position = (this.left(present)[0] ?? first + count) - first;
+    return { ...assignment, permille, position, ...(this.#takeThrottled() && { isThrottled: true }) };
+  }
+
+  /** Whether the stream has waited for this host's download limit for much of the time since the last call. */
+  #takeThrottled(): boolean {
+    const limitMs = this.transfer?.soFar?.().limitMs ?? 0;
+    const waitedMs = limitMs - this.#reportedLimitMs;
+    this.#reportedLimitMs = limitMs;
+    return waitedMs >= REPORT_MS / 2;
   }
 
   eventOf(result: SegmentResult, nowMs: number): StreamEvent {

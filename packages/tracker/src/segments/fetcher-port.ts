@@ -13,8 +13,6 @@ export interface FetcherDeps {
   readonly logger: Logger;
   /** Called for a source that has deliberately sent corrupt data. */
   readonly ban: (peer: PeerId, reason: string) => void;
-  /** Returns this host's current download limit in bytes per second, or Infinity. Defaults to no limit. */
-  readonly downloadLimit?: (() => number) | undefined;
   /** Called when a stream ends. Must be fast and must not throw. */
   readonly observe?: ((event: StreamEvent) => void) | undefined;
 }

@@ -56,7 +56,6 @@ class SegmentFetcher {
       review: (changed) => this.#review(changed),
       needsOf: (pack) => this.#receiving.planner.needsOf(pack),
       progress: () => this.#receiving.progress(),
-      downloadLimit: deps.downloadLimit ?? (() => Infinity),
     });
     this.#receiving = new Receiving(deps, this.#fetches, this.#reporter);
     this.#stop = [

@@ -32,8 +32,6 @@ interface ReporterDeps {
   readonly review: (changed: ReadonlySet<PackId>) => void;
   readonly needsOf: (pack: PackId) => PackNeeds;
   readonly progress: () => readonly StreamProgress[];
-  /** In bytes per second, or Infinity. */
-  readonly downloadLimit: () => number;
   readonly send: SendUpdate<SegmentUpdate>;
 }
 
@@ -90,7 +88,7 @@ export function createReporter(deps: ReporterDeps): Reporter {
       const page = <T>(items: readonly T[]): T[] => items.slice(at, at + MAX_ITEMS);
       const isLast = at + MAX_ITEMS >= count;
       const update = { ended: page(ends), holdings: page(holdings), needs: page(needs) };
-      deps.send({ ...update, progress: isLast ? progress : [], downloadLimit: deps.downloadLimit() }, { isUrgent });
+      deps.send({ ...update, progress: isLast ? progress : [] }, { isUrgent });
     }
   };
   const reviewSoon = (): void => {

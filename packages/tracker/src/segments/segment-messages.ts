@@ -83,6 +83,8 @@ export interface StreamProgress extends Omit<Assignment, 'isFromPart'> {
   readonly permille: number;
   /** The first chunk not yet delivered, relative to the start of the segment. Defaults to 0. */
   readonly position?: number | undefined;
+  /** Whether the host's own download limit has held the stream back since the last report. */
+  readonly isThrottled?: boolean | undefined;
 }
 
 export interface StreamEnd extends SegmentId {
@@ -102,8 +104,6 @@ export interface SegmentUpdate {
   readonly holdings: readonly PackHolding[];
   readonly needs: readonly PackNeed[];
   readonly progress: readonly StreamProgress[];
-  /** The host's own download limit in bytes per second, or Infinity. Defaults to no limit. */
-  readonly downloadLimit?: number | undefined;
 }
 
 export interface SegmentNotice {
@@ -154,6 +154,7 @@ const progress = pb.message<StreamProgress>('StreamProgress', {
   ...assignmentFields,
   permille: [5, pb.uint(1000)],
   position: [6, pb.optional(pb.uint(MAX_POSITION))],
+  isThrottled: [7, pb.optional(pb.bool)],
 });
 
 const assignment = pb.message<Assignment>('Assignment', { ...assignmentFields, isFromPart: [5, pb.optional(pb.bool)] });
@@ -165,7 +166,6 @@ export const segmentChannel: Channel<SegmentUpdate, SegmentNotice> = {
     holdings: [2, pb.repeated(packHoldingMessage, MAX_ITEMS)],
     needs: [3, pb.repeated(packNeed, MAX_ITEMS)],
     progress: [4, pb.repeated(progress, MAX_ITEMS)],
-    downloadLimit: [5, pb.optional(pb.limit)],
   }),
   notice: pb.message<SegmentNotice>('SegmentNotice', {
     cancelled: [1, pb.repeated(segmentId, MAX_ITEMS)],

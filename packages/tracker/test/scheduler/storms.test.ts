@@ -201,20 +201,28 @@ describe('slow sources', () => {
     expect(readAmplification()).toBe(0);
   });
 
-  it.each([1e6, 4e6, 16e6])(
-    'does not probe a reader that its own download limit holds back (%i bytes per second)',
+  const throttled = (update: SegmentUpdate): SegmentUpdate => ({
+    ...update,
+    progress: update.progress.map((each) => ({ ...each, isThrottled: true })),
+  });
+
+  it.each([2e5, 1e6, 16e6])(
+    'keeps the source of a reader that its own download limit holds back (%i bytes per second)',
     (down) => {
       const { cluster, readAmplification } = storm(0, [{ has: image }]);
-      const host = cluster.add({ needs: image, down, falsify: (update) => ({ ...update, downloadLimit: down }) });
-      expect(cluster.run([host], (1100 * IMAGE_BYTES) / down)).toBeLessThan((1100 * IMAGE_BYTES) / down);
+      const host = cluster.add({ needs: image, down, falsify: throttled });
+      cluster.run([host], 60_000);
       expect(readAmplification()).toBe(0);
     },
   );
 
-  it('replaces a slow source of a reader whose download limit is much higher', () => {
-    const { cluster } = storm(0, [{ has: image, up: 1e6 }]);
-    const host = cluster.add({ needs: image, falsify: (update) => ({ ...update, downloadLimit: GBIT }) });
-    expect(cluster.run([host])).toBeLessThan(BOUND_MS + 15_000);
+  it('replaces a stalled source once the download limit no longer holds the reader back', () => {
+    const { cluster } = storm(0, [{ has: image, up: 1000 }]);
+    const host = cluster.add({
+      needs: image,
+      falsify: (update) => (cluster.nowMs < 20_000 ? throttled(update) : update),
+    });
+    expect(cluster.run([host])).toBeLessThan(BOUND_MS + 35_000);
   });
 
   it.each([1500, 2500, 6000, 8000])('keeps the source of a background download that stalls for %i ms', (ms) => {

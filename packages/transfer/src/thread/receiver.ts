@@ -93,20 +93,20 @@ function runJob(deps: ReceiverDeps, job: ReceiveJob, onEnd: (result: JobResult) 
    * Pauses reading until the download limit has admitted all received bytes, including the last bytes of a response.
    */
   const chargeLimit = async ({ stream }: Connection): Promise<void> => {
-    const pausedMs = clock.now();
     isCharging = true;
     while (owedBytes > 0 && isOpen) {
       const bytes = download.slice(owedBytes);
       const admitted = download.take(bytes, { signal: ended.signal, isUrgent });
       if (admitted) {
+        const pausedMs = clock.now();
         stream.pause();
         await admitted.catch(() => {}); // the job has ended
+        if (isOpen) increase(job.counters, LIMIT_MS, clock.now() - pausedMs);
       }
       owedBytes -= bytes;
     }
     isCharging = false;
     if (!isOpen) return;
-    increase(job.counters, LIMIT_MS, clock.now() - pausedMs);
     stream.resume();
     if (responseEnd || stream.closed) finish(responseEnd ?? 'failed');
   };
