@@ -20,6 +20,8 @@ const AWAITED_BACK_OFF_MS = 3000;
 /** Initial backoff delay, which doubles after each failure. */
 const FIRST_BACK_OFF_MS = 10_000;
 const MAX_BACK_OFF_MS = 3_600_000;
+/** The first delay before a waiting host can request an image that was given up because of an outage. */
+const OUTAGE_RETRY_MS = 60_000;
 /**
  * How long a postponed private image stays out of the queue before a listing can requeue it. A seeder with a full cache
  * has thousands of such images.
@@ -75,6 +77,9 @@ export function afterFailure(known: WatchedImage, read: WatchedImage, failure: R
     // that, the delay doubles with each wasted response.
     const mayRetryNow = !read.isAwaited && !hasWastedImageSize(known);
     const doublings = Math.max(0, waste - MAX_WASTE) / RESPONSE_WASTE;
+    // While the seeder refuses, every host reads the image from the store itself, so an outage must not count for long.
+    const isOutage = !isCausedByImage && !failure.lostResponses;
+    const retryMs = (isOutage ? OUTAGE_RETRY_MS : MAX_BACK_OFF_MS) * 2 ** doublings;
     return {
       ...image,
       attempts: MAX_ATTEMPTS,
@@ -83,7 +88,7 @@ export function afterFailure(known: WatchedImage, read: WatchedImage, failure: R
       problem: problemAfterGivingUp(image),
       isAwaited: false,
       notBeforeMs: 0,
-      retryAtMs: mayRetryNow ? wallMs : wallMs + MAX_BACK_OFF_MS * 2 ** doublings,
+      retryAtMs: mayRetryNow ? wallMs : wallMs + retryMs,
     };
   }
   // Attempts made during a store outage do not count against the reads that follow it.

@@ -2,6 +2,8 @@
 import type { ImageKey, PeerId } from '@quarry/content';
 import { createSeededRandom } from '@quarry/runtime';
 import { expect, test } from 'vitest';
+import { afterFailure } from '../../src/image-stage.ts';
+import type { WatchedImage } from '../../src/watch-state.ts';
 import { idle, startGlanceSeeder } from './watching-seeder.ts';
 
 const IMAGE_BYTES = 256 * 1024;
@@ -99,6 +101,17 @@ test('doubles the delay between further reads for downloads, and recovers withou
   glance.link.breaksAfter = [];
   await run(8);
   expect(await wait(key)).toMatchObject({ state: 'signed' });
+});
+
+test.for([
+  { failure: { isCausedByImage: false }, delayMs: 60_000 },
+  { failure: { isCausedByImage: false, lostResponses: 1 }, delayMs: HOUR_MS },
+  { failure: { isCausedByImage: true }, delayMs: HOUR_MS },
+])('refuses waiting hosts for $delayMs ms after two reads fail late with $failure', ({ failure, delayMs }) => {
+  const fail = (image: WatchedImage): WatchedImage =>
+    afterFailure(image, image, { ...failure, message: 'failed', readBytes: 0.9 * IMAGE_BYTES, wallMs: 0 });
+  const image = { imageBytes: IMAGE_BYTES, attempts: 0, isAwaited: true } as WatchedImage;
+  expect(fail(fail(image))).toMatchObject({ stage: 'skipped', retryAtMs: delayMs });
 });
 
 test('does not repeat the failed background reads of another seeder, and adopts the image once that seeder has it', async () => {
