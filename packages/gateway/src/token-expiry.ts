@@ -1,5 +1,6 @@
 import { createHash } from 'node:crypto';
-import type { GlanceDeps, Upstream } from './glance/upstream.ts';
+import type { Throttle } from './glance/throttle.ts';
+import type { GlanceDeps } from './glance/upstream.ts';
 import { findHeader, type RawHeaders } from './headers.ts';
 
 /** Matches the `WWW-Authenticate` header in which Glance reports its Keystone URL to unauthenticated clients. */
@@ -26,9 +27,10 @@ export async function tokenExpires(
 
 /**
  * Caches token expiry times, keyed by a hash of the tokens. Many downloads on a host use the same token, and Keystone
- * is under heavy load during an unshelve storm.
+ * is under heavy load during an unshelve storm. Each gateway has its own cache, identified by its throttle, because
+ * a download can wrap `upstream`.
  */
-const ends = new WeakMap<Upstream, Map<string, Promise<number | undefined>>>();
+const ends = new WeakMap<Throttle, Map<string, Promise<number | undefined>>>();
 const MAX_KNOWN = 1024;
 
 async function knownEnd(
@@ -36,9 +38,9 @@ async function knownEnd(
   rawHeaders: RawHeaders,
   { signal }: { readonly signal: AbortSignal },
 ): Promise<number | undefined> {
-  const { upstream, clock } = deps;
-  const known = ends.get(upstream) ?? new Map<string, Promise<number | undefined>>();
-  ends.set(upstream, known);
+  const { throttle, clock } = deps;
+  const known = ends.get(throttle) ?? new Map<string, Promise<number | undefined>>();
+  ends.set(throttle, known);
   const tokens = TOKENS.flatMap((name) => findHeader(rawHeaders, name) ?? []);
   if (tokens.length === 0) return Infinity;
   const key = createHash('sha256').update(tokens.join('\n')).digest('base64');

@@ -60,6 +60,17 @@ async function startCloud(
 const heldRequests = ({ glance }: Cloud): number => glance.requests.filter(isData).length;
 
 describe('token expiry during a download', () => {
+  it('validates a token only once for all downloads that use it', async () => {
+    const cloud = await startCloud(5);
+    const failing = Promise.withResolvers<never>();
+    cloud.gateway.images.onOpen = async (_image, options) => openBroken(bytes, options, 131_072, () => failing.promise);
+    const answers = [1, 2, 3].map(() => query(cloud.gateway.url, FILE, { headers: TOKEN }));
+    await until(() => heldRequests(cloud) === answers.length);
+    failing.reject(new Error('all peers are offline'));
+    await Promise.all(answers);
+    expect(cloud.glance.requests.filter(({ target }) => target.startsWith('/v3/auth/tokens'))).toHaveLength(1);
+  });
+
   it('resumes from the reserved Glance response if the cluster fails after the token has expired', async () => {
     const cloud = await startCloud(5);
     const failing = Promise.withResolvers<never>();
