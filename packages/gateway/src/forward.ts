@@ -1,5 +1,6 @@
 import { pipeline, Readable, Transform } from 'node:stream';
-import { errorCode, messageOf, untilAborted } from '@quarry/runtime';
+import { buffer } from 'node:stream/consumers';
+import { errorCode, messageOf, unlessAborted, untilAborted } from '@quarry/runtime';
 import { downloadKey, hasBody, writeHeadOf, type Exchange, type HandlerDeps } from './exchange.ts';
 import { writeBody, type BodyListener } from './ranges/write-body.ts';
 import { GatewayError } from './gateway-error.ts';
@@ -8,6 +9,9 @@ import { readBody, type GlanceDeps } from './glance/upstream.ts';
 import type { UpstreamResponse } from './glance/upstream-messages.ts';
 import { endToEndHeaders, findHeader } from './headers.ts';
 import type { GlanceImage } from './ports.ts';
+
+/** The largest JSON body that is buffered, so that its request can be repeated. */
+const MAX_REPEATED_BYTES = 2 ** 20;
 
 /** Forwards a request to Glance and relays the response to the client. */
 export async function forward(deps: HandlerDeps, exchange: Exchange): Promise<void> {
@@ -19,7 +23,11 @@ export async function forward(deps: HandlerDeps, exchange: Exchange): Promise<vo
  * Sends the client's request to Glance unchanged, except that image metadata and image data are always requested
  * uncompressed, because the gateway has to read them. Rejects with the same errors as `Upstream.request`.
  */
-export function requestFromGlance(deps: GlanceDeps, exchange: Exchange, isData = false): Promise<UpstreamResponse> {
+export async function requestFromGlance(
+  deps: GlanceDeps,
+  exchange: Exchange,
+  isData = false,
+): Promise<UpstreamResponse> {
   const { request, response, route, signal } = exchange;
   const isRead = route.kind === 'show' || route.kind === 'file-get';
   const forwarded = {
@@ -28,28 +36,42 @@ export function requestFromGlance(deps: GlanceDeps, exchange: Exchange, isData =
     rawHeaders: isRead
       ? [...endToEndHeaders(request.rawHeaders, ['accept-encoding']), 'Accept-Encoding', 'identity']
       : request.rawHeaders,
-    body: hasBody(request) ? request : undefined,
     signal,
     onContinue: () => response.writeContinue(),
     isData,
   };
+  if (hasBody(request)) {
+    if (!hasRepeatableBody(exchange)) return await deps.upstream.request({ ...forwarded, body: request });
+    const json = await unlessAborted(buffer(request), { signal });
+    return await sendForClient(deps, exchange, () =>
+      deps.upstream.request({ ...forwarded, body: Readable.from([json]) }),
+    );
+  }
   const send = () => deps.upstream.request(forwarded);
   // The authorization probe has already counted as the client's request, so a read of the data waits for any client.
-  return isData ? deps.throttle.required(forwarded, send) : sendForClient(deps, exchange, send);
+  return await (isData ? deps.throttle.required(forwarded, send) : sendForClient(deps, exchange, send));
+}
+
+/** Whether this is one of Nova's small JSON requests, which create an image or update its metadata. */
+function hasRepeatableBody(exchange: Exchange): boolean {
+  const { 'content-length': length, 'content-type': type = '', expect } = exchange.request.headers;
+  const isNova = downloadKey(exchange) !== undefined;
+  return isNova && type.includes('json') && Number(length) <= MAX_REPEATED_BYTES && expect === undefined;
 }
 
 /**
  * Sends the client's request, or one that replaces it. For Nova, this waits for a rate limit (see `Throttle.required`).
- * Other clients receive the 429, and so does a request with a body, which cannot be sent twice.
+ * Other clients receive the 429.
  */
 export function sendForClient(
   { throttle }: GlanceDeps,
   exchange: Exchange,
   send: () => Promise<UpstreamResponse>,
+  canRepeat?: () => boolean,
 ): Promise<UpstreamResponse> {
   const { request, signal } = exchange;
-  if (downloadKey(exchange) === undefined || hasBody(request)) return send();
-  return throttle.required({ path: request.url ?? '/', rawHeaders: request.rawHeaders, signal }, send);
+  if (downloadKey(exchange) === undefined) return send();
+  return throttle.required({ path: request.url ?? '/', rawHeaders: request.rawHeaders, signal }, send, canRepeat);
 }
 
 /** Relays a Glance response to the client. If this function rejects, the caller must abort the connection. */

@@ -203,7 +203,7 @@ describe('a throttled request of the client', () => {
   test.for([
     ['probe', THROTTLED, [0, 60_000, 120_000]],
     ['probe', ['429 Too Many Requests', '121'], [0]],
-    ['probe', ['429 Too Many Requests'], [0, 1000, 3000, 7000, 15_000, 31_000, 63_000]],
+    ['probe', ['429 Too Many Requests'], [0, 1000, 3000, 7000, 15_000, 31_000, 63_000, 120_000]],
     ['probe', ['503 Service Unavailable', '5'], [0]],
     ['data', THROTTLED, [0, 60_000, 120_000]],
   ] as const)('fails within two minutes if every %s ends with %j', async ([throttled, refusal, times]) => {
@@ -216,7 +216,18 @@ describe('a throttled request of the client', () => {
     );
   });
 
-  test('is not repeated if the client is not Nova, or if the request has a body', async () => {
+  test.for([
+    ['POST', '/v2/images', 'application/json'],
+    ['PATCH', SHOW, 'application/openstack-images-v2.1-json-patch'],
+  ] as const)("is repeated with its JSON body if it is Nova's %s", async ([method, path, type]) => {
+    const site = await startSite({ prepares: false });
+    site.refuse = () => (site.nowMs < 60_000 ? THROTTLED : undefined);
+    const headers = { ...NOVA, 'Content-Type': type, 'Content-Length': '2' };
+    expect((await query(site.gateway.url, path, { method, headers, body: '[]' })).status).toBe(200);
+    expect(site.timesOf('other')).toEqual([0, 60_000]);
+  });
+
+  test('is not repeated if the client is not Nova, or if the request has a body that is not JSON', async () => {
     const site = await startSite({ prepares: false });
     site.refuse = (kind) => (kind === 'show' ? undefined : THROTTLED);
     const refused = { status: 429, headers: { 'retry-after': '60' } };

@@ -20,9 +20,9 @@ export interface Throttle {
   /**
    * Sends a request without which Nova's action fails. Nova does not retry after a 429, but the optional requests of
    * any host may have used up the limit, so this waits and calls `send` again. Resolves to the last 429 if the delays
-   * would exceed `MAX_THROTTLED_MS`.
+   * would exceed `MAX_THROTTLED_MS`, or if `canRepeat` returns false.
    */
-  required(target: Target, send: Send): Promise<UpstreamResponse>;
+  required(target: Target, send: Send, canRepeat?: () => boolean): Promise<UpstreamResponse>;
 }
 
 const TOO_MANY_REQUESTS = 429;
@@ -46,7 +46,7 @@ export function createThrottle(clock: Clock, upstream: { discardResponse(answer:
       delay(key, delayMs);
       throw throttled(delayMs);
     },
-    async required({ path, rawHeaders, signal }, send) {
+    async required({ path, rawHeaders, signal }, send, canRepeat = () => true) {
       const tokenKey = keyOf(rawHeaders);
       const pathKey = `${tokenKey} ${path}`;
       let waitedMs = 0;
@@ -55,13 +55,15 @@ export function createThrottle(clock: Clock, upstream: { discardResponse(answer:
         if (waitMs > 0) await clock.sleep(waitMs, { signal });
         waitedMs += waitMs;
         const answer = await send();
-        const delayMs = throttleDelayMs(answer, clock.wallMs(), refusals);
-        if (delayMs === undefined) return answer;
-        delay(tokenKey, delayMs);
+        const minDelayMs = throttleDelayMs(answer, clock.wallMs());
+        if (minDelayMs === undefined) return answer;
+        const backoffMs = throttleDelayMs(answer, clock.wallMs(), refusals) ?? minDelayMs;
+        delay(tokenKey, backoffMs);
+        const leftMs = MAX_THROTTLED_MS - waitedMs;
         // Nova has its own retries for a 503.
-        if (answer.status !== TOO_MANY_REQUESTS || waitedMs + delayMs > MAX_THROTTLED_MS) return answer;
+        if (answer.status !== TOO_MANY_REQUESTS || minDelayMs > leftMs || !canRepeat()) return answer;
         upstream.discardResponse(answer);
-        delay(pathKey, delayMs);
+        delay(pathKey, Math.min(backoffMs, leftMs));
       }
     },
   };

@@ -1,5 +1,6 @@
 import { errorCode } from '@quarry/runtime';
 import type { Exchange, HandlerDeps } from '../exchange.ts';
+import { sendForClient } from '../forward.ts';
 import { GatewayError } from '../gateway-error.ts';
 import type { GlanceMetadata } from '../glance/image-metadata.ts';
 import type { GlanceDeps } from '../glance/upstream.ts';
@@ -40,7 +41,7 @@ export async function streamUpload(
     void seeding.ended.then(() => tee.close());
   }
   try {
-    return await putImage(deps, exchange, {
+    return await putUntilAdmitted(deps, exchange, {
       read: () => tee?.first ?? client.read(),
       stop: (reason) => client.stop(reason),
       onDone: tee?.done ?? freeBuffer,
@@ -66,10 +67,34 @@ export interface PutResponse {
   readonly body: Buffer;
 }
 
+interface PutAttempt extends PutResponse {
+  /** Whether a rate limit refused the upload before its source was read. The source is then still usable. */
+  readonly canRepeat: boolean;
+}
+
+/** Uploads the data, and waits for a rate limit as long as none of the data has been read. */
+async function putUntilAdmitted(deps: GlanceDeps, exchange: Exchange, source: UploadSource): Promise<PutResponse> {
+  let last: PutAttempt | undefined;
+  const send = async (): Promise<UpstreamResponse> => {
+    last = await putImage(deps, exchange, source);
+    return last.answer;
+  };
+  try {
+    const answer = await sendForClient(deps, exchange, send, () => last?.canRepeat === true);
+    return { answer, body: last?.body ?? Buffer.alloc(0) };
+  } finally {
+    if (last?.canRepeat !== false) source.stop(notAccepted());
+  }
+}
+
+function notAccepted(): GatewayError {
+  return new GatewayError('GATEWAY_UPLOAD_REJECTED', 'Glance did not accept the rest of the upload');
+}
+
 /**
  * Makes a single attempt to upload image data to Glance. Because Glance rejects most bad uploads based on their
  * headers, the source is not read until Glance sends `100 Continue` or `continueMs` elapses. If Glance responds before
- * the upload is complete, the source is stopped. `source` is undefined if the request has no body.
+ * the upload is complete, the source is stopped, unless the attempt can be repeated. `source` is undefined if the request has no body.
  * @throws GatewayError the errors of `Upstream.request` and `readResponse`; GATEWAY_BAD_RESPONSE if Glance reports
  *   success before it has received all data; GATEWAY_STALLED if it does not respond within `uploadResponseMs`; any
  *   error from the source
@@ -79,7 +104,7 @@ async function putImage(
   exchange: Exchange,
   source: UploadSource | undefined,
   expects = true,
-): Promise<PutResponse> {
+): Promise<PutAttempt> {
   const { upstream, clock, tuning } = deps;
   const { url: path = '', rawHeaders } = exchange.request;
   const ending = new AbortController();
@@ -89,6 +114,7 @@ async function putImage(
   const sent = Promise.withResolvers<void>();
   let wasRequested = false;
   let hasSent = false;
+  let canRepeat = false;
   let cancelResponseTimeout: (() => void) | undefined;
   const go = (): void => {
     wasRequested = true;
@@ -139,6 +165,8 @@ async function putImage(
       return await putImage(deps, exchange, source, false);
     }
     const body = await upstream.readResponse(answer);
+    // No `await` separates this from the `finally` block, after which the source cannot be requested any more.
+    canRepeat = answer.status === 429 && !wasRequested;
     if (source && !hasSent && answer.status < 300) {
       // Glance's response can arrive just before the client's body signals its end, so wait briefly.
       await Promise.race([sent.promise, clock.sleep(tuning.continueMs, { signal })]);
@@ -148,16 +176,16 @@ async function putImage(
           `Glance returned HTTP ${answer.status} before it had received the entire image`,
         );
     }
-    return { answer, body };
+    return { answer, body, canRepeat };
   } finally {
     exchange.signal.removeEventListener('abort', onAbort);
     cancelGrace?.();
     cancelWait();
     cancelResponseTimeout?.();
     if (!hasSent) {
-      const reason = new GatewayError('GATEWAY_UPLOAD_REJECTED', 'Glance did not accept the rest of the upload');
+      const reason = notAccepted();
       going.reject(reason);
-      source?.stop(reason);
+      if (!canRepeat) source?.stop(reason);
       ending.abort(reason);
     }
   }

@@ -244,6 +244,26 @@ describe('image upload', () => {
     expect(images.published.size).toBe(1);
   });
 
+  const NOVA = { 'X-OpenStack-Request-ID': 'req-shelve' };
+
+  test.for([1000, 20 * MIB])("repeats Nova's upload of %i bytes if a rate limit refuses it unread", async (size) => {
+    const { glance, images, put } = await open({ continueMs: 3_600_000 });
+    const { id } = glance.add();
+    glance.puts = [(scene) => scene.answer(429), takes];
+    expect((await put(id, size, NOVA)).status).toBe(204);
+    const whole = Buffer.concat([...blocks(size)]);
+    expect(glance.data.get(id)?.equals(whole)).toBe(true);
+    expect(images.published.get(id)?.bytes.equals(whole)).toBe(true);
+  });
+
+  test('does not repeat an upload that a rate limit refuses after its data was read', async () => {
+    const { glance, put } = await open();
+    const { id } = glance.add();
+    glance.puts = [(scene) => scene.read().then(() => scene.answer(429)), takes];
+    expect((await put(id, MIB, NOVA)).status).toBe(429);
+    expect(glance.data.has(id)).toBe(false);
+  });
+
   test('sends the upload anyway if Glance never sends 100 Continue', async () => {
     const { glance, put } = await open({ continueMs: 20 });
     const { id } = glance.add();
