@@ -15,6 +15,6 @@ export function recordDedup(
     'reason' in outcome
       ? `not deduplicated against a private base image, because ${outcome.reason}`
       : `deduplicated against private base image ${outcome.baseImage}, leaving ${formatBytes(outcome.ownBytes)} of changed blocks`;
-  logger.info(`snapshot ${message}`, { image });
+  logger.info('checked a snapshot for a private base image', { image, ...outcome });
   downloads.begin({ image, via: 'shelve' }).end({ result: 'ok', message });
 }
