@@ -474,6 +474,65 @@ describe('shelved snapshot replication', () => {
     expect(hostsOf(web)).toEqual(['n1', 'n4']);
   });
 
+  test.for(['filling', 'complete'] as const)(
+    'replicates within seconds while many unapproved hosts report a %s pin and respond slowly',
+    async (state) => {
+      const { seeder, nodes, add, shelve, hostsOf, handlers, groups, clock } = await start(['a', 'b', 'a']);
+      groups.set('n3', undefined);
+      // The seeder lists a host with a filling pin in every round, and asks a host without capacity to remove its pin.
+      const bait = await imageOf('bait', [8]);
+      await seeder.download(bait);
+      const name = { owner: 'shelve', image: bait.record.ref, manifest: bait.record.manifest, requester: '' } as const;
+      const pin = { ...name, state, isPartial: false, reason: '', wantedBytes: 1, presentBytes: 0, lifeMs: Infinity };
+      let calls = 0;
+      for (let index = 0; index < 96; index += 1) {
+        groups.set(`slow${index}`, undefined);
+        handlers.set((await add(`slow${index}`)).peer, async () => {
+          calls += 1;
+          await clock.sleep(4500);
+          return pinAnswer.encode({ pins: [pin], capacityBytes: state === 'filling' ? undefined : 0 });
+        });
+      }
+      await clock.advance(MINUTE_MS);
+      for (const image of snapshots) {
+        const startedAtMs = clock.now();
+        await shelve(nodes[0], image);
+        expect(hostsOf(image)).toEqual(['n1', 'n2']);
+        expect(clock.now() - startedAtMs).toBeLessThan(12_000);
+      }
+      // No backlog of calls has built up.
+      for (const peer of handlers.keys())
+        if (peer.startsWith('slow'))
+          handlers.set(peer, async () => {
+            calls += 1;
+            return pinAnswer.encode({ pins: [] });
+          });
+      calls = 0;
+      await clock.advance(10_000);
+      expect(calls).toBeLessThanOrEqual(3 * 96);
+    },
+  );
+
+  test("records the shelving host from an unapproved host's offer, but not from its pin alone", async () => {
+    const { seeder, nodes, forgePin, deps, groups, clock } = await start(['a', 'b', 'a']);
+    groups.set('n3', undefined);
+    await seeder.download(web);
+    forgePin(nodes[2], web, { host: 'n3', group: '' });
+    const noted: ShelvedOn[] = [];
+    const other = new ShelvedReplicas({ ...deps, noteShelvedOn: (_, shelvedOn) => void noted.push(shelvedOn) });
+    const lifecycle = createLifecycle();
+    onTestFinished(() => lifecycle.close());
+    void other.run(lifecycle);
+    await clock.advance(MINUTE_MS);
+    expect(noted).toEqual([]);
+
+    const shelvedOn = { host: 'n3', group: '' };
+    other.noteOffer({ image: web.record.ref, host: nodes[2].peer, shelvedOn, isPinned: true });
+    noted.length = 0; // as if the offer had arrived before the seeder knew the image
+    await clock.advance(15_000);
+    expect(noted).toContainEqual(shelvedOn);
+  });
+
   test('does not record an unapproved host as the shelving host of a snapshot that approved hosts hold', async () => {
     const { nodes, shelve, deps, groups, clock } = await start(['a', 'b', 'a']);
     groups.set('n3', undefined);

@@ -50,9 +50,11 @@ export async function findKnownSnapshots(
   const storeHome = round.storeGroup === undefined ? undefined : { host: '', group: round.storeGroup };
 
   const snapshotOf = ({ record, size }: SizedRecord, glance: GlanceSnapshot, pins: readonly ListedPin[]) => {
-    const holders = holdersIn(pins, glance.shelvedOn ?? round.findOffer(record.ref));
+    const offered = round.findOffer(record.ref);
+    const holders = holdersIn(pins, glance.shelvedOn ?? offered);
     const home = holders.length > 0 ? findHome(holders, hostList) : storeHome;
-    const first = holders.length === 1 ? (home ?? holders[0]?.shelvedOn) : home;
+    // An unapproved host can report any pin, so only its offer shows that it shelved the instance.
+    const first = home ?? (holders.length === 1 && holders[0]?.host === offered?.host ? offered : undefined);
     const remembered = renewedHome(glance.shelvedOn, first) ?? first;
     if (remembered?.host && remembered !== glance.shelvedOn) deps.noteShelvedOn(record.ref, remembered);
     return {

@@ -52,7 +52,9 @@ const MAX_HOSTS_AT_ONCE = 16;
 
 export function createListings({ requestPins, isKnown, isExpelled, clock, logger }: ListingsDeps): Listings {
   const listings = new Map<PeerId, Listing>();
-  const slots = createSemaphore(MAX_HOSTS_AT_ONCE);
+  // Unapproved hosts queue separately, so that they cannot delay requests to approved hosts by responding slowly.
+  const approvedSlots = createSemaphore(MAX_HOSTS_AT_ONCE);
+  const unapprovedSlots = createSemaphore(MAX_HOSTS_AT_ONCE);
 
   const take = (listing: Listing, answer: PinAnswer): void => {
     const { pins: all, capacityBytes = Infinity, capacityWithBasesBytes = capacityBytes } = answer;
@@ -92,7 +94,8 @@ export function createListings({ requestPins, isKnown, isExpelled, clock, logger
     find: (host) => listings.get(host),
     findOrAdd,
     async exchange(listing, changes, { signal }) {
-      const { peer } = listing.host;
+      const { peer, group } = listing.host;
+      const slots = group === undefined ? unapprovedSlots : approvedSlots;
       listing.dueAtMs = clock.now() + LIST_EVERY_MS;
       try {
         const answer = await slots.run(() => requestPins(peer, { ...changes, isListing: true }, { signal }));

@@ -69,6 +69,8 @@ export class ShelvedReplicas {
   readonly #offers;
   readonly #adoptions;
   readonly #rounds = createSemaphore(1);
+  /** The pending calls that `#callHosts` did not wait for. */
+  readonly #unapprovedCalls = new Map<string, Promise<void>>();
   readonly #startedAtMs: number;
   #idleUntilMs = -Infinity;
   /**
@@ -181,6 +183,7 @@ export class ShelvedReplicas {
     while (await sleepUnlessAborted(this.#deps.clock, ROUND_MS, { signal }))
       await this.#tryRound({ signal, isUrgent: false });
     await reading;
+    await Promise.all(this.#unapprovedCalls.values());
     for (const memory of [this.#requested, this.#offers, this.#adoptions]) memory.clear();
   }
 
@@ -212,7 +215,7 @@ export class ShelvedReplicas {
       isDeciding() && answeredAtMs <= this.#followedAtMs && clock.now() - this.#followedAtMs < RECONNECT_MS;
     const isDue = (listing: Listing): boolean => listing.dueAtMs <= clock.now() || isFromBeforeTakeover(listing);
     const due = listings.filter((listing) => listing.isConnected && isDue(listing));
-    await Promise.all(due.map((listing) => this.#listings.exchange(listing, {}, options)));
+    await this.#callHosts('list', due, (listing) => this.#listings.exchange(listing, {}, options));
     const mayDecide = isDeciding();
     if (!mayDecide) this.#followedAtMs = clock.now();
     if (clock.now() < this.#idleUntilMs || listings.some(isFromBeforeTakeover)) return;
@@ -233,11 +236,29 @@ export class ShelvedReplicas {
 
     const { requests, outdated } = requestsFor(known, changes, clock.now());
     for (const listing of outdated) listing.dueAtMs = -Infinity;
-    const sending = listings.map(async (listing) => {
+    await this.#callHosts('send', listings, async (listing) => {
       const request = requests.get(listing.host.peer);
       if (request && capacityOf(listing).isAvailable) await this.#send(listing, request, options);
     });
-    await Promise.all(sending);
+  }
+
+  /**
+   * Runs `call` for each host, but waits only for the approved hosts. Many slow unapproved hosts could otherwise prolong
+   * every round until all listings are too old to act on. An unapproved host is skipped while its previous call of the
+   * same kind is pending, and a later round makes up for that.
+   */
+  async #callHosts(
+    kind: 'list' | 'send',
+    listings: readonly Listing[],
+    call: (listing: Listing) => Promise<void>,
+  ): Promise<void> {
+    for (const listing of listings) {
+      const key = `${kind} ${listing.host.peer}`;
+      if (listing.host.group !== undefined || this.#unapprovedCalls.has(key)) continue;
+      const forget = (): void => void this.#unapprovedCalls.delete(key);
+      this.#unapprovedCalls.set(key, call(listing).then(forget, forget)); // rejects only when the signal aborts
+    }
+    await Promise.all(listings.filter(({ host }) => host.group !== undefined).map(call));
   }
 
   /**
