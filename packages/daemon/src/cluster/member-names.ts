@@ -13,6 +13,7 @@ interface KnownMember extends NamedMember {
   readonly zone?: string;
   /** If several hosts have the same name, the name resolves to the one with the lowest rank. Defaults to 0. */
   readonly rank?: number | undefined;
+  readonly isRemoved?: boolean;
   /** Helps the operator tell apart hosts that have the same name. */
   readonly description?: string;
 }
@@ -28,15 +29,20 @@ const MIN_PEER_ID_LENGTH = 6;
 function matchMembers<Member extends KnownMember>(text: string, members: readonly Member[]): readonly Member[] {
   const exact = members.filter(({ peer }) => peer === text);
   if (exact.length > 0) return exact;
+  const named = bestOfEachName(
+    members.filter(({ host = '' }) => [host, withoutDnsDomain(host)].some((name) => isSameName(name, text))),
+  );
+  // Nova can show a fully qualified name for a host that knows only its short name.
+  const namesakes = bestOfEachName(members.filter(({ host = '' }) => host !== '' && isSameHostName(host, text)));
   const strategies = [
-    bestOfEachName(
-      members.filter(({ host = '' }) => [host, withoutDnsDomain(host)].some((name) => isSameName(name, text))),
-    ),
+    // The full name of a removed host is ambiguous if a current host has the short name.
+    named.length > 0 && named.every(({ isRemoved }) => isRemoved)
+      ? [...named, ...namesakes.filter(({ isRemoved }) => !isRemoved)]
+      : named,
     members.filter(({ host, addresses }) => addresses.some((address) => `${host}:${portOf(address)}` === text)),
     members.filter(({ addresses }) => addresses.some((address) => hostOfAddress(address) === text)),
     members.filter(({ zone }) => zone !== undefined && isSameName(zone, text)),
-    // Nova can show a fully qualified name for a host that knows only its short name.
-    bestOfEachName(members.filter(({ host = '' }) => host !== '' && isSameHostName(host, text))),
+    namesakes,
   ];
   const byId =
     text.length < MIN_PEER_ID_LENGTH ? [] : members.filter(({ peer }) => peer.endsWith(text) || peer.startsWith(text));

@@ -49,6 +49,7 @@ export function findHost(text: string, hosts: readonly KnownHost[], rankOf: (hos
     host: host.name,
     addresses: [],
     rank: rankOf(host),
+    isRemoved: host.state === 'removed',
     description: `${host.state}, ${host.isConnected ? 'connected' : 'offline'}, joined from ${host.address || '?'}`,
   }));
   const peer = findMember(text, members);

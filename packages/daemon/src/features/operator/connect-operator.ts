@@ -4,7 +4,8 @@
  */
 import type { PeerId } from '@quarry/content';
 import { parsePeerId } from '@quarry/network';
-import { findMember, rankOfHost } from '../../cluster/member-names.ts';
+import { isSameName } from '@quarry/runtime';
+import { findMember, isSameHostName, rankOfHost } from '../../cluster/member-names.ts';
 import type { Node } from '../../node/node.ts';
 import { forwarding } from '../../operator/member-routes.ts';
 import { findSoleImages, readDrainProgress, type DrainDeps } from './drain-progress.ts';
@@ -47,7 +48,7 @@ export function connectOperator(node: Node): void {
 }
 
 /** Resolves a host specified by an operator to its peer ID, including offline and banned hosts. */
-function findHost({ disk, operator, cluster }: Node, host: string, purpose: Purpose | undefined): PeerId {
+export function findHost({ disk, operator, cluster }: Node, host: string, purpose: Purpose | undefined): PeerId {
   const { self } = disk;
   const { swarm } = cluster;
   const members = [{ ...self, addresses: cluster.network.addresses() }, ...swarm.members()];
@@ -67,8 +68,21 @@ function findHost({ disk, operator, cluster }: Node, host: string, purpose: Purp
     return rankOfHost(cluster.hostList.find(peer) ?? { isConnected: false, state: 'banned' });
   };
   const known = new Map([...others, ...swarm.absentMembers(), ...members].map((one) => [one.peer, one]));
-  return findMember(
-    host,
-    Array.from(known.values(), (one) => ({ ...one, rank: rankOf(one.peer) })),
-  );
+  const candidates = Array.from(known.values(), (one) => ({ ...one, rank: rankOf(one.peer) }));
+  // Banning a removed host by its full name must not silently ban a current host that has the short name.
+  const mayBanNamesake = purpose === 'ban' && listed.some(({ name }) => isSameHostName(name, host));
+  const removed = cluster.hostList
+    .all()
+    .filter(
+      ({ peer, state, name }) => mayBanNamesake && state === 'removed' && !known.has(peer) && isSameName(name, host),
+    )
+    .map(({ peer, name }) => ({
+      peer,
+      host: name,
+      addresses: [],
+      rank: Infinity,
+      isRemoved: true,
+      description: 'removed',
+    }));
+  return findMember(host, [...candidates, ...removed]);
 }

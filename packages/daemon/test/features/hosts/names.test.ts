@@ -5,7 +5,9 @@ import { expect, test } from 'vitest';
 import type { KnownHost } from '../../../src/cluster/host-list.ts';
 import { findNewEntry } from '../../../src/features/hosts/note-contacts.ts';
 import { planApproval } from '../../../src/features/hosts/plan-approval.ts';
+import { planRemoval } from '../../../src/features/hosts/remove-host.ts';
 import { findJoinRefusal, MAX_UNAPPROVED_HOSTS } from '../../../src/features/join/decide-join.ts';
+import { findHost } from '../../../src/features/operator/connect-operator.ts';
 
 function hostOf(peer: string, facts: Partial<KnownHost> = {}): KnownHost {
   const usual = { name: 'c1', zone: 'a', hasClusterKey: false, address: '', version: '1', isConnected: false };
@@ -65,6 +67,38 @@ test('a host name keeps its most recent group after removal, even if it rejoins 
   const removed: KnownHost = { ...old, name: 'c1.example.org', state: 'removed' };
   const hosts = [hostOf('older', { state: 'removed', group: 'default', approvedAtMs: 1 }), removed, hostOf('new')];
   expect(planApproval({ hosts: ['c1'] }, hosts).approvals).toMatchObject([{ group: 'bank', replaces: [] }]);
+});
+
+/** Returns the peer IDs that `quarry hosts remove`, `ban` and `drain` resolve a name to. */
+function commandsFor(hosts: readonly KnownHost[]) {
+  const self = { peer: 'seeder', host: 'seeder' };
+  const hostList = { all: () => hosts, find: (peer: string) => hosts.find((host) => host.peer === peer) };
+  const swarm = { members: () => [], absentMembers: () => [] };
+  const cluster = { hostList, swarm, network: { addresses: () => [] }, hostNames: () => new Map() };
+  const node = { disk: { self }, operator: { banned: { all: [], has: () => false } }, cluster } as never;
+  return {
+    remove: (name: string) => planRemoval({ self, hostList, pins: { list: () => [] } } as never, name).host.peer,
+    ban: (name: string) => findHost(node, name, 'ban'),
+    drain: (name: string) => findHost(node, name, undefined),
+  };
+}
+
+test("a removed host's full name is ambiguous for remove and ban if a current host has the short name", () => {
+  const removed = hostOf('removed', { name: 'c1.cloud.example', state: 'removed' });
+  const { remove, ban, drain } = commandsFor([connected(old), removed]);
+  expect(() => remove(removed.name)).toThrow('2 hosts match');
+  expect(() => ban(removed.name)).toThrow('2 hosts match');
+  expect([drain(removed.name), remove('c1'), ban('c1')]).toEqual(['old', 'old', 'old']);
+  expect(commandsFor([removed]).remove(removed.name)).toBe('removed');
+  const reinstalled = commandsFor([{ ...old, name: removed.name }, removed]);
+  expect([reinstalled.remove(removed.name), reinstalled.ban(removed.name)]).toEqual(['old', 'old']);
+});
+
+test("a waiting host's full name resolves to that host, even if an approved host has the short name", () => {
+  const waiting = hostOf('waiting', { name: 'c1.cloud.example' });
+  const { remove, ban } = commandsFor([connected(old), waiting]);
+  expect([remove(waiting.name), ban(waiting.name)]).toEqual(['waiting', 'waiting']);
+  expect(planApproval({ hosts: [waiting.name] }, [old, waiting]).approvals).toMatchObject([{ host: waiting }]);
 });
 
 test('approve --all does not replace an offline host with a machine that joined from another address', () => {
