@@ -130,6 +130,12 @@ test('the commented-out settings in seeder.toml, which the README relies on, mat
   expect(settingsIn(packaged)).toEqual(settingsIn(documented));
 });
 
+test('the XFS recipe in docs/install.md stops at the first command that fails', () => {
+  const [recipe = ''] = /^umount .*?(?=\n```)/ms.exec(read('docs/install.md')) ?? [];
+  expect(recipe).toContain('/etc/fstab');
+  expect(recipe).not.toMatch(/(?<!&&)\n/);
+});
+
 test('no INI example has a trailing comment, which OpenStack would read as part of the value', () => {
   const blocks = forOperators.flatMap(([page, text]) =>
     [...text.matchAll(/^```ini\n(.*?)^```/gms)].map(([, block = '']) => ({ page, lines: block.split('\n') })),
