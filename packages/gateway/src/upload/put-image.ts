@@ -83,7 +83,7 @@ async function putUntilAdmitted(deps: GlanceDeps, exchange: Exchange, source: Up
     const answer = await sendForClient(deps, exchange, send, () => last?.canRepeat === true);
     return { answer, body: last?.body ?? Buffer.alloc(0) };
   } finally {
-    if (last?.canRepeat !== false) source.stop(notAccepted());
+    if (last === undefined || last.canRepeat) source.stop(notAccepted());
   }
 }
 
