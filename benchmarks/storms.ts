@@ -6,7 +6,7 @@ import type { Bench, BenchOptions } from './bench.ts';
 
 /** Fields of the simulator's `--json` output. */
 interface Simulated {
-  readonly nodes: number;
+  readonly hosts: number;
   readonly finished: number;
   readonly expectedToFinish: number;
   readonly boundSeconds: number;
@@ -19,9 +19,9 @@ interface Simulated {
 const fast = ['--link', '10Gbit/s'];
 const row = (scenario: string, ...args: readonly string[]): readonly string[] => ['--scenario', scenario, ...args];
 const rows = [
-  ...['20', '100', '300', '1000'].flatMap((nodes) => [
-    row('same-image', '--nodes', nodes),
-    row('same-image', '--nodes', nodes, ...fast),
+  ...['20', '100', '300', '1000'].flatMap((hosts) => [
+    row('same-image', '--hosts', hosts),
+    row('same-image', '--hosts', hosts, ...fast),
   ]),
   ...['fast-origin', 'distinct-snapshots', 'shelved', 'killed', 'unread-image'].flatMap((scenario) => [
     row(scenario),
@@ -30,7 +30,7 @@ const rows = [
   ...['warm-base', 'shelved-dead-hosts', 'staggered', 'mixed-speed', 'rack-aware'].map((scenario) => row(scenario)),
   ...['small-image', 'origin-down', 'malicious-peers', 'mass-unshelve'].map((scenario) => row(scenario)),
   // The same parameters that `npm run storm` uses with real daemons.
-  row('same-image', '--nodes', '20', '--link', '20Mbit/s', '--scale', '1/32'),
+  row('same-image', '--hosts', '20', '--link', '20Mbit/s', '--scale', '1/32'),
 ];
 
 export const storms: Bench = {
@@ -49,8 +49,8 @@ export const storms: Bench = {
     for (const args of chosen) {
       const name = args.slice(1).join(' ');
       const found = await simulate(args, options);
-      const { nodes, boundSeconds, ratio, originAmplification, finished, expectedToFinish, realSeconds } = found;
-      const stats = [nodes, boundSeconds.toFixed(2), ratio.toFixed(3), originAmplification.toFixed(4)];
+      const { hosts, boundSeconds, ratio, originAmplification, finished, expectedToFinish, realSeconds } = found;
+      const stats = [hosts, boundSeconds.toFixed(2), ratio.toFixed(3), originAmplification.toFixed(4)];
       lines.push(`| ${[name, ...stats, `${finished} of ${expectedToFinish}`, realSeconds.toFixed(0)].join(' | ')} |`);
       options.notify(lines.at(-1) ?? '');
       results.push({ name, ...found });

@@ -28,11 +28,11 @@ export const parts = {
   'idle-host': { script: 'bench', args: 'memory' },
   joins: { script: 'bench', args: 'joins' },
   tracker: { script: 'bench', args: 'tracker --size 2GiB' },
-  'simulated-image': simulation('same-image --nodes 1000'),
-  'simulated-snapshots': simulation('distinct-snapshots --nodes 300'),
-  'simulated-racks': simulation('rack-aware --nodes 400'),
-  'simulated-malicious': simulation('malicious-peers --nodes 100'),
-  'simulated-seeder-dies': simulation('seeder-dies --nodes 100'),
+  'simulated-image': simulation('same-image --hosts 1000'),
+  'simulated-snapshots': simulation('distinct-snapshots --hosts 300'),
+  'simulated-racks': simulation('rack-aware --hosts 400'),
+  'simulated-malicious': simulation('malicious-peers --hosts 100'),
+  'simulated-seeder-dies': simulation('seeder-dies --hosts 100'),
 } as const satisfies Readonly<Record<string, Part>>;
 
 export type PartName = keyof typeof parts;

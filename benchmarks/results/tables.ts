@@ -146,7 +146,7 @@ const storms = tableOf(
 );
 
 const simulated = (value: ValueOf): Cells => [
-  String(value('nodes')),
+  String(value('hosts')),
   ratio(value('ratio')),
   ratio(value('originAmplification')),
 ];

@@ -13,10 +13,10 @@ describe('built-in scenarios', () => {
 
   test.each(names)('scenario %s expands to a valid workload that is identical for the same seed', (name) => {
     const scenario = loadScenario(name);
-    const storm = expandScenario(scenario, { seed: 7, nodes: 20 });
+    const storm = expandScenario(scenario, { seed: 7, hosts: 20 });
     expectValidStorm(storm);
     expect(storm.hosts).toHaveLength(20);
-    expect(expandScenario(loadScenario(name), { seed: 7, nodes: 20 })).toEqual(storm);
+    expect(expandScenario(loadScenario(name), { seed: 7, hosts: 20 })).toEqual(storm);
     const { boundMs } = boundOf(storm);
     expect(boundMs).toBeGreaterThan(0);
     expect(storm.limitMs).toBeGreaterThan(boundMs);
@@ -24,8 +24,8 @@ describe('built-in scenarios', () => {
 
   test.each(names)('the lower bound of scenario %s drops to a tenth when the link rate is ten times higher', (name) => {
     const scenario = loadScenario(name);
-    const slow = boundOf(expandScenario(scenario, { seed: 7, nodes: 20, link: 125e6 }));
-    const fast = boundOf(expandScenario(scenario, { seed: 7, nodes: 20, link: 1250e6 }));
+    const slow = boundOf(expandScenario(scenario, { seed: 7, hosts: 20, link: 125e6 }));
+    const fast = boundOf(expandScenario(scenario, { seed: 7, hosts: 20, link: 1250e6 }));
     expect(fast.boundMs).toBeCloseTo(slow.boundMs / 10, 6);
     expect(fast.uniqueBytes).toBe(slow.uniqueBytes);
   });

@@ -32,7 +32,7 @@ export interface SimulateContext extends CommandContext {
 interface Flags {
   readonly scenario?: string;
   readonly seed?: number;
-  readonly nodes?: number;
+  readonly hosts?: number;
   readonly link?: number;
   readonly scale?: number;
   readonly json?: boolean | string | undefined;
@@ -51,7 +51,7 @@ const DEFAULT_SEED = 1;
 const examples = `
 Examples:
   npm run simulate -- --list
-  npm run simulate -- --scenario same-image --nodes 1000 --link 10Gbit/s
+  npm run simulate -- --scenario same-image --hosts 1000 --link 10Gbit/s
   npm run simulate -- --scenario killed --seed 7 --trace killed.json   # open it at ui.perfetto.dev
   npm run simulate -- --scenario my-storm.toml --json
   npm run simulate -- --chaos --runs 2000                              # search for bugs
@@ -79,7 +79,7 @@ function simulateCommand(): Command {
       `random seed; with --chaos, reproduces the run with this seed (default ${DEFAULT_SEED})`,
       seedNumber,
     )
-    .option('--nodes <n>', 'number of hosts (default: from the scenario)', count)
+    .option('--hosts <n>', 'number of hosts (default: from the scenario)', count)
     .option(
       '--link <rate>',
       'link rate of each host, such as 10Gbit/s; other links scale proportionally (default: from the scenario)',
@@ -96,7 +96,7 @@ function simulateCommand(): Command {
       new Option(
         '--chaos',
         'run small random scenarios with random faults to search for invariant violations',
-      ).conflicts(['nodes', 'link', 'scale']),
+      ).conflicts(['hosts', 'link', 'scale']),
     )
     .option('--runs <n>', 'with --chaos: number of seeds to run', count, 200)
     .option('--from <seed>', 'with --chaos: first seed to run', seedNumber, 1)
@@ -123,7 +123,7 @@ export async function simulateCli(args: readonly string[], context: SimulateCont
 }
 
 async function run(flags: Flags, context: SimulateContext): Promise<number> {
-  const { scenario, seed, nodes, link, scale, json, list, chaos, trace } = flags;
+  const { scenario, seed, hosts, link, scale, json, list, chaos, trace } = flags;
   if (list) {
     context.out.write(scenarioList(json === true));
     return exitCodes.ok.code;
@@ -136,7 +136,7 @@ async function run(flags: Flags, context: SimulateContext): Promise<number> {
       : 'specify a scenario with --scenario (see --list)';
     throw new SimulatorError('SIMULATOR_BAD_ARGUMENT', what);
   }
-  const storm = expandScenario(loadScenario(scenario), { seed: seed ?? DEFAULT_SEED, nodes, link, scale });
+  const storm = expandScenario(loadScenario(scenario), { seed: seed ?? DEFAULT_SEED, hosts, link, scale });
   return await runOne(storm, flags, context);
 }
 

@@ -8,7 +8,7 @@ import type { SimulationReport, SimulationResult } from './simulation.ts';
 export const stableFields: readonly (keyof SimulationReport)[] = [
   'scenario',
   'seed',
-  'nodes',
+  'hosts',
   'finished',
   'expectedToFinish',
   'makespanSeconds',
@@ -50,7 +50,7 @@ export function textReport({ report, ...result }: SimulationResult, bound: Bound
   const again = Object.entries(result.regives).map(([reason, chunks]) => `${reason} ${chunks}`);
   const rows: readonly (readonly [string, string])[] = [
     ['scenario', `${report.scenario}, seed ${report.seed}`],
-    ['nodes', String(report.nodes)],
+    ['hosts', String(report.hosts)],
     ['finished', `${report.finished} of ${result.unshelves.length} unshelves, ${report.expectedToFinish} expected`],
     [
       'makespan',

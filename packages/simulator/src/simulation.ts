@@ -70,7 +70,7 @@ export interface BrokenInvariant {
 export interface SimulationReport {
   readonly scenario: string;
   readonly seed: number;
-  readonly nodes: number;
+  readonly hosts: number;
   /** Number of finished unshelves. */
   readonly finished: number;
   /** Number of unshelves that were required to finish, plus any others that did finish. */

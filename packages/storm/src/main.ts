@@ -162,7 +162,7 @@ async function run(options: LoadTestOptions, context: CommandContext): Promise<n
     context.out.write(json === true ? `${JSON.stringify(result)}\n` : `${toText}\n`);
     return (hasSucceeded ? exitCodes.ok : exitCodes.broken).code;
   };
-  const storm = expandScenario(loadScenario(scenario ?? ''), { seed, nodes: hosts, link, scale });
+  const storm = expandScenario(loadScenario(scenario ?? ''), { seed, hosts, link, scale });
   const isCompressed = options.compressed === true;
   if (isCompressed && (options.until !== 'disk' || !isEachDownloadNew(storm))) {
     const message = '--compressed requires --until disk and a scenario with only new images, such as same-image';

@@ -15,7 +15,7 @@ export interface ExpandOptions {
   /** An integer, of which only 32 bits are used. The same seed always produces the same `Storm`. */
   readonly seed: number;
   /** Overrides the host count in the scenario file. */
-  readonly nodes?: number | undefined;
+  readonly hosts?: number | undefined;
   /** Overrides the host link rate in the scenario file, in bytes per second. All other links scale proportionally. */
   readonly link?: number | undefined;
   /** Positive scale factor for all image sizes. For example, 1/32 turns 1 GiB into 32 MiB. Defaults to 1. */
@@ -28,7 +28,7 @@ export interface ExpandOptions {
  */
 export function expandScenario(scenario: Scenario, options: ExpandOptions): Storm {
   const { seed } = options;
-  const count = options.nodes ?? scenario.hosts.count;
+  const count = options.hosts ?? scenario.hosts.count;
   if (!Number.isInteger(count) || count < 1)
     throw impossible(scenario, `the host count must be at least 1, not ${count}`);
   if (options.link !== undefined && !(options.link > 0 && options.link < Infinity))

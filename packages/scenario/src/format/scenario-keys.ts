@@ -44,7 +44,7 @@ export const topKeys: Keys<s.ScenarioTop> = {
 };
 
 const hosts: Keys<s.HostsTable> = {
-  count: { schema: integer(1, 100_000), doc: 'Number of hosts. `--nodes` overrides it.' },
+  count: { schema: integer(1, 100_000), doc: 'Number of hosts. `--hosts` overrides it.' },
   link: { schema: linkRate, default: '1Gbit/s', doc: "Bandwidth of each host's link, in each direction." },
   diskWrite: {
     schema: rate,

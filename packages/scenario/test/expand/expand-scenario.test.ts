@@ -2,7 +2,7 @@ import { describe, expect, test } from 'vitest';
 import { boundOf, expandScenario, scenarioFrom, shelvedBytesOf } from '../../src/index.ts';
 import type { ExpandOptions, Storm, StormRun } from '../../src/index.ts';
 
-const image = '[[images]]\nname = "image"\nsize = "100 pieces"\n';
+const image = '[[images]]\nname = "image"\nsize = "100MiB"\n';
 const all = '[[unshelves]]\nimages = "image"\n';
 
 function stormFrom(toml: string, options: Partial<ExpandOptions> = {}, top = ''): Storm {
@@ -29,14 +29,14 @@ describe('link expansion', () => {
         .hosts.map(({ zone }) => zone)
         .filter((zone) => zone === 2),
     ).toHaveLength(10);
-    expect(stormFrom(mixed, { nodes: 100 }).zones).toHaveLength(7);
+    expect(stormFrom(mixed, { hosts: 100 }).zones).toHaveLength(7);
   });
 });
 
 describe('image expansion', () => {
-  const snapshots = `${image}[[images]]\nname = "big"\ncount = "perHost"\nsize = "300 pieces"\nmaxSize = "900 pieces"\nbase = "image"\ncommon = "15%"\n[[unshelves]]\nimages = "big"\nchoose = "own"\n`;
+  const snapshots = `${image}[[images]]\nname = "big"\ncount = "perHost"\nsize = "300MiB"\nmaxSize = "900MiB"\nbase = "image"\ncommon = "15%"\n[[unshelves]]\nimages = "big"\nchoose = "own"\n`;
 
-  test('shares whole 1 MiB pieces with the base image, and stores unique chunks in packs of at most 4,096', () => {
+  test('shares multiples of 1 MiB with the base image, and stores unique chunks in packs of at most 4,096', () => {
     const storm = stormFrom(snapshots);
     const sizes = storm.images.slice(1).map(({ runs }) => chunks(runs));
     expect(storm.images).toHaveLength(41);
@@ -137,11 +137,11 @@ describe('initial cache contents', () => {
 
   test('rejects scenarios with too few hosts, an invalid link rate or no data source', () => {
     const scattered = cached('where = "scattered"\nreplicas = 3');
-    expect(() => stormFrom(scattered, { nodes: 2 })).toThrow(
+    expect(() => stormFrom(scattered, { hosts: 2 })).toThrow(
       /mine\.toml: "image" .* 3 cached replicas, but the scenario has only 2 hosts/,
     );
-    expect(() => stormFrom(shelved, { nodes: 1 })).toThrow(/no other host can have shelved it/);
-    expect(() => stormFrom(image + all, { nodes: 0 })).toThrow(/host count must be at least 1, not 0/);
+    expect(() => stormFrom(shelved, { hosts: 1 })).toThrow(/no other host can have shelved it/);
+    expect(() => stormFrom(image + all, { hosts: 0 })).toThrow(/host count must be at least 1, not 0/);
     expect(() => stormFrom(image + all, { link: 0 })).toThrow(/rate must be positive and finite, not 0/);
     expect(() => stormFrom(`${image}${all}[origin]\nseeders = 0\n`)).toThrow(/some unshelved image data has no source/);
   });

@@ -26,7 +26,7 @@ function summarize(world: World, bound: Bound, events: number): SimulationResult
     report: {
       scenario: storm.name,
       seed: storm.seed,
-      nodes: storm.hosts.length,
+      hosts: storm.hosts.length,
       finished,
       expectedToFinish: checked.expectedToFinish,
       makespanSeconds: makespanMs / 1000,

@@ -46,7 +46,7 @@ hosts.count = 8
 origin.isReadable = true
 [[images]]
 name = "image"
-size = "64 pieces"
+size = "64MiB"
 [[unshelves]]
 images = "image"
 [[faults]]
@@ -55,7 +55,7 @@ hosts = "25%"
 at = "0.5T"
 `;
 
-const small = ['--scenario', 'small-image', '--nodes', '5'];
+const small = ['--scenario', 'small-image', '--hosts', '5'];
 let directory = '';
 beforeAll(() => (directory = mkdtempSync(join(tmpdir(), 'simulate-'))));
 afterAll(() => rmSync(directory, { recursive: true }));
@@ -87,13 +87,13 @@ describe('npm run simulate', () => {
     const report = JSON.parse(out) as Record<string, unknown>;
     expect(Object.keys(report).slice(0, stableFields.length)).toEqual(stableFields);
     expect(stableFields.join(' ')).toBe(
-      'scenario seed nodes finished expectedToFinish makespanSeconds boundSeconds ratio p50Seconds p99Seconds originBytes uniqueBytes originAmplification duplicateBytes crossZoneBytes badChunksAccepted invariantsBroken realSeconds',
+      'scenario seed hosts finished expectedToFinish makespanSeconds boundSeconds ratio p50Seconds p99Seconds originBytes uniqueBytes originAmplification duplicateBytes crossZoneBytes badChunksAccepted invariantsBroken realSeconds',
     );
     for (const field of stableFields) expect(typeof report[field]).toBe(field === 'scenario' ? 'string' : 'number');
     expect(report).toMatchObject({
       scenario: 'small-image',
       seed: 1,
-      nodes: 5,
+      hosts: 5,
       finished: 5,
     });
     expect(report.ratio).toBeCloseTo(Number(report.makespanSeconds) / Number(report.boundSeconds), 9);
@@ -154,13 +154,13 @@ describe('npm run simulate', () => {
     [['--scenario', 'same-imgae'], 'same-image'],
     [['--scenario', './nowhere.toml'], 'nowhere.toml'],
     [[...small, '--seed', '1.5'], 'must be an integer'],
-    [[...small, '--nodes', '0'], 'integer from 1'],
+    [[...small, '--hosts', '0'], 'integer from 1'],
     [[...small, '--link', '100Mb/s'], '20Mbit/s'],
     [[...small, '--scale', '1/0'], '1/32'],
     [['--chaos', '--runs', 'many'], 'must be an integer'],
     [[], '--scenario'],
     [[...small, '--chaos'], "'--scenario <name|file>' cannot be used with option '--chaos'"],
-    [['--chaos', '--nodes', '5'], "'--chaos' cannot be used with option '--nodes <n>'"],
+    [['--chaos', '--hosts', '5'], "'--chaos' cannot be used with option '--hosts <n>'"],
     [['--chaos', '--trace', 'x.json'], '--trace requires a single run'],
     [[...small, '--trace', '/nowhere/at/all.json'], 'cannot write the trace to /nowhere/at/all.json (ENOENT)'],
     [[...small, '--loud'], "unknown option '--loud'"],

@@ -24,7 +24,7 @@ async function runScenario(
 
 describe('unshelving snapshots that other hosts have shelved', () => {
   test('finishes within 1.1x the lower bound on 100 hosts, reading little more than the base image from Glance', async () => {
-    const { report, shelved } = await runScenario('shelved', { nodes: 100 });
+    const { report, shelved } = await runScenario('shelved', { hosts: 100 });
     const changedBytes = 100 * (123 + 205 + 328) * MIB;
     expect(shelved).toMatchObject({ baseImageBytes: 901 * MIB, changedBytes, lostBytes: 0 });
     expect(report.originBytes).toBeLessThan(1.05 * 901 * MIB + 0.02 * changedBytes);
@@ -58,7 +58,7 @@ describe('an image that no seeder has read', () => {
 
   test('falls back to Glance on every host if there is no seeder, or the seeder dies before signing the image', async () => {
     const dies: StormFault = { kind: 'seedersLeave', atMs: 5000, isOrderly: false };
-    const options = { ...small, nodes: 5 };
+    const options = { ...small, hosts: 5 };
     for (const { report } of [
       await runScenario('no-seeder', options),
       await runScenario('unread-image', options, [dies]),

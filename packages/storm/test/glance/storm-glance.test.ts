@@ -24,7 +24,7 @@ describeWithNetwork('load test Glance', () => {
 
   beforeAll(async () => {
     directory = await mkdtemp(join(tmpdir(), 'quarry-sg-'));
-    const small = smallStorm('', { nodes: 2 });
+    const small = smallStorm('', { hosts: 2 });
     const [image] = small.images;
     if (!image) throw new Error('no image');
     const storm = { ...small, images: [image, { ...image, name: 'late' }], shelves: [{ host: 1, image: 1, atMs: 0 }] };

@@ -20,14 +20,14 @@ test('defaults to the Glance read limit from deploy/examples/seeder.toml', () =>
 
 test('starts seeders with the settings from the README', () => {
   const settings = readFileSync(join(root, 'deploy/seeder.toml'), 'utf8');
-  const storm = expandScenario(loadScenario('budget'), { seed: 1, nodes: 4, link: 2.5e6 });
+  const storm = expandScenario(loadScenario('budget'), { seed: 1, hosts: 4, link: 2.5e6 });
   const flags = pairs(seederArgs({ ...of, storm }, { ...at, index: 0, images: [] }));
   for (const [key, flag] of Object.entries({ kind: '--origin', everyMs: '--watch' }))
     expect(flags).toContain(`${flag} ${new RegExp(`^# ${key} = "?([\\w-]+)`, 'm').exec(settings)?.[1]}`);
 });
 
 test("starts nodes with a gateway to the load test's Glance and with the seeders as bootstrap peers", () => {
-  const storm = expandScenario(loadScenario('budget'), { seed: 1, nodes: 4, link: 2.5e6 });
+  const storm = expandScenario(loadScenario('budget'), { seed: 1, hosts: 4, link: 2.5e6 });
   const args = nodeArgs({ ...of, storm }, { ...at, host: 3 });
   expect(args[0]).toBe('node');
   expect(pairs(args)).toEqual(
@@ -48,7 +48,7 @@ test("starts nodes with a gateway to the load test's Glance and with the seeders
 });
 
 test('passes --zone if there are several zones, and the default read limit if the scenario sets none', () => {
-  const storm = expandScenario(loadScenario('rack-aware'), { seed: 1, nodes: 40, link: 2.5e6 });
+  const storm = expandScenario(loadScenario('rack-aware'), { seed: 1, hosts: 40, link: 2.5e6 });
   expect(pairs(nodeArgs({ ...of, storm }, { ...at, host: 25 }))).toContain('--zone z1');
   const seeder = seederArgs({ ...of, storm }, { ...at, index: 1, images: ['a', 'b'] });
   expect(seeder.slice(0, 3)).toEqual(['seed', 'a', 'b']);
@@ -60,8 +60,8 @@ test('passes --zone if there are several zones, and the default read limit if th
 });
 
 test("raises the gateway's stall timeout when many hosts share the CPUs", () => {
-  const argsOf = (nodes: number): readonly string[] => {
-    const storm = expandScenario(loadScenario('same-image'), { seed: 1, nodes, link: 2.5e6 });
+  const argsOf = (hosts: number): readonly string[] => {
+    const storm = expandScenario(loadScenario('same-image'), { seed: 1, hosts, link: 2.5e6 });
     return pairs(nodeArgs({ ...of, storm }, { ...at, host: 0 }));
   };
   expect(argsOf(20).join()).not.toContain('--gateway-stall');

@@ -5,7 +5,7 @@ import { planPreload } from '../../src/quarry/plan-preload.ts';
 import type { PreloadPlan } from '../../src/quarry/plan-preload.ts';
 
 const small = { seed: 5, scale: 1 / 64, link: 2.5e6 };
-const storm = (name: string, nodes: number): Storm => expandScenario(loadScenario(name), { ...small, nodes });
+const storm = (name: string, hosts: number): Storm => expandScenario(loadScenario(name), { ...small, hosts });
 
 /** Returns the bytes that each host holds after the plan has been carried out. */
 function bytesAfter({ images, hosts }: Storm, plan: PreloadPlan): number[] {

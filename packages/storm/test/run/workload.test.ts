@@ -10,7 +10,7 @@ const TABLES = 5;
 
 /** Returns the `--until disk` workload for a scenario. `change` modifies the properties of each image file. */
 function workloadOf(name: string, change = (file: SourceImage): SourceImage => file): Parameters<typeof boundFor>[0] {
-  const storm = expandScenario(loadScenario(name), { seed: 1, nodes: 6, scale: 1 / 64 });
+  const storm = expandScenario(loadScenario(name), { seed: 1, hosts: 6, scale: 1 / 64 });
   const files = storm.images.map(({ name, runs }, image) => {
     const baseImage = baseOf(storm, image);
     const raw = { name, path: name, sha512: '', sizeBytes: CHUNK * chunksOf(runs) };
