@@ -20,7 +20,7 @@ const EXIT = { ok: 0, failed: 1, usage: 2, interrupted: 130 };
 
 const usage = `Usage: npm run results -- [PART…] [--list] [--tables]
 
-Runs the benchmarks quoted in ${pages.join(' and ')}, and updates their tables and screenshots.
+Runs the benchmarks quoted in ${pages.join(', ')}, and updates their tables and screenshots.
 Runs all parts by default. Each result is saved immediately, so after an interruption, specify only the remaining parts.
 A full run requires root, deploy/install-test-packages.sh, 60 GiB of disk space, and two hours on an idle machine.
 

@@ -9,6 +9,8 @@ export interface Part {
 
 const storm = (args: string): Part => ({ script: 'storm', args: `--scenario ${args}` });
 const simulation = (args: string): Part => ({ script: 'simulate', args: `--scenario ${args}` });
+const validated = (name: string): string => `benchmarks/results/validation/${name}.toml`;
+const validation = (name: string): Part => storm(`${validated(name)} --link file --scale 1 --until disk`);
 
 /** The parts run in this order. */
 export const parts = {
@@ -28,11 +30,19 @@ export const parts = {
   'idle-host': { script: 'bench', args: 'memory' },
   joins: { script: 'bench', args: 'joins' },
   tracker: { script: 'bench', args: 'tracker --size 2GiB' },
-  'simulated-image': simulation('same-image --hosts 1000'),
-  'simulated-snapshots': simulation('distinct-snapshots --hosts 300'),
-  'simulated-racks': simulation('rack-aware --hosts 400'),
-  'simulated-malicious': simulation('malicious-peers --hosts 100'),
-  'simulated-seeder-dies': simulation('seeder-dies --hosts 100'),
+  'simulated-image': simulation('same-image --hosts 1000 --exact'),
+  'simulated-snapshots': simulation('distinct-snapshots --hosts 300 --exact'),
+  'simulated-racks': simulation('rack-aware --hosts 400 --exact'),
+  'simulated-malicious': simulation('malicious-peers --hosts 100 --exact'),
+  'simulated-seeder-dies': simulation('seeder-dies --hosts 100 --exact'),
+  weigher: validation('weigher'),
+  'simulated-weigher': simulation(validated('weigher')),
+  'no-weigher': validation('no-weigher'),
+  'simulated-no-weigher': simulation(validated('no-weigher')),
+  'dead-hosts': validation('dead-hosts'),
+  'simulated-dead-hosts': simulation(validated('dead-hosts')),
+  'no-replicas': validation('no-replicas'),
+  'simulated-no-replicas': simulation(validated('no-replicas')),
 } as const satisfies Readonly<Record<string, Part>>;
 
 export type PartName = keyof typeof parts;

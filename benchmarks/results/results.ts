@@ -19,13 +19,20 @@ const SIGNIFICANT_DIGITS = 5;
 
 /**
  * Extracts the numeric fields from a command's JSON output. For a load test, each tool's fields are prefixed with its
- * name, as in `aria2.originBytes`.
+ * name, as in `aria2.originBytes`, and so are the fields of a simulation's `withoutQuarry`.
  */
 export function valuesOf(json: object): PartResult['values'] {
-  const { contestants = [] } = json as { readonly contestants?: readonly { readonly name: string }[] };
+  const { contestants = [], withoutQuarry = {} } = json as {
+    readonly contestants?: readonly { readonly name: string }[];
+    readonly withoutQuarry?: object;
+  };
   const numbersOf = (object: object, prefix: string) =>
     Object.entries(object)
       .filter(([, value]) => typeof value === 'number')
       .map(([key, value]) => [prefix + key, Number(Number(value).toPrecision(SIGNIFICANT_DIGITS))] as const);
-  return Object.fromEntries([...numbersOf(json, ''), ...contestants.flatMap((one) => numbersOf(one, `${one.name}.`))]);
+  return Object.fromEntries([
+    ...numbersOf(json, ''),
+    ...numbersOf(withoutQuarry, 'withoutQuarry.'),
+    ...contestants.flatMap((one) => numbersOf(one, `${one.name}.`)),
+  ]);
 }

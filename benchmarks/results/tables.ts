@@ -4,7 +4,7 @@ import { partNames } from './parts.ts';
 import type { PartName } from './parts.ts';
 import type { Results } from './results.ts';
 
-export const pages: readonly string[] = ['README.md', 'benchmarks/README.md'];
+export const pages: readonly string[] = ['README.md', 'benchmarks/README.md', 'docs/load-harness.md'];
 /** Matches a generated table, which is enclosed in `<!-- results: NAME -->` and `<!-- end -->`. */
 export const TABLE_PATTERN = /<!-- results: (\S+) -->\n.*?<!-- end -->/gs;
 
@@ -160,6 +160,39 @@ const simulations = tableOf(
   ['Same image, with the only seeder crashing mid-transfer', 'simulated-seeder-dies', simulated],
 );
 
+/** Compares a simulation with a load test of the same scenario. */
+function validationRow(label: string, name: 'weigher' | 'no-weigher' | 'dead-hosts' | 'no-replicas'): Row {
+  const signedPercent = (fraction: number, digits: number): string =>
+    (100 * fraction).toLocaleString('en', { signDisplay: 'exceptZero', maximumFractionDigits: digits }) + '%';
+  const cellsOf = (value: ValueOf): Cells => {
+    const measured = { seconds: value('quarry.makespanSeconds'), bytes: value('quarry.storeBytes') };
+    const predicted = { seconds: value('completionSeconds'), bytes: value('storeBytes') };
+    return [
+      `${seconds(measured.seconds)} / ${seconds(predicted.seconds)}`,
+      signedPercent(predicted.seconds / measured.seconds - 1, 0),
+      `${formatBytes(measured.bytes)} / ${formatBytes(predicted.bytes)}`,
+      signedPercent((predicted.bytes - measured.bytes) / value('withoutQuarry.storeBytes'), 1),
+      `${value('quarry.cpuIdlePercent').toFixed(0)}%`,
+    ];
+  };
+  return [label, [name, `simulated-${name}`], cellsOf];
+}
+
+const validation = tableOf(
+  [
+    'Scenario',
+    'Completion time (load test / simulator)',
+    'Error',
+    'Store reads (load test / simulator)',
+    "Error, relative to the snapshots' total size",
+    'Idle CPU',
+  ],
+  validationRow('The weigher places 80% on a replica host', 'weigher'),
+  validationRow('No weigher', 'no-weigher'),
+  validationRow('A tenth of the hosts are dead', 'dead-hosts'),
+  validationRow('Half of the snapshots have no replica', 'no-replicas'),
+);
+
 const tracker = tableOf(
   ['Tracker with 1,000 scripted hosts over libp2p', 'Result'],
   ['Time for all hosts to join a seeder', 'joins', times('seconds')],
@@ -192,7 +225,7 @@ const commands: Table = (results) => {
 };
 
 const tables = new Map(
-  Object.entries({ gains, losses, unshelves, boot, month, storms, simulations, tracker, memory, commands }),
+  Object.entries({ gains, losses, unshelves, boot, month, storms, simulations, validation, tracker, memory, commands }),
 );
 
 /**

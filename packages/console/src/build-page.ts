@@ -8,6 +8,7 @@ import { basename, join } from 'node:path';
 import { build, stop } from 'esbuild';
 import type { LoadTestReport } from './report.ts';
 
+export { resample, sampleIntervalMs } from './report.ts';
 export type { Problem, LoadTestOutcome, LoadTestReport } from './report.ts';
 
 export interface PageFile {

@@ -112,6 +112,13 @@ export function scenarioList(isJson: boolean): string {
   return scenarios.map(({ name, about }) => `${name.padEnd(width)}${about}\n`).join('');
 }
 
+/** Formats a link rate the way network hardware is labeled, such as `25 Gbit/s`. */
+export function formatLinkRate(bytesPerSecond: number): string {
+  if (bytesPerSecond === Infinity) return 'an unlimited rate';
+  const mbits = Number(((bytesPerSecond * 8) / 1e6).toPrecision(4));
+  return mbits < 1000 ? `${mbits} Mbit/s` : `${mbits / 1000} Gbit/s`;
+}
+
 function bad(text: string, description: string): ScenarioError {
   return new ScenarioError('SCENARIO_BAD_VALUE', `${JSON.stringify(text)} must be ${description}`);
 }
@@ -128,9 +135,10 @@ export function wholeNumber(least: number, most: number): (text: string) => numb
 /** Parses `--seed`. */
 export const seedNumber: (text: string) => number = wholeNumber(0, 2 ** 32 - 1);
 
-/** Parses `--link` into bytes per second. */
-export function linkRate(text: string): number {
-  const rate = parseRate(text);
+/** Parses `--link` into bytes per second. `file` selects the rate in the scenario file. */
+export function linkRate(text: string): number | 'file' {
+  if (text === 'file') return text;
+  const rate = /[a-z]/i.test(text) ? parseRate(text) : undefined;
   if (rate === undefined || rate === Infinity) throw bad(text, 'a rate such as 20Mbit/s');
   return rate;
 }

@@ -2,9 +2,11 @@
 export type * from './storm.ts';
 export { awaitedUnshelves, bindingPart, boundOf } from '@quarry/content/bound';
 export type { Bound, BoundParts } from '@quarry/content/bound';
+export { deltaBytesOf, estimateBusyMs, imageBytesOf, unreadImagesOf } from './bound/busy-time.ts';
 export { describeShelved, shelvedBytesOf } from './bound/shelved-bytes.ts';
 export type { ShelvedBytes } from './bound/shelved-bytes.ts';
 export * from './command-line.ts';
+export { requestCountOf } from './expand/expand-events.ts';
 export { expandScenario } from './expand/expand-scenario.ts';
 export type { ExpandOptions } from './expand/expand-scenario.ts';
 export { loadScenario, scenarioFrom, scenarioNames } from './format/load-scenario.ts';

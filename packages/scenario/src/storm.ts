@@ -11,6 +11,8 @@ export interface Storm {
   /** The image contents, for tools that create real image files. Defaults to random data. */
   readonly content?: 'random' | 'ext4';
   readonly hosts: readonly StormHost[];
+  /** If undefined, hosts have unlimited CPU time, and an unshelve ends as soon as its download does. */
+  readonly hostCosts?: StormHostCosts;
   readonly zones: readonly StormZone[];
   readonly origin: StormOrigin;
   readonly control: StormControl;
@@ -21,6 +23,8 @@ export interface Storm {
   /** The chunks that hosts have cached before the start. */
   readonly holdings: readonly StormHolding[];
   readonly faults: readonly StormFault[];
+  /** The rates in this storm divided by those of the cloud that it models. Defaults to 1. */
+  readonly rateScale?: number;
   /** A run that has not finished after this time is considered hung. */
   readonly limitMs: number;
 }
@@ -31,6 +35,16 @@ export interface StormHost {
   readonly upBytesPerSecond: number;
   readonly downBytesPerSecond: number;
   readonly diskWriteBytesPerSecond: number;
+}
+
+/** What an unshelve costs on a compute host, in addition to the time on its link and disk. */
+export interface StormHostCosts {
+  /** How many bytes per second a host's CPUs can send and receive, in total. */
+  readonly cpuBytesPerSecond: number;
+  /** Whether disks are reflink clones of the cached data. Otherwise, they are copies. */
+  readonly cloneDisks: boolean;
+  /** Nova's own time per unshelve, which does not depend on the image size. */
+  readonly novaMs: number;
 }
 
 export interface StormZone {
@@ -81,11 +95,13 @@ export interface StormImage {
   readonly runs: readonly StormRun[];
   /** True if no seeder has read the image yet, so it has no manifest at the start. */
   readonly isUnread?: boolean;
+  /** The index of the base image, if this image is a snapshot. */
+  readonly base?: number;
   /**
-   * The host that shelved the image before the start. A seeder has already signed the image, and `holdings` includes
-   * its changed chunks.
+   * The hosts that hold a replica of an image that was shelved before the start, beginning with the host that shelved
+   * it. A seeder has already signed the image, and `holdings` includes the replicas.
    */
-  readonly shelvedOn?: number;
+  readonly replicaHosts?: readonly number[];
 }
 
 export interface StormRun {

@@ -1,4 +1,6 @@
 import { closeSync, openSync, writeFileSync } from 'node:fs';
+import { resolve } from 'node:path';
+import { buildReport } from '@quarry/console/build-page';
 import { CodedError, errorCode, formatDuration, systemClock } from '@quarry/runtime';
 import {
   boundOf,
@@ -18,8 +20,13 @@ import type { CommandContext, Storm } from '@quarry/scenario';
 import { Command, Option } from 'commander';
 import { randomStorm } from './chaos/random-storm.ts';
 import { hasFailed, runChaos } from './chaos/run-chaos.ts';
-import { chaosFailureText, chaosText, jsonReport, replayOf, textReport } from './reports.ts';
-import type { Simulate } from './simulation.ts';
+import { predict } from './predict.ts';
+import { chaosFailureText, chaosText, detailsJson, detailsText, replayOf, violationLines } from './reports/details.ts';
+import { htmlReport } from './reports/html-report.ts';
+import { summarize, summaryText } from './reports/summary.ts';
+import { expandToModel, UNSCALED } from './scaling.ts';
+import type { Scale } from './scaling.ts';
+import type { Simulate, SimulationOptions, SimulationResult } from './simulation.ts';
 import { createTraceWriter, tracePlaces } from './trace.ts';
 import type { TraceWriter } from './trace.ts';
 import { simulate } from './world/simulate.ts';
@@ -33,8 +40,11 @@ interface Flags {
   readonly scenario?: string;
   readonly seed?: number;
   readonly hosts?: number;
-  readonly link?: number;
+  readonly link?: number | 'file';
   readonly scale?: number;
+  readonly exact?: boolean;
+  readonly details?: boolean;
+  readonly report?: string;
   readonly json?: boolean | string | undefined;
   readonly trace?: string;
   readonly list?: boolean;
@@ -50,10 +60,9 @@ const DEFAULT_SEED = 1;
 
 const examples = `
 Examples:
-  npm run simulate -- --list
-  npm run simulate -- --scenario same-image --hosts 1000 --link 10Gbit/s
-  npm run simulate -- --scenario killed --seed 7 --trace killed.json   # open it at ui.perfetto.dev
-  npm run simulate -- --scenario my-storm.toml --json
+  npm run simulate -- --scenario example-cloud --report report.html
+  npm run simulate -- --scenario my-cloud.toml --hosts 200 --json
+  npm run simulate -- --scenario killed --details --trace killed.json  # open it at ui.perfetto.dev
   npm run simulate -- --chaos --runs 2000                              # search for bugs
   npm run simulate -- --chaos --seed 1234 --trace 1234.json            # reproduce one of these runs
 
@@ -66,7 +75,7 @@ function simulateCommand(): Command {
   const count = wholeNumber(1, 1e9);
   return new Command('simulate')
     .description(
-      'Simulate concurrent image downloads on many hosts with the real tracker logic, and compare the completion time with the theoretical lower bound',
+      'Predict how long a mass unshelve takes and how much it reads from the Glance store, with and without Quarry',
     )
     .addOption(
       new Option(
@@ -85,18 +94,19 @@ function simulateCommand(): Command {
       'link rate of each host, such as 10Gbit/s; other links scale proportionally (default: from the scenario)',
       linkRate,
     )
-    .option('--scale <fraction>', 'scale all image sizes by this fraction, such as 1/32', imageScale)
-    .option('--json [file]', 'print the result as one JSON object, or write it to the file')
-    .option(
-      '--trace <file>',
-      'write a trace of all events for ui.perfetto.dev or chrome://tracing (about 400 bytes per stream)',
-    )
+    .option('--scale <fraction>', 'multiply all image sizes by this fraction, such as 1/2', imageScale)
+    .option('--json [file]', 'print the results as JSON, or write them to this file')
+    .option('--report <file>', 'write the results and charts to a self-contained HTML file')
     .option('--list', 'list the built-in scenarios')
+    .optionsGroup('Options for contributors:')
+    .option('--details', "also print the scheduler's statistics")
+    .option('--exact', 'simulate a large scenario chunk by chunk instead of as a scaled model, which can take hours')
+    .option('--trace <file>', "write a trace of the model's events for ui.perfetto.dev (about 400 bytes per stream)")
     .addOption(
       new Option(
         '--chaos',
         'run small random scenarios with random faults to search for invariant violations',
-      ).conflicts(['hosts', 'link', 'scale']),
+      ).conflicts(['hosts', 'link', 'scale', 'report']),
     )
     .option('--runs <n>', 'with --chaos: number of seeds to run', count, 200)
     .option('--from <seed>', 'with --chaos: first seed to run', seedNumber, 1)
@@ -123,12 +133,12 @@ export async function simulateCli(args: readonly string[], context: SimulateCont
 }
 
 async function run(flags: Flags, context: SimulateContext): Promise<number> {
-  const { scenario, seed, hosts, link, scale, json, list, chaos, trace } = flags;
+  const { scenario, seed, hosts, scale, json, list, chaos, trace } = flags;
   if (list) {
     context.out.write(scenarioList(json === true));
     return exitCodes.ok.code;
   }
-  if (chaos && seed !== undefined) return await runOne(randomStorm(seed), flags, context);
+  if (chaos && seed !== undefined) return await replayChaos(randomStorm(seed), flags, context);
   if (chaos && trace === undefined) return await searchForErrors(flags, context);
   if (scenario === undefined) {
     const what = chaos
@@ -136,32 +146,71 @@ async function run(flags: Flags, context: SimulateContext): Promise<number> {
       : 'specify a scenario with --scenario (see --list)';
     throw new SimulatorError('SIMULATOR_BAD_ARGUMENT', what);
   }
-  const storm = expandScenario(loadScenario(scenario), { seed: seed ?? DEFAULT_SEED, hosts, link, scale });
-  return await runOne(storm, flags, context);
+  const parsed = loadScenario(scenario);
+  const options = { seed: seed ?? DEFAULT_SEED, hosts, link: flags.link === 'file' ? undefined : flags.link, scale };
+  const model = flags.exact
+    ? { storm: expandScenario(parsed, options), scale: UNSCALED }
+    : expandToModel(parsed, options);
+  return await runScenario(model, flags, context);
 }
 
-async function runOne(storm: Storm, { json, trace: traceFile }: Flags, context: SimulateContext): Promise<number> {
-  const { clock, signal } = context;
+interface Model {
+  readonly storm: Storm;
+  readonly scale: Scale;
+}
+
+async function runScenario(model: Model, flags: Flags, context: SimulateContext): Promise<number> {
+  const startedAtMs = context.clock.now();
+  const prediction = await observing(model, flags, context, (options) => predict(context.simulate, model, options));
+  const seconds = secondsSince(startedAtMs, context);
+  const { quarry, bound, scale } = prediction;
+  const scaling = `${'model'.padEnd(12)}sizes divided by ${scale.bytes}, times divided by ${scale.time.toFixed(1)}`;
+  const details = flags.details ? ['', detailsText(quarry, bound, seconds), scaling] : [];
+  const text = [summaryText(prediction), ...details, ...violationLines(quarry)].join('\n');
+  print({ ...summarize(prediction), ...detailsJson(quarry, seconds), scale }, text, flags, context);
+  const { report } = flags;
+  if (report !== undefined) {
+    const page = await buildReport(htmlReport(prediction, text));
+    writing('the report', report, () => writeFileSync(report, page));
+    context.err.write(`Report written to ${resolve(report)}\n`);
+  }
+  return exitCodeOf(quarry);
+}
+
+async function replayChaos(storm: Storm, flags: Flags, context: SimulateContext): Promise<number> {
+  const startedAtMs = context.clock.now();
+  const model = { storm, scale: UNSCALED };
+  const result = await observing(model, flags, context, (options) => context.simulate(storm, options));
+  const seconds = secondsSince(startedAtMs, context);
+  const text = [detailsText(result, boundOf(storm), seconds), ...violationLines(result)].join('\n');
+  print(detailsJson(result, seconds), text, flags, context);
+  return exitCodeOf(result);
+}
+
+/** Runs one simulation with a progress line, and with a trace file if `--trace` is set. */
+async function observing<T>(
+  { storm, scale }: Model,
+  flags: Pick<Flags, 'trace'>,
+  context: SimulateContext,
+  run: (options: SimulationOptions) => Promise<T>,
+): Promise<T> {
   const line = createProgressLine(context);
-  const trace = traceFile === undefined ? undefined : openTraceFile(traceFile, tracePlaces(storm).names);
-  const startedAtMs = clock.now();
+  const trace = flags.trace === undefined ? undefined : openTraceFile(flags.trace, tracePlaces(storm).names);
+  const onProgress = (modelMs: number, finished: number): void => {
+    const elapsed = formatDuration(modelMs * scale.time);
+    line.draw(`${storm.name}: ${finished} of ${storm.unshelves.length} finished after ${elapsed}`);
+  };
   try {
-    const result = await context.simulate(storm, {
-      trace,
-      signal,
-      onProgress: (virtualMs, finished) =>
-        line.draw(`${storm.name}: ${finished} of ${storm.unshelves.length} finished at ${formatDuration(virtualMs)}`),
-    });
-    line.end();
-    const seconds = secondsSince(startedAtMs, context);
-    print(jsonReport(result, seconds), textReport(result, boundOf(storm), seconds), { json }, context);
-    const { invariantsBroken, finished, expectedToFinish } = result.report;
-    const isGood = result.broken.length === 0 && invariantsBroken === 0 && finished >= expectedToFinish;
-    return (isGood ? exitCodes.ok : exitCodes.broken).code;
+    return await run({ trace, signal: context.signal, onProgress });
   } finally {
     line.end();
     trace?.close();
   }
+}
+
+function exitCodeOf({ report, broken }: SimulationResult): number {
+  const isGood = broken.length === 0 && report.invariantsBroken === 0 && report.finished >= report.expectedToFinish;
+  return (isGood ? exitCodes.ok : exitCodes.broken).code;
 }
 
 /** Simulates a range of random scenarios, and prints each failure with the command that reproduces it. */

@@ -14,7 +14,39 @@ export interface SimulationOptions {
   readonly signal?: AbortSignal | undefined;
 }
 
+/** What an operator observes in a storm, with or without Quarry. */
+export interface Outcome {
+  /** Time until the last instance is running. */
+  readonly completionMs: number;
+  /** Image data that hosts and seeders read from Glance. */
+  readonly storeBytes: number;
+  /** `storeBytes` so far, at regular intervals. */
+  readonly storeTimeline: readonly { readonly atMs: number; readonly bytes: number }[];
+  readonly bottleneck: Bottleneck;
+}
+
+export type Resource =
+  | 'storeLink'
+  | 'storeLimit'
+  | 'seederLink'
+  | 'hostCpu'
+  | 'hostDisk'
+  | 'hostLink'
+  | 'zoneLink'
+  | 'nova'
+  | 'arrivals';
+
+/** The resource that was busy for the longest time. */
+export interface Bottleneck {
+  readonly resource: Resource;
+  /** The share of the completion time for which it was busy, from 0 to 1. For hosts and zones, the busiest one counts. */
+  readonly fraction: number;
+}
+
 export interface SimulationResult {
+  readonly outcome: Outcome;
+  /** For each host, the image data that it received, by source. */
+  readonly receivedBytes: readonly Readonly<Record<'peer' | 'seeder' | 'origin', number>>[];
   /** The report, without the wall-clock time. */
   readonly report: Omit<SimulationReport, 'realSeconds'>;
   /** In the same order as `Storm.unshelves`. */
@@ -41,8 +73,10 @@ export interface SimulatedUnshelve {
    * False if the host is malicious. Peers may ignore such a host, so its unshelve is excluded from the timing results.
    */
   readonly isHonest: boolean;
-  /** Undefined if the unshelve neither finished nor failed. */
+  /** When the download ended. Undefined if it neither finished nor failed. */
   readonly endedMs: number | undefined;
+  /** When the instance started running. Undefined if it never did. */
+  readonly runningMs?: number | undefined;
   /** The reason that the unshelve failed or did not finish. */
   readonly why?: string | undefined;
 }
@@ -65,7 +99,7 @@ export interface BrokenInvariant {
 }
 
 /**
- * The result of a simulation, as printed by `npm run simulate -- --json`. All times are virtual, except `realSeconds`.
+ * The scheduler's statistics, as printed by `npm run simulate -- --json`. All times are virtual, except `realSeconds`.
  */
 export interface SimulationReport {
   readonly scenario: string;

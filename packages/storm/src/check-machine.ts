@@ -1,6 +1,7 @@
-import { statfs } from 'node:fs/promises';
+import { constants, copyFile, mkdtempDisposable, statfs, writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
 import { limits } from '@quarry/content';
-import { formatBytes } from '@quarry/runtime';
+import { errorCode, formatBytes } from '@quarry/runtime';
 import type { Storm } from '@quarry/scenario';
 import { baseOf, chunksOf } from './source-images.ts';
 import type { LoadTestMode } from './source-images.ts';
@@ -36,7 +37,7 @@ function diskBytesFor(storm: Storm, { until }: LoadTestMode): number {
 }
 
 /**
- * Checks that this machine has the required programs, enough memory, and enough free space in `directory`.
+ * Checks that this machine has the required programs, enough memory, and a suitable file system at `directory`.
  * @throws LoadTestError STORM_IMPOSSIBLE_HERE
  */
 export async function checkMachine(storm: Storm, mode: LoadTestMode, directory: string): Promise<void> {
@@ -58,6 +59,20 @@ export async function checkMachine(storm: Storm, mode: LoadTestMode, directory: 
     refuse(
       `${formatBytes(diskBytes)} in ${directory}, but only ${formatBytes(bavail * bsize)} is free. Use a smaller --scale, or set TMPDIR`,
     );
+  if (mode.until === 'disk' && storm.hostCosts?.cloneDisks && !(await canClone(directory)))
+    refuse(`a file system with reflinks, because the scenario sets hosts.cloneDisks. Set TMPDIR to a directory on XFS`);
+}
+
+async function canClone(directory: string): Promise<boolean> {
+  await using probe = await mkdtempDisposable(join(directory, 'clone-'));
+  await writeFile(join(probe.path, 'source'), 'probe');
+  try {
+    await copyFile(join(probe.path, 'source'), join(probe.path, 'clone'), constants.COPYFILE_FICLONE_FORCE);
+    return true;
+  } catch (error) {
+    if (['ENOTSUP', 'EOPNOTSUPP', 'EINVAL', 'EXDEV', 'ENOTTY'].includes(errorCode(error) ?? '')) return false;
+    throw error;
+  }
 }
 
 function refuse(need: string): never {

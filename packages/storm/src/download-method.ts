@@ -58,6 +58,11 @@ export interface RunStats {
   /** Bytes that wire compression saved on the origin's link. */
   readonly originSavedBytes?: number;
   /**
+   * Image bytes that Glance sent to hosts and seeders during the storm. If omitted, the report uses the bytes sent over
+   * the origin's link.
+   */
+  readonly storeBytes?: number;
+  /**
    * Image bytes that Glance sent over the whole shelve/unshelve cycle. If omitted, the report uses the bytes sent over
    * the origin's link.
    */

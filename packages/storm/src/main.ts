@@ -106,7 +106,7 @@ function loadTestCommand(): Command {
     .option(
       '--link <rate>',
       'link rate of each host; other links are scaled in proportion. "file" uses the rates in the scenario',
-      (rate: string) => (rate === 'file' ? rate : linkRate(rate)),
+      linkRate,
       linkRate(LINK),
     )
     .option('--scale <fraction>', 'scale images down to this fraction of their size', imageScale, imageScale(SCALE))

@@ -3,6 +3,7 @@
  * the lower bound, the unique bytes and the description are all derived from this workload.
  */
 import { limits } from '@quarry/content';
+import { bytesOf, packSetsOf } from '@quarry/content/bound';
 import { formatBytes } from '@quarry/runtime';
 import { boundOf } from '@quarry/scenario';
 import type { Bound, Storm, StormPack, StormRun, StormUnshelve } from '@quarry/scenario';
@@ -27,12 +28,13 @@ export function withFiles(storm: Storm, files: readonly SourceImage[]): Storm {
   const images: Storm['images'][number][] = [];
   const holdings = files.some(({ count }) => count) ? [] : [...storm.holdings];
   for (const [image, planned] of storm.images.entries()) {
-    const { runs, shelvedOn } = planned;
+    const { runs, replicaHosts = [] } = planned;
     const { count, baseImage, sizeBytes = 0 } = files[image] ?? {};
     if (count) {
       const own = addPacks(count.own, Math.min(count.compressedBytes, sizeBytes) / (count.own * CHUNK));
-      images.push({ ...planned, runs: [...selectRuns(images[baseImage ?? -1]?.runs ?? [], count.shared), ...own] });
-      if (shelvedOn !== undefined) holdings.push(...own.map((run) => ({ host: shelvedOn, run })));
+      const actual = [...selectRuns(images[baseImage ?? -1]?.runs ?? [], count.shared), ...own];
+      images.push({ ...planned, runs: actual });
+      for (const host of replicaHosts) holdings.push(...actual.map((run) => ({ host, run })));
       continue;
     }
     // Add chunks for the tables at the start of a qcow2 file, which are nearly empty. A host that holds the snapshot's
@@ -143,7 +145,17 @@ export function describeWorkload(workload: Workload): readonly string[] {
   const isCounted = images.files.some(({ count }) => count);
   const data = storm.content === 'ext4' ? 'ext4 file systems' : `${isCounted ? 'compressible' : 'random'} data`;
   const holders = new Set(storm.holdings.map(({ host }) => host)).size;
-  const stored = formatBytes(CHUNK * chunksOf(storm.holdings.map(({ run }) => run)));
+  // The runs of replicas on one host can overlap, because they include their base image.
+  const ofHosts = Map.groupBy(storm.holdings, ({ host }) => host).values();
+  const cachedBytes = ofHosts.map((held) =>
+    bytesOf(
+      packSetsOf(
+        held.map(({ run }) => run),
+        storm.packs,
+      ),
+    ),
+  );
+  const stored = formatBytes(cachedBytes.reduce((sum, bytes) => sum + bytes, 0));
   return [
     `${storm.unshelves.length} unshelves of ${used.size === 1 ? 'one image' : `${used.size} different images`}, ${ENDS[until]}` +
       (baseImages > 0 ? `. Nova also makes ${baseImages} base image downloads` : ''),
@@ -157,7 +169,7 @@ function describeSeeders({ origin, images }: Storm): string {
   if (origin.seeders === 0) return '';
   const unread = images.filter(({ isUnread }) => isUnread).length;
   if (unread > 0) return `, and no Quarry seeder has read ${unread === 1 ? 'the image' : `${unread} of the images`}`;
-  const shelved = images.filter(({ shelvedOn }) => shelvedOn !== undefined).length;
+  const shelved = images.filter(({ replicaHosts }) => replicaHosts !== undefined).length;
   if (shelved > 0) return `. With Quarry, the hosts have shelved ${shelved} snapshots through their gateways`;
   return ", and Quarry's seeders have already read their images from Glance";
 }

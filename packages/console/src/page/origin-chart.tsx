@@ -9,7 +9,7 @@ import type { Ceiling } from './verdict.ts';
 interface OriginChartProps {
   readonly store: OriginTraffic;
   readonly ceiling: Ceiling | undefined;
-  /** Samples measured without Quarry. If present, they replace the estimate from `store.deliveredBytes`. */
+  /** Samples of a run without Quarry. If present, they replace the estimate from `store.deliveredBytes`. */
   readonly baselineSamples?: readonly number[] | undefined;
   /** Formats a time, given in milliseconds since the start of the first sample. */
   readonly timeText: (ms: number) => string;
@@ -31,7 +31,7 @@ export function OriginChart({ store, ceiling, baselineSamples, timeText }: Origi
   const samples = Math.max(1, sentBytes.length, without.length);
   const endMs = samples * everyMs;
   const lines: Line[] = [{ name: 'with Quarry', tone: 'seeder', points: pointsOf(sentBytes, everyMs) }];
-  const name = baselineSamples ? 'measured without Quarry' : 'needed without Quarry';
+  const name = baselineSamples ? 'without Quarry' : 'needed without Quarry';
   if (without.length > 0) lines.push({ name, tone: 'muted', points: pointsOf(without, everyMs) });
   const peaks = lines.map((line) => `${line.name}: peak ${formatRate(peakOf([line]))}`);
   if (ceiling) {
@@ -76,7 +76,7 @@ function configure(
   const unit = 1024 ** Math.floor(Math.log2(Math.max(1024, peakOf(lines))) / 10);
   const color = cssColor('muted');
   const grid = { color: cssColor('line') };
-  const stepSize = 1000 * ([1, 2, 5, 10, 20, 30, 60, 120, 300].find((step) => endMs / step <= 8000) ?? 600);
+  const stepSize = 1000 * ([1, 2, 5, 10, 20, 30, 60, 120, 300, 600, 1200].find((step) => endMs / step <= 8000) ?? 3600);
   return {
     type: 'line',
     data: {

@@ -11,7 +11,7 @@ import { OriginChart } from './origin-chart.tsx';
 import { ceilingOf, loadTestVerdict } from './verdict.ts';
 
 function Report({ report }: { report: LoadTestReport }): VNode {
-  const { title, about, quarry, baseline, store, frames } = report;
+  const { title, about, simulated, quarry, baseline, store, frames } = report;
   const [chosen, setChosen] = useState(frames.length - 1);
   const atEnd = slowestFirst(frames.at(-1)?.hosts ?? []);
   const compared = (text: (outcome: LoadTestOutcome) => string, ratio = ''): { value: string; notes: string[] } => ({
@@ -23,6 +23,8 @@ function Report({ report }: { report: LoadTestReport }): VNode {
   const other = baseline && baseline.finished === quarry.finished && quarry.finished > 0 ? baseline : undefined;
   const time = other && ratioText(other.durationMs / quarry.durationMs, 'as fast', 'as long');
   const bytes = other && ratioText(other.storeBytes / quarry.storeBytes, 'less', 'as much');
+  const sentBy = (source: 'seeder' | 'peer'): string =>
+    formatBytes(atEnd.reduce((sum, { bytesBySource }) => sum + bytesBySource[source], 0));
   return (
     <>
       <header>
@@ -32,20 +34,41 @@ function Report({ report }: { report: LoadTestReport }): VNode {
       </header>
       <main>
         <div class="dashboard">
-          <VerdictCard
-            verdict={loadTestVerdict(store, atEnd)}
-            slowest={atEnd[0]}
-            note={without && `Without Quarry: ${without.headline} (${without.reason}).`}
-          />
+          {simulated ? (
+            <VerdictCard
+              verdict={{
+                kind: simulated.isStoreBottleneck ? 'full' : 'free',
+                headline: 'Bottleneck with Quarry',
+                reason: simulated.bottleneck,
+              }}
+              slowest={undefined}
+              note={`Bottleneck without Quarry: ${simulated.baselineBottleneck}.`}
+            />
+          ) : (
+            <VerdictCard
+              verdict={loadTestVerdict(store, atEnd)}
+              slowest={atEnd[0]}
+              note={without && `Without Quarry: ${without.headline} (${without.reason}).`}
+            />
+          )}
           <Tile title="Time with Quarry" {...compared(({ durationMs }) => formatElapsed(durationMs), time)} />
           <Tile title="Read from the store" {...compared(({ storeBytes }) => formatBytes(storeBytes), bytes)} />
-          <SavedTile title="Saved" savings={report.saved} />
-          <Tile title="Correct disks" {...compared(correctDisksText, 'verified byte by byte')} />
+          {simulated ? (
+            <>
+              <Tile title="Sent by seeders" value={sentBy('seeder')} notes={['With Quarry only']} />
+              <Tile title="Sent between hosts" value={sentBy('peer')} notes={['With Quarry only']} />
+            </>
+          ) : (
+            <>
+              <SavedTile title="Saved" savings={report.saved} />
+              <Tile title="Correct disks" {...compared(correctDisksText, 'verified byte by byte')} />
+            </>
+          )}
           <OriginChart
             store={store}
             ceiling={ceilingOf(store, 0)}
             baselineSamples={baseline?.sentBytes}
-            timeText={(ms) => `${Math.round(ms / 1000)}\u00a0s`}
+            timeText={axisTimeText}
           />
           <Attention problems={report.problems} isComplete />
           <HostsChart hosts={slowestFirst(frames[chosen]?.hosts ?? [])}>
@@ -70,6 +93,11 @@ function Report({ report }: { report: LoadTestReport }): VNode {
       </main>
     </>
   );
+}
+
+function axisTimeText(ms: number): string {
+  const seconds = Math.round(ms / 1000);
+  return seconds >= 600 ? `${Math.round(seconds / 60)}\u00a0min` : `${seconds}\u00a0s`;
 }
 
 function correctDisksText({ finished, unshelves, wrongBytes }: LoadTestOutcome): string {

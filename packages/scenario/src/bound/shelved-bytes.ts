@@ -9,14 +9,11 @@ import type { Storm } from '../storm.ts';
  * store.
  */
 export interface ShelvedBytes {
-  /** Size of the required data that no host has cached (the snapshots' base images), counted once. */
+  /** Size of the required base image data that no host has cached, counted once. */
   readonly baseImageBytes: number;
-  /** Size of the required changed blocks, which the shelving hosts have retained. */
+  /** Size of the required changed blocks, which the replica hosts have retained. */
   readonly changedBytes: number;
-  /**
-   * The portion of `changedBytes` that was shelved on hosts that have since failed. Real daemons keep a second replica
-   * of this data, but the simulator does not.
-   */
+  /** The portion of `changedBytes` whose replica hosts have all failed. */
   readonly lostBytes: number;
   /**
    * Target for reads from the Glance store: 1.05x the sum of `baseImageBytes` and `lostBytes`, plus 2% of the remaining
@@ -33,7 +30,7 @@ const ALLOWED_CHANGED_FRACTION = 0.02;
  * host needs data from an image that was shelved before the start.
  */
 export function shelvedBytesOf(storm: Storm): ShelvedBytes | undefined {
-  const shelved = storm.images.filter(({ shelvedOn }) => shelvedOn !== undefined);
+  const shelved = storm.images.filter(({ replicaHosts }) => replicaHosts !== undefined);
   if (shelved.length === 0) return undefined;
   const needed: PackSets = new Map();
   const fromStore: PackSets = new Map();
@@ -46,7 +43,7 @@ export function shelvedBytesOf(storm: Storm): ShelvedBytes | undefined {
       images.flatMap(({ runs }) => runs),
       storm.packs,
     );
-  const baseImages = setsOf(storm.images.filter(({ shelvedOn }) => shelvedOn === undefined));
+  const baseImages = setsOf(storm.images.filter(({ replicaHosts }) => replicaHosts === undefined));
   const changed = commonPackSets(needed, minusPackSets(setsOf(shelved), baseImages));
   const changedBytes = bytesOf(changed);
   if (changedBytes === 0) return undefined;
@@ -57,18 +54,12 @@ export function shelvedBytesOf(storm: Storm): ShelvedBytes | undefined {
   return { baseImageBytes, changedBytes, lostBytes, allowedBytes: Math.floor(allowedBytes) };
 }
 
-/** Formats a comparison of the bytes read from the Glance store (including protocol messages) with the target. */
-export function describeShelved(shelved: ShelvedBytes, storeBytes: number): string {
-  const { baseImageBytes, changedBytes, lostBytes, allowedBytes } = shelved;
-  // Hosts may already have part of the base image cached, so the store can send less than the full base image.
-  const beyondBaseBytes = Math.max(0, storeBytes - baseImageBytes);
-  const percentOf = (bytes: number): string => `${((100 * beyondBaseBytes) / bytes).toFixed(2)}%`;
-  const lost =
-    lostBytes > 0 ? `, or ${percentOf(lostBytes)} of the ${formatBytes(lostBytes)} shelved on dead hosts` : '';
-  const verdict = storeBytes <= allowedBytes ? 'within' : 'ABOVE';
+/** Compares the bytes that the Glance store and the seeders sent to hosts, including messages, with the target. */
+export function describeShelved({ changedBytes, lostBytes, allowedBytes }: ShelvedBytes, originBytes: number): string {
+  const verdict = originBytes <= allowedBytes ? 'within' : 'ABOVE';
+  const lost = lostBytes > 0 ? `, of which ${formatBytes(lostBytes)} had replicas only on dead hosts` : '';
   return (
-    `read ${formatBytes(storeBytes)} from the Glance store, ${verdict} the target of ` +
-    `${formatBytes(allowedBytes)}: the base image once (${formatBytes(baseImageBytes)}), plus ` +
-    `${percentOf(changedBytes)} of the ${formatBytes(changedBytes)} of changed blocks${lost}`
+    `the store and the seeders sent ${formatBytes(originBytes)} to hosts, ${verdict} the target of ` +
+    `${formatBytes(allowedBytes)}. The hosts needed ${formatBytes(changedBytes)} of changed blocks${lost}`
   );
 }

@@ -5,16 +5,29 @@ import type { StormFault, StormUnshelve } from '../storm.ts';
 import { byTime, countOf, impossible, msOf, randomIndex, scenarioRandom } from './scales.ts';
 import type { Scales } from './scales.ts';
 
+/** Returns the number of requests in one [[unshelves]] or [[shelves]] table. */
+export function requestCountOf(scenario: Scenario, wave: WaveTable, hostCount: number): number {
+  if (wave.count !== undefined) return wave.count;
+  const { count = 1, state } = scenario.images.find(({ name }) => name === wave.images) ?? {};
+  const isPerHost = count === 'perHost' || (count === 1 && state !== 'shelved');
+  return isPerHost ? Math.min(wave.hosts ?? hostCount, hostCount) : count;
+}
+
+interface WaveCounts {
+  readonly count: number;
+  readonly hostCount: number;
+  readonly livingCount: number;
+}
+
 /** Generates the requests of one [[unshelves]] or [[shelves]] table, in no particular order. */
 export function expandWave(
   wave: WaveTable,
   members: readonly number[],
-  { hostCount, livingCount }: { readonly hostCount: number; readonly livingCount: number },
+  { count, hostCount, livingCount }: WaveCounts,
   scales: Scales,
   random: Random,
 ): StormUnshelve[] {
   const requesterCount = Math.min(wave.hosts ?? hostCount, hostCount);
-  const count = wave.count ?? requesterCount;
   const hosts = assignHosts(count, Math.min(requesterCount, livingCount), random);
   const times = arrivals(wave, count, scales, random);
   const zipf = zipfSums(members.length);

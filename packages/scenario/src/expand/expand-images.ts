@@ -4,15 +4,13 @@ import type { Random } from '@quarry/runtime';
 import type { CachedTable, ImagesTable, Scenario } from '../format/scenario.ts';
 import { addPackRun, packSetsOf, runsOf } from '@quarry/content/bound';
 import type { PackSets } from '@quarry/content/bound';
-import type { StormHolding, StormImage, StormPack, StormRun, StormUnshelve } from '../storm.ts';
+import type { StormHolding, StormImage, StormPack, StormRun } from '../storm.ts';
 import { impossible, randomIndex, scenarioRandom } from './scales.ts';
 
 /** The images generated from a scenario's [[images]] tables, and their packs. */
 export interface ExpandedImages {
   readonly packs: readonly StormPack[];
   readonly images: readonly StormImage[];
-  /** For each image, the chunks that it does not share with its base image. They are stored in separate packs. */
-  readonly own: readonly (readonly StormRun[])[];
   /** The image indexes of each set, keyed by set name. */
   readonly sets: ReadonlyMap<string, readonly number[]>;
 }
@@ -27,7 +25,6 @@ export function expandImages(
   const unit = Math.max(1, Math.round(chunksPerMiB * scale));
   const packs: StormPack[] = [];
   const images: StormImage[] = [];
-  const ownRuns: StormRun[][] = [];
   const sets = new Map<string, number[]>();
   for (const given of scenario.images) {
     const table = scaled(given, scale);
@@ -37,18 +34,22 @@ export function expandImages(
     const members: number[] = [];
     for (let i = 0; i < count; i += 1) {
       const chunks = drawChunks(table, unit, random);
-      const base = images[bases[randomIndex(bases.length, random)] ?? -1];
+      const base = bases[randomIndex(bases.length, random)];
       const wanted = Math.round((chunks * (table.common ?? 0)) / unit) * unit;
-      const common = firstChunks(base?.runs ?? [], Math.min(chunks, wanted));
+      const common = firstChunks(images[base ?? -1]?.runs ?? [], Math.min(chunks, wanted));
       const own = newPacks(chunks - lengthOf(common), packs);
       members.push(images.length);
       const name = count === 1 ? table.name : `${table.name}-${i}`;
-      images.push({ name, runs: [...common, ...own], ...(table.state === 'unread' && { isUnread: true }) });
-      ownRuns.push(own);
+      images.push({
+        name,
+        runs: [...common, ...own],
+        ...(base !== undefined && { base }),
+        ...(table.state === 'unread' && { isUnread: true }),
+      });
     }
     sets.set(table.name, members);
   }
-  return { packs, images, own: ownRuns, sets };
+  return { packs, images, sets };
 }
 
 export function lengthOf(runs: readonly StormRun[]): number {
@@ -93,35 +94,6 @@ function newPacks(chunks: number, packs: StormPack[]): StormRun[] {
   return out;
 }
 
-/**
- * Chooses the shelving host for each image in state "shelved". Among the hosts that do not unshelve the image, it picks
- * one with the fewest shelves so far, breaking ties at random.
- */
-export function withShelvingHosts(
-  scenario: Scenario,
-  of: ExpandedImages,
-  unshelves: readonly StormUnshelve[],
-  { hostCount, seed }: { readonly hostCount: number; readonly seed: number },
-): ExpandedImages {
-  const random = scenarioRandom(seed, 'shelved');
-  const shelved = new Set(
-    scenario.images.flatMap(({ name, state }) => (state === 'shelved' ? (of.sets.get(name) ?? []) : [])),
-  );
-  const unshelvesOf = Map.groupBy(unshelves, ({ image }) => image);
-  const loads = Array.from({ length: hostCount }, (_, host) => ({ host, shelves: 0 }));
-  const images = of.images.map((image, index) => {
-    if (!shelved.has(index)) return image;
-    const unshelvingHosts = new Set(unshelvesOf.get(index)?.map(({ host }) => host));
-    const others = loads.filter(({ host }) => !unshelvingHosts.has(host));
-    const [chosen] = shuffled(others, random).toSorted((a, b) => a.shelves - b.shelves);
-    if (!chosen)
-      throw impossible(scenario, `every host unshelves "${image.name}", so no other host can have shelved it`);
-    chosen.shelves += 1;
-    return { ...image, shelvedOn: chosen.host };
-  });
-  return { ...of, images };
-}
-
 /** Computes the chunks that each host has cached at the start, as non-overlapping runs in ascending order. */
 export function expandHoldings(
   scenario: Scenario,
@@ -136,9 +108,9 @@ export function expandHoldings(
       for (const host of hosts) addPackRun(stored[host] ?? new Map(), run, of.packs);
     }
   }
-  for (const [image, { shelvedOn }] of of.images.entries()) {
-    const sets = shelvedOn === undefined ? undefined : stored[shelvedOn];
-    if (sets) for (const run of of.own[image] ?? []) addPackRun(sets, run, of.packs);
+  // A replica host also keeps the chunks that the snapshot shares with its base image.
+  for (const { runs, replicaHosts = [] } of of.images) {
+    for (const host of replicaHosts) for (const run of runs) addPackRun(stored[host] ?? new Map(), run, of.packs);
   }
   return stored.flatMap((sets, host) => [...runsOf(sets)].map((run) => ({ host, run })));
 }

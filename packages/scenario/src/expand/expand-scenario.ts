@@ -1,10 +1,21 @@
 import { limits } from '@quarry/content';
 import { shuffled } from '@quarry/runtime';
 import { boundOf } from '@quarry/content/bound';
-import type { Scenario } from '../format/scenario.ts';
-import type { Storm, StormControl, StormFault, StormHost, StormOrigin, StormUnshelve, StormZone } from '../storm.ts';
-import { expandFaults, expandWave, livingCountOf } from './expand-events.ts';
-import { expandHoldings, expandImages, lengthOf, withShelvingHosts } from './expand-images.ts';
+import { estimateBusyMs } from '../bound/busy-time.ts';
+import type { HostsTable, Scenario } from '../format/scenario.ts';
+import type {
+  Storm,
+  StormControl,
+  StormFault,
+  StormHost,
+  StormHostCosts,
+  StormOrigin,
+  StormUnshelve,
+  StormZone,
+} from '../storm.ts';
+import { expandFaults, expandWave, livingCountOf, requestCountOf } from './expand-events.ts';
+import { expandHoldings, expandImages, lengthOf } from './expand-images.ts';
+import { placeReplicas } from './place-replicas.ts';
 import { byTime, countOf, impossible, linkRateOf, linkScales, msOf, plainRateOf, scenarioRandom } from './scales.ts';
 import type { Scales } from './scales.ts';
 
@@ -20,6 +31,11 @@ export interface ExpandOptions {
   readonly link?: number | undefined;
   /** Positive scale factor for all image sizes. For example, 1/32 turns 1 GiB into 32 MiB. Defaults to 1. */
   readonly scale?: number | undefined;
+  /**
+   * Multiplies all sizes and all rates by this factor, from 0 to 1. The result has less data to simulate, but takes as
+   * long as the original. Defaults to 1.
+   */
+  readonly shrink?: number | undefined;
 }
 
 /**
@@ -33,40 +49,41 @@ export function expandScenario(scenario: Scenario, options: ExpandOptions): Stor
     throw impossible(scenario, `the host count must be at least 1, not ${count}`);
   if (options.link !== undefined && !(options.link > 0 && options.link < Infinity))
     throw impossible(scenario, `the host link rate must be positive and finite, not ${options.link}`);
-  const { scale = 1 } = options;
+  const { scale = 1, shrink = 1 } = options;
   if (!(scale > 0 && scale < Infinity))
     throw impossible(scenario, `the image scale must be a positive number, not ${scale}`);
-  const links = linkScales(scenario, options.link);
-  const of = expandImages(scenario, { hostCount: count, scale, seed });
+  const links = linkScales(scenario, options.link, shrink);
+  const of = expandImages(scenario, { hostCount: count, scale: scale * shrink, seed });
   const largest = Math.max(...of.images.map((image) => lengthOf(image.runs))) * limits.fixedChunkBytes;
   const scales: Scales = { ...links, downloadMs: (largest / links.link) * 1000 };
 
   const counts = { hostCount: count, livingCount: livingCountOf(scenario, count) };
-  const waves = (name: 'unshelves' | 'shelves'): StormUnshelve[] =>
-    scenario[name]
-      .flatMap((wave, i) =>
-        expandWave(wave, of.sets.get(wave.images) ?? [], counts, scales, scenarioRandom(seed, `${name} ${i}`)),
-      )
-      .toSorted(byTime);
+  const waves = (name: 'unshelves' | 'shelves'): StormUnshelve[][] =>
+    scenario[name].map((wave, i) => {
+      const waveCounts = { ...counts, count: requestCountOf(scenario, wave, count) };
+      return expandWave(wave, of.sets.get(wave.images) ?? [], waveCounts, scales, scenarioRandom(seed, `${name} ${i}`));
+    });
   const unshelves = waves('unshelves');
-  const shelved = withShelvingHosts(scenario, of, unshelves, { hostCount: count, seed });
+  const shelved = placeReplicas(scenario, of, unshelves, { hostCount: count, seed });
   const deaths: StormFault[] = [];
   for (let host = counts.livingCount; host < count; host += 1) deaths.push({ kind: 'kill', host, atMs: 0 });
   const faultFree: Storm = {
     name: scenario.name,
-    about: scenario.about,
+    about: scenario.about ?? '',
     seed,
     content: scenario.content,
     hosts: expandHosts(scenario, count, scales, seed),
+    hostCosts: expandHostCosts(scenario.hosts, shrink),
     zones: expandZones(scenario, count, scales),
     origin: expandOrigin(scenario, scales),
     control: MESSAGES,
     packs: of.packs,
     images: shelved.images,
-    unshelves,
-    shelves: waves('shelves'),
+    unshelves: unshelves.flat().toSorted(byTime),
+    shelves: waves('shelves').flat().toSorted(byTime),
     holdings: expandHoldings(scenario, shelved, count, seed),
     faults: deaths,
+    rateScale: shrink,
     limitMs: Infinity,
   };
   const { boundMs } = boundOf(faultFree);
@@ -81,6 +98,7 @@ export function expandScenario(scenario: Scenario, options: ExpandOptions): Stor
 }
 
 const timeoutInBounds = 20;
+const timeoutInEstimates = 4;
 const leastTimeoutMs = 60_000;
 
 function limitOf(scenario: Scenario, storm: Storm, faults: readonly StormFault[], scales: Required<Scales>): number {
@@ -89,7 +107,9 @@ function limitOf(scenario: Scenario, storm: Storm, faults: readonly StormFault[]
   const ends = faults.flatMap((fault) => ('untilMs' in fault ? [fault.untilMs] : []));
   let lastMs = 0;
   for (const ms of [...times, ...ends]) if (ms !== Infinity) lastMs = Math.max(lastMs, ms);
-  return lastMs + Math.max(leastTimeoutMs, timeoutInBounds * scales.boundMs);
+  return (
+    lastMs + Math.max(leastTimeoutMs, timeoutInBounds * scales.boundMs, timeoutInEstimates * estimateBusyMs(storm))
+  );
 }
 
 /** Parses a fraction such as `1/32` or `0.25`. Returns undefined unless the text is a positive number. */
@@ -120,6 +140,10 @@ function expandHosts(scenario: Scenario, count: number, scales: Scales, seed: nu
     downBytesPerSecond: link,
     diskWriteBytesPerSecond: plainRateOf(scenario.hosts.diskWrite, scales),
   }));
+}
+
+function expandHostCosts({ cores, cpuPerGB, cloneDisks, novaTime }: HostsTable, shrink: number): StormHostCosts {
+  return { cpuBytesPerSecond: (shrink * cores * 1e9) / (cpuPerGB / 1000), cloneDisks, novaMs: novaTime };
 }
 
 function expandZones(scenario: Scenario, hostCount: number, scales: Scales): StormZone[] {

@@ -9,14 +9,16 @@ export interface Scales {
   readonly link: number;
   /** The actual host link rate divided by the one in the scenario file. Absolute link rates are multiplied by this. */
   readonly stretch: number;
+  /** The factor by which all sizes and rates are reduced. See `ExpandOptions.shrink`. */
+  readonly shrink: number;
   /** The time unit F: how long the largest image takes over one host link. 0 until the images are generated. */
   readonly downloadMs: number;
   /** The time unit T: the lower bound on completion time. Undefined until it is computed. */
   readonly boundMs?: number;
 }
 
-export function linkScales(scenario: Scenario, link: number = scenario.hosts.link): Scales {
-  return { link, stretch: link / scenario.hosts.link, downloadMs: 0 };
+export function linkScales(scenario: Scenario, link: number = scenario.hosts.link, shrink = 1): Scales {
+  return { link: link * shrink, stretch: (link * shrink) / scenario.hosts.link, shrink, downloadMs: 0 };
 }
 
 /** Converts a link's rate to bytes per second. Absolute rates scale with the host link rate. */
@@ -24,9 +26,9 @@ export function linkRateOf(rate: Rate, scales: Scales): number {
   return rate.amount * (rate.unit === 'links' ? scales.link : scales.stretch);
 }
 
-/** Converts a rate other than a link's, such as a disk's, to bytes per second. Absolute rates are not scaled. */
+/** Converts a rate other than a link's, such as a disk's, to bytes per second. Absolute rates ignore `--link`. */
 export function plainRateOf(rate: Rate, scales: Scales): number {
-  return rate.amount * (rate.unit === 'links' ? scales.link : 1);
+  return rate.amount * (rate.unit === 'links' ? scales.link : scales.shrink);
 }
 
 export function msOf(span: Span, scales: Scales): number {

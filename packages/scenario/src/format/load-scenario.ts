@@ -1,6 +1,7 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
-import { messageOf } from '@quarry/runtime';
+import { limits } from '@quarry/content';
+import { formatBytes, messageOf } from '@quarry/runtime';
 import { anyTable, described, parseWith, strictTable } from '@quarry/runtime/schema';
 import type { Problem, Schema } from '@quarry/runtime/schema';
 import { parse } from 'smol-toml';
@@ -55,7 +56,7 @@ export function scenarioFrom(toml: string, file: string): Scenario {
 /** Lists the name and description of each built-in scenario. */
 export function scenarioNames(): readonly { readonly name: string; readonly about: string }[] {
   return files().map((file) => {
-    const { name, about } = scenarioFrom(read(join(directory, file)), file);
+    const { name, about = '' } = scenarioFrom(read(join(directory, file)), file);
     return { name, about };
   });
 }
@@ -133,15 +134,17 @@ function checkScenario(scenario: Scenario): void {
   const top: Place = { file: scenario.file, path: '' };
   for (const list of ['images', 'unshelves'] as const)
     if (scenario[list].length === 0) throw bad(at(top, list), `is missing: add at least one [[${list}]] table`);
-  const names: string[] = [];
-  for (const [i, images] of scenario.images.entries()) {
-    checkImages(images, names, at(top, `images[${i}]`));
-    names.push(images.name);
-  }
+  for (const [i, images] of scenario.images.entries())
+    checkImages(images, scenario.images.slice(0, i), at(top, `images[${i}]`));
+  const names = scenario.images.map(({ name }) => name);
   for (const list of ['unshelves', 'shelves', 'cached'] as const) {
     for (const [i, entry] of scenario[list].entries()) {
       if (!names.includes(entry.images)) throw bad(at(top, `${list}[${i}].images`), isNoSet(entry.images, names));
     }
+  }
+  for (const [i, { images, onReplicaHost }] of scenario.unshelves.entries()) {
+    if (onReplicaHost > 0 && scenario.images.find(({ name }) => name === images)?.state !== 'shelved')
+      throw bad(at(top, `unshelves[${i}].onReplicaHost`), `requires replicas: set state = "shelved" for "${images}"`);
   }
   for (const [i, images] of scenario.images.entries()) checkState(scenario, images, at(top, `images[${i}].state`));
   if (scenario.content === 'ext4' && !hasOnlySnapshots(scenario))
@@ -179,7 +182,11 @@ function hasOnlySnapshots({ images, unshelves, shelves, cached }: Scenario): boo
   return cached.length === 0 && [...unshelves, ...shelves].every((wave) => snapshots.has(wave.images));
 }
 
-function checkImages(images: ImagesTable, earlier: readonly string[], place: Place): void {
+/** How far the shared data may exceed the base image's size, to allow for rounded sizes and percentages. */
+const ROUNDING = 1.02;
+
+function checkImages(images: ImagesTable, earlierSets: readonly ImagesTable[], place: Place): void {
+  const earlier = earlierSets.map(({ name }) => name);
   if (earlier.includes(images.name))
     throw bad(at(place, 'name'), `is "${images.name}", which an earlier set already uses: choose another name`);
   if (images.maxSize !== undefined && images.maxSize < images.size)
@@ -191,6 +198,15 @@ function checkImages(images: ImagesTable, earlier: readonly string[], place: Pla
       at(place, images.base === undefined ? 'base' : 'common'),
       'is missing: base and common must be specified together',
     );
+  const base = earlierSets.find(({ name }) => name === images.base);
+  if (base === undefined) return;
+  const baseChunks = base.maxSize ?? base.size;
+  const commonChunks = images.size * (images.common ?? 0);
+  if (commonChunks > ROUNDING * baseChunks) {
+    const [common, available] = [commonChunks, baseChunks].map((count) => formatBytes(count * limits.fixedChunkBytes));
+    const problem = `amounts to ${common}, but "${base.name}" contains only ${available}: lower it, or increase the size of "${base.name}"`;
+    throw bad(at(place, 'common'), problem);
+  }
 }
 
 function isNoSet(name: string, known: readonly string[]): string {

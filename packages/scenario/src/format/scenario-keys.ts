@@ -2,6 +2,7 @@ import { choice } from '@quarry/runtime/schema';
 import type { Schema } from '@quarry/runtime/schema';
 import type * as s from './scenario.ts';
 import {
+  duration,
   endSpan,
   flag,
   hostShare,
@@ -30,7 +31,7 @@ export interface Key<T> {
 export type Keys<T> = { readonly [Name in keyof T]-?: Key<NonNullable<T[Name]>> };
 
 export const topKeys: Keys<s.ScenarioTop> = {
-  about: { schema: text, doc: 'One-sentence description of the scenario.' },
+  about: { schema: text, absent: 'none', doc: 'One-sentence description of the scenario.' },
   content: {
     schema: choice('random', 'ext4'),
     default: 'random',
@@ -38,7 +39,7 @@ export const topKeys: Keys<s.ScenarioTop> = {
   },
   limit: {
     schema: lateSpan,
-    absent: '20 T* (at least 60 s) after the last request or fault',
+    absent: '20 T* (at least 60 s, and longer for slow CPUs or disks) after the last request or fault',
     doc: 'Time limit. A run that takes longer is considered hung.',
   },
 };
@@ -50,6 +51,31 @@ const hosts: Keys<s.HostsTable> = {
     schema: rate,
     default: 'unlimited',
     doc: 'Disk write throughput of each host. It scales with `--link` only if it is relative, such as "4x".',
+  },
+  cloneDisks: {
+    schema: flag,
+    default: false,
+    doc: "Whether the cache and Nova's instances share an XFS file system, so that disks are cloned from the cache. Otherwise, each unshelve copies its delta, and each host copies or verifies each base image once.",
+  },
+  cores: {
+    schema: positive,
+    default: 1,
+    doc: 'CPU cores that Quarry can use on each host. The load test ignores this key.',
+  },
+  cpuPerGB: {
+    schema: duration,
+    default: '2s',
+    doc: 'CPU time for each GB that a host sends or receives. Copying a GB costs a third of this. The load test ignores this key.',
+  },
+  novaTime: {
+    schema: duration,
+    default: '5s',
+    doc: "Nova's own time per unshelve, with or without Quarry. The load test ignores this key.",
+  },
+  replicas: {
+    schema: integer(1, 16),
+    default: 2,
+    doc: 'Number of hosts that hold a replica of each image in state "shelved", including the host that shelved it. Corresponds to the setting `pins.shelvedReplicas`.',
   },
   dead: {
     schema: hostShare,
@@ -89,7 +115,7 @@ const origin: Keys<s.OriginTable> = {
     default: 1,
     doc: 'Number of seeders. Each starts with all images cached, except those in state "unread".',
   },
-  isReadable: { schema: flag, default: false, doc: 'Whether nodes can read images from Glance.' },
+  isReadable: { schema: flag, default: true, doc: 'Whether nodes can read images from Glance.' },
   readDelay: { schema: span, default: '18ms', doc: "Glance's time to first byte for each read." },
   budget: {
     schema: rate,
@@ -125,12 +151,12 @@ const images: Keys<s.ImagesTable> = {
   common: {
     schema: percent,
     absent: 'required with `base`, otherwise not allowed',
-    doc: 'Percentage of each image that is identical to its base image.',
+    doc: 'Percentage of each image that is identical to its base image. The rest is the delta.',
   },
   state: {
     schema: choice('seeded', 'shelved', 'unread'),
     default: 'seeded',
-    doc: 'Initial state. "seeded": the seeders have already read the images. "shelved": each image was shelved on a host other than those that unshelve it, and that host retains the blocks that differ from the base image. "unread": the images exist only in Glance.',
+    doc: 'Initial state. "seeded": the seeders have already read the images. "shelved": each image was shelved through Quarry, and `hosts.replicas` hosts hold its delta and its base image. "unread": the images exist only in Glance, like snapshots that have no replica.',
   },
 };
 
@@ -138,12 +164,12 @@ const wave = (what: string): Keys<s.WaveTable> => ({
   images: { schema: text, doc: `Name of the image set whose images are ${what}.` },
   choose: {
     schema: choice('first', 'own', 'each', 'uniform', 'zipf'),
-    default: 'first',
+    default: 'each',
     doc: 'How each request selects an image. "first": always the first image of the set. "own": host n uses image n. "each": round-robin. "uniform": uniformly at random. "zipf": at random, with weight 1/n for image n.',
   },
   count: {
     schema: integer(1, 1_000_000),
-    absent: 'one per host',
+    absent: 'one per image, or one per host if the set is a single image that is not "shelved"',
     doc: 'Number of requests. They are spread evenly across the hosts, in random order.',
   },
   hosts: {
@@ -163,6 +189,15 @@ const wave = (what: string): Keys<s.WaveTable> => ({
     doc: 'Distribution of arrival times. "uniform": uniformly at random. "poisson": exponentially distributed intervals with a mean of `over` divided by `count`.',
   },
 });
+
+const unshelves: Keys<s.UnshelvesTable> = {
+  ...wave('unshelved'),
+  onReplicaHost: {
+    schema: percent,
+    default: '0%',
+    doc: 'Percentage of the requests that the scheduler weigher sends to the host that shelved the instance. Requires images in state "shelved". The other requests reach a second replica only by chance.',
+  },
+};
 
 const cached: Keys<s.CachedTable> = {
   images: { schema: text, doc: 'Name of the image set that is cached.' },
@@ -185,7 +220,7 @@ export const tables = {
   },
   origin: { keys: origin, isList: false, isRequired: false, doc: 'The Glance store, which is outside all zones.' },
   images: { keys: images, isList: true, isRequired: true, doc: 'Image sets.' },
-  unshelves: { keys: wave('unshelved'), isList: true, isRequired: true, doc: 'Downloads.' },
+  unshelves: { keys: unshelves, isList: true, isRequired: true, doc: 'Downloads.' },
   shelves: {
     keys: wave('shelved'),
     isList: true,
@@ -208,7 +243,7 @@ interface Tables {
   readonly zones: TableKeys<s.ZonesTable>;
   readonly origin: TableKeys<s.OriginTable>;
   readonly images: TableKeys<s.ImagesTable>;
-  readonly unshelves: TableKeys<s.WaveTable>;
+  readonly unshelves: TableKeys<s.UnshelvesTable>;
   readonly shelves: TableKeys<s.WaveTable>;
   readonly cached: TableKeys<s.CachedTable>;
 }

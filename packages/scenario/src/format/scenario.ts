@@ -15,14 +15,14 @@ export interface Scenario extends ScenarioTop {
   readonly zones: ZonesTable | undefined;
   readonly origin: OriginTable;
   readonly images: readonly ImagesTable[];
-  readonly unshelves: readonly WaveTable[];
+  readonly unshelves: readonly UnshelvesTable[];
   readonly shelves: readonly WaveTable[];
   readonly cached: readonly CachedTable[];
   readonly faults: readonly FaultTable[];
 }
 
 export interface ScenarioTop {
-  readonly about: string;
+  readonly about: string | undefined;
   readonly content: 'random' | 'ext4';
   readonly limit: Span | undefined;
 }
@@ -32,6 +32,13 @@ export interface HostsTable {
   /** Bytes per second. */
   readonly link: number;
   readonly diskWrite: Rate;
+  readonly cloneDisks: boolean;
+  readonly cores: number;
+  /** In milliseconds. */
+  readonly cpuPerGB: number;
+  /** In milliseconds. */
+  readonly novaTime: number;
+  readonly replicas: number;
   readonly dead: HostShare | undefined;
 }
 
@@ -71,13 +78,18 @@ export interface ImagesTable {
 export interface WaveTable {
   readonly images: string;
   readonly choose: 'first' | 'own' | 'each' | 'uniform' | 'zipf';
-  /** Number of requests. If undefined, there is one per host. */
+  /** Number of requests. If undefined, there is one per image, or one per host for a single shared image. */
   readonly count: number | undefined;
   /** Restricts the requests to the first N hosts. If undefined, all hosts make requests. */
   readonly hosts?: number | undefined;
   readonly at: Span;
   readonly over: Span;
   readonly arrival: 'uniform' | 'poisson';
+}
+
+export interface UnshelvesTable extends WaveTable {
+  /** A fraction from 0 to 1. */
+  readonly onReplicaHost: number;
 }
 
 export interface CachedTable {

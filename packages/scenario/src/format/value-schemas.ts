@@ -8,6 +8,10 @@ import type { HostShare, Rate, Span } from './scenario.ts';
 /** Schema for a string that `parse` converts to a number. */
 const parsed = (parse: (text: string) => number | undefined) => v.pipe(v.string(), v.transform(parse), v.number());
 
+/** Like `parsed`, but rejects a bare number, which `parse` would read as bytes. */
+const withUnit = (parse: (text: string) => number | undefined) =>
+  parsed((text) => (/[a-z]/i.test(text) ? parse(text) : undefined));
+
 /** Schema for a number followed by a unit suffix, such as "0.5F". */
 const before = (suffix: string) =>
   v.pipe(v.string(), v.regex(new RegExp(`^\\s*\\d+(\\.\\d+)?\\s*${suffix}$`)), parsed(Number.parseFloat));
@@ -41,13 +45,16 @@ export const percent: Schema<number> = described(
 
 export const linkRate: Schema<number> = described(
   'a rate such as "1Gbit/s" or "100MiB/s"',
-  v.pipe(parsed(parseRate), v.finite()),
+  v.pipe(withUnit(parseRate), v.finite()),
 );
 
 export const rate: Schema<Rate> = described(
   'a rate such as "1Gbit/s", "4x" (four times the host link rate) or "unlimited"',
-  v.union([inUnit('links', v.pipe(before('x'), v.gtValue(0))), inUnit('bytesPerSecond', parsed(parseRate))]),
+  v.union([inUnit('links', v.pipe(before('x'), v.gtValue(0))), inUnit('bytesPerSecond', withUnit(parseRate))]),
 );
+
+/** Parses a duration into milliseconds. */
+export const duration: Schema<number> = described('a duration such as "2s"', parsed(parseDuration));
 
 export const span: Schema<Span> = described(
   'a duration such as "2s" or "0.5F" (half the time that the largest image takes over one host link)',
@@ -65,18 +72,13 @@ export const endSpan: Schema<Span> = described(
   v.union([inUnit('ms', forever), lateSpan]),
 );
 
-const pieceBytes = v.pipe(
-  before('pieces'),
-  v.transform((pieces) => pieces * 2 ** 20),
-);
-/** Parses a size into a number of chunks. */
+/** Parses a size, and rounds it to a whole number of chunks. */
 export const size: Schema<number> = described(
-  'a size that is a multiple of 64 KiB, such as "64MiB", "1GiB" or "1024 pieces" (1 MiB each)',
+  'a size of at least 64 KiB, such as "20GiB" or "20GB"',
   v.pipe(
-    v.union([pieceBytes, parsed(parseBytes)]),
-    v.transform((bytes) => bytes / limits.fixedChunkBytes),
-    v.integer(),
-    v.gtValue(0),
+    withUnit(parseBytes),
+    v.minValue(limits.fixedChunkBytes),
+    v.transform((bytes) => Math.round(bytes / limits.fixedChunkBytes)),
   ),
 );
 

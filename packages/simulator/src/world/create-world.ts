@@ -1,5 +1,7 @@
 import type { PeerId } from '@quarry/content';
+import { stateDefaults } from '@quarry/download/states';
 import { createSeededRandom } from '@quarry/runtime';
+import { unreadImagesOf } from '@quarry/scenario';
 import type { Storm } from '@quarry/scenario';
 import { EventQueue } from '../engine/event-queue.ts';
 import { FlowNetwork } from '../engine/flow-network.ts';
@@ -25,6 +27,7 @@ export function createWorld(storm: Storm, trace?: TraceSink, defects: Defects = 
   const maliciousHosts = new Set(storm.faults.flatMap((fault) => (fault.kind === 'malicious' ? [fault.host] : [])));
   const { names } = tracePlaces(storm);
   const { budgetBytesPerSecond: bytesPerSecond, budgetReads: reads } = storm.origin;
+  const unreadImages = unreadImagesOf(storm);
   const world: World = {
     storm,
     queue,
@@ -35,11 +38,13 @@ export function createWorld(storm: Storm, trace?: TraceSink, defects: Defects = 
     wire: new Wire(queue, random, storm.control, topology),
     limit: defects.ignoresLimit === true ? { bytesPerSecond: Infinity, reads: Infinity } : { bytesPerSecond, reads },
     requesters: new Map(),
-    signed: new Set([...storm.images.keys()].filter((image) => storm.images[image]?.isUnread !== true)),
+    signed: new Set(storm.images.keys()).difference(unreadImages),
     timeOfDayMs: Math.floor(86_400_000 * random.next()),
+    tuning: { ...stateDefaults, assumedBytesPerSecond: stateDefaults.assumedBytesPerSecond * (storm.rateScale ?? 1) },
     glance: { fails: undefined },
     counts: { streams: 0, replaced: 0, connections: 0, takeovers: 0, directReads: 0, wastedBytes: 0, finished: 0 },
     unshelves: storm.unshelves.map((one) => ({ ...one, isHonest: !maliciousHosts.has(one.host), endedMs: undefined })),
+    copying: new Set(),
     invariants: createInvariants(storm, topology, () => queue.nowMs),
     defects,
     trace,
@@ -62,7 +67,7 @@ export function createWorld(storm: Storm, trace?: TraceSink, defects: Defects = 
   for (let endpoint = 0; endpoint < topology.glance; endpoint += 1) hosts.push(new SimHost(world, endpoint));
   for (const host of hosts) byPeer.set(host.peer, host);
   candidates.push(...hosts.slice(storm.hosts.length), ...hosts.slice(0, storm.hosts.length));
-  const unread = unreadPacks(storm);
+  const unread = unreadPacks(storm, unreadImages);
   const everything = packs.chunksOfRuns(
     storm.packs.flatMap(({ chunks }, pack) => (unread.has(pack) ? [] : [{ pack, firstChunk: 0, chunkCount: chunks }])),
   );

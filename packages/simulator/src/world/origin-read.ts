@@ -34,7 +34,8 @@ export class OriginRead implements Flow {
   constructor(request: OriginRequest) {
     const { reader, bytes, isCached } = request;
     const { topology, net } = reader.world;
-    const others = [isCached ? topology.disks[reader.endpoint] : undefined, reader.quota.link];
+    const disk = isCached ? topology.disks[reader.endpoint] : undefined;
+    const others = [topology.store, disk, topology.cpus[reader.endpoint], reader.quota.link];
     this.links = [...topology.path(topology.glance, reader.endpoint), ...others.filter((link) => link !== undefined)];
     this.#request = request;
     this.#sentBytes = bytes;
@@ -58,6 +59,7 @@ export class OriginRead implements Flow {
   }
 
   move(bytes: number): void {
+    this.#request.reader.receivedBytes.origin += bytes;
     this.receivedBytes += bytes;
     if (this.receivedBytes < this.#sentBytes - 0.01) return;
     this.receivedBytes = this.#sentBytes;

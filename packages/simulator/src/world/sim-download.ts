@@ -2,6 +2,7 @@ import { UNTRUSTED_SPREAD_MS } from '@quarry/tracker/decisions';
 import { initialState, nextState, stateDefaults } from '@quarry/download/states';
 import type { DownloadState, Observations } from '@quarry/download/states';
 import { findDescriptors } from './descriptors.ts';
+import { finishUnshelve } from './finish-unshelve.ts';
 import { OriginRead } from './origin-read.ts';
 import type { Download, Fetch, Host } from './world.ts';
 import { CHUNK_BYTES, packsOf } from './sim-packs.ts';
@@ -122,7 +123,7 @@ export class SimDownload implements Download {
   #tick(): void {
     const host = this.#host;
     if (!host.downloads.has(this)) return;
-    const { queue, storm, limit, trace, timeOfDayMs } = host.world;
+    const { queue, storm, limit, trace, timeOfDayMs, tuning } = host.world;
     const { nowMs } = queue;
     const swarmBytes = (this.#fetch?.receivedBytes ?? this.#seenBytes) - this.#seenBytes;
     const spreadAtMs = this.#fetch?.spreadAtMs ?? -Infinity;
@@ -151,7 +152,7 @@ export class SimDownload implements Download {
     const seen = { waitedMs, swarmBytes, originBytes, hasSpread: isTrustedHost, remainingBytes: 0 };
     const before = this.#state.name;
     const limitBytesPerSecond = limit.bytesPerSecond;
-    this.#state = nextState(this.#state, { ...seen, source, limitBytesPerSecond }, timeOfDayMs + nowMs);
+    this.#state = nextState(this.#state, { ...seen, source, limitBytesPerSecond }, timeOfDayMs + nowMs, tuning);
     if (this.#state.name !== before) trace?.mark(nowMs, host.endpoint, 'decision', this.#state.name);
     const { stallMs, spreadMs } = stateDefaults;
     const isSilent = nowMs - this.#swarmedAtMs >= (this.#state.sinceSpreadMs < stallMs ? spreadMs : stallMs);
@@ -225,7 +226,10 @@ export class SimDownload implements Download {
     if (this.#fetch) host.fetcher.abort(this.#fetch);
     const why = error ?? this.#findMissing();
     Object.assign(unshelves[this.#unshelve] ?? {}, { endedMs: queue.nowMs, why });
-    if (why === undefined) counts.finished += 1;
+    if (why === undefined) {
+      counts.finished += 1;
+      finishUnshelve(host, this.#unshelve);
+    }
     invariants.ended(this.#unshelve, why);
     if (this.#span !== undefined) trace?.end(queue.nowMs, this.#span, why === undefined ? {} : { error: why });
   }

@@ -20,6 +20,8 @@ export class SimHost implements Host {
   readonly isSeeder: boolean;
   readonly cache: SimCache = new SimCache();
   readonly downloads: Set<Download> = new Set();
+  readonly copiedImages: Set<number> = new Set();
+  readonly receivedBytes: Host['receivedBytes'] = { peer: 0, seeder: 0, origin: 0 };
   /** The downloads waiting for each pack's descriptor, which share a single request. */
   readonly descriptorSearches: Map<SimPack, (() => void)[]> = new Map();
   client: SimClient = new SimClient(this);

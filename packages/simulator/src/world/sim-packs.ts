@@ -31,7 +31,6 @@ export interface SimPacks {
   find(id: SegmentId): Segment | undefined;
   chunksOfRuns(runs: readonly StormRun[]): SegmentChunks;
   chunksOfImage(image: number): SegmentChunks;
-  bytesOfImage(image: number): number;
 }
 
 export function createSimPacks(storm: Storm): SimPacks {
@@ -61,8 +60,6 @@ export function createSimPacks(storm: Storm): SimPacks {
     all,
     find: ({ pack, segment }) => byId.get(pack)?.segments[segment],
     chunksOfRuns,
-    bytesOfImage: (image) =>
-      CHUNK_BYTES * (storm.images[image]?.runs ?? []).reduce((sum, run) => sum + run.chunkCount, 0),
     chunksOfImage(image) {
       const chunks = images.get(image) ?? chunksOfRuns(storm.images[image]?.runs ?? []);
       images.set(image, chunks);

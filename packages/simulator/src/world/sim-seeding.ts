@@ -1,7 +1,8 @@
 // Models an image that no seeder has read yet. A host requests it from a seeder and waits, while the seeder reads the
-// entire image from Glance and then signs it. The seeder is located next to Glance, so this read does not cross the
-// Glance store's link.
+// entire image from the Glance store and then signs it.
+import { imageBytesOf } from '@quarry/scenario';
 import type { Storm } from '@quarry/scenario';
+import { Transfer } from '../engine/transfer.ts';
 import type { Host } from './world.ts';
 
 /** A host that is waiting for a seeder to sign an image repeats its request at this interval. */
@@ -13,28 +14,46 @@ const CALL_BYTES = 200;
 export class SimSeeding {
   readonly #seeder: Host;
   readonly #requested = new Set<number>();
-  #freeAtMs = 0;
+  /** The first image is being read. */
+  readonly #queue: number[] = [];
 
   constructor(seeder: Host) {
     this.#seeder = seeder;
   }
 
-  /**
-   * Reads and hashes the image at the speed of the Glance store's link, subject to the rate limit, and then signs it.
-   */
+  /** Reads the image over the Glance store's link, subject to the rate limit, and then signs it. */
   request(image: number): void {
     if (this.#requested.has(image)) return;
     this.#requested.add(image);
+    if (this.#queue.push(image) === 1) this.#readNext();
+  }
+
+  #readNext(): void {
+    const [image] = this.#queue;
+    if (image === undefined) return;
     const seeder = this.#seeder;
-    const { storm, queue, packs, limit, signed } = seeder.world;
-    const readMs = (1000 * packs.bytesOfImage(image)) / Math.min(storm.origin.bytesPerSecond, limit.bytesPerSecond);
-    this.#freeAtMs = Math.max(this.#freeAtMs, queue.nowMs) + storm.origin.readDelayMs + readMs;
-    seeder.after(this.#freeAtMs - queue.nowMs, () => {
-      const wants = packs.chunksOfImage(image);
-      seeder.cache.add(wants, queue.nowMs);
-      seeder.fetcher.cached([...wants.keys()]);
-      signed.add(image);
+    const { storm, net, topology, limit } = seeder.world;
+    const { generation } = seeder;
+    seeder.after(storm.origin.readDelayMs, () => {
+      void new Transfer(net, {
+        bytes: imageBytesOf(storm.images[image]),
+        links: [topology.store],
+        maxBytesPerSecond: limit.bytesPerSecond,
+        isAborted: () => seeder.generation !== generation,
+        onDone: () => seeder.after(0, () => this.#sign(image)),
+      });
     });
+  }
+
+  #sign(image: number): void {
+    const seeder = this.#seeder;
+    const { queue, packs, signed } = seeder.world;
+    const wants = packs.chunksOfImage(image);
+    seeder.cache.add(wants, queue.nowMs);
+    seeder.fetcher.cached([...wants.keys()]);
+    signed.add(image);
+    this.#queue.shift();
+    this.#readNext();
   }
 }
 
@@ -53,11 +72,9 @@ export function requestSeeding(host: Host, image: number): boolean {
   return true;
 }
 
-/** Returns the packs that are used only by images that no seeder has read. */
-export function unreadPacks({ images }: Storm): ReadonlySet<number> {
+/** Returns the packs that are used only by the `unread` images. */
+export function unreadPacks({ images }: Storm, unread: ReadonlySet<number>): ReadonlySet<number> {
   const packsOf = (isUnread: boolean): Set<number> =>
-    new Set(
-      images.flatMap((image) => ((image.isUnread ?? false) === isUnread ? image.runs.map(({ pack }) => pack) : [])),
-    );
+    new Set(images.flatMap(({ runs }, image) => (unread.has(image) === isUnread ? runs.map(({ pack }) => pack) : [])));
   return packsOf(true).difference(packsOf(false));
 }

@@ -69,7 +69,9 @@ export class SimStream implements Flow {
   constructor(request: StreamRequest) {
     const { reader, source, segment, chunks } = request;
     const { wire, topology, net, counts } = reader.world;
-    const others = [topology.disks[reader.endpoint], source.isSeeder ? source.quota.link : undefined];
+    const { disks, cpus } = topology;
+    const atSource = source.isSeeder ? source.quota.link : cpus[source.endpoint];
+    const others = [disks[reader.endpoint], cpus[reader.endpoint], atSource];
     this.links = [...topology.path(source.endpoint, reader.endpoint), ...others.filter((link) => link !== undefined)];
     this.#request = request;
     this.#chunks = chunks;
@@ -110,6 +112,8 @@ export class SimStream implements Flow {
   }
 
   move(bytes: number, atMs: number): void {
+    const { reader, source } = this.#request;
+    reader.receivedBytes[source.isSeeder ? 'seeder' : 'peer'] += bytes;
     this.#bytes += bytes;
     // Allow for floating-point error, which can leave the sum just short of a chunk boundary.
     const arrived = Math.floor((this.#bytes + 0.01) / CHUNK_BYTES);

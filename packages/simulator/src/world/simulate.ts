@@ -1,6 +1,7 @@
 import { boundOf, shelvedBytesOf } from '@quarry/scenario';
 import type { Bound, Storm } from '@quarry/scenario';
-import type { Simulate, SimulationOptions, SimulationResult } from '../simulation.ts';
+import { findBottleneck } from './find-bottleneck.ts';
+import type { Outcome, Simulate, SimulationOptions, SimulationResult } from '../simulation.ts';
 import type { Link } from '../engine/flow-network.ts';
 import { scheduleFaults } from './faults.ts';
 import { SimDownload } from './sim-download.ts';
@@ -9,7 +10,12 @@ import type { World } from './world.ts';
 
 export const simulate: Simulate = async (storm, options) => await runWorld(createWorld(storm, options.trace), options);
 
-function summarize(world: World, bound: Bound, events: number): SimulationResult {
+function summarize(
+  world: World,
+  bound: Bound,
+  events: number,
+  storeTimeline: Outcome['storeTimeline'],
+): SimulationResult {
   const { storm, counts, wire, topology } = world;
   const { finished, wastedBytes, ...notes } = counts;
   const checked = world.invariants.finish();
@@ -22,7 +28,15 @@ function summarize(world: World, bound: Bound, events: number): SimulationResult
   const bytesOf = (link: Link): number => link.flowBytes + link.messageBytes;
   const originBytes = Math.round(bytesOf(topology.origin));
   const crossZoneBytes = storm.zones.length > 1 ? topology.zoneDown.reduce((sum, link) => sum + bytesOf(link), 0) : 0;
+  const completionMs = done.reduce((latest, { runningMs = 0 }) => Math.max(latest, runningMs), makespanMs);
   return {
+    outcome: {
+      completionMs,
+      storeBytes: Math.round(topology.store.flowBytes),
+      storeTimeline,
+      bottleneck: findBottleneck(storm, topology, completionMs),
+    },
+    receivedBytes: world.hosts.slice(0, storm.hosts.length).map(({ receivedBytes }) => receivedBytes),
     report: {
       scenario: storm.name,
       seed: storm.seed,
@@ -73,12 +87,15 @@ export async function runWorld(world: World, options: SimulationOptions = {}): P
       }),
     );
   const lastEventMs = Math.max(0, ...storm.unshelves.map(({ atMs }) => atMs), ...restartTimes(storm));
+  const storeTimeline: Outcome['storeTimeline'][number][] = [];
   let isOver = false;
   const check = (): void => {
     for (const host of hosts) if (host.isAlive) host.client.check();
     world.net.wake();
     world.invariants.measure();
-    isOver = queue.nowMs > lastEventMs && hosts.every((host) => !host.isAlive || host.downloads.size === 0);
+    storeTimeline.push({ atMs: queue.nowMs, bytes: world.topology.store.flowBytes });
+    const isIdle = world.copying.size === 0 && hosts.every((host) => !host.isAlive || host.downloads.size === 0);
+    isOver = queue.nowMs > lastEventMs && isIdle;
     queue.at(queue.nowMs + CHECK_MS, check);
   };
   queue.at(CHECK_MS, check);
@@ -91,7 +108,7 @@ export async function runWorld(world: World, options: SimulationOptions = {}): P
     await new Promise((resolve) => setImmediate(resolve));
     signal?.throwIfAborted();
   }
-  return summarize(world, boundOf(storm), events);
+  return summarize(world, boundOf(storm), events, storeTimeline);
 }
 
 function restartTimes({ faults }: Storm): number[] {

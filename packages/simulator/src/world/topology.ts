@@ -8,8 +8,13 @@ export interface Topology {
   readonly down: readonly Link[];
   /** An entry is undefined if that host's disk has unlimited throughput. */
   readonly disks: readonly (Link | undefined)[];
-  /** The outbound link that the seeders and Glance share. */
+  /** A host's CPUs, as a link that carries every byte that the host processes. Undefined if they are unlimited. */
+  readonly cpus: readonly (Link | undefined)[];
+  /** The Glance store's link, which carries all reads from Glance, by hosts and by seeders. */
+  readonly store: Link;
+  /** The link toward the hosts that the seeders and Glance share. It is as fast as `store`. */
   readonly origin: Link;
+  readonly zoneUp: readonly Link[];
   readonly zoneDown: readonly Link[];
   /** All links, with their names for violation messages. */
   readonly names: ReadonlyMap<Link, string>;
@@ -32,15 +37,21 @@ export function createTopology(storm: Storm): Topology {
   const disks = hosts.map(({ name, diskWriteBytesPerSecond: rate }) =>
     rate < Infinity ? link(`the disk of ${name}`, rate) : undefined,
   );
-  const origin = link("the Glance store's uplink", storm.origin.bytesPerSecond);
-  const toOrigin = link("the Glance store's downlink", storm.origin.bytesPerSecond);
+  const cpuRate = storm.hostCosts?.cpuBytesPerSecond ?? Infinity;
+  const cpus = hosts.map(({ name }) => (cpuRate < Infinity ? link(`the CPUs of ${name}`, cpuRate) : undefined));
+  const store = link("the Glance store's link", storm.origin.bytesPerSecond);
+  const origin = link("the seeders' uplink", storm.origin.bytesPerSecond);
+  const toOrigin = link("the seeders' downlink", storm.origin.bytesPerSecond);
   const zoneUp = zones.map((zone) => link(`the uplink of ${zone.name}`, zone.upBytesPerSecond));
   const zoneDown = zones.map((zone) => link(`the downlink of ${zone.name}`, zone.downBytesPerSecond));
   return {
     up,
     down,
     disks,
+    cpus,
+    store,
     origin,
+    zoneUp,
     zoneDown,
     names,
     glance: hosts.length + storm.origin.seeders,

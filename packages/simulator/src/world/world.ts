@@ -1,6 +1,7 @@
 // The simulation's components refer to each other through these interfaces. The `Sim*` classes implement and document
 // them.
 import type { PeerId } from '@quarry/content';
+import type { StateTuning } from '@quarry/download/states';
 import type { Random } from '@quarry/runtime';
 import type { Storm, StormFault } from '@quarry/scenario';
 import type {
@@ -44,12 +45,16 @@ export interface World {
   readonly signed: Set<number>;
   /** The time of day at which the simulation starts. */
   readonly timeOfDayMs: number;
+  /** The parameters of the download state machine. */
+  readonly tuning: StateTuning;
   /** The cluster-wide limit on reads from the Glance store. */
   readonly limit: OriginLimit;
   /** How new reads from Glance fail, or undefined while Glance is healthy. */
   readonly glance: { fails: Extract<StormFault, { readonly kind: 'originFails' }>['how'] | undefined };
   readonly counts: Record<Counter, number>;
   readonly unshelves: SimulatedUnshelve[];
+  /** The indexes of the unshelves whose download has finished, but whose disk is still being copied. */
+  readonly copying: Set<number>;
   readonly invariants: Invariants;
   readonly defects: Defects;
   readonly trace: TraceSink | undefined;
@@ -73,6 +78,10 @@ export interface Host {
   readonly isSeeder: boolean;
   readonly cache: SimCache;
   readonly downloads: Set<Download>;
+  /** The images that the host has already copied into a disk or base file. */
+  readonly copiedImages: Set<number>;
+  /** Image data received so far, by source. */
+  readonly receivedBytes: Record<'peer' | 'seeder' | 'origin', number>;
   readonly descriptorSearches: Map<SimPack, (() => void)[]>;
   readonly client: Client;
   readonly fetcher: Fetcher;

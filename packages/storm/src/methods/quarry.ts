@@ -40,6 +40,7 @@ async function prepare(context: RunContext, bundle: string | undefined, via: Via
   const cluster = await prepareCluster(context, bundle, via);
   const clients = via === 'gateway' ? startClients(context) : undefined;
   const fetchRssMiB = new Map<number | undefined, number>();
+  const sentAtStartBytes = await glance.sentBytes(context);
   const savedBefore = await savedBytesOf(cluster, context);
   const describeCost = await watchDaemonCost(() => cluster.processes());
   let startMs = Infinity;
@@ -62,13 +63,14 @@ async function prepare(context: RunContext, bundle: string | undefined, via: Via
     stats: (abortOptions) =>
       within(STATS_TIMEOUT_MS, 'a daemon did not report its downloads', abortOptions, async (timeout) => {
         const originSavedBytes = Math.max(0, (await savedBytesOf(cluster, timeout)) - savedBefore);
-        const dayStoreBytes = (await glance.sentBytes(timeout)) - cluster.sentBeforeBytes;
+        const sentBytes = await glance.sentBytes(timeout);
         const cost = [...(await describeCost()), ...describeSharing(context.storm)];
         const stats = await collectStats(context, cluster, startMs, timeout, via);
         return {
           ...stats,
           originSavedBytes,
-          dayStoreBytes,
+          storeBytes: sentBytes - sentAtStartBytes,
+          dayStoreBytes: sentBytes - cluster.sentBeforeBytes,
           explanation: [...(stats.explanation ?? []), ...cost],
         };
       }),
@@ -162,8 +164,8 @@ function startClients({ storm, network, lifecycle }: RunContext): { clientOf(uns
 /** Indexes of the images that seeders read from Glance at startup. */
 function seededImages({ images, shelves }: Storm): readonly number[] {
   const shelvedLater = new Set(shelves.map(({ image }) => image));
-  return images.flatMap(({ isUnread, shelvedOn }, image) =>
-    isUnread || shelvedOn !== undefined || shelvedLater.has(image) ? [] : [image],
+  return images.flatMap(({ isUnread, replicaHosts }, image) =>
+    isUnread || replicaHosts !== undefined || shelvedLater.has(image) ? [] : [image],
   );
 }
 

@@ -86,6 +86,8 @@ export async function inFabric(
 }
 
 const SHELLS = 4;
+/** The size of a GSO batch on the loopback interfaces. */
+const LOOPBACK_RUN_BYTES = 16_384;
 
 /**
  * Sets the machines' egress rates. Each machine requires a process in its namespace, and a shell spawns those faster
@@ -102,6 +104,16 @@ export async function setOwnSpeeds(machines: readonly Machine[], speeds: Speeds,
       return runToEnd(['sh', '-e'], { input: batchText(lines), signal });
     },
   );
+}
+
+/**
+ * Limits the loopback interface of the origin's machine to the store's rate. Seeders run on that machine, and their
+ * reads from Glance would otherwise bypass the store's link.
+ */
+export async function setStoreSpeed({ origin }: NetworkPlan, speeds: Speeds, { signal }: Abortable): Promise<void> {
+  const shape = tbf(origin.upBytesPerSecond, { ...speeds, runBytes: LOOPBACK_RUN_BYTES }, ownShapeFor);
+  const input = batchText([`qdisc replace dev lo root ${shape}`]);
+  await runToEnd(['nsenter', netOption(origin.namespace), 'tc', '-batch', '-'], { input, signal });
 }
 
 /**
@@ -178,7 +190,7 @@ export function ownForwarding({ mac, port }: Machine): Batch {
  */
 function machineLinks(machine: Machine, plan: NetworkPlan, runBytes: number): Batch {
   return [
-    'link set lo mtu 8192 gso_max_size 16384 up',
+    `link set lo mtu 8192 gso_max_size ${LOOPBACK_RUN_BYTES} up`,
     `link set eth0 gso_max_size ${runBytes}`,
     `address add ${machine.address}/16 dev eth0 noprefixroute`,
     'link set eth0 up',

@@ -10,6 +10,7 @@ import {
   portSpeed,
   segmentRunOf,
   setOwnSpeeds,
+  setStoreSpeed,
   switchSpeeds,
 } from './fabric.ts';
 import type { Batch, Speeds } from './fabric.ts';
@@ -113,6 +114,7 @@ function operateNetwork(plan: NetworkPlan, runBytes: number): TestNetwork {
     await recable(islands.healAll(), abortOptions);
     await inFabric(plan, 'tc', switchSpeeds(plan, speeds()), abortOptions);
     await setOwnSpeeds(machinesOf(plan), speeds(), abortOptions);
+    await setStoreSpeed(plan, speeds(), abortOptions);
   };
   const hostAt = (index: number): Machine => {
     const host = plan.hosts[index];

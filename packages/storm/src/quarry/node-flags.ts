@@ -73,12 +73,14 @@ export function seederArgs(
   { index, images, ...plan }: DaemonPlan & { readonly index: number; readonly images: readonly string[] },
 ): readonly string[] {
   const { storm, policyFile } = cluster;
+  const replicas = storm.images.find(({ replicaHosts }) => replicaHosts)?.replicaHosts?.length;
   return [
     ['seed', ...images],
     commonArgs(cluster, plan, PORT + index * PORTS_PER_SEEDER),
     glanceSeederArgs(cluster.glanceUrl, cluster.tokenFile),
     policyFile === undefined ? [] : ['--watch-policy', policyFile],
     ['--link-rate', rateText(storm.origin.bytesPerSecond), '--drain', DRAIN],
+    replicas === undefined ? [] : ['--shelved-replicas', String(replicas)],
     storm.zones.length > 1 ? ['--zone', 'store'] : [],
   ].flat();
 }

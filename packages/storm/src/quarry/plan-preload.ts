@@ -2,7 +2,7 @@
  * Plans how to preload the hosts with their initial data, using only operations that a real cluster supports:
  *
  * - An image that all hosts must hold in full is prefetched.
- * - A shelved snapshot is uploaded through the gateway of the host that shelved it.
+ * - A shelved snapshot is uploaded through the gateway of the host that shelved it, and a seeder replicates it.
  * - Any other chunks that a host must hold are read through its gateway with range requests.
  */
 import { limits, type ByteRange } from '@quarry/content';
@@ -38,11 +38,15 @@ export function planPreload(storm: Storm): PreloadPlan {
   const shelves: PlannedShelve[] = [];
   for (const [image, keys] of chunks.entries()) {
     const mine = own[image] ?? new Set();
-    const host = images[image]?.shelvedOn;
-    if (host !== undefined) shelves.push({ image, host });
-    else if (mine.size > 0 && stored.every((ofHost) => includesAll(ofHost, keys))) prefetches.push(image);
-    else continue;
-    for (const ofHost of rest) for (const key of mine) ofHost.delete(key);
+    const [host, ...others] = images[image]?.replicaHosts ?? [];
+    if (host !== undefined) {
+      shelves.push({ image, host });
+      // Each replica brings the chunks of its base image with it.
+      for (const holder of [host, ...others]) for (const key of keys) rest[holder]?.delete(key);
+    } else if (mine.size > 0 && stored.every((ofHost) => includesAll(ofHost, keys))) {
+      prefetches.push(image);
+      for (const ofHost of rest) for (const key of mine) ofHost.delete(key);
+    }
   }
   const reads = hosts.flatMap((_, host) => readsOf(storm, host, rest[host] ?? new Set()));
   return { prefetches, shelves, reads };

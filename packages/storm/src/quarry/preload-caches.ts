@@ -42,42 +42,29 @@ export async function preloadCaches(context: RunContext, cluster: LoadTestCluste
     cluster.seeders.map((seeder) => awaitLogged(context, seeder, { message: 'image seeded', ids: shelved })),
   );
   if (shelved.length > 0) note(`the seeders have signed all ${shelved.length} snapshots`);
-  const shelvers = new Map(plan.shelves.map(({ host }, index) => [shelved[index] ?? '', nodeOf(cluster, host).nodeId]));
-  const replicaBytes = await awaitReplicas(context, cluster, shelvers);
+  await awaitReplicas(context, cluster);
   if (plan.reads.length > 0) note('preloading partial images on hosts');
   const reads = Map.groupBy(plan.reads, ({ host }) => host);
   await Promise.all([...reads.values()].map((ofHost) => slots.run(() => readAll(context, ofHost), { signal })));
   if (storm.holdings.length === 0) return;
   await Promise.all(
-    storm.hosts.map((_, host) =>
-      slots.run(() => checkCached(context, nodeOf(cluster, host), host, replicaBytes), { signal }),
-    ),
+    storm.hosts.map((_, host) => slots.run(() => checkCached(context, nodeOf(cluster, host), host, plan), { signal })),
   );
 }
 
 /**
- * Waits until every shelved snapshot has a second replica, which in a real cloud exists long before the unshelve.
- * `shelvers` maps each image ID to the peer ID of the host that shelved it. Resolves to the total size of the second
- * replicas by peer ID.
+ * Waits until every shelved snapshot has all of its replicas, which in a real cloud exist long before the unshelve.
+ * Except for the shelving host, the seeder chooses the hosts, so they differ from those in the scenario.
  */
-async function awaitReplicas(
-  { storm, clock, signal, note }: RunContext,
-  cluster: LoadTestCluster,
-  shelvers: ReadonlyMap<string, string>,
-): Promise<ReadonlyMap<string, number>> {
-  const replicaBytes = new Map<string, number>();
-  if (shelvers.size === 0 || storm.hosts.length < 2) return replicaBytes;
+async function awaitReplicas({ storm, clock, signal, note }: RunContext, cluster: LoadTestCluster): Promise<void> {
+  const wanted = storm.images.reduce((sum, { replicaHosts = [] }) => sum + replicaHosts.length, 0);
+  if (wanted === 0) return;
   await pollUntilSolved({ clock, signal }, { everyMs: REPLICAS_POLL_MS, limitMs: REPLICAS_WITHIN_MS }, async () => {
     const { pins } = await seederOf(cluster).client.call(showPins, {}, { signal });
-    const complete = pins.filter(({ owner, state }) => owner === 'shelve' && state === 'complete');
-    const replicas = complete.filter(({ image, host }) => shelvers.get(image) !== host);
-    if (replicas.length < shelvers.size)
-      return `only ${replicas.length} of ${shelvers.size} snapshots have a second replica`;
-    for (const { host, presentBytes } of replicas) replicaBytes.set(host, (replicaBytes.get(host) ?? 0) + presentBytes);
-    return undefined;
+    const complete = pins.filter(({ owner, state }) => owner === 'shelve' && state === 'complete').length;
+    return complete < wanted ? `only ${complete} of ${wanted} replicas are complete` : undefined;
   });
-  note('every snapshot has a second replica');
-  return replicaBytes;
+  note(`all ${wanted} replicas are complete`);
 }
 
 /** Uploads an image through the host's gateway, as Nova does, and returns its Glance ID. */
@@ -133,21 +120,18 @@ async function checkCached(
   { storm, clock, signal }: RunContext,
   node: ClusterDaemon,
   host: number,
-  replicaBytes: ReadonlyMap<string, number>,
+  plan: PreloadPlan,
 ): Promise<void> {
-  const chunks = storm.holdings.reduce((sum, stored) => (stored.host === host ? sum + stored.run.chunkCount : sum), 0);
-  const wantedBytes = chunks * limits.fixedChunkBytes + (replicaBytes.get(node.nodeId) ?? 0);
-  // A host that shelved a snapshot may cache less than the scenario specifies, because the scenario counts all qcow2
-  // tables and a node does not cache empty or duplicate ones.
-  const hasShelved = storm.images.some(({ shelvedOn }) => shelvedOn === host);
-  // Replicating a snapshot also fetches any chunks of its base image that the host is missing.
-  const hasReplicas = hasShelved || replicaBytes.has(node.nodeId);
-  const bases = new Set(storm.images.map((_, image) => baseOf(storm, image)));
-  const baseChunks = storm.images.reduce((sum, { runs }, image) => sum + (bases.has(image) ? chunksOf(runs) : 0), 0);
-  const maxBytes = wantedBytes + (hasReplicas ? baseChunks * limits.fixedChunkBytes : 0);
+  const held = storm.holdings.flatMap((holding) => (holding.host === host ? [holding.run] : []));
+  const ranges = plan.reads.flatMap((read) => (read.host === host ? read.ranges : []));
+  // The scenario does not determine which replicas a host receives, so only its other data can be required.
+  const hasReplicas = plan.shelves.length > 0;
+  const wantedBytes = hasReplicas
+    ? ranges.reduce((sum, { length }) => sum + length, 0)
+    : chunksOf(held) * limits.fixedChunkBytes;
   await pollUntilSolved({ clock, signal }, { everyMs: POLL_MS, limitMs: PRESENT_WITHIN_MS }, async () => {
     const { presentBytes } = (await node.client.call(showStatus, {}, { signal })).cache;
-    if (presentBytes <= maxBytes && (hasShelved || presentBytes >= wantedBytes)) return undefined;
+    if (hasReplicas ? presentBytes >= wantedBytes : presentBytes === wantedBytes) return undefined;
     return `${node.name} should have ${wantedBytes} bytes cached when the storm starts, but has ${presentBytes}`;
   });
 }

@@ -27,11 +27,13 @@ export interface LoadTestResult {
 }
 
 export interface LoadTestStats {
-  /** Time until the last download completed. */
+  /** Time until the last unshelve completed. */
   readonly makespanSeconds: number;
   readonly p50Seconds: number;
   readonly p99Seconds: number;
-  /** Payload bytes that the origin sent during the storm. */
+  /** Image data that hosts and seeders read from Glance during the storm. */
+  readonly storeBytes: number;
+  /** Payload bytes that Glance and the seeders sent to hosts during the storm, including protocol messages. */
   readonly originBytes: number;
 }
 

@@ -1,5 +1,5 @@
 import { formatBytes } from '@quarry/runtime';
-import { describeShelved } from '@quarry/scenario';
+import { describeShelved, formatLinkRate } from '@quarry/scenario';
 import type { MethodResult, LoadTestResult } from './load-test-result.ts';
 
 /** Below this percentage of idle CPU time, the bottleneck may have been the CPUs rather than the network. */
@@ -15,7 +15,7 @@ function factLines(result: LoadTestResult): readonly string[] {
   const sizes = smallest === largest ? formatBytes(smallest) : `${formatBytes(smallest)} to ${formatBytes(largest)}`;
   return [
     `${result.scenario}, seed ${result.seed}: ${result.about}`,
-    `${result.hosts} hosts at ${linkText(result.linkBytesPerSecond)}, the Glance store at ${linkText(result.originBytesPerSecond)}; ${count} images of ${sizes}`,
+    `${result.hosts} hosts at ${formatLinkRate(result.linkBytesPerSecond)}, the Glance store at ${formatLinkRate(result.originBytesPerSecond)}; ${count} images of ${sizes}`,
     ...result.played,
     `${formatBytes(result.uniqueBytes)} of unique data; lower bound on completion time T* = ${seconds(result.boundSeconds)}, set by ${result.boundBy}`,
   ];
@@ -27,13 +27,14 @@ function tableRows(result: LoadTestResult): readonly (readonly string[])[] {
   return [headings, simulatedRow(result), ...ran.map(row)];
 }
 
-/** Returns the notes below the table. Each line starts with the name of a download method. */
+/** Returns the notes below the table. Most lines start with the name of a download method. */
 function remarkLines(result: LoadTestResult): readonly string[] {
   const { contestants } = result;
   const ran = contestants.filter((method) => 'finished' in method);
   const skipped = contestants.filter((method) => 'whyNot' in method);
   return [
-    "(simulated): Quarry in the simulator, which does not model compression, CPU time or Nova's work",
+    '"store" counts all reads from Glance, and "to hosts" counts what Glance and the seeders sent to hosts',
+    '(simulated): Quarry in the simulator, which does not model compression or hosts that share CPUs',
     ...ran.flatMap((method) =>
       [...summary(method, result), ...remarks(method)].map((text) => `${method.name}: ${text}`),
     ),
@@ -49,6 +50,7 @@ const headings = [
   'p50',
   'p99',
   'store',
+  'to hosts',
   'x unique',
   'corrupt',
   'CPU s/GB',
@@ -65,6 +67,7 @@ function row(method: MethodResult): string[] {
     ratioText(method.ratio),
     seconds(method.p50Seconds),
     seconds(method.p99Seconds),
+    formatBytes(method.storeBytes),
     formatBytes(method.originBytes),
     method.originAmplification > 0 ? method.originAmplification.toFixed(2) : '–',
     String(method.wrongBytes),
@@ -75,7 +78,7 @@ function row(method: MethodResult): string[] {
 }
 
 function simulatedRow({ simulated, boundSeconds }: LoadTestResult): string[] {
-  const { makespanSeconds, p50Seconds, p99Seconds, originBytes } = simulated;
+  const { makespanSeconds, p50Seconds, p99Seconds, storeBytes, originBytes } = simulated;
   return [
     '(simulated)',
     '',
@@ -83,6 +86,7 @@ function simulatedRow({ simulated, boundSeconds }: LoadTestResult): string[] {
     ratioText(makespanSeconds / boundSeconds),
     seconds(p50Seconds),
     seconds(p99Seconds),
+    formatBytes(storeBytes),
     formatBytes(originBytes),
   ];
 }
@@ -102,7 +106,9 @@ function summary(method: MethodResult, { boundSeconds, shelved }: LoadTestResult
     ...(shelved && method.name === 'quarry' ? [describeShelved(shelved, originPlainBytes)] : []),
     ...(wire === plain
       ? []
-      : [`the store sent ${wire}, or ${plain} before compression; the "x unique" column uses the uncompressed size`]),
+      : [
+          `${wire} was sent to hosts, or ${plain} before compression; the "x unique" column uses the uncompressed size`,
+        ]),
     ...(method.boundSeconds === boundSeconds
       ? []
       : [`its T* is ${seconds(method.boundSeconds)}, because it can use the store's full bandwidth for all data`]),
@@ -148,10 +154,4 @@ function table(rows: readonly (readonly string[])[]): string {
 
 function seconds(value: number): string {
   return `${value.toFixed(value < 100 ? 2 : 0)} s`;
-}
-
-function linkText(bytesPerSecond: number): string {
-  return bytesPerSecond < Infinity
-    ? `${Number(((bytesPerSecond * 8) / 1e6).toPrecision(4))} Mbit/s`
-    : 'an unlimited rate';
 }

@@ -28,7 +28,7 @@ export async function runLoadTest(
   const { storm, signal, note } = site;
   const bound = boundFor(site, 'quarry');
   note('running the scenario in the simulator');
-  const { report } = await simulate(onPayloadLinks(neededStorm(site)), { signal });
+  const { report, outcome } = await simulate(onPayloadLinks(withoutNova(neededStorm(site), site)), { signal });
   const results: LoadTestResult['contestants'][number][] = [];
   for (const method of methods) {
     const { name } = method;
@@ -52,13 +52,20 @@ export async function runLoadTest(
     boundSeconds: bound.boundMs / 1000,
     boundBy: bindingPart(bound),
     simulated: {
-      makespanSeconds: report.makespanSeconds,
+      makespanSeconds: outcome.completionMs / 1000,
       p50Seconds: report.p50Seconds,
       p99Seconds: report.p99Seconds,
+      storeBytes: outcome.storeBytes,
       originBytes: report.originBytes,
     },
     contestants: results,
   };
+}
+
+/** Removes the work that the load test does not do: Nova's own, and writing the disk unless `until` is `disk`. */
+function withoutNova({ hostCosts, ...storm }: Storm, { until }: Pick<Site, 'until'>): Storm {
+  if (!hostCosts) return storm;
+  return { ...storm, hostCosts: { ...hostCosts, novaMs: 0, cloneDisks: hostCosts.cloneDisks || until !== 'disk' } };
 }
 
 /**
@@ -145,6 +152,7 @@ async function runMethod(method: DownloadMethod, site: Site, logs: string | unde
       ratio: isComplete ? makespanSeconds / (bound.boundMs / 1000) : Infinity,
       p50Seconds: quantile(seconds, 0.5),
       p99Seconds: quantile(seconds, 0.99),
+      storeBytes: stats.storeBytes ?? originBytes,
       originBytes,
       dayStoreBytes: stats.dayStoreBytes ?? originBytes,
       originPlainBytes,

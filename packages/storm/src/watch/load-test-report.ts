@@ -1,14 +1,12 @@
 /** Builds the data for `--report` from a load test's results and recordings. */
 import type { HostProgress, Savings } from '@quarry/summaries';
+import { resample, sampleIntervalMs } from '@quarry/console/build-page';
 import type { Problem, LoadTestOutcome, LoadTestReport } from '@quarry/console/build-page';
-import { counted, moveToFront } from '@quarry/runtime';
+import { counted, formatBytes, moveToFront } from '@quarry/runtime';
 import { IDLE_LIMIT_PERCENT, textReport } from '../run/reports.ts';
 import type { MethodResult, LoadTestResult } from '../run/load-test-result.ts';
-import type { Timeline } from './record-timeline.ts';
 import type { Recording } from './watch-storm.ts';
 
-/** Maximum number of samples per series in the store throughput chart. */
-const MAX_SAMPLES = 180;
 const NO_BYTES = { local: 0, peer: 0, seeder: 0, origin: 0 };
 
 export function loadTestReport(
@@ -21,8 +19,7 @@ export function loadTestReport(
   const recording = recordings.get('quarry');
   const durationOf = (each: MethodResult | undefined): number =>
     Math.max(1000 * (each?.makespanSeconds ?? 0), recordings.get(each?.name ?? '')?.points.at(-1)?.atMs ?? 0);
-  const everyMs =
-    1000 * Math.max(1, Math.ceil(Math.max(durationOf(quarry), durationOf(baseline)) / 1000 / MAX_SAMPLES));
+  const everyMs = sampleIntervalMs(Math.max(durationOf(quarry), durationOf(baseline)));
   const samplesOf = (each: MethodResult | undefined): readonly number[] =>
     resample(recordings.get(each?.name ?? '')?.points ?? [], everyMs);
   const frames = (recording?.frames ?? []).filter(({ hosts }) => hosts.some(({ downloads }) => downloads.running > 0));
@@ -54,22 +51,6 @@ export function loadTestReport(
 const sum = (values: readonly number[]): number => values.reduce((total, each) => total + each, 0);
 const arrivedBytes = ({ bytesBySource }: Pick<HostProgress, 'bytesBySource'>): number =>
   sum(Object.values(bytesBySource));
-
-/**
- * Returns the bytes transferred in each full interval since the start of the storm, interpolating linearly between
- * points.
- */
-function resample(points: Timeline['points'], everyMs: number): readonly number[] {
-  const countAt = (ms: number): number => {
-    const index = points.findIndex(({ atMs }) => atMs >= ms);
-    const from = points[index - 1] ?? { atMs: 0, bytes: 0 };
-    const to = points[index] ?? from;
-    return from.bytes + ((to.bytes - from.bytes) * (ms - from.atMs)) / Math.max(1, to.atMs - from.atMs);
-  };
-  return Array.from({ length: Math.floor((points.at(-1)?.atMs ?? 0) / everyMs) }, (_, index) =>
-    Math.max(0, Math.round(countAt((index + 1) * everyMs) - countAt(index * everyMs))),
-  );
-}
 
 /**
  * Compares Quarry's traffic with the measured traffic of direct Glance downloads. Returns null unless both runs
@@ -118,7 +99,8 @@ function hostsAtEnd(
   });
 }
 
-function problemsOf({ name, failures, wrongBytes, cpuIdlePercent, notes }: MethodResult): readonly Problem[] {
+function problemsOf(result: MethodResult): readonly Problem[] {
+  const { name, failures, wrongBytes, cpuIdlePercent, notes, storeBytes, originBytes } = result;
   const who = { quarry: 'With Quarry', direct: 'Without Quarry' }[name] ?? `With ${name}`;
   const [first] = moveToFront(failures, ({ isExpected }) => isExpected);
   const problems: Problem[] = notes.map((note) => ({ level: 'warning', text: `${who}: ${note}.` }));
@@ -130,6 +112,10 @@ function problemsOf({ name, failures, wrongBytes, cpuIdlePercent, notes }: Metho
   if (first) {
     const text = `${who}, ${counted(failures.length, 'unshelve')} did not finish. First failure: ${first.failure}.`;
     problems.push({ level: first.isExpected ? 'error' : 'warning', text });
+  }
+  if (storeBytes > originBytes) {
+    const text = `${who}, hosts and seeders read ${formatBytes(storeBytes)} from Glance. The other results count only the data that reached the hosts.`;
+    problems.push({ level: 'warning', text });
   }
   if (cpuIdlePercent < IDLE_LIMIT_PERCENT) {
     const text = `${who}, the CPUs were the bottleneck (${cpuIdlePercent.toFixed(0)}% idle), because all hosts in a load test share one machine.`;

@@ -1,42 +1,21 @@
+/** Reports on the scheduler's behavior, for `--details` and `--chaos`. */
 import { formatBytes } from '@quarry/runtime';
 import { bindingPart, describeShelved } from '@quarry/scenario';
 import type { Bound } from '@quarry/scenario';
-import type { ChaosOutcome, ChaosSummary } from './chaos/run-chaos.ts';
-import type { SimulationReport, SimulationResult } from './simulation.ts';
-
-/** The stable fields of the `--json` output, in the order in which they are printed. Other fields may follow them. */
-export const stableFields: readonly (keyof SimulationReport)[] = [
-  'scenario',
-  'seed',
-  'hosts',
-  'finished',
-  'expectedToFinish',
-  'makespanSeconds',
-  'boundSeconds',
-  'ratio',
-  'p50Seconds',
-  'p99Seconds',
-  'originBytes',
-  'uniqueBytes',
-  'originAmplification',
-  'duplicateBytes',
-  'crossZoneBytes',
-  'badChunksAccepted',
-  'invariantsBroken',
-  'realSeconds',
-];
+import type { ChaosOutcome, ChaosSummary } from '../chaos/run-chaos.ts';
+import type { SimulationResult } from '../simulation.ts';
 
 /** Reports list at most this many failed unshelves, and this many invariant violations per seed. */
 const MAX_LISTED_FAILURES = 20;
 const MAX_LISTED_PER_SEED = 5;
 
-/** Builds the object that `--json` prints. Infinite values are serialized as null. */
-export function jsonReport(result: SimulationResult, realSeconds: number): Record<string, unknown> {
-  const { regives, events, notes, broken, unshelves, shelved } = result;
-  const report: SimulationReport = { ...result.report, realSeconds };
+/** Builds the scheduler's part of the `--json` output. Infinite values are serialized as null. */
+export function detailsJson(result: SimulationResult, realSeconds: number): Record<string, unknown> {
+  const { report, regives, events, notes, broken, unshelves, shelved } = result;
   const failed = unshelves.filter(({ endedMs, why }) => endedMs === undefined || why !== undefined);
   return {
-    ...Object.fromEntries(stableFields.map((field) => [field, report[field]])),
+    ...report,
+    realSeconds,
     shelved,
     regives,
     events,
@@ -46,7 +25,7 @@ export function jsonReport(result: SimulationResult, realSeconds: number): Recor
   };
 }
 
-export function textReport({ report, ...result }: SimulationResult, bound: Bound, realSeconds: number): string {
+export function detailsText({ report, ...result }: SimulationResult, bound: Bound, realSeconds: number): string {
   const again = Object.entries(result.regives).map(([reason, chunks]) => `${reason} ${chunks}`);
   const rows: readonly (readonly [string, string])[] = [
     ['scenario', `${report.scenario}, seed ${report.seed}`],
@@ -58,8 +37,8 @@ export function textReport({ report, ...result }: SimulationResult, bound: Bound
     ],
     ['p50, p99', `${seconds(report.p50Seconds)}, ${seconds(report.p99Seconds)}`],
     [
-      'store',
-      `${formatBytes(report.originBytes)} read for ${formatBytes(report.uniqueBytes)} of unique data (${report.originAmplification.toFixed(4)}x)`,
+      'origin',
+      `${formatBytes(report.originBytes)} sent to hosts for ${formatBytes(report.uniqueBytes)} of unique data (${report.originAmplification.toFixed(4)}x)`,
     ],
     ...(result.shelved ? [['shelved', describeShelved(result.shelved, report.originBytes)] as const] : []),
     ['re-read', again.length === 0 ? 'no chunk was read from the Glance store twice' : `${again.join(', ')} chunks`],
@@ -69,10 +48,11 @@ export function textReport({ report, ...result }: SimulationResult, bound: Bound
     ['invariants', report.invariantsBroken === 0 ? 'all hold' : `${report.invariantsBroken} violations`],
     ['wall time', `${realSeconds.toFixed(1)} s, ${result.events} events`],
   ];
-  return [
-    ...rows.map(([name, value]) => `${name.padEnd(12)}${value}`),
-    ...result.broken.map(({ atMs, name, message }) => `VIOLATION at ${seconds(atMs / 1000)}: ${name}: ${message}`),
-  ].join('\n');
+  return rows.map(([name, value]) => `${name.padEnd(12)}${value}`).join('\n');
+}
+
+export function violationLines({ broken }: SimulationResult): readonly string[] {
+  return broken.map(({ atMs, name, message }) => `VIOLATION at ${seconds(atMs / 1000)}: ${name}: ${message}`);
 }
 
 /** Returns the command that reproduces one `--chaos` run. */
