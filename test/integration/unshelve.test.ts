@@ -11,7 +11,7 @@ import { makeGuestDisks } from './support/guest-disks.ts';
 import type { GuestDisks } from './support/guest-disks.ts';
 import { showHealth, showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { examineHost } from '../../packages/daemon/src/features/doctor/index.ts';
-import { listFetches } from '../../packages/daemon/src/features/explain/index.ts';
+import { explainFetch, listFetches } from '../../packages/daemon/src/features/explain/index.ts';
 import { createWriterClient } from '../../packages/nova/src/writer/writer-client.ts';
 import { acquireLock } from '../../packages/storm/src/nova-compute.ts';
 import { readAccessLog, readsOfImageData } from '../openstack/access-log.ts';
@@ -242,6 +242,9 @@ describeWithOpenStack('disk preparation for an unshelve', () => {
     await isSame(path, disks.snapshot);
     expect(readsOfImageData(await readAccessLog(cloud.glance), snapshot)).toHaveLength(1);
     await expectSlow(snapshot, 'not-ready', 'a seeder read it from the Glance store');
+    // The seeder read the snapshot during Nova's metadata request, which precedes the download.
+    const { timeline } = await here.client.call(explainFetch, { rest: snapshot });
+    expect(timeline[0]).toMatchObject({ fromMs: 0, cause: 'waiting for the seeder', bytes: 0 });
     await novaOn(here).delete(snapshot);
   });
 

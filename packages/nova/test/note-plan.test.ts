@@ -56,3 +56,20 @@ test('abandons the diagnosis when the node stops', async () => {
   notes.close();
   expect(await ended).toBeUndefined();
 });
+
+test("counts the wait for a seeder across one request's metadata reads, but not for a later request", async () => {
+  const clock = createVirtualClock();
+  const notes = createUnshelveNotes(clock);
+  const readMetadata = async (request: string, waitMs: number): Promise<number> => {
+    const beganMs = clock.now();
+    await clock.advance(waitMs + 1);
+    if (waitMs > 0) notes.noteSeederWait(image.ref, waitMs);
+    await clock.advance(1);
+    notes.set(image, { request, beganMs });
+    return notes.seederWaitOf(image.ref);
+  };
+  expect(await readMetadata('req-1', 90_000)).toBe(90_000);
+  expect(await readMetadata('req-1', 0)).toBe(90_000);
+  expect(await readMetadata('req-1', 5)).toBe(90_000);
+  expect(await readMetadata('req-2', 0)).toBe(0);
+});

@@ -61,6 +61,7 @@ interface DownloadTableDeps extends HostFacts {
 interface Running extends Pick<DownloadRecord, 'fetch' | 'image' | 'via' | 'beganAtMs'> {
   readonly bytes: () => DownloadBytes;
   readonly rateMeter: RateMeter;
+  readonly seederWaitMs: number;
 }
 
 const ID_RADIX = 36;
@@ -78,8 +79,9 @@ export function createDownloadTable(deps: DownloadTableDeps, saved: readonly Dow
   let begunCount = 0;
   let explainUnshelve: ExplainUnshelve | undefined;
 
-  const record = ({ fetch, image, via, bytes }: Running, end: DownloadEnd & { durationMs: number }) => {
-    const measured = maker.recordOf({ ...end, fetch, image, via, bytesBySource: bytes().bytesBySource });
+  const record = ({ fetch, image, via, bytes, seederWaitMs }: Running, end: DownloadEnd & { durationMs: number }) => {
+    const transfer = maker.recordOf({ ...end, fetch, image, via, bytesBySource: bytes().bytesBySource });
+    const measured = withSeederWait(transfer, seederWaitMs);
     maker.noteEnd();
     addBytes(endedBytes, via, measured.bytesBySource);
     records = [...records, measured].slice(-MAX_RECORDS);
@@ -95,11 +97,11 @@ export function createDownloadTable(deps: DownloadTableDeps, saved: readonly Dow
     void explained.then(complete);
     return summarizeDownload(measured, place);
   };
-  const watch: Downloads['watch'] = ({ image, via, beganMs = clock.now() }, bytes) => {
+  const watch: Downloads['watch'] = ({ image, via, beganMs = clock.now(), seederWaitMs = 0 }, bytes) => {
     const beganAtMs = clock.wallMs() - (clock.now() - beganMs);
     begunCount += 1;
     const fetch = idOf(beganAtMs, begunCount);
-    const download = { fetch, image, via, beganAtMs, bytes, rateMeter: createRateMeter(clock) };
+    const download = { fetch, image, via, beganAtMs, bytes, seederWaitMs, rateMeter: createRateMeter(clock) };
     running.add(download);
     let summary: DownloadSummary | undefined;
     return (end) => {
@@ -112,7 +114,7 @@ export function createDownloadTable(deps: DownloadTableDeps, saved: readonly Dow
     ...downloadsOf(watch),
     observe: maker.observe,
     running: () =>
-      Array.from(running, ({ bytes, rateMeter, ...download }) => ({
+      Array.from(running, ({ bytes, rateMeter, seederWaitMs: _, ...download }) => ({
         ...download,
         ...place,
         ...rateMeter.measure(bytes()),
@@ -171,6 +173,20 @@ function downloadsOf(watch: Downloads['watch']): Downloads {
         throw error;
       }
     },
+  };
+}
+
+/** Extends a record backward by a period in which the download only waited for a seeder. */
+function withSeederWait(record: DownloadRecord, seederWaitMs: number): DownloadRecord {
+  const waitMs = Math.round(seederWaitMs);
+  if (waitMs === 0) return record;
+  const later = record.parts.map((part) => ({ ...part, fromMs: part.fromMs + waitMs, toMs: part.toMs + waitMs }));
+  return {
+    ...record,
+    beganAtMs: record.beganAtMs - waitMs,
+    durationMs: record.durationMs + waitMs,
+    waits: { ...record.waits, seeder: (record.waits.seeder ?? 0) + waitMs },
+    parts: [{ fromMs: 0, toMs: waitMs, cause: 'seeder', bytes: 0 }, ...later],
   };
 }
 

@@ -50,6 +50,19 @@ test('identifies the slow peer among several peers', async () => {
   expect(notified.timeline.at(-1)?.toMs).toBe(9000);
 });
 
+test('includes the wait for a seeder before the download in its duration and its cause', async () => {
+  const clock = createVirtualClock();
+  const downloads = createDownloadTable({ clock });
+  await clock.advance(60_000);
+  const download = downloads.begin({ image: 'image', via: 'unshelve', seederWaitMs: 50_000 });
+  await clock.advance(2000);
+  downloads.observe(received('12D3quick', 60_000, 62_000));
+  expect(download.end({ result: 'ok' })).toMatchObject({ durationMs: 52_000, cause: 'waiting for the seeder' });
+  const explained = downloads.explain('image');
+  expect(explained?.waits.reduce((sum, { ms }) => sum + ms, 0)).toBeCloseTo(52_000, 0);
+  expect(explained?.timeline.map(({ toMs }) => toMs)).toEqual([50_000, 52_000]);
+});
+
 test('reports a cause for a running download before any of its streams has finished', async () => {
   const clock = createVirtualClock();
   await clock.advance(9000);

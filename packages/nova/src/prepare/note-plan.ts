@@ -36,11 +36,14 @@ const NOT_RUN = slowBecause(
 const CLOCK_SKEW_MS = 1000;
 
 /**
- * Wraps the swarm so that `notes` records each image that a seeder reads from the Glance store on this host's behalf.
+ * Wraps the swarm so that `notes` records how long this host waits for a seeder, and each image that a seeder reads
+ * from the Glance store on its behalf.
  */
 export function withStoreReads(deps: PreparerDeps, notes: UnshelveNotes): PreparerDeps {
   const awaitSignature: Swarm['awaitSignature'] = (image, wait) => {
+    const beganMs = deps.clock.now();
     const onSigned = (report: SignatureReport): void => {
+      notes.noteSeederWait(image.ref, deps.clock.now() - beganMs);
       if (report.hasReadStore) notes.noteStoreRead(image.ref);
       wait.onSigned?.(report);
     };

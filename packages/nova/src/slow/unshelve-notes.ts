@@ -30,6 +30,13 @@ export interface UnshelveNotes {
   setCause(snapshot: string, slow: SlowUnshelve): void;
   /** Records that a client requested this image's data. */
   noteDownload(image: string, caller?: GlanceCaller): void;
+  /** Records that this host has waited `ms` milliseconds for a seeder to sign this image. */
+  noteSeederWait(image: string, ms: number): void;
+  /**
+   * Returns how long the current request has waited for a seeder to sign this snapshot, in milliseconds. That wait
+   * happens during Nova's metadata requests, before the download starts.
+   */
+  seederWaitOf(snapshot: string): number;
   /** Records that a seeder read this image from the Glance store while this host was waiting. */
   noteStoreRead(image: string): void;
   /**
@@ -58,12 +65,14 @@ interface Note extends Outcome {
 }
 
 const MAX_IMAGES = 1024;
+const MAX_WAITS_PER_IMAGE = 4;
 /** Reasons are truncated, because they can contain text from another host. */
 const MAX_REASON_LENGTH = 1000;
 
 export function createUnshelveNotes(clock: Pick<Clock, 'now'>): UnshelveNotes {
   const notes = new Map<string, Note>();
   const storeReadTimes = new Map<string, number>();
+  const seederWaits = new Map<string, readonly { readonly endedMs: number; readonly ms: number }[]>();
   const closing = new AbortController();
 
   const runDiagnosis = async (note: Note, caller: GlanceCaller): Promise<void> => {
@@ -86,7 +95,11 @@ export function createUnshelveNotes(clock: Pick<Clock, 'now'>): UnshelveNotes {
 
   return {
     set(snapshot, { request, slow, diagnose, beganMs = clock.now() }) {
-      setRecent(notes, snapshot.ref, { snapshot, request, slow, diagnose, beganMs, stage: 'planned' }, MAX_IMAGES);
+      // Nova can request the metadata several times before a download, and has been waiting since the first request.
+      const earlier = notes.get(snapshot.ref);
+      const isRepeat = request !== undefined && earlier?.request === request && earlier.stage === 'planned';
+      const note = { snapshot, request, slow, diagnose, beganMs: isRepeat ? earlier.beganMs : beganMs };
+      setRecent(notes, snapshot.ref, { ...note, stage: 'planned' }, MAX_IMAGES);
     },
     setCause(snapshot, slow) {
       const note = notes.get(snapshot);
@@ -100,6 +113,15 @@ export function createUnshelveNotes(clock: Pick<Clock, 'now'>): UnshelveNotes {
         note.diagnosis = runDiagnosis(note, caller);
       }
       note.stage = 'begun';
+    },
+    noteSeederWait(image, ms) {
+      const earlier = seederWaits.get(image)?.slice(1 - MAX_WAITS_PER_IMAGE) ?? [];
+      setRecent(seederWaits, image, [...earlier, { endedMs: clock.now(), ms }], MAX_IMAGES);
+    },
+    seederWaitOf(snapshot) {
+      const sinceMs = notes.get(snapshot)?.beganMs ?? Infinity;
+      const waits = seederWaits.get(snapshot)?.filter(({ endedMs }) => endedMs >= sinceMs) ?? [];
+      return Math.max(0, ...waits.map(({ ms }) => ms)); // waits can overlap
     },
     noteStoreRead: (image) => setRecent(storeReadTimes, image, clock.now(), MAX_IMAGES),
     noteDegradation(snapshot, slow) {
