@@ -146,13 +146,13 @@ function scenariosPage(): string {
   return `# Scenario keys
 
 This page lists the keys of a scenario file. An unknown key is an error. See [the load harness](../load-harness.md) for
-two example scenarios.
+an example scenario.
 
 | Value type | Examples | Notes |
 |---|---|---|
 | rate | \`"1Gbit/s"\`, \`"100MiB/s"\`, \`"4x"\`, \`"unlimited"\` | \`4x\` is four times the host link rate |
 | duration | \`"200ms"\`, \`"2s"\`, \`"0.5F"\`, \`"0.5T"\` | F is the time needed to send the largest image over one host link. T is the lower bound on the scenario's completion time without faults |
-| size | \`"64MiB"\`, \`"1024 pieces"\` | Must be a multiple of 64 KiB. One piece is 1 MiB |
+| size | \`"20GiB"\`, \`"20GB"\` | Rounded to a multiple of 64 KiB |
 | percentage | \`"25%"\` | A percentage of the hosts always selects at least one host |
 
 ${[top, ...named, ...kinds].join('\n')}`;

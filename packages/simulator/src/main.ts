@@ -167,13 +167,13 @@ async function runScenario(model: Model, flags: Flags, context: SimulateContext)
   const scaling = `${'model'.padEnd(12)}sizes divided by ${scale.bytes}, times divided by ${scale.time.toFixed(1)}`;
   const details = flags.details ? ['', detailsText(quarry, bound, seconds), scaling] : [];
   const text = [summaryText(prediction), ...details, ...violationLines(quarry)].join('\n');
-  print({ ...summarize(prediction), ...detailsJson(quarry, seconds), scale }, text, flags, context);
   const { report } = flags;
   if (report !== undefined) {
     const page = await buildReport(htmlReport(prediction, text));
     writing('the report', report, () => writeFileSync(report, page));
-    context.err.write(`Report written to ${resolve(report)}\n`);
   }
+  print({ ...summarize(prediction), ...detailsJson(quarry, seconds), scale }, text, flags, context);
+  if (report !== undefined) context.err.write(`Report written to ${resolve(report)}\n`);
   return exitCodeOf(quarry);
 }
 

@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest';
-import { boundOf, expandScenario, scenarioFrom, shelvedBytesOf } from '../../src/index.ts';
+import { boundOf, expandScenario, scenarioFrom, shelvedBytesOf, unreadImagesOf } from '../../src/index.ts';
 import type { ExpandOptions, Storm, StormRun } from '../../src/index.ts';
 
 const image = '[[images]]\nname = "image"\nsize = "100MiB"\n';
@@ -114,25 +114,58 @@ describe('initial cache contents', () => {
 
   const shelved = `${image.replace('size', 'count = "perHost"\nstate = "shelved"\nsize')}${all}choose = "each"\n`;
 
-  test('places each shelved image on one host that does not unshelve it, balanced across the hosts', () => {
-    const { images, holdings, unshelves } = stormFrom(shelved);
-    expect(images.map(({ shelvedOn }) => shelvedOn)).toEqual(
-      images.map((_, pack) => holdings.find(({ run }) => run.pack === pack)?.host),
-    );
-    expect(holdings).toHaveLength(40);
-    expect(unshelves.filter(({ host, image }) => images[image]?.shelvedOn === host)).toEqual([]);
-    expect(new Set(holdings.map(({ host }) => host)).size).toBeGreaterThanOrEqual(39);
+  test.each([1, 2, 3])('places %i replicas of each shelved image, and balances the shelves', (replicas) => {
+    const { images, holdings, unshelves } = stormFrom(`replicas = ${replicas}\n${shelved}`);
+    for (const [pack, { replicaHosts = [] }] of images.entries()) {
+      expect(new Set(replicaHosts).size).toBe(replicas);
+      const holders = holdings.flatMap(({ host, run }) => (run.pack === pack ? [host] : []));
+      expect(new Set(holders)).toEqual(new Set(replicaHosts));
+    }
+    expect(unshelves.filter(({ host, image }) => images[image]?.replicaHosts?.[0] === host)).toEqual([]);
+    expect(new Set(images.map(({ replicaHosts }) => replicaHosts?.[0])).size).toBeGreaterThanOrEqual(39);
   });
 
-  test('assigns all unshelves to surviving hosts, and needs the origin only for images shelved on dead hosts', () => {
-    const storm = stormFrom(`dead = "25%"\n${shelved}`);
-    const lost = storm.images.filter(({ shelvedOn = 0 }) => shelvedOn >= 30).length;
-    expect(storm.faults).toEqual(Array.from({ length: 10 }, (_, at) => ({ kind: 'kill', host: 30 + at, atMs: 0 })));
-    expect(storm.unshelves.filter(({ host }) => host < 30)).toHaveLength(40);
-    expect(lost).toBeGreaterThanOrEqual(10);
+  const snapshots = `${image}[[images]]\nname = "snapshot"\ncount = 100\nsize = "200MiB"\nbase = "image"\ncommon = "50%"\nstate = "shelved"\n[[unshelves]]\nimages = "snapshot"\n`;
+
+  test('unshelves each snapshot once by default, and caches its base image on the two replica hosts', () => {
+    const { images, holdings, unshelves } = stormFrom(snapshots, { hosts: 1000 });
+    expect(new Set(unshelves.map(({ image }) => image)).size).toBe(100);
+    expect(unshelves).toHaveLength(100);
+    const replicaHosts = images.flatMap(({ replicaHosts = [] }) => replicaHosts);
+    expect(replicaHosts).toHaveLength(200);
+    expect(new Set(holdings.flatMap(({ host, run }) => (run.pack === 0 ? [host] : [])))).toEqual(new Set(replicaHosts));
+  });
+
+  test.each([0, 1, 37, 100])('unshelves %i of 100 snapshots on the host that shelved them', (percent) => {
+    const { images, unshelves } = stormFrom(`dead = "10%"\n${snapshots}onReplicaHost = "${percent}%"\n`);
+    expect(unshelves.filter(({ host, image }) => images[image]?.replicaHosts?.[0] === host)).toHaveLength(percent);
+  });
+
+  test.each([1, 2])('needs the origin only for images whose %i replicas are all on dead hosts', (replicas) => {
+    const storm = stormFrom(`dead = "50%"\nreplicas = ${replicas}\n${shelved}`);
+    const lost = storm.images.filter(({ replicaHosts }) => replicaHosts?.every((host) => host >= 20)).length;
+    expect(storm.faults).toEqual(Array.from({ length: 20 }, (_, at) => ({ kind: 'kill', host: 20 + at, atMs: 0 })));
+    expect(storm.unshelves.filter(({ host }) => host < 20)).toHaveLength(40);
+    expect(lost).toBeGreaterThanOrEqual(replicas === 1 ? 20 : 5);
+    expect(unreadImagesOf(storm).size).toBe(lost);
     const imageBytes = 1600 * 65_536;
     expect(boundOf(storm).uniqueBytes).toBe(lost * imageBytes);
-    expect(shelvedBytesOf(storm)).toMatchObject({ changedBytes: 40 * imageBytes, lostBytes: lost * imageBytes });
+    expect(shelvedBytesOf(storm)?.lostBytes).toBe(lost * imageBytes);
+  });
+
+  test('reads decimal and binary sizes, and rejects a size or rate without a unit', () => {
+    const chunksFor = (size: string): number => chunks(stormFrom(image.replace('100MiB', size) + all).images[0]!.runs);
+    expect(chunksFor('20GiB')).toBe(327_680);
+    expect(chunksFor('20GB')).toBe(Math.round(20e9 / 65_536));
+    expect(() => chunksFor('20000000')).toThrow(/images\[0\]\.size is "20000000", but must be a size/);
+    expect(() => stormFrom(`link = "10"\n${image}${all}`)).toThrow(/hosts\.link is "10", but must be a rate/);
+  });
+
+  test('rejects keys that contradict the images', () => {
+    expect(() => stormFrom(snapshots.replace('50%', '75%'))).toThrow(
+      'images[1].common amounts to 150.0 MiB, but "image" contains only 100.0 MiB',
+    );
+    expect(() => stormFrom(`${image}${all}onReplicaHost = "50%"`)).toThrow(/onReplicaHost requires replicas/);
   });
 
   test('rejects scenarios with too few hosts, an invalid link rate or no data source', () => {
@@ -143,7 +176,9 @@ describe('initial cache contents', () => {
     expect(() => stormFrom(shelved, { hosts: 1 })).toThrow(/no other host can have shelved it/);
     expect(() => stormFrom(image + all, { hosts: 0 })).toThrow(/host count must be at least 1, not 0/);
     expect(() => stormFrom(image + all, { link: 0 })).toThrow(/rate must be positive and finite, not 0/);
-    expect(() => stormFrom(`${image}${all}[origin]\nseeders = 0\n`)).toThrow(/some unshelved image data has no source/);
+    expect(() => stormFrom(`${image}${all}[origin]\nseeders = 0\nisReadable = false\n`)).toThrow(
+      /some unshelved image data has no source/,
+    );
   });
 });
 

@@ -29,7 +29,7 @@ describe('loadScenario', () => {
     const scenario = scenarioFrom(smallest, 'dir/mine.toml');
     expect(scenario.name).toBe('mine');
     expect(scenario.hosts.link).toBe(125e6);
-    expect(scenario.origin).toMatchObject({ rate: { unit: 'links', amount: 1 }, seeders: 1, isReadable: false });
+    expect(scenario.origin).toMatchObject({ rate: { unit: 'links', amount: 1 }, seeders: 1, isReadable: true });
     expect(scenario.zones).toBeUndefined();
     expect(scenario.images[0]).toMatchObject({ size: 16, count: 1, base: undefined });
   });
@@ -106,7 +106,7 @@ describe('loadScenario', () => {
       /unshelves\[0\]\.at is "0\.5T", but must be a duration/,
     ],
     [
-      'a size that is not a multiple of the chunk size',
+      'a size that is smaller than a chunk',
       smallest.replace('1MiB', '100 B'),
       'SCENARIO_BAD_VALUE',
       /images\[0\]\.size/,
@@ -137,13 +137,13 @@ describe('loadScenario', () => {
     ],
     [
       'an unread image although hosts cannot read from Glance',
-      smallest + '[[images]]\nname = "new"\nsize = "1MiB"\nstate = "unread"\n',
+      smallest + '[[images]]\nname = "new"\nsize = "1MiB"\nstate = "unread"\n[origin]\nisReadable = false\n',
       'SCENARIO_BAD_VALUE',
       /images\[1\]\.state/,
     ],
     [
       'a Glance fault although hosts cannot read from Glance',
-      smallest + '[[faults]]\nkind = "originFails"\nhow = "hangs"\n',
+      smallest + '[[faults]]\nkind = "originFails"\nhow = "hangs"\n[origin]\nisReadable = false\n',
       'SCENARIO_BAD_VALUE',
       /faults\[0\]\.kind .*Set origin\.isReadable = true/,
     ],

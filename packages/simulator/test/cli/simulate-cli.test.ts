@@ -1,31 +1,13 @@
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { systemClock } from '@quarry/runtime';
+import type { LoadTestReport } from '@quarry/console/build-page';
 import { exitCodes, scenarioNames } from '@quarry/scenario';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { simulateCli } from '../../src/main.ts';
-import { stableFields } from '../../src/reports.ts';
+import type { Summary } from '../../src/reports/summary.ts';
 import type { Simulate, SimulationResult } from '../../src/simulation.ts';
 import { simulate } from '../../src/world/simulate.ts';
-
-interface Output {
-  readonly code: number;
-  readonly out: string;
-  readonly err: string;
-}
-
-async function cli(args: readonly string[], run: Simulate = simulate, stop = new AbortController()): Promise<Output> {
-  const output = { out: '', err: '' };
-  const code = await simulateCli(args, {
-    out: { write: (text) => (output.out += text) },
-    err: { write: (text) => (output.err += text) },
-    clock: systemClock,
-    signal: stop.signal,
-    simulate: run,
-  });
-  return { code, ...output };
-}
+import { cli } from '../support/run-cli.ts';
 
 /** Wraps the real simulator to alter its result. */
 function changing(change: (result: SimulationResult, seed: number) => SimulationResult): Simulate {
@@ -43,7 +25,6 @@ const breaking = changing((result) => ({
 const someDie = `
 about = "Some die."
 hosts.count = 8
-origin.isReadable = true
 [[images]]
 name = "image"
 size = "64MiB"
@@ -70,8 +51,16 @@ describe('npm run simulate', () => {
     expect(JSON.parse((await cli(['--list', '--json'])).out)).toEqual(scenarioNames());
   });
 
-  test('prints a human-readable report that includes the lower bound', async () => {
-    const { code, out, err } = await cli([...small, '--seed', '3']);
+  test('leads with the comparison with stock Nova, and omits the scheduler statistics', async () => {
+    const { code, out, err } = await cli(small);
+    expect({ code, err }).toEqual({ code: 0, err: '' });
+    expect(out).toMatch(/^small-image: 5 unshelves on 5 hosts\n\n +Without Quarry +With Quarry\nCompletion time /);
+    expect(out).toMatch(/^Bottleneck with Quarry: Nova's own time per unshelve/m);
+    expect(out).not.toContain('makespan');
+  });
+
+  test('adds the scheduler statistics and the lower bound with --details', async () => {
+    const { code, out, err } = await cli([...small, '--seed', '3', '--details']);
     expect(code).toBe(0);
     expect(err).toBe('');
     expect(out).toMatch(/^scenario +small-image, seed 3$/m);
@@ -80,16 +69,11 @@ describe('npm run simulate', () => {
     expect(out).toMatch(/^invariants +all hold$/m);
   });
 
-  test('prints one JSON object with --json, with the stable fields first and in order', async () => {
+  test('prints one JSON object with --json', async () => {
     const { code, out } = await cli([...small, '--json']);
     expect(code).toBe(0);
     expect(out.trimEnd()).not.toContain('\n');
     const report = JSON.parse(out) as Record<string, unknown>;
-    expect(Object.keys(report).slice(0, stableFields.length)).toEqual(stableFields);
-    expect(stableFields.join(' ')).toBe(
-      'scenario seed hosts finished expectedToFinish makespanSeconds boundSeconds ratio p50Seconds p99Seconds originBytes uniqueBytes originAmplification duplicateBytes crossZoneBytes badChunksAccepted invariantsBroken realSeconds',
-    );
-    for (const field of stableFields) expect(typeof report[field]).toBe(field === 'scenario' ? 'string' : 'number');
     expect(report).toMatchObject({
       scenario: 'small-image',
       seed: 1,
@@ -102,8 +86,21 @@ describe('npm run simulate', () => {
   test('writes the JSON report to a file with --json FILE, and still prints the text report', async () => {
     const file = join(directory, 'report.json');
     const { out } = await cli([...small, '--json', file]);
-    expect(out).toContain('makespan');
+    expect(out).toContain('Completion time');
     expect(JSON.parse(readFileSync(file, 'utf8'))).toMatchObject({ scenario: 'small-image' });
+  });
+
+  test('writes an HTML report whose chart adds up to the bytes read from the store', async () => {
+    const file = join(directory, 'report.html');
+    const { code, out, err } = await cli(['--scenario', 'unread-image', '--hosts', '4', '--json', '--report', file]);
+    expect({ code, err }).toEqual({ code: 0, err: `Report written to ${file}\n` });
+    const [, data = ''] = /<script id="report"[^>]*>(.*?)<\/script>/s.exec(readFileSync(file, 'utf8')) ?? [];
+    const { store, baseline, frames } = JSON.parse(data) as LoadTestReport;
+    const { storeBytes, withoutQuarry } = JSON.parse(out) as Summary;
+    const sum = (samples: readonly number[] = []): number => samples.reduce((total, bytes) => total + bytes, 0);
+    expect(sum(store.sentBytes) / storeBytes).toBeCloseTo(1, 3);
+    expect(sum(baseline?.sentBytes) / withoutQuarry.storeBytes).toBeCloseTo(1, 3);
+    expect(frames.at(-1)?.hosts).toHaveLength(4);
   });
 
   test('writes an identical trace for the same seed, and a different trace for another seed', async () => {
@@ -156,6 +153,8 @@ describe('npm run simulate', () => {
     [[...small, '--seed', '1.5'], 'must be an integer'],
     [[...small, '--hosts', '0'], 'integer from 1'],
     [[...small, '--link', '100Mb/s'], '20Mbit/s'],
+    [[...small, '--link', '300'], '20Mbit/s'],
+    [[...small, '--report', '/nowhere/r.html'], 'cannot write the report to /nowhere/r.html (ENOENT)'],
     [[...small, '--scale', '1/0'], '1/32'],
     [['--chaos', '--runs', 'many'], 'must be an integer'],
     [[], '--scenario'],

@@ -18,7 +18,7 @@ interface MonthFlags extends MonthOptions {
 }
 
 const text = `
-Exits with code 1 if any check in the results table fails. docs/load-harness.md explains the checks.
+Exits with code 1 if any check in the results table fails. docs/harness-internals.md explains the checks.
 
 Examples:
   npm run storm -- month

@@ -1,6 +1,6 @@
 import { limits } from '@quarry/content';
 import { showPins, showStatus, startPrefetch } from '@quarry/daemon';
-import { createSemaphore, type Abortable } from '@quarry/runtime';
+import { counted, createSemaphore, type Abortable } from '@quarry/runtime';
 import type { RunContext } from '../download-method.ts';
 import { curl, curlArguments, shelveSnapshot } from '../glance/nova-requests.ts';
 import type { NovaRequest } from '../glance/nova-requests.ts';
@@ -30,12 +30,12 @@ const REPLICAS_WITHIN_MS = 600_000;
 export async function preloadCaches(context: RunContext, cluster: LoadTestCluster, plan: PreloadPlan): Promise<void> {
   const { storm, glance, note, signal } = context;
   const slots = createSemaphore(CONCURRENT_HOSTS);
-  if (plan.prefetches.length > 0) note(`prefetching ${plan.prefetches.length} images to all hosts`);
+  if (plan.prefetches.length > 0) note(`prefetching ${counted(plan.prefetches.length, 'image')} to all hosts`);
   for (let from = 0; from < plan.prefetches.length; from += IMAGES_PER_PREFETCH) {
     const images = plan.prefetches.slice(from, from + IMAGES_PER_PREFETCH).map((image) => glance.requireId(image));
     await prefetch(seederOf(cluster), images, { signal });
   }
-  if (plan.shelves.length > 0) note(`shelving ${plan.shelves.length} images`);
+  if (plan.shelves.length > 0) note(`shelving ${counted(plan.shelves.length, 'image')}`);
   const shelving = plan.shelves.map((shelve) => slots.run(() => shelveImage(context, shelve, { signal }), { signal }));
   const shelved = await Promise.all(shelving);
   await Promise.all(

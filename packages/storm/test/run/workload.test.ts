@@ -33,8 +33,8 @@ test('downloads only the snapshots on hosts that already hold the base image', (
   expect(boundFor(workload, 'quarry').uniqueBytes).toBe(CHUNK * 6 * (26 + TABLES));
 });
 
-test('counts only the base image as unique bytes if other hosts have shelved the snapshots', () => {
-  expect(boundFor(workloadOf('shelved'), 'quarry').uniqueBytes).toBe(CHUNK * 256);
+test('counts only base image blocks that no replica includes as unique bytes if the snapshots were shelved', () => {
+  expect(boundFor(workloadOf('shelved'), 'quarry').uniqueBytes).toBe(CHUNK * (256 - Math.round(0.88 * 256)));
 });
 
 test('lowers the time bound for compressible images without changing the unique bytes', () => {

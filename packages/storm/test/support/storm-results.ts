@@ -13,6 +13,7 @@ export function methodResult(more: Partial<MethodResult> = {}): MethodResult {
     ratio: 15.2 / 13.4,
     p50Seconds: 14.9,
     p99Seconds: 15.2,
+    storeBytes: 0,
     originBytes: 34_000_000,
     dayStoreBytes: 35_000_000,
     originAmplification: 34_000_000 / 33_554_432,
@@ -41,7 +42,7 @@ export function resultOf(...contestants: LoadTestResult['contestants']): LoadTes
     imageBytes: { count: 1, smallest: 33_554_432, largest: 33_554_432 },
     boundSeconds: 13.42,
     boundBy: "the store's link",
-    simulated: { makespanSeconds: 14.2, p50Seconds: 14, p99Seconds: 14.2, originBytes: 33_554_432 },
+    simulated: { makespanSeconds: 14.2, p50Seconds: 14, p99Seconds: 14.2, storeBytes: 0, originBytes: 33_554_432 },
     contestants,
   };
 }

@@ -1,0 +1,126 @@
+// Checks the predictions against arithmetic that an operator could do, and scaled models against unscaled ones.
+import { expandScenario, scenarioFrom } from '@quarry/scenario';
+import fc from 'fast-check';
+import { describe, expect, test } from 'vitest';
+import { predict } from '../src/predict.ts';
+import { summarize } from '../src/reports/summary.ts';
+import type { Summary } from '../src/reports/summary.ts';
+import { expandToModel, speedUp, UNSCALED } from '../src/scaling.ts';
+import type { Scale } from '../src/scaling.ts';
+import { simulateStockNova } from '../src/stock-nova.ts';
+import { simulate } from '../src/world/simulate.ts';
+
+interface Cloud {
+  /** Additional TOML for each table. */
+  readonly hosts?: string;
+  readonly origin?: string;
+  readonly unshelves?: string;
+  readonly count?: number;
+  readonly state?: string;
+  /** The size of the base image. Snapshots are twice as large. */
+  readonly baseMB?: number;
+}
+
+/** Returns a scenario with 10 hosts, in which half of each snapshot is its base image. */
+function scenarioOf({ hosts = '', origin = '', unshelves = '', count = 20, state = 'shelved', baseMB = 50 }: Cloud) {
+  const toml = `
+    [hosts]\ncount = 10\n${hosts}
+    [origin]\n${origin}
+    [[images]]\nname = "base"\nsize = "${baseMB}MB"
+    [[images]]\nname = "snapshot"\ncount = ${count}\nsize = "${2 * baseMB}MB"\nbase = "base"\ncommon = "50%"\nstate = "${state}"
+    [[unshelves]]\nimages = "snapshot"\n${unshelves}`;
+  return scenarioFrom(toml, 'cloud.toml');
+}
+
+/** Uses the given scale, or by default the one that the simulator chooses. */
+async function summaryOf(cloud: Cloud, scale?: Scale): Promise<Summary> {
+  const scenario = scenarioOf(cloud);
+  const model = scale
+    ? { storm: speedUp(expandScenario(scenario, { seed: 1, shrink: 1 / scale.bytes }), scale.time), scale }
+    : expandToModel(scenario, { seed: 1 });
+  const prediction = await predict(simulate, model, {});
+  expect(prediction.quarry.broken).toEqual([]);
+  expect(prediction.quarry.report.finished).toBe(cloud.count ?? 20);
+  return summarize(prediction);
+}
+
+function expectWithin(fraction: number, actual: number, expected: number): void {
+  expect(Math.abs(actual / expected - 1), `${actual} instead of ${expected}`).toBeLessThan(fraction);
+}
+
+test("without Quarry, the time is the snapshots' size divided by the slower link, plus Nova's time", () => {
+  const inputs = fc.record({
+    perHost: fc.integer({ min: 1, max: 8 }),
+    baseMB: fc.integer({ min: 100, max: 5000 }),
+    hostMB: fc.integer({ min: 1, max: 3000 }),
+    storeMB: fc.integer({ min: 1, max: 30_000 }),
+  });
+  fc.assert(
+    fc.property(inputs, ({ perHost, baseMB, hostMB, storeMB }) => {
+      const count = 10 * perHost;
+      const cloud = { count, baseMB, hosts: `link = "${hostMB}MB/s"`, origin: `rate = "${storeMB}MB/s"` };
+      const { completionMs, storeBytes } = simulateStockNova(expandScenario(scenarioOf(cloud), { seed: 1 }));
+      const totalMB = count * 2 * baseMB;
+      expectWithin(0.001, storeBytes, totalMB * 1e6);
+      expectWithin(0.01, completionMs / 1000, totalMB / Math.min(storeMB, 10 * hostMB) + 5);
+    }),
+    { numRuns: 20 },
+  );
+});
+
+describe('with Quarry', () => {
+  test("an unshelve that clones a local replica takes only Nova's time", async () => {
+    const cloud = { hosts: 'cloneDisks = true\nnovaTime = "7s"', unshelves: 'onReplicaHost = "100%"', baseMB: 10_000 };
+    const summary = await summaryOf(cloud);
+    expect(summary).toMatchObject({ storeBytes: 0, seederBytes: 0, peerBytes: 0, bottleneck: 'nova' });
+    expectWithin(0.01, summary.completionSeconds, 7);
+  });
+
+  test('without cloning, each host copies two deltas and the base image', async () => {
+    const cloud = { hosts: 'diskWrite = "100MB/s"', unshelves: 'onReplicaHost = "100%"', baseMB: 10_000 };
+    const summary = await summaryOf(cloud);
+    expect(summary).toMatchObject({ peerBytes: 0, bottleneck: 'hostDisk' });
+    expectWithin(0.01, summary.completionSeconds, (3 * 10_000) / 100 + 5);
+  });
+
+  test('the store sends each snapshot without a replica in full, once', async () => {
+    const { storeBytes, completionSeconds, withoutQuarry } = await summaryOf({ state: 'unread' });
+    expectWithin(0.001, storeBytes, withoutQuarry.storeBytes);
+    expect(completionSeconds).toBeGreaterThan(withoutQuarry.completionSeconds);
+  });
+
+  test('a dead host causes store reads only if there is no second replica', async () => {
+    expect((await summaryOf({ hosts: 'dead = 1' })).storeBytes).toBe(0);
+    expectWithin(0.001, (await summaryOf({ hosts: 'dead = 1\nreplicas = 1' })).storeBytes, 2 * 100e6);
+  });
+});
+
+describe('for each kind of bottleneck', () => {
+  const quick = 'novaTime = "0s"\n';
+  test.for<readonly [Summary['bottleneck'], Cloud]>([
+    ['hostLink', { hosts: `${quick}link = "10MB/s"` }],
+    ['hostCpu', { hosts: `${quick}cpuPerGB = "100s"\ncores = 2` }],
+    ['hostDisk', { hosts: `${quick}diskWrite = "15MB/s"` }],
+    ['storeLink', { hosts: quick, state: 'unread', origin: 'rate = "100MB/s"' }],
+    ['storeLimit', { hosts: quick, state: 'unread', origin: 'budget = "50MB/s"' }],
+    ['arrivals', { hosts: quick, unshelves: 'over = "20s"' }],
+  ])('reports %s, and a scaled model agrees with the unscaled one', async ([bottleneck, cloud]) => {
+    const exact = await summaryOf(cloud, UNSCALED);
+    const scaled = await summaryOf(cloud, { bytes: 8, time: 2 });
+    expect([exact.bottleneck, scaled.bottleneck]).toEqual([bottleneck, bottleneck]);
+    expectWithin(0.15, scaled.completionSeconds, exact.completionSeconds);
+    expectWithin(0.02, scaled.withoutQuarry.completionSeconds, exact.withoutQuarry.completionSeconds);
+    expect(Math.abs(scaled.storeBytes - exact.storeBytes)).toBeLessThan(0.02 * exact.withoutQuarry.storeBytes);
+  });
+});
+
+test.for([
+  { count: 1, baseMB: 500_000 },
+  { count: 3000, baseMB: 10_000 },
+  { count: 20, baseMB: 10_000, unshelves: 'over = "1h"' },
+])('simulates a large scenario with a bounded amount of work (%o)', { timeout: 300_000 }, async (cloud) => {
+  const { storm } = expandToModel(scenarioOf(cloud), { seed: 1 });
+  const { events, report } = await simulate(storm, {});
+  expect(report.finished).toBe(cloud.count);
+  expect(events).toBeLessThan(5_000_000);
+});
