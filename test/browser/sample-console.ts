@@ -5,6 +5,7 @@ import type { ControlRoute } from '../../packages/daemon/src/control/control-cal
 import {
   sampleAudit,
   sampleCluster,
+  sampleDistribution,
   sampleExplanation,
   sampleFetches,
   sampleHealth,
@@ -68,7 +69,7 @@ export async function serveSampleConsole(of: {
         return fetch && sampleExplanation(fetch);
       }),
       routeOf(query(summaryPaths.health), () => sampleHealth),
-      routeOf(query(`${summaryPaths.copies}/*`), () => 3),
+      routeOf(query(summaryPaths.distribution), () => sampleDistribution(cluster, images)),
       routeOf(query('/v1/audit'), () => ({ event: 'done', result: sampleAudit })),
       ...['/v1/limits', '/v1/purge', '/v1/pause', '/v1/drain', '/v1/ban'].map(change),
     ],

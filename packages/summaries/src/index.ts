@@ -22,8 +22,8 @@ export const summaryPaths = {
   /** `ShelvedHistory`. Available only on a seeder. */
   shelvedHistory: '/v1/summary/shelved-history',
   health: '/v1/summary/health',
-  /** Append `/<image>`. Returns how many other compute hosts hold the image's rarest chunk, or null if unknown. */
-  copies: '/v1/summary/copies',
+  /** `ImageDistribution`. Available only on a seeder. */
+  distribution: '/v1/summary/distribution',
 } as const;
 
 /** The current session, and the operator's settings on the daemon that serves this request. */
@@ -304,6 +304,44 @@ export interface ImageListing {
   readonly isPinned: boolean;
   /** Requests per day. */
   readonly perDay: number;
+}
+
+/** Which compute hosts have cached or are prefetching each image, according to the hosts themselves. */
+export interface ImageDistribution {
+  /** When the hosts were queried. In a large cluster, a result is reused for up to a minute. */
+  readonly atMs: number;
+  /** All compute hosts, sorted by name. `DistributedImage` refers to them by index. */
+  readonly hosts: readonly ComputeHost[];
+  /** Omits the images that no host has cached or is prefetching. */
+  readonly images: readonly DistributedImage[];
+}
+
+export interface ComputeHost {
+  readonly name: string;
+  readonly zone: string;
+  /** The images and prefetches of a host are known only if it is `reporting`. */
+  readonly state: 'reporting' | 'unresponsive' | 'offline';
+}
+
+export interface DistributedImage {
+  readonly image: string;
+  /** The hosts that have cached the entire image or its entire raw image, whether or not it is pinned there. */
+  readonly cachedOn: readonly number[];
+  readonly prefetch?: PrefetchSummary | undefined;
+}
+
+/** The prefetch pins of one image. A host that refused the prefetch has no pin, so it is not included. */
+export interface PrefetchSummary {
+  readonly pinnedOn: readonly number[];
+  /** How many of those hosts have finished downloading. */
+  readonly completeHosts: number;
+  /** The hosts whose last attempt failed. They retry automatically. */
+  readonly failures: readonly { readonly host: number; readonly reason: string }[];
+  /** The progress that `quarry pin` shows, from 0 to 100. Null until a host has the image's manifest. */
+  readonly percent: number | null;
+  /** When the first and the last pin expire. Null if a pin lasts until the image is deleted. */
+  readonly firstExpiryMs: number | null;
+  readonly lastExpiryMs: number | null;
 }
 
 /**

@@ -57,6 +57,7 @@ export function AuditSection(): VNode {
           )}
           <Table
             label="Changes"
+            empty="No changes have been recorded on this host."
             rows={latestLines(result)}
             columns={COLUMNS}
             keyOf={({ change }) => String(change)}

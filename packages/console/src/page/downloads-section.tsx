@@ -12,7 +12,7 @@ import {
   withShortPeers,
 } from './format.ts';
 import { sourcesText } from './host-progress.ts';
-import { QueryContent, Table, useQuery } from './page.tsx';
+import { QueryContent, Table, usePage, useQuery } from './page.tsx';
 import type { Column } from './page.tsx';
 
 const EVERY_MS = 2000;
@@ -71,36 +71,21 @@ export function DownloadsSection(): VNode {
   const running = useQuery<readonly Running[]>(summaryPaths.transfers, EVERY_MS);
   const ended = useQuery<readonly Ended[]>(summaryPaths.clusterFetches, RECENT_EVERY_MS);
   const [chosen, setChosen] = useState<Ended>();
+  const scope = usePage().session?.role === 'node' ? ' on this host. Other hosts are shown only on a seeder.' : '.';
   return (
     <>
       <h3>Running</h3>
       <QueryContent query={running} what="the running downloads">
-        {(rows) =>
-          rows.length === 0 ? (
-            <p class="quiet">None.</p>
-          ) : (
-            <Table label="Running downloads" rows={rows} columns={RUNNING} keyOf={keyOf} textOf={textOf} />
-          )
-        }
+        {(rows) => (
+          <Table label="Running downloads" empty={`No download is running${scope}`} rows={rows} columns={RUNNING} keyOf={keyOf} textOf={textOf} />
+        )}
       </QueryContent>
       <h3>Recent</h3>
       {chosen && <Explanation key={keyOf(chosen)} fetch={chosen} />}
       <QueryContent query={ended} what="recent downloads">
-        {(rows) =>
-          rows.length === 0 ? (
-            <p class="quiet">None. Downloads on other hosts are visible only on a seeder.</p>
-          ) : (
-            <Table
-              label="Recent downloads"
-              rows={rows}
-              columns={ENDED}
-              keyOf={keyOf}
-              textOf={textOf}
-              chosen={chosen && keyOf(chosen)}
-              choose={setChosen}
-            />
-          )
-        }
+        {(rows) => (
+          <Table label="Recent downloads" empty={`No download has finished recently${scope}`} rows={rows} columns={ENDED} keyOf={keyOf} textOf={textOf} chosen={chosen && keyOf(chosen)} choose={setChosen} />
+        )}
       </QueryContent>
     </>
   );

@@ -77,6 +77,7 @@ export function HostsSection(): VNode {
             )}
             <Table
               label="Hosts"
+              empty="No hosts are known yet."
               rows={rows}
               columns={columnsFor(tracker, hasList)}
               keyOf={({ peer }) => peer}

@@ -151,6 +151,8 @@ const MAX_ROWS = 100;
 /** A searchable table. If `choose` is set, the first cell of each row is a button that selects the row. */
 export function Table<Row>(props: {
   label: string;
+  /** The sentence that replaces a table without rows. */
+  empty: string;
   rows: readonly Row[];
   columns: readonly Column<Row>[];
   keyOf: (row: Row) => string;
@@ -168,6 +170,7 @@ export function Table<Row>(props: {
     const matching = wanted === '' ? rows : rows.filter((row) => textOf(row).toLowerCase().includes(wanted));
     return by ? matching.toSorted((a, b) => compare(by(a), by(b))) : matching;
   }, [rows, find, sorting]);
+  if (rows.length === 0) return <p class="notice">{props.empty}</p>;
   return (
     <>
       <div class="tools">

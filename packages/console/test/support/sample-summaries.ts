@@ -8,6 +8,7 @@ import type {
   DownloadSummary,
   HealthSummary,
   HostProgress,
+  ImageDistribution,
   ImageListing,
   Limits,
   ListedHost,
@@ -160,6 +161,29 @@ export function sampleImages(count: number): readonly ImageListing[] {
       perDay: 60 * random.next() ** 6,
     };
   });
+}
+
+/** Public images are cached on most hosts and others on two. The first 30 public images are prefetched. */
+export function sampleDistribution({ members }: ClusterSummary, listed: readonly ImageListing[]): ImageDistribution {
+  const hosts = members
+    .filter(({ role }) => role === 'node')
+    .map(({ host, zone, state }) => ({ name: host, zone, state: state === 'silent' ? 'offline' : 'reporting' }) as const);
+  const reporting = hosts.flatMap(({ state }, index) => (state === 'reporting' ? index : []));
+  const images = listed.slice(0, 3500).map(({ image, dedupScope }, index) => {
+    if (dedupScope !== 'public' || index >= 270) return { image, cachedOn: reporting.slice(index % 50, (index % 50) + 2) };
+    const unfinished = index < 27 ? reporting.slice(0, 2) : [];
+    const cachedOn = reporting.slice(unfinished.length);
+    const prefetch = {
+      pinnedOn: reporting,
+      completeHosts: cachedOn.length,
+      failures: index === 0 ? unfinished.map((host) => ({ host, reason: 'no space left on device' })) : [],
+      percent: unfinished.length > 0 ? 98 : 100,
+      firstExpiryMs: SAMPLE_AT_MS + 86_400_000,
+      lastExpiryMs: SAMPLE_AT_MS + 7 * 86_400_000,
+    };
+    return { image, cachedOn, prefetch };
+  });
+  return { atMs: SAMPLE_AT_MS, hosts, images };
 }
 
 export function sampleTransfers(count: number, atMs: number = SAMPLE_AT_MS): readonly WithHost<RunningSummary>[] {

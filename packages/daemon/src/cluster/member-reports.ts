@@ -11,6 +11,7 @@ import type { RateRing } from './transfer-rates.ts';
 /** The reports that a member serves to authorized peers. These names are part of the protocol and must not change. */
 type MemberReportName =
   | 'audit'
+  | 'complete-images'
   | 'console'
   | 'fetches'
   | 'fetch'

@@ -5,6 +5,7 @@ import type { AbsentHost } from '../../cli/absent-hosts.ts';
 import type { Names } from '../../cli/feature-cli.ts';
 import { textTable } from '../../cli/terminal.ts';
 import type { ListedPin, PinsReport } from './api.ts';
+import { progressOfPins } from './pin-progress.ts';
 
 const MAX_ROWS = 100;
 const MAX_NAMED_HOSTS = 3;
@@ -48,10 +49,9 @@ function hostsText(hosts: readonly string[]): string {
 }
 
 function progressText(group: readonly ListedPin[]): string {
-  const wantedBytes = Math.max(...group.map((pin) => pin.wantedBytes));
-  if (wantedBytes === 0) return group.every(({ state }) => state === 'complete') ? '100%' : 'starting';
-  const presentBytes = group.reduce((sum, pin) => sum + pin.presentBytes, 0);
-  return `${Math.floor((100 * presentBytes) / (wantedBytes * group.length))}% of ${formatBytes(wantedBytes)}`;
+  const { wantedBytes, percent } = progressOfPins(group);
+  if (percent === null) return group.every(({ state }) => state === 'failed') ? 'failed' : 'starting';
+  return wantedBytes === 0 ? `${percent}%` : `${percent}% of ${formatBytes(wantedBytes)}`;
 }
 
 /** The pins in one row can come from different requests and expire at different times. */

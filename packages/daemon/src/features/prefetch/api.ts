@@ -1,7 +1,6 @@
 /** The public API of this feature: its control calls and their request and response types. */
-import { summaryPaths } from '@quarry/summaries';
 import type { PinTask, PrefetchTargets } from '@quarry/pins';
-import { query, work } from '../../control/control-call.ts';
+import { work } from '../../control/control-call.ts';
 import { counter } from '../../metrics/core-metrics.ts';
 
 export const metrics = {
@@ -17,8 +16,6 @@ export const startPrefetch = work<PrefetchReport, PrefetchRequest & { watch?: bo
 export const removePrefetch = work<{ readonly unconfirmed: readonly string[] }, PrefetchRequest>('/v1/prefetch/remove');
 /** Lists the `count` most requested images in the cluster. Read-only, and available only on a seeder. */
 export const listPopular = work<PopularReport, { count: number }>('/v1/prefetch/popular', { isRecorded: false });
-/** Returns an image's replica count, as defined in `Coverage`. `rest` is the image ID. */
-export const showReplicas = query<number | null, { rest: string }>(`${summaryPaths.copies}/*`);
 
 /** The images to prefetch, and the nodes that should hold them. */
 export interface PrefetchRequest extends PrefetchTargets {

@@ -10,11 +10,11 @@ import { examples } from '../../cli/command-help.ts';
 import type { Cli, Names, Session } from '../../cli/feature-cli.ts';
 import { textTable } from '../../cli/terminal.ts';
 import { listShelved, showStatus } from '../../control/control-api.ts';
-import { limitOf, percentOf, textOf, textsOf } from '../../control/control-call.ts';
+import { limitOf, percentOf, textsOf } from '../../control/control-call.ts';
 import type { CallRequest } from '../../control/control-call.ts';
 import { ControlError } from '../../control/control-error.ts';
 import type { Feature } from '../../node/node.ts';
-import { listPopular, metrics, removePrefetch, showReplicas, startPrefetch } from './api.ts';
+import { listPopular, metrics, removePrefetch, startPrefetch } from './api.ts';
 import type { Coverage, PrefetchReport, PrefetchRequest } from './api.ts';
 import { popularText } from './popular-text.ts';
 
@@ -63,7 +63,6 @@ export const prefetch: Feature<{}, typeof metrics> = {
     const popularDeps = { ...cluster.fileDeps, self: disk.self, origin: images.origin, demand: images.demand };
     node.serve(listPopular, ({ args, signal }) => findPopular(popularDeps, countOf(args), { signal }));
     node.serve(removePrefetch, ({ args, signal }) => prefetching.remove(requestOf(args), { signal }));
-    node.serve(showReplicas, ({ args, signal }) => prefetching.replicaCountOf(textOf(args, 'rest'), { signal }));
   },
 };
 

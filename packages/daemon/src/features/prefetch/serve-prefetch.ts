@@ -46,7 +46,6 @@ export function createPrefetch(deps: PrefetchDeps) {
     }
   };
   return {
-    replicaCountOf,
     async start(
       request: PrefetchRequest,
       isWatched: boolean,
