@@ -12,6 +12,7 @@ import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vit
 import { fetchImage } from '../../packages/daemon/src/features/fetch/fetch-image.ts';
 import { changeLimits, listImages, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { approveHosts, listHosts, removeHost } from '../../packages/daemon/src/features/hosts/api.ts';
+import { showPins } from '../../packages/daemon/src/features/pins/api.ts';
 import { loadTestReport } from '../../packages/storm/src/watch/load-test-report.ts';
 import { recorded, unshelved } from '../../packages/storm/test/support/recordings.ts';
 import { methodResult, resultOf } from '../../packages/storm/test/support/storm-results.ts';
@@ -247,13 +248,32 @@ describeWithChromium('the console', () => {
       });
     });
 
+    test('shows the progress, target, expiration and host coverage of a prefetch', async () => {
+      await runJson('seeder', 'prefetch', 'other', '--zone', 'rack-1', '--for', '1h', '--detach');
+      await runJson('seeder', 'prefetch', 'base', '--zone', 'rack-2');
+      const { pins } = await seeder.client.call(showPins);
+      const expiry = new Date(pins.find(({ image }) => image === 'base')?.untilMs ?? 0);
+      await open({ url: urls.read }, async (page) => {
+        await show(page, 'images');
+        const rows = page.locator('tbody tr');
+        await rows
+          .first()
+          .filter({ hasText: /^other0 of 2(starting|\d+% downloaded)1 host in rack-1/ })
+          .waitFor();
+        await rows
+          .last()
+          .filter({ hasText: `base1 of 2complete1 host in rack-2${expiry.toLocaleDateString('sv')}` })
+          .waitFor();
+      });
+    });
+
     test('deletes an image only after confirmation', async () => {
       await open({ url: urls.control }, async (page) => {
         const localBytes = async (): Promise<number | undefined> =>
           (await seeder.client.call(listImages)).find(({ image }) => image === 'base')?.localBytes;
         await show(page, 'images');
         await page.getByRole('button', { name: 'base', exact: true }).click();
-        await page.locator('p', { hasText: 'Replicas of each chunk on other compute hosts: 1 or more' }).waitFor();
+        await page.locator('p', { hasText: /^Fully cached on 1 of 2 compute hosts/ }).waitFor();
         page.once('dialog', (dialog) => void dialog.dismiss());
         await page.getByRole('button', { name: 'Delete from this host' }).click();
         expect(await localBytes()).toBe(IMAGE_BYTES);
@@ -347,7 +367,7 @@ describeWithChromium('the console', () => {
       await open({ url: sample.url }, async (page) => {
         await page.locator('summary', { hasText: '2 checks passed' }).waitFor();
         expect(await page.locator('.verdict').innerText()).toMatch(
-          /^The store is not the bottleneck.*of its limit\.\s+Slowest host: compute-0 .* slow disk on this host\.\s+340 of 500 shelved .* would read 3\.13\sTiB\.$/,
+          /^The store is not the bottleneck.*of its limit\.\s+Slowest host: compute-0 .* slow disk on this host\.\s+340 of 500 snapshots .* would read 3\.13\sTiB\.$/,
         );
         expect(await page.evaluate<number>('document.body.scrollHeight')).toBeLessThanOrEqual(900);
         await expect.poll(() => page.evaluate<boolean>(HAS_PEER_COLOR), { timeout: 30_000 }).toBe(true);

@@ -2,16 +2,18 @@
 import { mkdir, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { createSeededRandom } from '@quarry/runtime';
-import { afterAll, beforeAll, expect, test } from 'vitest';
+import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 import { createCluster, runQuarry } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
 import { until } from './support/until.ts';
 import { fetchImage } from '../../packages/daemon/src/features/fetch/fetch-image.ts';
-import { showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
-
+import { evictPacks, showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
+import { showDistribution } from '../../packages/daemon/src/features/pins/api.ts';
 import type { PinsReport } from '../../packages/daemon/src/features/pins/api.ts';
 
 const IMAGE_BYTES = 6 * 2 ** 20;
+/** A seeder reuses the hosts' responses for up to a minute. */
+const REFRESH = { timeout: 70_000 };
 
 let cluster: Cluster;
 let seeder: Member;
@@ -23,6 +25,11 @@ const presentBytes = async (member: Member): Promise<number> =>
   (await member.client.call(showStatus)).cache.presentBytes;
 const sentBytes = async (): Promise<number> =>
   Number(/^quarry_sent_uncompressed_bytes_total (\d+)/m.exec(await seeder.client.call(showMetrics))?.[1] ?? Number.NaN);
+/** Returns the zones of the hosts that have fully cached each image, as the console sees them. */
+async function zonesByImage(member: Member): Promise<Record<string, readonly (string | undefined)[]>> {
+  const { hosts, images } = await member.client.call(showDistribution);
+  return Object.fromEntries(images.map(({ image, cachedOn }) => [image, cachedOn.map((at) => hosts[at]?.zone).sort()]));
+}
 
 beforeAll(async () => {
   cluster = await createCluster();
@@ -47,6 +54,7 @@ test('prefetches to the nodes of one zone, with the seeder sending each piece on
   );
   expect(coverage).toEqual([{ image: 'base', all: 1, zones: { a: 1 }, copies: 2 }]);
   expect(await Promise.all([n1, n2, n3].map(presentBytes))).toEqual([IMAGE_BYTES, IMAGE_BYTES, 0]);
+  expect(await zonesByImage(seeder)).toEqual({ base: ['a', 'a'] });
   const sent = await sentBytes();
   expect(sent).toBeLessThanOrEqual(1.02 * IMAGE_BYTES);
   expect((await quarry(seeder, 'prefetch', 'base', '--zone', 'a')).code).toBe(0);
@@ -118,6 +126,8 @@ test('reports an offline host when a prefetch in its zone is removed, and in the
   expect((await quarry(seeder, 'prefetch', 'other')).code).toBe(0);
   await n2.kill();
   await until(async () => (await seeder.client.call(showStatus)).members === 3);
+  const states = async () => (await seeder.client.call(showDistribution)).hosts.map(({ state }) => state).sort();
+  await expect.poll(states, REFRESH).toEqual(['offline', 'reporting', 'reporting']);
   expect((await quarry(seeder, 'prefetch', 'other', '--remove', '--zone', 'b')).code).toBe(0);
   const removed = await quarry(seeder, 'prefetch', 'other', '--remove');
   expect(removed.code).toBe(4);
@@ -126,4 +136,26 @@ test('reports an offline host when a prefetch in its zone is removed, and in the
     const { out } = await runQuarry([...args, '--socket', join(seeder.directory, 'control.sock')]);
     expect(out).toMatch(/^These hosts are offline and .*: \S+$/m);
   }
+});
+
+test('host coverage counts unpinned images that share part of a segment, until they are evicted', async () => {
+  const own = await createCluster();
+  onTestFinished(() => own.stop());
+  const store = join(own.root, 'store');
+  await mkdir(store);
+  const random = createSeededRandom(5);
+  const shared = random.bytes(IMAGE_BYTES / 2);
+  for (const name of ['v1', 'v2']) await writeFile(join(store, name), [shared, random.bytes(IMAGE_BYTES / 2)]);
+  const origin = await own.startSeeder([store]);
+  const download = async (image: string, zone: string): Promise<Member> => {
+    const node = await own.startNode(zone, ['--bootstrap', origin.address, '--zone', zone]);
+    await until(async () => (await node.client.call(showStatus)).members > 1);
+    await fetchImage(node.client, { image, destination: join(own.root, image) });
+    return node;
+  };
+  const [first] = await Promise.all([download('v1', 'a'), download('v2', 'b')]);
+  await expect.poll(() => zonesByImage(origin), REFRESH).toEqual({ v1: ['a'], v2: ['b'] });
+  await expect(first.client.call(showDistribution)).rejects.toThrow();
+  await first.client.call(evictPacks, { maxBytes: 0 });
+  await expect.poll(() => zonesByImage(origin), REFRESH).toEqual({ v2: ['b'] });
 });

@@ -14,7 +14,7 @@ import { until } from './support/until.ts';
 import { awaitListed, startGatewayNode } from './support/gateway-node.ts';
 import type { GatewayNode } from './support/gateway-node.ts';
 import { evictPacks, showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
-import { showPins } from '../../packages/daemon/src/features/pins/api.ts';
+import { showDistribution, showPins } from '../../packages/daemon/src/features/pins/api.ts';
 
 const IMAGE_BYTES = 4 * 2 ** 20;
 
@@ -64,6 +64,9 @@ describeWithGlance('a snapshot whose shelving host is offline', () => {
     const image = await shelve(first, 'web-shelved');
     await until(async () => (await pinnedOn()).length === 2);
     expect(await pinnedOn()).toEqual([first.id, far.id].sort());
+    expect((await seeder.client.call(showDistribution)).images).toEqual([
+      { image: image.id, cachedOn: [expect.any(Number), expect.any(Number)] },
+    ]);
 
     await first.kill();
     await until(async () => (await seeder.client.call(showStatus)).members === 3);
@@ -80,8 +83,8 @@ describeWithGlance('a snapshot whose shelving host is offline', () => {
     await until(async () => (await readiness())?.readySnapshots === 0);
     const { out } = await runQuarry(['status', '--socket', join(seeder.directory, 'control.sock')]);
     expect(out).toMatch(
-      /Shelved +0 of 1 snapshot can be unshelved without reading from the Glance store\. The others\s+would\s+read\s+0 B/,
-    ); // 0 B, because the seeder has it
+      /Shelved +0 of 1 snapshot can be unshelved without reading from a seeder or the Glance store\.\s+It\s+would\s+read\s+from\s+a\s+seeder's\s+cache/,
+    );
 
     const again = await start('far', '--zone', 'far');
     await until(async () => (await pinnedOn()).length === 1);

@@ -59,7 +59,7 @@ describeWith(['qemu-utils', 'Landlock'], 'snapshot readiness', () => {
     const seeder = (await startGlanceSeeder(cluster, url)).member();
     await until(async () => (await statusOf(seeder)).readiness?.snapshots === 1);
     const { out } = await cluster.run('status', '--socket', join(seeder.directory, 'control.sock'));
-    expect(out).toMatch(/Shelved +0 of 1 .* The others\s+would\s+read\s+2\.\d+ MiB/);
+    expect(out).toMatch(/Shelved +0 of 1 .* It\s+would\s+read\s+2\.\d+ MiB/);
     expect(await seeder.client.call(showMetrics)).toMatch(/^quarry_shelved_count_is_exact 1$/m);
   });
 });

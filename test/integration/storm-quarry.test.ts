@@ -98,7 +98,9 @@ describeWithNetwork('Quarry in the load test', () => {
     const total = Object.values(sources ?? {}).reduce((sum, bytes) => sum + bytes, 0);
     expect(total).toBe(4 * 4 * 2 ** 20);
     expect(sources?.peer).toBeGreaterThan(0);
-    expect(explanation?.[0]).toMatch(/^image \(4\.00 MiB\) was downloaded to h\d in .* Main cause of the duration: /);
+    expect(explanation?.[0]).toMatch(
+      /^image \(4\.00 MiB\) was downloaded to h\d in .* (Main cause of the duration: |There was no bottleneck)/,
+    );
     expect(explanation?.slice(-3, -1)).toEqual(Array(2).fill(expect.stringMatching(/^h\d took .* s: ./)));
     expect(explanation?.at(-1)).toMatch(/^on average, a daemon used .* s of CPU time/);
     expect(causes?.map(({ host, image }) => `${host} ${image}`).toSorted()).toEqual(

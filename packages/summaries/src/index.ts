@@ -1,4 +1,5 @@
 /** The reports that a daemon provides to the CLI and the web console. See ../README.md. */
+export { readyText, unreadyText, type ReadinessCounts } from './readiness-text.ts';
 
 /**
  * The GET endpoints that the console reads, all of which return JSON. Times are in Unix milliseconds, sizes in bytes,
@@ -224,6 +225,9 @@ export interface RunningSummary extends DownloadOnHost {
  */
 export type Bottleneck = 'store' | 'other';
 
+/** The `cause` of a download that was too fast to have one. */
+export const NO_BOTTLENECK = 'no bottleneck';
+
 /** A finished download. */
 export interface DownloadSummary extends DownloadOnHost {
   readonly durationMs: number;
@@ -426,6 +430,8 @@ export interface ShelvedSummary {
   /** The total number of shelved snapshots, and how many of them have all their chunks on connected compute hosts. */
   readonly snapshots: number;
   readonly readySnapshots: number;
+  /** How many of the other snapshots a seeder can serve from its cache. They add nothing to `storeBytes`. */
+  readonly seederSnapshots: number;
   /** Bytes that would be read from the Glance store, summed over all snapshots. */
   readonly storeBytes: number;
   /** Why these results may be inaccurate. */

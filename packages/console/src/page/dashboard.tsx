@@ -3,7 +3,7 @@ import type { ComponentChildren, VNode } from 'preact';
 import type { HostProgress, Savings } from '@quarry/summaries';
 import type { Problem } from '../report.ts';
 import { formatBytes, formatPercent } from './format.ts';
-import { baselineOf, causeText, isRunning, savedBytes, stateText } from './host-progress.ts';
+import { baselineOf, causeOf, isRunning, savedBytes, stateText } from './host-progress.ts';
 import type { Verdict } from './verdict.ts';
 
 export function VerdictCard(props: {
@@ -13,6 +13,7 @@ export function VerdictCard(props: {
   children?: ComponentChildren;
 }): VNode {
   const { verdict, slowest, note } = props;
+  const cause = slowest && causeOf(slowest);
   return (
     <section class={`card verdict ${verdict.kind}`}>
       <p>
@@ -21,7 +22,13 @@ export function VerdictCard(props: {
       {slowest && (
         <p>
           Slowest host{verdict.kind === 'idle' && !isRunning(slowest) && ' in the most recent downloads'}:{' '}
-          <b>{slowest.host}</b> ({stateText(slowest)}). Main cause: <b>{causeText(slowest)}</b>.
+          <b>{slowest.host}</b> ({stateText(slowest)}).
+          {cause !== undefined && (
+            <>
+              {' '}
+              Main cause: <b>{cause}</b>.
+            </>
+          )}
         </p>
       )}
       {props.children}
@@ -47,7 +54,7 @@ export function Tile({ title, value, notes }: { title: string; value: string; no
 export function SavedTile({ title, savings }: { title: string; savings: Savings | null | undefined }): VNode {
   if (!savings) return <Tile title={title} value="–" notes={['not measured']} />;
   const baseline = baselineOf(savings);
-  if (baseline === 0) return <Tile title={title} value="–" notes={['no downloads yet']} />;
+  if (baseline === 0) return <Tile title={title} value="–" notes={['no image requested yet']} />;
   const { sharing, compression } = savedBytes(savings);
   return (
     <Tile

@@ -21,7 +21,11 @@ export function coverageText(cachedOn: readonly number[], hosts: readonly Comput
   return hosts.length === 0 ? '–' : `${formatCount(cachedOn.length)} of ${formatCount(hosts.length)}`;
 }
 
-export function prefetchState({ pinnedOn, completeHosts, failures }: PrefetchSummary): 'failed' | 'running' | 'complete' {
+export function prefetchState({
+  pinnedOn,
+  completeHosts,
+  failures,
+}: PrefetchSummary): 'failed' | 'running' | 'complete' {
   if (failures.length > 0) return 'failed';
   return completeHosts === pinnedOn.length ? 'complete' : 'running';
 }
@@ -54,9 +58,14 @@ export function uncountedLines({ hosts }: ImageDistribution): string[] {
     const names = hosts.flatMap((host) => (host.state === state ? host.name : []));
     if (names.length === 0) return [];
     const what = names.length === 1 ? `${singular}, so its` : `${plural}, so their`;
-    return [`${counted(names.length, 'compute host')} ${what} images and prefetches are not counted: ${namesText(names)}.`];
+    return [
+      `${counted(names.length, 'compute host')} ${what} images and prefetches are not counted: ${namesText(names)}.`,
+    ];
   };
-  return [...line('offline', 'is offline', 'are offline'), ...line('unresponsive', 'did not respond', 'did not respond')];
+  return [
+    ...line('offline', 'is offline', 'are offline'),
+    ...line('unresponsive', 'did not respond', 'did not respond'),
+  ];
 }
 
 /** Describes one image's coverage and prefetch in full sentences. */
@@ -75,8 +84,10 @@ function coverageLines(cachedOn: readonly number[], hosts: readonly ComputeHost[
   const lines = [`Fully cached on ${count}: ${namesText([...holders].map(nameOf))}.`];
   if (lacking.length > 0) lines.push(`Missing or incomplete on ${namesText(lacking.map(nameOf))}.`);
   const zones = [...Map.groupBy(hosts, ({ zone }) => zone)].sort(([a], [b]) => a.localeCompare(b));
-  const byZone = zones.map(([zone, all]) => `${zone}: ${all.filter((host) => holders.has(host)).length} of ${all.length}`);
-  if (zones.length > 1) lines.push(`Cached in zone ${byZone.join('; ')}.`);
+  const byZone = zones.map(
+    ([zone, all]) => `${all.filter((host) => holders.has(host)).length} of ${all.length} in ${zone}`,
+  );
+  if (zones.length > 1) lines.push(`By zone: ${byZone.join(', ')}.`);
   return lines;
 }
 

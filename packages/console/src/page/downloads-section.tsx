@@ -77,14 +77,30 @@ export function DownloadsSection(): VNode {
       <h3>Running</h3>
       <QueryContent query={running} what="the running downloads">
         {(rows) => (
-          <Table label="Running downloads" empty={`No download is running${scope}`} rows={rows} columns={RUNNING} keyOf={keyOf} textOf={textOf} />
+          <Table
+            label="Running downloads"
+            empty={`No download is running${scope}`}
+            rows={rows}
+            columns={RUNNING}
+            keyOf={keyOf}
+            textOf={textOf}
+          />
         )}
       </QueryContent>
       <h3>Recent</h3>
       {chosen && <Explanation key={keyOf(chosen)} fetch={chosen} />}
       <QueryContent query={ended} what="recent downloads">
         {(rows) => (
-          <Table label="Recent downloads" empty={`No download has finished recently${scope}`} rows={rows} columns={ENDED} keyOf={keyOf} textOf={textOf} chosen={chosen && keyOf(chosen)} choose={setChosen} />
+          <Table
+            label="Recent downloads"
+            empty={`No download has finished recently${scope}`}
+            rows={rows}
+            columns={ENDED}
+            keyOf={keyOf}
+            textOf={textOf}
+            chosen={chosen && keyOf(chosen)}
+            choose={setChosen}
+          />
         )}
       </QueryContent>
     </>

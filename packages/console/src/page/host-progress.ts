@@ -1,6 +1,7 @@
 /** Sorts the hosts in a storm, and formats their progress as text. */
+import { NO_BOTTLENECK } from '@quarry/summaries';
 import type { BytesBySource, HostProgress, Savings } from '@quarry/summaries';
-import { counted, formatElapsed, formatPercent, withShortPeers } from './format.ts';
+import { counted, formatBytes, formatCount, formatElapsed, formatPercent, withShortPeers } from './format.ts';
 
 export const SOURCES: readonly { readonly source: keyof BytesBySource; readonly name: string }[] = [
   { source: 'local', name: 'local disk' },
@@ -51,23 +52,34 @@ export function slowestFirst(hosts: readonly HostProgress[]): readonly HostProgr
 
 /** Describes a host's progress, such as `41% done, about 12 s left`. */
 export function stateText(host: HostProgress): string {
-  const { downloads, elapsedMs, etaMs } = host;
+  const { downloads } = host;
   const failed = `${counted(downloads.failed, 'download')} failed`;
   if (!isRunning(host)) return downloads.failed > 0 ? failed : doneText(host);
-  const time =
-    etaMs === null
-      ? ` after ${formatElapsed(elapsedMs)}`
-      : `, about ${formatElapsed(Math.ceil(etaMs / 1000) * 1000)} left`;
-  return `${formatPercent(progressOf(host))} done${time}${downloads.failed > 0 ? `, ${failed}` : ''}`;
+  return downloads.failed > 0 ? `${runningText(host)}, ${failed}` : runningText(host);
+}
+
+function runningText(host: HostProgress): string {
+  const { bytesBySource, elapsedMs, etaMs } = host;
+  const receivedBytes = sumOf(bytesBySource);
+  const after = `after ${formatElapsed(elapsedMs)}`;
+  if (receivedBytes === 0) return `no data ${after}`;
+  // Nothing is known to be missing while a download is locating its image or writing its file.
+  if (progressOf(host) === 1) return `${formatBytes(receivedBytes)} received, still running ${after}`;
+  const done = `${formatPercent(progressOf(host))} done`;
+  if (etaMs === null) return `${done} ${after}`;
+  return `${done}, about ${formatElapsed(Math.max(1, Math.ceil(etaMs / 1000)) * 1000)} left`;
 }
 
 /** For multiple downloads, the elapsed time includes the pauses between them. */
 function doneText({ downloads: { done }, elapsedMs }: HostProgress): string {
-  return done > 1 ? `${done} downloads within ${formatElapsed(elapsedMs)}` : `took ${formatElapsed(elapsedMs)}`;
+  const time = formatElapsed(elapsedMs);
+  if (done === 0) return `canceled after ${time}`;
+  return done === 1 ? `took ${time}` : `${formatCount(done)} downloads within ${time}`;
 }
 
-export function causeText({ cause }: HostProgress): string {
-  return cause === '' ? 'unknown' : withShortPeers(cause);
+/** Returns what delayed the host or made a download fail. Undefined if nothing did, or if that is not known yet. */
+export function causeOf({ cause }: HostProgress): string | undefined {
+  return cause === '' || cause === NO_BOTTLENECK ? undefined : withShortPeers(cause).replace(/\.$/, '');
 }
 
 /** Returns the bytes that would be read from the Glance store without Quarry. */

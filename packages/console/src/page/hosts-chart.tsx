@@ -3,7 +3,7 @@ import type { ComponentChildren, VNode } from 'preact';
 import type { HostProgress } from '@quarry/summaries';
 import { Canvas, cssColor, Legend } from './chart.tsx';
 import { counted, formatBytes, formatCount, formatElapsed } from './format.ts';
-import { causeText, isRunning, progressOf, SOURCES, sourcesText, stateText, sumOf } from './host-progress.ts';
+import { causeOf, isRunning, progressOf, SOURCES, sourcesText, stateText, sumOf } from './host-progress.ts';
 
 /** Up to this many hosts are drawn as labeled rows. Larger clusters are drawn as columns. */
 const MAX_ROWS = 12;
@@ -51,7 +51,7 @@ export function HostsChart(props: { hosts: readonly HostProgress[]; children?: C
               <p class="heading">
                 <b>{host.host}</b> <span class={host.downloads.failed > 0 ? 'failed' : 'quiet'}>{stateText(host)}</span>
               </p>
-              {causeText(host)}
+              {causeOf(host)}
             </li>
           ))}
         </ol>
@@ -69,11 +69,13 @@ function partsOf(host: HostProgress): readonly number[] {
 
 function tooltipOf(host: HostProgress): string[] {
   const { downloads, totalBytes, bytesBySource } = host;
+  const count = downloads.running + downloads.done + downloads.failed;
+  const cause = causeOf(host);
   return [
-    `${counted(downloads.running + downloads.done + downloads.failed, 'download')}, ${formatBytes(totalBytes)}`,
+    count === 0 ? '' : `${counted(count, 'download')}, ${formatBytes(totalBytes)}`,
     stateText(host),
     sourcesText(bytesBySource),
-    `Main cause: ${causeText(host)}`,
+    cause === undefined ? '' : `Main cause: ${cause}`,
   ].filter((line) => line !== '');
 }
 

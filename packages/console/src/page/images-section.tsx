@@ -93,7 +93,8 @@ export function ImagesSection(): VNode {
   );
   const [chosen, setChosen] = useState<Row>();
   // Keep showing a deleted image, so that the result of the deletion stays visible.
-  const image = chosen && (rows.find((row) => row.image === chosen.image) ?? { ...chosen, cachedOn: [], prefetch: undefined });
+  const image =
+    chosen && (rows.find((row) => row.image === chosen.image) ?? { ...chosen, cachedOn: [], prefetch: undefined });
   return (
     <QueryContent query={query} what="the images">
       {() => (

@@ -39,7 +39,9 @@ function Dashboard({ overview }: { overview: Overview }): VNode {
   const use = ceiling ? [utilizationText(sent, ceiling), `${ceiling.name}: ${formatRate(ceiling.bytesPerSecond)}`] : [];
   const need = ceiling && delivered > 0 ? [utilizationText(delivered, ceiling, 'the')] : [];
   const saving =
-    delivered > sent ? `Quarry saves ${formatPercent(1 - sent / delivered)} of it` : 'data received by hosts';
+    delivered > sent
+      ? `Quarry saves ${formatPercent(1 - sent / delivered)} of it`
+      : 'requested images, excluding prefetches';
   return (
     <div class="dashboard">
       <VerdictCard

@@ -4,7 +4,7 @@
  */
 import type { ChartConfiguration } from 'chart.js';
 import type { VNode } from 'preact';
-import { summaryPaths } from '@quarry/summaries';
+import { readyText, summaryPaths, unreadyText } from '@quarry/summaries';
 import type { Overview, ShelvedHistory, ShelvedSample, ShelvedSummary } from '@quarry/summaries';
 import { Canvas, cssColor, Legend } from './chart.tsx';
 import { counted, formatBytes, formatCount, formatDateTime, formatRate } from './format.ts';
@@ -35,14 +35,13 @@ export function ShelvedSection(): VNode {
 }
 
 /** A one-line readiness summary, which also appears on the Overview page. */
-export function ShelvedLine({ snapshots, readySnapshots, storeBytes, caveat, reasons }: ShelvedSummary): VNode {
-  const tone = reasons.some(({ isWarning }) => isWarning) ? 'warning' : undefined;
+export function ShelvedLine(shelved: ShelvedSummary): VNode {
+  const tone = shelved.reasons.some(({ isWarning }) => isWarning) ? 'warning' : undefined;
+  const lead = shelved.snapshots === 0 ? 'This seeder does not know of any shelved snapshots' : readyText(shelved);
   return (
     <p>
-      <b class={tone}>{`${readySnapshots} of ${snapshots}`}</b> shelved instances can be unshelved now without reading
-      from the Glance store.
-      {readySnapshots < snapshots && ` The others would read ${formatBytes(storeBytes)}.`}
-      {caveat && ` ${caveat}.`}
+      <span class={tone}>{lead}.</span>
+      {[unreadyText(shelved, formatBytes), shelved.caveat].map((text) => text && ` ${text}.`)}
     </p>
   );
 }
@@ -51,18 +50,22 @@ function Dashboard({ shelved, atMs }: { shelved: ShelvedSummary; atMs: number })
   const { value: history } = useQuery<ShelvedHistory>(summaryPaths.shelvedHistory, HISTORY_EVERY_MS);
   const { recentSnapshots, readyRecentSnapshots } = shelved;
   const samples = [...(history?.samples ?? []).filter((sample) => sample.atMs < atMs), { ...shelved, atMs }];
-  const label = `Recent shelved snapshots over time. Currently ${readyRecentSnapshots} of ${recentSnapshots} are ready`;
+  const title =
+    recentSnapshots === 0
+      ? 'No recent snapshots'
+      : `${readyRecentSnapshots} of ${counted(recentSnapshots, 'recent snapshot')} ready`;
+  const label = `Recent shelved snapshots over time. ${title}`;
   return (
     <div class="dashboard">
-      <section class="card wide">
+      <section class={shelved.snapshots > 0 ? 'card wide' : 'card'}>
         <div class="heading">
-          <h3>{`${readyRecentSnapshots} of ${counted(recentSnapshots, 'recent snapshot')} ready`}</h3>
+          <h3>{title}</h3>
           <Legend items={[READY, UNREADY, STORE]} />
         </div>
         <ShelvedLine {...shelved} />
         <Canvas label={label} isTall configure={() => configure(samples, atMs, history?.everyMs ?? HOUR_MS)} />
       </section>
-      <Reasons {...shelved} />
+      {shelved.snapshots > 0 && <Reasons {...shelved} />}
     </div>
   );
 }
@@ -70,16 +73,19 @@ function Dashboard({ shelved, atMs }: { shelved: ShelvedSummary; atMs: number })
 function Reasons({ reasons, backgroundReads }: ShelvedSummary): VNode {
   return (
     <section class="card side">
-      <h3>Why snapshots are not ready</h3>
+      <h3>{reasons.length === 0 ? 'Readiness' : 'Why snapshots are not ready'}</h3>
       {reasons.length === 0 ? (
-        <p class="empty">No snapshot depends on the Glance store.</p>
+        <p class="empty">Every snapshot is ready.</p>
       ) : (
         <ul>
           {reasons.map(({ reason, snapshots, storeBytes, isWarning, message, fix }) => (
             <li key={reason}>
               <p class="heading">
                 <b class={isWarning ? 'warning' : undefined}>{isWarning ? `! ${reason}` : reason}</b>
-                <span class="quiet">{`${counted(snapshots, 'snapshot')}, ${formatBytes(storeBytes)}`}</span>
+                <span class="quiet">
+                  {counted(snapshots, 'snapshot')}
+                  {storeBytes > 0 && `, ${formatBytes(storeBytes)}`}
+                </span>
               </p>
               {message} {fix}
             </li>

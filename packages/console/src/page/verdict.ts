@@ -71,8 +71,12 @@ export function currentVerdict(origin: OriginTraffic, hosts: readonly HostProgre
     return { kind: 'idle', headline: 'The store is not a bottleneck now', reason: 'no host is downloading' };
   const { sent, delivered } = ratesNow(origin, hosts);
   const verdict = verdictOf(origin, sent, running, false);
+  if (running.length === 0 && verdict.kind === 'unsure')
+    return { kind: 'idle', headline: 'No host is waiting for the store', reason: `it is sending ${formatRate(sent)}` };
+  // Prefetches and replication between hosts appear in neither rate, but only a host that receives data has an ETA.
+  const isFlowing = sent + delivered > 0 || running.some(({ etaMs }) => etaMs !== null);
   // A paused or broken store also has an idle link, so zero traffic does not rule it out as the bottleneck.
-  if (verdict.kind === 'free' && sent + delivered === 0)
+  if (verdict.kind === 'free' && !isFlowing)
     return {
       kind: 'unsure',
       headline: 'No data is flowing',
@@ -104,19 +108,23 @@ export function loadTestVerdict(origin: OriginTraffic, hosts: readonly HostProgr
 function verdictOf(origin: OriginTraffic, rate: number, hosts: readonly HostProgress[], isPast: boolean): Verdict {
   const [is, sends, wait] = isPast ? ['was', 'on average it sent', 'waited'] : ['is', 'it is sending', 'wait'];
   const ceiling = ceilingOf(origin, rate);
-  const sent = `${sends} ${formatRate(rate)}${ceiling ? `, ${utilizationText(rate, ceiling)}` : ''}`;
+  const use = ceiling ? `, ${utilizationText(rate, ceiling)}` : '';
+  const idle = isPast ? 'it sent nothing' : 'it is sending nothing';
+  const sent = rate === 0 ? idle : `${sends} ${formatRate(rate)}${use}`;
   if (ceiling && rate >= FULL * ceiling.bytesPerSecond)
     return { kind: 'full', headline: `The store ${is} the bottleneck`, reason: sent };
   // Slow disks or a busy seeder can make hosts wait for the store even though its link is not saturated.
   const waiting = hosts.filter(({ bottleneck }) => bottleneck === 'store').length;
   if (2 * waiting > hosts.length) {
-    const reason = `${sent}, and downloads on ${waiting} of ${counted(hosts.length, 'host')} mostly ${wait} for it`;
+    const where =
+      waiting === hosts.length ? counted(waiting, 'host') : `${waiting} of ${counted(hosts.length, 'host')}`;
+    const reason = `${sent}, and downloads on ${where} mostly ${wait} for it`;
     return { kind: 'unsure', headline: `The store may ${isPast ? 'have been' : 'be'} the bottleneck`, reason };
   }
-  if (ceiling) return { kind: 'free', headline: `The store ${is} not the bottleneck`, reason: sent };
+  if (ceiling || rate === 0) return { kind: 'free', headline: `The store ${is} not the bottleneck`, reason: sent };
   const others = hosts.filter(({ bottleneck }) => bottleneck === 'other').length;
   if (2 * others > hosts.length) {
-    const reason = `${sent}, and most hosts ${isPast ? 'did' : 'do'} not wait for it`;
+    const reason = `${sent}, and downloads mostly ${isPast ? 'did' : 'do'} not wait for it`;
     return { kind: 'free', headline: `The store ${is} probably not the bottleneck`, reason };
   }
   return {

@@ -1,7 +1,8 @@
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
+import { NO_BOTTLENECK } from '@quarry/summaries';
 import type { HostProgress, OriginTraffic } from '@quarry/summaries';
-import { savedBytes, slowestFirst, stateText } from '../../src/page/host-progress.ts';
+import { causeOf, savedBytes, slowestFirst, stateText } from '../../src/page/host-progress.ts';
 import { currentVerdict, loadTestVerdict } from '../../src/page/verdict.ts';
 
 const host = (more: Partial<HostProgress> = {}): HostProgress => ({
@@ -32,9 +33,9 @@ describe('the bottleneck verdict', () => {
     [95, 1000, 100, undefined, 'The store is the bottleneck', '95% of its link'],
     [40, 100, null, 'other', 'The store is not the bottleneck', '40% of its limit'],
     [300, 100, 1000, undefined, 'The store is not the bottleneck', '30% of its link'],
-    [40, 100, null, 'store', 'The store may be the bottleneck', '1 of 1 host'],
-    [0, 100, null, 'store', 'The store may be the bottleneck', '1 of 1 host'],
-    [40, null, null, 'store', 'The store may be the bottleneck', '1 of 1 host'],
+    [40, 100, null, 'store', 'The store may be the bottleneck', 'on 1 host mostly'],
+    [0, 100, null, 'store', 'The store may be the bottleneck', 'on 1 host mostly'],
+    [40, null, null, 'store', 'The store may be the bottleneck', 'on 1 host mostly'],
     [40, null, null, 'other', 'The store is probably not the bottleneck', 'do not wait'],
     [0, 100, null, undefined, 'No data is flowing', 'is sending nothing'],
     [40, null, null, undefined, 'Inconclusive', 'no limit'],
@@ -55,6 +56,19 @@ describe('the bottleneck verdict', () => {
     expect(currentVerdict(store(steady(100), 100), []).kind).toBe('full');
   });
 
+  test('does not claim that no data is flowing while hosts prefetch from each other', () => {
+    for (const limit of [100, null])
+      expect(currentVerdict(store(steady(0), limit), [host({ etaMs: 5000 })])).toEqual({
+        kind: 'free',
+        headline: 'The store is not the bottleneck',
+        reason: 'it is sending nothing',
+      });
+  });
+
+  test('is not inconclusive while a seeder reads in the background and no host is downloading', () => {
+    expect(currentVerdict(store(steady(40), null), [ended()]).headline).toBe('No host is waiting for the store');
+  });
+
   test("reports idle when nothing is downloading, and gives no verdict on the store from a single node's data", () => {
     expect(currentVerdict(store([...steady(100), 0], 100), [ended()]).kind).toBe('idle');
     expect(currentVerdict(store(steady(1), 100), [host()], false).headline).toBe('This host is downloading');
@@ -73,16 +87,24 @@ describe('the bottleneck verdict', () => {
     const rate = fc.option(fc.nat(1000));
     const hosts = fc.array(
       fc.record({ elapsedMs: fc.nat(1e6), bottleneck: fc.constantFrom('store', 'other', undefined) }).map(host),
-      { minLength: 1 },
     );
     fc.assert(
-      fc.property(fc.nat(1000), fc.nat(30), rate, rate, hosts, (sent, seconds, limit, link, some) => {
-        for (const verdictOf of [currentVerdict, loadTestVerdict]) {
-          const { kind, headline, reason } = verdictOf(store(steady(sent, seconds), limit, link), some);
-          expect(headline + reason).not.toMatch(/NaN|Infinity|undefined|null/);
-          if (link && sent >= link && seconds > 0) expect(kind).toBe('full');
-        }
-      }),
+      fc.property(
+        fc.oneof(fc.constant(0), fc.nat(1000)),
+        fc.nat(30),
+        rate,
+        rate,
+        hosts,
+        (sent, seconds, limit, link, some) => {
+          for (const verdictOf of [currentVerdict, loadTestVerdict]) {
+            const { kind, headline, reason } = verdictOf(store(steady(sent, seconds), limit, link), some);
+            expect(headline + reason).not.toMatch(
+              /NaN|Infinity|undefined|null|\b0\sB|\b1 hosts|\b0 hosts|\b(\d+) of \1 host/,
+            );
+            if (link && sent >= link && seconds > 0) expect(kind).toBe('full');
+          }
+        },
+      ),
     );
   });
 });
@@ -106,6 +128,38 @@ test('ranks the host that will finish last as the slowest, not one that has just
   expect(hosts.map(stateText)[4]).toBe('1 download failed');
   const several = hosts.map((one) => stateText({ ...one, downloads: { running: 0, done: 3, failed: 0 } }));
   expect(several[0]).toMatch(/^3 downloads within /);
+});
+
+test("describes a host's progress without contradictions, whatever is known about its downloads", () => {
+  const amount = fc.oneof(fc.nat(2), fc.nat(1e9));
+  const count = fc.nat(2);
+  const hosts = fc.record({
+    downloads: fc.record({ running: count, done: count, failed: count }),
+    totalBytes: amount,
+    bytesBySource: fc.record({ local: fc.constant(0), peer: amount, seeder: fc.constant(0), origin: fc.nat(1) }),
+    elapsedMs: amount,
+    etaMs: fc.option(amount),
+  });
+  fc.assert(
+    fc.property(hosts.map(host), (one) => {
+      const { running, done, failed } = one.downloads;
+      const text = stateText(one);
+      expect(text).not.toMatch(/NaN|Infinity|undefined|null|^(0|100)% done|about 0|\b0\sB|\b[01] downloads/);
+      expect(text.includes('failed')).toBe(failed > 0);
+      expect(/took|within/.test(text)).toBe(running === 0 && failed === 0 && done > 0);
+    }),
+    { numRuns: 1000 },
+  );
+});
+
+test('gives no cause for a host that nothing delayed, or whose cause is not known yet', () => {
+  const causes = ['', NO_BOTTLENECK, 'slow peers', 'the disk is full.'];
+  expect(causes.map((cause) => causeOf(host({ cause })))).toEqual([
+    undefined,
+    undefined,
+    'slow peers',
+    'the disk is full',
+  ]);
 });
 
 test('splits the avoided store reads into non-negative savings from sharing and compression', () => {

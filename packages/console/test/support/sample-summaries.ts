@@ -167,10 +167,13 @@ export function sampleImages(count: number): readonly ImageListing[] {
 export function sampleDistribution({ members }: ClusterSummary, listed: readonly ImageListing[]): ImageDistribution {
   const hosts = members
     .filter(({ role }) => role === 'node')
-    .map(({ host, zone, state }) => ({ name: host, zone, state: state === 'silent' ? 'offline' : 'reporting' }) as const);
+    .map(
+      ({ host, zone, state }) => ({ name: host, zone, state: state === 'silent' ? 'offline' : 'reporting' }) as const,
+    );
   const reporting = hosts.flatMap(({ state }, index) => (state === 'reporting' ? index : []));
   const images = listed.slice(0, 3500).map(({ image, dedupScope }, index) => {
-    if (dedupScope !== 'public' || index >= 270) return { image, cachedOn: reporting.slice(index % 50, (index % 50) + 2) };
+    if (dedupScope !== 'public' || index >= 270)
+      return { image, cachedOn: reporting.slice(index % 50, (index % 50) + 2) };
     const unfinished = index < 27 ? reporting.slice(0, 2) : [];
     const cachedOn = reporting.slice(unfinished.length);
     const prefetch = {

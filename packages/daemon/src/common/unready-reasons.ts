@@ -4,7 +4,7 @@
  */
 import type { Readiness, SnapshotForecast, UnreadyReason } from '@quarry/pins';
 import { counted, formatBytes } from '@quarry/runtime';
-import type { Finding, ShelvedSummary, UnreadySummary } from '@quarry/summaries';
+import type { Finding, ReadinessCounts, ShelvedSummary, UnreadySummary } from '@quarry/summaries';
 
 export const SHELVED_CHECK = 'shelved';
 
@@ -84,14 +84,23 @@ export function reasonOf({ unready, isRecent }: SnapshotForecast): UnreadyReason
   return isRecent ? unready.reason : 'old';
 }
 
+/** Counts the snapshots by where an unshelve would read them from. */
+export function countReadiness(forecasts: readonly SnapshotForecast[]): ReadinessCounts {
+  const unready = forecasts.filter((forecast) => forecast.unready);
+  return {
+    snapshots: forecasts.length,
+    readySnapshots: forecasts.length - unready.length,
+    seederSnapshots: unready.filter(({ storeBytes }) => storeBytes === 0).length,
+    storeBytes: unready.reduce((sum, { storeBytes }) => sum + storeBytes, 0),
+  };
+}
+
 /** Aggregates the per-snapshot forecasts, of which a cloud can have thousands, into totals. */
 export function summarizeReadiness(readiness: Readiness): ShelvedSummary {
-  const { snapshots, readySnapshots, storeBytes, caveat, forecasts, backgroundReads } = readiness;
+  const { caveat, forecasts, backgroundReads } = readiness;
   const recent = forecasts.filter(({ isRecent }) => isRecent);
   return {
-    snapshots,
-    readySnapshots,
-    storeBytes,
+    ...countReadiness(forecasts),
     caveat,
     recentSnapshots: recent.length,
     readyRecentSnapshots: recent.filter(({ unready }) => !unready).length,
@@ -132,7 +141,7 @@ function exampleOf(group: readonly SnapshotForecast[]): string {
 /** Formats each reason as a line with its totals, followed by an indented line with the fix. */
 export function reasonLines(reasons: readonly UnreadySummary[]): string[] {
   return reasons.flatMap(({ reason, snapshots, storeBytes, message, fix }) => [
-    `${snapshots} ${reason} (${formatBytes(storeBytes)}): ${message}`,
+    `${snapshots} ${reason}${storeBytes > 0 ? ` (${formatBytes(storeBytes)})` : ''}: ${message}`,
     `  ${fix}`,
   ]);
 }

@@ -1,6 +1,7 @@
 /** Pure functions that turn a download record into a human-readable explanation. */
 import { isSuccess, receivedOf, totalOf } from '@quarry/content';
 import { counted, formatBytes } from '@quarry/runtime';
+import { NO_BOTTLENECK } from '@quarry/summaries';
 import type { Bottleneck, DownloadExplanation, DownloadSummary } from '@quarry/summaries';
 import type { Cause } from './attribute-time.ts';
 import { isFailure, type DownloadRecord, type PeerUse } from './download-record.ts';
@@ -171,7 +172,7 @@ function mainCause(record: DownloadRecord): MainCause {
   const rate = (1000 * bytesOf(record)) / Math.max(1, record.durationMs);
   // On a fast link, even a fast download can be CPU-bound, which is worth reporting.
   const isFast = rate >= FAST_BYTES_PER_SECOND && !(isOther && most[0] === 'cpu');
-  if (!most || record.durationMs < FAST_MS || isFast) return { cause: 'no bottleneck', bottleneck: 'other' };
+  if (!most || record.durationMs < FAST_MS || isFast) return { cause: NO_BOTTLENECK, bottleneck: 'other' };
   const cause = most[0] as Cause;
   return { cause: causeText(record, cause), bottleneck: STORE_CAUSES.has(cause) ? 'store' : 'other' };
 }
@@ -243,7 +244,7 @@ function explanationLines(record: DownloadRecord, place: DownloadPlace): string[
     );
   const longest = Object.entries(waits)
     .sort((a, b) => b[1] - a[1])
-    .filter(([, ms]) => ms >= MIN_LISTED_FRACTION * durationMs)
+    .filter(([, ms]) => ms > 0 && ms >= MIN_LISTED_FRACTION * durationMs)
     .map(([name, ms]) => `${Math.round((100 * ms) / Math.max(1, durationMs))}% ${causeText(record, name as Cause)}`);
   if (longest.length > 0) words.push(`Time: ${longest.join('; ')}.`);
   const corruptPeer = corruptPeerOf(record);
@@ -271,9 +272,11 @@ function headline(record: DownloadRecord, { node }: DownloadPlace): string {
   }
   const size = formatBytes(bytesOf(record));
   const downloaded = `${image} (${size}) was downloaded to ${node} in ${time}.`;
-  return slowUnshelveReason(record)
-    ? downloaded
-    : `${downloaded} Main cause of the duration: ${mainCause(record).cause}.`;
+  if (slowUnshelveReason(record)) return downloaded;
+  const { cause } = mainCause(record);
+  return cause === NO_BOTTLENECK
+    ? `${downloaded} There was no bottleneck.`
+    : `${downloaded} Main cause of the duration: ${cause}.`;
 }
 
 function timeText(ms: number): string {

@@ -63,6 +63,12 @@ test('includes the wait for a seeder before the download in its duration and its
   expect(explained?.timeline.map(({ toMs }) => toMs)).toEqual([50_000, 52_000]);
 });
 
+test.each([0, 1, 499, 500, 9000])('names a main cause for a %i ms download only if it was slow', async (ms) => {
+  const [headline, ...rest] = explainDownload(await recordOf([received('12D3peer', 0, ms)], ms), place).words;
+  expect(headline).toMatch(ms < 500 ? /ms\. There was no bottleneck\.$/ : /Main cause of the duration: slow host/);
+  expect(rest.join(' ')).not.toMatch(/\b0%|NaN/);
+});
+
 test('reports a cause for a running download before any of its streams has finished', async () => {
   const clock = createVirtualClock();
   await clock.advance(9000);

@@ -105,7 +105,7 @@ export function createDownloadMeter({ clock, downloads, originBytes, onOriginByt
       if (!burst) return undefined;
       const { done, failed, cause, bottleneck, beganMs, endedMs } = burst;
       const bytesBySource = bytesOf(burst);
-      const missingBytes = sumOf(running, ({ totalBytes, doneBytes }) => (totalBytes ?? 0) - doneBytes);
+      const missingBytes = sumOf(running, ({ totalBytes, doneBytes }) => Math.max(0, (totalBytes ?? 0) - doneBytes));
       const elapsedMs = endedMs - beganMs;
       const averagePerMs = receivedOf(bytesBySource) / Math.max(1, elapsedMs);
       return {

@@ -29,7 +29,9 @@ export function serveDistribution(node: Node, listPins: (options: Abortable) => 
   const { signal } = lifecycle;
   if (disk.self.role !== 'seeder') {
     // The list includes private images, so it is provided only to seeders.
-    cluster.memberReports.provide(REPORT, async () => (await listCompleteImages(disk, { signal })).slice(0, MAX_IMAGES));
+    cluster.memberReports.provide(REPORT, async () =>
+      (await listCompleteImages(disk, { signal })).slice(0, MAX_IMAGES),
+    );
     return;
   }
   const collect = async (): Promise<ImageDistribution> => {

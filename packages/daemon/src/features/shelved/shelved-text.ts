@@ -1,7 +1,8 @@
 import type { SnapshotForecast } from '@quarry/pins';
-import { counted, formatBytes } from '@quarry/runtime';
+import { formatBytes } from '@quarry/runtime';
+import { readyText } from '@quarry/summaries';
 import { shortened, textTable, wrap } from '../../cli/terminal.ts';
-import { reasonLines, reasonOf, summarizeReasons } from '../../common/unready-reasons.ts';
+import { countReadiness, reasonLines, reasonOf, summarizeReasons } from '../../common/unready-reasons.ts';
 
 const WIDTH = 100;
 /** Tenants choose the names, and a single long name would widen every row. */
@@ -16,7 +17,7 @@ export function shelvedText(snapshots: readonly SnapshotForecast[], { listsAll }
   const table = textTable(['name', 'id', 'age', 'state', 'from store', 'detail'], rows);
   return [
     ...(rows.length > 0 ? [table, ''] : []),
-    `${snapshots.length - unready.length} of ${counted(snapshots.length, 'snapshot')} can be unshelved without reading from the Glance store.`,
+    `${readyText(countReadiness(snapshots))}.`,
     ...reasonLines(summarizeReasons(snapshots)).flatMap((line) => wrap(line, WIDTH)),
   ].join('\n');
 }

@@ -1,3 +1,4 @@
+import { readyText, unreadyText } from '@quarry/summaries';
 import type { HealthSummary } from '@quarry/summaries';
 import { counted, formatBytes, formatDuration, formatRate, moveToFront } from '@quarry/runtime';
 import { leavingLine } from '../../cli/leaving-line.ts';
@@ -81,11 +82,11 @@ function placeOf({ role, zone, uptimeMs, members }: DaemonStatus): string {
 
 function readinessLines({ readiness }: DaemonStatus): string[] {
   if (!readiness || readiness.snapshots === 0) return [];
-  const { snapshots, readySnapshots, recentSnapshots, readyRecentSnapshots, storeBytes, caveat } = readiness;
-  const ready = `${readySnapshots} of ${counted(snapshots, 'snapshot')} can be unshelved without reading from the Glance store`;
-  const lines = [readySnapshots === snapshots ? ready : `${ready}. The others would read ${formatBytes(storeBytes)}`];
+  const { snapshots, recentSnapshots, readyRecentSnapshots, caveat } = readiness;
+  const unready = unreadyText(readiness, formatBytes);
+  const lines = [unready ? `${readyText(readiness)}. ${unready}` : readyText(readiness)];
   if (caveat) lines.push(caveat);
-  if (recentSnapshots < snapshots)
+  if (recentSnapshots > 0 && recentSnapshots < snapshots)
     lines.push(`Recent snapshots that are ready: ${readyRecentSnapshots} of ${recentSnapshots}`);
   lines.push(...reasonLines(readiness.reasons));
   const { bytes, bytesPerSecond } = readiness.backgroundReads;

@@ -198,3 +198,15 @@ test.each([1, 5, 15])(
     expect(meter.progress()?.etaMs).toBeCloseTo((20 + pause) * 1000);
   },
 );
+
+test('a download of unknown size never makes the total smaller than what has been received', async () => {
+  const clock = createVirtualClock();
+  const downloads = createDownloadTable({ clock });
+  const progress = () => ({ peer: 0, seeder: 0, origin: 1000 * clock.now(), missingBytes: 0 });
+  downloads.begin({ image: 'one', via: 'gateway' }).follow({ progress });
+  const originBytes = () => ({ sentBytes: 0, plainSentBytes: 0 });
+  const meter = createDownloadMeter({ clock, downloads, originBytes, onOriginBytes() {} });
+  await clock.advance(1000);
+  meter.sample();
+  expect(meter.progress()).toMatchObject({ totalBytes: progress().origin, etaMs: null });
+});
