@@ -177,6 +177,12 @@ describeWithChromium('the console', () => {
       });
     });
 
+    test("does not count data from a seeder as saved on a node's own overview", async () => {
+      await open({ url: String((await runJson('other', 'console')).address) }, async (page) => {
+        expect(await page.locator('h3', { hasText: 'Saved this week:' }).innerText()).toBe('Saved this week: 0%');
+      });
+    });
+
     test('allows a token with the control role to set a limit, but not a token with the read role', async () => {
       await open({ url: urls.read }, async (page) => {
         await show(page, 'limits');

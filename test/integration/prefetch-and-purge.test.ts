@@ -26,9 +26,11 @@ const presentBytes = async (member: Member): Promise<number> =>
 const sentBytes = async (): Promise<number> =>
   Number(/^quarry_sent_uncompressed_bytes_total (\d+)/m.exec(await seeder.client.call(showMetrics))?.[1] ?? Number.NaN);
 /** Returns the zones of the hosts that have fully cached each image, as the console sees them. */
-async function zonesByImage(member: Member): Promise<Record<string, readonly (string | undefined)[]>> {
+async function zonesByImage(member: Member): Promise<Record<string, readonly string[]>> {
   const { hosts, images } = await member.client.call(showDistribution);
-  return Object.fromEntries(images.map(({ image, cachedOn }) => [image, cachedOn.map((at) => hosts[at]?.zone).sort()]));
+  return Object.fromEntries(
+    images.map(({ image, cachedOn }) => [image, cachedOn.map((at) => hosts[at]?.zone ?? '').sort()]),
+  );
 }
 
 beforeAll(async () => {

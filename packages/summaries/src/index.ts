@@ -182,7 +182,7 @@ const PURPOSES: Readonly<Record<DownloadVia, string>> = {
   base: 'base file',
   lazy: 'lazy base file',
   unshelve: 'fast unshelve',
-  prefetch: 'replication',
+  prefetch: 'prefetch or replica',
   seed: 'signing',
   shelve: 'shelve',
 };

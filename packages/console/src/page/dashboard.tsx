@@ -56,6 +56,14 @@ export function SavedTile({ title, savings }: { title: string; savings: Savings 
   const baseline = baselineOf(savings);
   if (baseline === 0) return <Tile title={title} value="–" notes={['no image requested yet']} />;
   const { sharing, compression } = savedBytes(savings);
+  if (sharing + compression === 0)
+    return (
+      <Tile
+        title={`${title}: 0%`}
+        value={formatBytes(0)}
+        notes={['the store sent at least as much as was requested']}
+      />
+    );
   return (
     <Tile
       title={`${title}: ${formatPercent((sharing + compression) / baseline)}`}

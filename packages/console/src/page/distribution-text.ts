@@ -2,7 +2,7 @@
 import type { ComputeHost, DistributedImage, ImageDistribution, PrefetchSummary } from '@quarry/summaries';
 import { counted, formatCount, formatDateTime, withShortPeers } from './format.ts';
 
-const MAX_NAMES = 10;
+const MAX_NAMES = 6;
 const MAX_ZONES = 3;
 const MAX_FAILURES = 5;
 

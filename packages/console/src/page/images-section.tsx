@@ -158,7 +158,7 @@ function Image(props: { row: Row; hosts: readonly ComputeHost[] | undefined; ref
       change.run('/v1/purge', { what: image, isClusterWide }, `Deleted ${name} from ${where}.`);
   };
   return (
-    <section class="card" aria-label="Selected image">
+    <section class="card details" aria-label="Selected image">
       <h3>{name}</h3>
       <p>
         <code>{image}</code>

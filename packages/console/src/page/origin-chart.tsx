@@ -107,7 +107,12 @@ function configure(
           suggestedMax: Math.max(1, (1.05 * peakOf(lines)) / unit),
           grid,
           border: { display: false },
-          ticks: { color, maxTicksLimit: 6, callback: (y) => formatRate(Number(y) * unit).replace(/\.0+\b/, '') },
+          ticks: {
+            color,
+            maxTicksLimit: 6,
+            precision: 0,
+            callback: (y) => formatRate(Number(y) * unit).replace(/\.0+\b/, ''),
+          },
         },
       },
       plugins: {

@@ -38,10 +38,11 @@ function Dashboard({ overview }: { overview: Overview }): VNode {
   const startMs = overview.atMs - store.sentBytes.length * store.everyMs;
   const use = ceiling ? [utilizationText(sent, ceiling), `${ceiling.name}: ${formatRate(ceiling.bytesPerSecond)}`] : [];
   const need = ceiling && delivered > 0 ? [utilizationText(delivered, ceiling, 'the')] : [];
-  const saving =
-    delivered > sent
-      ? `Quarry saves ${formatPercent(1 - sent / delivered)} of it`
-      : 'requested images, excluding prefetches';
+  // A node cannot tell how much a seeder read for it, and a tiny difference is only rounding in the samples.
+  const isSaving = isWholeCluster && sent < 0.99 * delivered;
+  const saving = isSaving
+    ? `Quarry saves ${formatPercent(1 - sent / delivered)} of it`
+    : 'requested images, excluding prefetches';
   return (
     <div class="dashboard">
       <VerdictCard
@@ -52,7 +53,7 @@ function Dashboard({ overview }: { overview: Overview }): VNode {
         {overview.shelved && overview.shelved.snapshots > 0 && <ShelvedLine {...overview.shelved} />}
       </VerdictCard>
       <Tile
-        title={isWholeCluster ? 'Store throughput' : 'Store throughput to this host'}
+        title={isWholeCluster ? 'Store throughput' : 'Store reads by this host'}
         value={formatRate(sent)}
         notes={ceiling ? use : ['no limit, link speed unknown']}
       />

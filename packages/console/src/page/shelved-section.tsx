@@ -164,7 +164,7 @@ function configure(samples: readonly ShelvedSample[], endMs: number, everyMs: nu
           ...axis,
           position: 'right',
           grid: { display: false },
-          ticks: { color, maxTicksLimit: 6, callback: bytesText },
+          ticks: { color, maxTicksLimit: 6, precision: 0, callback: bytesText },
         },
       },
       plugins: {

@@ -63,7 +63,8 @@ export function utilizationText(
 export function currentVerdict(origin: OriginTraffic, hosts: readonly HostProgress[], isWholeCluster = true): Verdict {
   const running = hosts.filter(isRunning);
   if (!isWholeCluster) {
-    const reason = 'a single host cannot tell whether the store is the bottleneck';
+    const count = running.reduce((sum, { downloads }) => sum + downloads.running, 0);
+    const reason = count > 0 ? `${counted(count, 'download')} in progress` : 'it is waiting for requests';
     return { kind: 'idle', headline: `This host is ${running.length > 0 ? '' : 'not '}downloading`, reason };
   }
   // Check the traffic too, because a seeder can read from Glance while no host is downloading.

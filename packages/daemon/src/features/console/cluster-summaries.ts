@@ -12,7 +12,7 @@ import type { Cluster } from '../../node/open-cluster.ts';
 import type { Base } from '../../node/base.ts';
 import type { Disk } from '../../node/open-disk.ts';
 import type { OperatorState } from '../../operator/operator-state.ts';
-import { makeOverview } from './make-overview.ts';
+import { makeOverview, withOwnSavings } from './make-overview.ts';
 import { mayShowCluster } from './open-reports.ts';
 import type { KnownHost, ReportTable } from './report-table.ts';
 import type { ReportedHosts } from './summaries.ts';
@@ -68,7 +68,8 @@ export function createClusterSummaries(
       if (isTracker()) return overview;
       const tracker = cluster.trackerSummary();
       const where = `For the whole cluster, run "quarry console" on ${tracker && !tracker.isFallback ? tracker.host : 'a seeder'}.`;
-      return { ...overview, onlyThisHost: `These statistics cover this host only. ${where}` };
+      const own = self.role === 'node' ? withOwnSavings(overview) : overview;
+      return { ...own, onlyThisHost: `These statistics cover this host only. ${where}` };
     },
     hosts() {
       const now = facts();

@@ -54,6 +54,19 @@ export function makeOverview(facts: OverviewFacts): Overview {
   };
 }
 
+/**
+ * Corrects the savings in a node's overview of itself. Seeders report the data that they send, so without their
+ * reports, everything that the node received from them would count as saved. The result matches `quarry status`.
+ */
+export function withOwnSavings(overview: Overview): Overview {
+  const own = ({ bytesBySource }: Savings): Savings => ({
+    bytesBySource,
+    sentBytes: bytesBySource.seeder + bytesBySource.origin,
+  });
+  const { saved } = overview;
+  return { ...overview, saved: saved && { today: own(saved.today), week: own(saved.week) } };
+}
+
 function totalsOf(hosts: readonly KnownHost[], wallMs: number, days: number) {
   const first = dayOf(wallMs) - days + 1;
   return sumDays(hosts.flatMap((host) => host.days.filter(({ day }) => day >= first)));

@@ -1,7 +1,3 @@
-/**
- * Collects the prefetches and cached images of all compute hosts for the console. The hosts are queried rather than the
- * tracker, which knows only complete segments and would miss an image that shares part of a segment with another.
- */
 import type { PeerId } from '@quarry/content';
 import { createLifecycle, errorCode } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
@@ -10,8 +6,9 @@ import * as v from 'valibot';
 import { requestFromEach } from '../../common/timeouts.ts';
 import { listCompleteImages } from '../../images/list-images.ts';
 import type { Node } from '../../node/node.ts';
-import { showDistribution } from './api.ts';
+import { showDistribution, showPins } from './api.ts';
 import type { PinsReport } from './api.ts';
+import { listPins } from './list-pins.ts';
 import { makeDistribution } from './make-distribution.ts';
 import { reuseResult } from './reuse-result.ts';
 
@@ -20,7 +17,19 @@ const REPORT = 'complete-images';
 const MAX_IMAGES = 16_384;
 const reportSchema = v.pipe(v.array(v.string()), v.maxLength(MAX_IMAGES));
 
-export function serveDistribution(node: Node, listPins: (options: Abortable) => Promise<PinsReport>): void {
+export function connectPins(node: Node): void {
+  const { base, disk, cluster, images } = node;
+  const { requestPins, labels } = images;
+  const listDeps = { clock: base.clock, self: disk.self, swarm: cluster.swarm, requestPins, labels };
+  node.serve(showPins, ({ signal }) => listPins(listDeps, { signal }));
+  serveDistribution(node, (options) => listPins(listDeps, options));
+}
+
+/**
+ * Collects the prefetches and cached images of all compute hosts for the console. The hosts are queried rather than the
+ * tracker, which knows only complete segments and would miss an image that shares part of a segment with another.
+ */
+function serveDistribution(node: Node, listAllPins: (options: Abortable) => Promise<PinsReport>): void {
   const { base, disk, cluster } = node;
   const { clock, logger } = base;
   const { swarm } = cluster;
@@ -52,7 +61,7 @@ export function serveDistribution(node: Node, listPins: (options: Abortable) => 
       logger.debug('a host did not report its cached images', { peer, code: errorCode(error) });
     const connected = hosts.flatMap(({ peer, isConnected }) => (isConnected ? peer : []));
     const [pins] = await Promise.all([
-      listPins({ signal }),
+      listAllPins({ signal }),
       requestFromEach(connected, { clock, signal }, listImages, logMiss),
     ]);
     return makeDistribution({ atMs, hosts, cached, ...pins });
