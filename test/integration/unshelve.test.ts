@@ -244,7 +244,7 @@ describeWithOpenStack('disk preparation for an unshelve', () => {
     await expectSlow(snapshot, 'not-ready', 'a seeder read it from the Glance store');
     // The seeder read the snapshot during Nova's metadata request, which precedes the download.
     const { timeline } = await here.client.call(explainFetch, { rest: snapshot });
-    expect(timeline[0]).toMatchObject({ fromMs: 0, cause: 'waiting for the seeder', bytes: 0 });
+    expect(timeline[0]).toMatchObject({ fromMs: 0, what: 'waiting for the seeder', bytes: 0 });
     await novaOn(here).delete(snapshot);
   });
 

@@ -114,8 +114,11 @@ export function createDownloadTable(deps: DownloadTableDeps, saved: readonly Dow
     ...downloadsOf(watch),
     observe: maker.observe,
     running: () =>
-      Array.from(running, ({ bytes, rateMeter, seederWaitMs: _, ...download }) => ({
-        ...download,
+      Array.from(running, ({ fetch, image, via, beganAtMs, bytes, rateMeter }) => ({
+        fetch,
+        image,
+        via,
+        beganAtMs,
         ...place,
         ...rateMeter.measure(bytes()),
       })),
