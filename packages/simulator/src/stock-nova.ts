@@ -9,8 +9,9 @@ import { findBottleneck } from './world/find-bottleneck.ts';
 import { createTopology } from './world/topology.ts';
 
 /** The model is sped up to last about this long. It has no protocol delays, so this affects only its resolution. */
-const MODEL_MS = 5000;
-const SAMPLE_MS = 10;
+const MODEL_MS = 40_000;
+/** A multiple of the flow network's step, so that every sample covers the same number of steps. */
+const SAMPLE_MS = 40;
 
 /**
  * Simulates the storm without Quarry: each host downloads each of its images once and in full from the Glance store.
