@@ -2,16 +2,15 @@
  * Builds raw images that cannot reuse the chunks of their source image, either by running qemu-img or by rechunking a
  * raw file at different boundaries.
  */
-import { mkdir, mkdtemp, open, rm } from 'node:fs/promises';
+import { mkdir, mkdtemp, rm } from 'node:fs/promises';
 import { join } from 'node:path';
-import { rawImageRef, imageRef, SIGNATURE_BYTES } from '@quarry/content';
+import { rawImageRef, imageRef } from '@quarry/content';
 import type { Manifest, Origin } from '@quarry/content';
 import { dataBytesOf, ingestImage, openSparse, writeCachedImage } from '@quarry/image';
 import type { Compute, IngestDeps } from '@quarry/image';
-import { formatBytes } from '@quarry/runtime';
 import type { Abortable, Random } from '@quarry/runtime';
-import { inspectConverted, refusal } from './inspect-image.ts';
-import { convertImage, measureImage, requireQemuImg } from './qemu-img.ts';
+import { convertFile } from './convert-file.ts';
+import { requireQemuImg } from './qemu-img.ts';
 import type { SetQemuImgWarning } from './qemu-img.ts';
 import type { RawImageSource } from './share-chunks.ts';
 
@@ -39,9 +38,6 @@ export interface ConvertOptions extends Abortable {
   readonly reserve: (space: NeededSpace) => Promise<void>;
 }
 
-/** Guards against small files that expand to terabytes of data. Real images expand by a factor of 2 to 5. */
-const MAX_EXPANSION = 64;
-const ALWAYS_ALLOWED_BYTES = 64 * 2 ** 20;
 const RAW_NAME = imageRef('rawImage');
 
 /**
@@ -65,16 +61,14 @@ export async function convertRawImage(
     const rawPath = join(directory, RAW_NAME);
     await writeCachedImage({ ...deps, cache }, manifest, format === 'raw' ? rawPath : path, { signal });
     if (format !== 'raw') {
-      const dataBytes = await measureImage({ path, format }, { sourceBytes, signal, isNice });
-      if (dataBytes > ALWAYS_ALLOWED_BYTES + MAX_EXPANSION * sourceBytes)
-        throw refusal(`the image would expand from ${formatBytes(sourceBytes)} to ${formatBytes(dataBytes)}`);
-      await reserve({ temporaryBytes: dataBytes, cachedBytes: dataBytes });
-      await convertImage({ path, format }, rawPath, { dataBytes, clock: deps.clock, signal, isNice });
+      await convertFile({ path, format }, rawPath, {
+        sourceBytes,
+        reserve: (dataBytes) => reserve({ temporaryBytes: dataBytes, cachedBytes: dataBytes }),
+        clock: deps.clock,
+        signal,
+        isNice,
+      });
       await rm(path);
-      await using file = await open(rawPath);
-      const { buffer, bytesRead } = await file.read(Buffer.alloc(SIGNATURE_BYTES));
-      if (bytesRead === 0) throw refusal("the image's virtual disk is empty");
-      inspectConverted(buffer);
     }
     return await ingestRaw(deps, source, directory, { signal });
   } finally {
