@@ -73,7 +73,7 @@ function errorsPage(): string {
   )
     .filter((file) => !file.includes('/memory/'))
     .flatMap((file) => [
-      ...readFileSync(join(root, file), 'utf8').matchAll(/\/\*\* ((?:(?!\*\/).)+) \*\/\s+\| '([A-Z_]+)'/g),
+      ...readFileSync(join(root, file), 'utf8').matchAll(/\/\*\* ((?:(?!\*\/).)+) \*\/\s+(?:\| )?'([A-Z_]+)'/g),
     ])
     .map(([, meaning, code = '']) => {
       const exit = exitCodeFor(new CodedError(code, ''));

@@ -57,15 +57,6 @@ test('images lists a downloaded image, and explain shows the download and its pu
   expect(await on(node, 'explain', 'one.raw')).toMatch(/1.00 MiB from seeders.*Purpose: quarry fetch.*█/s);
 });
 
-test('scan estimates the cost of an unshelve storm', async () => {
-  const text = await textOf('scan', at('images'), '--storm', '10', '--hosts', '5');
-  expect(text).toMatch(/10 concurrent unshelves on 5 hosts.*without Quarry +10.0 MiB/s);
-});
-
-test('scan extrapolates to all images when it reads only a sample', async () => {
-  expect(await textOf('scan', at('images'), '--sample', '50%')).toMatch(/read 1 of 2 images.*all 2 images: .* unique/s);
-});
-
 test('prefetch rejects a host count that exceeds the cluster size', async () => {
   const refused = await cluster.run('prefetch', 'one.raw', '--hosts', '2', '--data', seeder.directory);
   expect(refused).toMatchObject({ code: 2, err: expect.stringContaining('--hosts is 2') });

@@ -62,7 +62,7 @@ describeWithOpenStack('credentials for a real Keystone', () => {
       OS_PASSWORD: 'secret',
       OS_PROJECT_NAME: 'service',
     };
-    await cloud.as(cloud.alice).createImage({ name: 'private', diskFormat: 'raw', bytes: new Uint8Array(1000) });
+    await cloud.as(cloud.alice).createImage({ name: 'web-shelved', diskFormat: 'raw', bytes: new Uint8Array(1000) });
   });
   afterAll(async () => {
     await cloud.stop();
@@ -96,7 +96,7 @@ describeWithOpenStack('credentials for a real Keystone', () => {
   test('authenticates a command with an openrc file and reads a private image', async () => {
     const origin = ['--origin', 'glance', '--origin-url', cloud.glance.url];
     const { out, err } = await runQuarry(['scan', '--json', ...origin, '--origin-credentials', await openrc(password)]);
-    expect(JSON.parse(out), err).toMatchObject({ readBytes: 1000 });
+    expect(JSON.parse(out), err).toMatchObject({ images: [{ imageBytes: 1000 }] });
   });
 
   test('reports an incorrect password as unauthorized without including the password in the error', async () => {

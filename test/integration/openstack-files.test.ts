@@ -93,5 +93,5 @@ test('a node does not publish a Glance file when it downloads from its own origi
 });
 
 test('"quarry scan" accepts Glance files', async () => {
-  expect((await cluster.run('scan', at('glance/images'))).code).toBe(0);
+  expect((await cluster.run('scan', await put('base.raw'), at('glance/images'))).code).toBe(0);
 });

@@ -3,13 +3,14 @@
 // tests share one site, and each uses its own images.
 import { mkdir, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import type { ScanReport } from '@quarry/dedup';
 import { createLifecycle } from '@quarry/runtime';
 import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest';
 import { evictPacks, listImages, searchAudit, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { eventOf } from '../../packages/daemon/src/control/read-audit.ts';
 import { createGlanceClient } from '../glance/glance-client.ts';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
-import type { Member } from './support/cluster.ts';
+import { runQuarry, type Member } from './support/cluster.ts';
 import { hasSigned } from './support/gateway-node.ts';
 import { startHoldingProxy, type HoldingProxy } from './support/holding-proxy.ts';
 import { changeDisk, createInstance, maxReplicaBytes, startPrivateBaseSite } from './support/private-base-site.ts';
@@ -132,6 +133,29 @@ describeWithOpenStack('a shelved snapshot', () => {
       expect(purged).toMatchObject({ code: 0, out: expect.stringMatching(`borrow chunks[^]*\\n  ${snapshot.id}\\n$`) });
       await withoutStoreReads([golden], () => expectUnshelves(b, snapshot));
     });
+  });
+
+  test.for([
+    ['community', 'compressed', ['qcow2']],
+    ['community', 'raw', ['compressed']],
+    ['shared', 'compressed', ['qcow2', 'compressed']],
+  ] as const)('is as large as `quarry scan` predicts: %s %s base, %j', async ([visibility, format, formats]) => {
+    const golden = await site.publish({ dataMiB: GOLDEN_MIB, format, visibility });
+    await site.boot(a, golden);
+    if (format !== 'raw') await until(() => site.seeder.hasRawImage(golden.id));
+    const snapshots: Snapshot[] = [];
+    for (const shelvedAs of formats) snapshots.push(await site.shelve(a, await createInstance(golden), shelvedAs));
+    const token = join(site.root, 'scan-token');
+    await writeFile(token, site.cloud.nova.token);
+    const origin = ['--origin', 'glance', '--origin-url', site.cloud.glance.url, '--origin-token-file', token];
+    const { out, err } = await runQuarry(['scan', '--json', ...origin, ...snapshots.map(({ id }) => id)]);
+    expect(err).toBe('');
+    const { images, sizing } = JSON.parse(out) as ScanReport;
+    for (const snapshot of snapshots) {
+      const predictedBytes = images.find(({ image }) => image === snapshot.id)?.storedBytes ?? 0;
+      expect(predictedBytes / (await site.awaitReady(snapshot))).toBeCloseTo(1, 1);
+    }
+    expect(sizing.baseImageBytes).toBe(GOLDEN_MIB * MIB);
   });
 
   describe('stays ready, while later snapshots no longer borrow,', () => {

@@ -1,88 +1,115 @@
 // Tests `quarry scan` as an operator runs it: without a daemon, a cluster key or a data directory.
+// private-base.test.ts compares its predictions with a running cluster.
+import { spawn } from 'node:child_process';
+import { randomUUID } from 'node:crypto';
+import { once } from 'node:events';
 import { mkdir, mkdtemp, readdir, rm, symlink, writeFile } from 'node:fs/promises';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import type { ScanReport } from '@quarry/dedup';
+import { runToEnd } from '@quarry/storm';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import type { StormEstimate } from '../../packages/dedup/src/scan/estimate-storm.ts';
-import type { ScanReport } from '../../packages/dedup/src/scan/scan-tally.ts';
+import { HANGING } from '../../packages/seeder/test/raw-images/fake-qemu-img.ts';
 import { makeImages } from '../../packages/storm/src/toolkit/images.ts';
-import type { GeneratedImage } from '../../packages/storm/src/toolkit/images.ts';
 import { uniqueBytes } from '../dedup/unique-chunks.ts';
 import { describeWithGlance } from '../glance/describe-with-glance.ts';
 import { startGlance } from '../glance/start-glance.ts';
 import type { Glance } from '../glance/start-glance.ts';
-import { runQuarry } from './support/cluster.ts';
+import { describeWith } from '../setup/describe-with.ts';
+import { daemonScript, runQuarry } from './support/cluster.ts';
+import { until } from './support/until.ts';
+
+const BASE = 'store/base.qcow2';
+const SNAPSHOTS = ['store/vm-01.qcow2', 'store/vm-02.qcow2', 'store/vm-03.qcow2'] as const;
 
 let dir = '';
-let images: readonly GeneratedImage[] = [];
+const at = (...path: string[]): string => join(dir, ...path);
 beforeAll(async () => {
   dir = await mkdtemp(join(tmpdir(), 'quarry-scan-test-'));
-  images = await makeImages({ dir: join(dir, 'store'), seed: 5, baseBytes: 2 ** 22, snapshots: 3 });
+  await makeImages({ dir: at('store'), seed: 5, baseBytes: 2 ** 22, snapshots: 3 });
+  await mkdir(at('temporary'));
 });
 afterAll(() => rm(dir, { recursive: true }));
 
-type Json = ScanReport & { readonly storm: StormEstimate | null };
+const inDirectory = (env: NodeJS.ProcessEnv = {}) => ({
+  cwd: dir,
+  env: { ...process.env, TMPDIR: 'temporary', ...env },
+});
 
-async function scan(...args: readonly string[]): Promise<Json> {
-  const outcome = await runQuarry(['scan', '--json', ...args]);
+async function scan(...args: readonly string[]): Promise<ScanReport> {
+  const outcome = await runQuarry(['scan', '--json', ...args], inDirectory());
   expect(outcome).toMatchObject({ code: 0, err: '' });
-  return JSON.parse(outcome.out) as Json;
+  return JSON.parse(outcome.out) as ScanReport;
+}
+
+/** Counts the bytes of an image that are not in the `held` images, independently of Quarry's code. */
+async function countBytes(image: string, ...held: readonly string[]): Promise<number> {
+  const heldPaths = held.map((path) => at(path));
+  return (await uniqueBytes(heldPaths, at(image), 'fixed-64k')).bytes;
+}
+
+function sizesOf({ images }: ScanReport): Record<string, string> {
+  return Object.fromEntries(images.map(({ name, role, storedBytes }) => [name, `${role}: ${storedBytes}`]));
 }
 
 describe('quarry scan', () => {
-  test('reports the exact bytes read from the store for a directory of qcow2 images', async () => {
-    const report = await scan(join(dir, 'store'), '--storm', '4', '--link', '1Gbit/s');
-    const paths = images.map(({ path }) => path);
-    const { bytes: unique } = await uniqueBytes([], paths, 'fixed-64k');
-    const bytes = images.reduce((sum, { sizeBytes }) => sum + sizeBytes, 0);
-    expect(report).toMatchObject({ readBytes: bytes, uniqueBytes: unique, fixedImages: 4 });
-    expect(report.storm?.today.storeBytes).toBe(bytes);
-    expect(report.storm?.cold.storeBytes).toBeCloseTo(unique, 0);
-    expect(await readdir(join(dir, 'store'))).toHaveLength(4); // the scan created no files
+  test('compares snapshots with the first file, or with --base, given relative paths or symbolic links', async () => {
+    const report = await scan(BASE, ...SNAPSHOTS);
+    const deltas = await Promise.all(SNAPSHOTS.map((path) => countBytes(path, BASE)));
+    expect(report.sizing).toEqual({
+      snapshots: 3,
+      deltaBytes: Math.round(deltas.reduce((sum, bytes) => sum + bytes) / 3),
+      deltaErrorBytes: 0,
+      baseImageBytes: await countBytes(BASE),
+    });
+    await symlink(at(BASE), at('latest.qcow2'));
+    expect((await scan('store', '--base', 'latest.qcow2')).sizing).toEqual(report.sizing);
+    expect(await readdir(at('store'))).toHaveLength(4); // the scan created no files
   });
 
-  test('counts the same unique bytes as a reference script for raw files with content-defined chunking', async () => {
-    const raw = await makeImages({ dir: join(dir, 'raw'), seed: 6, baseBytes: 2 ** 21, snapshots: 2, format: 'raw' });
-    const report = await scan(join(dir, 'raw'));
-    expect(report.fixedImages).toBe(0);
-    const paths = raw.map(({ path }) => path);
-    expect(report.uniqueBytes).toBe((await uniqueBytes([], paths, 'cdc-64k')).bytes);
-    expect(report.zeroBytes).toBeGreaterThan(0);
+  test('ends with the sizing values, the same scenario as --json, and the next step', async () => {
+    const { out } = await runQuarry(['scan', BASE, ...SNAPSHOTS], inDirectory());
+    expect(out).toMatch(/snapshots +3\n +delta +[\d.]+ KiB per replica, on average\n +base images +4.\d+ MiB in total/);
+    const [, toml = ''] = /For a scenario file:(.*)\nNext: .*docs\/load-harness.md.*\n$/s.exec(out) ?? [];
+    const [base, snapshot] = (await scan(BASE, ...SNAPSHOTS)).scenario.images;
+    expect(toml.trim().split(/\n+/)).toEqual([
+      '[[images]]',
+      'name = "base"',
+      'count = 1',
+      `size = "${base?.size}"`,
+      '[[images]]',
+      'name = "snapshot"',
+      'count = 3',
+      `size = "${snapshot?.size}"`,
+      'base = "base"',
+      `common = "${snapshot?.common}"`,
+      'state = "shelved"',
+    ]);
+    expect(out).not.toContain('too high');
   });
 
-  test('follows a symbolic link to an image', async () => {
-    const path = images[0]?.path ?? '';
-    await symlink(path, join(dir, 'latest.qcow2'));
-    const { readBytes, uniqueBytes: unique } = await scan(path);
-    expect(await scan(join(dir, 'latest.qcow2'))).toMatchObject({ readBytes, uniqueBytes: unique });
-  });
-
-  test('prints a human-readable table without revealing image contents', async () => {
-    const secret = 'secret-of-a-guest';
-    await mkdir(join(dir, 'plain'));
-    await writeFile(join(dir, 'plain', 'image.raw'), Buffer.from(secret.repeat(100)));
-    const outcome = await runQuarry(['scan', join(dir, 'plain')]);
-    expect(outcome).toMatchObject({ code: 0, err: '' });
-    expect(outcome.out).toContain('dedup');
-    expect(outcome.out).not.toContain(secret);
+  test('says that it read only a sample', async () => {
+    const { out } = await runQuarry(['scan', BASE, ...SNAPSHOTS, '--sample', '30%'], inDirectory());
+    expect(out).toMatch(/^Read 1 base image and 1 of 3 snapshots.*standard error.*count = 3/s);
   });
 
   test('limits its read rate to --rate', async () => {
-    const report = await scan(join(dir, 'store'), '--rate', '40MiB/s');
-    expect(report.images.read).toBe(4);
-    expect(report.readBytes / report.seconds).toBeLessThan(44 * 2 ** 20);
+    const { images, seconds } = await scan(BASE, ...SNAPSHOTS, '--rate', '40MiB/s');
+    expect(images).toHaveLength(4);
+    expect(images.reduce((sum, { imageBytes }) => sum + imageBytes, 0) / seconds).toBeLessThan(44 * 2 ** 20);
   });
 
   test.for([
-    [['scan'], 'specify image files or directories', 2],
-    [['scan', '/no/such/directory'], 'no such file or directory: /no/such/directory', 2],
-    [['scan', '.', '--sample', '0%'], '--sample is "0%"', 2],
-    [['scan', '.', '--hosts', '3'], '--storm', 2],
-    [['scan', '--origin', 'glance', '--origin-url', 'http://127.0.0.1:1'], 'Check that the server is running', 4],
+    [[], 'specify a base image file and its snapshots', 2],
+    [['/no/such/directory'], 'no such file or directory: /no/such/directory', 2],
+    [['store'], 'Specify one file with --base', 2],
+    [[BASE], 'no snapshot to compare', 2],
+    [['.', '--sample', '0%'], '--sample is "0%"', 2],
+    [['--origin', 'glance', '--origin-url', 'http://127.0.0.1:1'], 'Check that the server is running', 4],
   ] as const)('explains the error and exits non-zero for the arguments %s', async ([args, message, code]) => {
-    const outcome = await runQuarry(args);
+    const outcome = await runQuarry(['scan', ...args], inDirectory());
     expect(outcome.err).toContain(message);
     expect(outcome.code).toBe(code);
   });
@@ -104,42 +131,82 @@ describe('quarry scan', () => {
   });
 });
 
+describeWith(['qemu-utils'], 'quarry scan with a compressed base image', () => {
+  const args = ['scan', 'compressed.qcow2', SNAPSHOTS[0]];
+  const secret = 'secret-of-a-guest';
+  beforeAll(async () => {
+    await writeFile(at('secret.raw'), secret.repeat(2 ** 16));
+    await runToEnd(['qemu-img', 'convert', '-c', '-f', 'raw', '-O', 'qcow2', at('secret.raw'), at('compressed.qcow2')]);
+    await mkdir(at('hanging'));
+    await writeFile(at('hanging', 'qemu-img'), HANGING, { mode: 0o700 });
+  });
+
+  test('converts it without revealing its contents or leaving temporary files', async () => {
+    const { out, err } = await runQuarry(args, inDirectory());
+    expect(out).toMatch(/base images +1.06 MiB/);
+    expect(err).toBe('converting compressed.qcow2 to raw\n');
+    expect(out).not.toContain(secret);
+    expect(await readdir(at('temporary'))).toEqual([]);
+  });
+
+  test.for([
+    [{ PATH: '' }, 'Install qemu-utils'],
+    [{ TMPDIR: 'missing' }, 'Set TMPDIR'],
+  ] as const)('warns that the estimate is too high with the environment %j', async ([env, advice]) => {
+    const { out, code } = await runQuarry(args, inDirectory(env));
+    expect(out).toMatch(new RegExp(`estimate is too high.*\\n  Cannot convert compressed.qcow2 to raw: .*${advice}`));
+    expect(code).toBe(0);
+  });
+
+  test.for([[['SIGINT']], [['SIGHUP']], [['SIGINT', 'SIGTERM']]] as const)(
+    'deletes its temporary files after the signals %j',
+    async ([signals]) => {
+      const options = inDirectory({ PATH: at('hanging') });
+      const child = spawn(process.execPath, [daemonScript, ...args], { ...options, stdio: 'ignore' });
+      const exited = once(child, 'exit');
+      await until(async () => (await readdir(at('temporary'), { recursive: true })).length > 1);
+      for (const signal of signals) child.kill(signal);
+      expect(await exited).toEqual([130, null]);
+      expect(await readdir(at('temporary'))).toEqual([]);
+    },
+  );
+});
+
 describeWithGlance('quarry scan with a real Glance', () => {
   let glance: Glance;
+  const ids: Record<string, string> = {};
+  const scanGlance = (...args: string[]) => scan('--origin', 'glance', '--origin-url', glance.url, ...args);
   beforeAll(async () => {
-    const policy = join(dir, 'policy.yaml');
-    await writeFile(policy, '"publicize_image": ""\n');
-    glance = await startGlance({ dir: join(dir, 'glance'), extraConfig: `[oslo_policy]\npolicy_file = ${policy}\n` });
-    const [base, ...snapshots] = images;
-    await glance.createImage({
-      name: 'base',
-      diskFormat: 'qcow2',
-      path: base?.path ?? '',
-      more: { visibility: 'public' },
-    });
-    for (const [i, { name, path }] of snapshots.entries())
-      await glance.createImage({ name, diskFormat: 'qcow2', path, more: { owner: i === 0 ? 'red' : 'blue' } });
+    glance = await startGlance({ dir: at('glance') });
+    const create = async (name: string, path: string, more: Record<string, string>): Promise<string> => {
+      const { id } = await glance.createImage({ name, diskFormat: 'qcow2', path: at(path), more });
+      ids[name] = id;
+      return id;
+    };
+    const golden = await create('golden', BASE, { owner: 'red' });
+    await create('web-shelved', SNAPSHOTS[0], { owner: 'red', base_image_ref: golden });
+    await create('orphan-shelved', SNAPSHOTS[1], { owner: 'blue', base_image_ref: randomUUID() });
+    await create('backup', SNAPSHOTS[2], { owner: 'red', base_image_ref: golden });
   });
   afterAll(() => glance?.stop());
 
-  test('reports one dedup scope per project when reading through the Glance API', async () => {
-    const report = await scan('--origin', 'glance', '--origin-url', glance.url);
-    const [base, red, ...blue] = images.map((image) => image.path) as [string, string, ...string[]];
-    const countUnique = async (paths: readonly string[]): Promise<number> =>
-      (await uniqueBytes([], paths, 'fixed-64k')).bytes;
-    const within = await Promise.all([[base], ...[red, ...blue].map((path) => [base, path])].map(countUnique));
-    const [publicBytes = 0, withRed = 0, ...withBlue] = within;
-    expect(Object.fromEntries(report.scopes.map((found) => [found.dedupScope, found.uniqueBytes]))).toEqual({
-      public: publicBytes,
-      'project:red': withRed - publicBytes,
-      'project:blue': withBlue.reduce((sum, bytes) => sum + bytes - publicBytes, 0),
+  test('reads the shelved snapshots and their base images, and warns about a deleted base image', async () => {
+    const report = await scanGlance();
+    expect(sizesOf(report)).toEqual({
+      golden: `private base: ${await countBytes(BASE)}`,
+      'web-shelved': `snapshot: ${await countBytes(SNAPSHOTS[0], BASE)}`,
+      'orphan-shelved': `snapshot: ${await countBytes(SNAPSHOTS[1])}`,
     });
-    const all = await countUnique(images.map((image) => image.path));
-    expect(report.uniqueBytes - report.behindBordersBytes).toBe(all);
+    expect(report.isTooHigh).toBe(true);
   });
 
-  test("reports a single dedup scope when reading Glance's store as a directory", async () => {
-    const report = await scan(glance.imagesDir);
-    expect(report.scopes).toMatchObject([{ dedupScope: 'public', images: 4 }]);
+  test('reads any snapshot that is specified by ID, and lets --base override base_image_ref', async () => {
+    const report = await scanGlance(ids.backup ?? '', ids['orphan-shelved'] ?? '', '--base', ids.golden ?? '');
+    expect(sizesOf(report)).toEqual({
+      golden: `private base: ${await countBytes(BASE)}`,
+      backup: `snapshot: ${await countBytes(SNAPSHOTS[2], BASE)}`,
+      'orphan-shelved': `snapshot: ${await countBytes(SNAPSHOTS[1], BASE)}`,
+    });
+    expect(report.isTooHigh).toBe(false);
   });
 });

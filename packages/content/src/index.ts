@@ -3,7 +3,7 @@ export * from './byte-counter.ts';
 export { ByteReader, checkEncodedBytes, ByteWriter } from './bytes.ts';
 export { cdc64k, fixed64k, createChunker } from './chunker.ts';
 export type { ChunkerSpec, Chunker } from './chunker.ts';
-export { chooseChunker } from './choose-chunker.ts';
+export { chooseChunker, hasUncompressedClusters } from './choose-chunker.ts';
 export * from './chunk-set.ts';
 export { ContentError, limits } from './limits.ts';
 export type { ContentErrorCode } from './limits.ts';

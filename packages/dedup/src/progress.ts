@@ -1,6 +1,6 @@
 /** How much of its input a scan or compaction has read so far. */
 interface Progress {
-  readonly step: 'scanning' | 'compacting';
+  readonly step: 'scanning' | 'converting' | 'compacting';
   readonly image?: string;
   readonly doneBytes: number;
   readonly totalBytes: number;

@@ -86,11 +86,11 @@ async function* listFiles(
   for (const entry of await entriesOf(directory, call)) {
     const { name } = entry;
     if (entry.isDirectory()) {
-      onSkipped?.({ name, reason: 'this is a directory. To seed its images, pass it as a separate argument' });
+      onSkipped?.({ name, reason: 'this is a directory. To include its images, pass it as a separate argument' });
       continue;
     }
     if (!isListed(name)) {
-      onSkipped?.({ name, reason: 'this is not a disk image. To seed it anyway, pass the file as an argument' });
+      onSkipped?.({ name, reason: 'this is not a disk image. To include it anyway, pass the file as an argument' });
       continue;
     }
     let image: OriginImage | undefined;

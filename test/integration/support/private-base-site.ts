@@ -126,10 +126,11 @@ export async function startPrivateBaseSite(lifecycle: Lifecycle) {
     await runToEnd(['qemu-img', 'convert', '-f', 'qcow2', ...FORMATS[format], disk.path, path]);
     return { path, [Symbol.asyncDispose]: () => rm(path) };
   };
-  const upload = async (host: NovaHost, instance: Instance, name: string, format: 'raw' | 'qcow2') => {
+  const upload = async (host: NovaHost, instance: Instance, name: string, format: keyof typeof FORMATS) => {
     await using file = await convert(instance.disk, format);
     const { id, baseImageRef: base } = instance;
-    return await novaOn(host).shelve({ path: file.path, base, instance: id, name, format });
+    const declared = format === 'raw' ? 'raw' : 'qcow2';
+    return await novaOn(host).shelve({ path: file.path, base, instance: id, name, format: declared });
   };
   const listReplicas = async ({ id }: { readonly id: string }) =>
     (await seeder.member().client.call(showPins)).pins.filter(({ image, owner }) => image === id && owner === 'shelve');
@@ -189,7 +190,7 @@ export async function startPrivateBaseSite(lifecycle: Lifecycle) {
     async takeSnapshot(host: ReplicaHost, instance: Instance): Promise<Golden> {
       return { id: await upload(host, instance, 'golden', 'qcow2'), disk: instance.disk };
     },
-    async shelve<Host extends NovaHost>(host: Host, instance: Instance, format: 'raw' | 'qcow2' = 'qcow2') {
+    async shelve<Host extends NovaHost>(host: Host, instance: Instance, format: keyof typeof FORMATS = 'qcow2') {
       shelving.set(instance.id, instance.image);
       const id = await upload(host, instance, 'desktop-shelved', format);
       return { id, instance, shelvedOn: host };

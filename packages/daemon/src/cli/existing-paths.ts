@@ -12,7 +12,7 @@ export async function existingPaths(what: readonly string[]): Promise<string[]> 
     const found = await stat(path).catch((cause: unknown) => {
       throw new CliError(
         'CLI_BAD_ARGUMENT',
-        `no such file or directory: ${what[i]}. To seed a Glance image by name, set --origin`,
+        `no such file or directory: ${what[i]}. To use an image in Glance, set --origin`,
         { cause },
       );
     });

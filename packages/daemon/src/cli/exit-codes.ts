@@ -29,6 +29,7 @@ type ExitName = keyof typeof exitCodes;
 const patterns: readonly (readonly [RegExp, ExitName])[] = [
   [/^MOUNT_UNUSABLE$/, 'unfit'],
   [/^CLI_IN_USE$/, 'conflict'],
+  [/^SCAN_BACKING_FILE$/, 'usage'],
   [/^CLI_OUTPUT_LOST$/, 'disk'],
   [/^CLI_(INCOMPLETE|NOT_CONNECTED)$/, 'unavailable'],
   [

@@ -6,8 +6,7 @@ import { readFile, realpath, stat } from 'node:fs/promises';
 import { basename, dirname } from 'node:path';
 import { imageRef } from '@quarry/content';
 import type { ImageRef, Origin, SkippedItem } from '@quarry/content';
-import type { ScanDeps, ScanSource } from '@quarry/dedup';
-import { createCompute } from '@quarry/image';
+import type { ScanSource } from '@quarry/dedup';
 import {
   caFileOf,
   createDirectoryOrigin,
@@ -16,7 +15,7 @@ import {
   readCredentials,
 } from '@quarry/origin';
 import type { GlanceOrigin, KeystoneTokens } from '@quarry/origin';
-import { createLifecycle, messageOf, readCaCertificates, systemClock, systemRandom } from '@quarry/runtime';
+import { messageOf, readCaCertificates, systemClock } from '@quarry/runtime';
 import type { Abortable, Lifecycle } from '@quarry/runtime';
 import type { SeedSource } from '@quarry/seeder/signing';
 import { DaemonError } from '../common/daemon-error.ts';
@@ -84,27 +83,17 @@ export function openOrigin(
 }
 
 /**
- * Runs `work` on images without a daemon, a key or a data directory. `what` has the same meaning as for seeding: with
- * an origin, it selects the origin's images (by default, all of them); without one, it lists files and directories.
+ * Returns a function that finds images without a daemon, a key or a data directory. Its argument has the same meaning
+ * as for seeding: with an origin, it selects the origin's images (by default, all of them); without one, it lists files
+ * and directories. The images can be read until `lifecycle` closes.
  */
-export async function withImages<T>(
+export function openImageFinder(
   config: Config,
-  what: readonly string[],
-  signal: AbortSignal,
-  skipped: SkippedItems,
-  work: (sources: readonly ScanSource[], parts: ScanDeps) => Promise<T>,
-): Promise<T> {
-  const lifecycle = createLifecycle();
-  try {
-    const { origin } = openOrigin(withCaCertificates(config).origin, lifecycle);
-    // Nothing is published here, so reading Glance's own files is allowed.
-    const sources = await imageSources(what, origin, { lifecycle, signal, skipped, guard: (opened) => opened });
-    const compute = createCompute();
-    lifecycle.onClose('compute threads', () => compute.close());
-    return await work(sources, { clock: systemClock, random: systemRandom, compute });
-  } finally {
-    await lifecycle.close();
-  }
+  options: Omit<SourceOptions, 'guard'> & Abortable,
+): (what: readonly string[]) => Promise<ScanSource[]> {
+  const { origin } = openOrigin(withCaCertificates(config).origin, options.lifecycle);
+  // Nothing is published here, so reading Glance's own files is allowed.
+  return (what) => imageSources(what, origin, { ...options, guard: (opened) => opened });
 }
 
 async function imageSources(

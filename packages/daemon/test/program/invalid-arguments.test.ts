@@ -34,7 +34,7 @@ describe('invalid command-line arguments', () => {
     [['ban', 'compute-7'], '--reason'],
     [['audit', '--since', 'long ago'], '--since'],
     [['scan', '/tmp', '--rate', 'fast'], '--rate'],
-    [['scan', '/tmp', '--storm', 'many'], '--storm'],
+    [['scan', '/tmp', '--sample', 'many'], '--sample'],
     [['seed', '/no/such/file'], '/no/such/file'],
     [['config', 'show', '--config', '/no/such.toml'], '/no/such.toml'],
   ])('exits with code 2 and identifies the invalid argument in %j', async (args, named) => {

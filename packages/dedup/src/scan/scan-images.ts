@@ -1,161 +1,128 @@
-import { publicScope } from '@quarry/content';
-import type { Origin, OriginImage } from '@quarry/content';
-import { digestImage, openSparse } from '@quarry/image';
-import type { Compute, DigestedBatch } from '@quarry/image';
-import { codesOf, createRateLimit, createSemaphore, errorCode, messageOf, shuffled } from '@quarry/runtime';
-import type { Clock, Random, RateLimit } from '@quarry/runtime';
+import { codesOf, createRateLimit, errorCode, messageOf, shuffled } from '@quarry/runtime';
+import type { Abortable, Clock, Random } from '@quarry/runtime';
 import type { Progressing } from '../progress.ts';
-import { createDigestTable, createScanTally } from './scan-tally.ts';
-import type { DigestTable, ScanFailure, ScanReport } from './scan-tally.ts';
-import { shortDigestAt, ZEROS } from '../short-digest.ts';
+import { bytesOf, NO_CHUNKS, unionOf, without, type ChunkKeys } from './chunk-keys.ts';
+import { readChunks, type ReadChunksDeps, type ReadImage, type ScanSource } from './read-chunks.ts';
+import { summarize, type ScanFailure, type ScannedImage, type ScanReport } from './scan-report.ts';
+import { diskChunksOf, replicaChunksOf } from './sharing-rules.ts';
 
-/** An image to scan, and the origin to read it from. */
-export interface ScanSource {
-  readonly origin: Origin;
-  readonly image: OriginImage;
+interface BaseImage extends ScanSource {
+  readonly isPublic: boolean;
 }
 
-export interface ScanDeps {
+interface Snapshot extends ScanSource {
+  /** One of the plan's `bases`, or undefined if the base image is unknown or no longer exists. */
+  readonly base: BaseImage | undefined;
+}
+
+/** The images to scan. There must be at least one snapshot. */
+export interface ScanPlan {
+  readonly bases: readonly BaseImage[];
+  readonly snapshots: readonly Snapshot[];
+}
+
+export interface ScanDeps extends ReadChunksDeps {
   readonly clock: Clock;
   readonly random: Random;
-  readonly compute: Compute;
 }
 
-export interface ScanOptions extends Progressing {
-  /** Fraction of the images to read, greater than 0 and at most 1. Each selected image is read in full. */
+/** If the signal aborts, the scan reports on the snapshots that it has read completely. */
+export interface ScanOptions extends Progressing, Abortable {
+  /** Fraction of the snapshots to read, greater than 0 and at most 1. All base images are read regardless. */
   readonly sample?: number;
-  readonly maxChunks?: number;
-  readonly concurrent?: number;
   readonly bytesPerSecond?: number;
-  /** If aborted, the scan reports on the images that it has read completely. */
-  readonly signal?: AbortSignal;
 }
-
-/** Maximum number of chunks to track, which takes up to 200 MB of memory. */
-const MAX_CHUNKS = 2 ** 18;
-/** Number of images scanned concurrently. Two lets one image be read while another is being chunked. */
-const CONCURRENT = 2;
 
 /**
- * Reads images and measures how much Quarry would save by deduplicating them. Images are read in random order, so that
- * a scan that is stopped early still has an unbiased sample. Unreadable images are reported and excluded, but an
- * authentication failure stops the scan. Rejects with the first error only if no image could be read.
+ * Predicts what a cluster would store if these snapshots were shelved through Quarry. It reads one image at a time: the
+ * base images first, and then the snapshots in random order, so that a scan that is stopped early still has an unbiased
+ * sample. Unreadable images are reported and excluded, but an authentication failure stops the scan.
+ * @throws the signal's reason or the first read error, if no snapshot was read
  */
-export async function scanImages(
-  deps: ScanDeps,
-  sources: readonly ScanSource[],
-  options: ScanOptions,
-): Promise<ScanReport> {
-  const { clock, random, compute } = deps;
-  const { sample = 1, maxChunks = MAX_CHUNKS, concurrent = CONCURRENT } = options;
-  const chosen = shuffled(sources, random).slice(0, Math.ceil(sources.length * sample));
-  const scopes = new Map<string, number>([[publicScope, 0]]);
-  const dedupScopeOf = chosen.map(({ image }) => {
-    const name = image.dedupScope ?? publicScope;
-    return scopes.get(name) ?? scopes.set(name, scopes.size).size - 1;
-  });
-  const table = createDigestTable(maxChunks, (image) => dedupScopeOf[image] ?? 0);
-  const tally = createScanTally(table, {
-    images: chosen.map(({ image }, i) => ({
-      image,
-      dedupScope: [...scopes.keys()][dedupScopeOf[i] ?? 0] ?? publicScope,
-    })),
-    all: sources.map(({ image }) => image),
-  });
-  const limit = createRateLimit(clock, options.bytesPerSecond ?? Infinity);
-  const totalBytes = chosen.reduce((sum, { image }) => sum + image.imageBytes, 0);
-  const stop = new AbortController();
-  const signal = options.signal ? AbortSignal.any([options.signal, stop.signal]) : stop.signal;
-  const failures: ScanFailure[] = [];
-  let firstError: unknown;
-  let readBytes = 0;
+export async function scanImages(deps: ScanDeps, plan: ScanPlan, options: ScanOptions): Promise<ScanReport> {
+  const { clock, random } = deps;
   const startedAtMs = clock.now();
+  const bases = plan.bases.toSorted((a, b) => Number(b.isPublic) - Number(a.isPublic));
+  const sample = shuffled(plan.snapshots, random).slice(0, Math.ceil(plan.snapshots.length * (options.sample ?? 1)));
+  using reader = createReader(deps, [...bases, ...sample], options);
+  const images: ScannedImage[] = [];
 
-  const scanOne = async ({ origin, image }: ScanSource, number: number): Promise<void> => {
-    const list = new Map<number, number>();
-    const found = { zeroBytes: 0, chunks: 0 };
-    try {
-      const pool = compute.blocks.openPool();
-      const { bytes: unlimited, skipped } = await openSparse(origin, image, { signal, pool });
-      const bytes = throttled(unlimited, limit, signal);
-      const source = { ref: image.ref, bytes, pool, imageBytes: image.imageBytes };
-      const { chunker } = await digestImage(
-        { compute },
-        source,
-        async (batch) => {
-          readBytes += collect(batch, table, list, found);
-          while (list.size > maxChunks / 4) downsample(table, list);
-          options.onProgress?.({ step: 'scanning', image: image.name, doneBytes: readBytes, totalBytes });
-        },
-        { signal },
-      );
-      for (const { length } of skipped) {
-        found.zeroBytes += length;
-        readBytes += length;
-      }
-      tally.add(number, { ...found, chunker, list });
-    } catch (error) {
-      if (signal.aborted) return;
-      firstError ??= error;
-      const message = messageOf(error);
-      failures.push({ image: image.ref, code: errorCode(error) ?? 'INTERNAL', message });
-      // All remaining images would fail with the same error.
-      if (codesOf(error).includes('ORIGIN_UNAUTHORIZED')) stop.abort(error);
-    }
+  let publicChunks = NO_CHUNKS;
+  /** The private chunks of each base image that was read. */
+  const baseChunks = new Map<BaseImage, ChunkKeys>();
+  for (const base of bases) {
+    const read = await reader.read(base);
+    if (!read) continue;
+    const added = without(diskChunksOf(read), publicChunks);
+    if (base.isPublic) publicChunks = unionOf([publicChunks, added]);
+    baseChunks.set(base, base.isPublic ? NO_CHUNKS : added);
+    images.push({ ...describe(base, read, added), role: base.isPublic ? 'public base' : 'private base', base: null });
+  }
+
+  for (const snapshot of sample) {
+    const read = await reader.read(snapshot);
+    if (!read) continue;
+    const ofBase = snapshot.base && baseChunks.get(snapshot.base);
+    const replica = replicaChunksOf(read, publicChunks, ofBase ?? NO_CHUNKS);
+    const base = ofBase ? (snapshot.base?.image.ref ?? null) : null;
+    images.push({ ...describe(snapshot, read, replica), role: 'snapshot', base });
+  }
+
+  if (!images.some(({ role }) => role === 'snapshot')) {
+    options.signal.throwIfAborted();
+    throw reader.errors[0];
+  }
+  const seconds = (clock.now() - startedAtMs) / 1000;
+  return { ...summarize(images, plan.snapshots.length), images, failures: reader.failures, seconds };
+}
+
+function describe({ image }: ScanSource, read: ReadImage, stored: ChunkKeys): Omit<ScannedImage, 'role' | 'base'> {
+  return {
+    image: image.ref,
+    name: image.name,
+    imageBytes: image.imageBytes,
+    storedBytes: bytesOf(stored),
+    sharedBytes: bytesOf(without(diskChunksOf(read), stored)),
+    conversionProblem: read.conversionProblem ?? null,
   };
-  const slots = createSemaphore(concurrent);
-  // `scanOne` records its own errors. Only waiting for a slot can reject, which happens when the scan is stopped.
-  const all = chosen.map((source, number) => slots.run(() => scanOne(source, number), { signal }).catch(() => {}));
-  // Keep the process alive while all reads are waiting for the rate limiter.
+}
+
+/** Reads the images of one scan, with a common rate limit and progress, and collects their errors. */
+function createReader(deps: ScanDeps, sources: readonly ScanSource[], options: ScanOptions) {
+  const { signal, onProgress } = options;
+  const limit = createRateLimit(deps.clock, options.bytesPerSecond ?? Infinity);
+  const totalBytes = sources.reduce((sum, { image }) => sum + image.imageBytes, 0);
+  const failures: ScanFailure[] = [];
+  const errors: unknown[] = [];
+  let doneBytes = 0;
+  let isUnauthorized = false;
+  // Keep the process alive while a read is waiting for the rate limiter.
   const over = new AbortController();
-  clock.sleep(Infinity, { signal: over.signal }).catch(() => {}); // rejects when aborted below
-  await Promise.all(all);
-  over.abort();
-  if (tally.images === 0) {
-    options.signal?.throwIfAborted();
-    if (firstError !== undefined) throw firstError;
-  }
-  return tally.finish({ failures, chosen: chosen.length, seconds: (clock.now() - startedAtMs) / 1000 });
-}
-
-/** Halves the chunk sampling rate, for the current image and for all images read before it. */
-function downsample(table: DigestTable, list: Map<number, number>): void {
-  table.raise();
-  for (const digest of list.keys()) if (!table.keeps(digest)) list.delete(digest);
-}
-
-/** Adds the batch's sampled chunks to `list`, which maps digests to sizes. Returns the total size of the batch. */
-function collect(
-  { chunks, digests }: DigestedBatch,
-  table: DigestTable,
-  list: Map<number, number>,
-  found: { zeroBytes: number; chunks: number },
-): number {
-  let bytes = 0;
-  for (const [i, chunk] of chunks.entries()) {
-    bytes += chunk.length;
-    const digest = shortDigestAt(digests, i);
-    if (digest === ZEROS) {
-      found.zeroBytes += chunk.length;
-    } else {
-      found.chunks += 1;
-      if (table.keeps(digest)) list.set(digest, chunk.length);
-    }
-  }
-  return bytes;
-}
-
-async function* throttled(
-  source: AsyncIterable<Uint8Array>,
-  limit: RateLimit,
-  signal: AbortSignal,
-): AsyncGenerator<Uint8Array, void, undefined> {
-  for await (const buffer of source) {
-    for (let left = buffer.length; left > 0; ) {
-      const slice = limit.slice(left);
-      await limit.take(slice, { signal });
-      left -= slice;
-    }
-    yield buffer;
-  }
+  deps.clock.sleep(Infinity, { signal: over.signal }).catch(() => {}); // rejects on disposal
+  return {
+    failures,
+    errors,
+    /** Resolves to undefined if the image is unreadable or the scan has stopped. */
+    async read(source: ScanSource): Promise<ReadImage | undefined> {
+      if (signal.aborted || isUnauthorized) return undefined;
+      const { ref, name, imageBytes } = source.image;
+      const onRead = (bytes: number): void =>
+        onProgress?.({ step: 'scanning', doneBytes: doneBytes + bytes, totalBytes });
+      const onConvert = (): void =>
+        onProgress?.({ step: 'converting', image: name, doneBytes: doneBytes + imageBytes, totalBytes });
+      try {
+        return await readChunks(deps, source, { limit, onRead, onConvert, signal });
+      } catch (error) {
+        if (signal.aborted) return undefined;
+        errors.push(error);
+        failures.push({ image: ref, code: errorCode(error) ?? 'INTERNAL', message: messageOf(error) });
+        // All remaining images would fail with the same error.
+        isUnauthorized = codesOf(error).includes('ORIGIN_UNAUTHORIZED');
+        return undefined;
+      } finally {
+        doneBytes += imageBytes;
+      }
+    },
+    [Symbol.dispose]: () => over.abort(),
+  };
 }

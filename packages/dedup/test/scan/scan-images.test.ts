@@ -1,116 +1,215 @@
-import { copyFile, mkdir, mkdtemp, rm, truncate } from 'node:fs/promises';
+import { mkdir, mkdtemp, open, readdir, rm, stat, truncate, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { dedupScope, publicScope } from '@quarry/content';
-import type { DedupScope } from '@quarry/content';
+import { imageRef } from '@quarry/content';
 import { createCompute } from '@quarry/image';
 import { createDirectoryOrigin } from '@quarry/origin';
 import { createSeededRandom, systemClock } from '@quarry/runtime';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { uniqueBytes } from '../../../../test/dedup/unique-chunks.ts';
-import { makeImages } from '../../../storm/src/toolkit/images.ts';
+import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest';
+import { describeWith } from '../../../../test/setup/describe-with.ts';
+import { createRawConverter } from '../../../daemon/src/features/scan/raw-converter.ts';
+import { runToEnd } from '../../../storm/src/toolkit/processes.ts';
+import type { ScanSource } from '../../src/scan/read-chunks.ts';
 import { scanImages } from '../../src/scan/scan-images.ts';
-import type { ScanOptions, ScanSource } from '../../src/scan/scan-images.ts';
-import type { ScanReport } from '../../src/scan/scan-tally.ts';
+import type { ScanOptions, ScanPlan } from '../../src/scan/scan-images.ts';
+import type { ScanReport } from '../../src/scan/scan-report.ts';
+import { createTemporaryDirectory } from '../../src/scan/temporary-directory.ts';
+
+const BLOCK_BYTES = 2 ** 16;
+const compute = createCompute({ maxThreads: 0 });
+const openDirectory = (directory: string) => createDirectoryOrigin({ clock: systemClock }, { directory });
 
 let dir = '';
-const compute = createCompute({ maxThreads: 0 });
+const at = (name: string): string => join(dir, name);
 beforeAll(async () => {
   dir = await mkdtemp(join(tmpdir(), 'quarry-scan-'));
-  await makeImages({ dir: join(dir, 'store'), seed: 1, baseBytes: 2 ** 23, snapshots: 5 });
+  await mkdir(at('temporary'));
 });
+afterEach(async () => expect(await readdir(at('temporary'))).toEqual([]));
 afterAll(async () => {
   await compute.close();
   await rm(dir, { recursive: true });
 });
 
-async function sourcesOf(directory: string, scopes: Readonly<Record<string, DedupScope>> = {}): Promise<ScanSource[]> {
-  const origin = createDirectoryOrigin({ clock: systemClock }, { directory });
-  const sources: ScanSource[] = [];
-  for await (const image of origin.list())
-    sources.push({ origin, image: { ...image, dedupScope: scopes[image.ref] ?? publicScope } });
-  return sources;
+/** Returns compressible data that depends only on `id`. Block 0 is all zeros, and block 1 starts like an ext4 disk. */
+function blockOf(id: number): Uint8Array {
+  if (id === 0) return new Uint8Array(BLOCK_BYTES);
+  const bytes = createSeededRandom(id).bytes(BLOCK_BYTES);
+  const block = bytes.map((byte) => byte & 0x0f);
+  if (id === 1) block.set([0x53, 0xef], 0x438);
+  return block;
 }
 
-function scan(sources: readonly ScanSource[], options: Partial<ScanOptions> = {}, seed = 1): Promise<ScanReport> {
-  const deps = { clock: systemClock, random: createSeededRandom(seed), compute };
-  return scanImages(deps, sources, options);
+function range(first: number, count: number): number[] {
+  return Array.from({ length: count }, (_, i) => first + i);
+}
+
+async function sourceOf(name: string): Promise<ScanSource> {
+  const origin = openDirectory(dir);
+  return { origin, image: await origin.describe(imageRef(name)) };
+}
+
+async function writeDisk(name: string, blocks: readonly number[]): Promise<ScanSource> {
+  await writeFile(at(name), Buffer.concat(blocks.map(blockOf)));
+  return await sourceOf(name);
+}
+
+function planOf(source: ScanSource, snapshots: readonly ScanSource[], isPublic = true): ScanPlan {
+  const base = { ...source, isPublic };
+  return { bases: [base], snapshots: snapshots.map((snapshot) => ({ ...snapshot, base })) };
+}
+
+function scan(plan: ScanPlan, options: Partial<ScanOptions> = {}, seed = 1): Promise<ScanReport> {
+  const converter = createRawConverter(systemClock);
+  const random = createSeededRandom(seed);
+  const deps = { clock: systemClock, random, compute, converter, openDirectory, temporaryRoot: at('temporary') };
+  return scanImages(deps, plan, { signal: new AbortController().signal, ...options });
+}
+
+function blocksOf({ images }: ScanReport): Record<string, number> {
+  return Object.fromEntries(images.map(({ name, storedBytes }) => [name, storedBytes / BLOCK_BYTES]));
+}
+
+/** Snapshot `vm-N` adds N blocks to its base image. */
+async function writePool(): Promise<ScanPlan> {
+  const snapshots = await Promise.all(range(1, 6).map((n) => writeDisk(`vm-${n}`, [1, 2, ...range(10, n)])));
+  return planOf(await writeDisk('base', [1, 2]), snapshots);
 }
 
 describe('scanImages', () => {
-  test('reports the same unique size as an independent implementation', async () => {
-    const sources = await sourcesOf(join(dir, 'store'));
-    const report = await scan(sources);
-    const paths = sources.map(({ image }) => join(dir, 'store', image.ref));
-    expect(report).toMatchObject({ images: { found: 6, chosen: 6, read: 6 }, fixedImages: 6, keptOneIn: 1 });
-    expect(report.uniqueBytes).toBe((await uniqueBytes([], paths, 'fixed-64k')).bytes);
-    expect(report.allUniqueBytes).toEqual({ least: report.uniqueBytes, most: report.uniqueBytes });
+  test('shares public chunks with all images, and private chunks only with snapshots of that base image', async () => {
+    const golden = { ...(await writeDisk('golden', [1, 2, 5, 6])), isPublic: false };
+    const twin = { ...(await writeDisk('twin', [1, 2, 5, 6])), isPublic: false };
+    const linux = { ...(await writeDisk('linux', [1, 2, 3, 3, 0])), isPublic: true };
+    const update = { ...(await writeDisk('update', [1, 2, 4])), isPublic: true };
+    const blocks = [1, 2, 3, 4, 5, 6, 7, 7, 0];
+    const snapshots = [
+      { ...(await writeDisk('of-golden', blocks)), base: golden },
+      { ...(await writeDisk('also-of-golden', blocks)), base: golden },
+      { ...(await writeDisk('of-linux', blocks)), base: linux },
+    ];
+    const report = await scan({ bases: [golden, twin, linux, update], snapshots });
+    const bases = { linux: 3, update: 1, golden: 2, twin: 2 };
+    expect(blocksOf(report)).toEqual({ ...bases, 'of-golden': 1, 'also-of-golden': 1, 'of-linux': 3 });
+    expect(report).toMatchObject({ sizing: { snapshots: 3, baseImageBytes: 8 * BLOCK_BYTES }, isTooHigh: false });
   });
 
-  test('does not deduplicate across projects, and reports the resulting duplicate data', async () => {
-    const [a, b] = [dedupScope('project:a'), dedupScope('project:b')];
-    const store = join(dir, 'two');
-    await mkdir(store);
-    for (const name of ['vm-a', 'vm-b']) await copyFile(join(dir, 'store', 'base.qcow2'), join(store, name));
-    const report = await scan(await sourcesOf(store, { 'vm-a': a, 'vm-b': b }));
-    const { bytes: once } = await uniqueBytes([], join(store, 'vm-a'), 'fixed-64k');
-    expect(report).toMatchObject({ uniqueBytes: 2 * once, behindBordersBytes: once });
-    await copyFile(join(store, 'vm-a'), join(store, 'public'));
-    const shared = await scan(await sourcesOf(store, { 'vm-a': a, 'vm-b': b }));
-    expect(shared).toMatchObject({ uniqueBytes: once, behindBordersBytes: 0 });
+  test('compares a sample with its base image, and reports the standard error of the delta', async () => {
+    const plan = await writePool();
+    const squaredErrors: number[] = [];
+    const reported: number[] = [];
+    for (const seed of range(1, 60)) {
+      const report = await scan(plan, { sample: 0.5 }, seed);
+      expect(report.images.map(({ role }) => role)).toEqual(['public base', 'snapshot', 'snapshot', 'snapshot']);
+      expect({ base: 2, ...Object.fromEntries(range(1, 6).map((n) => [`vm-${n}`, n])) }).toMatchObject(
+        blocksOf(report),
+      );
+      expect(report.sizing.snapshots).toBe(6);
+      squaredErrors.push((report.sizing.deltaBytes - 3.5 * BLOCK_BYTES) ** 2);
+      reported.push((report.sizing.deltaErrorBytes ?? 0) ** 2);
+    }
+    const ratio = reported.reduce((a, b) => a + b) / squaredErrors.reduce((a, b) => a + b);
+    expect(ratio).toBeGreaterThan(0.7);
+    expect(ratio).toBeLessThan(1.4);
   });
 
-  test('stays within the reported error when limited memory forces it to sample chunks', async () => {
-    const sources = await sourcesOf(join(dir, 'store'));
-    const exact = await scan(sources);
-    const report = await scan(sources, { maxChunks: 100 });
-    expect(report.keptOneIn).toBeGreaterThan(1);
-    expect(Math.abs(report.uniqueBytes - exact.uniqueBytes)).toBeLessThan(2 * report.uniqueBytesError);
-  });
-
-  test('reports bounds that contain the true total when it reads only a sample of the images', async () => {
-    const sources = await sourcesOf(join(dir, 'store'));
-    const exact = await scan(sources);
-    const report = await scan(sources, { sample: 0.5 });
-    expect(report.images).toEqual({ found: 6, chosen: 3, read: 3 });
-    expect(report.allUniqueBytes.least).toBeLessThan(exact.uniqueBytes);
-    expect(report.allUniqueBytes.most).toBeGreaterThan(exact.uniqueBytes);
-  });
-
-  test('reports the completely read images as a sample when it is stopped', async () => {
+  test('reports the completely read snapshots as a sample when it is stopped', async () => {
     const stop = new AbortController();
-    let images = 0;
-    let image: string | undefined;
-    const onProgress: ScanOptions['onProgress'] = (progress) => {
-      if (progress.image !== image) images += 1;
-      image = progress.image;
-      if (images === 4) stop.abort(new Error('stopped'));
+    const onProgress: ScanOptions['onProgress'] = ({ doneBytes, totalBytes }) => {
+      if (doneBytes === totalBytes) stop.abort(new Error('stopped'));
     };
-    const sources = await sourcesOf(join(dir, 'store'));
-    const report = await scan(sources, { signal: stop.signal, concurrent: 1, onProgress });
-    expect(report.images.read).toBeGreaterThanOrEqual(3); // 4 if the last one was already buffered
-    expect(report.images.read).toBeLessThanOrEqual(4);
-    expect(report.failures).toEqual([]);
-    expect(report.allUniqueBytes.most).toBeGreaterThan(report.uniqueBytes);
+    const report = await scan(await writePool(), { signal: stop.signal, onProgress });
+    expect(report.images).toHaveLength(1 + 5);
+    expect(report).toMatchObject({ failures: [], sizing: { snapshots: 6 } });
+    expect(report.sizing.deltaErrorBytes).toBeGreaterThan(0);
   });
 
-  test('excludes and reports an image that changes during the scan', async () => {
-    const store = join(dir, 'truncated');
-    await mkdir(store);
-    for (const name of ['a', 'b']) await copyFile(join(dir, 'store', 'base.qcow2'), join(store, name));
-    const sources = await sourcesOf(store);
-    await truncate(join(store, 'b'), 70_000);
-    const report = await scan(sources);
-    expect(report.images.read).toBe(1);
-    expect(report.failures).toMatchObject([{ image: 'b' }]);
+  test.for([
+    ['vm-2', false],
+    ['base', true],
+  ] as const)('excludes and reports the image %s if it changes during the scan', async ([image, isTooHigh]) => {
+    const plan = await writePool();
+    await truncate(at(image), 70_000);
+    const report = await scan(plan);
+    expect(report.images).toHaveLength(6);
+    expect(report).toMatchObject({ failures: [{ image }], isTooHigh });
   });
 
-  test('rejects with the underlying error if no image can be read', async () => {
-    const store = join(dir, 'gone');
-    await mkdir(store);
-    await copyFile(join(dir, 'store', 'base.qcow2'), join(store, 'a'));
-    const sources = await sourcesOf(store);
-    await rm(join(store, 'a'));
-    await expect(scan(sources)).rejects.toMatchObject({ code: 'IMAGE_SOURCE_FAILED' });
+  test('rejects with the underlying error if no snapshot can be read', async () => {
+    const plan = planOf(await writeDisk('base', [1]), [await writeDisk('gone', [1])]);
+    await rm(at('gone'));
+    await expect(scan(plan)).rejects.toMatchObject({ code: 'ORIGIN_NOT_FOUND' });
+  });
+
+  test('uses fixed-size chunks for a sparse raw file that does not look like a disk', async () => {
+    const write = async (name: string, first: number): Promise<ScanSource> => {
+      await writeDisk(name, [first, 3]);
+      {
+        await using file = await open(at(name), 'r+');
+        await file.write(blockOf(4), 0, BLOCK_BYTES, 64 * 2 ** 20);
+      }
+      return await sourceOf(name);
+    };
+    const report = await scan(planOf(await write('unknown', 2), [await write('disk', 1)]));
+    expect(blocksOf(report)).toEqual({ unknown: 3, disk: 1 });
+  });
+
+  test('refuses temporary files that would fill the file system', async () => {
+    await using directory = await createTemporaryDirectory(at('temporary'));
+    await expect(directory.reserve(2 ** 60)).rejects.toThrow(/more free space. Set TMPDIR/);
+  });
+});
+
+describeWith(['qemu-utils'], 'scanImages with other disk formats', () => {
+  const FORMATS = {
+    raw: ['-O', 'raw'],
+    qcow2: ['-O', 'qcow2'],
+    'compressed qcow2': ['-O', 'qcow2', '-c'],
+    'compressed qcow2 with large clusters': ['-O', 'qcow2', '-c', '-o', 'cluster_size=512K'],
+    vmdk: ['-O', 'vmdk'],
+  } as const;
+  const convert = async (name: string, blocks: readonly number[], format: keyof typeof FORMATS) => {
+    await writeDisk('disk', blocks);
+    await runToEnd(['qemu-img', 'convert', '-f', 'raw', ...FORMATS[format], at('disk'), at(name)]);
+    return await sourceOf(name);
+  };
+  const baseBlocks = [...range(1, 32), 0];
+  const snapshotBlocks = [...range(1, 30), ...range(100, 3)];
+
+  test.for(Object.keys(FORMATS) as (keyof typeof FORMATS)[])('compares the disk of a %s base image', async (format) => {
+    const base = await convert('base', baseBlocks, format);
+    const snapshot = await writeDisk('snapshot', snapshotBlocks);
+    const metadataBlocks = format === 'qcow2' ? 5 : 0;
+    for (const isPublic of [true, false])
+      expect(blocksOf(await scan(planOf(base, [snapshot], isPublic)))).toEqual({
+        base: 32 + metadataBlocks,
+        snapshot: 3,
+      });
+  });
+
+  test.for([
+    ['public', 3],
+    ['private', 33],
+  ] as const)('counts the file of a compressed snapshot of a %s image, and %i blocks', async ([visibility, blocks]) => {
+    const base = await writeDisk('base', baseBlocks);
+    const snapshot = await convert('snapshot', snapshotBlocks, 'compressed qcow2');
+    const { sizing } = await scan(planOf(base, [snapshot], visibility === 'public'));
+    const fileBytes = sizing.deltaBytes - blocks * BLOCK_BYTES;
+    expect(fileBytes).toBeLessThanOrEqual((await stat(at('snapshot'))).size);
+    expect(fileBytes).toBeGreaterThan(16 * BLOCK_BYTES);
+  });
+
+  test('rejects an overlay, whose size says nothing about its disk', async () => {
+    const base = await writeDisk('base', baseBlocks);
+    await runToEnd(['qemu-img', 'create', '-f', 'qcow2', '-F', 'raw', '-b', at('base'), at('overlay')]);
+    await expect(scan(planOf(base, [await sourceOf('overlay')]))).rejects.toMatchObject({ code: 'SCAN_BACKING_FILE' });
+  });
+
+  test("reports that the estimate is too high if an image fails the seeder's inspection", async () => {
+    const { origin, image } = await convert('base', baseBlocks, 'compressed qcow2');
+    const mislabeled = { origin, image: { ...image, format: 'raw' } };
+    const report = await scan(planOf(mislabeled, [await writeDisk('snapshot', snapshotBlocks)]));
+    expect(report.images[0]?.conversionProblem).toContain('declared as "raw"');
+    expect(report).toMatchObject({ sizing: { deltaBytes: 33 * BLOCK_BYTES }, isTooHigh: true });
   });
 });

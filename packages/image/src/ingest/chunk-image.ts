@@ -18,6 +18,11 @@ export interface ChunkSink {
   endBatch(release: () => void, zeroBytes: number): Promise<void>;
 }
 
+interface ChunkOptions extends AbortOptions {
+  /** Whether the source is a raw image, which has fixed-size chunks regardless of its contents. */
+  readonly isRawImage?: boolean | undefined;
+}
+
 /**
  * Reads the entire source and splits it into chunks. After each batch, `onBatch` receives the current position in the
  * image.
@@ -26,9 +31,9 @@ export async function chunkImage(
   { blocks: pool }: Pick<Compute, 'blocks'>,
   source: Omit<ImageSource, 'dedupScope'>,
   sink: ChunkSink,
-  options: AbortOptions & { readonly hasher?: ImageHasher | undefined; readonly onBatch?: (readBytes: number) => void },
+  options: ChunkOptions & { readonly hasher?: ImageHasher | undefined; readonly onBatch?: (readBytes: number) => void },
 ): Promise<{ readonly imageBytes: number; readonly chunker: ChunkerSpec }> {
-  const { signal, hasher, onBatch } = options;
+  const { signal, hasher, onBatch, isRawImage = source.rawImageOf !== undefined } = options;
   const announced = source.imageBytes ?? limits.maxImageBytes;
   if (announced > limits.maxImageBytes) throw tooLarge(source, announced);
   let chunker: ChunkerSpec | undefined;
@@ -41,7 +46,7 @@ export async function chunkImage(
   const skipped = [...(source.skipped ?? [])];
   const begin = (head: Uint8Array): Chunker => {
     // If the size is unknown, assume a multiple of the sector size, as for a disk image.
-    chunker = source.rawImageOf ? fixed64k : chooseChunker(head, source.imageBytes ?? limits.maxImageBytes);
+    chunker = isRawImage ? fixed64k : chooseChunker(head, source.imageBytes ?? limits.maxImageBytes);
     return createChunker(chunker);
   };
   const blockPool = pool.openPool();
@@ -137,7 +142,7 @@ export async function digestImage(
   { compute }: { readonly compute: Compute },
   source: SourceBytes & { readonly imageBytes: number },
   onBatch: (batch: DigestedBatch) => Promise<void> | void,
-  { signal }: AbortOptions = {},
+  options: ChunkOptions = {},
 ): Promise<DigestedImage> {
   let batch: Uint8Array[] = [];
   /** The batch that is being hashed or delivered while the next one is read. */
@@ -157,7 +162,7 @@ export async function digestImage(
     },
   };
   try {
-    const { imageBytes, chunker } = await chunkImage(compute, { ...source, skipped: undefined }, sink, { signal });
+    const { imageBytes, chunker } = await chunkImage(compute, { ...source, skipped: undefined }, sink, options);
     await last;
     return { imageBytes, chunker: chunker.name };
   } finally {

@@ -6,6 +6,9 @@
  * one input file, one output file and no sockets. Conversion time and space are shared fairly among projects
  * (`decide-shares.ts`).
  */
+export { convertFile } from './convert-file.ts';
+export { INSPECTED_BYTES, inspectImage } from './inspect-image.ts';
+export { requireQemuImg } from './qemu-img.ts';
 export { openRawImageBuilder } from './raw-image-builder.ts';
 export type { RawImageBuilderDeps } from './raw-image-builder.ts';
 export type { RawImageBuilder } from './raw-image-port.ts';

@@ -102,7 +102,7 @@ async function isProgram(path: string): Promise<boolean> {
 
 /** `advice` is appended to the error message. */
 export function noQemuImg(advice: string): SeederError {
-  const problem = 'this seeder cannot run qemu-img, so it cannot convert compressed images to raw';
+  const problem = 'this host cannot run qemu-img, so it cannot convert compressed images to raw';
   return new SeederError('SEEDER_NO_QEMU_IMG', `${problem}. ${advice}`);
 }
 

@@ -1,90 +1,93 @@
-import type { ScanReport, StormCase, StormEstimate } from '@quarry/dedup';
-import { formatBytes, formatDuration, formatRate } from '@quarry/runtime';
-import { textTable } from '../../cli/terminal.ts';
+import type { ScannedImage, ScanReport } from '@quarry/dedup';
+import { counted, formatBytes, formatDuration } from '@quarry/runtime';
+import { shortened, shortId, textTable } from '../../cli/terminal.ts';
 
-/** Formats the output of `quarry scan`: the deduplication savings and an estimate for an unshelve storm. */
-export function scanText(report: ScanReport, storm: StormEstimate | undefined, isStopped: boolean): string {
+/** The maximum number of base images, snapshots and problems of each kind to list. */
+const MAX_LISTED = 10;
+const MAX_NAME_LENGTH = 48;
+
+/** Formats the output of `quarry scan`, which ends with the values for the sizing formula and for a scenario file. */
+export function scanText(report: ScanReport & { readonly isStopped: boolean }): string {
+  const snapshots = report.images.filter(({ role }) => role === 'snapshot');
+  const bases = report.images.filter(({ role }) => role !== 'snapshot');
+  const all = counted(report.sizing.snapshots, 'snapshot');
+  const read = snapshots.length < report.sizing.snapshots ? `${snapshots.length} of ${all}` : all;
+  const readBytes = formatBytes(sumOfSizes(report.images));
+  const duration = formatDuration(report.seconds * 1000);
   const blocks = [
-    readText(report, isStopped),
-    dedupText(report),
-    ...(storm ? [stormText(storm)] : []),
-    ...(report.failures.length > 0 ? [failuresText(report)] : []),
+    `${report.isStopped ? 'Stopped. ' : ''}Read ${counted(bases.length, 'base image')} and ${read} (${readBytes}) in ${duration}.`,
+    imagesText(bases, snapshots),
+    problemsText(report, snapshots),
+    sizingText(report),
+    scenarioText(report, snapshots),
+    'Next: simulate a mass unshelve with this scenario (docs/load-harness.md).',
   ];
-  return blocks.join('\n\n');
+  return blocks.filter((block) => block !== '').join('\n\n');
 }
 
-function readText(
-  { images, foundBytes, readBytes, seconds, chunks, ...report }: ScanReport,
-  isStopped: boolean,
-): string {
-  const { found, chosen, read } = images;
-  const rate = formatRate(readBytes / Math.max(seconds, 0.001));
-  const lines = [
-    `${isStopped ? 'stopped: ' : ''}read ${read} of ${found} images, ${formatBytes(readBytes)} of ${formatBytes(foundBytes)}, in ${formatDuration(seconds * 1000)} (${rate})`,
-    `${percent(report.zeroBytes, readBytes)} of the data is zeros, which Quarry neither stores nor transfers. The rest is ${chunks} chunks`,
-  ];
-  if (read < found && chosen === found && !isStopped) lines.push('the results exclude images that could not be read');
-  else if (read < found)
-    lines.push('only a random sample of the images was read, so results for all images are given as a range');
-  if (report.keptOneIn > 1)
-    lines.push(
-      `only 1 in ${report.keptOneIn} chunks fit in memory, so the unique size has a margin of error of ${percent(report.uniqueBytesError, report.uniqueBytes)} (95% confidence)`,
-    );
-  return lines.join('\n');
+function imagesText(bases: readonly ScannedImage[], snapshots: readonly ScannedImage[]): string {
+  const largest = (images: readonly ScannedImage[]): ScannedImage[] =>
+    images.toSorted((a, b) => b.storedBytes - a.storedBytes).slice(0, MAX_LISTED);
+  const rows = [...largest(bases), ...largest(snapshots)].map((image) => [
+    shortened(image.name, MAX_NAME_LENGTH),
+    shortId(image),
+    image.role,
+    formatBytes(image.imageBytes),
+    formatBytes(image.storedBytes),
+  ]);
+  const table = textTable(['image', 'id', 'role', 'file size', 'in cache'], rows);
+  const omitted = bases.length + snapshots.length - rows.length;
+  return omitted > 0 ? `${table}\nand ${counted(omitted, 'smaller image')}, which --json lists` : table;
 }
 
-function dedupText({ scopes, uniqueBytes, readBytes, zeroBytes, ...report }: ScanReport): string {
-  const row = (name: string, images: number, bytes: number, zeros: number, unique: number): string[] => [
-    name,
-    String(images),
-    formatBytes(bytes),
-    formatBytes(zeros),
-    formatBytes(unique),
-    times(bytes - zeros, unique),
+function problemsText({ images, failures, isTooHigh }: ScanReport, snapshots: readonly ScannedImage[]): string {
+  const unconverted = images.filter(({ conversionProblem }) => conversionProblem !== null);
+  const withoutBase = snapshots.filter(({ base }) => base === null);
+  const reasons = [
+    ...limited(unconverted.map((image) => `Cannot convert ${labelOf(image)} to raw: ${image.conversionProblem}`)),
+    ...limited(withoutBase.map((image) => `The base image of ${labelOf(image)} is unknown, deleted or unreadable`)),
+    ...(withoutBase.length > 0 ? ['To compare snapshots with a base image of your choice, use --base'] : []),
   ];
-  const rows = scopes
-    .slice(0, 20)
-    .map((scope) => row(scope.dedupScope, scope.images, scope.imageBytes, scope.zeroBytes, scope.uniqueBytes));
-  if (scopes.length > 20) rows.push([`${scopes.length - 20} more`, '', '', '', '', '']);
-  if (scopes.length > 1) rows.push(row('all', report.images.read, readBytes, zeroBytes, uniqueBytes));
-  const lines = [textTable(['scope', 'images', 'size', 'zeros', 'unique', 'dedup'], rows)];
-  if (report.images.read < report.images.found)
-    lines.push(`all ${report.images.found} images: ${between(report.allUniqueBytes)} unique`);
-  if (report.behindBordersBytes > 0)
-    lines.push(
-      `${formatBytes(report.behindBordersBytes)} is stored more than once, because private images share only public data across dedup scopes`,
-    );
-  return lines.join('\n');
-}
-
-function stormText({ unshelves, hosts, today, cold, baseCached, ...links }: StormEstimate): string {
-  const row = (name: string, { storeBytes, seconds }: StormCase): string[] => [
-    name,
-    formatBytes(storeBytes),
-    formatDuration(seconds * 1000),
-  ];
-  const rows = [row('without Quarry', today), row('Quarry, cold cache', cold), row('Quarry, base cached', baseCached)];
-  const { linkBytesPerSecond, originBytesPerSecond } = links;
   return [
-    `${unshelves} concurrent unshelves on ${hosts} hosts with ${formatRate(linkBytesPerSecond)} each, and a Glance store link of ${formatRate(originBytesPerSecond)}`,
-    textTable(['', 'read from store', 'transfer time'], rows),
+    ...limited(failures.map(({ image, message }) => `Excluded ${image}: ${message}`)),
+    ...(isTooHigh ? ['Warning: the estimate is too high, because some images could not be compared.'] : []),
+    ...reasons.map((reason) => `  ${reason}`),
   ].join('\n');
 }
 
-function failuresText({ failures }: ScanReport): string {
-  const lines = failures.slice(0, 10).map(({ image, message }) => `could not read ${image}: ${message}`);
-  if (failures.length > 10) lines.push(`and ${failures.length - 10} more`);
-  return lines.join('\n');
+function sizingText({ sizing: { snapshots, deltaBytes, deltaErrorBytes, baseImageBytes } }: ScanReport): string {
+  const error = deltaErrorBytes === null ? 'unknown' : formatBytes(deltaErrorBytes);
+  const sampling = deltaErrorBytes === 0 ? '' : ` (standard error of the sample: ${error})`;
+  return [
+    'For the sizing formula (docs/sizing.md):',
+    `  snapshots    ${snapshots}`,
+    `  delta        ${formatBytes(deltaBytes)} per replica, on average${sampling}`,
+    `  base images  ${formatBytes(baseImageBytes)} in total`,
+  ].join('\n');
 }
 
-function between({ least, most }: ScanReport['allUniqueBytes']): string {
-  return formatBytes(least) === formatBytes(most) ? formatBytes(most) : `${formatBytes(least)} to ${formatBytes(most)}`;
+function scenarioText({ scenario }: ScanReport, snapshots: readonly ScannedImage[]): string {
+  const tables = scenario.images.map((image) =>
+    ['[[images]]', ...Object.entries(image).map(([key, value]) => `${key} = ${JSON.stringify(value)}`)].join('\n'),
+  );
+  const fileBytes = sumOfSizes(snapshots);
+  const dataBytes = snapshots.reduce((sum, { storedBytes, sharedBytes }) => sum + storedBytes + sharedBytes, 0);
+  // Zeros in raw files and compression both change how much stock Nova reads from the store.
+  const note =
+    Math.abs(fileBytes - dataBytes) > 0.1 * fileBytes
+      ? `\n# size is the data in the cache. Stock Nova downloads ${formatBytes(fileBytes / snapshots.length)} per snapshot.`
+      : '';
+  return `For a scenario file:\n\n${tables.join('\n\n')}${note}`;
 }
 
-function times(bytes: number, unique: number): string {
-  return unique === 0 ? '-' : `${(bytes / unique).toFixed(2)}x`;
+function limited(lines: readonly string[]): readonly string[] {
+  return lines.length > MAX_LISTED ? [...lines.slice(0, MAX_LISTED), `and ${lines.length - MAX_LISTED} more`] : lines;
 }
 
-function percent(part: number, whole: number): string {
-  return whole === 0 ? '0%' : `${((100 * part) / whole).toFixed(1)}%`;
+function labelOf({ image, name }: ScannedImage): string {
+  return image === name ? name : `${name} (${image})`;
+}
+
+function sumOfSizes(images: readonly ScannedImage[]): number {
+  return images.reduce((sum, { imageBytes }) => sum + imageBytes, 0);
 }
