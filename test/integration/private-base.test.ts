@@ -153,7 +153,10 @@ describeWithOpenStack('a shelved snapshot', () => {
     const { images, sizing } = JSON.parse(out) as ScanReport;
     for (const snapshot of snapshots) {
       const predictedBytes = images.find(({ image }) => image === snapshot.id)?.storedBytes ?? 0;
-      expect(predictedBytes / (await site.awaitReady(snapshot))).toBeCloseTo(1, 1);
+      const excessBytes = predictedBytes - (await site.awaitReady(snapshot));
+      expect(excessBytes).toBeGreaterThanOrEqual(0);
+      // The host also shares a few clusters of qcow2 metadata with the public images of other tests.
+      expect(excessBytes).toBeLessThanOrEqual(5 * 64 * 1024);
     }
     expect(sizing.baseImageBytes).toBe(GOLDEN_MIB * MIB);
   });
