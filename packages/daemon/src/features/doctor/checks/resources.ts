@@ -1,11 +1,9 @@
-import { createServer } from 'node:net';
 import process from 'node:process';
 import type { Finding } from '@quarry/summaries';
 import { digestBackend } from '@quarry/content';
-import { errorCode, openFileLimit, type Abortable } from '@quarry/runtime';
-import { probePort, showTcp, tcpOf } from '../../../cluster/explain-connection.ts';
-import type { TcpAddress } from '../../../cluster/explain-connection.ts';
-import { parseHostAndPort } from '../../../config/value-kind.ts';
+import { openFileLimit, type Abortable } from '@quarry/runtime';
+import { probePort, showTcp } from '../../../cluster/explain-connection.ts';
+import { listenOnce, portsOf } from '../../../cluster/listen-ports.ts';
 import { findingsOf } from '../host.ts';
 import type { ExaminedHost } from '../host.ts';
 import type { GlanceProbe } from './glance.ts';
@@ -79,10 +77,6 @@ export function checkClock({ daemon }: ExaminedHost, glance: GlanceProbe): reado
     : [ok('the clock was not checked, because neither Glance nor another host is available for comparison')];
 }
 
-interface Port extends TcpAddress {
-  readonly setting: string;
-}
-
 /** Checks that the daemon is listening on its ports or, if it is not running, that the ports are free. */
 export async function checkPorts(
   { config, daemon, clock }: ExaminedHost,
@@ -112,40 +106,10 @@ export async function checkPorts(
   return [ok(daemon ? `the daemon is listening on ports ${list}` : `ports ${list} are free`)];
 }
 
-function portsOf({ network, gateway, control }: ExaminedHost['config']): Port[] {
-  const multiaddrs = (setting: string, list: readonly string[]): Port[] =>
-    list.flatMap((address) => {
-      const tcp = tcpOf(address);
-      // Skip the IPv6 wildcard address if the IPv4 one is also configured, because the daemon then treats IPv6 as
-      // optional.
-      const isOptional = tcp?.host === '::' && list.includes(`/ip4/0.0.0.0/tcp/${tcp.port}`);
-      return tcp && !isOptional ? [{ ...tcp, setting }] : [];
-    });
-  const plain = (setting: string, text: string): Port[] => {
-    const address = parseHostAndPort(text);
-    return address ? [{ ...address, setting }] : [];
-  };
-  return [
-    ...multiaddrs('network.listen', network.listen),
-    ...multiaddrs('network.bulkListen', network.bulkListen),
-    ...plain('gateway.listen', gateway.listen),
-    ...plain('control.metricsListen', control.metricsListen),
-  ];
-}
-
 /** Maps a wildcard listen address to the loopback address, so that it can be connected to. */
 function reachable(host: string): string {
   if (host === '0.0.0.0') return '127.0.0.1';
   return host === '::' ? '::1' : host;
-}
-
-/** Resolves to undefined if the port is free, and otherwise to the error code or message. */
-function listenOnce(host: string, port: number): Promise<string | undefined> {
-  return new Promise((resolve) => {
-    const server = createServer();
-    server.once('error', (error) => resolve(errorCode(error) ?? error.message));
-    server.listen({ host, port }, () => server.close(() => resolve(undefined)));
-  });
 }
 
 function adviceFor(problem: string, port: number): string {
