@@ -29,7 +29,7 @@ describe('a node killed by SIGKILL', () => {
     if (!created) throw new Error('no image was generated');
     image = created;
     uniqueBytes = (await countUniqueBytes([], image.path, 'fixed-64k')).bytes;
-    seeder = await cluster.startSeeder([store], ['--upload-rate', `${RATE_BYTES_PER_SECOND}`]);
+    seeder = await cluster.startSeeder([store], ['--upload-rate', `${RATE_BYTES_PER_SECOND}B/s`]);
   });
   afterAll(() => cluster?.stop());
 

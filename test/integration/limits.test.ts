@@ -5,7 +5,7 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { createCluster, runQuarry } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
 import { fetchImage } from '../../packages/daemon/src/features/fetch/fetch-image.ts';
-import { showStatus } from '../../packages/daemon/src/control/control-api.ts';
+import { changeLimits, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 
 const IMAGE_BYTES = 8e6;
 const RATE = 4e6;
@@ -78,6 +78,13 @@ describe('runtime rate limits', () => {
     expect(refused.err).toContain('--download-rate');
     expect((await node.client.call(showStatus)).limits.uploadBytesPerSecond).toBe(125e6);
     expect((await runQuarry(['limits', '--data', at('nobody')])).code).toBe(4);
+    for (const originBytesPerSecond of [300, 0, -1, 1e300])
+      for (const [daemon, isClusterWide] of [[node, false], [seeder, true]] as const) {
+        const before = (await daemon.client.call(showStatus)).limits;
+        const change = { originBytesPerSecond, originReads: 3, isClusterWide };
+        await expect(daemon.client.call(changeLimits, change)).rejects.toThrow('at least 10000 bytes per second');
+        expect((await daemon.client.call(showStatus)).limits).toEqual(before);
+      }
     const help = await runQuarry(['limits', '--help']);
     for (const flag of ['--upload-rate', '--download-rate', '--origin-rate', '--origin-reads']) {
       expect(help.out).toContain(flag);

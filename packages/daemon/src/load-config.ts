@@ -6,7 +6,7 @@ import { configKeys, settingOf } from './catalogs.ts';
 import { isReadable, layersOf, readToml } from './config/config-files.ts';
 import { ConfigError } from './config/config.ts';
 import type { Config, ConfigKey } from './config/config.ts';
-import { parseHostAndPort } from './config/value-kind.ts';
+import { expectedValue, parseHostAndPort } from './config/value-kind.ts';
 
 interface ConfigSources {
   /** The TOML file. Its drop-in files (see `dropInsOf`) override it, and flags override both. */
@@ -67,7 +67,7 @@ function parseValue(key: ConfigKey, raw: unknown, where: string): unknown {
   if (value !== undefined) return value;
   throw new ConfigError(
     'CONFIG_BAD_VALUE',
-    `${where}: ${key} is ${JSON.stringify(raw)}, but must be ${setting.kind.description}`,
+    `${where}: ${key} is ${JSON.stringify(raw)}, but must be ${expectedValue(setting.kind, raw)}`,
     {
       details: { where, key, value: raw },
     },

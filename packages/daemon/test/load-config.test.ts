@@ -107,9 +107,31 @@ describe('configuration', () => {
     expect(errorOf(() => loadConfig({ set })).message).toContain(named);
   });
 
-  test('rejects a small size without a unit, because the unit was probably forgotten', () => {
-    expect(errorOf(() => loadConfig({ flags: { 'cache.maxBytes': '20' } })).message).toContain('20GiB');
-    expect(loadConfig({ flags: { 'cache.maxBytes': '20000000000' } }).cache.maxBytes).toBe(2e10);
+  test('accepts a plain number of bytes only in a file, and only if it is zero or too large to mean another unit', () => {
+    const load = (toml: string) => loadConfig({ file: fileWith(toml) });
+    expect(load('cache.maxBytes = 20000000000').cache.maxBytes).toBe(2e10);
+    expect(load('pins.maxBytes = 0')).toMatchObject({ pins: { maxBytes: 0 } });
+    expect(load('limits.originBytesPerSecond = 300000000').limits.originBytesPerSecond).toBe(3e8);
+    expect(errorOf(() => load('cache.maxBytes = 30')).message).toContain('30GiB');
+    expect(errorOf(() => load('limits.originBytesPerSecond = 300')).message).toContain('300MB/s');
+    expect(errorOf(() => loadConfig({ set: ['cache.maxBytes=20000000000'] })).message).toContain('20000000000B');
+    for (const key of ['cache.maxBytes', 'limits.originBytesPerSecond'])
+      for (const value of ['-1', '0.5', 'nan', 'inf', '1e300', 'true', '""'])
+        expect(errorOf(() => load(`${key} = ${value}`)).code, `${key} = ${value}`).toBe('CONFIG_BAD_VALUE');
+  });
+
+  test.for([
+    'node.dataDirectory=',
+    'node.zone=',
+    'nova.instancesPath=',
+    'cache.minFree=1',
+    'gateway.stallMs=0s',
+    'limits.giveUpMs=5ms',
+    'origin.idleTimeoutMs=0s',
+    'nova.readTimeoutMs=0s',
+    'pins.recentMs=1M',
+  ])('rejects %s, which the daemon would misinterpret', (setting) => {
+    expect(errorOf(() => loadConfig({ set: [setting] })).code).toBe('CONFIG_BAD_VALUE');
   });
 
   test('rejects a value of the wrong type, and describes the expected value', () => {

@@ -5,7 +5,7 @@ import { formatBytes, formatDuration, formatRate, parseBytes, parseDuration, par
 describe('sizes', () => {
   test.for([
     ['0', 0],
-    ['4096', 4096],
+    ['4096B', 4096],
     ['64KiB', 65536],
     ['1.5 GB', 1_500_000_000],
     [' 20 GiB ', 20 * 2 ** 30],
@@ -19,6 +19,8 @@ describe('sizes', () => {
   test.for([
     '',
     'GB',
+    '4096',
+    '0.4B',
     '5 XB',
     '-5',
     '1e3',
@@ -63,7 +65,7 @@ describe('rates', () => {
     ['100MiB/s', 100 * 2 ** 20],
     ['8 kbit', 1000],
     ['5 MBps', 5e6],
-    ['1000', 1000],
+    ['1000B/s', 1000],
     ['unlimited', Infinity],
     [' Unlimited ', Infinity],
     [5, 5],
@@ -71,11 +73,11 @@ describe('rates', () => {
     expect(parseRate(text)).toBe(rate);
   });
 
-  test.for(['', '0', '0 MB/s', 'fast', '5 m/s', '5/s/s', -1, 0, Number.NaN])('rejects %j as a rate', (text) => {
+  test.for(['', '0', '0 MB/s', '300', '300/s', '300MB', '-5MB/s', `${'9'.repeat(400)}MB/s`, 'fast', '5 m/s', '5/s/s', -1, 0, Number.NaN])('rejects %j as a rate', (text) => {
     expect(parseRate(text)).toBeUndefined();
   });
 
-  test.for(['100 Mb/s', '100Mbps', '100mb/s', '9600 b/s', '9600bps', '1Gb'])(
+  test.for(['100 Mb/s', '100Mbps', '100mb/s', '100Mib/s', '9600 b/s', '9600bps', '1Gb'])(
     'rejects the rate %j because it could mean bits or bytes',
     (text) => {
       expect(parseRate(text)).toBeUndefined();
@@ -106,7 +108,7 @@ describe('durations', () => {
     expect(parseDuration(text)).toBe(ms);
   });
 
-  test.for(['', '5', 's', '5 parsecs', '-5s', '5s later', '1 min 30', '5 s 5 toString', -1, Number.NaN])(
+  test.for(['', '5', 's', '5 parsecs', '-5s', '5s later', '1 min 30', '5 s 5 toString', '1M', '99999999d', -1, Number.NaN])(
     'rejects %j as a duration',
     (text) => {
       expect(parseDuration(text)).toBeUndefined();

@@ -1,5 +1,6 @@
 import { CodedError, parseDuration } from '@quarry/runtime';
-import { rate } from '../config/value-kind.ts';
+import { expectedValue, rate } from '../config/value-kind.ts';
+import type { SettingKind } from '../config/value-kind.ts';
 
 type CliErrorCode =
   /** An argument or option is invalid. */
@@ -20,6 +21,13 @@ export function badOption(flag: string, value: unknown, expected: string): CliEr
   return new CliError('CLI_BAD_ARGUMENT', `${flag} is ${JSON.stringify(value)}, but must be ${expected}`);
 }
 
+/** Parses an option value in the same way as a setting of this kind. */
+export function parseOption<T>(flag: string, text: unknown, kind: SettingKind<T>): T {
+  const value = kind.parse(text);
+  if (value !== undefined) return value;
+  throw badOption(flag, text, expectedValue(kind, text));
+}
+
 /** Parses an option value as an integer from 1 to `max`. */
 export function countOption(flag: string, text: string, max = Infinity): number {
   const value = Number(text);
@@ -29,15 +37,13 @@ export function countOption(flag: string, text: string, max = Infinity): number 
 
 /** Parses an option value as a rate in bytes per second. */
 export function rateOption(flag: string, text: string): number {
-  const value = rate.parse(text);
-  if (value !== undefined && value >= 1) return value;
-  throw badOption(flag, text, rate.description);
+  return parseOption(flag, text, rate);
 }
 
 /** Parses an option value such as `90s` or `7d` into milliseconds. */
 export function durationOption(flag: string, text: string): number {
   const ms = parseDuration(text);
-  if (ms !== undefined && ms >= 1 && ms <= Number.MAX_SAFE_INTEGER) return Math.round(ms);
+  if (ms !== undefined && ms >= 1) return Math.round(ms);
   throw badOption(flag, text, 'a duration such as 30m or 7d');
 }
 

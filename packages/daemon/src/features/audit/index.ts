@@ -77,9 +77,11 @@ function addCommands(cli: Cli): void {
 
 function timeOf(text: string, nowMs: number): number {
   const back = parseDuration(text);
-  const time = back === undefined ? Date.parse(text) : nowMs - back;
+  // `Date.parse` also accepts a number whose unit was omitted, and would read "7" as July 2001.
+  const dateMs = /^\d{4}-\d\d-\d\d/.test(text) ? Date.parse(text) : Number.NaN;
+  const time = back === undefined ? dateMs : nowMs - back;
   if (!Number.isNaN(time)) return Math.floor(time);
-  throw badOption('--since', text, 'a duration or a date');
+  throw badOption('--since', text, 'a duration such as 7d, or a date such as 2026-11-23');
 }
 
 function eventLine(entry: AuditEntry): string | undefined {

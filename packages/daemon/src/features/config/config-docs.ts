@@ -21,6 +21,19 @@ override all files. An unknown setting is an error.
 
 \`systemctl reload quarry-node\` applies changes to \`log.level\`, \`pins.maxBytes\`, \`pins.shelvedReplicas\` and the rate
 and read limits in \`[limits]\`. On a seeder, reload \`quarry-seeder\` instead. All other changes require a restart.
+If any setting is invalid, a reload changes nothing and logs the error. \`quarry config check\` runs the same validation.
+
+## Units
+
+| Value | Units | Notes |
+|---|---|---|
+| Size | \`B\`, \`kB\`, \`MB\`, \`GB\` and \`TB\` (powers of 1000), or \`KiB\`, \`MiB\`, \`GiB\` and \`TiB\` (powers of 1024) | Only \`0\` needs no unit |
+| Rate | A size followed by \`/s\`, or \`kbit/s\`, \`Mbit/s\` and \`Gbit/s\` | The minimum is \`10kB/s\`. \`Mb/s\`, \`mb/s\` and \`Mbps\` are rejected, because they can mean bits or bytes |
+| Duration | \`ms\`, \`s\`, \`m\` (minutes), \`h\` and \`d\`, which can be combined as in \`1h30m\` | Always needs a unit |
+
+These rules apply to both flags and files. In a file, a size or rate can also be an unquoted number of bytes or bytes per
+second, as in \`maxBytes = 20000000000\`. A nonzero number below one million is rejected, because it was probably meant
+in a larger unit. Settings are not read from environment variables.
 
 ${tables.join('\n')}`;
 }

@@ -1,7 +1,7 @@
 /** `quarry images`, `quarry gc` and `quarry purge`: list, evict and delete cached images. */
 import type { ImageListing } from '@quarry/summaries';
 import { counted, formatBytes } from '@quarry/runtime';
-import { InvalidArgumentError, Option } from 'commander';
+import { parseOption } from '../../cli/cli-error.ts';
 import { examples } from '../../cli/command-help.ts';
 import { addConfirmFlags, confirm } from '../../cli/confirm.ts';
 import type { ConfirmFlags } from '../../cli/confirm.ts';
@@ -91,10 +91,11 @@ function addGc(cli: Cli): void {
     cli.program
       .command('gc')
       .description('Shrink the cache by evicting the least recently used images')
-      .addOption(new Option('--max <size>', 'Target cache size, instead of the configured limit').argParser(parseSize)),
+      .option('--max <size>', 'Target cache size, instead of the configured limit'),
   ).addHelpText('after', examples('quarry gc --dry-run', 'quarry gc --max 20GiB'));
-  cli.run(command, async (session, { max: maxBytes, ...flags }: ConfirmFlags & { max?: number }) => {
+  cli.run(command, async (session, { max, ...flags }: ConfirmFlags & { max?: string }) => {
     const { send, terminal } = session;
+    const maxBytes = max === undefined ? undefined : parseOption('--max', max, size);
     const preview = () => send(api.previewEviction, { maxBytes });
     if (!(await confirm(session, flags, preview, (list) => `To be evicted, fully or in part: ${list}`))) return;
     terminal.result(
@@ -103,10 +104,4 @@ function addGc(cli: Cli): void {
         `Freed ${formatBytes(evictedBytes)}. The cache now holds ${formatBytes(keptBytes)}, of which ${formatBytes(protectedBytes)} cannot be evicted.`,
     );
   });
-}
-
-function parseSize(text: string): number {
-  const bytes = size.parse(text);
-  if (bytes === undefined) throw new InvalidArgumentError(`It must be ${size.description}.`);
-  return bytes;
 }

@@ -1,4 +1,4 @@
-import { choice, duration, text } from '../../config/value-kind.ts';
+import { choice, nonEmptyText, text, timeout } from '../../config/value-kind.ts';
 import { counter, histogram } from '../../metrics/core-metrics.ts';
 
 export const metrics = {
@@ -32,19 +32,19 @@ export const settings = {
     doc: 'How Quarry writes an image\'s raw base file to `_base`. With "whole", Nova waits until the file is complete. With "lazy", the instance starts immediately and its reads block until their data arrives, which requires `quarry-fuse.service`. "auto" means "whole" if `nova.url` is set; otherwise Nova downloads each image itself.',
   },
   readTimeoutMs: {
-    kind: duration,
+    kind: timeout,
     default: 24 * 3_600_000,
     flag: 'unshelve-read-timeout',
     doc: 'How long a read from a lazy base file waits for any source to deliver a block before the guest receives an I/O error. The default is long enough to outlast a controller repair.',
   },
   instancesPath: {
-    kind: text,
+    kind: nonEmptyText,
     default: '/var/lib/nova/instances',
     flag: 'unshelve-instances',
     doc: "Nova's `instances_path`. Quarry checks it for disks left behind by failed unshelves, reads base images from `_base`, and writes base files to `_base/quarry`.",
   },
   writer: {
-    kind: text,
+    kind: nonEmptyText,
     default: '/run/quarry-writer.sock',
     flag: 'unshelve-writer',
     doc: 'Socket of the disk writer (`quarry writer`), which writes disks and base files as the Nova user.',

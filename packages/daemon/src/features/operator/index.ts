@@ -1,7 +1,7 @@
 /** Commands that control a running daemon: `limits`, `drain`, `pause` and `ban`. */
 import type { Limits } from '@quarry/summaries';
 import { formatRate } from '@quarry/runtime';
-import { badOption, CliError } from '../../cli/cli-error.ts';
+import { CliError, parseOption } from '../../cli/cli-error.ts';
 import { examples } from '../../cli/command-help.ts';
 import type { Cli, GivenSettings, Names } from '../../cli/feature-cli.ts';
 import { SettingOption } from '../../cli/setting-option.ts';
@@ -71,9 +71,7 @@ function addLimits(cli: Cli): void {
 function parseLimit(key: `limits.${keyof Limits}`, given: GivenSettings): number | null | undefined {
   if (given[key] === undefined) return undefined;
   const { kind, flag } = coreSettings[key];
-  const value = kind.parse(given[key]);
-  if (typeof value !== 'number') throw badOption(`--${flag}`, given[key], kind.description);
-  return finiteOrNull(value);
+  return finiteOrNull(parseOption(`--${flag}`, given[key], kind));
 }
 
 function rateText(bytesPerSecond: number | null): string {

@@ -12,7 +12,7 @@ import type {
 } from '../../common/call-types.ts';
 import * as api from '../../control/control-api.ts';
 import type { StateFile } from '../../common/state-file.ts';
-import { limitOf, routeOf, textOf } from '../../control/control-call.ts';
+import { limitOf, rateOf, routeOf, textOf } from '../../control/control-call.ts';
 import type { ControlRoute, WorkOptions } from '../../control/control-call.ts';
 import { ControlError } from '../../control/control-error.ts';
 import { summaryOf } from '../../operator/operator-state.ts';
@@ -126,10 +126,10 @@ export function liveRoutes(deps: LiveRoutesDeps): readonly ControlRoute[] {
 
 function limitsChange(args: { readonly [Name in keyof LimitsChange]?: unknown }): LimitsChange {
   return {
-    uploadBytesPerSecond: limitOf(args, 'uploadBytesPerSecond'),
-    downloadBytesPerSecond: limitOf(args, 'downloadBytesPerSecond'),
-    originBytesPerSecond: limitOf(args, 'originBytesPerSecond'),
-    originReads: limitOf(args, 'originReads', Number.isSafeInteger),
+    uploadBytesPerSecond: rateOf(args, 'uploadBytesPerSecond'),
+    downloadBytesPerSecond: rateOf(args, 'downloadBytesPerSecond'),
+    originBytesPerSecond: rateOf(args, 'originBytesPerSecond'),
+    originReads: limitOf(args, 'originReads'),
   };
 }
 

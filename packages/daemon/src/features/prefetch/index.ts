@@ -10,7 +10,7 @@ import { examples } from '../../cli/command-help.ts';
 import type { Cli, Names, Session } from '../../cli/feature-cli.ts';
 import { textTable } from '../../cli/terminal.ts';
 import { listShelved, showStatus } from '../../control/control-api.ts';
-import { limitOf, percentOf, textsOf } from '../../control/control-call.ts';
+import { durationOf, limitOf, percentOf, textsOf } from '../../control/control-call.ts';
 import type { CallRequest } from '../../control/control-call.ts';
 import { ControlError } from '../../control/control-error.ts';
 import type { Feature } from '../../node/node.ts';
@@ -75,13 +75,13 @@ function requestOf(args: CallRequest<PrefetchRequest>['args']): PrefetchRequest 
     unnamed: args.unnamed === undefined ? [] : textsOf(args, 'unnamed'),
     zones: textsOf(args, 'zones'),
     percent: percentOf(args, 'percent'),
-    replicasPerZone: limitOf(args, 'replicasPerZone', Number.isSafeInteger) ?? undefined,
-    lifeMs: limitOf(args, 'lifeMs', Number.isSafeInteger) ?? undefined,
+    replicasPerZone: limitOf(args, 'replicasPerZone') ?? undefined,
+    lifeMs: durationOf(args, 'lifeMs'),
   };
 }
 
 function countOf(args: { readonly count?: unknown }): number {
-  const count = limitOf(args, 'count', Number.isSafeInteger);
+  const count = limitOf(args, 'count');
   if (!count) throw new ControlError('CONTROL_BAD_REQUEST', '"count" must be a positive integer');
   return count;
 }

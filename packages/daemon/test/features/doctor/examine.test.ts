@@ -322,7 +322,7 @@ describe('quarry doctor', () => {
     const flags = {
       'gateway.listen': '0.0.0.0:9292',
       'gateway.glance': 'http://glance.example.net:9292',
-      'limits.originBytesPerSecond': '5000',
+      'limits.originBytesPerSecond': '50kB/s',
       'cache.maxBytes': '8000TB',
     };
     const examinedHost = fixture.examinedHost(flags, { root: fixture.directory });
@@ -332,7 +332,7 @@ describe('quarry doctor', () => {
       expect.stringContaining('glance.example.net'),
     ]);
     expect(await checkBudget(examinedHost)).toMatchObject([
-      { level: 'warning', message: expect.stringContaining('4.88 KiB/s') },
+      { level: 'warning', message: expect.stringContaining('48.8 KiB/s') },
     ]);
     expect((await checkDisk(examinedHost))[0]).toMatchObject({
       level: 'warning',

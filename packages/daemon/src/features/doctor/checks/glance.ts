@@ -284,7 +284,7 @@ export async function checkBudget({ config, daemon }: ExaminedHost): Promise<rea
     findings.push(
       warning(
         `the cluster-wide limit on reads from Glance is only ${formatRate(rate)}`,
-        'Check the unit of limits.originBytesPerSecond, for example "100MB/s" or "1Gbit/s". A number without a unit means bytes per second.',
+        'Check the unit of limits.originBytesPerSecond, for example "100MB/s" or "1Gbit/s".',
       ),
     );
   if (view && daemon && daemon.uptimeMs > STARTUP_GRACE_MS)
