@@ -49,6 +49,10 @@ describe('configuration reload and health check', () => {
     await expect
       .poll(() => readFile(at('log'), 'utf8'), { timeout: 60_000 })
       .toContain('limits.uploadBytesPerSecond is');
+    // This limit is valid, but a restart would reject the file.
+    await configure('b', '[limits]\nuploadBytesPerSecond = "1MB/s"\n[watch]\nhours = ["at night"]\n');
+    process.kill(daemon.pid, 'SIGHUP');
+    await expect.poll(() => readFile(at('log'), 'utf8'), { timeout: 60_000 }).toContain('watch.hours contains');
     expect(await daemon.client.call(changeLimits, {})).toMatchObject({ uploadBytesPerSecond: 10e6 });
   });
 

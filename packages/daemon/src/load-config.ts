@@ -4,13 +4,17 @@ import { anyTable } from '@quarry/runtime/schema';
 import * as v from 'valibot';
 import { configKeys, settingOf } from './catalogs.ts';
 import { isReadable, layersOf, readToml } from './config/config-files.ts';
+import type { DraftFile } from './config/config-files.ts';
 import { ConfigError } from './config/config.ts';
 import type { Config, ConfigKey } from './config/config.ts';
+import { novaKeyOf, novaSectionOf } from './config/nova-section.ts';
 import { expectedValue, parseHostAndPort } from './config/value-kind.ts';
 
 interface ConfigSources {
   /** The TOML file. Its drop-in files (see `dropInsOf`) override it, and flags override both. */
   readonly file?: string | undefined;
+  /** A drop-in file that has not been written yet. It replaces any existing file with the same path. */
+  readonly draft?: DraftFile | undefined;
   /** Raw flag values from the command line, indexed by setting key. */
   readonly flags?: Readonly<Partial<Record<ConfigKey, unknown>>> | undefined;
   /** `key=value` settings from `--set`, which override all other sources. */
@@ -25,8 +29,11 @@ interface ConfigSources {
 export function loadConfig(sources: ConfigSources = {}): Config {
   const values = new Map<ConfigKey, unknown>();
   for (const key of configKeys) values.set(key, settingOf(key).default);
-  for (const file of sources.file === undefined ? [] : layersOf(sources.file))
-    for (const [key, raw] of readFile(file)) values.set(key, parseValue(key, raw, file));
+  const { draft } = sources;
+  for (const file of sources.file === undefined ? [] : layersOf(sources.file, draft?.path)) {
+    const sections = file === draft?.path ? draft.sections : readToml(file, 'the configuration file');
+    for (const [key, raw] of entriesOf(sections, file)) values.set(key, parseValue(key, raw, file));
+  }
   for (const key of configKeys) {
     const raw = sources.flags?.[key];
     if (raw !== undefined) values.set(key, parseValue(key, raw, `--${settingOf(key).flag}`));
@@ -39,8 +46,8 @@ export function loadConfig(sources: ConfigSources = {}): Config {
   return finish(nested(values));
 }
 
-function readFile(path: string): (readonly [ConfigKey, unknown])[] {
-  return Object.entries(readToml(path, 'the configuration file')).flatMap(([section, table]) => {
+function entriesOf(sections: DraftFile['sections'], path: string): (readonly [ConfigKey, unknown])[] {
+  return Object.entries(sections).flatMap(([section, table]) => {
     if (!v.is(anyTable, table)) throw unknownKey(section, path);
     return Object.entries(table).map(([name, raw]) => [knownKey(`${section}.${name}`, path), raw] as const);
   });
@@ -94,20 +101,23 @@ function finish(config: Config): Config {
   const { kind, path } = config.origin;
   const url = withoutVersion(config.origin.url);
   if (kind === 'directory' && path === '') throw incomplete('origin.path', `the origin is "${kind}"`);
-  if (kind === 'glance') checkUrl('origin.url', url, `the origin is "${kind}"`);
+  if (kind === 'glance') checkApiUrl('origin.url', url, `the origin is "${kind}"`);
   if (kind === 'none' && (path !== '' || url !== ''))
     throw incomplete('origin.kind', 'origin.path or origin.url is set');
   const glance = withoutVersion(config.gateway.glance) || (kind === 'glance' ? url : '');
-  if (config.gateway.listen !== '') checkUrl('gateway.glance', glance, 'gateway.listen is set');
+  if (config.gateway.listen !== '' || glance !== '') checkApiUrl('gateway.glance', glance, 'gateway.listen is set');
   checkListen('gateway.listen', config.gateway.listen, '127.0.0.1:9292');
   if (
     config.gateway.listen !== '' &&
-    URL.parse(glance)?.host.replace(/^localhost:/, '127.0.0.1:') === config.gateway.listen
+    asLoopback(URL.parse(glance)?.host ?? '') === asLoopback(config.gateway.listen)
   )
     throw badValue(
       'gateway.glance',
       `gateway.glance is ${glance}, which is the gateway itself. Set it to the URL of the real Glance`,
     );
+  checkListen('control.metricsListen', config.control.metricsListen, '127.0.0.1:9747');
+  const nova = novaSectionOf(config);
+  if (nova.url !== '') checkApiUrl(novaKeyOf('url'), nova.url, '');
   if (config.tracing.endpoint !== '') checkUrl('tracing.endpoint', config.tracing.endpoint, '');
   const { caFile } = config.origin;
   if (caFile !== '' && !isReadable(caFile)) {
@@ -172,6 +182,11 @@ function checkListen(key: ConfigKey, listen: string, example: string): void {
     throw badValue(key, `${key} is ${JSON.stringify(listen)}, but must be host:port, such as "${example}"`);
 }
 
+/** Normalizes the host:port addresses that lead to the IPv4 loopback address. */
+function asLoopback(address: string): string {
+  return address.replace(/^(localhost|0\.0\.0\.0):/, '127.0.0.1:');
+}
+
 function incomplete(key: ConfigKey, because: string): ConfigError {
   return badValue(
     key,
@@ -192,6 +207,14 @@ function checkUrl(key: ConfigKey, url: string, because: string): void {
   if (url === '') throw incomplete(key, because);
   if (/^https?:$/.test(URL.parse(url)?.protocol ?? '')) return;
   throw badValue(key, `${key} is ${JSON.stringify(url)}, but must be a URL that starts with http:// or https://`);
+}
+
+/** Like `checkUrl`, for the base URL of an OpenStack API, which is logged and has request paths appended to it. */
+function checkApiUrl(key: ConfigKey, url: string, because: string): void {
+  const parsed = URL.parse(url);
+  if (parsed?.username || parsed?.password) throw badValue(key, `${key} must not contain a user name or password`);
+  checkUrl(key, url, because);
+  if (/[?#]/.test(url)) throw badValue(key, `${key} must not contain a query or a fragment`);
 }
 
 /**

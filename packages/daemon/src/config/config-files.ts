@@ -23,16 +23,25 @@ export function dropInsOf(file: string): string {
   return `${file.replace(/[.]toml$/, '')}.d`;
 }
 
+/** The contents of a drop-in file that is about to be written. */
+export interface DraftFile {
+  readonly path: string;
+  readonly sections: Readonly<Record<string, unknown>>;
+}
+
 /**
  * Lists the configuration file followed by its drop-in files, sorted by name. Later files override earlier ones. The
- * main file is optional if the drop-in directory exists.
+ * main file is optional if the drop-in directory exists. With `draftPath`, the result is as if that drop-in existed.
  * @throws ConfigError CONFIG_UNREADABLE
  */
-export function layersOf(file: string): readonly string[] {
+export function layersOf(file: string, draftPath?: string): readonly string[] {
   const directory = dropInsOf(file);
-  if (!existsSync(directory)) return [file];
-  const more = listDropIns(directory).filter((name) => name.endsWith('.toml'));
-  return [...(existsSync(file) ? [file] : []), ...more.toSorted().map((name) => join(directory, name))];
+  const hasDropIns = existsSync(directory);
+  if (!hasDropIns && draftPath === undefined) return [file];
+  const names = hasDropIns ? listDropIns(directory).filter((name) => name.endsWith('.toml')) : [];
+  const dropIns = new Set(names.map((name) => join(directory, name)));
+  if (draftPath !== undefined) dropIns.add(draftPath);
+  return [...(existsSync(file) ? [file] : []), ...[...dropIns].toSorted()];
 }
 
 function listDropIns(path: string): string[] {

@@ -27,13 +27,18 @@ export function listenAddress(text: string, setting: string): { readonly host: s
   throw new ControlError('CONTROL_BAD_SOCKET', `${setting} must be host:port, not ${JSON.stringify(text)}`);
 }
 
-export async function removeStaleSocket(path: string): Promise<void> {
+/** @throws ControlError CONTROL_BAD_SOCKET if the path is too long for a Unix socket */
+export function checkSocketPath(path: string): void {
   if (Buffer.byteLength(path) > MAX_SOCKET_PATH_BYTES) {
     throw new ControlError(
       'CONTROL_BAD_SOCKET',
       `the control socket path is longer than ${MAX_SOCKET_PATH_BYTES} bytes: ${path}. Set control.socket to a shorter path`,
     );
   }
+}
+
+export async function removeStaleSocket(path: string): Promise<void> {
+  checkSocketPath(path);
   if (await isListening(path))
     throw new ControlError(
       'CONTROL_BAD_SOCKET',

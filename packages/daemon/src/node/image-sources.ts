@@ -215,7 +215,7 @@ export function tokenFrom({ tokenFile }: Config['origin'], keystone?: KeystoneTo
 }
 
 /** @throws ConfigError CONFIG_UNREADABLE */
-function checkCaCertificates({ caFile }: Config['origin']): void {
+export function checkCaCertificates({ caFile }: Config['origin']): void {
   if (caFile === '') return;
   try {
     readCaCertificates(caFile);

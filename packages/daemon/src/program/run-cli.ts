@@ -128,6 +128,7 @@ function createSession(command: Command, context: CliContext): Session {
     },
     config: () => configOf(command),
     configIn: (file) => loadConfig({ file: findConfig(file), flags: flagsOf(command) }),
+    previewConfig: (file, draft, flags) => loadConfig({ file, draft, flags }),
     flags: () => flagsOf(command),
     runDaemon: (run) => runDaemon(run, context),
   };

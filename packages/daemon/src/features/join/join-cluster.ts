@@ -7,7 +7,7 @@ import { text } from 'node:stream/consumers';
 import { promisify } from 'node:util';
 import { groupByPeer } from '@quarry/network';
 import { createWriterClient, findNovaUrl } from '@quarry/nova/host';
-import { codesOf, errorCode, isCertificateError, makeDirectory, messageOf, replaceFile, within } from '@quarry/runtime';
+import { codesOf, isCertificateError, isCodedError, makeDirectory, messageOf, replaceFile, within } from '@quarry/runtime';
 import { parse, stringify } from 'smol-toml';
 import { CliError } from '../../cli/cli-error.ts';
 import type { GivenSettings, Session } from '../../cli/feature-cli.ts';
@@ -16,10 +16,12 @@ import { parseJoinToken, roleOfTicket } from '../../cluster/open-network.ts';
 import type { JoinToken } from '../../cluster/open-network.ts';
 import type { DaemonStatus } from '../../common/call-types.ts';
 import { dropInsOf, packagedConfig } from '../../config/config-files.ts';
-import { DEFAULT_GATEWAY, type Config } from '../../config/config.ts';
+import { changedSettings, DEFAULT_GATEWAY, hostKeyFileOf, type Config } from '../../config/config.ts';
 import { novaKeyOf, novaSectionOf, writesNovaFiles } from '../../config/nova-section.ts';
 import { showStatus } from '../../control/control-api.ts';
 import { withCaCertificates } from '../../node/image-sources.ts';
+import { validateConfig } from '../../node/validate-config.ts';
+import { cannotWrite, checkListenAddresses, checkSocketDirectory, checkWritable } from './check-host.ts';
 import { obtainKey } from './obtain-key.ts';
 import type { ObtainedKey } from './obtain-key.ts';
 
@@ -47,8 +49,9 @@ export async function joinCluster(
   );
   if (roleOfTicket(token.ticket) === 'seeder') return await joinAsSeeder(session, token, options);
   const file = options.config ?? packagedConfig.node;
-  const before = session.config();
-  if (options.start && (await findStatus(session))?.role === 'seeder')
+  const before = session.configIn(file);
+  const running = options.start ? await findStatus(session) : undefined;
+  if (running?.role === 'seeder')
     throw new CliError(
       'CLI_BAD_ARGUMENT',
       `a seeder is running on this host and is using ${before.node.dataDirectory}. To run a node alongside it, give the seeder its own node.dataDirectory and network.listen in ${packagedConfig.seeder}`,
@@ -56,7 +59,8 @@ export async function joinCluster(
 
   const found = options.fastUnshelve === true ? await findNova(session, before) : {};
   const chosen = { ...chosenSettings(session.flags(), before), ...found };
-  const isChanged = await redeem(session, token, { file, config: before, chosen, isForced: options.force === true });
+  const needsFreePorts = options.start && running === undefined;
+  const isChanged = await redeem(session, token, { file, before, chosen, isForced: options.force === true, needsFreePorts });
   const needsWriter = writesNovaFiles(novaSectionOf(before)) || options.fastUnshelve === true;
   if (needsWriter && !options.start)
     terminal.note('For fast unshelves, also run "systemctl enable --now quarry-writer.socket quarry-fuse".');
@@ -76,9 +80,9 @@ async function joinAsSeeder(session: Session, token: JoinToken, options: JoinOpt
       'this token is for a seeder, but --fast-unshelve applies only to compute hosts',
     );
   const file = options.config ?? packagedConfig.seeder;
-  const config = session.configIn(file);
-  const chosen = chosenSettings(session.flags(), config);
-  const isChanged = await redeem(session, token, { file, config, chosen, isForced: options.force === true });
+  const before = session.configIn(file);
+  const chosen = chosenSettings(session.flags(), before);
+  const isChanged = await redeem(session, token, { file, before, chosen, isForced: options.force === true, needsFreePorts: false });
   const command =
     file === packagedConfig.seeder
       ? 'systemctl enable quarry-seeder && systemctl restart quarry-seeder'
@@ -89,24 +93,65 @@ async function joinAsSeeder(session: Session, token: JoinToken, options: JoinOpt
   );
 }
 
+interface JoinRequest {
+  readonly file: string;
+  /** The existing settings, overridden by the command line. */
+  readonly before: Config;
+  /** The settings to save. */
+  readonly chosen: GivenSettings;
+  readonly isForced: boolean;
+  /** Whether this command is about to start a daemon that is not running yet. */
+  readonly needsFreePorts: boolean;
+}
+
 /** Exchanges the token for a key, and writes the key and the settings. Resolves to whether anything changed. */
-async function redeem(
-  { terminal, clock, signal }: Session,
-  token: JoinToken,
-  host: { readonly file: string; readonly config: Config; readonly chosen: GivenSettings; readonly isForced: boolean },
-): Promise<boolean> {
-  const { file, config, chosen, isForced } = host;
+async function redeem(session: Session, token: JoinToken, request: JoinRequest): Promise<boolean> {
+  const { terminal, clock, signal } = session;
+  const { file, before, chosen, isForced } = request;
   const earlier = await readJoinedSettings(file);
   refuseOldNova(earlier, chosen);
+  // Check before contacting the seeder, which records every host that it admits.
+  await checkSettings(session, request, joinedSettings(token, [], chosen, earlier));
+  checkWritable(joinFileOf(file));
+  checkWritable(roleOfTicket(token.ticket) === 'seeder' ? before.network.clusterKeyFile : hostKeyFileOf(before));
   terminal.note(`Connecting to ${token.addresses.map(hostOfAddress).join(', ')} ...`);
-  const key = await obtainKey(token, config, { isForced, clock, signal });
+  const key = await obtainKey(token, before, { isForced, clock, signal });
   signal.throwIfAborted();
-  const settings = joinedSettings(token, key.isSameCluster ? config.network.bootstrap : [], chosen, earlier);
-  const isChanged = await writeNodeConfig(file, config, { key: key.file, settings });
+  const settings = joinedSettings(token, key.isSameCluster ? before.network.bootstrap : [], chosen, earlier);
+  if (key.isSameCluster) await checkSettings(session, request, settings); // they now include the existing seeders
+  const isChanged = await writeNodeConfig(file, before, { key: key.file, settings });
   const written = joinFileOf(file);
   terminal.note(isChanged ? `Wrote the configuration to ${written}.` : `${written} is already up to date.`);
   if (key.notice !== undefined) terminal.note(key.notice);
   return isChanged;
+}
+
+/** Rejects with CLI_BAD_ARGUMENT unless a daemon would start, and use the chosen values, once `settings` are saved. */
+async function checkSettings(
+  { previewConfig, flags }: Session,
+  { file, chosen, needsFreePorts }: JoinRequest,
+  settings: Settings,
+): Promise<void> {
+  const draft = { path: joinFileOf(file), sections: settings };
+  try {
+    const config = previewConfig(file, draft);
+    const overridden = changedSettings(config, previewConfig(file, draft, chosen)).find(
+      // The default gateway address was not requested, so another file is allowed to override it.
+      (key) => key in chosen && (key !== 'gateway.listen' || key in flags()),
+    );
+    if (overridden !== undefined)
+      throw new CliError(
+        'CLI_BAD_ARGUMENT',
+        `another file in ${dropInsOf(file)} sets ${overridden} and takes precedence over join.toml. Change or remove the setting in that file`,
+      );
+    await validateConfig(config);
+    checkSocketDirectory(config);
+    await checkListenAddresses(config, { needsFreePorts });
+  } catch (cause) {
+    if (!isCodedError(cause)) throw cause;
+    const message = `${cause.message}. Nothing was changed on this host`;
+    throw new CliError('CLI_BAD_ARGUMENT', message, { cause, details: cause.details });
+  }
 }
 
 /**
@@ -155,12 +200,12 @@ function refuseOldNova({ gateway, nova }: Settings, chosen: GivenSettings): void
  * directory.
  */
 function chosenSettings(flags: GivenSettings, { node, control, gateway }: Config): GivenSettings {
-  const hasGateway = 'gateway.glance' in flags;
+  const needsGateway = 'gateway.glance' in flags && !('gateway.listen' in flags);
   return {
     ...flags,
     ...('node.dataDirectory' in flags && { 'node.dataDirectory': node.dataDirectory }),
     ...('control.socket' in flags && { 'control.socket': resolve(control.socket) }),
-    ...(hasGateway && ['', DEFAULT_GATEWAY].includes(gateway.listen) && { 'gateway.listen': DEFAULT_GATEWAY }),
+    ...(needsGateway && ['', DEFAULT_GATEWAY].includes(gateway.listen) && { 'gateway.listen': DEFAULT_GATEWAY }),
   };
 }
 
@@ -368,10 +413,6 @@ async function changeFile(path: string, content: string, options: Parameters<typ
 
 function refused(path: string): (cause: unknown) => never {
   return (cause) => {
-    throw new CliError(
-      'CLI_BAD_ARGUMENT',
-      `cannot write ${path} (${errorCode(cause) ?? String(cause)}): run this command as root, or choose other paths with --config and --data`,
-      { cause },
-    );
+    throw cannotWrite(path, cause);
   };
 }
