@@ -79,7 +79,10 @@ describe('runtime rate limits', () => {
     expect((await node.client.call(showStatus)).limits.uploadBytesPerSecond).toBe(125e6);
     expect((await runQuarry(['limits', '--data', at('nobody')])).code).toBe(4);
     for (const originBytesPerSecond of [300, 0, -1, 1e300])
-      for (const [daemon, isClusterWide] of [[node, false], [seeder, true]] as const) {
+      for (const [daemon, isClusterWide] of [
+        [node, false],
+        [seeder, true],
+      ] as const) {
         const before = (await daemon.client.call(showStatus)).limits;
         const change = { originBytesPerSecond, originReads: 3, isClusterWide };
         await expect(daemon.client.call(changeLimits, change)).rejects.toThrow('at least 10000 bytes per second');

@@ -107,10 +107,7 @@ function finish(config: Config): Config {
   const glance = withoutVersion(config.gateway.glance) || (kind === 'glance' ? url : '');
   if (config.gateway.listen !== '' || glance !== '') checkApiUrl('gateway.glance', glance, 'gateway.listen is set');
   checkListen('gateway.listen', config.gateway.listen, '127.0.0.1:9292');
-  if (
-    config.gateway.listen !== '' &&
-    asLoopback(URL.parse(glance)?.host ?? '') === asLoopback(config.gateway.listen)
-  )
+  if (config.gateway.listen !== '' && asLoopback(URL.parse(glance)?.host ?? '') === asLoopback(config.gateway.listen))
     throw badValue(
       'gateway.glance',
       `gateway.glance is ${glance}, which is the gateway itself. Set it to the URL of the real Glance`,

@@ -73,7 +73,22 @@ describe('rates', () => {
     expect(parseRate(text)).toBe(rate);
   });
 
-  test.for(['', '0', '0 MB/s', '300', '300/s', '300MB', '-5MB/s', `${'9'.repeat(400)}MB/s`, 'fast', '5 m/s', '5/s/s', -1, 0, Number.NaN])('rejects %j as a rate', (text) => {
+  test.for([
+    '',
+    '0',
+    '0 MB/s',
+    '300',
+    '300/s',
+    '300MB',
+    '-5MB/s',
+    `${'9'.repeat(400)}MB/s`,
+    'fast',
+    '5 m/s',
+    '5/s/s',
+    -1,
+    0,
+    Number.NaN,
+  ])('rejects %j as a rate', (text) => {
     expect(parseRate(text)).toBeUndefined();
   });
 
@@ -108,12 +123,22 @@ describe('durations', () => {
     expect(parseDuration(text)).toBe(ms);
   });
 
-  test.for(['', '5', 's', '5 parsecs', '-5s', '5s later', '1 min 30', '5 s 5 toString', '1M', '99999999d', -1, Number.NaN])(
-    'rejects %j as a duration',
-    (text) => {
-      expect(parseDuration(text)).toBeUndefined();
-    },
-  );
+  test.for([
+    '',
+    '5',
+    's',
+    '5 parsecs',
+    '-5s',
+    '5s later',
+    '1 min 30',
+    '5 s 5 toString',
+    '1M',
+    '99999999d',
+    -1,
+    Number.NaN,
+  ])('rejects %j as a duration', (text) => {
+    expect(parseDuration(text)).toBeUndefined();
+  });
 
   test.for([
     [0, '0 ms'],

@@ -87,7 +87,8 @@ describe('sizes and rates on the command line', () => {
   test.for(flags)('$name requires a unit, and shows what to type', async ({ args, flag, quantity }) => {
     for (const [value, advice] of Object.entries({ ...mistakes[quantity], '': 'must be', NaN: 'must be' })) {
       const outcome = await run(...args, `${flag}=${value}`);
-      expect(outcome, value).toEqual({ code: 2, out: '', err: expect.stringContaining(flag) });
+      // `quarry fuse` reports every invalid setting with the exit code that stops systemd from restarting it.
+      expect(outcome, value).toEqual({ code: args[0] === 'fuse' ? 8 : 2, out: '', err: expect.stringContaining(flag) });
       expect(outcome.err).toContain(advice);
     }
   });

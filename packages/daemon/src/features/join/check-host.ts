@@ -20,7 +20,10 @@ export async function checkListenAddresses(
     const problem = await listenOnce(host, needsFreePorts && setting !== 'gateway.listen' ? port : 0);
     if (problem === undefined) continue;
     const advice = problem === 'EADDRINUSE' ? 'Choose a free port' : "Choose one of this host's addresses";
-    throw new CliError('CLI_BAD_ARGUMENT', `cannot listen on ${showTcp({ host, port })} (${problem}). ${advice} for ${setting}`);
+    throw new CliError(
+      'CLI_BAD_ARGUMENT',
+      `cannot listen on ${showTcp({ host, port })} (${problem}). ${advice} for ${setting}`,
+    );
   }
 }
 

@@ -7,7 +7,15 @@ import { text } from 'node:stream/consumers';
 import { promisify } from 'node:util';
 import { groupByPeer } from '@quarry/network';
 import { createWriterClient, findNovaUrl } from '@quarry/nova/host';
-import { codesOf, isCertificateError, isCodedError, makeDirectory, messageOf, replaceFile, within } from '@quarry/runtime';
+import {
+  codesOf,
+  isCertificateError,
+  isCodedError,
+  makeDirectory,
+  messageOf,
+  replaceFile,
+  within,
+} from '@quarry/runtime';
 import { parse, stringify } from 'smol-toml';
 import { CliError } from '../../cli/cli-error.ts';
 import type { GivenSettings, Session } from '../../cli/feature-cli.ts';
@@ -60,7 +68,13 @@ export async function joinCluster(
   const found = options.fastUnshelve === true ? await findNova(session, before) : {};
   const chosen = { ...chosenSettings(session.flags(), before), ...found };
   const needsFreePorts = options.start && running === undefined;
-  const isChanged = await redeem(session, token, { file, before, chosen, isForced: options.force === true, needsFreePorts });
+  const isChanged = await redeem(session, token, {
+    file,
+    before,
+    chosen,
+    isForced: options.force === true,
+    needsFreePorts,
+  });
   const needsWriter = writesNovaFiles(novaSectionOf(before)) || options.fastUnshelve === true;
   if (needsWriter && !options.start)
     terminal.note('For fast unshelves, also run "systemctl enable --now quarry-writer.socket quarry-fuse".');
@@ -82,7 +96,13 @@ async function joinAsSeeder(session: Session, token: JoinToken, options: JoinOpt
   const file = options.config ?? packagedConfig.seeder;
   const before = session.configIn(file);
   const chosen = chosenSettings(session.flags(), before);
-  const isChanged = await redeem(session, token, { file, before, chosen, isForced: options.force === true, needsFreePorts: false });
+  const isChanged = await redeem(session, token, {
+    file,
+    before,
+    chosen,
+    isForced: options.force === true,
+    needsFreePorts: false,
+  });
   const command =
     file === packagedConfig.seeder
       ? 'systemctl enable quarry-seeder && systemctl restart quarry-seeder'

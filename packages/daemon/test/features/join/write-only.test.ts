@@ -123,7 +123,10 @@ test('whatever join accepts, a daemon starts with, and whatever it rejects leave
       [LOOPBACK, '/dns/localhost/tcp/0'],
       ['', 'a:1', '/tcp/0', '/ip4/192.0.2.1/tcp/0', '/ip4/127.0.0.1/udp/0', '/ip4/127.0.0.1/tcp/65535', `${LOOPBACK},`],
     ),
-    glance: choose([GLANCE, `${GLANCE}/v2/`], ['', 'controller:9292', 'http://a:b@c', `${GLANCE}?a`, 'http://127.0.0.1:0']),
+    glance: choose(
+      [GLANCE, `${GLANCE}/v2/`],
+      ['', 'controller:9292', 'http://a:b@c', `${GLANCE}?a`, 'http://127.0.0.1:0'],
+    ),
     gateway: choose(['127.0.0.1:0', ''], ['nonsense', '192.0.2.1:0', '127.0.0.1:65536']),
     'unshelve-nova': choose([`${GLANCE}/v2.1`], ['', 'nova:8774']),
     'unshelve-base-files': choose(['whole', 'auto'], ['', 'eager']),
