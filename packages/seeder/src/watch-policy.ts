@@ -178,8 +178,11 @@ export function globMatcher(pattern: string): (text: string) => boolean {
 }
 
 const texts = v.optional(described('a list of strings', v.array(v.pipe(v.string(), v.nonEmpty()))), []);
-const size = described('a size such as "20GiB"', v.pipe(v.union([v.string(), v.number()]), v.transform(parseBytes)));
-/** Accepts only strings, because a bare number would have no unit. */
+// Sizes and ages must be strings, because a bare number would have no unit.
+const size = described(
+  'a size such as "20GiB"',
+  v.pipe(v.string(), v.transform<string, number | undefined>(parseBytes)),
+);
 const age = described(
   'a duration such as "30d" or "12h"',
   v.pipe(v.string(), v.transform<string, number | undefined>(parseDuration)),

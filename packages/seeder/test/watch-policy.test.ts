@@ -75,6 +75,7 @@ describe('watch policy', () => {
     [{}, 'policy.toml: the policy has no [[rule]]'],
     [{ rules: [] }, '"rules" is not allowed'],
     [{ rule: [{ action: 'take' }] }, 'rule 1: missing required key "name"'],
+    [{ rule: [{ name: 'a', maxSize: 200 }] }, 'maxSize is 200, but must be a size'],
     [{ rule: [{ name: 'a', maxSize: 'big' }] }, 'rule 1 ("a"): maxSize is "big", but must be a size'],
     [{ rule: [{ name: 'a', visibility: ['open'] }] }, 'rule 1 ("a"): visibility contains "open"'],
     [{ rule: [{ name: 'a', tag: ['x'] }] }, 'rule 1 ("a"): unknown key "tag"'],
