@@ -24,7 +24,7 @@ import { parseJoinToken, roleOfTicket } from '../../cluster/open-network.ts';
 import type { JoinToken } from '../../cluster/open-network.ts';
 import type { DaemonStatus } from '../../common/call-types.ts';
 import { dropInsOf, packagedConfig } from '../../config/config-files.ts';
-import { changedSettings, DEFAULT_GATEWAY, hostKeyFileOf, type Config } from '../../config/config.ts';
+import { changedSettings, DEFAULT_GATEWAY, type Config } from '../../config/config.ts';
 import { novaKeyOf, novaSectionOf, writesNovaFiles } from '../../config/nova-section.ts';
 import { showStatus } from '../../control/control-api.ts';
 import { withCaCertificates } from '../../node/image-sources.ts';
@@ -132,8 +132,6 @@ async function redeem(session: Session, token: JoinToken, request: JoinRequest):
   refuseOldNova(earlier, chosen);
   // Check before contacting the seeder, which records every host that it admits.
   await checkSettings(session, request, joinedSettings(token, [], chosen, earlier));
-  checkWritable(joinFileOf(file));
-  checkWritable(roleOfTicket(token.ticket) === 'seeder' ? before.network.clusterKeyFile : hostKeyFileOf(before));
   terminal.note(`Connecting to ${token.addresses.map(hostOfAddress).join(', ')} ...`);
   const key = await obtainKey(token, before, { isForced, clock, signal });
   signal.throwIfAborted();
@@ -398,6 +396,8 @@ async function writeNodeConfig(
 ): Promise<boolean> {
   const path = joinFileOf(file);
   const text = `# Written by "quarry join", which overwrites this file. Put your own settings in a separate file.\n\n${stringify(settings)}`;
+  // Never save a new key without the settings that belong to it.
+  if (!(await hasContent(path, text))) checkWritable(path);
   await makeDirectory(node.dataDirectory, { mode: 0o700 }).catch(refused(node.dataDirectory));
   const { uid, gid } = await stat(node.dataDirectory);
   const owner = { uid, gid };
@@ -420,8 +420,7 @@ function joinFileOf(file: string): string {
 
 /** Writes the file, or resolves to false if it already has this content. */
 async function changeFile(path: string, content: string, options: Parameters<typeof replaceFile>[2]): Promise<boolean> {
-  // An unreadable file is replaced. If that also fails, the write error is reported.
-  if ((await readFile(path, 'utf8').catch(() => undefined)) === content) return false;
+  if (await hasContent(path, content)) return false;
   const directory = dirname(path);
   if (!existsSync(directory)) {
     await makeDirectory(directory).catch(refused(path));
@@ -429,6 +428,11 @@ async function changeFile(path: string, content: string, options: Parameters<typ
   }
   await replaceFile(path, content, options).catch(refused(path));
   return true;
+}
+
+async function hasContent(path: string, content: string): Promise<boolean> {
+  // An unreadable file is replaced. If that also fails, the write error is reported.
+  return (await readFile(path, 'utf8').catch(() => undefined)) === content;
 }
 
 function refused(path: string): (cause: unknown) => never {
