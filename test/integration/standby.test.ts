@@ -65,7 +65,7 @@ test('keeps the last known good settings, even across a reboot, and reports inva
   await using host = await createStandbyHost(cluster, 'settings');
   await (await host.startNode(glance.url)).kill('SIGTERM');
   const nowhere = `http://127.0.0.1:${await findFreePort()}`;
-  await expect(host.startNode(nowhere, ['--listen', 'nonsense'])).rejects.toThrow('invalid address');
+  await expect(host.startNode(nowhere, ['--listen', '/nonsense'])).rejects.toThrow('invalid address');
   const node = await host.startNode(nowhere);
   expect(await warningsOf(node)).toContain(`cannot find Glance at ${nowhere}`);
   await expectImage(host);

@@ -1,5 +1,6 @@
 import { Option } from 'commander';
 import type { ConfigKey } from '../config/config.ts';
+import { listenAddresses } from '../config/listen-addresses.ts';
 import { flag as trueOrFalse, textList, type Setting } from '../config/value-kind.ts';
 
 /**
@@ -14,7 +15,7 @@ export class SettingOption extends Option {
     const isSwitch = (kind as unknown) === trueOrFalse;
     super(`--${flag} ${isSwitch ? '[value]' : '<value>'}`, description);
     this.key = key;
-    this.isList = (kind as unknown) === textList;
+    this.isList = (kind as unknown) === textList || (kind as unknown) === listenAddresses;
     if (isSwitch) this.preset('true');
     if (this.isList)
       this.argParser((value: string, earlier?: string) => (earlier === undefined ? value : `${earlier},${value}`));

@@ -15,7 +15,7 @@ function addCommands(cli: Cli): void {
     .addHelpText('after', examples('quarry node -c /etc/quarry/quarry.toml', 'quarry node --data /srv/quarry'));
   cli.run(command, runNode, {
     hasAllSettings: true,
-    settings: ['network.bootstrap', 'gateway.listen', 'gateway.glance', 'cache.maxBytes'],
+    settings: ['network.listen', 'network.bootstrap', 'gateway.listen', 'gateway.glance', 'cache.maxBytes'],
   });
 }
 
