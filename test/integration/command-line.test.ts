@@ -44,6 +44,31 @@ describe('the command line', () => {
     expect(await countWrongBytes(base?.path ?? '', at('mine.qcow2'))).toBe(0);
   });
 
+  test('names the option that helps after a mistake in running several daemons on one machine', async () => {
+    const port = Number(/tcp\/(\d+)/.exec(seeder.address)?.[1]);
+    const seed = ['seed', at('store'), '--data', at('second')];
+    const newNode = ['--data', at('new'), '--config', at('new.toml')];
+    // `npm run` writes its banner to standard output, so the banner is redirected along with the token.
+    const { out } = await runQuarry(['join', '--show', '--data', seeder.directory]);
+    await writeFile(at('token'), `\n> quarry@0.1.0 quarry\n> node tools/run.mjs quarry join --show\n\n${out}`);
+    const mistakes: readonly (readonly [advice: string, args: readonly string[]])[] = [
+      ['with --listen', [...seed, '--listen', `127.0.0.1:${port}`]],
+      ['--bulk-listen', [...seed, '--listen', '127.0.0.1:0', '--bulk-listen', `127.0.0.1:${port}`]],
+      ['with --data or --socket', [...seed, '--listen', '127.0.0.1:0', '--socket', at('x'.repeat(110))]],
+      ['with --data', ['join', '--show', '--data', node.directory]],
+      ['--token-file', ['join', '--token-file', at('missing'), ...newNode]],
+      ['use --token-file', ['join', at('token'), ...newNode]],
+      ['with --data and --listen', ['join', '--token-file', at('token'), '--data', seeder.directory]],
+      ['with --data or --socket', ['fetch', 'base.qcow2', at('out'), '--data', at('missing')]],
+      ['"quarry images"', ['fetch', at('store', 'base.qcow2'), at('out'), '--data', node.directory]],
+    ];
+    for (const [advice, args] of mistakes) {
+      const { code, err } = await runQuarry(args);
+      expect(err, args.join(' ')).toContain(advice);
+      expect(code, err).toBeGreaterThan(1);
+    }
+  });
+
   test('images, status, pin, doctor and gc work against a running node, including with --json', async () => {
     const socket = ['--socket', join(node.directory, 'control.sock')];
     const list = await runQuarry(['images', '--json', ...socket]);

@@ -90,7 +90,7 @@ async function checkFormat(path: string): Promise<void> {
   if (Number(version) > VERSION) {
     throw new CacheError(
       'CACHE_VERSION',
-      `the cache in ${path} has format version ${version}, but this release of Quarry supports only version ${VERSION}. Run the newer release, or choose another directory`,
+      `the cache in ${path} has format version ${version}, but this release of Quarry supports only version ${VERSION}. Run the newer release, or choose another directory with --data`,
       { details: { directory: path, found: Number(version), known: VERSION } },
     );
   }
@@ -150,9 +150,9 @@ function directoryError(cause: unknown, path: string): CacheError {
   const why: Readonly<Record<string, string>> = {
     EEXIST: 'is a file. Choose a directory',
     ENOTDIR: 'has a path component that is a file. Choose a directory',
-    EACCES: 'is not writable by this user. Change its owner, or choose another directory',
-    EPERM: 'is not owned by this user. Change its owner, or choose another directory',
-    EROFS: 'is on a read-only file system. Remount it, or choose another directory',
+    EACCES: 'is not writable by this user. Change its owner, or choose another directory with --data',
+    EPERM: 'is not owned by this user. Change its owner, or choose another directory with --data',
+    EROFS: 'is on a read-only file system. Remount it, or choose another directory with --data',
   };
   const reason = why[errorCode(cause) ?? ''];
   if (reason === undefined) return ioError(cause, `opening ${path}`, { directory: path });
@@ -182,7 +182,7 @@ export async function lockedError(directory: CacheDirectory, cause: unknown): Pr
   const who = pid === undefined ? 'another process' : `process ${pid}`;
   return new CacheError(
     'CACHE_LOCKED',
-    `${who} is using the cache in ${directory.path}. Stop it, or choose another directory`,
+    `${who} is using the cache in ${directory.path}. Stop it, or choose another directory with --data`,
     { cause, details: { directory: directory.path, pid: pid === undefined ? undefined : Number(pid) } },
   );
 }

@@ -45,7 +45,7 @@ describe('cache directory', () => {
     for await (const line of child.lines) if (line === 'open') break;
     await expect(createDiskCache(deps, { directory })).rejects.toMatchObject({
       code: 'CACHE_LOCKED',
-      message: `process ${child.process.pid} is using the cache in ${directory}. Stop it, or choose another directory`,
+      message: `process ${child.process.pid} is using the cache in ${directory}. Stop it, or choose another directory with --data`,
       details: { directory, pid: child.process.pid },
     });
     child.process.stdin?.end();
@@ -178,7 +178,7 @@ describe('cache directory', () => {
     await asOrdinaryUser(async () => {
       await expect(createDiskCache(deps, { directory })).rejects.toMatchObject({
         code: 'CACHE_UNUSABLE',
-        message: `${directory} is not writable by this user. Change its owner, or choose another directory`,
+        message: `${directory} is not writable by this user. Change its owner, or choose another directory with --data`,
       });
     });
   });

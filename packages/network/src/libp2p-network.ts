@@ -281,7 +281,7 @@ function newestConnection(node: Libp2p, peer: PeerId): Connection | undefined {
 function listenError(listen: readonly string[], cause: unknown): SwarmError {
   return new SwarmError(
     'SWARM_BAD_ADDRESS',
-    `cannot listen on ${listen.join(', ')}. Check that no other process uses the port, and that this host has the address`,
+    `cannot listen on ${listen.join(', ')}. Check that no other process uses the port and that this host has the address, or choose another port with --listen (0 selects a free one)`,
     { details: { listen }, cause },
   );
 }

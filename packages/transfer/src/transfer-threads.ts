@@ -53,7 +53,7 @@ const MEASURE_EVERY_MS = 100;
 type State = 'starting' | 'ready' | 'ending';
 
 function cannotListen(cause: unknown): SwarmError {
-  const message = `cannot listen on the data port: ${messageOf(cause)}. Check network.bulkListen`;
+  const message = `cannot listen on the data port: ${messageOf(cause)}. It is the --listen port plus one, unless --bulk-listen is set. Choose another port (0 selects a free one)`;
   return new SwarmError('SWARM_BAD_ADDRESS', message, { cause });
 }
 

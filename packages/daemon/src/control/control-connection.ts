@@ -41,14 +41,14 @@ function unreachable(socketPath: string, cause: unknown): ControlError {
   if (code === 'EACCES' || code === 'EPERM') {
     return new ControlError(
       'CONTROL_FORBIDDEN',
-      `${socketPath} belongs to another user. Run the command as root or as the daemon's user`,
+      `${socketPath} belongs to another user. Run the command as root or as the daemon's user, or select your own daemon with --data`,
       { cause, details },
     );
   }
   if (code === 'ENOENT' || code === 'ECONNREFUSED') {
     return new ControlError(
       'CONTROL_NO_DAEMON',
-      `no daemon is running (nothing is listening on ${socketPath}). Run "systemctl start quarry-seeder" on a seeder, or "systemctl start quarry-node" on a compute host. If the daemon uses a different data directory, specify it with --data`,
+      `no daemon is running (nothing is listening on ${socketPath}). If you started the daemon with --data or --socket, pass the same option here. To start the service, run "systemctl start quarry-seeder" on a seeder, or "systemctl start quarry-node" on a compute host`,
       { cause, details },
     );
   }

@@ -32,7 +32,7 @@ export function checkSocketPath(path: string): void {
   if (Buffer.byteLength(path) > MAX_SOCKET_PATH_BYTES) {
     throw new ControlError(
       'CONTROL_BAD_SOCKET',
-      `the control socket path is longer than ${MAX_SOCKET_PATH_BYTES} bytes: ${path}. Set control.socket to a shorter path`,
+      `the control socket path is longer than ${MAX_SOCKET_PATH_BYTES} bytes: ${path}. Choose a shorter path with --data or --socket`,
     );
   }
 }
@@ -42,7 +42,7 @@ export async function removeStaleSocket(path: string): Promise<void> {
   if (await isListening(path))
     throw new ControlError(
       'CONTROL_BAD_SOCKET',
-      `another daemon is using ${path}. Stop it, or set control.socket to a different path`,
+      `another daemon is using ${path}. Stop it, or choose another path with --socket`,
     );
   await rm(path, { force: true });
 }

@@ -72,7 +72,7 @@ function notJoined(config: Config, role: Role): SwarmError {
   const path = role === 'node' ? hostKeyFileOf(config) : config.network.clusterKeyFile;
   const fix =
     role === 'node'
-      ? 'Run "quarry join --show" on a seeder, then "quarry join" on this host'
+      ? 'Run "quarry join --show" on a seeder, then "quarry join" on this host. If it has already joined, pass the same --config or --data'
       : 'Restore it from your backup, or run "quarry join --show --seeder" on another seeder and then "quarry join" on this host';
   const message = `this host has not joined a cluster: ${path} does not exist. ${fix}`;
   return new SwarmError('SWARM_BAD_IDENTITY', message, { details: { path } });

@@ -3,7 +3,8 @@
  * components.
  */
 import { existsSync } from 'node:fs';
-import { isDiskFault, untilAborted } from '@quarry/runtime';
+import { dirname } from 'node:path';
+import { errorCode, isCodedError, isDiskFault, untilAborted } from '@quarry/runtime';
 import type { Logger } from '@quarry/runtime';
 import type { CliContext, DaemonRun } from '../cli/feature-cli.ts';
 import { leavingLine } from '../cli/leaving-line.ts';
@@ -11,6 +12,7 @@ import { createLog } from '../cli/log.ts';
 import type { DaemonLog } from '../cli/log.ts';
 import { skipOutputCheck } from '../cli/standard-streams.ts';
 import type { Terminal } from '../cli/terminal.ts';
+import { DaemonError } from '../common/daemon-error.ts';
 import { createServiceManager } from '../common/systemd.ts';
 import { createWarnings } from '../common/warnings.ts';
 import type { RunningDaemon } from '../compose.ts';
@@ -52,10 +54,19 @@ export async function runDaemon(
  * Generates the cluster key on the first seeder. A seeder with bootstrap peers is joining an existing cluster, and must
  * obtain that cluster's key instead.
  */
-async function createMissingKey({ network }: Config, logger: Logger): Promise<void> {
+async function createMissingKey({ node, network }: Config, logger: Logger): Promise<void> {
   if (network.bootstrap.length > 0 || existsSync(network.clusterKeyFile)) return;
   const { writeClusterKey } = await import('../cluster/open-network.ts');
-  await writeClusterKey(network.clusterKeyFile);
+  await writeClusterKey(network.clusterKeyFile).catch((cause: unknown) => {
+    if (!isCodedError(cause) || errorCode(cause.cause) !== 'EACCES') throw cause;
+    const path = dirname(network.clusterKeyFile);
+    const flag = path === node.dataDirectory ? '--data' : '--cluster-key-file';
+    throw new DaemonError(
+      'DAEMON_DIRECTORY_UNUSABLE',
+      `cannot create the cluster key, because this user cannot write to ${path}. Choose another location with ${flag}`,
+      { cause, details: { path } },
+    );
+  });
   logger.info('generated the key for a new cluster; keep a backup of it', { path: network.clusterKeyFile });
 }
 

@@ -1,6 +1,6 @@
 /** `quarry fetch`: the daemon downloads an image, and the CLI writes it with the invoking user's permissions. */
 import { fstatSync } from 'node:fs';
-import { formatBytes, formatDuration, printableData } from '@quarry/runtime';
+import { CodedError, codesOf, formatBytes, formatDuration, isCodedError, printableData } from '@quarry/runtime';
 import { CliError } from '../../cli/cli-error.ts';
 import { examples } from '../../cli/command-help.ts';
 import type { Cli } from '../../cli/feature-cli.ts';
@@ -48,7 +48,7 @@ function addCommands(cli: Cli): void {
       client,
       { image, destination, overwrite, checkHash, expectedHash: expectHash },
       { signal, onProgress: (progress) => terminal.progress(progress) },
-    );
+    ).catch(suggestListing);
     if (report.rivals !== undefined)
       terminal.note(
         `Warning: ${report.rivals + 1} seeders have different images named ${image}. The most recent one was used. Rename one of them, or use --expect-hash`,
@@ -56,6 +56,14 @@ function addCommands(cli: Cli): void {
     if (!isStandardOutput) return terminal.result(report, fetchSummary);
     terminal.note(...fetchSummary(printableData(report)).split('\n'));
   });
+}
+
+/** Rethrows the error, adding a next step if the image is unknown. */
+function suggestListing(error: unknown): never {
+  if (!isCodedError(error) || codesOf(error)[0] !== 'IMAGE_NOT_FOUND') throw error;
+  const { code, message, details, cause, canRetry } = error;
+  const advice = 'Run "quarry images" to list the names. A seeded file is named without its directory';
+  throw new CodedError(code, `${message}. ${advice}`, { details, cause, canRetry });
 }
 
 /** Node.js substitutes this character for bytes in an argument that are not valid UTF-8. */

@@ -27,7 +27,10 @@ async function open(node: Node): Promise<void> {
   const { network } = cluster;
   if (!clusterKey) {
     const refuse = (): never => {
-      throw new ControlError('CONTROL_BAD_REQUEST', 'this host is not a seeder: run this command on a seeder');
+      throw new ControlError(
+        'CONTROL_BAD_REQUEST',
+        'this host is not a seeder: run this command on a seeder, or select a seeder on this machine with --data',
+      );
     };
     node.serve(showJoinToken, refuse);
     return node.serve(revokeJoinTokens, refuse);

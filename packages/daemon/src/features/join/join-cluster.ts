@@ -52,9 +52,7 @@ export async function joinCluster(
   options: JoinOptions,
 ): Promise<void> {
   const { terminal, signal } = session;
-  const token = parseJoinToken(
-    (await readToken(tokenArgument, options.tokenFile, signal)).replace(/^\s*quarry join /, ''),
-  );
+  const token = parseJoinToken(withoutCommand(await readToken(tokenArgument, options.tokenFile, signal)));
   if (roleOfTicket(token.ticket) === 'seeder') return await joinAsSeeder(session, token, options);
   const file = options.config ?? packagedConfig.node;
   const before = session.configIn(file);
@@ -62,7 +60,7 @@ export async function joinCluster(
   if (running?.role === 'seeder')
     throw new CliError(
       'CLI_BAD_ARGUMENT',
-      `a seeder is running on this host and is using ${before.node.dataDirectory}. To run a node alongside it, give the seeder its own node.dataDirectory and network.listen in ${packagedConfig.seeder}`,
+      `a seeder is running on this host and is using ${before.node.dataDirectory}. Give the node its own directory and port with --data and --listen. If both run as services, set node.dataDirectory and network.listen in ${packagedConfig.seeder} instead`,
     );
 
   const found = options.fastUnshelve === true ? await findNova(session, before) : {};
@@ -243,7 +241,10 @@ async function start(
     await startService({ isRestart: isRunning && isChanged });
     if (needsWriter) await startNovaServices(session, novaSectionOf(session.configIn(file)).writer);
   } else if (isRunning && isChanged) {
-    throw new CliError('CLI_INCOMPLETE', 'the configuration has changed: restart the daemon on this host');
+    throw new CliError(
+      'CLI_INCOMPLETE',
+      'the configuration has changed: restart the daemon on this host. To run a second node instead, give it its own --data and --config',
+    );
   } else if (!isRunning) {
     terminal.note('This host has joined the cluster. The daemon will run in this terminal until you press Ctrl-C.');
     return await session.runDaemon({ role: 'node', readConfig: () => session.configIn(file) });
@@ -286,8 +287,14 @@ async function readToken(
   if (file === '-') return await text(process.stdin);
   if (file !== undefined)
     return await readFile(file, 'utf8').catch((cause: unknown) => {
-      throw new CliError('CLI_BAD_ARGUMENT', `cannot read the token: ${String(cause)}`, { cause });
+      throw new CliError(
+        'CLI_BAD_ARGUMENT',
+        `cannot read --token-file ${file} (${errorCode(cause) ?? messageOf(cause)}). Check the path, or create the file with "quarry join --show > FILE" on a seeder`,
+        { cause },
+      );
     });
+  if (tokenArgument !== undefined && existsSync(tokenArgument))
+    throw new CliError('CLI_BAD_ARGUMENT', `${tokenArgument} is a file. To read the token from it, use --token-file`);
   const token = tokenArgument ?? process.env.QUARRY_JOIN_TOKEN;
   if (token !== undefined) return token;
   if (process.stdin.isTTY) {
@@ -300,6 +307,14 @@ async function readToken(
     'CLI_BAD_ARGUMENT',
     'no join token was given. Run "quarry join --show" on a seeder, and pass the token with --token-file',
   );
+}
+
+/**
+ * Removes the text before the token in the redirected output of `quarry join --show`: the command, and under `npm run`
+ * also npm's banner.
+ */
+function withoutCommand(output: string): string {
+  return output.replace(/^.*^\s*quarry join /ms, '');
 }
 
 const run = promisify(execFile);

@@ -43,7 +43,14 @@ function addCommands(cli: Cli): void {
     );
   cli.run(command, (session, _flags, what) => runSeeder(session, what), {
     hasAllSettings: true,
-    settings: ['network.listen', 'network.clusterKeyFile', 'origin.kind', 'origin.path', 'origin.url', 'cache.maxBytes'],
+    settings: [
+      'network.listen',
+      'network.clusterKeyFile',
+      'origin.kind',
+      'origin.path',
+      'origin.url',
+      'cache.maxBytes',
+    ],
   });
 }
 
