@@ -34,6 +34,31 @@ describe('configuration', () => {
     expect(config.network.clusterKeyFile).toBe('/var/lib/quarry/cluster.key');
   });
 
+  test.for([
+    ['0', ['/ip4/0.0.0.0/tcp/0', '/ip6/::/tcp/0']],
+    ['5000', ['/ip4/0.0.0.0/tcp/5000', '/ip6/::/tcp/5000']],
+    ['192.0.2.7:80', ['/ip4/192.0.2.7/tcp/80']],
+    ['localhost:0', ['/ip4/127.0.0.1/tcp/0']],
+    ['[2001:db8::7]:5000', ['/ip6/2001:db8::7/tcp/5000']],
+    ['/ip4/192.0.2.7/tcp/1,[::1]:2', ['/ip4/192.0.2.7/tcp/1', '/ip6/::1/tcp/2']],
+  ] as const)('accepts %s as a listen address in a flag and in the file', ([text, addresses]) => {
+    const { network } = loadConfig({ flags: { 'network.listen': text, 'network.bulkListen': text } });
+    expect(network).toMatchObject({ listen: addresses, bulkListen: addresses });
+    const values = text.split(',').map((word) => (/^\d+$/.test(word) ? word : `"${word}"`));
+    for (const value of [`"${text}"`, `[${values.join()}]`, ...(values.length === 1 ? values : [])])
+      expect(loadConfig({ file: fileWith(`[network]\nlisten = ${value}`) }).network.listen).toEqual(addresses);
+  });
+
+  test.for(['65536', '-1', '1.5', '192.0.2.7', '192.0.2.7:65536', 'controller:4747', '4747,', 'http://[::1]:1'])(
+    'rejects %s as a listen address',
+    (text) => {
+      expect(errorOf(() => loadConfig({ flags: { 'network.listen': text } }))).toMatchObject({
+        code: 'CONFIG_BAD_VALUE',
+        message: expect.stringMatching(/^--listen: .* must be a port/),
+      });
+    },
+  );
+
   test('defaults network.bulkListen to one port above network.listen, unless it is set explicitly', () => {
     const bulkListen = (listen: string, more: object = {}): readonly string[] =>
       loadConfig({ flags: { 'network.listen': listen, ...more } }).network.bulkListen;
