@@ -9,7 +9,6 @@ import type { Lifecycle } from '@quarry/runtime';
 import { createEmbeddedGlance } from '../glance/embedded-glance.ts';
 import { glanceSeederArgs } from '../quarry/glance-seeder.ts';
 import { findFreePort } from '../toolkit/free-port.ts';
-import type { GeneratedImage } from '../toolkit/images.ts';
 import { nodeCommand, runToEnd } from '../toolkit/processes.ts';
 import { createShapedLink } from '../toolkit/shaped-link.ts';
 import { startDaemon } from '../toolkit/start-daemon.ts';
@@ -17,6 +16,7 @@ import type { RunningDaemon } from '../toolkit/start-daemon.ts';
 import { pollUntilSolved } from '../toolkit/timeouts.ts';
 import { createImageClient } from '../glance/image-client.ts';
 import type { ImageClient } from '../glance/image-client.ts';
+import type { DemoImage } from './demo-images.ts';
 
 /** Compute hosts on the loopback interface that reach Glance and the seeder over one shared, rate-limited link. */
 export interface DemoCloud {
@@ -38,8 +38,14 @@ interface CloudPlan {
   /** Path of the `quarry` program. */
   readonly script: string;
   readonly directory: string;
-  readonly baseImage: GeneratedImage;
+  readonly baseImage: DemoImage;
+  /** Called with the number of bytes of the base image that Glance has received so far. */
+  readonly onUploaded: (doneBytes: number) => void;
   readonly hosts: number;
+  /** Maximum size of each daemon's cache. */
+  readonly cacheBytes: number;
+  /** See `seeder.rawImages`. */
+  readonly hasRawImages: boolean;
   readonly linkBytesPerSecond: number;
   readonly signal: AbortSignal;
 }
@@ -62,7 +68,10 @@ export async function startDemoCloud(plan: CloudPlan, lifecycle: Lifecycle): Pro
   const keyFile = join(directory, 'cluster.key');
   await runToEnd(nodeCommand(script, 'key', keyFile), { signal });
   const { port: glancePort, storeBytes } = await startGlance(join(directory, 'glance'), token, lifecycle);
-  const baseImageId = await createImageClient(urlOf(glancePort), token).publish(plan.baseImage, { signal });
+  const baseImageId = await createImageClient(urlOf(glancePort), token).publish(plan.baseImage, {
+    signal,
+    onProgress: plan.onUploaded,
+  });
 
   const controlPort = await findFreePort();
   const dataPort = await findFreePort();
@@ -73,7 +82,7 @@ export async function startDemoCloud(plan: CloudPlan, lifecycle: Lifecycle): Pro
 
   const start = (name: string, args: readonly string[]): Promise<RunningDaemon> => {
     const own = [`--data=${join(directory, name)}`, `--cluster-key-file=${keyFile}`];
-    const common = ['--log-level=warn', '--json', '--cache-size=100GiB', '--min-free=0'];
+    const common = ['--log-level=warn', '--json', `--cache-size=${plan.cacheBytes}B`, '--min-free=0'];
     return startDaemon(name, nodeCommand(script, ...args, ...own, ...common), {
       signal,
       onStart: (daemon) => lifecycle.onClose(name, () => daemon.kill()),
@@ -84,7 +93,8 @@ export async function startDemoCloud(plan: CloudPlan, lifecycle: Lifecycle): Pro
     ...glanceSeederArgs(urlOf(glancePort), tokenFile),
     // With so few hosts, the second replica would often be placed on the host that unshelves the instance.
     '--shelved-replicas=1',
-    `--link-rate=${linkBytesPerSecond * 8}bit/s`,
+    `--raw-images=${plan.hasRawImages}`,
+    `--link-rate=${Math.round(linkBytesPerSecond * 8)}bit/s`,
     `--listen=${addressOf(controlPort)}`,
     `--announce=${addressOf(linkedControl)}`,
     `--bulk-listen=${addressOf(dataPort)}`,

@@ -16,9 +16,9 @@ import type { GeneratedImage } from '../toolkit/images.ts';
  * error.
  */
 export interface ImageClient {
-  /** Uploads a qcow2 image, which is public unless its properties say otherwise, and resolves to its ID. */
+  /** Uploads an image, which is public unless its properties say otherwise, and resolves to its ID. */
   publish(image: ImageFile, options: UploadOptions): Promise<string>;
-  /** Uploads an instance's qcow2 snapshot and resolves to its ID. */
+  /** Uploads an instance's snapshot and resolves to its ID. */
   shelve(disk: ImageFile, baseImageId: string, options: UploadOptions): Promise<string>;
   download(id: string, file: string, options: SendOptions): Promise<void>;
   delete(id: string, options: Abortable): Promise<void>;
@@ -26,15 +26,19 @@ export interface ImageClient {
   unshare(id: string, project: string, options: Abortable): Promise<void>;
 }
 
-type ImageFile = Pick<GeneratedImage, 'name' | 'path'>;
+interface ImageFile extends Pick<GeneratedImage, 'name' | 'path'> {
+  /** Defaults to qcow2. */
+  readonly format?: 'qcow2' | 'raw';
+}
 
-interface UploadOptions extends Abortable {
+interface UploadOptions extends SendOptions {
   /** Additional image metadata. */
   readonly properties?: Readonly<Record<string, unknown>>;
 }
 
 interface SendOptions extends Abortable {
-  readonly onProgress?: (receivedBytes: number) => void;
+  /** Called with the number of image bytes transferred so far. */
+  readonly onProgress?: (doneBytes: number) => void;
 }
 
 /** One Nova operation. Its requests share a request ID, because the gateway needs that ID to prepare a disk. */
@@ -59,35 +63,35 @@ export function createImageClient(url: string, token: string): ImageClient {
       'Content-Type': body?.type ?? 'application/octet-stream',
     };
     const outgoing = httpRequest(url + path, { method, headers, signal, agent: false });
+    let doneBytes = 0;
+    const count = (bytes: Buffer | string): void => {
+      doneBytes += bytes.length;
+      onProgress?.(doneBytes);
+    };
     const sendBody = async (): Promise<void> => {
-      if (request.file === 'sent') await pipeline(createReadStream(file, { highWaterMark: BLOCK_BYTES }), outgoing);
-      else outgoing.end(body && JSON.stringify(body.json));
+      if (request.file !== 'sent') return void outgoing.end(body && JSON.stringify(body.json));
+      await pipeline(createReadStream(file, { highWaterMark: BLOCK_BYTES }).on('data', count), outgoing);
     };
     const [[response]] = await Promise.all([once(outgoing, 'response') as Promise<[IncomingMessage]>, sendBody()]);
     if (Number(response.statusCode) >= 300)
       throw new LoadTestError('STORM_PART_FAILED', `${method} ${path}: ${response.statusCode} ${await text(response)}`);
     if (request.file !== 'received') return await text(response);
-    let receivedBytes = 0;
-    response.on('data', (bytes: Buffer) => {
-      receivedBytes += bytes.length;
-      onProgress?.(receivedBytes);
-    });
-    await pipeline(response, createWriteStream(file));
+    await pipeline(response.on('data', count), createWriteStream(file));
     return '';
   };
-  const upload = async (creation: NovaRequest, file: string, options: UploadOptions): Promise<string> => {
-    const action = beginAction(file);
+  const upload = async (creation: NovaRequest, image: ImageFile, options: UploadOptions): Promise<string> => {
+    const action = beginAction(image.path);
     const body = { type: 'application/json', json: { ...(creation.body?.json as object), ...options.properties } };
     const { id } = JSON.parse(await send({ ...creation, body }, action, options)) as { readonly id: string };
-    for (const request of shelveRequests(id, 'qcow2')) await send(request, action, options);
+    for (const request of shelveRequests(id, image.format ?? 'qcow2')) await send(request, action, options);
     return id;
   };
   return {
-    publish({ name, path }, options) {
-      const body = { type: 'application/json', json: { name, visibility: 'public' } };
-      return upload({ method: 'POST', path: '/v2/images', body }, path, options);
+    publish(image, options) {
+      const body = { type: 'application/json', json: { name: image.name, visibility: 'public' } };
+      return upload({ method: 'POST', path: '/v2/images', body }, image, options);
     },
-    shelve: ({ name, path }, baseImageId, options) => upload(createImageRequest(name, baseImageId), path, options),
+    shelve: (disk, baseImageId, options) => upload(createImageRequest(disk.name, baseImageId), disk, options),
     async download(id, file, options) {
       const action = beginAction(file);
       for (const request of unshelveRequests(id)) await send(request, action, options);
