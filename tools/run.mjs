@@ -34,7 +34,7 @@ const TASKS = {
   demo: {
     command: ['tools/demo.ts'],
     here: true,
-    about: "run a one-minute demo of Quarry's savings",
+    about: "run a one-minute demo of Quarry's savings; `-- BASE SNAPSHOT...` uses your own images",
   },
   bench: { command: ['benchmarks/main.ts'], here: true, about: 'run the benchmarks; `-- <name>` selects one' },
   simulate: {
@@ -81,6 +81,9 @@ const MINIMUM_NODE_MAJOR = 24;
 // Ctrl-C arrives twice, once from the terminal and once forwarded by npm. Repeats within this window are ignored.
 const SAME_SIGNAL_MS = 1_000;
 const PARENT_POLL_MS = 500;
+
+/** Common task options. If one is typed before `--`, npm consumes it and exports it as `npm_config_<name>`. */
+const TASK_OPTIONS = ['console', 'data', 'listen', 'report', 'scenario', 'size'];
 
 function findNode() {
   const pinned = join(root, 'node_modules', `node-${process.platform}-${process.arch}`, 'bin', 'node');
@@ -145,6 +148,11 @@ async function main([name, ...args]) {
     const lines = Object.entries(TASKS).map(([known, { about }]) => `  ${known.padEnd(10)} ${about}`);
     console.error(`Usage: node tools/run.mjs <task> [arguments]\n\n${lines.join('\n')}`);
     if (name !== undefined) console.error(`\nUnknown task "${name}".`);
+    return 2;
+  }
+  const consumed = TASK_OPTIONS.find((option) => process.env[`npm_config_${option}`] !== undefined);
+  if (consumed !== undefined && task.here && process.env.npm_lifecycle_event === name) {
+    console.error(`npm consumed the option --${consumed}. Put "--" before the arguments: npm run ${name} -- ...`);
     return 2;
   }
   await ensureInstalled(root);
