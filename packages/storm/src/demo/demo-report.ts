@@ -2,14 +2,14 @@ import type { Terminal } from '@quarry/daemon';
 import { counted, formatBytes } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
 
-/** Received image bytes, by source. */
+/** Received image bytes, by source. Runs of zeros count as `disk`. */
 export interface Sources {
   readonly disk: number;
   readonly peers: number;
   readonly store: number;
 }
 
-/** `doneBytes` also includes runs of zeros, and downloads whose sources are not known yet. */
+/** `doneBytes` also includes downloads whose sources are not known yet. */
 export interface HostSummary extends Sources, Progress {}
 
 export interface DemoResult {
@@ -22,10 +22,12 @@ export interface DemoResult {
   readonly hosts: readonly HostSummary[];
 }
 
-/** A snapshot, and the sources of its download through Quarry. Runs of zeros have no source. */
+/** A snapshot, and the sources of its download through Quarry. */
 export interface SnapshotSummary extends Sources {
   readonly name: string;
   readonly sizeBytes: number;
+  /** Upper bound on the nonzero data, uncompressed. */
+  readonly dataBytes: number;
   readonly isCompressed: boolean;
 }
 
@@ -164,15 +166,15 @@ export function demoText(report: DemoReport): string {
   ].join('\n');
 }
 
-/** A snapshot that finds less than this fraction of its data on the host probably has another base image. */
-const MIN_SHARED_FRACTION = 0.02;
+/** If more than this fraction of a snapshot's data is transferred, it probably has another base image. */
+const MAX_CHANGED_FRACTION = 0.98;
 
 function snapshotLines(snapshots: readonly SnapshotSummary[]): readonly string[] {
   const width = Math.max('snapshot'.length, ...snapshots.map(({ name }) => name.length));
   const namesOf = (some: readonly SnapshotSummary[]): string => some.map(({ name }) => name).join(', ');
   const compressed = snapshots.filter(({ isCompressed }) => isCompressed);
   const unrelated = snapshots.filter(
-    ({ isCompressed, disk, peers, store }) => !isCompressed && disk < MIN_SHARED_FRACTION * (disk + peers + store),
+    ({ isCompressed, dataBytes, peers, store }) => !isCompressed && peers + store > MAX_CHANGED_FRACTION * dataBytes,
   );
   const lines = [
     `  ${'snapshot'.padEnd(width)}${cells(['size', 'local', 'peers', 'store'])}`,
@@ -181,7 +183,7 @@ function snapshotLines(snapshots: readonly SnapshotSummary[]): readonly string[]
         `  ${name.padEnd(width)}${cells([sizeBytes, disk, peers, store].map(formatBytes))}`,
     ),
     '',
-    'Only the changed blocks come from peers. The host already has the local data, and zeros are not transferred.',
+    'Only the changed blocks come from peers. Local data, which includes zeros, is not transferred.',
   ];
   if (snapshots.some(({ store }) => store > 0))
     lines.push("The store column includes data from the seeder's cache, which uses the same link as the store.");

@@ -104,8 +104,8 @@ export async function runDemo(
   const report: DemoReport = {
     isGenerated: images.isGenerated,
     snapshots: snapshots.map((snapshot) => {
-      const { name, sizeBytes, isCompressed } = snapshot;
-      return { name, sizeBytes, isCompressed, ...(cached.received.get(snapshot) ?? NOTHING) };
+      const { name, sizeBytes, dataBytes, isCompressed } = snapshot;
+      return { name, sizeBytes, dataBytes, isCompressed, ...(cached.received.get(snapshot) ?? NOTHING) };
     }),
     imageBytes: sizeOf(snapshots),
     linkBytesPerSecond,
