@@ -138,7 +138,7 @@ export const seedNumber: (text: string) => number = wholeNumber(0, 2 ** 32 - 1);
 /** Parses `--link` into bytes per second. `file` selects the rate in the scenario file. */
 export function linkRate(text: string): number | 'file' {
   if (text === 'file') return text;
-  const rate = /[a-z]/i.test(text) ? parseRate(text) : undefined;
+  const rate = parseRate(text);
   if (rate === undefined || rate === Infinity) throw bad(text, 'a rate such as 20Mbit/s');
   return rate;
 }

@@ -87,14 +87,14 @@ const RATE_UNITS: Readonly<Record<string, number>> = {
 
 /**
  * Parses a rate such as `100 MiB/s` or `800 Mbit/s` into bytes per second. Returns null for `unlimited`, and undefined
- * for invalid input. `Mb/s` is rejected, because it is commonly used for both bits and bytes.
+ * for invalid input, which includes a number without a unit. `Mb/s` is rejected, because it is commonly used for both bits and bytes.
  */
 export function parseRate(text: string): number | null | undefined {
   const plain = text.trim();
   if (plain.toLowerCase() === 'unlimited') return null;
   const [, amount, unit = ''] = /^(\d+(?:\.\d+)?)\s*([a-z]*)(?:\/s)?$/i.exec(plain) ?? [];
   if (amount === undefined || /^[kmgtKMGT]?b$/.test(unit)) return undefined;
-  const factor = unit === '' ? 1 : RATE_UNITS[unit.toLowerCase()];
+  const factor = RATE_UNITS[unit.toLowerCase()];
   const rate = factor === undefined ? 0 : Number(amount) * factor;
   return rate > 0 ? rate : undefined;
 }

@@ -30,7 +30,7 @@ describe('number formatting and parsing', () => {
     ['100 MiB/s', 104_857_600],
     ['800Mbit/s', 100e6],
     ['12 MB', 12e6],
-    ['5', 5],
+    ['300', undefined],
     ['unlimited', null],
     ['', undefined],
     ['100 Mb/s', undefined],

@@ -8,10 +8,6 @@ import type { HostShare, Rate, Span } from './scenario.ts';
 /** Schema for a string that `parse` converts to a number. */
 const parsed = (parse: (text: string) => number | undefined) => v.pipe(v.string(), v.transform(parse), v.number());
 
-/** Like `parsed`, but rejects a bare number, which `parse` would read as bytes. */
-const withUnit = (parse: (text: string) => number | undefined) =>
-  parsed((text) => (/[a-z]/i.test(text) ? parse(text) : undefined));
-
 /** Schema for a number followed by a unit suffix, such as "0.5F". */
 const before = (suffix: string) =>
   v.pipe(v.string(), v.regex(new RegExp(`^\\s*\\d+(\\.\\d+)?\\s*${suffix}$`)), parsed(Number.parseFloat));
@@ -45,12 +41,12 @@ export const percent: Schema<number> = described(
 
 export const linkRate: Schema<number> = described(
   'a rate such as "1Gbit/s" or "100MiB/s"',
-  v.pipe(withUnit(parseRate), v.finite()),
+  v.pipe(parsed(parseRate), v.finite()),
 );
 
 export const rate: Schema<Rate> = described(
   'a rate such as "1Gbit/s", "4x" (four times the host link rate) or "unlimited"',
-  v.union([inUnit('links', v.pipe(before('x'), v.gtValue(0))), inUnit('bytesPerSecond', withUnit(parseRate))]),
+  v.union([inUnit('links', v.pipe(before('x'), v.gtValue(0))), inUnit('bytesPerSecond', parsed(parseRate))]),
 );
 
 /** Parses a duration into milliseconds. */
@@ -76,7 +72,7 @@ export const endSpan: Schema<Span> = described(
 export const size: Schema<number> = described(
   'a size of at least 64 KiB, such as "20GiB" or "20GB"',
   v.pipe(
-    withUnit(parseBytes),
+    parsed(parseBytes),
     v.minValue(limits.fixedChunkBytes),
     v.transform((bytes) => Math.round(bytes / limits.fixedChunkBytes)),
   ),

@@ -202,7 +202,8 @@ export function nextSteps(isGenerated: boolean): string {
   const steps = [
     ...(isGenerated ? [['Try your own disk images', 'npm run demo -- BASE SNAPSHOT...']] : []),
     ['Estimate the cache size', 'npm run quarry -- scan BASE SNAPSHOT...'],
-    ['Simulate your cloud', 'npm run simulate -- --scenario my-cloud.toml --report report.html (docs/load-harness.md)'],
+    ['Simulate a large cloud', 'npm run simulate -- --scenario example-cloud --report report.html'],
+    ['Describe your own cloud', 'docs/load-harness.md'],
     ['Run a pilot on two hosts', 'docs/pilot.md'],
   ];
   return ['', 'Next steps:', ...steps.map(([step = '', how]) => `  ${step.padEnd(26)}${how}`)].join('\n');

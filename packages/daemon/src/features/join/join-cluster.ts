@@ -9,6 +9,7 @@ import { groupByPeer } from '@quarry/network';
 import { createWriterClient, findNovaUrl } from '@quarry/nova/host';
 import {
   codesOf,
+  errorCode,
   isCertificateError,
   isCodedError,
   makeDirectory,
