@@ -2,7 +2,7 @@
 export type * from './storm.ts';
 export { awaitedUnshelves, bindingPart, boundOf } from '@quarry/content/bound';
 export type { Bound, BoundParts } from '@quarry/content/bound';
-export { deltaBytesOf, estimateBusyMs, imageBytesOf, unreadImagesOf } from './bound/busy-time.ts';
+export { deltaBytesOf, estimateBusyMs, fileBytesOf, imageBytesOf, unreadImagesOf } from './bound/busy-time.ts';
 export { describeShelved, shelvedBytesOf } from './bound/shelved-bytes.ts';
 export type { ShelvedBytes } from './bound/shelved-bytes.ts';
 export * from './command-line.ts';

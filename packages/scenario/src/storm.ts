@@ -95,6 +95,8 @@ export interface StormImage {
   readonly runs: readonly StormRun[];
   /** True if no seeder has read the image yet, so it has no manifest at the start. */
   readonly isUnread?: boolean;
+  /** The size of the image's file in Glance divided by the size of its chunks. Defaults to 1. */
+  readonly fileSizeFactor?: number;
   /** The index of the base image, if this image is a snapshot. */
   readonly base?: number;
   /**

@@ -1,4 +1,4 @@
-import { imageBytesOf } from '@quarry/scenario';
+import { fileBytesOf } from '@quarry/scenario';
 import type { Storm, StormUnshelve } from '@quarry/scenario';
 import { EventQueue } from './engine/event-queue.ts';
 import { FlowNetwork } from './engine/flow-network.ts';
@@ -35,7 +35,7 @@ export function simulateStockNova(original: Storm): Outcome {
   };
   for (const { host, image, atMs } of storm.unshelves) {
     const links = [topology.store, ...topology.path(topology.glance, host), topology.disks[host]];
-    queue.at(atMs, () => void new Transfer(net, { bytes: imageBytesOf(storm.images[image]), links, onDone }));
+    queue.at(atMs, () => void new Transfer(net, { bytes: fileBytesOf(storm.images[image]), links, onDone }));
   }
   const storeTimeline: Outcome['storeTimeline'][number][] = [];
   const sample = (): void => {
@@ -61,7 +61,7 @@ function firstRequests(unshelves: readonly StormUnshelve[]): StormUnshelve[] {
 /** Returns roughly how long the downloads take, from the links of the store and of the busiest host. */
 function estimateMs({ images, hosts, origin }: Storm, downloads: readonly StormUnshelve[]): number {
   const bytesOf = (some: readonly StormUnshelve[]): number =>
-    some.reduce((sum, { image }) => sum + imageBytesOf(images[image]), 0);
+    some.reduce((sum, { image }) => sum + fileBytesOf(images[image]), 0);
   let seconds = bytesOf(downloads) / origin.bytesPerSecond;
   for (const [host, ofHost] of Map.groupBy(downloads, (download) => download.host)) {
     const { downBytesPerSecond = Infinity, diskWriteBytesPerSecond = Infinity } = hosts[host] ?? {};

@@ -14,6 +14,7 @@ interface Cloud {
   /** Additional TOML for each table. */
   readonly hosts?: string;
   readonly origin?: string;
+  readonly snapshots?: string;
   readonly unshelves?: string;
   readonly count?: number;
   readonly state?: string;
@@ -22,12 +23,20 @@ interface Cloud {
 }
 
 /** Returns a scenario with 10 hosts, in which half of each snapshot is its base image. */
-function scenarioOf({ hosts = '', origin = '', unshelves = '', count = 20, state = 'shelved', baseMB = 50 }: Cloud) {
+function scenarioOf({
+  hosts = '',
+  origin = '',
+  snapshots = '',
+  unshelves = '',
+  count = 20,
+  state = 'shelved',
+  baseMB = 50,
+}: Cloud) {
   const toml = `
     [hosts]\ncount = 10\n${hosts}
     [origin]\n${origin}
     [[images]]\nname = "base"\nsize = "${baseMB}MB"
-    [[images]]\nname = "snapshot"\ncount = ${count}\nsize = "${2 * baseMB}MB"\nbase = "base"\ncommon = "50%"\nstate = "${state}"
+    [[images]]\nname = "snapshot"\ncount = ${count}\nsize = "${2 * baseMB}MB"\nbase = "base"\ncommon = "50%"\nstate = "${state}"\n${snapshots}
     [[unshelves]]\nimages = "snapshot"\n${unshelves}`;
   return scenarioFrom(toml, 'cloud.toml');
 }
@@ -87,6 +96,15 @@ describe('with Quarry', () => {
     const { storeBytes, completionSeconds, withoutQuarry } = await summaryOf({ state: 'unread' });
     expectWithin(0.001, storeBytes, withoutQuarry.storeBytes);
     expect(completionSeconds).toBeGreaterThan(withoutQuarry.completionSeconds);
+  });
+
+  test('stock Nova and the seeders read the file size of a compressed snapshot, and hosts receive its delta', async () => {
+    const { storeBytes, seederBytes, withoutQuarry } = await summaryOf({
+      state: 'unread',
+      snapshots: 'fileSize = "25MB"',
+    });
+    for (const bytes of [storeBytes, withoutQuarry.storeBytes]) expectWithin(0.01, bytes, 20 * 25e6);
+    expect(seederBytes).toBeGreaterThan(20 * 49e6);
   });
 
   test('a dead host causes store reads only if there is no second replica', async () => {

@@ -92,8 +92,8 @@ const RATE_UNITS: Readonly<Record<string, number>> = {
 export function parseRate(text: string): number | null | undefined {
   const plain = text.trim();
   if (plain.toLowerCase() === 'unlimited') return null;
-  const [, amount, unit = ''] = /^(\d+(?:\.\d+)?)\s*([a-z]*)(?:\/s)?$/i.exec(plain) ?? [];
-  if (amount === undefined || /^[kmgtKMGT]?b$/.test(unit)) return undefined;
+  const [, amount, unit = ''] = /^(\d+(?:\.\d+)?)\s*([a-z]*)\/s$/i.exec(plain) ?? [];
+  if (amount === undefined || /^([kmgtKMGT]i?)?b$/.test(unit)) return undefined;
   const factor = RATE_UNITS[unit.toLowerCase()];
   const rate = factor === undefined ? 0 : Number(amount) * factor;
   return rate > 0 ? rate : undefined;

@@ -29,7 +29,9 @@ describe('number formatting and parsing', () => {
   test.for([
     ['100 MiB/s', 104_857_600],
     ['800Mbit/s', 100e6],
-    ['12 MB', 12e6],
+    ['12 MB/s', 12e6],
+    ['12 MB', undefined],
+    ['12 Mib/s', undefined],
     ['300', undefined],
     ['unlimited', null],
     ['', undefined],

@@ -61,9 +61,10 @@ export function summarize(images: readonly ScannedImage[], snapshotCount: number
     baseImageBytes: sumOf(bases.map(({ storedBytes }) => storedBytes)),
   };
   const sharedBytes = meanOf(snapshots.map((snapshot) => snapshot.sharedBytes));
+  const fileBytes = meanOf(snapshots.map(({ imageBytes }) => imageBytes));
   return {
     sizing,
-    scenario: { images: scenarioImagesOf({ ...sizing, baseImages: bases.length, sharedBytes }) },
+    scenario: { images: scenarioImagesOf({ ...sizing, baseImages: bases.length, sharedBytes, fileBytes }) },
     isTooHigh:
       images.some(({ conversionProblem }) => conversionProblem !== null) || snapshots.some(({ base }) => !base),
   };

@@ -3,6 +3,8 @@ export type ScenarioImage = {
   readonly name: string;
   readonly count: number;
   readonly size: string;
+  /** Set only if it differs considerably from `size`, because of compression or zeros. */
+  readonly fileSize?: string;
   readonly base?: string;
   readonly common?: string;
   readonly state?: 'shelved';
@@ -17,25 +19,35 @@ interface Measured {
   readonly deltaBytes: number;
   /** The average data per snapshot that it shares with base images. */
   readonly sharedBytes: number;
+  /** The average size of a snapshot's file. */
+  readonly fileBytes: number;
 }
 
 const KIB = 2 ** 10;
 const MIB = 2 ** 20;
+const SIGNIFICANT_FRACTION = 0.05;
 
 /**
  * Describes the average base image and the average snapshot. After rounding, `size` × (1 − `common`) is within 1% of
  * the delta, and `size` × `common` does not exceed the base image's size.
  */
 export function scenarioImagesOf(measured: Measured): ScenarioImage[] {
-  const { baseImages, baseImageBytes, snapshots, deltaBytes, sharedBytes } = measured;
+  const { baseImages, baseImageBytes, snapshots, deltaBytes, sharedBytes, fileBytes } = measured;
   const size = roundUp(deltaBytes + sharedBytes);
-  if (sharedBytes === 0) return [{ name: 'snapshot', count: snapshots, size: size.text, state: 'shelved' }];
+  const differs = Math.abs(fileBytes - size.bytes) > SIGNIFICANT_FRACTION * fileBytes;
+  const snapshot = {
+    name: 'snapshot',
+    count: snapshots,
+    size: size.text,
+    ...(differs && { fileSize: roundUp(fileBytes).text }),
+  };
+  if (sharedBytes === 0) return [{ ...snapshot, state: 'shelved' }];
   const percent = commonPercentOf(deltaBytes / size.bytes);
   // The snapshots may use larger base images than the average. The extra byte absorbs floating-point errors.
   const baseSize = roundUp(Math.max(baseImageBytes / baseImages, (size.bytes * percent) / 100 + 1));
   return [
     { name: 'base', count: baseImages, size: baseSize.text },
-    { name: 'snapshot', count: snapshots, size: size.text, base: 'base', common: `${percent}%`, state: 'shelved' },
+    { ...snapshot, base: 'base', common: `${percent}%`, state: 'shelved' },
   ];
 }
 

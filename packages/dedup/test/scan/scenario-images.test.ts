@@ -12,9 +12,10 @@ const measurements = fc.record({
   snapshots: count,
   deltaBytes: bytes,
   sharedBytes: bytes.filter((shared) => shared > 0),
+  fileBytes: bytes.filter((file) => file >= 2 ** 20),
 });
 
-test('a scenario reproduces the delta, and its snapshots share no more than the base image contains', () => {
+test('a scenario reproduces the delta and the file size, and its snapshots share no more than the base image contains', () => {
   fc.assert(
     fc.property(measurements, (measured) => {
       const [base, snapshot] = scenarioImagesOf(measured);
@@ -23,6 +24,8 @@ test('a scenario reproduces the delta, and its snapshots share no more than the 
       expect(snapshot?.common).toMatch(/^\d+(\.\d+)?%$/);
       const common = Number.parseFloat(snapshot?.common ?? '') / 100;
       expect(Math.abs(sizeBytes * (1 - common) - measured.deltaBytes)).toBeLessThanOrEqual(0.01 * measured.deltaBytes);
+      const fileBytes = parseBytes(snapshot?.fileSize ?? snapshot?.size ?? '') ?? Number.NaN;
+      expect(Math.abs(fileBytes / measured.fileBytes - 1)).toBeLessThanOrEqual(0.051);
       expect(sizeBytes * common).toBeLessThanOrEqual(baseBytes);
       expect(baseBytes).toBeGreaterThanOrEqual(measured.baseImageBytes / measured.baseImages);
       expect([base?.count, snapshot?.count]).toEqual([measured.baseImages, measured.snapshots]);
@@ -32,6 +35,13 @@ test('a scenario reproduces the delta, and its snapshots share no more than the 
 });
 
 test('a scenario has no base image if the snapshots share nothing', () => {
-  const measured = { baseImages: 0, baseImageBytes: 0, snapshots: 2, deltaBytes: 2 ** 30, sharedBytes: 0 };
+  const measured = {
+    baseImages: 0,
+    baseImageBytes: 0,
+    snapshots: 2,
+    deltaBytes: 2 ** 30,
+    sharedBytes: 0,
+    fileBytes: 2 ** 30,
+  };
   expect(scenarioImagesOf(measured)).toEqual([{ name: 'snapshot', count: 2, size: '1024MiB', state: 'shelved' }]);
 });

@@ -6,6 +6,11 @@ export function imageBytesOf(image: StormImage | undefined): number {
   return limits.fixedChunkBytes * (image?.runs ?? []).reduce((sum, { chunkCount }) => sum + chunkCount, 0);
 }
 
+/** Returns the size of an image's file in Glance, in bytes. */
+export function fileBytesOf(image: StormImage | undefined): number {
+  return imageBytesOf(image) * (image?.fileSizeFactor ?? 1);
+}
+
 /** Returns the bytes that an image does not share with its base image. Without a base image, this is its size. */
 export function deltaBytesOf({ images }: Pick<Storm, 'images'>, image: number): number {
   const { runs = [], base } = images[image] ?? {};
@@ -33,7 +38,7 @@ export function unreadImagesOf({ images, faults, origin }: Storm): ReadonlySet<n
 export function estimateBusyMs(storm: Storm): number {
   const { hosts, images, origin, hostCosts } = storm;
   const requested = new Set(storm.unshelves.map(({ image }) => image));
-  const unreadBytes = sum(unreadImagesOf(storm).intersection(requested), (image) => imageBytesOf(images[image]));
+  const unreadBytes = sum(unreadImagesOf(storm).intersection(requested), (image) => fileBytesOf(images[image]));
   let seconds = unreadBytes / Math.min(origin.bytesPerSecond, origin.budgetBytesPerSecond);
   for (const [index, unshelves] of Map.groupBy(storm.unshelves, ({ host }) => host)) {
     const { downBytesPerSecond = Infinity, diskWriteBytesPerSecond = Infinity } = hosts[index] ?? {};

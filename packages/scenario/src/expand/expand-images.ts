@@ -43,6 +43,7 @@ export function expandImages(
       images.push({
         name,
         runs: [...common, ...own],
+        ...(given.fileSize !== undefined && { fileSizeFactor: given.fileSize / given.size }),
         ...(base !== undefined && { base }),
         ...(table.state === 'unread' && { isUnread: true }),
       });

@@ -9,7 +9,8 @@ import { impossible, scenarioRandom } from './scales.ts';
  *
  * The unshelves already have their hosts, so the shelving host is derived from them. For the `onReplicaHost` share of
  * the requests, it is the host that unshelves the image. Otherwise, it is another host with the fewest shelves so far.
- * Further replicas are placed at random, as a seeder places them when all hosts have free space.
+ * Further replicas are placed at random, but if possible not on a host that unshelves the image, so that the share of
+ * unshelves on a replica host is exactly as specified.
  * @throws ScenarioError SCENARIO_IMPOSSIBLE
  */
 export function placeReplicas(
@@ -33,8 +34,7 @@ export function placeReplicas(
   const shelvesOn = (host: number): number => shelveCounts[host] ?? 0;
   for (const host of returnsTo.values()) shelveCounts[host] = shelvesOn(host) + 1;
 
-  const chooseOtherHost = (image: number): number => {
-    const unshelvingHosts = new Set(unshelvesOf.get(image)?.map(({ host }) => host));
+  const chooseOtherHost = (image: number, unshelvingHosts: ReadonlySet<number>): number => {
     const others = hosts.filter((host) => !unshelvingHosts.has(host));
     const [chosen] = shuffled(others, random).toSorted((a, b) => shelvesOn(a) - shelvesOn(b));
     if (chosen === undefined) {
@@ -46,8 +46,11 @@ export function placeReplicas(
   };
   const images = of.images.map((image, index) => {
     if (!shelved.has(index)) return image;
-    const shelvingHost = returnsTo.get(index) ?? chooseOtherHost(index);
-    const others = shuffled(hosts, random).filter((host) => host !== shelvingHost);
+    const unshelvingHosts = new Set(unshelvesOf.get(index)?.map(({ host }) => host));
+    const shelvingHost = returnsTo.get(index) ?? chooseOtherHost(index, unshelvingHosts);
+    const others = shuffled(hosts, random)
+      .filter((host) => host !== shelvingHost)
+      .toSorted((a, b) => Number(unshelvingHosts.has(a)) - Number(unshelvingHosts.has(b)));
     return { ...image, replicaHosts: [shelvingHost, ...others.slice(0, scenario.hosts.replicas - 1)] };
   });
   return { ...of, images };

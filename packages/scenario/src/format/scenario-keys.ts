@@ -137,11 +137,16 @@ const origin: Keys<s.OriginTable> = {
 const images: Keys<s.ImagesTable> = {
   name: { schema: text, doc: 'Name of this image set.' },
   count: { schema: imageCount, default: 1, doc: 'Number of images, or "perHost" for one image per host.' },
-  size: { schema: size, doc: 'Size of each image.' },
+  size: { schema: size, doc: 'Size of the data in each image, uncompressed and without zeros.' },
   maxSize: {
     schema: size,
     absent: 'every image has exactly `size`',
     doc: 'Maximum image size. Sizes are drawn from a log-uniform distribution between `size` and this value.',
+  },
+  fileSize: {
+    schema: size,
+    absent: 'the same as `size`',
+    doc: "Size of each image's file in Glance, if it is compressed or contains zeros. Stock Nova and the seeders read this much. The load test ignores this key.",
   },
   base: {
     schema: text,
@@ -195,7 +200,7 @@ const unshelves: Keys<s.UnshelvesTable> = {
   onReplicaHost: {
     schema: percent,
     default: '0%',
-    doc: 'Percentage of the requests that the scheduler weigher sends to the host that shelved the instance. Requires images in state "shelved". The other requests reach a second replica only by chance.',
+    doc: 'Percentage of the requests that the scheduler weigher sends to the host that shelved the instance. Requires images in state "shelved". In the load test, the other requests can also reach a second replica by chance.',
   },
 };
 

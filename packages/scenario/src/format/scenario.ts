@@ -69,6 +69,8 @@ export interface ImagesTable {
   readonly size: number;
   /** In chunks. */
   readonly maxSize: number | undefined;
+  /** In chunks. */
+  readonly fileSize: number | undefined;
   readonly base: string | undefined;
   readonly common: number | undefined;
   readonly state: 'seeded' | 'shelved' | 'unread';

@@ -121,7 +121,7 @@ describe('initial cache contents', () => {
       const holders = holdings.flatMap(({ host, run }) => (run.pack === pack ? [host] : []));
       expect(new Set(holders)).toEqual(new Set(replicaHosts));
     }
-    expect(unshelves.filter(({ host, image }) => images[image]?.replicaHosts?.[0] === host)).toEqual([]);
+    expect(unshelves.filter(({ host, image }) => images[image]?.replicaHosts?.includes(host))).toEqual([]);
     expect(new Set(images.map(({ replicaHosts }) => replicaHosts?.[0])).size).toBeGreaterThanOrEqual(39);
   });
 
@@ -138,7 +138,8 @@ describe('initial cache contents', () => {
 
   test.each([0, 1, 37, 100])('unshelves %i of 100 snapshots on the host that shelved them', (percent) => {
     const { images, unshelves } = stormFrom(`dead = "10%"\n${snapshots}onReplicaHost = "${percent}%"\n`);
-    expect(unshelves.filter(({ host, image }) => images[image]?.replicaHosts?.[0] === host)).toHaveLength(percent);
+    const positions = unshelves.map(({ host, image }) => images[image]?.replicaHosts?.indexOf(host));
+    expect(positions.filter((position) => position !== -1)).toEqual(Array(percent).fill(0));
   });
 
   test.each([1, 2])('needs the origin only for images whose %i replicas are all on dead hosts', (replicas) => {
@@ -150,7 +151,7 @@ describe('initial cache contents', () => {
     expect(unreadImagesOf(storm).size).toBe(lost);
     const imageBytes = 1600 * 65_536;
     expect(boundOf(storm).uniqueBytes).toBe(lost * imageBytes);
-    expect(shelvedBytesOf(storm)?.lostBytes).toBe(lost * imageBytes);
+    expect(shelvedBytesOf(storm)).toMatchObject({ changedBytes: 40 * imageBytes, lostBytes: lost * imageBytes });
   });
 
   test('reads decimal and binary sizes, and rejects a size or rate without a unit', () => {

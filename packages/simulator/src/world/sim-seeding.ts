@@ -1,6 +1,6 @@
 // Models an image that no seeder has read yet. A host requests it from a seeder and waits, while the seeder reads the
 // entire image from the Glance store and then signs it.
-import { imageBytesOf } from '@quarry/scenario';
+import { fileBytesOf } from '@quarry/scenario';
 import type { Storm } from '@quarry/scenario';
 import { Transfer } from '../engine/transfer.ts';
 import type { Host } from './world.ts';
@@ -36,7 +36,7 @@ export class SimSeeding {
     const { generation } = seeder;
     seeder.after(storm.origin.readDelayMs, () => {
       void new Transfer(net, {
-        bytes: imageBytesOf(storm.images[image]),
+        bytes: fileBytesOf(storm.images[image]),
         links: [topology.store],
         maxBytesPerSecond: limit.bytesPerSecond,
         isAborted: () => seeder.generation !== generation,

@@ -25,10 +25,9 @@ async function runScenario(
 describe('unshelving snapshots that other hosts have shelved', () => {
   test('finishes within 1.2x the lower bound on 100 hosts, reading almost nothing from Glance', async () => {
     const { report, shelved } = await runScenario('shelved', { hosts: 100 });
-    const { changedBytes = 0, ...others } = shelved ?? {};
-    // Every host has the base image of its replicas, and a few unshelves reach a second replica by chance.
-    expect(changedBytes / (100 * (123 + 205 + 328) * MIB)).toBeCloseTo(0.99, 1);
-    expect(others).toMatchObject({ baseImageBytes: 0, lostBytes: 0 });
+    const changedBytes = 100 * (123 + 205 + 328) * MIB;
+    // Every host has the base image, because it holds replicas.
+    expect(shelved).toMatchObject({ baseImageBytes: 0, changedBytes, lostBytes: 0 });
     expect(report.originBytes).toBeLessThan(0.02 * changedBytes);
     expect(report.ratio).toBeGreaterThan(1);
     expect(report.ratio).toBeLessThan(1.2);

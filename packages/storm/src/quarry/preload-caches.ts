@@ -1,6 +1,7 @@
 import { limits } from '@quarry/content';
 import { showPins, showStatus, startPrefetch } from '@quarry/daemon';
 import { counted, createSemaphore, type Abortable } from '@quarry/runtime';
+import { imageBytesOf, type Storm } from '@quarry/scenario';
 import type { RunContext } from '../download-method.ts';
 import { curl, curlArguments, shelveSnapshot } from '../glance/nova-requests.ts';
 import type { NovaRequest } from '../glance/nova-requests.ts';
@@ -42,29 +43,39 @@ export async function preloadCaches(context: RunContext, cluster: LoadTestCluste
     cluster.seeders.map((seeder) => awaitLogged(context, seeder, { message: 'image seeded', ids: shelved })),
   );
   if (shelved.length > 0) note(`the seeders have signed all ${shelved.length} snapshots`);
-  await awaitReplicas(context, cluster);
+  const replicaBytes = await awaitReplicas(context, cluster);
   if (plan.reads.length > 0) note('preloading partial images on hosts');
   const reads = Map.groupBy(plan.reads, ({ host }) => host);
   await Promise.all([...reads.values()].map((ofHost) => slots.run(() => readAll(context, ofHost), { signal })));
   if (storm.holdings.length === 0) return;
-  await Promise.all(
-    storm.hosts.map((_, host) => slots.run(() => checkCached(context, nodeOf(cluster, host), host, plan), { signal })),
-  );
+  const check = (host: number): Promise<void> => {
+    const node = nodeOf(cluster, host);
+    return checkCached(context, node, cachedRangeOf(storm, plan, host, replicaBytes.get(node.nodeId) ?? 0));
+  };
+  await Promise.all(storm.hosts.map((_, host) => slots.run(() => check(host), { signal })));
 }
 
 /**
  * Waits until every shelved snapshot has all of its replicas, which in a real cloud exist long before the unshelve.
- * Except for the shelving host, the seeder chooses the hosts, so they differ from those in the scenario.
+ * Except for the shelving host, the seeder chooses the hosts, so they differ from those in the scenario. Resolves to the
+ * total size of the replicas' changed blocks, by peer ID.
  */
-async function awaitReplicas({ storm, clock, signal, note }: RunContext, cluster: LoadTestCluster): Promise<void> {
+async function awaitReplicas(
+  { storm, clock, signal, note }: RunContext,
+  cluster: LoadTestCluster,
+): Promise<ReadonlyMap<string, number>> {
+  const replicaBytes = new Map<string, number>();
   const wanted = storm.images.reduce((sum, { replicaHosts = [] }) => sum + replicaHosts.length, 0);
-  if (wanted === 0) return;
+  if (wanted === 0) return replicaBytes;
   await pollUntilSolved({ clock, signal }, { everyMs: REPLICAS_POLL_MS, limitMs: REPLICAS_WITHIN_MS }, async () => {
     const { pins } = await seederOf(cluster).client.call(showPins, {}, { signal });
-    const complete = pins.filter(({ owner, state }) => owner === 'shelve' && state === 'complete').length;
-    return complete < wanted ? `only ${complete} of ${wanted} replicas are complete` : undefined;
+    const complete = pins.filter(({ owner, state }) => owner === 'shelve' && state === 'complete');
+    if (complete.length < wanted) return `only ${complete.length} of ${wanted} replicas are complete`;
+    for (const { host, presentBytes } of complete) replicaBytes.set(host, (replicaBytes.get(host) ?? 0) + presentBytes);
+    return undefined;
   });
   note(`all ${wanted} replicas are complete`);
+  return replicaBytes;
 }
 
 /** Uploads an image through the host's gateway, as Nova does, and returns its Glance ID. */
@@ -115,24 +126,38 @@ async function prefetch(at: ClusterDaemon, images: readonly string[], { signal }
     );
 }
 
+interface ByteLimits {
+  readonly minBytes: number;
+  readonly maxBytes: number;
+}
+
+/** Returns how much a host may have cached when the storm starts. `replicaBytes` is the size of its actual replicas. */
+function cachedRangeOf(storm: Storm, plan: PreloadPlan, host: number, replicaBytes: number): ByteLimits {
+  if (plan.shelves.length === 0) {
+    const held = storm.holdings.flatMap((holding) => (holding.host === host ? [holding.run] : []));
+    const bytes = chunksOf(held) * limits.fixedChunkBytes;
+    return { minBytes: bytes, maxBytes: bytes };
+  }
+  const ranges = plan.reads.flatMap((read) => (read.host === host ? read.ranges : []));
+  const minBytes = replicaBytes + ranges.reduce((sum, { length }) => sum + length, 0);
+  // A replica brings the chunks of its base image with it.
+  const whole = new Set([...plan.prefetches, ...plan.shelves.map(({ image }) => storm.images[image]?.base ?? -1)]);
+  return {
+    minBytes,
+    maxBytes: whole.values().reduce((sum, image) => sum + imageBytesOf(storm.images[image]), minBytes),
+  };
+}
+
 /** Verifies a node's cache size. It polls because a node caches chunks shortly after sending them to the client. */
 async function checkCached(
-  { storm, clock, signal }: RunContext,
+  { clock, signal }: RunContext,
   node: ClusterDaemon,
-  host: number,
-  plan: PreloadPlan,
+  { minBytes, maxBytes }: ByteLimits,
 ): Promise<void> {
-  const held = storm.holdings.flatMap((holding) => (holding.host === host ? [holding.run] : []));
-  const ranges = plan.reads.flatMap((read) => (read.host === host ? read.ranges : []));
-  // The scenario does not determine which replicas a host receives, so only its other data can be required.
-  const hasReplicas = plan.shelves.length > 0;
-  const wantedBytes = hasReplicas
-    ? ranges.reduce((sum, { length }) => sum + length, 0)
-    : chunksOf(held) * limits.fixedChunkBytes;
   await pollUntilSolved({ clock, signal }, { everyMs: POLL_MS, limitMs: PRESENT_WITHIN_MS }, async () => {
     const { presentBytes } = (await node.client.call(showStatus, {}, { signal })).cache;
-    if (hasReplicas ? presentBytes >= wantedBytes : presentBytes === wantedBytes) return undefined;
-    return `${node.name} should have ${wantedBytes} bytes cached when the storm starts, but has ${presentBytes}`;
+    if (presentBytes >= minBytes && presentBytes <= maxBytes) return undefined;
+    return `${node.name} should have ${minBytes} to ${maxBytes} bytes cached when the storm starts, but has ${presentBytes}`;
   });
 }
 

@@ -19,8 +19,8 @@ export function scanText(report: ScanReport & { readonly isStopped: boolean }): 
     imagesText(bases, snapshots),
     problemsText(report, snapshots),
     sizingText(report),
-    scenarioText(report, snapshots),
-    'Next: simulate a mass unshelve with this scenario (docs/load-harness.md).',
+    scenarioText(report),
+    'Next: put these tables into the scenario in docs/load-harness.md, and set the snapshot count to your number of unshelves.',
   ];
   return blocks.filter((block) => block !== '').join('\n\n');
 }
@@ -66,18 +66,11 @@ function sizingText({ sizing: { snapshots, deltaBytes, deltaErrorBytes, baseImag
   ].join('\n');
 }
 
-function scenarioText({ scenario }: ScanReport, snapshots: readonly ScannedImage[]): string {
+function scenarioText({ scenario }: ScanReport): string {
   const tables = scenario.images.map((image) =>
     ['[[images]]', ...Object.entries(image).map(([key, value]) => `${key} = ${JSON.stringify(value)}`)].join('\n'),
   );
-  const fileBytes = sumOfSizes(snapshots);
-  const dataBytes = snapshots.reduce((sum, { storedBytes, sharedBytes }) => sum + storedBytes + sharedBytes, 0);
-  // Zeros in raw files and compression both change how much stock Nova reads from the store.
-  const note =
-    Math.abs(fileBytes - dataBytes) > 0.1 * fileBytes
-      ? `\n# size is the data in the cache. Stock Nova downloads ${formatBytes(fileBytes / snapshots.length)} per snapshot.`
-      : '';
-  return `For a scenario file:\n\n${tables.join('\n\n')}${note}`;
+  return `For a scenario file:\n\n${tables.join('\n\n')}`;
 }
 
 function limited(lines: readonly string[]): readonly string[] {
