@@ -64,7 +64,7 @@ const hosts: Keys<s.HostsTable> = {
   },
   cpuPerGB: {
     schema: duration,
-    default: '2s',
+    default: '2.2s',
     doc: 'CPU time for each GB that a host sends or receives. Copying a GB costs a third of this. The load test ignores this key.',
   },
   novaTime: {
