@@ -63,6 +63,8 @@ test('explain identifies a local rate limit when run on the host, on a trusted s
   expect(explanation.bytesBySource).toEqual({ local: 0, peer: 0, seeder: IMAGE_BYTES, origin: 0 });
   expect(sumOf(explanation)).toBeCloseTo(explanation.durationMs, -1);
   expect(await explain(seeder, `link@${node.id.slice(-10)}`)).toEqual(explanation);
+  const unknown = await quarry(seeder, 'explain', `missing@${node.id.slice(-10)}`);
+  expect(unknown.err).toMatch(/has no record of download .*missing.*DAEMON_IMAGE_NOT_FOUND/s);
   // A node is not allowed to query another host's downloads.
   const refused = await quarry(node, 'explain', `@${seeder.id}`);
   expect(refused.code).not.toBe(0);

@@ -27,6 +27,11 @@ export interface CloudSummary {
   readonly storeLink: number;
   readonly storeLimit: number;
   readonly novaMs: number;
+  readonly cloneDisks: boolean;
+  /** The number of base images that the unshelved snapshots use. */
+  readonly baseImages: number;
+  /** The number of unshelves on a host that holds a replica. */
+  readonly onReplicaHost: number;
   /** The size of each unshelve's image, in the order of `SimulationResult.unshelves`. */
   readonly imageBytes: readonly number[];
   /** The combined size of the unshelves' deltas. */
@@ -61,6 +66,9 @@ function summarizeCloud(model: Storm, scale: Scale): CloudSummary {
     storeLink: scale.bytes * origin.bytesPerSecond,
     storeLimit: scale.bytes * origin.budgetBytesPerSecond,
     novaMs: hostCosts?.novaMs ?? 0,
+    cloneDisks: hostCosts?.cloneDisks ?? true,
+    baseImages: new Set(unshelves.flatMap(({ image }) => images[image]?.base ?? [])).size,
+    onReplicaHost: unshelves.filter(({ host, image }) => images[image]?.replicaHosts?.includes(host)).length,
     imageBytes: unshelves.map(({ image }) => scale.bytes * imageBytesOf(images[image])),
     deltaBytes: scale.bytes * unshelves.reduce((sum, { image }) => sum + deltaBytesOf(model, image), 0),
   };

@@ -94,7 +94,7 @@ function whoText({ who, action }: AuditEntry): string {
     case 'console':
       return `${who.name} in the console`;
     case 'socket':
-      return `${who.claimedUser ?? `uid ${who.ownerUid}`} on the host`;
+      return `local user ${who.claimedUser ?? `with uid ${who.ownerUid}`}`;
     case 'swarm':
       return who.for ?? `${EVENT_TEXTS.has(action) ? 'seeder' : 'host'} ${who.peer.slice(-8)}`;
   }

@@ -11,7 +11,7 @@ import {
   hostName,
   withShortPeers,
 } from './format.ts';
-import { sourcesText } from './host-progress.ts';
+import { causeOf, sourcesText } from './host-progress.ts';
 import { QueryContent, Table, usePage, useQuery } from './page.tsx';
 import type { Column } from './page.tsx';
 
@@ -59,7 +59,8 @@ const ENDED: readonly Column<Ended>[] = [
   { title: 'Sources', show: ({ bytesBySource }) => sourcesText(bytesBySource) },
   {
     title: 'Main cause',
-    show: ({ isOk, cause }) => (isOk ? withShortPeers(cause) : <span class="failed">✕ {withShortPeers(cause)}</span>),
+    show: ({ isOk, cause }) =>
+      isOk ? (causeOf({ cause }) ?? '–') : <span class="failed">✕ {withShortPeers(cause)}</span>,
     by: ({ isOk }) => Number(!isOk),
   },
 ];

@@ -78,7 +78,7 @@ function doneText({ downloads: { done }, elapsedMs }: HostProgress): string {
 }
 
 /** Returns what delayed the host or made a download fail. Undefined if nothing did, or if that is not known yet. */
-export function causeOf({ cause }: HostProgress): string | undefined {
+export function causeOf({ cause }: Pick<HostProgress, 'cause'>): string | undefined {
   return cause === '' || cause === NO_BOTTLENECK ? undefined : withShortPeers(cause).replace(/\.$/, '');
 }
 

@@ -31,7 +31,7 @@ export function HostsChart(props: { hosts: readonly HostProgress[]; children?: C
   const running = hosts.filter(isRunning).length;
   const all = counted(hosts.length, 'host');
   const title =
-    running > 0 ? `${formatCount(running)} of ${all} downloading` : `${all}: download time and data sources`;
+    running > 0 ? `${formatCount(running)} of ${all} downloading` : `${all}: completion time and data sources`;
   const label = `${title}. One bar per host, colored by data source. The "Slowest hosts" list describes the first few.`;
   return (
     <>

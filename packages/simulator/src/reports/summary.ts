@@ -71,6 +71,9 @@ export function caveatsOf({ cloud, quarry }: Prediction): readonly string[] {
     ...(unfinished > 0
       ? [`With Quarry, ${counted(unfinished, 'unshelve')} did not finish. The time covers the others.`]
       : []),
+    ...(quarry.outcome.bottleneck.resource === 'nova'
+      ? ['Nova probably takes longer when it starts many instances together. Measure that, and set hosts.novaTime.']
+      : []),
     ...(cloud.hasFaults ? ["The scenario's faults apply only to the run with Quarry."] : []),
   ];
 }
@@ -80,8 +83,6 @@ export function summaryText(prediction: Prediction): string {
   const { scenario, unshelves, hosts, storeBytes, seederBytes, peerBytes } = summarize(prediction);
   const row = (name: string, without: string, withQuarry: string): string =>
     `${name.padEnd(26)}${without.padStart(16)}${withQuarry.padStart(16)}`;
-  const imageBytes = cloud.imageBytes.reduce((sum, bytes) => sum + bytes, 0);
-  const delta = cloud.deltaBytes < imageBytes ? `, with a delta of ${formatBytes(cloud.deltaBytes / unshelves)}` : '';
   const dead = cloud.deadHosts > 0 ? ` (${cloud.deadHosts} of them dead)` : '';
   return [
     `${scenario}: ${counted(unshelves, 'unshelve')} on ${counted(hosts, 'host')}${dead}`,
@@ -96,9 +97,23 @@ export function summaryText(prediction: Prediction): string {
     `Bottleneck with Quarry: ${bottleneckText(quarry.outcome.bottleneck)}`,
     '',
     ...caveatsOf(prediction),
-    `The average image is ${formatBytes(imageBytes / unshelves)}${delta}. Hosts have ${formatLinkRate(cloud.hostLink)}, and the store has ${formatLinkRate(cloud.storeLink)}.`,
-    `Both times include ${formatDuration(cloud.novaMs)} for Nova. Without Quarry, Nova also converts each image, which is not included.`,
+    ...assumptionLines(prediction),
   ].join('\n');
+}
+
+/** Repeats the inputs that matter most, including defaults that the scenario file does not show. */
+function assumptionLines({ cloud }: Prediction): readonly string[] {
+  const count = cloud.imageBytes.length;
+  const imageBytes = cloud.imageBytes.reduce((sum, bytes) => sum + bytes, 0);
+  const delta = `, with a delta of ${formatBytes(cloud.deltaBytes / count)}. They use ${counted(cloud.baseImages, 'base image')}`;
+  const disks = cloud.cloneDisks ? 'cloned (XFS)' : 'copied (no XFS)';
+  return [
+    'Assumptions:',
+    `  Links: ${formatLinkRate(cloud.hostLink)} per host, and ${formatLinkRate(cloud.storeLink)} for the store.`,
+    `  Images: ${formatBytes(imageBytes / count)} on average${cloud.baseImages > 0 ? delta : ''}.`,
+    `  Unshelves on a host that holds a replica: ${cloud.onReplicaHost}. Disks are ${disks}.`,
+    `  Nova needs ${formatDuration(cloud.novaMs)} per unshelve. Its conversion of each image without Quarry is not included.`,
+  ];
 }
 
 /** Uses whole minutes for long storms, because more digits would overstate the precision. */

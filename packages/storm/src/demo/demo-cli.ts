@@ -86,6 +86,8 @@ async function serveConsole(terminal: Terminal, seeder: RunningDaemon, { signal 
       'The cluster is still running. Press Ctrl-C to stop it and delete its files.',
       `  Console   ${url}`,
       `  Commands  npm run quarry -- status --data ${dirname(seeder.socket)}`,
+      "The console also counts the base image's first download. In this demo, each snapshot has only one replica, and",
+      "the hosts share this machine's name and disk, which can cause warnings.",
     ].join('\n'),
   );
   await untilAborted(signal);

@@ -44,7 +44,7 @@ type Download = (
 const HOSTS = 3;
 const SIGNING = { everyMs: 200, minLimitMs: 600_000, minBytesPerMs: 5000 };
 const LISTING = { everyMs: 20, limitMs: 60_000 };
-const MIN_CACHE_BYTES = 100 * 2 ** 30;
+const MIN_CACHE_BYTES = 2 ** 30;
 const NOTHING: Sources = { disk: 0, peers: 0, store: 0 };
 
 /**
@@ -62,6 +62,7 @@ export async function runDemo(
   const neededBytes = spaceFor(images.sizes);
   const directory = await makeDirectory(neededBytes);
   lifecycle.onClose('the temporary directory', () => rm(directory, { recursive: true, force: true, maxRetries: 3 }));
+  note(`Using up to ${formatBytes(neededBytes)} in ${directory}, which is deleted at the end.`);
   if ((loadavg()[0] ?? 0) > availableParallelism())
     note('This machine is busy, so the demo will be slower than a real cluster.');
   await mkdir(join(directory, 'disks'));

@@ -18,6 +18,9 @@ export const listFetches = query<readonly DownloadSummary[], { host?: string }>(
 /** Explains one download. `rest` is a download ID, or an image to select its latest download. */
 export const explainFetch = query<DownloadExplanation, { rest: string; host?: string }>(`${summaryPaths.fetches}/*`);
 
+/** A host's response if it has no record of the requested download. */
+const NO_RECORD = 'no record';
+
 export const explain: Feature = { name: 'explain', addCommands, open };
 
 /** Serves this node's download records, and relays those of other nodes that trust this one. */
@@ -42,7 +45,8 @@ async function open(node: Node): Promise<void> {
   });
   memberReports.provide('fetch', (query) => {
     const what = tryParse(v.object({ fetch: v.string() }), query)?.fetch;
-    return what === undefined ? undefined : find(what);
+    // Returning undefined would refuse the request.
+    return what === undefined ? undefined : (find(what) ?? NO_RECORD);
   });
   const request = async (
     peer: PeerId,
@@ -79,12 +83,15 @@ async function open(node: Node): Promise<void> {
   node.serve(explainFetch, async ({ args, signal }) => {
     const fetch = textOf(args, 'rest');
     const peer = hostOf(args);
-    const found =
-      peer === undefined ? find(fetch) : parseRemoteDownload(await request(peer, 'fetch', { fetch }, signal));
+    const answer = peer === undefined ? undefined : await request(peer, 'fetch', { fetch }, signal);
+    const remote = answer === undefined || answer === NO_RECORD ? undefined : parseRemoteDownload(answer);
+    const found = peer === undefined ? find(fetch) : remote;
     if (found) return explanationWithHosts(found, hostNames());
+    const host = String(args.host);
+    const [who, list] = peer === undefined ? ['this host', 'quarry explain'] : [host, `quarry explain @${host}`];
     throw new DaemonError(
       'DAEMON_IMAGE_NOT_FOUND',
-      `this host has no record of download ${JSON.stringify(fetch)}. Run "quarry explain" to list recent downloads`,
+      `${who} has no record of download ${JSON.stringify(fetch)}. Run "${list}" to list recent downloads`,
       { details: { fetch } },
     );
   });
