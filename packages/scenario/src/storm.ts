@@ -23,6 +23,8 @@ export interface Storm {
   /** The chunks that hosts have cached before the start. */
   readonly holdings: readonly StormHolding[];
   readonly faults: readonly StormFault[];
+  /** The sizes in this storm divided by those of the cloud that it models. Defaults to 1. */
+  readonly sizeScale?: number;
   /** The rates in this storm divided by those of the cloud that it models. Defaults to 1. */
   readonly rateScale?: number;
   /** A run that has not finished after this time is considered hung. */

@@ -6,7 +6,7 @@
  * shortens the run. The daemon's own delays, such as round trips and timeouts, are not shortened, so the second factor
  * overstates them.
  */
-import { estimateBusyMs, expandScenario, requestCountOf } from '@quarry/scenario';
+import { boundOf, estimateBusyMs, expandScenario, requestCountOf } from '@quarry/scenario';
 import type { ExpandOptions, Scenario, Storm, StormFault } from '@quarry/scenario';
 import type { Outcome, SimulationResult } from './simulation.ts';
 
@@ -38,7 +38,10 @@ const MIN_DURATION_MS = 30_000;
 export function expandToModel(scenario: Scenario, options: ExpandOptions): { storm: Storm; scale: Scale } {
   const bytes = chooseByteScale(scenario, options);
   const shrunk = expandScenario(scenario, { ...options, shrink: 1 / bytes });
-  const time = Math.max(1, estimateBusyMs(shrunk) / Math.max(MIN_DURATION_MS, MAX_HOST_MS / shrunk.hosts.length));
+  // Gaps between requests take little time to simulate, so ignore the arrival times.
+  const together = shrunk.unshelves.map((unshelve) => ({ ...unshelve, atMs: 0 }));
+  const busyMs = Math.max(estimateBusyMs(shrunk), boundOf({ ...shrunk, unshelves: together }).boundMs);
+  const time = Math.max(1, busyMs / Math.max(MIN_DURATION_MS, MAX_HOST_MS / shrunk.hosts.length));
   return { storm: speedUp(shrunk, time), scale: { bytes, time } };
 }
 

@@ -107,6 +107,22 @@ describe('with Quarry', () => {
     expect(seederBytes).toBeGreaterThan(20 * 49e6);
   });
 
+  test.for(['rate = "10Mbit/s"', 'budget = "1MB/s"'])(
+    'replicated snapshots on CPU-bound hosts do not depend on a slow store (%s)',
+    async (origin) => {
+      const cloud = { hosts: 'link = "25Gbit/s"', count: 40, baseMB: 20_000 };
+      const fast = await summaryOf(cloud, { bytes: 4000, time: 8 });
+      const slow = await summaryOf({ ...cloud, origin }, { bytes: 4000, time: 8 });
+      expect(slow).toMatchObject({ storeBytes: 0, seederBytes: 0, bottleneck: 'hostCpu' });
+      expectWithin(0.1, slow.completionSeconds, fast.completionSeconds);
+    },
+  );
+
+  test('images that are smaller than a chunk of the model keep their size in the store', async () => {
+    const { storeBytes, withoutQuarry } = await summaryOf({ state: 'unread' }, { bytes: 2500, time: 4 });
+    for (const bytes of [storeBytes, withoutQuarry.storeBytes]) expectWithin(0.01, bytes, 20 * 100e6);
+  });
+
   test('a dead host causes store reads only if there is no second replica', async () => {
     expect((await summaryOf({ hosts: 'dead = 1' })).storeBytes).toBe(0);
     expectWithin(0.001, (await summaryOf({ hosts: 'dead = 1\nreplicas = 1' })).storeBytes, 2 * 100e6);
@@ -136,6 +152,7 @@ test.for([
   { count: 1, baseMB: 500_000 },
   { count: 3000, baseMB: 10_000 },
   { count: 20, baseMB: 10_000, unshelves: 'over = "1h"' },
+  { count: 20, baseMB: 10_000, state: 'seeded', origin: 'budget = "1MB/s"' },
 ])('simulates a large scenario with a bounded amount of work (%o)', { timeout: 300_000 }, async (cloud) => {
   const { storm } = expandToModel(scenarioOf(cloud), { seed: 1 });
   const { events, report } = await simulate(storm, {});

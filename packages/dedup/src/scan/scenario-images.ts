@@ -25,6 +25,8 @@ interface Measured {
 
 const KIB = 2 ** 10;
 const MIB = 2 ** 20;
+/** A scenario rejects smaller images. */
+const MIN_SCENARIO_BYTES = 64 * KIB;
 const SIGNIFICANT_FRACTION = 0.05;
 
 /**
@@ -53,7 +55,7 @@ export function scenarioImagesOf(measured: Measured): ScenarioImage[] {
 
 function roundUp(bytes: number): { readonly bytes: number; readonly text: string } {
   const unitBytes = bytes < 100 * MIB ? KIB : MIB;
-  const units = Math.max(1, Math.ceil(bytes / unitBytes));
+  const units = Math.ceil(Math.max(MIN_SCENARIO_BYTES, bytes) / unitBytes);
   return { bytes: units * unitBytes, text: `${units}${unitBytes === KIB ? 'KiB' : 'MiB'}` };
 }
 

@@ -31,6 +31,8 @@ export function expandImages(
     const random = scenarioRandom(seed, `images ${table.name}`);
     const bases = sets.get(table.base ?? '') ?? [];
     const count = table.count === 'perHost' ? hostCount : table.count;
+    // Rounding to whole chunks can multiply the size of a small image, so derive its file's size from the exact value.
+    const fileSizeFactor = ((given.fileSize ?? given.size) * scale) / table.size;
     const members: number[] = [];
     for (let i = 0; i < count; i += 1) {
       const chunks = drawChunks(table, unit, random);
@@ -43,7 +45,7 @@ export function expandImages(
       images.push({
         name,
         runs: [...common, ...own],
-        ...(given.fileSize !== undefined && { fileSizeFactor: given.fileSize / given.size }),
+        ...(fileSizeFactor !== 1 && { fileSizeFactor }),
         ...(base !== undefined && { base }),
         ...(table.state === 'unread' && { isUnread: true }),
       });

@@ -83,6 +83,7 @@ export function expandScenario(scenario: Scenario, options: ExpandOptions): Stor
     shelves: waves('shelves').flat().toSorted(byTime),
     holdings: expandHoldings(scenario, shelved, count, seed),
     faults: deaths,
+    sizeScale: shrink,
     rateScale: shrink,
     limitMs: Infinity,
   };

@@ -52,7 +52,7 @@ const resources: Readonly<Record<Resource, { readonly name: string; readonly key
   hostLink: { name: 'the link of the busiest host', key: 'hosts.link' },
   zoneLink: { name: 'the uplink of the busiest zone', key: 'zones.oversubscription' },
   nova: { name: "Nova's own time per unshelve", key: 'hosts.novaTime' },
-  arrivals: { name: 'the arrival of the requests', key: 'unshelves.over' },
+  arrivals: { name: 'the arrival of the requests', key: 'unshelves.at and unshelves.over' },
 };
 
 /** A resource that accounts for less of the completion time than this does not explain it. */

@@ -1,5 +1,4 @@
 import type { PeerId } from '@quarry/content';
-import { stateDefaults } from '@quarry/download/states';
 import { createSeededRandom } from '@quarry/runtime';
 import { unreadImagesOf } from '@quarry/scenario';
 import type { Storm } from '@quarry/scenario';
@@ -9,7 +8,7 @@ import { tracePlaces } from '../trace.ts';
 import type { TraceSink } from '../trace.ts';
 import { createInvariants } from './invariants.ts';
 import { SimHost } from './sim-host.ts';
-import { unreadPacks } from './sim-seeding.ts';
+import { unseededPacks } from './sim-seeding.ts';
 import { createSimPacks } from './sim-packs.ts';
 import { createTopology } from './topology.ts';
 import { Wire } from './wire.ts';
@@ -35,12 +34,11 @@ export function createWorld(storm: Storm, trace?: TraceSink, defects: Defects = 
     random,
     packs,
     topology,
-    wire: new Wire(queue, random, storm.control, topology),
+    wire: new Wire(queue, random, storm, topology),
     limit: defects.ignoresLimit === true ? { bytesPerSecond: Infinity, reads: Infinity } : { bytesPerSecond, reads },
     requesters: new Map(),
     signed: new Set(storm.images.keys()).difference(unreadImages),
     timeOfDayMs: Math.floor(86_400_000 * random.next()),
-    tuning: { ...stateDefaults, assumedBytesPerSecond: stateDefaults.assumedBytesPerSecond * (storm.rateScale ?? 1) },
     glance: { fails: undefined },
     counts: { streams: 0, replaced: 0, connections: 0, takeovers: 0, directReads: 0, wastedBytes: 0, finished: 0 },
     unshelves: storm.unshelves.map((one) => ({ ...one, isHonest: !maliciousHosts.has(one.host), endedMs: undefined })),
@@ -67,9 +65,11 @@ export function createWorld(storm: Storm, trace?: TraceSink, defects: Defects = 
   for (let endpoint = 0; endpoint < topology.glance; endpoint += 1) hosts.push(new SimHost(world, endpoint));
   for (const host of hosts) byPeer.set(host.peer, host);
   candidates.push(...hosts.slice(storm.hosts.length), ...hosts.slice(0, storm.hosts.length));
-  const unread = unreadPacks(storm, unreadImages);
+  const unseeded = unseededPacks(storm, unreadImages);
   const everything = packs.chunksOfRuns(
-    storm.packs.flatMap(({ chunks }, pack) => (unread.has(pack) ? [] : [{ pack, firstChunk: 0, chunkCount: chunks }])),
+    storm.packs.flatMap(({ chunks }, pack) =>
+      unseeded.has(pack) ? [] : [{ pack, firstChunk: 0, chunkCount: chunks }],
+    ),
   );
   for (const host of hosts) if (host.isSeeder) host.cache.add(everything, -Infinity);
   for (const { host, run } of storm.holdings) hosts[host]?.cache.add(packs.chunksOfRuns([run]), -Infinity);

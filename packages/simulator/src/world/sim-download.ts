@@ -1,6 +1,7 @@
 import { UNTRUSTED_SPREAD_MS } from '@quarry/tracker/decisions';
 import { initialState, nextState, stateDefaults } from '@quarry/download/states';
-import type { DownloadState, Observations } from '@quarry/download/states';
+import type { DownloadState, Observations, StateTuning } from '@quarry/download/states';
+import type { Storm } from '@quarry/scenario';
 import { findDescriptors } from './descriptors.ts';
 import { finishUnshelve } from './finish-unshelve.ts';
 import { OriginRead } from './origin-read.ts';
@@ -23,6 +24,17 @@ interface DirectRead {
   readonly span: number | undefined;
 }
 
+/** Whether the image is a snapshot, which Quarry delivers as a prepared disk rather than as an ordinary download. */
+function isPrepared({ images }: Storm, image: number): boolean {
+  return images[image]?.replicaHosts !== undefined || images[image]?.base !== undefined;
+}
+
+/** An ordinary download tries Glance if its peers are slow. A prepared disk does so only if they have stalled. */
+function tuningFor(storm: Storm, image: number): StateTuning {
+  const assumed = stateDefaults.assumedBytesPerSecond * (storm.rateScale ?? 1);
+  return { ...stateDefaults, assumedBytesPerSecond: isPrepared(storm, image) ? 1 : assumed };
+}
+
 /**
  * One simulated unshelve. The daemon's real download state machine decides whether it waits for the swarm or reads from
  * Glance.
@@ -32,6 +44,7 @@ export class SimDownload implements Download {
   readonly #unshelve: number;
   readonly #image: number;
   readonly #wants: SegmentChunks;
+  readonly #tuning: StateTuning;
   readonly #span: number | undefined;
   #state: DownloadState = initialState;
   #fetch: Fetch | undefined;
@@ -59,6 +72,8 @@ export class SimDownload implements Download {
   #retryAtMs = 0;
   #failsSinceMs = Infinity;
   #swarmedAtMs = 0;
+  /** What the host had received from peers and seeders at the last tick, for all of its downloads. */
+  #hostBytes = 0;
 
   constructor(host: Host, unshelve: number) {
     const { storm, packs, trace, queue } = host.world;
@@ -67,6 +82,7 @@ export class SimDownload implements Download {
     this.#unshelve = unshelve;
     this.#image = image;
     this.#wants = packs.chunksOfImage(image);
+    this.#tuning = tuningFor(storm, image);
     this.#span = trace?.begin(queue.nowMs, host.endpoint, 'unshelve', storm.images[image]?.name ?? '', { unshelve });
     host.downloads.add(this);
   }
@@ -123,18 +139,18 @@ export class SimDownload implements Download {
   #tick(): void {
     const host = this.#host;
     if (!host.downloads.has(this)) return;
-    const { queue, storm, limit, trace, timeOfDayMs, tuning } = host.world;
+    const { queue, storm, limit, trace, timeOfDayMs } = host.world;
     const { nowMs } = queue;
     const swarmBytes = (this.#fetch?.receivedBytes ?? this.#seenBytes) - this.#seenBytes;
     const spreadAtMs = this.#fetch?.spreadAtMs ?? -Infinity;
     const hasSpread = spreadAtMs > this.#tickedAtMs;
-    const waitedMs = nowMs - this.#tickedAtMs;
+    const isMoving = this.#isQueued() || swarmBytes > 0;
+    const waitedMs = isMoving && swarmBytes === 0 ? 0 : nowMs - this.#tickedAtMs;
     const originBytes = this.#countDirect();
     this.#seenBytes += swarmBytes;
     this.#tickedAtMs = nowMs;
-    if (swarmBytes > 0) this.#swarmedAtMs = nowMs;
-    if (swarmBytes > 0 || hasSpread || (this.#fetch && host.fetcher.readsOrigin(this.#fetch)))
-      this.#progressAtMs = nowMs;
+    if (isMoving) this.#swarmedAtMs = nowMs;
+    if (isMoving || hasSpread || (this.#fetch && host.fetcher.readsOrigin(this.#fetch))) this.#progressAtMs = nowMs;
     if (this.#fetch && nowMs - this.#progressAtMs >= GIVE_UP_MS) {
       host.fetcher.abort(this.#fetch);
       this.#fetch = undefined;
@@ -152,13 +168,21 @@ export class SimDownload implements Download {
     const seen = { waitedMs, swarmBytes, originBytes, hasSpread: isTrustedHost, remainingBytes: 0 };
     const before = this.#state.name;
     const limitBytesPerSecond = limit.bytesPerSecond;
-    this.#state = nextState(this.#state, { ...seen, source, limitBytesPerSecond }, timeOfDayMs + nowMs, tuning);
+    this.#state = nextState(this.#state, { ...seen, source, limitBytesPerSecond }, timeOfDayMs + nowMs, this.#tuning);
     if (this.#state.name !== before) trace?.mark(nowMs, host.endpoint, 'decision', this.#state.name);
     const { stallMs, spreadMs } = stateDefaults;
     const isSilent = nowMs - this.#swarmedAtMs >= (this.#state.sinceSpreadMs < stallMs ? spreadMs : stallMs);
     if (isSilent && this.#retryAtMs === Infinity) this.#end('neither other hosts nor Glance sent the missing chunks');
     else if (this.#state.name === 'direct') this.#readDirectly();
     else this.#closeDirect();
+  }
+
+  /** Call once per tick. As in the daemon, a prepared disk is not stalled while it waits behind the host's other fetches. */
+  #isQueued(): boolean {
+    const { receivedBytes, world } = this.#host;
+    const before = this.#hostBytes;
+    this.#hostBytes = receivedBytes.peer + receivedBytes.seeder;
+    return this.#fetch !== undefined && this.#hostBytes > before && isPrepared(world.storm, this.#image);
   }
 
   /** Reads directly from Glance, starting at the first chunk that is not cached. */

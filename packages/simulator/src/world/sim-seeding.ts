@@ -72,9 +72,17 @@ export function requestSeeding(host: Host, image: number): boolean {
   return true;
 }
 
-/** Returns the packs that are used only by the `unread` images. */
-export function unreadPacks({ images }: Storm, unread: ReadonlySet<number>): ReadonlySet<number> {
-  const packsOf = (isUnread: boolean): Set<number> =>
-    new Set(images.flatMap(({ runs }, image) => (unread.has(image) === isUnread ? runs.map(({ pack }) => pack) : [])));
-  return packsOf(true).difference(packsOf(false));
+/**
+ * Returns the packs that seeders lack at the start: those used only by `unread` images or by shelved snapshots. A seeder
+ * fetches each delta to sign it, but cannot be expected to keep a whole night's. If the scenario rules out Glance as a
+ * fallback, seeders keep the deltas.
+ */
+export function unseededPacks({ images, origin, faults }: Storm, unread: ReadonlySet<number>): ReadonlySet<number> {
+  const hasFallback = origin.isReadable && faults.every(({ kind }) => kind !== 'originFails');
+  const { kept = [], lacking = [] } = Object.groupBy(images, ({ replicaHosts }, image) =>
+    unread.has(image) || (hasFallback && replicaHosts) ? 'lacking' : 'kept',
+  );
+  const packsOf = (some: Storm['images']): Set<number> =>
+    new Set(some.flatMap(({ runs }) => runs.map(({ pack }) => pack)));
+  return packsOf(lacking).difference(packsOf(kept));
 }

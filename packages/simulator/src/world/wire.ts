@@ -1,5 +1,5 @@
 import type { Random } from '@quarry/runtime';
-import type { StormControl } from '@quarry/scenario';
+import type { Storm, StormControl } from '@quarry/scenario';
 import type { EventQueue } from '../engine/event-queue.ts';
 import type { Topology } from './topology.ts';
 
@@ -28,6 +28,8 @@ export class Wire {
   readonly #queue: EventQueue;
   readonly #random: Random;
   readonly #control: StormControl;
+  /** Messages shrink with the links of a scaled model, because they would otherwise saturate them. */
+  readonly #sizeScale: number;
   readonly #topology: Topology;
   /** Faults can overlap, so each one has its own entry. */
   readonly #partitions = new Set<ReadonlySet<number>>();
@@ -36,10 +38,16 @@ export class Wire {
   readonly #lastArrivalMs = new Map<number, number>();
   #delayed: Envelope[] = [];
 
-  constructor(queue: EventQueue, random: Random, control: StormControl, topology: Topology) {
+  constructor(
+    queue: EventQueue,
+    random: Random,
+    { control, sizeScale = 1 }: Pick<Storm, 'control' | 'sizeScale'>,
+    topology: Topology,
+  ) {
     this.#queue = queue;
     this.#random = random;
     this.#control = control;
+    this.#sizeScale = sizeScale;
     this.#topology = topology;
     this.#slowness = Array.from({ length: topology.glance + 1 }, () => 1);
   }
@@ -62,7 +70,7 @@ export class Wire {
     const { nowMs } = this.#queue;
     let passedMs = nowMs;
     for (const link of this.#topology.path(from, to))
-      passedMs = Math.max(passedMs, link.send(bytes + FRAMING_BYTES, nowMs));
+      passedMs = Math.max(passedMs, link.send((bytes + FRAMING_BYTES) * this.#sizeScale, nowMs));
     return passedMs;
   }
 

@@ -1,7 +1,6 @@
 // The simulation's components refer to each other through these interfaces. The `Sim*` classes implement and document
 // them.
 import type { PeerId } from '@quarry/content';
-import type { StateTuning } from '@quarry/download/states';
 import type { Random } from '@quarry/runtime';
 import type { Storm, StormFault } from '@quarry/scenario';
 import type {
@@ -45,8 +44,6 @@ export interface World {
   readonly signed: Set<number>;
   /** The time of day at which the simulation starts. */
   readonly timeOfDayMs: number;
-  /** The parameters of the download state machine. */
-  readonly tuning: StateTuning;
   /** The cluster-wide limit on reads from the Glance store. */
   readonly limit: OriginLimit;
   /** How new reads from Glance fail, or undefined while Glance is healthy. */

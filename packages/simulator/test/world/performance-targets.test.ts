@@ -23,14 +23,14 @@ async function runScenario(
 }
 
 describe('unshelving snapshots that other hosts have shelved', () => {
-  test('finishes within 1.2x the lower bound on 100 hosts, reading almost nothing from Glance', async () => {
+  test('finishes within 1.3x the lower bound on 100 hosts, reading almost nothing from Glance', async () => {
     const { report, shelved } = await runScenario('shelved', { hosts: 100 });
     const changedBytes = 100 * (123 + 205 + 328) * MIB;
     // Every host has the base image, because it holds replicas.
     expect(shelved).toMatchObject({ baseImageBytes: 0, changedBytes, lostBytes: 0 });
     expect(report.originBytes).toBeLessThan(0.02 * changedBytes);
     expect(report.ratio).toBeGreaterThan(1);
-    expect(report.ratio).toBeLessThan(1.2);
+    expect(report.ratio).toBeLessThan(1.3);
   }, 600_000);
 
   test.each([1, 2, 3])(
