@@ -14,7 +14,10 @@ describe.for(pages)('%s', (page) => {
     const results = JSON.parse(read('benchmarks/results/results.json')) as Results;
     expect(read(page)).toBe(fillTables(read(page), results));
   });
+});
 
+// The manual also quotes sample output and simulations, so this rule covers only the READMEs.
+describe.for(pages.filter((page) => page.endsWith('README.md')))('%s', (page) => {
   test('the page quotes no measurements outside its tables, except for memory requirements', () => {
     const prose = read(page)
       .replaceAll(TABLE_PATTERN, '')
