@@ -1,15 +1,15 @@
 #!/usr/bin/env node
 // Entry point for all npm scripts: `node tools/run.mjs <task> [arguments]`.
 //
-// This must work immediately after `git clone`, on Node 20 and with nothing installed, so this file and install.mjs are
-// plain JavaScript with no dependencies. They install any missing packages and then run the task on the pinned Node 24,
-// which executes TypeScript by stripping types.
+// This must work immediately after `git clone`, on Node 20 and with nothing installed, so this file and its imports are
+// plain JavaScript with no dependencies. They install any missing packages and then run the task on Node 24, which
+// executes TypeScript by stripping types.
 import { spawn } from 'node:child_process';
-import { existsSync } from 'node:fs';
 import { constants } from 'node:os';
 import { delimiter, dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { ensureInstalled, InstallError } from './install.mjs';
+import { selectNode } from './select-node.mjs';
 
 const root = dirname(dirname(fileURLToPath(import.meta.url)));
 const bin = (name) => `node_modules/.bin/${name}`;
@@ -77,26 +77,12 @@ const TASKS = {
   format: { command: [bin('biome'), 'format', '--write'], about: 'format the source files in place' },
 };
 
-const MINIMUM_NODE_MAJOR = 24;
 // Ctrl-C arrives twice, once from the terminal and once forwarded by npm. Repeats within this window are ignored.
 const SAME_SIGNAL_MS = 1_000;
 const PARENT_POLL_MS = 500;
 
 /** Common task options. If one is typed before `--`, npm consumes it and exports it as `npm_config_<name>`. */
 const TASK_OPTIONS = ['console', 'data', 'listen', 'report', 'scenario', 'size'];
-
-function findNode() {
-  const pinned = join(root, 'node_modules', `node-${process.platform}-${process.arch}`, 'bin', 'node');
-  if (existsSync(pinned)) return pinned;
-  if (Number(process.versions.node.split('.')[0]) >= MINIMUM_NODE_MAJOR) return process.execPath;
-  throw new InstallError(
-    `No pinned Node ${MINIMUM_NODE_MAJOR} is available for ${process.platform}-${process.arch}, and the current version is ${process.version}.`,
-    `Quarry runs TypeScript directly, which requires Node ${MINIMUM_NODE_MAJOR} or newer.`,
-    process.platform === 'linux' && ['x64', 'arm64'].includes(process.arch)
-      ? 'Check that npm does not omit optional dependencies (`npm config get omit`), delete node_modules and try again.'
-      : `Install Node ${MINIMUM_NODE_MAJOR} (see .node-version for the tested version), put it first in PATH, and try again.`,
-  );
-}
 
 /**
  * Terminates any processes left in a task's process group. Ctrl-C is forwarded only to the task, not to its children.
@@ -156,14 +142,14 @@ async function main([name, ...args]) {
     return 2;
   }
   await ensureInstalled(root);
-  const node = findNode();
+  const node = selectNode(root);
   // npm changes the working directory to the project root. INIT_CWD is the directory where the user ran npm.
   const typedIn = process.env.npm_lifecycle_event === name ? process.env.INIT_CWD : undefined;
   const [script, ...leading] = task.command;
   const [interpreter, ...flags] = script.endsWith('.sh') ? ['bash'] : [node, '--conditions=source'];
   return await runTask(interpreter, [...flags, join(root, script), ...leading, ...args], {
     cwd: task.here ? (typedIn ?? process.cwd()) : root,
-    // Put the pinned Node first in PATH, so that it is also used when the task spawns `node`.
+    // Put the selected Node first in PATH, so that it is also used when the task spawns `node`.
     env: {
       ...process.env,
       PATH: [dirname(node), join(root, 'node_modules', '.bin'), process.env.PATH].join(delimiter),

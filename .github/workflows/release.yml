@@ -21,6 +21,15 @@ jobs:
           node-version-file: .node-version
       - name: Check that the tag matches the package version
         run: test "$GITHUB_REF_NAME" = "v$(node -p 'require("./package.json").version')"
+      # The packages contain this binary, and setup-node may have installed it from a mirror.
+      - name: Check that Node.js is the official build
+        run: |
+          version=v$(cat .node-version)
+          archive=node-$version-linux-x64
+          cd "$RUNNER_TEMP"
+          curl --fail --silent --show-error --remote-name-all "https://nodejs.org/dist/$version/"{"$archive.tar.xz",SHASUMS256.txt}
+          sha256sum --ignore-missing --check SHASUMS256.txt
+          tar -xOf "$archive.tar.xz" "$archive/bin/node" | cmp - "$(command -v node)"
       - name: Install the packaging tools
         run: |
           sudo apt-get update

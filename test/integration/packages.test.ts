@@ -12,6 +12,8 @@ import { promisify } from 'node:util';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { makeDeb, makeRpm } from '../../tools/package/main.ts';
 import { completeRelease } from '../../tools/package/release.ts';
+import { findRuntime } from '../../tools/package/runtime.ts';
+import { sha256 } from '../../tools/package/sbom.ts';
 import { describeIf, isInstalled } from '../setup/describe-with.ts';
 
 const run = promisify(execFile);
@@ -69,12 +71,18 @@ describeIf(missing, 'distribution packages', () => {
     expect(text).not.toMatch(/https?:/);
     expect(text).not.toContain(join(import.meta.dirname, '../..'));
     const { components } = JSON.parse(text) as {
-      components: { type: string; name: string; version?: string; hashes: { content: string }[] }[];
+      components: { type: string; name: string; version?: string; hashes: { content: string }[]; pedigree?: object }[];
     };
     const names = components.map(({ name }) => name);
     // One component each from the bundle, the web console, a native add-on and the runtime.
     expect(names).toEqual(expect.arrayContaining(['libp2p', 'preact', 'classic-level', 'node']));
     expect(names.filter((name) => /^(esbuild|vitest|@types\/|@quarry\/)/.test(name))).toEqual([]);
+
+    const runtime = findRuntime(join(import.meta.dirname, '../..'));
+    expect(components.find(({ name }) => name === 'node')?.pedigree).toMatchObject({
+      ancestors: [{ hashes: [{ content: sha256(join(runtime.directory, 'bin/node')) }] }],
+      notes: expect.stringContaining(runtime.source),
+    });
 
     await run('dpkg-deb', ['--extract', deb, files]);
     const { stdout: licenses } = await run('zcat', [join(files, 'usr/share/doc/quarry/modules.LICENSES.gz')]);

@@ -3,6 +3,7 @@ import { createHash } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { InstalledModule } from './copyright.ts';
+import { NPM_PACKAGE, type Runtime } from './runtime.ts';
 
 /** Location of the SBOM in both the deb and the rpm. */
 export const SBOM_PATH = 'usr/share/doc/quarry/sbom.cdx.json';
@@ -16,6 +17,7 @@ interface Contents {
   readonly stage: string;
   readonly version: string;
   readonly date: Date;
+  readonly runtime: Runtime;
   readonly modules: readonly InstalledModule[];
   /** Files that contain machine code or WebAssembly, relative to `stage`. */
   readonly binaries: readonly string[];
@@ -25,7 +27,7 @@ interface Contents {
  * Generates the software bill of materials in CycloneDX 1.5 format. Modules are identified by the hash of their npm
  * tarball, and binaries by the hash of the installed file.
  */
-export function sbom({ stage, version, date, modules, binaries }: Contents): string {
+export function sbom({ stage, version, date, runtime, modules, binaries }: Contents): string {
   const hashesOf = (file: string): object[] => [{ alg: 'SHA-256', content: sha256(join(stage, file)) }];
   const versions = JSON.parse(
     execFileSync(join(stage, NODE_PATH), ['-p', 'JSON.stringify(process.versions)'], { encoding: 'utf8' }),
@@ -37,6 +39,7 @@ export function sbom({ stage, version, date, modules, binaries }: Contents): str
       cpe: `cpe:2.3:a:nodejs:node.js:${versions.node}:*:*:*:*:*:*:*`,
       licenses: [{ expression: 'MIT' }],
       hashes: hashesOf(NODE_PATH),
+      ...describeSource(runtime, versions.node),
       components: Object.entries(versions)
         .filter(([name, number]) => !NON_LIBRARY_KEYS.has(name) && number !== '')
         .map(([name, number]) => ({ type: 'library', name, version: number })),
@@ -66,6 +69,25 @@ export function sbom({ stage, version, date, modules, binaries }: Contents): str
     dependencies: [{ ref: quarry['bom-ref'], dependsOn: components.map((component) => component['bom-ref']) }],
   };
   return `${JSON.stringify(document, undefined, 2)}\n`;
+}
+
+/**
+ * Records where the Node.js binary came from. The packaged file is stripped, so the ancestor has the hash of the
+ * original, which can be compared with `bin/node` in the official archive.
+ */
+function describeSource({ directory, source }: Runtime, version: string): object {
+  const original =
+    source === 'official'
+      ? { name: `node-v${version}-linux-${process.arch}`, version, supplier: { name: 'The Node.js project' } }
+      : identify('npm', NPM_PACKAGE, version);
+  const hashes = [{ alg: 'SHA-256', content: sha256(join(directory, 'bin/node')) }];
+  const from = source === 'official' ? 'the official archive' : 'an npm package that a third party publishes';
+  return {
+    pedigree: {
+      ancestors: [{ type: 'platform', ...original, hashes }],
+      notes: `bin/node from ${from}, with its symbols stripped`,
+    },
+  };
 }
 
 function identify(

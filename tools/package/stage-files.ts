@@ -24,6 +24,7 @@ import { daemonEnvironment } from '../../packages/storm/src/toolkit/start-daemon
 import { makeBundle } from '../bundle.ts';
 import { copyright, licenseTexts, modulesOf } from './copyright.ts';
 import { manPages } from './man-page.ts';
+import { findRuntime, type Runtime } from './runtime.ts';
 import { sbom, SBOM_PATH } from './sbom.ts';
 
 export const root: string = resolve(import.meta.dirname, '../..');
@@ -59,20 +60,16 @@ export interface StagedFiles {
 
 /**
  * Stages the files in a temporary directory, calls `use`, and then deletes the directory. Requires strip (binutils).
- * @throws Error if npm has not installed Node.js for this platform
+ * @throws the same errors as `findRuntime`
  */
 export async function withStagedFiles<T>(use: (staged: StagedFiles) => T): Promise<T> {
-  const node = join(root, 'node_modules', `node-linux-${process.arch}`);
-  if (process.platform !== 'linux' || !existsSync(node))
-    throw new Error(
-      `Packages can only be built on Linux (x64 or arm64), after npm has installed node-linux-${process.arch}.`,
-    );
+  const runtime = findRuntime(root);
   const epoch = process.env.SOURCE_DATE_EPOCH ?? git('log', '-1', '--format=%ct');
   const date = new Date(Number(epoch) * 1000);
   const version = versionAt(date);
   const directory = mkdtempSync(join(tmpdir(), 'quarry-package-'));
   try {
-    await stageFiles(directory, node, date, version);
+    await stageFiles(directory, runtime, date, version);
     return use({ directory, version, date, environment: { ...process.env, SOURCE_DATE_EPOCH: epoch } });
   } finally {
     rmSync(directory, { recursive: true, force: true });
@@ -84,7 +81,7 @@ function versionAt(date: Date): string {
   return `${releaseVersion}+${date.toISOString().slice(0, 19).replaceAll(/\D/g, '')}`;
 }
 
-async function stageFiles(stage: string, node: string, date: Date, version: string): Promise<void> {
+async function stageFiles(stage: string, runtime: Runtime, date: Date, version: string): Promise<void> {
   chmodSync(stage, 0o755);
   const home = join(stage, 'usr/lib/quarry');
   const sources = await makeBundle(home);
@@ -97,7 +94,7 @@ async function stageFiles(stage: string, node: string, date: Date, version: stri
   write(join(home, 'lib/quarry.js'), readText(join(home, 'lib/quarry.js')).replace(/^#!.*\n/, ''));
   for (const file of filesBelow(home).filter((name) => name.endsWith('.js'))) dropMapLine(join(home, file));
   for (const path of nativeModules()) copyModule(path, join(home, path));
-  copyStripped(join(node, 'bin/node'), join(home, 'bin/node'), 0o755);
+  copyStripped(join(runtime.directory, 'bin/node'), join(home, 'bin/node'), 0o755);
 
   const environment = Object.entries(daemonEnvironment)
     .map(([name, value]) => `export ${name}=${value}`)
@@ -131,9 +128,9 @@ async function stageFiles(stage: string, node: string, date: Date, version: stri
   zip(join(doc, 'NEWS.md.gz'), readText(join(root, 'CHANGELOG.md')));
   const modules = modulesOf(root, [...sources, ...nativeModules()]);
   const binaries = filesBelow(stage).filter((file) => /(\/bin\/node|[.]node|[.]wasm)$/.test(file));
-  write(join(stage, SBOM_PATH), sbom({ stage, version, date, modules, binaries }));
+  write(join(stage, SBOM_PATH), sbom({ stage, version, date, runtime, modules, binaries }));
   write(join(doc, 'copyright'), copyright(modules));
-  zip(join(doc, 'node.LICENSE.gz'), readText(join(node, 'LICENSE')));
+  zip(join(doc, 'node.LICENSE.gz'), readText(join(runtime.directory, 'LICENSE')));
   zip(
     join(doc, 'modules.LICENSES.gz'),
     `${licenseTexts(modules)}\n==== Apache-2.0\n\n${readText(join(root, 'LICENSE'))}`,

@@ -1,0 +1,40 @@
+// Selects the Node.js binary that runs the development commands. Like run.mjs, this must work on Node 20.
+import { execFileSync } from 'node:child_process';
+import { existsSync } from 'node:fs';
+import { join } from 'node:path';
+import { InstallError } from './install.mjs';
+
+/** The oldest release on which the tests have run. Later major versions are untested. */
+const OLDEST = { major: 24, minor: 16 };
+
+/** Whether the tests have run on this release line, given a version such as `24.21.0`. */
+export function isSupportedNode(version) {
+  const [major, minor] = version.split('.').map(Number);
+  return major === OLDEST.major && minor >= OLDEST.minor;
+}
+
+/**
+ * Returns the path of the system's Node if its version is supported, and otherwise that of the copy from npm, which a
+ * third party repackages.
+ * @throws InstallError if neither can run TypeScript
+ */
+export function selectNode(root, system = findSystemNode()) {
+  if (isSupportedNode(system.version)) return system.path;
+  const fromNpm = join(root, 'node_modules', `node-${process.platform}-${process.arch}`, 'bin', 'node');
+  if (existsSync(fromNpm)) return fromNpm;
+  if (Number(system.version.split('.')[0]) > OLDEST.major) return system.path;
+  throw new InstallError(
+    `Quarry requires Node ${OLDEST.major}.${OLDEST.minor} or newer to run TypeScript directly, but this is ${system.version}.`,
+    `npm has not installed a fallback for ${process.platform}-${process.arch}.`,
+    process.platform === 'linux' && ['x64', 'arm64'].includes(process.arch)
+      ? 'Check that npm does not omit optional dependencies (`npm config get omit`), delete node_modules and try again.'
+      : `Install Node ${OLDEST.major} (see .node-version for the tested version), put it first in PATH, and try again.`,
+  );
+}
+
+/** npm puts node_modules/.bin first in PATH, so this process may already be the npm copy. npm itself never is. */
+function findSystemNode() {
+  const path = process.env.npm_node_execpath ?? process.execPath;
+  if (path === process.execPath || !existsSync(path)) return { path: process.execPath, version: process.versions.node };
+  return { path, version: execFileSync(path, ['--version'], { encoding: 'utf8' }).trim().slice(1) };
+}
