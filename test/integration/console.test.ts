@@ -394,7 +394,7 @@ describeWithChromium('the console', () => {
       const verdict = await page.locator('.verdict').innerText();
       for (const text of ['The store was the bottleneck', 'Slowest host: h0', hostile]) expect(verdict).toContain(text);
       await page.getByText('2.0x as fast').waitFor();
-      await page.getByRole('img', { name: /measured without Quarry/ }).waitFor();
+      await page.getByRole('img', { name: /; without Quarry: peak/ }).waitFor();
       await page.getByRole('slider').fill('0');
       await page.getByText('slow host h1').waitFor();
       await expect.poll(() => page.evaluate<boolean>(HAS_PEER_COLOR), { timeout: 30_000 }).toBe(true);
