@@ -28,6 +28,9 @@ const bareHost = (name: string): string[] => [
   name,
 ];
 
+/** Joins from a host whose first node still listens on the default port. */
+const joinAgain = [...quarry, 'join', '--listen', '0'];
+
 describeWithNetwork('a storage host and two compute hosts', () => {
   const lifecycle = createLifecycle();
   const { signal } = lifecycle;
@@ -84,7 +87,7 @@ describeWithNetwork('a storage host and two compute hosts', () => {
     const [broken, honest] = network.hosts as [Place, Place];
     await until(async () => (await status()).members === 3);
     await run(seeder, 'ban', broken.address, '--reason', 'compromised', '--cluster');
-    const joining = runToEnd([...bareHost(broken.name), ...quarry, 'join', token], { signal, prefix: broken.prefix });
+    const joining = runToEnd([...bareHost(broken.name), ...joinAgain, token], { signal, prefix: broken.prefix });
     await expect(joining).rejects.toThrow('was revoked');
     expect((await status()).swarm.members).toMatchObject([
       { addresses: expect.arrayContaining([expect.stringContaining(`/${honest.address}/`)]) },
@@ -96,7 +99,7 @@ describeWithNetwork('a storage host and two compute hosts', () => {
     const address = network.origin.address.replace(/\d+$/, '250');
     const bad = encodeJoinToken({ ...right, addresses: [`/ip4/${address}/tcp/4747`] });
     const { name, prefix } = network.hosts[0] as Place;
-    const joining = runToEnd([...bareHost(name), ...quarry, 'join', bad], { signal, prefix });
+    const joining = runToEnd([...bareHost(name), ...joinAgain, bad], { signal, prefix });
     await expect(joining).rejects.toThrow(/is not responding|there is no route/);
   });
 });

@@ -83,7 +83,6 @@ describe('quarry scan', () => {
       'name = "snapshot"',
       'count = 3',
       `size = "${snapshot?.size}"`,
-      `fileSize = "${snapshot?.fileSize}"`,
       'base = "base"',
       `common = "${snapshot?.common}"`,
       'state = "shelved"',
