@@ -4,11 +4,14 @@ import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { InstallError } from './install.mjs';
 
-/** The oldest release on which the tests have run. Later major versions are untested. */
-const OLDEST = { major: 24, minor: 16 };
+/**
+ * The oldest release on which the tests pass. On 24.16, uploads over TLS can hang, and zstd accepts truncated frames.
+ * Later major versions are untested.
+ */
+const OLDEST = { major: 24, minor: 21 };
 
-/** Whether the tests have run on this release line, given a version such as `24.21.0`. */
-export function isSupportedNode(version) {
+/** Takes a version such as `24.21.0`. */
+function isSupportedNode(version) {
   const [major, minor] = version.split('.').map(Number);
   return major === OLDEST.major && minor >= OLDEST.minor;
 }
@@ -16,7 +19,7 @@ export function isSupportedNode(version) {
 /**
  * Returns the path of the system's Node if its version is supported, and otherwise that of the copy from npm, which a
  * third party repackages.
- * @throws InstallError if neither can run TypeScript
+ * @throws InstallError if the system's Node is too old and there is no copy from npm
  */
 export function selectNode(root, system = findSystemNode()) {
   if (isSupportedNode(system.version)) return system.path;
@@ -24,7 +27,7 @@ export function selectNode(root, system = findSystemNode()) {
   if (existsSync(fromNpm)) return fromNpm;
   if (Number(system.version.split('.')[0]) > OLDEST.major) return system.path;
   throw new InstallError(
-    `Quarry requires Node ${OLDEST.major}.${OLDEST.minor} or newer to run TypeScript directly, but this is ${system.version}.`,
+    `Quarry requires Node ${OLDEST.major}.${OLDEST.minor} or newer, but this is ${system.version}.`,
     `npm has not installed a fallback for ${process.platform}-${process.arch}.`,
     process.platform === 'linux' && ['x64', 'arm64'].includes(process.arch)
       ? 'Check that npm does not omit optional dependencies (`npm config get omit`), delete node_modules and try again.'

@@ -91,12 +91,18 @@ function startWorker(directory: string) {
   };
 }
 
+/** Some builds of Node.js, such as conda-forge's, load their libraries from a directory next to their own. */
+function nodeLibraries(): readonly string[] {
+  const { node_shared: isShared } = process.config.variables as { readonly node_shared?: boolean };
+  return isShared ? [resolve(process.execPath, '../../lib')] : [];
+}
+
 /** Returns the Node.js arguments that run `args` in a sandbox that can read only `directory` and Quarry's code. */
 export function inSandbox(directory: string, args: readonly string[]): readonly string[] {
   const code = resolve(import.meta.dirname, IS_SOURCE ? '../../..' : '..');
   const [modules = code] = /^.*\/node_modules/.exec(createRequire(import.meta.url).resolve('koffi')) ?? [];
   return sandboxCommand([process.execPath, '--conditions=source', '--max-semi-space-size=1', ...args], {
-    readable: [directory, process.execPath, code, modules],
+    readable: [directory, process.execPath, ...nodeLibraries(), code, modules],
     writable: [],
     environment: { OPENSSL_CONF: '/dev/null', MALLOC_ARENA_MAX: '1' },
     niceness: NICENESS,
