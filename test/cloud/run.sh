@@ -18,6 +18,7 @@ Requires root on Debian 12. Runs all scenarios by default. SCENARIO can be a glo
 
   --short     run the scenarios that CI runs:
               ${SHORT[*]}
+  --tempest   run OpenStack's own compute and image tests with Quarry, after any other selected scenarios
   --timings[=MIB,...]
               compare shelve and unshelve times with and without Quarry. MIB is the amount of data that the guest
               has changed (default: 128,2048). QUARRY_TIMING_VARIANTS selects the rows to measure
@@ -117,7 +118,7 @@ finish() {
   exit "$status"
 }
 
-selected=() passed=0 keeps=false reuses=false stops=false is_bare=false instances=plain kolla='' json=''
+selected=() passed=0 keeps=false reuses=false stops=false is_bare=false has_tempest=false instances=plain kolla='' json=''
 while [ $# -gt 0 ]; do
   case $1 in
     -h | --help) usage; exit ;;
@@ -129,6 +130,7 @@ while [ $# -gt 0 ]; do
       on "${@:2}"
       exit ;;
     --short) selected+=("${SHORT[@]}") ;;
+    --tempest) has_tempest=true ;;
     --timings) selected+=(timings) ;;
     --replica-timings) selected+=(replica-timings) instances=xfs ;;
     --timings=* | --replica-timings=*)
@@ -156,6 +158,7 @@ while [ $# -gt 0 ]; do
   esac
   shift
 done
+! $has_tempest || selected+=(tempest-compute tempest-formats tempest-image)
 if $is_bare; then
   if $reuses || [ ${#selected[@]} -gt 0 ]; then die "--bare cannot be combined with --reuse or with scenarios."; fi
 elif [ ${#selected[@]} = 0 ]; then
@@ -202,7 +205,7 @@ if $is_bare; then exit 0; fi
 step install-quarry "$SCENARIO_LIMIT_SECONDS" install_quarry || exit 1
 for name in "${selected[@]}"; do
   limit=$SCENARIO_LIMIT_SECONDS
-  [[ $name != *timings ]] || limit=$TIMINGS_LIMIT_SECONDS
+  [[ $name != *timings && $name != tempest-* ]] || limit=$TIMINGS_LIMIT_SECONDS
   if step "$name" "$limit" run_scenario "$name"; then passed=$((passed + 1)); fi
   sed -n 's/^TIMING /         /p' "$CLOUD/logs/$name.log"
 done

@@ -98,6 +98,30 @@ nova_as_root() {
     fail "Quarry wrote a file although nova-compute runs as root"
 }
 
+# With raw disks, Quarry cannot prepare the disk, but the unshelve must still avoid the Glance store.
+scenario raw-disks
+raw_disks() {
+  local id since before sent_mib setting=OS_LIBVIRT__IMAGES_TYPE=raw
+  trap 'delete_everything; change_unit c2 nova-compute ""; restart_nova c2' EXIT
+  change_nova c2 "Environment=$setting" "MORE_OPTIONS=--env $setting"
+  restart_nova c2
+  doctor_reports c2 'images_type is raw'
+  id=$(create "$(seeded_image tiny.qcow2)" c2)
+  stop_guest "$id"
+  [ "$(backing_of "$id")" = null ] || missed "Nova did not create a raw disk"
+  on c2 dd if=/dev/urandom of="$INSTANCES/$id/disk" bs=1M seek=1536 count="$CHANGED_MIB" conv=notrunc status=none
+  before=$(($(store_bytes) + $(seeder_bytes)))
+  since=$(log_position)
+  shelve "$id"
+  POLL_SECONDS=1 wait_until $ACTION_SECONDS has_signed_offer "$(shelved_image "$id")"
+  unshelve "$id" c2
+  check_guest "$id"
+  sent_mib=$((($(store_bytes) + $(seeder_bytes) - before) >> 20))
+  echo "TIMING $sent_mib MiB came from the Glance store and the seeder"
+  [ "$sent_mib" -le $MAX_SENT_MIB ] || fail "the snapshot did not come from the hosts' caches"
+  ! was_prepared "$id" c2 "$since" || fail "Quarry prepared a qcow2 disk on a host with raw disks"
+}
+
 has_scheduler_started() { [ "$(scheduler_starts)" -gt "$1" ]; }
 scheduler_starts() { grep -ac 'Creating RPC server for service' "$CLOUD/controller/var/log/nova/nova-scheduler.log"; }
 
