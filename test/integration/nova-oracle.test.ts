@@ -182,7 +182,8 @@ function runSequences(isOwn: (index: number) => boolean, tallies: Record<Mode, T
       expect(tally.whileLazy).toBe(1);
     });
 
-    test.runIf(isOwn(0))(
+    // The `joined` mode combines the whole and lazy base files that the other two modes cover.
+    test.runIf(isOwn(0) && mode !== 'joined')(
       'produces the same disks as stock Nova from repeated data',
       { concurrent: false },
       async () => {

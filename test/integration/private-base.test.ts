@@ -75,7 +75,6 @@ describeWithOpenStack('a shelved snapshot', () => {
   describe('borrows the chunks of its golden image', () => {
     test.for([
       ['raw', 'raw'],
-      ['raw', 'qcow2'],
       ['compressed', 'qcow2'],
     ] as const)('when the image is %s and the snapshot is %s', async ([goldenFormat, snapshotFormat]) => {
       const golden = await bootGolden(a, goldenFormat);
@@ -118,8 +117,8 @@ describeWithOpenStack('a shelved snapshot', () => {
       });
     });
 
-    test('and the audit log and `quarry purge` report where those chunks are', async () => {
-      const golden = await bootGolden();
+    test('when the image is raw and the snapshot is qcow2, as the audit log and `quarry purge` report', async () => {
+      const golden = await bootGolden(a, 'raw');
       const snapshot = await site.shelve(a, await createInstance(golden));
       await expectBorrows(snapshot, golden);
       const listKeys = async () => {

@@ -138,20 +138,7 @@ describeWithOpenStack('a shelved snapshot', () => {
     };
   }
 
-  test('fetches the changed blocks from the shelving host and never reads the snapshot from Glance', async () => {
-    const { seeder, hosts, boot, shelve, unshelve } = await openCluster();
-    for (const visibility of ['public', 'private'] as const) {
-      const id = await shelve(await boot(visibility));
-      await hasSigned(hosts.shelving, [id]);
-      // The shelving host does not have the raw image of a public base image, so it can send only the changed blocks. A
-      // snapshot of a private base image contains its own copy of the base data, so the host sends everything.
-      expectFromHost(await unshelve(id), visibility === 'public' ? CHANGED_BYTES : DATA_BYTES);
-      expect(await readsOfGlance(id), visibility).toBe(0);
-    }
-    expect(await seeder.countSigned()).toEqual({ offered: 2, adopted: 0, chunked: 0 });
-  });
-
-  test('caches only the changed blocks if the base image is public, and all data if it is private', async () => {
+  test('is served by its host, which caches only the changed blocks unless the base image is private', async () => {
     const { seeder, hosts, boot, shelve, unshelve } = await openCluster();
     const shelveNew = async (visibility: Visibility) => {
       const base = await boot(visibility);
@@ -178,7 +165,11 @@ describeWithOpenStack('a shelved snapshot', () => {
     expect(await presentBytes(seeder.member())).toBe(before);
     expect(await readsOfGlance(id)).toBe(0);
 
-    expect((await shelveNew('private')).cachedBytes).toBeGreaterThanOrEqual(DATA_BYTES);
+    const selfContained = await shelveNew('private');
+    expect(selfContained.cachedBytes).toBeGreaterThanOrEqual(DATA_BYTES);
+    expectFromHost(await unshelve(selfContained.id), DATA_BYTES);
+    expect(await readsOfGlance(selfContained.id)).toBe(0);
+    expect(await seeder.countSigned()).toEqual({ offered: 2, adopted: 0, chunked: 0 });
   });
 
   test.for([

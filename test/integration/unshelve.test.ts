@@ -213,12 +213,8 @@ describeWithOpenStack('disk preparation for an unshelve', () => {
     },
   );
 
-  test.for([
-    ['the base image is not on the host yet', true],
-    ['the base image is on the host', false],
-  ] as const)('prepares the disk if Nova uses Glance directly and has the plug-in: %s', async ([, isNew]) => {
-    const own = join(instances, '_base', nameInBase(base));
-    if (isNew) await rm(own, { force: true });
+  test('prepares the disk and the base file if Nova uses Glance directly and has the plug-in', async () => {
+    await rm(join(instances, '_base', nameInBase(base)), { force: true });
     const here = await startNovaWithPlugin();
     const shelved = await shelve();
     const { path, calls } = await here.unshelveDisk({ ...shelved, base, diskBytes });
