@@ -3,12 +3,14 @@
 #
 #   nginx, curl, openssl   the HTTPS client/server baseline
 #   aria2                  the BitTorrent baseline
+#   rsync, zstd            the baselines for transferring a snapshot
+#   debootstrap            builds a real Debian image
 #   qemu-utils             qemu-img, which creates instance disks
 #   iproute2, e2fsprogs    network namespaces and traffic control; a file system for the disk image
 #
 # Requires root. No service is started, because the benchmarks run their own nginx on a loopback port.
 set -euo pipefail
 
-packages=(curl openssl aria2 iproute2 e2fsprogs qemu-utils)
+packages=(curl openssl aria2 rsync zstd debootstrap iproute2 e2fsprogs qemu-utils)
 command -v nginx >/dev/null || packages+=(nginx-light) # any nginx variant works
 exec "$(dirname "$0")/../deploy/install-test-packages.sh" "${packages[@]}"

@@ -9,6 +9,7 @@ import { errorCode, parseBytes } from '@quarry/runtime';
 import type { Bench } from './bench.ts';
 import { chunks } from './chunks/chunks.ts';
 import { compact } from './compact.ts';
+import { debian } from './debian/debian.ts';
 import { gateway } from './gateway.ts';
 import { ingest, rebuild } from './image.ts';
 import { joins } from './joins.ts';
@@ -28,6 +29,7 @@ const benches: Readonly<Record<string, Bench>> = {
   ingest,
   rebuild,
   gateway,
+  debian,
   storms,
   memory,
   offers,

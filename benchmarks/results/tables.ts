@@ -24,11 +24,21 @@ const times =
   (...keys: readonly string[]) =>
   (value: ValueOf) =>
     keys.map((key) => seconds(value(key)));
-const monthBytes = (days: 'first' | 'later') => (value: ValueOf) =>
-  [`${days}AloneBytes`, `${days}StoreBytes`].map((key) => formatBytes(value(key)));
+const bytes =
+  (...keys: readonly string[]) =>
+  (value: ValueOf) =>
+    keys.map((key) => formatBytes(value(key)));
+/** Formats a median time, followed by the range of all runs. */
+const timeRange = (value: ValueOf, key: string): string =>
+  `${seconds(value(key))} (${value(`${key}.min`).toFixed(1)} to ${value(`${key}.max`).toFixed(1)})`;
 
-const unshelveAt = (changedMiB: number) =>
-  times(`off.${changedMiB}.unshelve`, `copy.${changedMiB}.unshelve`, 'volume.unshelve');
+const monthBytes = (days: 'first' | 'later') => bytes(`${days}AloneBytes`, `${days}StoreBytes`);
+
+const unshelveAt = (changedMiB: number) => (value: ValueOf) => [
+  seconds(value(`off.${changedMiB}.unshelve`)),
+  timeRange(value, `public.${changedMiB}.unshelve`),
+  timeRange(value, 'volume.unshelve'),
+];
 
 const gains = tableOf(
   ['', 'Without Quarry', 'With Quarry', 'Instance on a Cinder volume'],
@@ -41,6 +51,11 @@ const gains = tableOf(
     '**Time to unshelve one instance** (2 GiB image, 2 GiB changed by the guest)',
     ['unshelve', 'clone'],
     unshelveAt(2048),
+  ],
+  [
+    '**Data copied to a host** for each instance of a private golden image (2 GiB image, 128 MiB changed)',
+    'clone',
+    (value) => [...bytes('private.128.snapshotBytes', 'private.128.replicaBytes')(value), '–'],
   ],
   [
     '**Data read from the Glance store** while 25 hosts unshelve 300 snapshots of 10 MiB each',
@@ -62,9 +77,9 @@ const losses = tableOf(
     times('off.2048.shelve', 'prepared.2048.shelve'),
   ],
   [
-    'Time for 4 hosts to download a 512 MiB image when the Glance store is as fast as all hosts combined',
+    'Time for Nova to download an uncached 1 GiB image when the Glance store is not a bottleneck',
     'fast-store',
-    versus('direct', 'makespanSeconds', seconds),
+    (value) => ['off.download', 'gateway.download'].map((key) => timeRange(value, key)),
   ],
   [
     'Data read from the Glance store when snapshots share no data and no host has them cached',
@@ -72,8 +87,13 @@ const losses = tableOf(
     versus('direct', 'originBytes', formatBytes),
   ],
   [
-    'Time for 4 CPU-limited hosts to download a 1 GiB image, when the alternative is BitTorrent',
+    'Time for 4 CPU-bound hosts to download a 1 GiB image, when the alternative is BitTorrent',
     'four-hosts',
+    versus('aria2', 'makespanSeconds', seconds),
+  ],
+  [
+    'For comparison, 4 network-bound hosts and a 256 MiB image, when the alternative is BitTorrent',
+    'network-bound',
     versus('aria2', 'makespanSeconds', seconds),
   ],
 );
@@ -82,20 +102,41 @@ function unshelveRows(changedMiB: number): readonly Row[] {
   const shelveAndUnshelve = (way: string) => times(`${way}.${changedMiB}.shelve`, `${way}.${changedMiB}.unshelve`);
   return [
     [`**${mebibytes(changedMiB)} changed by the guest:** without Quarry`, 'unshelve', shelveAndUnshelve('off')],
-    [
-      'With Quarry: host has a replica, on XFS',
-      'clone',
-      (value) => ['', seconds(value(`copy.${changedMiB}.unshelve`))],
-    ],
-    ['With Quarry: host has a replica, on ext4', 'unshelve', shelveAndUnshelve('prepared')],
-    ['With Quarry: host does not have the base image, on ext4', 'unshelve', shelveAndUnshelve('lacking')],
+    ['With Quarry: host has a replica', 'unshelve', shelveAndUnshelve('prepared')],
+    ['With Quarry: host has neither a replica nor the base image', 'unshelve', shelveAndUnshelve('lacking')],
   ];
 }
 
-const unshelves = tableOf(
-  ['Instance with a 2 GiB base image and a 20 GiB flavor disk', 'Shelve time', 'Unshelve time'],
-  ...[128, 2048].flatMap(unshelveRows),
-  ['**For comparison:** instance on a Cinder volume', 'clone', (value) => ['', seconds(value('volume.unshelve'))]],
+const unshelves = tableOf(['Instances on ext4', 'Shelve time', 'Unshelve time'], ...[128, 2048].flatMap(unshelveRows));
+
+function replicaRow(label: string, name: string): Row {
+  const cellsOf = (value: ValueOf): Cells => [
+    timeRange(value, `${name}.unshelve`),
+    timeRange(value, `${name}.prepare`),
+    ratio(value(`${name}.unshelve`) / value('volume.unshelve')),
+    ...bytes(`${name}.snapshotBytes`, `${name}.replicaBytes`)(value),
+  ];
+  return [label, 'clone', cellsOf];
+}
+
+const replicas = tableOf(
+  ['Instances on XFS', 'Unshelve time', "Quarry's share", 'Time vs. a volume', 'Snapshot size', 'Replica size'],
+  replicaRow('Public image, 128 MiB changed', 'public.128'),
+  replicaRow('Public image, 2048 MiB changed', 'public.2048'),
+  replicaRow('Private golden image, 128 MiB changed', 'private.128'),
+  ['**For comparison:** Cinder volume', 'clone', (value) => [timeRange(value, 'volume.unshelve'), '–', '–', '–', '–']],
+);
+
+function debianRow(label: string, name: string): Row {
+  const columns = ['snapshot', 'quarry', 'quarrySlowLink', 'rsync', 'zstd', 'zstdPatch'];
+  return [label, 'debian', bytes(...columns.map((column) => `${name}.${column}Bytes`))];
+}
+
+const debian = tableOf(
+  ['Debian 12 snapshot', 'Size', 'Quarry', 'Quarry at 100 Mbit/s', 'rsync', '`zstd -3`', '`zstd --patch-from`'],
+  debianRow('With new host keys and a new user', 'first-boot'),
+  debianRow('After installing `build-essential` and `git`', 'packages'),
+  debianRow('After loading a million rows into PostgreSQL', 'database'),
 );
 
 const month = tableOf(
@@ -139,10 +180,10 @@ const storms = tableOf(
   stormRow('300 unshelves arriving within 4 minutes (25 hosts, 20 Mbit/s links)', 'reference-cloud', 'direct'),
   stormRow('Uncached snapshots of one base image (4 hosts, 1 Gbit/s links)', 'distinct', 'direct'),
   stormRow('Uncached snapshots that share no data (8 hosts, 20 Mbit/s links)', 'unrelated', 'direct'),
-  stormRow('Same image on all hosts, fast Glance store (4 hosts, 1 Gbit/s links)', 'fast-store', 'direct'),
-  stormRow('Same image on all hosts (4 hosts, 1 Gbit/s links)', 'four-hosts', 'aria2'),
-  stormRow('Same image on all hosts (20 hosts, 100 Mbit/s links)', 'twenty-hosts', 'aria2'),
-  stormRow('Same image on all hosts (8 hosts, 20 Mbit/s links)', 'slow-links', 'aria2'),
+  stormRow('Same image on all hosts, network-bound (4 hosts, 125 Mbit/s links)', 'network-bound', 'aria2'),
+  stormRow('Same image on all hosts, network-bound (8 hosts, 20 Mbit/s links)', 'slow-links', 'aria2'),
+  stormRow('Same image on all hosts, CPU-bound (4 hosts, 1 Gbit/s links)', 'four-hosts', 'aria2'),
+  stormRow('Same image on all hosts, CPU-bound (20 hosts, 100 Mbit/s links)', 'twenty-hosts', 'aria2'),
 );
 
 const simulated = (value: ValueOf): Cells => [
@@ -225,7 +266,21 @@ const commands: Table = (results) => {
 };
 
 const tables = new Map(
-  Object.entries({ gains, losses, unshelves, boot, month, storms, simulations, validation, tracker, memory, commands }),
+  Object.entries({
+    gains,
+    losses,
+    unshelves,
+    replicas,
+    debian,
+    boot,
+    month,
+    storms,
+    simulations,
+    validation,
+    tracker,
+    memory,
+    commands,
+  }),
 );
 
 /**

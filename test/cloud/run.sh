@@ -23,19 +23,20 @@ Requires root on Debian 12. Runs all scenarios by default. SCENARIO can be a glo
               compare shelve and unshelve times with and without Quarry. MIB is the amount of data that the guest
               has changed (default: 128,2048). QUARRY_TIMING_VARIANTS selects the rows to measure
               (default: 'prepared lacking'):
-                prepared  the first unshelve on a host
+                prepared  the first unshelve on a host that holds a replica
                 again     a subsequent unshelve on that host; must follow "prepared"
-                lacking   an unshelve on a host that does not have the base image
+                lacking   an unshelve on a host that has neither a replica nor the base image
                 whole     an unshelve without FUSE
                 at-once   an unshelve immediately after the shelve
   --replica-timings[=MIB,...]
-              measure the first unshelve on a host that the weigher selects because it holds a replica. Implies --xfs
-  --volume-timings
-              measure the unshelve of a boot-from-volume instance
+              compare unshelves on a host that holds a replica, for a public and a private base image, with unshelves
+              of a boot-from-volume instance. Implies --xfs
+  --download-timings
+              compare Nova's downloads from a fast Glance store with and without the gateway
   --boot-timings[=PART,...]
               measure instance creation from a Debian image, with and without Quarry's base files.
               Parts: $ALL_BOOT_PARTS
-  --json FILE write the measured times to this file, in seconds
+  --json FILE write the measurements to this file, in seconds and bytes
   --kolla HOST
               the compute host that runs Nova and Quarry in containers: c1, c2 or none.
               Default: c2, or none for timings and --bare
@@ -137,7 +138,7 @@ while [ $# -gt 0 ]; do
       export TIMING_SIZES=${1#*=}
       [[ $TIMING_SIZES =~ ^[0-9]+(,[0-9]+)*$ ]] || die "--timings takes sizes in MiB, such as 128,2048."
       if [[ $1 == --replica-* ]]; then selected+=(replica-timings) instances=xfs; else selected+=(timings); fi ;;
-    --volume-timings) selected+=(volume-timings) ;;
+    --download-timings) selected+=(download-timings) ;;
     --boot-timings) selected+=(boot-timings) ;;
     --boot-timings=*) selected+=(boot-timings); select_boot_parts "${1#*=}" ;;
     --kolla)

@@ -56,28 +56,8 @@ set_cinder_region() {
   restart_nova c2
 }
 
-# Measures the unshelve of a boot-from-volume instance. Nova does not copy a disk, so a small image is enough.
-volume_timings() {
-  local volume disk id unshelve_ms runs=()
-  start_cinder
-  on c2 /shared/inside/cinder.sh share
-  trap 'set_cinder_region none' EXIT
-  set_cinder_region RegionOne
-  volume=$(create_volume "$(image_id tiny)")
-  disk="{boot_index: 0, source_type: \"volume\", destination_type: \"volume\", uuid: \"$volume\"}"
-  # Create the instance on the host that will unshelve it, because a host's first volume takes longer to attach.
-  id=$(create '' c2 small "block_device_mapping_v2: [$disk]")
-  for _ in 1 2 3; do
-    stop_guest "$id"
-    shelve "$id"
-    unshelve_ms=$(time_task "$id" start_unshelve "$id" c2)
-    runs+=("$unshelve_ms")
-    settle "$id" ACTIVE
-    check_guest "$id"
-  done
-  unshelve_ms=$(median "${runs[@]}")
-  record_result volume.unshelve "$unshelve_ms"
-  echo "TIMING Boot-from-volume instance: unshelve $unshelve_ms ms (median of ${runs[*]})"
-  delete_server "$id"
-  delete_volume "$volume"
+# create_on_volume VOLUME HOST: creates a boot-from-volume instance, checks its first boot, and prints its ID.
+create_on_volume() {
+  local disk="{boot_index: 0, source_type: \"volume\", destination_type: \"volume\", uuid: \"$1\"}"
+  create '' "$2" small "block_device_mapping_v2: [$disk]"
 }

@@ -11,8 +11,7 @@ GOLDEN_MAX_STORE_MIB=2
 # check_replica_size SNAPSHOT: every replica must be at most 1.2x the changed blocks, plus 1 MiB.
 check_replica_size() {
   local kib
-  kib=$(on controller quarry pin --json |
-    jq -e --arg image "$1" '[.. | objects | select(.image == $image) | .wantedBytes | numbers] | max / 1024 | floor')
+  kib=$(replica_kib "$1")
   echo "TIMING Largest replica of $1: $kib KiB"
   [ "$kib" -le $((GOLDEN_CHANGED_MIB * 1024 * 12 / 10 + 1024)) ] || fail "a replica of $1 contains its base image"
 }

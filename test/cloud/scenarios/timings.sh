@@ -11,13 +11,30 @@ has_no_task() { [ "$(sql "select task_state from nova.instances where uuid = '$1
 has_raw_image() { on controller journalctl -u quarry-seeder -o cat | grep 'raw image published' | grep -q "$1"; }
 await_raw_image() { on controller quarry watch now > /dev/null; POLL_SECONDS=2 wait_until 600 has_raw_image "$1"; }
 
+# build_large_image NAME: writes NAME.qcow2 to the shared directory: the test guest, followed by 2 GiB of new random data.
 build_large_image() {
-  local raw=$CLOUD/shared/large.raw
-  [ ! -e "$CLOUD/shared/large.qcow2" ] || return 0
+  local raw=$CLOUD/shared/$1.raw
+  [ ! -e "$CLOUD/shared/$1.qcow2" ] || return 0
   cp --sparse=always "$CLOUD/shared/tiny.raw" "$raw"
   head -c 2G /dev/urandom >> "$raw"
-  on c1 qemu-img convert -O qcow2 /shared/large.raw /shared/large.qcow2
+  on c1 qemu-img convert -O qcow2 "/shared/$1.raw" "/shared/$1.qcow2"
   rm "$raw"
+}
+
+has_two_replicas() {
+  local host
+  for host in "${COMPUTES[@]}"; do has_replica "$host" "$1" || return 1; done
+}
+
+has_replica() {
+  on "$1" quarry pin --json |
+    jq -e --arg image "$2" '[.. | objects | select(.image == $image)] | any(.state == "complete")'
+}
+
+# replica_kib SNAPSHOT: prints the size of the snapshot's largest replica.
+replica_kib() {
+  on controller quarry pin --json |
+    jq -e --arg image "$1" '[.. | objects | select(.image == $image) | .wantedBytes | numbers] | max / 1024 | floor'
 }
 
 # use_warm_mode MODE: switches mode and creates a throwaway instance, because a restarted nova-compute spends 1.6 s
@@ -66,11 +83,20 @@ prepare_base_file() {
   on c2 stat -c %z "$file" > "$stamp"
 }
 
+# await_replicas VARIANT SNAPSHOT: waits until replication has finished, so that it does not overlap with the unshelve.
+await_replicas() {
+  case $1 in
+    off | at-once) ;;
+    lacking) await_raw_image "$2"; POLL_SECONDS=3 wait_until 900 has_replica c1 "$2" ;;
+    *) await_raw_image "$2"; POLL_SECONDS=3 wait_until 900 has_two_replicas "$2" ;;
+  esac
+}
+
 # measure_variant VARIANT IMAGE CHANGED_MIB RUN: prints the shelve, unshelve and "server start" times in milliseconds.
 # VARIANT is either a mode of use_mode or one of the last three below:
-#   prepared  the first unshelve on a host, which reads the base file
+#   prepared  the first unshelve on a host that holds a replica, which reads the base file
 #   again     a subsequent unshelve on that host; must follow "prepared"
-#   lacking   like "prepared", but the host does not have the base image
+#   lacking   like "prepared", but the host has neither a replica nor the base image
 #   at-once   like "prepared", but the unshelve starts without waiting for the seeder's signature
 # Unshelving with stock Nova ("off") is slow, so only its first run unshelves. Later runs print only the shelve time.
 measure_variant() {
@@ -92,7 +118,7 @@ measure_variant() {
     return
   fi
   {
-    [ "$1" = off ] || [ "$1" = at-once ] || await_raw_image "$(shelved_image "$id")"
+    await_replicas "$1" "$(shelved_image "$id")"
     [[ $1 != prepared && $1 != again ]] || prepare_base_file "$1" "$2"
     since=$(log_position)
     unshelve_ms=$(time_task "$id" start_unshelve "$id" c2)
@@ -139,7 +165,7 @@ print_times() {
 timings() {
   local image mib variant times
   local -A baseline
-  build_large_image
+  build_large_image large
   echo "TIMING 2 GiB base image, 20 GiB flavor, $(on c2 findmnt -n -o FSTYPE -T $INSTANCES)." \
     "Ratios to stock Nova are in parentheses"
   use_warm_mode off
@@ -153,6 +179,7 @@ timings() {
   on_each "${COMPUTES[*]}" wait_for_node
   await_raw_image "$image"
   for variant in $TIMING_VARIANTS; do
+    if [ "$variant" = lacking ]; then configure_seeder 'pins.shelvedReplicas = 1'; else configure_seeder ''; fi
     case $variant in
       again) ;; # Reuses the running processes from "prepared".
       lacking | at-once) use_warm_mode prepared ;;
@@ -165,60 +192,147 @@ timings() {
   done
 }
 
-has_two_replicas() {
-  local host
-  for host in "${COMPUTES[@]}"; do
-    on "$host" quarry pin --json |
-      jq -e --arg image "$1" '[.. | objects | select(.image == $image)] | any(.state == "complete")' || return 1
-  done
+TIMING_ROUNDS=5
+
+# record_range NAME MILLISECONDS...: records and prints the median, minimum and maximum.
+record_range() {
+  local sorted
+  mapfile -t sorted < <(printf '%s\n' "${@:2}" | sort -n)
+  record_result "$1" "$(median "${sorted[@]}")"
+  record_result "$1.min" "${sorted[0]}"
+  record_result "$1.max" "${sorted[-1]}"
+  printf 'TIMING %-24s %6d ms (median of %s)\n' "$1" "$(median "${sorted[@]}")" "${*:2}"
+}
+
+# add_sample NAME VALUE: adds to the caller's associative array "samples".
+add_sample() { samples[$1]+=" $2"; }
+
+record_samples() {
+  local name
+  # shellcheck disable=SC2086 # each entry is a list of numbers
+  for name in $(printf '%s\n' "${!samples[@]}" | sort); do record_range "$name" ${samples[$name]}; done
 }
 
 node_read_mib() { on "$1" sh -c 'cat /proc/$(systemctl show -P MainPID quarry-node)/io' | awk '/^rchar/ { print int($2 / 2^20) }'; }
 
-# measure_replica IMAGE CHANGED_MIB: prints the unshelve time in milliseconds on a host that holds a replica. Simulates
-# an overnight gap in which Nova touched the base file, the page cache was dropped, and no unshelve ran.
-measure_replica() {
-  local id snapshot read_mib
-  {
-    on c1 systemctl restart quarry-node quarry-writer
-    wait_for_node c1
-    id=$(create "$1" c1 big)
-    stop_guest "$id"
-    change_disk "$id" c1 "$2"
-    shelve "$id"
-    snapshot=$(shelved_image "$id")
-    POLL_SECONDS=3 wait_until 900 has_two_replicas "$snapshot"
-    on c1 touch "$(base_of "$1")"
-    sync
-    on c1 find /srv/xfs -xdev -type f -size +1M -exec dd if={} iflag=nocache count=0 status=none ';'
-    read_mib=$(node_read_mib c1)
-  } >&2
-  time_task "$id" act "$id" '{unshelve: {availability_zone: null}}'
-  {
-    read_mib=$(($(node_read_mib c1) - read_mib))
-    [ "$read_mib" -le 21 ] || fail "the node read $read_mib MiB, which is more than 1% of the snapshot"
-    settle "$id" ACTIVE
-    check_guest "$id"
-    on c1 quarry explain "$snapshot" | grep 'were cloned' || fail "c1 did not clone the changed blocks"
-    delete_server "$id"
-    on_each "${COMPUTES[*]}" trim_xfs
-  } >&2
+# preparing_ms HOST: prints the total time that the node has spent preparing disks since it started.
+preparing_ms() {
+  on "$1" quarry status --metrics | awk '$1 == "quarry_unshelve_seconds_sum" { printf "%d", $2 * 1000 }' | grep .
 }
 
+# measure_replica NAME IMAGE CHANGED_MIB: samples the unshelve time on a host that holds a replica, and Quarry's share of
+# it. Simulates an overnight gap in which Nova touched the base file, the page cache was dropped, and no unshelve ran.
+measure_replica() {
+  local id snapshot read_mib ms
+  on c1 systemctl restart quarry-node quarry-writer
+  wait_for_node c1
+  id=$(create "$2" c1 big)
+  await_raw_image "$2"
+  stop_guest "$id"
+  change_disk "$id" c1 "$3"
+  shelve "$id"
+  snapshot=$(shelved_image "$id")
+  POLL_SECONDS=3 wait_until 900 has_two_replicas "$snapshot"
+  await_ready "$snapshot"
+  record_size "$1.replicaBytes" $(($(replica_kib "$snapshot") << 10))
+  record_size "$1.snapshotBytes" "$(api GET "$GLANCE/images/$snapshot" | jq -e .size)"
+  on c1 touch "$(base_of "$2")"
+  sync
+  on c1 find /srv/xfs -xdev -type f -size +1M -exec dd if={} iflag=nocache count=0 status=none ';'
+
+  read_mib=$(node_read_mib c1)
+  ms=$(time_task "$id" act "$id" '{unshelve: {availability_zone: null}}')
+  read_mib=$(($(node_read_mib c1) - read_mib))
+  add_sample "$1.unshelve" "$ms"
+  ms=$(preparing_ms c1)
+  add_sample "$1.prepare" "$ms"
+
+  [ "$read_mib" -le 21 ] || fail "the node read $read_mib MiB, which is more than 1% of the snapshot"
+  settle "$id" ACTIVE
+  check_guest "$id"
+  on c1 quarry explain "$snapshot" | grep 'were cloned' || fail "c1 did not clone the changed blocks"
+  delete_server "$id"
+  on_each "${COMPUTES[*]}" trim_xfs
+}
+
+# measure_volume SERVER: samples the unshelve time of a shelved boot-from-volume instance, and shelves it again.
+measure_volume() {
+  local ms
+  ms=$(time_task "$1" start_unshelve "$1" c2)
+  add_sample volume.unshelve "$ms"
+  settle "$1" ACTIVE
+  check_guest "$1"
+  stop_guest "$1"
+  shelve "$1"
+}
+
+# Unshelve times drift by seconds, so each round measures every kind of instance once.
 replica_timings() {
-  local image mib run times
+  local public private volume on_volume mib
+  local -A samples
   on c1 quarry doctor --quick --verbose | grep 'unshelves clone the changed blocks' ||
     fail "doctor did not report that c1 can clone changed blocks"
-  build_large_image
+  build_large_image large
+  build_large_image golden
   install_plug_in controller
-  trap 'use_weighers ""' EXIT
+  trap 'use_weighers ""; set_cinder_region none' EXIT
   use_weighers nova.scheduler.weights.all_weighers,quarry_nova.weigher.ShelvedHostWeigher
-  image=$(new_image large.qcow2)
-  await_raw_image "$image"
-  for mib in ${TIMING_SIZES//,/ }; do
-    times=()
-    for run in 1 2 3; do times[run]=$(measure_replica "$image" "$mib"); done
-    record_result "copy.$mib.unshelve" "$(median "${times[@]}")"
-    echo "TIMING $mib MiB, with a replica on XFS: unshelve $(median "${times[@]}") ms (median of ${times[*]})"
+  start_cinder
+  on c2 /shared/inside/cinder.sh share
+  set_cinder_region RegionOne
+
+  public=$(new_image large.qcow2)
+  await_raw_image "$public"
+  private=$(upload golden golden.qcow2 qcow2 private)
+  # Nova does not copy a volume, so a small image is enough.
+  volume=$(create_volume "$(image_id tiny)")
+  on_volume=$(create_on_volume "$volume" c2)
+  stop_guest "$on_volume"
+  shelve "$on_volume"
+
+  for _ in $(seq $TIMING_ROUNDS); do
+    measure_volume "$on_volume"
+    for mib in ${TIMING_SIZES//,/ }; do measure_replica "public.$mib" "$public" "$mib"; done
+    measure_replica "private.${TIMING_SIZES%%,*}" "$private" "${TIMING_SIZES%%,*}"
   done
+  record_samples
+  delete_server "$on_volume"
+  delete_volume "$volume"
+}
+
+DOWNLOAD_MIB=1024
+
+# measure_download NAME HOST IMAGE: samples the time that Nova takes to download an image into its image cache.
+measure_download() {
+  local file start
+  file=$(base_of "$3")
+  # The local disk stands in for a fast store only if the data is in the page cache.
+  on controller find "/var/lib/glance/images/$3" /var/lib/quarry/cache -type f -size +1M -exec cat {} + > /dev/null
+  sync
+  start=$(now_ms)
+  POLL_SECONDS=0.1 cache_image "$2" "$3"
+  add_sample "$1" $(($(now_ms) - start))
+  on "$2" cmp /shared/download.raw "$file"
+  empty_caches "$2"
+}
+
+# The case in which Quarry only adds work: one host downloads an image that no peer has, over an unlimited link. c1 uses
+# Glance directly, and c2 uses the gateway. The image is raw, so that Nova does not convert it.
+download_timings() {
+  local image round
+  local -A samples
+  { head -c 1M "$CLOUD/shared/tiny.raw"; head -c $((DOWNLOAD_MIB - 1))M /dev/urandom; } > "$CLOUD/shared/download.raw"
+  image=$(new_image download.raw)
+  await_raw_image "$image"
+  set_mode c1 off
+  set_mode c2 gateway
+  on_each "${COMPUTES[*]}" wait_for_node
+  for round in $(seq 0 $TIMING_ROUNDS); do
+    measure_download off.download c1 "$image"
+    measure_download gateway.download c2 "$image"
+    # The first round includes the startup of Nova's helper processes.
+    [ "$round" -gt 0 ] || samples=()
+  done
+  record_samples
+  rm "$CLOUD/shared/download.raw"
 }

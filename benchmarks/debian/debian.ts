@@ -1,0 +1,128 @@
+// Counts the bytes that Quarry, rsync and zstd transfer to bring real Debian snapshots to a host that already has their
+// base image.
+import { copyFile, mkdir, rm, stat } from 'node:fs/promises';
+import { join } from 'node:path';
+import { formatBytes } from '@quarry/runtime';
+import { findCommand, runToEnd } from '@quarry/storm';
+import type { FetchToFileReport } from '../../packages/daemon/src/features/fetch/fetch-image.ts';
+import { alignColumns } from '../bench.ts';
+import type { Bench } from '../bench.ts';
+import { checkSame } from '../files.ts';
+import { prepareQuarry } from '../processes.ts';
+import type { Quarry } from '../processes.ts';
+
+const BASE = 'base.qcow2';
+/** The snapshots that build-images.sh creates. */
+const SNAPSHOTS = ['first-boot', 'packages', 'database'] as const;
+const COMMANDS = ['debootstrap', 'qemu-img', 'mkfs.ext4', 'rsync', 'zstd'];
+/** Slow enough that the sender decides to compress. */
+const SLOW_LINK = '100Mbit/s';
+
+const headings = {
+  snapshotBytes: 'snapshot',
+  quarryBytes: 'Quarry',
+  quarrySlowLinkBytes: `Quarry at ${SLOW_LINK}`,
+  rsyncBytes: 'rsync',
+  zstdBytes: 'zstd -3',
+  zstdPatchBytes: 'zstd --patch-from',
+} as const;
+type Sizes = Readonly<Record<keyof typeof headings, number>>;
+
+interface Setup {
+  readonly root: string;
+  readonly images: string;
+  readonly signal: AbortSignal;
+}
+
+export const debian: Bench = {
+  about: 'bytes transferred for real Debian snapshots, compared with rsync and zstd',
+  parts: [],
+  async run({ directory, signal, notify }) {
+    checkRequirements();
+    const root = join(directory, 'debian');
+    const setup = { root, images: join(root, 'images'), signal };
+    await mkdir(root);
+    notify('building a Debian image and its snapshots, which takes about five minutes');
+    const namespaces = ['unshare', '--mount', '--pid', '--kill-child', '--mount-proc'];
+    await runToEnd([...namespaces, join(import.meta.dirname, 'build-images.sh'), root], { signal });
+
+    const quarry = await prepareQuarry(root, signal);
+    const files = [BASE, ...SNAPSHOTS.map((name) => `${name}.qcow2`)];
+    const origin = ['--origin=directory', `--origin-path=${setup.images}`, `--upload-rate=${SLOW_LINK}`];
+    const seeder = await quarry.start(['seed', ...files, ...origin, `--data=${join(root, 'seeder')}`]);
+    const measured = new Map<string, Sizes>();
+    try {
+      for (const name of SNAPSHOTS) {
+        notify(`transferring the snapshot "${name}"`);
+        const file = `${name}.qcow2`;
+        const ours = await measureQuarry(setup, quarry, seeder.address, file);
+        measured.set(name, { ...ours, ...(await measureOthers(setup, file)) });
+      }
+    } finally {
+      await seeder.stop();
+    }
+    return { text: tableOf(measured), stats: statsOf(measured) };
+  },
+};
+
+function checkRequirements(): void {
+  if (process.getuid?.() !== 0) throw new Error('The debian benchmark requires root, because it mounts disk images.');
+  const missing = COMMANDS.filter((name) => !findCommand(name));
+  if (missing.length > 0) throw new Error(`Not installed: ${missing.join(', ')}. Run benchmarks/install-peers.sh.`);
+}
+
+/** Uses a new node for each snapshot, so that it shares chunks only with the base image. */
+async function measureQuarry({ root, images, signal }: Setup, quarry: Quarry, seederAddress: string, file: string) {
+  const [data, received] = [join(root, 'node'), join(root, 'received')];
+  const node = await quarry.start(['node', `--data=${data}`, `--bootstrap=${seederAddress}`]);
+  const fetch = async (name: string): Promise<FetchToFileReport> => {
+    const command = [...quarry.command, 'fetch', name, received, '--overwrite', '--json', `--data=${data}`];
+    const { stdout } = await runToEnd(command, { signal });
+    await checkSame(join(images, name), received, signal);
+    return JSON.parse(stdout) as FetchToFileReport;
+  };
+  try {
+    await fetch(BASE);
+    const { bytesBySource, wireBytesBySource } = await fetch(file);
+    return { quarryBytes: bytesBySource.seeder, quarrySlowLinkBytes: wireBytesBySource.seeder };
+  } finally {
+    await node.stop();
+    await rm(data, { recursive: true });
+  }
+}
+
+async function measureOthers({ root, images, signal }: Setup, file: string) {
+  const [base, snapshot, received] = [join(images, BASE), join(images, file), join(root, 'received')];
+  const sizeOf = async (path: string): Promise<number> => (await stat(path)).size;
+  const compress = async (...options: string[]): Promise<number> => {
+    await runToEnd(['zstd', '-3', '--force', '--quiet', ...options, snapshot, '-o', received], { signal });
+    return await sizeOf(received);
+  };
+
+  await copyFile(base, received);
+  const rsync = ['rsync', '--no-whole-file', '--ignore-times', '--stats', '--no-human-readable', snapshot, received];
+  const { stdout } = await runToEnd(rsync, { signal });
+  await checkSame(snapshot, received, signal);
+  const totals = /^sent (\d+) bytes +received (\d+) bytes/m.exec(stdout);
+  if (!totals) throw new Error(`rsync printed no totals: ${stdout}`);
+  return {
+    snapshotBytes: await sizeOf(snapshot),
+    rsyncBytes: Number(totals[1]) + Number(totals[2]),
+    zstdBytes: await compress(),
+    zstdPatchBytes: await compress(`--patch-from=${base}`),
+  };
+}
+
+function tableOf(measured: ReadonlyMap<string, Sizes>): string {
+  const keys = Object.keys(headings) as (keyof Sizes)[];
+  const rows = [...measured].map(([name, sizes]) => [name, ...keys.map((key) => formatBytes(sizes[key]))]);
+  return alignColumns([['', ...Object.values(headings)], ...rows]).join('\n');
+}
+
+/** Returns the sizes under keys such as `packages.rsyncBytes`. */
+function statsOf(measured: ReadonlyMap<string, Sizes>): Readonly<Record<string, number>> {
+  const entries = [...measured].flatMap(([name, sizes]) =>
+    Object.entries(sizes).map(([key, bytes]) => [`${name}.${key}`, bytes] as const),
+  );
+  return Object.fromEntries(entries);
+}
