@@ -23,6 +23,7 @@ const headings = {
   quarryBytes: 'Quarry',
   quarrySlowLinkBytes: `Quarry at ${SLOW_LINK}`,
   rsyncBytes: 'rsync',
+  rsyncCompressedBytes: 'rsync -z',
   zstdBytes: 'zstd -3',
   zstdPatchBytes: 'zstd --patch-from',
 } as const;
@@ -98,16 +99,19 @@ async function measureOthers({ root, images, signal }: Setup, file: string) {
     await runToEnd(['zstd', '-3', '--force', '--quiet', ...options, snapshot, '-o', received], { signal });
     return await sizeOf(received);
   };
-
-  await copyFile(base, received);
-  const rsync = ['rsync', '--no-whole-file', '--ignore-times', '--stats', '--no-human-readable', snapshot, received];
-  const { stdout } = await runToEnd(rsync, { signal });
-  await checkSame(snapshot, received, signal);
-  const totals = /^sent (\d+) bytes +received (\d+) bytes/m.exec(stdout);
-  if (!totals) throw new Error(`rsync printed no totals: ${stdout}`);
+  const synchronize = async (...options: string[]): Promise<number> => {
+    await copyFile(base, received);
+    const delta = ['--no-whole-file', '--ignore-times', '--stats', '--no-human-readable'];
+    const { stdout } = await runToEnd(['rsync', ...delta, ...options, snapshot, received], { signal });
+    await checkSame(snapshot, received, signal);
+    const totals = /^sent (\d+) bytes +received (\d+) bytes/m.exec(stdout);
+    if (!totals) throw new Error(`rsync printed no totals: ${stdout}`);
+    return Number(totals[1]) + Number(totals[2]);
+  };
   return {
     snapshotBytes: await sizeOf(snapshot),
-    rsyncBytes: Number(totals[1]) + Number(totals[2]),
+    rsyncBytes: await synchronize(),
+    rsyncCompressedBytes: await synchronize('-z'),
     zstdBytes: await compress(),
     zstdPatchBytes: await compress(`--patch-from=${base}`),
   };

@@ -35,25 +35,17 @@ const timeRange = (value: ValueOf, key: string): string =>
 const monthBytes = (days: 'first' | 'later') => bytes(`${days}AloneBytes`, `${days}StoreBytes`);
 
 const unshelveAt = (changedMiB: number) => (value: ValueOf) => [
-  seconds(value(`off.${changedMiB}.unshelve`)),
+  seconds(value(`stock.${changedMiB}.unshelve`)),
   timeRange(value, `public.${changedMiB}.unshelve`),
   timeRange(value, 'volume.unshelve'),
 ];
 
 const gains = tableOf(
   ['', 'Without Quarry', 'With Quarry', 'Instance on a Cinder volume'],
+  ['**Time to unshelve one instance** (2 GiB image, 128 MiB changed by the guest)', 'clone', unshelveAt(128)],
+  ['**Time to unshelve one instance** (2 GiB image, 2 GiB changed by the guest)', 'clone', unshelveAt(2048)],
   [
-    '**Time to unshelve one instance** (2 GiB image, 128 MiB changed by the guest)',
-    ['unshelve', 'clone'],
-    unshelveAt(128),
-  ],
-  [
-    '**Time to unshelve one instance** (2 GiB image, 2 GiB changed by the guest)',
-    ['unshelve', 'clone'],
-    unshelveAt(2048),
-  ],
-  [
-    '**Data copied to a host** for each instance of a private golden image (2 GiB image, 128 MiB changed)',
+    '**Data needed per instance** by a host that has its private golden image (2 GiB image, 128 MiB changed)',
     'clone',
     (value) => [...bytes('private.128.snapshotBytes', 'private.128.replicaBytes')(value), '–'],
   ],
@@ -77,9 +69,14 @@ const losses = tableOf(
     times('off.2048.shelve', 'prepared.2048.shelve'),
   ],
   [
-    'Time for Nova to download an uncached 1 GiB image when the Glance store is not a bottleneck',
+    'Time for Nova to download a 1 GiB image from a fast Glance store, if only the seeder has cached it',
     'fast-store',
-    (value) => ['off.download', 'gateway.download'].map((key) => timeRange(value, key)),
+    (value) => ['off.download', 'seeded.download'].map((key) => timeRange(value, key)),
+  ],
+  [
+    'The same download, if the seeder must first read the image from Glance',
+    'fast-store',
+    (value) => ['off.download', 'unseeded.download'].map((key) => timeRange(value, key)),
   ],
   [
     'Data read from the Glance store when snapshots share no data and no host has them cached',
@@ -128,12 +125,21 @@ const replicas = tableOf(
 );
 
 function debianRow(label: string, name: string): Row {
-  const columns = ['snapshot', 'quarry', 'quarrySlowLink', 'rsync', 'zstd', 'zstdPatch'];
+  const columns = ['snapshot', 'quarry', 'quarrySlowLink', 'rsync', 'rsyncCompressed', 'zstd', 'zstdPatch'];
   return [label, 'debian', bytes(...columns.map((column) => `${name}.${column}Bytes`))];
 }
 
 const debian = tableOf(
-  ['Debian 12 snapshot', 'Size', 'Quarry', 'Quarry at 100 Mbit/s', 'rsync', '`zstd -3`', '`zstd --patch-from`'],
+  [
+    'Debian 12 snapshot',
+    'Size',
+    'Quarry',
+    'Quarry at 100 Mbit/s',
+    '`rsync`',
+    '`rsync -z`',
+    '`zstd -3`',
+    '`zstd --patch-from`',
+  ],
   debianRow('With new host keys and a new user', 'first-boot'),
   debianRow('After installing `build-essential` and `git`', 'packages'),
   debianRow('After loading a million rows into PostgreSQL', 'database'),

@@ -192,7 +192,7 @@ timings() {
   done
 }
 
-TIMING_ROUNDS=5
+: "${TIMING_ROUNDS:=5}"
 
 # record_range NAME MILLISECONDS...: records and prints the median, minimum and maximum.
 record_range() {
@@ -266,6 +266,19 @@ measure_volume() {
   shelve "$1"
 }
 
+# measure_stock_nova IMAGE: records one unshelve per size without Quarry, because each takes a minute or more.
+measure_stock_nova() {
+  local mib times unshelve_ms
+  use_warm_mode off
+  on controller systemctl stop quarry-seeder
+  for mib in ${TIMING_SIZES//,/ }; do
+    times=$(measure_variant off "$1" "$mib" 1)
+    read -r _ unshelve_ms _ <<< "$times"
+    record_result "stock.$mib.unshelve" "$unshelve_ms"
+    echo "TIMING $mib MiB, stock Nova: unshelve $unshelve_ms ms"
+  done
+}
+
 # Unshelve times drift by seconds, so each round measures every kind of instance once.
 replica_timings() {
   local public private volume on_volume mib
@@ -290,7 +303,7 @@ replica_timings() {
   stop_guest "$on_volume"
   shelve "$on_volume"
 
-  for _ in $(seq $TIMING_ROUNDS); do
+  for _ in $(seq "$TIMING_ROUNDS"); do
     measure_volume "$on_volume"
     for mib in ${TIMING_SIZES//,/ }; do measure_replica "public.$mib" "$public" "$mib"; done
     measure_replica "private.${TIMING_SIZES%%,*}" "$private" "${TIMING_SIZES%%,*}"
@@ -298,11 +311,17 @@ replica_timings() {
   record_samples
   delete_server "$on_volume"
   delete_volume "$volume"
+  measure_stock_nova "$public"
 }
 
 DOWNLOAD_MIB=1024
 
-# measure_download NAME HOST IMAGE: samples the time that Nova takes to download an image into its image cache.
+write_random_disk() {
+  { head -c 1M "$CLOUD/shared/tiny.raw"; head -c $((DOWNLOAD_MIB - 1))M /dev/urandom; } > "$CLOUD/shared/$1"
+}
+
+# measure_download NAME HOST IMAGE FILE: samples the time that Nova takes to download an image into its image cache.
+# FILE contains the expected data.
 measure_download() {
   local file start
   file=$(base_of "$3")
@@ -312,27 +331,41 @@ measure_download() {
   start=$(now_ms)
   POLL_SECONDS=0.1 cache_image "$2" "$3"
   add_sample "$1" $(($(now_ms) - start))
-  on "$2" cmp /shared/download.raw "$file"
-  empty_caches "$2"
+  on "$2" cmp "/shared/$4" "$file"
+  on "$2" rm "$file"
+}
+
+# measure_gateway NAME IMAGE FILE: measures a download on c2, which must receive the entire image from the seeder.
+measure_gateway() {
+  local before
+  on c2 quarry gc --max 0B --yes
+  before=$(seeder_bytes)
+  measure_download "$1" c2 "$2" "$3"
+  [ $((($(seeder_bytes) - before) >> 20)) -ge $((DOWNLOAD_MIB * 9 / 10)) ] || missed "the seeder did not send the image"
 }
 
 # The case in which Quarry only adds work: one host downloads an image that no peer has, over an unlimited link. c1 uses
-# Glance directly, and c2 uses the gateway. The image is raw, so that Nova does not convert it.
+# Glance directly, and c2 uses the gateway. The image is raw, so that Nova does not convert it. The seeder reads the
+# public image in advance, but a private one only when a host requests it.
 download_timings() {
-  local image round
+  local public private round
   local -A samples
-  { head -c 1M "$CLOUD/shared/tiny.raw"; head -c $((DOWNLOAD_MIB - 1))M /dev/urandom; } > "$CLOUD/shared/download.raw"
-  image=$(new_image download.raw)
-  await_raw_image "$image"
+  write_random_disk public.raw
+  write_random_disk private.raw
+  public=$(new_image public.raw)
+  await_raw_image "$public"
   set_mode c1 off
   set_mode c2 gateway
   on_each "${COMPUTES[*]}" wait_for_node
-  for round in $(seq 0 $TIMING_ROUNDS); do
-    measure_download off.download c1 "$image"
-    measure_download gateway.download c2 "$image"
+  for round in $(seq 0 "$TIMING_ROUNDS"); do
+    measure_download off.download c1 "$public" public.raw
+    measure_gateway seeded.download "$public" public.raw
+    private=$(WHO=admin upload unseeded private.raw raw private)
+    measure_gateway unseeded.download "$private" private.raw
+    WHO=admin api DELETE "$GLANCE/images/$private"
     # The first round includes the startup of Nova's helper processes.
     [ "$round" -gt 0 ] || samples=()
   done
   record_samples
-  rm "$CLOUD/shared/download.raw"
+  rm "$CLOUD"/shared/{public,private}.raw
 }
