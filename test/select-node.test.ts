@@ -12,13 +12,13 @@ const { selectNode } = (await import(join(root, 'tools/select-node.mjs'))) as {
   readonly selectNode: (root: string, system: { path: string; version: string }) => string;
 };
 
-/** Creates a temporary directory with these empty files. */
+/** Creates a temporary directory with these files, which are empty except for Node's license. */
 function treeOf(...files: readonly string[]): string {
   const directory = mkdtempSync(join(tmpdir(), 'quarry-node-'));
   onTestFinished(() => rmSync(directory, { recursive: true }));
   for (const file of files) {
     mkdirSync(dirname(join(directory, file)), { recursive: true });
-    writeFileSync(join(directory, file), '');
+    writeFileSync(join(directory, file), file === 'LICENSE' ? 'Node.js is licensed for use as follows:' : '');
   }
   return directory;
 }
@@ -59,6 +59,12 @@ describe.runIf(process.platform === 'linux')('packages', () => {
     const build = buildIn(treeOf('bin/node', ...files), variables);
     expect(findRuntime(treeOf(NPM_NODE), build).source).toBe('npm');
     expect(() => findRuntime(treeOf(), build)).toThrow(/requires an official build/);
+  });
+
+  test("do not count a binary next to another program's license as official", () => {
+    const directory = treeOf('bin/node');
+    writeFileSync(join(directory, 'LICENSE'), 'MIT License');
+    expect(findRuntime(treeOf(NPM_NODE), buildIn(directory)).source).toBe('npm');
   });
 
   test('are not released with the npm copy unless a flag allows it', () => {

@@ -1,5 +1,5 @@
 /** Finds the Node.js binary to put into the packages. */
-import { existsSync } from 'node:fs';
+import { existsSync, readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 
 export interface Runtime {
@@ -36,7 +36,9 @@ function isOfficial({ execPath, config }: NodeBuild): boolean {
   const usesSharedLibraries = Object.entries(config.variables).some(
     ([name, value]) => name.startsWith('node_shared') && value === true,
   );
-  return !usesSharedLibraries && existsSync(join(directory, 'LICENSE')) && !existsSync(join(directory, 'package.json'));
+  const license = join(directory, 'LICENSE');
+  const hasNodeLicense = existsSync(license) && readFileSync(license, 'utf8').startsWith('Node.js');
+  return !usesSharedLibraries && hasNodeLicense && !existsSync(join(directory, 'package.json'));
 }
 
 /** Explains why a package with the npm copy is only suitable for trials, and how to avoid it. */

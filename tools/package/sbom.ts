@@ -78,14 +78,17 @@ export function sbom({ stage, version, date, runtime, modules, binaries }: Conte
 function describeSource({ directory, source }: Runtime, version: string): object {
   const original =
     source === 'official'
-      ? { name: `node-v${version}-linux-${process.arch}`, version, supplier: { name: 'The Node.js project' } }
+      ? { name: `node-v${version}-linux-${process.arch}`, version }
       : identify('npm', NPM_PACKAGE, version);
   const hashes = [{ alg: 'SHA-256', content: sha256(join(directory, 'bin/node')) }];
-  const from = source === 'official' ? 'the official archive' : 'an npm package that a third party publishes';
+  const from =
+    source === 'official'
+      ? 'an installation with the layout of the official archive'
+      : 'an npm package that a third party publishes';
   return {
     pedigree: {
       ancestors: [{ type: 'platform', ...original, hashes }],
-      notes: `bin/node from ${from}, with its symbols stripped`,
+      notes: `bin/node from ${from}, with its symbols stripped. To authenticate it, compare the ancestor's hash with bin/node in the archive from the Node.js project`,
     },
   };
 }
