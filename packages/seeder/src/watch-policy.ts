@@ -87,7 +87,7 @@ export const selectAll: WatchPolicy = Object.freeze({ rules: [{ ...anyImage, nam
 
 const EFFECTS = {
   take: 'selects the image',
-  'on-request': 'selects the image when a host needs it',
+  'on-request': 'defers reading the image until a host needs it',
   skip: 'skips the image',
 } as const;
 

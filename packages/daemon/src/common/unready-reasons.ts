@@ -50,7 +50,7 @@ function describeReasons(missingCacheBytes: number): Readonly<Record<UnreadyReas
     'hosts-offline': {
       isWarning: false,
       message: 'The hosts that hold a replica are offline, or the seeder has just started.',
-      fix: 'Wait for the hosts to reconnect, or start Quarry on them. "quarry hosts" lists them.',
+      fix: 'Wait for the hosts to reconnect, or start Quarry on them. "quarry hosts" lists them, and shows any that await approval.',
     },
     'already-read': {
       isWarning: true,

@@ -9,7 +9,7 @@ import { isNovaBusy } from '../nova-error.ts';
 import type { WriterStatus, Unconfirmed } from '../writer/disk-writer.ts';
 
 export const FIXES = {
-  'turned-off': 'Run "quarry join --fast-unshelve" on this host.',
+  'turned-off': 'Run "quarry join --fast-unshelve" on this host, with a token from "quarry join --show" on a seeder.',
   'nova-url':
     'Set nova.url to the address shown by "openstack endpoint list --service nova", up to and including "/v2.1", and check that the Nova API works.',
   'nova-busy': 'If this happens often, check the load on the Nova API and the log of its proxy.',

@@ -60,13 +60,16 @@ export function caFileOf(path: string, environment: Readonly<Record<string, stri
   }
 }
 
+const PERMISSIONS_FIX = 'Run "chmod 600" on it, and "chown quarry:" if a Quarry service reads it';
+
 async function readOwn(path: string): Promise<string> {
   try {
     checkPrivate(path, await stat(path));
     return await readFile(path, 'utf8');
   } catch (cause) {
     if (cause instanceof OriginError) throw cause;
-    throw bad(path, `cannot read the file (${errorCode(cause) ?? String(cause)})`, cause);
+    const fix = errorCode(cause) === 'EACCES' ? `. ${PERMISSIONS_FIX}` : '';
+    throw bad(path, `cannot read the file (${errorCode(cause) ?? String(cause)})${fix}`, cause);
   }
 }
 
@@ -89,7 +92,7 @@ function readSourced(openrc: string, sourced: string): string | undefined {
 
 function checkPrivate(path: string, { mode }: { readonly mode: number }): void {
   if ((mode & 0o077) !== 0)
-    throw bad(path, 'the file is accessible to other users. Run "chmod 600" on it, and change the password');
+    throw bad(path, `the file is accessible to other users. ${PERMISSIONS_FIX}. Then replace the credential`);
 }
 
 /**
