@@ -40,7 +40,7 @@ function readSetup(): Setup {
   const model = cpus()[0]?.model.replaceAll(/\((R|TM)\)/g, '');
   return {
     commit: git('log', '-1', '--format=%h', '--abbrev=8', ...CODE),
-    machine: `${availableParallelism()} cores (${model}) with ${Math.round(totalmem() / 2 ** 30)} GiB`,
+    machine: `${availableParallelism()} cores (${model}) with ${Math.round(totalmem() / 2 ** 30)} GiB of memory`,
   };
 }
 

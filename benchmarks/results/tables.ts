@@ -41,11 +41,11 @@ const unshelveAt = (changedMiB: number) => (value: ValueOf) => [
 ];
 
 const gains = tableOf(
-  ['', 'Without Quarry', 'With Quarry', 'Instance on a Cinder volume'],
+  ['', 'Without Quarry', 'With Quarry', 'Boot from volume, for comparison'],
   ['**Time to unshelve one instance** (2 GiB image, 128 MiB changed by the guest)', 'clone', unshelveAt(128)],
   ['**Time to unshelve one instance** (2 GiB image, 2 GiB changed by the guest)', 'clone', unshelveAt(2048)],
   [
-    '**Data needed per instance** by a host that has its private golden image (2 GiB image, 128 MiB changed)',
+    '**Data needed per instance** of a private golden image that the host has cached (2 GiB image, 128 MiB changed)',
     'clone',
     (value) => [...bytes('private.128.snapshotBytes', 'private.128.replicaBytes')(value), '–'],
   ],
@@ -84,12 +84,12 @@ const losses = tableOf(
     versus('direct', 'originBytes', formatBytes),
   ],
   [
-    'Time for 4 CPU-bound hosts to download a 1 GiB image, when the alternative is BitTorrent',
+    'Time for 4 CPU-bound hosts to download a 1 GiB image, compared with BitTorrent',
     'four-hosts',
     versus('aria2', 'makespanSeconds', seconds),
   ],
   [
-    'For comparison, 4 network-bound hosts and a 256 MiB image, when the alternative is BitTorrent',
+    'Time for 4 network-bound hosts to download a 256 MiB image, compared with BitTorrent',
     'network-bound',
     versus('aria2', 'makespanSeconds', seconds),
   ],
