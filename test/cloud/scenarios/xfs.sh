@@ -69,11 +69,19 @@ set_preallocation() {
   restart_nova c1
 }
 
+# Fills c1's file system, and succeeds if it is still full after the cache has had time to evict data in response.
+stays_full() {
+  on c1 fallocate -l $(($(xfs_free_mib) - 8))M "$XFS_ROOT/filler-$(now_ms)" || true
+  sleep 5
+  echo "$(xfs_free_mib) MiB are free"
+  [ "$(xfs_free_mib)" -lt 32 ]
+}
+
 # Nova preallocates disks. Each guest has copied a file and written a run of one cluster. Both must be able to overwrite
 # that data after the file system has filled up.
 xfs_preallocated() {
-  local id round BASE_IMAGE_MIB=8
-  trap 'on c1 rm -f $XFS_ROOT/filler-{1,2,3}; on c1 systemctl start quarry-writer.socket; set_preallocation none' EXIT
+  local id BASE_IMAGE_MIB=8
+  trap 'on c1 sh -c "rm -f $XFS_ROOT/filler-*"; on c1 systemctl start quarry-writer.socket; set_preallocation none' EXIT
   set_preallocation space
   create_used_instances 2 "$(seeded_data_image)" c1 1
   for id in "${IDS[@]}"; do
@@ -83,12 +91,7 @@ xfs_preallocated() {
   unshelve_both_ways
   doctor_reports c1 'preallocate_images = space'
   [ "$(shared_mib "${IDS[0]}")" = 0 ] || fail "the preallocated disk shares blocks"
-  # The cache evicts data in response, so fill the file system several times.
-  for round in 1 2 3; do
-    on c1 fallocate -l $(($(xfs_free_mib) - 8))M $XFS_ROOT/filler-$round 2> /dev/null || true
-    sleep 5
-  done
-  [ "$(xfs_free_mib)" -lt 32 ] || missed "the file system is not full"
+  within 120 stays_full || missed "the file system is not full"
   for id in "${IDS[@]}"; do
     on c1 qemu-io -t none -c 'write -P 1 128M 32M' -c 'write -P 2 256M 32M' -c 'write -P 3 384M 32M' "$INSTANCES/$id/disk" ||
       fail "the guest of $id cannot overwrite its data"
