@@ -71,7 +71,11 @@ set_preallocation() {
 
 # Fills c1's file system, and succeeds if it is still full after the cache has had time to evict data in response.
 stays_full() {
-  on c1 fallocate -l $(($(xfs_free_mib) - 8))M "$XFS_ROOT/filler-$(now_ms)" || true
+  # XFS rejects an allocation that is close to the free space, so take half of what remains each time.
+  for _ in $(seq 16); do
+    [ "$(xfs_free_mib)" -ge 16 ] || break
+    on c1 fallocate -l $(($(xfs_free_mib) / 2))M "$XFS_ROOT/filler-$(now_ms)"
+  done
   sleep 5
   echo "$(xfs_free_mib) MiB are free"
   [ "$(xfs_free_mib)" -lt 32 ]
