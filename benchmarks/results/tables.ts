@@ -29,8 +29,10 @@ const bytes =
   (value: ValueOf) =>
     keys.map((key) => formatBytes(value(key)));
 /** Formats a median time, followed by the range of all runs. */
-const timeRange = (value: ValueOf, key: string): string =>
-  `${seconds(value(key))} (${value(`${key}.min`).toFixed(1)} to ${value(`${key}.max`).toFixed(1)})`;
+function timeRange(value: ValueOf, key: string): string {
+  const format = (name: string): string => value(name).toFixed(value(key) < 1 ? 2 : 1);
+  return `${format(key)} s (${format(`${key}.min`)} to ${format(`${key}.max`)})`;
+}
 
 const monthBytes = (days: 'first' | 'later') => bytes(`${days}AloneBytes`, `${days}StoreBytes`);
 
