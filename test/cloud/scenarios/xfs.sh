@@ -71,11 +71,12 @@ set_preallocation() {
 
 # Fills c1's file system, and succeeds if it is still full after the cache has had time to evict data in response.
 stays_full() {
-  # XFS rejects an allocation that is close to the free space, so take half of what remains each time.
+  # XFS rejects an allocation that is close to the free space, so take half of what remains each time, and write the rest.
   for _ in $(seq 16); do
-    [ "$(xfs_free_mib)" -ge 16 ] || break
+    [ "$(xfs_free_mib)" -ge 256 ] || break
     on c1 fallocate -l $(($(xfs_free_mib) / 2))M "$XFS_ROOT/filler-$(now_ms)"
   done
+  on c1 dd if=/dev/zero of="$XFS_ROOT/filler-$(now_ms)" bs=1M count=256 status=none || true
   sleep 5
   echo "$(xfs_free_mib) MiB are free"
   [ "$(xfs_free_mib)" -lt 32 ]
