@@ -106,7 +106,10 @@ function unshelveRows(changedMiB: number): readonly Row[] {
   ];
 }
 
-const unshelves = tableOf(['Instances on ext4', 'Shelve time', 'Unshelve time'], ...[128, 2048].flatMap(unshelveRows));
+const unshelves = tableOf(
+  ['ext4, 2 GiB base image', 'Shelve time', 'Unshelve time'],
+  ...[128, 2048].flatMap(unshelveRows),
+);
 
 function replicaRow(label: string, name: string): Row {
   const cellsOf = (value: ValueOf): Cells => [
@@ -119,7 +122,7 @@ function replicaRow(label: string, name: string): Row {
 }
 
 const replicas = tableOf(
-  ['Instances on XFS', 'Unshelve time', "Quarry's share", 'Time vs. a volume', 'Snapshot size', 'Replica size'],
+  ['XFS, 2 GiB base image', 'Unshelve time', "Quarry's share", 'Time vs. a volume', 'Snapshot size', 'Replica size'],
   replicaRow('Public image, 128 MiB changed', 'public.128'),
   replicaRow('Public image, 2048 MiB changed', 'public.2048'),
   replicaRow('Private golden image, 128 MiB changed', 'private.128'),
