@@ -335,12 +335,21 @@ measure_download() {
   on "$2" rm "$file"
 }
 
+# first_byte_ms HOST: prints the total time that downloads have waited for their first byte since the node started.
+first_byte_ms() {
+  on "$1" quarry status --metrics |
+    awk '/^quarry_gateway_first_byte_seconds_sum/ { sum += $NF } END { if (NR == 0) exit 1; printf "%d", sum * 1000 }'
+}
+
 # measure_gateway NAME IMAGE FILE: measures a download on c2, which must receive the entire image from the seeder.
 measure_gateway() {
-  local before
+  local before waited_ms
   on c2 quarry gc --max 0B --yes
   before=$(seeder_bytes)
-  measure_download "$1" c2 "$2" "$3"
+  waited_ms=$(first_byte_ms c2)
+  measure_download "$1.download" c2 "$2" "$3"
+  waited_ms=$(($(first_byte_ms c2) - waited_ms))
+  add_sample "$1.firstByte" "$waited_ms"
   [ $((($(seeder_bytes) - before) >> 20)) -ge $((DOWNLOAD_MIB * 9 / 10)) ] || missed "the seeder did not send the image"
 }
 
@@ -359,9 +368,9 @@ download_timings() {
   on_each "${COMPUTES[*]}" wait_for_node
   for round in $(seq 0 "$TIMING_ROUNDS"); do
     measure_download off.download c1 "$public" public.raw
-    measure_gateway seeded.download "$public" public.raw
+    measure_gateway seeded "$public" public.raw
     private=$(WHO=admin upload unseeded private.raw raw private)
-    measure_gateway unseeded.download "$private" private.raw
+    measure_gateway unseeded "$private" private.raw
     WHO=admin api DELETE "$GLANCE/images/$private"
     # The first round includes the startup of Nova's helper processes.
     [ "$round" -gt 0 ] || samples=()
