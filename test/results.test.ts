@@ -28,7 +28,7 @@ describe.for(pages.filter((page) => page.endsWith('README.md')))('%s', (page) =>
 
 test.for([
   [setup, ['Measured with commit abc on two cores.']],
-  [{ ...setup, commit: 'def' }, ['Measured with commit abc and commit def on two cores.']],
+  [{ ...setup, commit: 'def' }, ['Measured with commits abc and def on two cores.']],
   [{ commit: 'def', machine: 'a Pi' }, ['Measured with commit abc on two cores.', 'Measured with commit def on a Pi.']],
 ] as const)('a table cites only the commits and machines of the results that it uses (%#)', ([other, lines]) => {
   const table = fillTables('<!-- results: memory -->\n<!-- end -->', {

@@ -129,6 +129,17 @@ const replicas = tableOf(
   ['**For comparison:** Cinder volume', 'clone', (value) => [timeRange(value, 'volume.unshelve'), '–', '–', '–', '–']],
 );
 
+function downloadRow(label: string, name: string): Row {
+  return [label, 'fast-store', (value) => ['download', 'firstByte'].map((key) => timeRange(value, `${name}.${key}`))];
+}
+
+const downloads = tableOf(
+  ['One host downloads a 1 GiB raw image', 'Total time', 'Time to first byte'],
+  ['Without Quarry', 'fast-store', (value) => [timeRange(value, 'off.download'), '–']],
+  downloadRow('With Quarry: the seeder has cached the image', 'seeded'),
+  downloadRow('With Quarry: the seeder must first read it from Glance', 'unseeded'),
+);
+
 function debianRow(label: string, name: string): Row {
   const columns = ['snapshot', 'quarry', 'quarrySlowLink', 'rsync', 'rsyncCompressed', 'zstd', 'zstdPatch'];
   return [label, 'debian', bytes(...columns.map((column) => `${name}.${column}Bytes`))];
@@ -282,6 +293,7 @@ const tables = new Map(
     losses,
     unshelves,
     replicas,
+    downloads,
     debian,
     boot,
     month,
@@ -327,8 +339,9 @@ function tableOf(headings: Cells, ...rows: readonly Row[]): Table {
 function setupsOf(rows: readonly Row[], results: Results): readonly string[] {
   const measured = rows.flatMap(([, parts]) => parts).flatMap((name) => results[name] ?? []);
   return [...Map.groupBy(measured, ({ machine }) => machine)].map(([machine, ofMachine]) => {
-    const commits = new Set(ofMachine.map(({ commit }) => `commit ${commit}`));
-    return `Measured with ${[...commits].join(' and ')} on ${machine}.`;
+    const commits = new Set(ofMachine.map(({ commit }) => commit));
+    const list = new Intl.ListFormat('en').format(commits);
+    return `Measured with ${commits.size === 1 ? 'commit' : 'commits'} ${list} on ${machine}.`;
   });
 }
 
