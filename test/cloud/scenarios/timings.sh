@@ -349,6 +349,7 @@ measure_gateway() {
   waited_ms=$(first_byte_ms c2)
   measure_download "$1.download" c2 "$2" "$3"
   waited_ms=$(($(first_byte_ms c2) - waited_ms))
+  [ "$waited_ms" -gt 0 ] || fail "the gateway did not record a time to first byte"
   add_sample "$1.firstByte" "$waited_ms"
   [ $((($(seeder_bytes) - before) >> 20)) -ge $((DOWNLOAD_MIB * 9 / 10)) ] || missed "the seeder did not send the image"
 }
