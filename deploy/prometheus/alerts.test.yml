@@ -22,7 +22,15 @@ tests:
       - { series: 'quarry_members{job="quarry",instance="a"}', values: "2x30" }
       - { series: 'quarry_members{job="quarry",instance="b"}', values: "2x30" }
       - { series: 'quarry_gateway_served_images_total{job="quarry",instance="b",served="quarry"}', values: "0+2x30" }
-      - { series: 'quarry_gateway_served_images_total{job="quarry",instance="b",served="passed"}', values: "0+0.1x30" }
+      - { series: 'quarry_gateway_served_images_total{job="quarry",instance="b",served="passed"}', values: "0+2.1x30" }
+      - {
+          series: 'quarry_gateway_read_problems_total{job="quarry",instance="b",served="passed",reason="SWARM_CACHE_MISS"}',
+          values: "0+2x30",
+        }
+      - {
+          series: 'quarry_gateway_read_problems_total{job="quarry",instance="b",served="passed",reason="no-hash"}',
+          values: "0+0.1x30",
+        }
       - {
           series: 'quarry_gateway_uploads_total{job="quarry",instance="b",seeded="seeded",status="204"}',
           values: "0+1x30",
@@ -190,6 +198,10 @@ tests:
     input_series:
       - { series: 'quarry_gateway_served_images_total{job="quarry",instance="a",served="quarry"}', values: "0+1x30" }
       - { series: 'quarry_gateway_served_images_total{job="quarry",instance="a",served="passed"}', values: "0+1x30" }
+      - {
+          series: 'quarry_gateway_read_problems_total{job="quarry",instance="a",served="passed",reason="SWARM_NOT_SIGNED"}',
+          values: "0+1x30",
+        }
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 30m

@@ -163,7 +163,7 @@ groups:
 
       - alert: QuarryFallbackToGlance
         expr: |
-          sum by (job) (increase(quarry_gateway_served_images_total{served="passed"}[15m]))
+          sum by (job) (increase(quarry_gateway_read_problems_total{served="passed",reason!="SWARM_CACHE_MISS"}[15m]))
             > 0.2 * sum by (job) (increase(quarry_gateway_served_images_total[15m]))
             and sum by (job) (increase(quarry_gateway_served_images_total[15m])) > 5
         for: 5m
@@ -173,7 +173,7 @@ groups:
           description: "{{ $value | humanize }} images were served by Glance instead of Quarry in the last 15 minutes."
           runbook_url: docs/troubleshooting.md#nova-downloads-images-directly-from-glance
           runbook: |
-            1. Check the `reason` label of quarry_gateway_read_problems_total{served="passed"} for the cause.
+            1. Check the `reason` label of quarry_gateway_read_problems_total{served="passed"} for the cause. SWARM_CACHE_MISS is normal, and this alert ignores it.
             2. SWARM_NOT_SIGNED: no seeder has signed the image. `quarry status` on the node shows why.
             3. no-hash: Glance has no os_hash_value for these images.
             4. Other SWARM_... or IMAGE_...: no reachable host has the image. See QuarryNodeWithoutPeers and QuarrySegmentsMissing.

@@ -85,7 +85,7 @@ export function createDownload(deps: DownloadDeps, chosen: Partial<DownloadTunin
       const awaitSignature = async (wantedKey: ImageKey, abortOptions: Abortable): Promise<boolean> => {
         // Waiting for a seeder is pointless if this host has no space to cache the image.
         if ((await deps.hasSpace?.(image.imageBytes)) === false) return false;
-        const wait = { stallMs: tuning.originStallMs, client: options.client, limitBytesPerSecond: originLimit?.() };
+        const wait = { stallMs: tuning.originStallMs, client: options.client };
         await deps.swarm.awaitSignature(wantedKey, { ...abortOptions, ...wait });
         return true;
       };

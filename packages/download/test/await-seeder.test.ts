@@ -78,7 +78,7 @@ async function download(
   };
   const deps = { ...node, swarm, reads: { openOriginRead }, hasSpace: async () => hasSpace };
   const client: DownloadClient = {
-    wait: (work) => work(new AbortController()),
+    wait: (work) => work({ signal: new AbortController().signal, leftMs: () => Infinity }),
     probeStore: () => clock.sleep(Math.max(0, hangsMs - elapsedMs())).then(() => answers),
   };
   const options = { origin: originWith(image), awaitsSeeder: true, client };
@@ -130,12 +130,12 @@ test.for(failures)('waits for the next seeder when the first one $what', async (
   expect([originAtMs, asked]).toEqual([undefined, 2]);
 });
 
-test('gives up on a seeder with an hour-long backlog without trying a second seeder', async () => {
-  const busy: Seeder = (atMs) => ({ ...working(1e5 * atMs), aheadBytes: 1e5 * (3_600_000 - atMs) });
-  const { originAtMs, left, asked } = await download([busy, working]);
-  expect([left, asked]).toEqual([['0'], 1]);
-  expect(originAtMs).toBeLessThan(10_000);
-});
+test.for(['not-cached', 'busy'])(
+  'reads from the origin at once, without trying a second seeder, after a refusal with the obstacle %s',
+  async (obstacle) => {
+    expect(await download([() => ({ ...REFUSED, obstacle }), working])).toMatchObject({ originAtMs: 0, asked: 1 });
+  },
+);
 
 test('does not treat a seeder that is waiting for an offer as slow', async () => {
   const seeder: Seeder = (atMs) => (atMs < 90_000 ? { ...working(0), isQueued: true, aheadBytes: 1e9 } : SIGNED);

@@ -7,22 +7,34 @@ import { findHeader, type RawHeaders } from './headers.ts';
 const KEYSTONE_URI = /^Keystone uri=["']([^"']+)["']/i;
 const TOKENS = ['x-auth-token', 'x-service-token'];
 
+interface ExpiryOptions {
+  readonly signal: AbortSignal;
+  readonly assumedLifetimeMs?: number;
+}
+
 /**
  * Resolves shortly before the last usable token of a request expires (see `usableLifetimeOf`). Glance validates a token
  * only at the start of a request, so this is the last chance to start any Glance request that will be needed later.
  * Never resolves if Glance does not check tokens. If the expiry time is unknown, the tokens are assumed to be valid for
  * `assumedLifetimeMs` (by default, indefinitely). Rejects with the signal's abort reason.
  */
-export async function tokenExpires(
-  deps: GlanceDeps,
-  rawHeaders: RawHeaders,
-  options: { readonly signal: AbortSignal; readonly assumedLifetimeMs?: number },
-): Promise<void> {
+export async function tokenExpires(deps: GlanceDeps, rawHeaders: RawHeaders, options: ExpiryOptions): Promise<void> {
   const { clock, tuning } = deps;
   await clock.sleep(tuning.reserveAfterMs, options); // most downloads finish within this delay
+  const deadlineMs = await findTokenDeadline(deps, rawHeaders, options);
+  if (deadlineMs === Infinity) return new Promise(() => {});
+  await clock.sleep(Math.max(0, deadlineMs - clock.now()), options);
+}
+
+/** Returns the `Clock.now` time at which `tokenExpires` resolves, or Infinity. Rejects with the signal's reason. */
+export async function findTokenDeadline(
+  deps: GlanceDeps,
+  rawHeaders: RawHeaders,
+  options: ExpiryOptions,
+): Promise<number> {
+  const { clock, tuning } = deps;
   const endMs = (await knownEnd(deps, rawHeaders, options)) ?? clock.now() + (options.assumedLifetimeMs ?? Infinity);
-  if (endMs === Infinity) return new Promise(() => {});
-  await clock.sleep(Math.max(0, endMs - tuning.reserveBeforeMs - clock.now()), options);
+  return endMs - tuning.reserveBeforeMs;
 }
 
 /**

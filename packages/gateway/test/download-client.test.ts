@@ -10,18 +10,21 @@ import { query } from './support/start-gateway.ts';
 const SHOW = `/v2/images/${ID}`;
 const headers = { 'X-OpenStack-Request-ID': 'req-nova' };
 
-test('does not wait again for a signature that disk preparation gave up on in the same Nova action', async () => {
-  const plan: PreparedDisks['plan'] = async (_, { client }) => {
-    const stalled = new CodedError('SWARM_NOT_SIGNED', 'the seeder has stalled');
-    await expect(client?.wait(() => Promise.reject(stalled))).rejects.toBe(stalled);
-  };
-  const { gateway } = await start(asGlance, { preparedDisks: { plan } });
-  await query(gateway.url, SHOW, { headers });
-  expect((await query(gateway.url, FILE, { headers })).body.equals(bytes)).toBe(true);
-  expect(gateway.images.awaited).toHaveLength(0);
-  await query(gateway.url, FILE, { headers: { 'X-OpenStack-Request-ID': 'req-next' } });
-  expect(gateway.images.awaited).toHaveLength(1);
-});
+test.for(['SWARM_NOT_SIGNED', 'SWARM_CACHE_MISS'])(
+  'does not wait again in the same Nova action after disk preparation ended with %s',
+  async (code) => {
+    const plan: PreparedDisks['plan'] = async (_, { client }) => {
+      const stalled = new CodedError(code, 'the wait has ended');
+      await expect(client?.wait(() => Promise.reject(stalled))).rejects.toBe(stalled);
+    };
+    const { gateway } = await start(asGlance, { preparedDisks: { plan } });
+    await query(gateway.url, SHOW, { headers });
+    expect((await query(gateway.url, FILE, { headers })).body.equals(bytes)).toBe(true);
+    expect(gateway.images.awaited).toHaveLength(0);
+    await query(gateway.url, FILE, { headers: { 'X-OpenStack-Request-ID': 'req-next' } });
+    expect(gateway.images.awaited).toHaveLength(1);
+  },
+);
 
 test('does not wait for a signature again when Nova retries a request after a timeout', async () => {
   const { gateway } = await start();

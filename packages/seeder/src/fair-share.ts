@@ -28,7 +28,7 @@ export function mayStart(image: WatchedImage, reading: readonly WatchedImage[], 
  */
 export function urgencyOf(image: WatchedImage): number {
   if (image.isAwaited) return 2;
-  return Number(image.isRequested === true && isPrivate(image));
+  return Number(image.isRequested === true && isPrivate(image) && !image.needsBackgroundRead);
 }
 
 /**

@@ -28,6 +28,9 @@ const OUTAGE_RETRY_MS = 60_000;
  */
 const POSTPONED_MS = 600_000;
 
+/** The requests that end when an image leaves the queue. */
+export const UNQUEUED = { isAwaited: false, needsBackgroundRead: false } as const;
+
 export interface ReadFailure {
   readonly message: string;
   /** Whether the failure was caused by the image itself rather than by the origin or this host. */
@@ -86,7 +89,7 @@ export function afterFailure(known: WatchedImage, read: WatchedImage, failure: R
       stage: 'skipped',
       reason: `gave up after repeated read failures: ${message}`,
       problem: problemAfterGivingUp(image),
-      isAwaited: false,
+      ...UNQUEUED,
       notBeforeMs: 0,
       retryAtMs: mayRetryNow ? wallMs : wallMs + retryMs,
     };
@@ -139,7 +142,12 @@ export function afterPostponement(image: WatchedImage, why: Postponement): Watch
   const isNeeded = image.isAwaited === true || shareOwnerOf(image) === undefined;
   const problem = isNeeded && missingBytes !== undefined ? 'no-capacity' : undefined;
   const notBeforeMs = isPrivate(image) ? wallMs + POSTPONED_MS : 0;
-  return { ...image, stage: 'skipped', reason, problem, minSpaceBytes, notBeforeMs, attempts: 0, isAwaited: false };
+  return { ...image, stage: 'skipped', reason, problem, minSpaceBytes, notBeforeMs, attempts: 0, ...UNQUEUED };
+}
+
+/** Whether a private image is skipped only because it does not fit or is not needed at the moment. */
+export function isPostponed({ stage, notBeforeMs }: WatchedImage): boolean {
+  return stage === 'skipped' && notBeforeMs > 0;
 }
 
 /**

@@ -98,6 +98,11 @@ export interface WatchedImage {
   readonly shelvedOn?: { readonly host: string; readonly group: string } | undefined;
   /** Whether a download is waiting for the image. Cleared when the image leaves the queue. */
   readonly isAwaited?: boolean | undefined;
+  /**
+   * Whether hosts will need this private image, so that it is read in the background even if it does not fit in the
+   * free space. Cleared when the image leaves the queue or changes.
+   */
+  readonly needsBackgroundRead?: boolean | undefined;
   /** Number of failed reads since the image was queued, or since a download started waiting for it. */
   readonly attempts: number;
   /** How many of the failed `attempts` were caused by the image itself. */

@@ -9,7 +9,7 @@ import { findAbsent, type SuspendedDeletion } from './absent-images.ts';
 import { evictedFor, followsBase, shareOwnerOf } from './fair-share.ts';
 import { createImageIndex, type ImageIndex } from './image-index.ts';
 import { afterFailure, afterOfferTimeout, afterPostponement, evaluated, isOutdated } from './image-stage.ts';
-import { MAX_ATTEMPTS, queuedWith } from './image-stage.ts';
+import { isPostponed, MAX_ATTEMPTS, queuedWith, UNQUEUED } from './image-stage.ts';
 import type { Postponement, ReadFailure } from './image-stage.ts';
 import { selectNextImage, startable, type ReadSlots } from './next-image.ts';
 import { createSettling } from './settling.ts';
@@ -62,6 +62,8 @@ export interface WatchTable {
   request(ref: ImageRef, demand: 'await' | 'offer'): boolean;
   /** Requeues a postponed image because a host has capacity for a replica. */
   resume(ref: ImageRef, wallMs: number): void;
+  /** Sets `WatchedImage.needsBackgroundRead` on a queued or postponed image. Returns false for any other image. */
+  requestBackgroundRead(ref: ImageRef, wallMs: number): boolean;
   /** Requeues an image that is skipped because of failed reads, if `WatchedImage.retryAtMs` has passed. */
   retryForHost(ref: ImageRef, wallMs: number): void;
   /** Adds to `WatchedImage.backgroundBytes`. */
@@ -161,9 +163,9 @@ export function createWatchTable(initial: WatchState, policy: WatchPolicy): Watc
     request: (ref, demand) => request(index, ref, demand),
     resume(ref, wallMs) {
       const known = images.get(ref);
-      if (known?.stage === 'skipped' && known.notBeforeMs > 0)
-        put(queuedWith(known, 'a host will store a replica of the image', wallMs));
+      if (known && isPostponed(known)) put(queuedWith(known, 'a host will store a replica of the image', wallMs));
     },
+    requestBackgroundRead: (ref, wallMs) => requestBackgroundRead(index, ref, wallMs),
     retryForHost: (ref, wallMs) => retryForHost(index, ref, wallMs),
     readInBackground(ref, bytes) {
       const known = images.get(ref);
@@ -201,9 +203,7 @@ export function createWatchTable(initial: WatchState, policy: WatchPolicy): Watc
         waste: undefined,
         retryAtMs: undefined,
         isRequested: known.isRequested === true || isPrivate(read),
-        ...(isLatest && known.stage === 'queued'
-          ? { stage: 'seeded', attempts: 0, notBeforeMs: 0, isAwaited: false }
-          : {}),
+        ...(isLatest && known.stage === 'queued' ? { stage: 'seeded', attempts: 0, notBeforeMs: 0, ...UNQUEUED } : {}),
       });
     },
     failed(read, why) {
@@ -241,7 +241,7 @@ export function createWatchTable(initial: WatchState, policy: WatchPolicy): Watc
 function request(index: ImageIndex, ref: ImageRef, demand: 'await' | 'offer'): boolean {
   const known = index.all.get(ref);
   const isWait = demand === 'await';
-  const wasUnneeded = known?.stage === 'skipped' && known.notBeforeMs > 0 && known.problem === undefined;
+  const wasUnneeded = known !== undefined && isPostponed(known) && known.problem === undefined;
   if (!known || (known.stage !== 'queued' && !(isWait && wasUnneeded))) return false;
   const base = known.baseImage && index.queued.get(known.baseImage);
   const isNewForBase = isWait && followsBase(known, base) && !base.isAwaited;
@@ -250,6 +250,14 @@ function request(index: ImageIndex, ref: ImageRef, demand: 'await' | 'offer'): b
   if (isWait && known.isAwaited && known.isRequested) return isNewForBase;
   const wait = isWait && { isAwaited: true, attempts: 0 };
   index.put({ ...known, stage: 'queued', isRequested: true, notBeforeMs: 0, ...wait });
+  return true;
+}
+
+function requestBackgroundRead(index: ImageIndex, ref: ImageRef, wallMs: number): boolean {
+  const known = index.all.get(ref);
+  const queued = known && isPostponed(known) ? queuedWith(known, 'hosts will need the image', wallMs) : known;
+  if (queued?.stage !== 'queued') return false;
+  index.put({ ...queued, isRequested: true, needsBackgroundRead: true });
   return true;
 }
 

@@ -101,7 +101,8 @@ export interface Swarm {
   /**
    * Requests that the seeders read an image and sign its manifest, and waits as long as a seeder is making progress.
    * Resolves once the record can be found. Otherwise rejects with SWARM_NOT_SIGNED, whose message includes each
-   * seeder's reason, and whose `details.obstacle` is a `SeederObstacle` if the cause is known.
+   * seeder's reason, and whose `details.obstacle` is a `SeederObstacle` if the cause is known. With a `client`, it
+   * rejects with SWARM_CACHE_MISS if the seeder decides that waiting would gain nothing.
    */
   awaitSignature(image: ImageKey, options: SignatureWait): Promise<void>;
   /**
@@ -118,6 +119,8 @@ export type SeederObstacle =
   | 'silent'
   /** The seeder is making progress, but the client cannot wait for it to finish. */
   | 'busy'
+  /** Nothing has cached the image, and the client should read it from the origin itself. */
+  | 'not-cached'
   /** Keystone or Glance rejects the seeder's account. */
   | 'account'
   /** The seeder's account can see the image in Glance, but is not allowed to download it. */
@@ -156,10 +159,11 @@ export interface SignatureWait extends AbortOptions {
   readonly needsChunks?: boolean;
   /** Set when no download is waiting for the image. The seeder reads only one such image at a time. */
   readonly isPrefetch?: boolean;
-  /** If set, the wait is also abandoned when reading from the origin would be much faster. */
+  /**
+   * If set, the seeder decides whether the client waits or reads from the origin. Together with `awaitsRawImage`, it
+   * tells the seeder that the wait is for a prepared disk.
+   */
   readonly client?: DownloadClient | undefined;
-  /** The rate limit for reads from the origin. Default: unlimited. */
-  readonly limitBytesPerSecond?: number | undefined;
   /** Called before the wait resolves. */
   readonly onSigned?: ((report: SignatureReport) => void) | undefined;
 }
@@ -167,10 +171,11 @@ export interface SignatureWait extends AbortOptions {
 /** A client that is waiting for an image's signature, but could download the image from the origin instead. */
 export interface DownloadClient {
   /**
-   * Runs `work`, and aborts it with SWARM_NOT_SIGNED before the client's token expires. Rejects immediately with the
-   * same code if an earlier wait with the same request ID was abandoned, so that a retry does not wait again.
+   * Runs `work`, and aborts it with SWARM_NOT_SIGNED before the client's token expires. `leftMs` estimates the time
+   * until then. Rejects immediately if an earlier wait with the same request ID was refused or abandoned, so that
+   * neither the data request nor a retry waits again.
    */
-  wait(work: (options: Abortable) => Promise<void>): Promise<void>;
+  wait(work: (options: Abortable & { readonly leftMs: () => number }) => Promise<void>): Promise<void>;
   /** Requests the image's first byte, and resolves to whether the Glance store responded. Never rejects. */
   probeStore(options: Abortable): Promise<boolean>;
 }

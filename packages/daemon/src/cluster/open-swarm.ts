@@ -130,6 +130,7 @@ export async function openSwarm(deps: SwarmDeps, lifecycle: Lifecycle): Promise<
     seedersFor: images.seedersFor,
     askSeeder: images.askSeeder,
     reportUpload: images.reportUpload,
+    reportUnsignedBase: images.reportUnsignedBase,
     requestManifest: (...request) => images.requestManifest(...request),
     requestDescriptor: (...request) => images.requestDescriptor(...request),
     reportNoSource: (record, options) => images.reportNoSource(record, options),

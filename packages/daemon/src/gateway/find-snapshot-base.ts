@@ -3,18 +3,25 @@
  * - The Nova API identifies the base image. The `base_image_ref` property is never used, because users can set it.
  * - Glance must allow the upload's token to download that image now. A cached key is not permission.
  *
- * Deduplication is only an optimization, so every failure results in a reason rather than an error.
+ * Deduplication is only an optimization, so every failure results in a reason rather than an error. If both checks pass
+ * but the base image is not signed, a seeder is asked to sign it for later snapshots.
  */
 import { imageRef, isGlanceId, packBytes, publicScope } from '@quarry/content';
-import type { ImageRef } from '@quarry/content';
-import { findPrivateBase, findPublicRawImage, openImageFile, type DownloadDeps } from '@quarry/download';
+import type { ImageKey, ImageRef } from '@quarry/content';
+import {
+  findPrivateBase,
+  findPublicRawImage,
+  openImageFile,
+  type DownloadDeps,
+  type SeederCalls,
+} from '@quarry/download';
 import type { PendingImage, Uploader } from '@quarry/gateway';
 import type { IngestBase } from '@quarry/image';
 import { isElsewhere, type NovaApi } from '@quarry/nova/host';
 import { isShelvedSnapshot, keepsBase } from '@quarry/pins';
 import { formatBytes, messageOf, unlessAborted, type Abortable, type Clock } from '@quarry/runtime';
 
-export interface SnapshotBaseDeps extends DownloadDeps {
+export interface SnapshotBaseDeps extends DownloadDeps, Pick<SeederCalls, 'reportUnsignedBase'> {
   /** Undefined if `nova.url` is not set. */
   readonly nova: Pick<NovaApi, 'show'> | undefined;
   /** Resolves to this host's name in Nova, as reported by the disk writer. */
@@ -93,20 +100,31 @@ async function lookUp(
   if (allowed.dedupScope === publicScope) return {};
 
   progress.waitingFor = 'the seeders';
+  const { imageBytes, hash, dedupScope } = allowed;
   const found = await findPrivateBase(deps, allowed, options);
   const secret = found?.record.secret;
-  if (!found || !secret) return { reason: `no connected host has a signed manifest of image ${ref}` };
+  if (!found || !secret) return await requestSignature(deps, { ref, imageBytes, hash });
   if (found.manifest.privateBase) return { reason: `image ${ref} itself borrows chunks from another image` };
   await using file = openImageFile(deps, found);
   const descriptorOf = await file.describe(undefined, options);
-  // A replica does not pin a base image of this size, so the borrowed chunks could be evicted from every host.
   const baseBytes = found.manifest.packs.reduce((sum, pack) => sum + packBytes(descriptorOf(pack)), 0);
-  if (!keepsBase(baseBytes, await deps.readReplicaCapacity()))
-    return {
-      reason: `image ${ref} (${formatBytes(baseBytes)}) exceeds half of this host's replica capacity. Raise cache.maxBytes`,
-    };
-  const { imageBytes, hash, dedupScope } = allowed;
-  return { base: { key: { ref, imageBytes, hash, dedupScope, secret }, manifest: found.manifest } };
+  const tooLarge = await checkSize(deps, ref, baseBytes);
+  return tooLarge ?? { base: { key: { ref, imageBytes, hash, dedupScope, secret }, manifest: found.manifest } };
+}
+
+async function requestSignature(deps: SnapshotBaseDeps, key: ImageKey): Promise<SnapshotBase> {
+  const tooLarge = await checkSize(deps, key.ref, key.imageBytes);
+  if (tooLarge) return tooLarge;
+  deps.reportUnsignedBase(key);
+  return { reason: `image ${key.ref} is not signed yet. A seeder was asked to sign it for later snapshots` };
+}
+
+/** A replica does not pin a very large base image, so the borrowed chunks could be evicted from every host. */
+async function checkSize(deps: SnapshotBaseDeps, ref: ImageRef, baseBytes: number): Promise<SnapshotBase | undefined> {
+  if (keepsBase(baseBytes, await deps.readReplicaCapacity())) return undefined;
+  return {
+    reason: `image ${ref} (${formatBytes(baseBytes)}) exceeds half of this host's replica capacity. Raise cache.maxBytes`,
+  };
 }
 
 function startDeadline(clock: Clock, minWaitMs: number, overdue: Uploader['overdue']): Abortable & Disposable {

@@ -12,7 +12,7 @@ import { createDownloadSpace, type DownloadSpaceDeps } from './download-space.ts
 import { findSnapshotBase, type SnapshotBase, type SnapshotBaseDeps } from './find-snapshot-base.ts';
 
 interface GatewayImagesDeps
-  extends Pick<SnapshotBaseDeps, 'nova' | 'findNovaHost' | 'readReplicaCapacity'>,
+  extends Pick<SnapshotBaseDeps, 'nova' | 'findNovaHost' | 'readReplicaCapacity' | 'reportUnsignedBase'>,
     Omit<DownloadDeps, 'compute'>,
     IngestDeps,
     Omit<DownloadSpaceDeps, 'clock'> {

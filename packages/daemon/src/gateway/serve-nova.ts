@@ -57,6 +57,7 @@ export function serveNova(
           images.cacheBudget.noteUpload();
           swarm.reportUpload(ref);
         },
+        reportUnsignedBase: swarm.reportUnsignedBase,
         noteCaller: cluster.swarm.noteCaller,
         onRequested(image) {
           images.labels.note(image.ref, image);

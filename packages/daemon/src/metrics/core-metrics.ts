@@ -209,7 +209,7 @@ export const coreMetrics = {
   ),
   quarry_gateway_first_byte_seconds: histogram('Time to first byte for image downloads through the gateway.', 'served'),
   quarry_gateway_read_problems_total: counter(
-    'Image downloads that had a problem, by how they were served and by the first error code or the reason for falling back to Glance.',
+    'Image downloads that had a problem, by how they were served (quarry, passed, prepared, interrupted) and by the first error code or the reason for falling back to Glance. The reason SWARM_CACHE_MISS is not a fault.',
     'served',
     'reason',
   ),

@@ -53,6 +53,7 @@ async function start() {
   const overdue = Promise.withResolvers<Awaited<Uploader['overdue']>>();
   const uploader = { caller: { headers: { 'x-auth-token': 'token' } }, findAllowed, overdue: overdue.promise };
   const readReplicaCapacity = vi.fn(async () => 2 ** 30);
+  const reportUnsignedBase = vi.fn();
   const upload = new AbortController();
   const find = (changes: Partial<PendingImage> = {}, { hasNova = true, minWaitMs = MIN_WAIT_MS } = {}) => {
     const deps = {
@@ -62,6 +63,7 @@ async function start() {
       nova: hasNova ? { show } : undefined,
       findNovaHost: async () => 'this-host',
       readReplicaCapacity,
+      reportUnsignedBase,
     };
     const image = { ref: imageRef('snapshot'), dedupScope: TENANT_SCOPE, name: 'web-shelved', instance: 'web' };
     const options = { minWaitMs, signal: upload.signal };
@@ -82,6 +84,7 @@ async function start() {
     upload,
     find,
     readReplicaCapacity,
+    reportUnsignedBase,
   };
 }
 
@@ -166,16 +169,28 @@ test.for<[string, string, (site: Site) => unknown]>([
   ['the Nova API fails', 'the Nova API failed: HTTP 503', ({ show }) => show.mockRejectedValue(failure)],
   ['Glance refuses the image', 'not available', ({ findAllowed }) => findAllowed.mockResolvedValue(undefined)],
   ['Glance fails', 'Glance failed: HTTP 503', ({ findAllowed }) => findAllowed.mockRejectedValue(failure)],
-  ['the image is not signed', 'signed manifest', ({ seeder }) => seeder.catalog.removeRecords(GOLDEN)],
-  [
-    'the image has changed its owner since it was signed',
-    'signed manifest',
-    ({ findAllowed, allowed }) => findAllowed.mockResolvedValue({ ...allowed, dedupScope: TENANT_SCOPE }),
-  ],
 ])('returns only a reason if %s', async ([, reason, arrange]) => {
   const site = await start();
   await arrange(site);
   expect(await site.find({ baseImage: GOLDEN })).toEqual({ reason: expect.stringContaining(reason) });
+  expect(site.host.clock.pending).toBe(0);
+  await site.seeder.catalog.removeRecords(GOLDEN);
+  await site.find({ baseImage: GOLDEN });
+  expect(site.reportUnsignedBase).not.toHaveBeenCalled();
+});
+
+test.for<[string, (site: Site) => unknown]>([
+  ['is not signed', ({ seeder }) => seeder.catalog.removeRecords(GOLDEN)],
+  [
+    'has changed its owner since it was signed',
+    ({ findAllowed, allowed }) => findAllowed.mockResolvedValue({ ...allowed, dedupScope: TENANT_SCOPE }),
+  ],
+])('asks a seeder to sign an authorized base image that %s', async ([, arrange]) => {
+  const site = await start();
+  await arrange(site);
+  expect(await site.find({ baseImage: OTHER })).toEqual({ reason: expect.stringContaining('not signed yet') });
+  const { ref, imageBytes, hash } = site.allowed;
+  expect(site.reportUnsignedBase.mock.calls).toEqual([[{ ref, imageBytes, hash }]]);
   expect(site.host.clock.pending).toBe(0);
 });
 

@@ -68,6 +68,7 @@ function service(
       growHeap: () => {},
       noteCaller() {},
       reportUpload: () => {},
+      reportUnsignedBase: () => {},
     },
     { stallMs: 30_000 },
   );

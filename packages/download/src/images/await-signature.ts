@@ -1,10 +1,14 @@
+/**
+ * Polls the seeders until one has signed an image. The seeder decides whether a download waits at all (`decideMiss`).
+ * The host stops waiting on its own only if the seeder makes no progress or the client's token is about to expire.
+ */
 import type { ImageKey, PeerId, SignatureWait } from '@quarry/content';
 import { SwarmError } from '@quarry/network/messages';
 import { errorCode, formatDuration, messageOf } from '@quarry/runtime';
 import type { Abortable, Clock } from '@quarry/runtime';
-import { decideWait } from './decide-wait.ts';
 import type { SeederCalls } from './images-port.ts';
 import { firstProgress, nextProgress, type SeederProgress } from './seeder-progress.ts';
+import type { SignRequest } from './sign-messages.ts';
 
 export interface AwaitSignatureDeps extends Pick<SeederCalls, 'seedersFor' | 'askSeeder'> {
   readonly clock: Clock;
@@ -12,12 +16,16 @@ export interface AwaitSignatureDeps extends Pick<SeederCalls, 'seedersFor' | 'as
   readonly nameOf: (peer: PeerId) => string;
 }
 
-/** The reason why a host stopped waiting for a seeder. If `isFinal` is set, the host does not try the next seeder. */
+/** The reason why a host stopped waiting for a seeder. */
 interface StopReason {
   readonly reason: string;
   /** A `SeederObstacle`. */
   readonly obstacle: string | undefined;
-  readonly isFinal?: boolean;
+}
+
+interface Wait extends SignatureWait {
+  /** Returns the fields that describe the waiting download in an `await` request. */
+  readonly describeDownload?: () => Pick<SignRequest, 'canReadOrigin' | 'prepareWithinMs'>;
 }
 
 /**
@@ -26,33 +34,38 @@ interface StopReason {
  */
 const FIRST_PAUSE_MS = 100;
 const MAX_PAUSE_MS = 2000;
-/** How long a host measures the seeder's throughput before deciding whether to keep waiting. */
-const MEASURE_MS = 5000;
 /**
  * Maximum number of probes sent to a failing Glance store. After that, the client receives Glance's error, as it would
  * without Quarry.
  */
 const MAX_PROBES = 10;
+/** Stands for an unlimited wait in a request. */
+const MAX_REPORTED_MS = 2 ** 31;
 
 /** See `Swarm.awaitSignature`. All hosts try the seeders in the same order, so only one seeder reads the image. */
 export async function awaitSignature(deps: AwaitSignatureDeps, key: ImageKey, options: SignatureWait): Promise<void> {
   if (!options.client) return await awaitSeeders(deps, key, options);
   await options.client.wait((ofClient) => {
     const signal = options.signal ? AbortSignal.any([options.signal, ofClient.signal]) : ofClient.signal;
-    return awaitSeeders(deps, key, { ...options, signal });
+    const describeDownload = () => ({
+      canReadOrigin: true,
+      prepareWithinMs: options.awaitsRawImage ? Math.floor(Math.min(MAX_REPORTED_MS, ofClient.leftMs())) : undefined,
+    });
+    return awaitSeeders(deps, key, { ...options, describeDownload, signal });
   });
 }
 
-async function awaitSeeders(deps: AwaitSignatureDeps, key: ImageKey, options: SignatureWait): Promise<void> {
+async function awaitSeeders(deps: AwaitSignatureDeps, key: ImageKey, options: Wait): Promise<void> {
   const reasons: string[] = [];
   let obstacle: string | undefined = 'silent';
   for (const seeder of deps.seedersFor(key.ref)) {
     const name = deps.nameOf(seeder);
     const stopReason = await awaitSeeder(deps, seeder, key, options);
     if (!stopReason) return;
+    if (stopReason.obstacle === 'not-cached') throw new SwarmError('SWARM_CACHE_MISS', stopReason.reason);
     reasons.push(`seeder ${name}: ${stopReason.reason}`);
     if (obstacle === 'silent') obstacle = stopReason.obstacle;
-    if (stopReason.isFinal) break;
+    if (stopReason.obstacle === 'busy') break; // the seeder has found that Glance is faster
   }
   const reason = reasons.join('; ') || 'no seeder is connected';
   throw new SwarmError('SWARM_NOT_SIGNED', `no seeder has signed image ${key.ref} (${reason})`, {
@@ -66,9 +79,9 @@ async function awaitSeeder(
   { clock, seedersFor, askSeeder }: AwaitSignatureDeps,
   seeder: PeerId,
   key: ImageKey,
-  options: SignatureWait,
+  options: Wait,
 ): Promise<StopReason | undefined> {
-  const { signal, stallMs, awaitsRawImage = false, isPrefetch } = options;
+  const { signal, stallMs, awaitsRawImage = false, isPrefetch, describeDownload } = options;
   const ended = new AbortController();
   const isStoreSilent = watchStore(clock, options, ended);
   let progress = firstProgress(clock.now());
@@ -79,7 +92,8 @@ async function awaitSeeder(
     for (let pauseMs = FIRST_PAUSE_MS; !stopReason; pauseMs = Math.min(MAX_PAUSE_MS, 2 * pauseMs)) {
       let reason = `no progress for ${formatDuration(stallMs)}`;
       try {
-        const answer = await askSeeder(seeder, { kind, key, ...(isPrefetch && { isPrefetch }) }, { signal });
+        const download = kind === 'await' && describeDownload?.();
+        const answer = await askSeeder(seeder, { kind, key, isPrefetch, ...download }, { signal });
         if (answer.state === 'signed' && awaitsRawImage && kind !== 'follow') {
           kind = 'follow';
           progress = { ...progress, movedAtMs: clock.now() };
@@ -92,9 +106,7 @@ async function awaitSeeder(
         if (answer.state === 'gone') return { reason: answer.reason, obstacle: 'unknown-image' };
         if (answer.state === 'refused') return { reason: answer.reason, obstacle: answer.obstacle };
         hasWaited ||= kind !== 'follow';
-        const wasMeasured = progress.workedMs >= MEASURE_MS;
         progress = nextProgress(progress, answer, clock.now());
-        if (!wasMeasured && progress.workedMs >= MEASURE_MS) stopReason = compareWithOrigin(progress, key, options);
       } catch (error) {
         // Keep polling: a single failed call to a busy seeder must not make all hosts fall back to the origin.
         signal?.throwIfAborted();
@@ -114,20 +126,6 @@ async function awaitSeeder(
       kind !== 'follow' && (stopReason !== undefined || errorCode(signal?.reason) === 'SWARM_NOT_SIGNED');
     if (isLeaving) askSeeder(seeder, { kind: 'leave', key }, {}).catch(() => {}); // the wait expires if polling stops
   }
-}
-
-function compareWithOrigin(
-  { answer, bytesPerSecond: seederBytesPerSecond }: SeederProgress,
-  { imageBytes }: ImageKey,
-  { client, limitBytesPerSecond = Infinity }: SignatureWait,
-): StopReason | undefined {
-  if (!client || decideWait({ ...answer, imageBytes, seederBytesPerSecond, limitBytesPerSecond }) === 'wait') return;
-  const waitMs = (1000 * (answer?.aheadBytes ?? 0)) / seederBytesPerSecond;
-  return {
-    reason: `the estimated wait is ${formatDuration(waitMs)}, so Glance is faster`,
-    obstacle: 'busy',
-    isFinal: true,
-  };
 }
 
 /**

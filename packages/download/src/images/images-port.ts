@@ -74,6 +74,8 @@ export interface SeederCalls extends Pick<Swarm, 'awaitSignature' | 'reportNoSou
    * few seconds.
    */
   readonly reportUpload: (ref: ImageRef) => void;
+  /** Asks a seeder to sign the private base image of a snapshot in the background. Does not wait for the response. */
+  readonly reportUnsignedBase: (key: ImageKey) => void;
   /** Requests a record's manifest from one host. Returns undefined if the host does not provide it. */
   requestManifest(peer: PeerId, record: ImageRecord, abortOptions: Abortable): Promise<Manifest | undefined>;
   /** Like `requestManifest`, but for a pack descriptor. A private pack requires its secret. */

@@ -37,11 +37,6 @@ const REPORT_CHECK_MS = 5000;
  * limits do not bound the number of checks.
  */
 const MAX_PENDING_CHECKS = 8 * MAX_TOKEN_CHECKS;
-/**
- * How long a download counts as waiting after its last poll. Downloads that gave up still count, because they now use
- * the Glance store's link.
- */
-const WAITING = { keepMs: 60_000, maxWeight: 4096 };
 const NOTHING = new Uint8Array();
 /** Minimum interval between reports that a manifest has no source. */
 const REPORT_EVERY_MS = 2000;
@@ -133,6 +128,10 @@ export function createSeederCalls(
       if (key && first) askSeeder(first, { kind: 'refill', key, isPrefetch }, { signal: closing }).catch(logFailure);
       report(image.ref, { noSource: record });
     },
+    reportUnsignedBase(key) {
+      const [first] = seedersFor(key.ref);
+      if (first) askSeeder(first, { kind: 'base', key }, { signal: closing }).catch(logFailure);
+    },
     reportUpload: (ref) => report(ref, { upload: ref }),
     requestManifest: (peer, record, options) =>
       requestBlob(peer, manifestBlob(record, topicsOf(record)[0] ?? '', network.peerId), options),
@@ -205,7 +204,6 @@ export function serveSeederCalls(
     return false;
   };
 
-  const waiters = createExpiringMap<string, true>(context.clock, WAITING);
   const answerSign = async (sign: SignRequest, peer: PeerId, { signal }: Abortable): Promise<Uint8Array> => {
     const hasSignedContent = (): Promise<boolean> => provesSignedContent(sign, peer);
     const answer = await handlers.onSignRequest(sign, { peer, signal, hasSignedContent });
@@ -217,10 +215,7 @@ export function serveSeederCalls(
       .replaceAll(/\p{Cc}/gu, ' ')
       .slice(0, MAX_REASON_LENGTH)
       .toWellFormed();
-    const isWaiting = answer.state === 'working' && sign.kind === 'await';
-    if (isWaiting) waiters.set(`${peer} ${sign.key.ref}`, true);
-    const waitingDownloads = isWaiting ? waiters.values().length : undefined;
-    return signAnswer.encode({ ...answer, reason, secret, waitingDownloads });
+    return signAnswer.encode({ ...answer, reason, secret });
   };
 
   const stop = network.handle(
@@ -236,7 +231,6 @@ export function serveSeederCalls(
     },
   );
   return () => {
-    waiters.clear();
     stop();
     checks.clear();
   };

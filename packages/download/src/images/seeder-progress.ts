@@ -11,34 +11,16 @@ export interface SeederProgress {
    * estimate changes with each retry.
    */
   readonly minAheadBytes: number;
-  /** Total time that the seeder has been working. `bytesPerSecond` is its peak throughput between two responses. */
-  readonly workedMs: number;
-  readonly bytesPerSecond: number;
 }
 
-/** Minimum sampling interval. `workedBytes` grows in steps, so a shorter interval would overestimate the throughput. */
-const MIN_SAMPLE_MS = 1000;
-
 export function firstProgress(nowMs: number): SeederProgress {
-  return {
-    answer: undefined,
-    answeredAtMs: nowMs,
-    movedAtMs: nowMs,
-    minAheadBytes: Infinity,
-    workedMs: 0,
-    bytesPerSecond: 0,
-  };
+  return { answer: undefined, answeredAtMs: nowMs, movedAtMs: nowMs, minAheadBytes: Infinity };
 }
 
 export function nextProgress(before: SeederProgress, answer: SignAnswer, nowMs: number): SeederProgress {
   const movedAtMs = hasMoved(before, answer) ? nowMs : before.movedAtMs;
   const minAheadBytes = answer.awaitsStore ? Math.min(before.minAheadBytes, answer.aheadBytes ?? Infinity) : Infinity;
-  const next = { ...before, answer, answeredAtMs: nowMs, movedAtMs, minAheadBytes };
-  const bytes = answer.workedBytes - (before.answer ?? answer).workedBytes;
-  if (bytes <= 0 || answer.aheadBytes === undefined) return next;
-  const elapsedMs = nowMs - before.answeredAtMs;
-  const bytesPerSecond = Math.max(before.bytesPerSecond, (1000 * bytes) / Math.max(MIN_SAMPLE_MS, elapsedMs));
-  return { ...next, workedMs: before.workedMs + elapsedMs, bytesPerSecond };
+  return { answer, answeredAtMs: nowMs, movedAtMs, minAheadBytes };
 }
 
 /** Whether the seeder has made progress. While it waits for the Glance store, work on other images does not count. */

@@ -27,8 +27,10 @@ export interface SignRequest {
    * - `adopt`: another seeder has signed the image.
    * - `replica`: a host will store a replica of this shelved snapshot. The seeder fetches the chunks and retains them
    *   until a host has them.
+   * - `base`: an instance of this private image is being shelved. The seeder signs the image in the background, so that
+   *   later snapshots can borrow from it.
    */
-  readonly kind: 'await' | 'offer' | 'follow' | 'deleted' | 'leave' | 'refill' | 'adopt' | 'replica';
+  readonly kind: 'await' | 'offer' | 'follow' | 'deleted' | 'leave' | 'refill' | 'adopt' | 'replica' | 'base';
   readonly key: ImageKey;
   /**
    * The host's own record of the image or its raw image. In a `follow` request, it only selects the content that
@@ -47,6 +49,13 @@ export interface SignRequest {
    * background read.
    */
   readonly isPrefetch?: boolean | undefined;
+  /** In an `await` request: the host can read the image from Glance itself, so the seeder decides whether it waits. */
+  readonly canReadOrigin?: boolean | undefined;
+  /**
+   * With `canReadOrigin`: the download is an unshelve whose disk the host can prepare, provided that the image is
+   * signed within this time.
+   */
+  readonly prepareWithinMs?: number | undefined;
 }
 
 export interface SignAnswer {
@@ -80,8 +89,6 @@ export interface SignAnswer {
    * ahead of it in the queue.
    */
   readonly awaitsStore?: boolean | undefined;
-  /** If `state` is `working`: the number of downloads that recently waited for this seeder, including this one. */
-  readonly waitingDownloads?: number | undefined;
   /** The image's secret. Sent only to a host that offered the manifest that the seeder signed. */
   readonly secret?: Uint8Array | undefined;
 }
@@ -101,12 +108,14 @@ export interface SecretRequest {
 const key = pb.mapped<ImageKey, Uint8Array>(pb.bytes(512), { encode: encodeImageKey, decode: decodeImageKey });
 
 const signRequest = pb.message<SignRequest>('SignRequest', {
-  kind: [1, pb.oneOf(['await', 'offer', 'follow', 'deleted', 'leave', 'refill', 'adopt', 'replica'])],
+  kind: [1, pb.oneOf(['await', 'offer', 'follow', 'deleted', 'leave', 'refill', 'adopt', 'replica', 'base'])],
   key: [2, key],
   offer: [3, pb.optional(signedRecord)],
   proof: [4, pb.optional(pb.bytes(limits.digestBytes))],
   wasReadInBackground: [5, pb.optional(pb.bool)],
   isPrefetch: [6, pb.optional(pb.bool)],
+  canReadOrigin: [7, pb.optional(pb.bool)],
+  prepareWithinMs: [8, pb.optional(pb.uint())],
 });
 
 const token = pb.optional(pb.text(MAX_TOKEN_BYTES, /^[ -~]*$/));
@@ -121,7 +130,6 @@ export const signAnswer: Message<SignAnswer> = pb.message<SignAnswer>('SignAnswe
   aheadBytes: [5, pb.optional(pb.uint())],
   storeBytes: [6, pb.optional(pb.uint())],
   awaitsStore: [7, pb.optional(pb.bool)],
-  waitingDownloads: [8, pb.optional(pb.uint())],
   obstacle: [9, pb.optional(pb.text(32))],
   isQueued: [10, pb.optional(pb.bool)],
 });

@@ -4,7 +4,7 @@ import { CodedError, errorCode, setRecent, type Abortable } from '@quarry/runtim
 import { downloadKey, type Exchange, type HandlerDeps } from '../exchange.ts';
 import { withUserTokenFallback } from '../glance/user-token-fallback.ts';
 import { endToEndHeaders } from '../headers.ts';
-import { tokenExpires } from '../token-expiry.ts';
+import { findTokenDeadline, tokenExpires } from '../token-expiry.ts';
 
 /** Maximum size of `endedWaits`, which records the downloads that gave up waiting for a seeder. */
 const MAX_ENDED_WAITS = 1024;
@@ -27,16 +27,17 @@ export function downloadClientOf(deps: HandlerDeps, exchange: Exchange, ref: Ima
       if (key !== undefined && endedWaits.has(key)) throw endedWaits.get(key);
       const ending = new AbortController();
       const signal = AbortSignal.any([exchange.signal, ending.signal]);
-      tokenExpires(deps, exchange.request.rawHeaders, { signal, assumedLifetimeMs: ASSUMED_LIFETIME_MS }).then(
+      const expiry = { signal, assumedLifetimeMs: ASSUMED_LIFETIME_MS };
+      tokenExpires(deps, exchange.request.rawHeaders, expiry).then(
         () => ending.abort(notSigned("the client's token is about to expire")),
         () => {}, // the wait finished before the token expired
       );
       try {
-        await work({ signal });
+        await work({ signal, leftMs: estimateTimeLeft(deps, exchange, expiry) });
       } catch (error) {
         // If Nova or a proxy times out, Nova retries with the same request ID. The retry must not wait again.
         if (exchange.signal.aborted) remember(notSigned('the client stopped waiting'));
-        else if (errorCode(error) === 'SWARM_NOT_SIGNED') remember(error);
+        else if (['SWARM_NOT_SIGNED', 'SWARM_CACHE_MISS'].includes(errorCode(error) ?? '')) remember(error);
         throw error;
       } finally {
         ending.abort(new Error('the wait has ended'));
@@ -48,6 +49,27 @@ export function downloadClientOf(deps: HandlerDeps, exchange: Exchange, ref: Ima
         deps.logger.debug('the Glance store is not responding', { image: ref, error });
         return false;
       }),
+  };
+}
+
+/**
+ * The returned function asks Keystone on its first call, because most waits do not need the result. Until Keystone
+ * responds, it assumes `assumedLifetimeMs`.
+ */
+function estimateTimeLeft(
+  deps: HandlerDeps,
+  { request }: Exchange,
+  options: Abortable & { readonly assumedLifetimeMs: number },
+): () => number {
+  let deadlineMs: number | undefined;
+  return () => {
+    if (deadlineMs === undefined)
+      findTokenDeadline(deps, request.rawHeaders, options).then(
+        (atMs) => (deadlineMs = atMs),
+        () => {}, // the wait has ended
+      );
+    deadlineMs ??= deps.clock.now() + options.assumedLifetimeMs;
+    return Math.max(0, deadlineMs - deps.clock.now());
   };
 }
 

@@ -96,7 +96,7 @@ export async function awaitRawImage(
 ): Promise<FoundManifest> {
   const found = await searchInTime(deps, () => findRawImage(deps, image, { searchMs: 0, signal }));
   if (found) return found;
-  const wait = { client, stallMs: STEPS_PER_STALL * deps.planMs, limitBytesPerSecond: deps.originLimit?.(), signal };
+  const wait = { client, stallMs: STEPS_PER_STALL * deps.planMs, signal };
   let report: SignatureReport | undefined;
   const rawImage = await findRawImageWhenSigned(deps, image, { ...wait, onSigned: (signed) => void (report = signed) });
   if (rawImage) return rawImage;

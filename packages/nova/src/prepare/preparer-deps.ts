@@ -29,8 +29,6 @@ export type PreparerDeps = ImageFileDeps &
     readonly isPrefetchedWithoutRawImage: (image: ImageRef, rawImage: Manifest) => Promise<boolean>;
     readonly observer: PreparerObserver;
     readonly settings: PreparerSettings;
-    /** The rate limit for reads from Glance, in bytes per second. Unlimited by default. */
-    readonly originLimit?: () => number;
     /** The timeout for each step of a plan. See `planMsFor`. */
     readonly planMs: number;
   };

@@ -34,6 +34,8 @@ export const FIXES = {
     'Run "quarry doctor" on the seeder. The seeder requires qemu-img, seeder.rawImages = true, and correct values for origin.url and origin.caFile.',
   'seeder-refused':
     'Run "quarry watch --stage skipped" on the seeder, and check the seeder\'s rules, cache.maxBytes and log.',
+  'not-cached':
+    'No action needed. To speed up a planned unshelve of old snapshots, prefetch them first (docs/planning.md).',
   'not-ready':
     'Run "quarry status" on a seeder to see which snapshots and base images are missing from the hosts, and how to fix that.',
   network: 'Run "quarry doctor" on this host, and check that the other hosts and Glance are working.',
@@ -82,6 +84,7 @@ const BY_CODE: readonly (readonly [RegExp, Kind])[] = [
   [/^(IMAGE_NO_SPACE|WRITER_DISK_FULL|ENOSPC|EIO|CACHE_\w+)$/, ['host-disk', 'if-repeated']],
   [/^GATEWAY_THROTTLED$/, ['glance-limit', 'if-repeated']],
   [/^EACCES$/, ['instances-path']],
+  [/^SWARM_CACHE_MISS$/, ['not-cached']],
   [/^(IMAGE_CHUNKS_ABSENT|IMAGE_UNKNOWN_LAYOUT|SWARM_NO_SOURCE)$/, ['not-ready']],
   [/^(IMAGE_STALLED|SWARM_PARTITIONED|GATEWAY_GLANCE_UNREACHABLE)$/, ['network']],
 ];

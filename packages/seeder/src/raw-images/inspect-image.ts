@@ -26,6 +26,10 @@ const CHECKS: Readonly<Record<string, readonly Check[]>> = {
   vhdx: [checkVhdx],
 };
 
+export function isConvertible(format: string): boolean {
+  return Object.hasOwn(CHECKS, format);
+}
+
 export function refusal(reason: string): SeederError {
   return new SeederError('SEEDER_IMAGE_REFUSED', reason);
 }

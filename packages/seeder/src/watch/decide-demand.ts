@@ -3,12 +3,14 @@ import { isPrivate, type WatchedImage } from '../watch-state.ts';
 import type { Wait } from './waiters.ts';
 
 export interface DemandFacts {
-  readonly image: Pick<WatchedImage, 'dedupScope' | 'isRequested' | 'isAwaited'>;
+  readonly image: Pick<WatchedImage, 'dedupScope' | 'isRequested' | 'isAwaited' | 'needsBackgroundRead'>;
   readonly wait: Wait;
   /** Whether the Glance store has already sent part of the image. */
   readonly hasStarted: boolean;
-  /** Whether `watch.hours` allows a read now, and no seeder has already read the image in the background. */
-  readonly mayRead: boolean;
+  /** Whether `watch.hours` allows a read now. */
+  readonly isWithinHours: boolean;
+  /** Whether a seeder had already read the image in the background when this attempt started. */
+  readonly wasRead: boolean;
   /** Whether the image has offers, and the current attempt will try all of them before reading the Glance store. */
   readonly triesAllOffers: boolean;
   /** Whether the image is read in the background only once a host has capacity for a replica. */
@@ -17,21 +19,17 @@ export interface DemandFacts {
 
 /**
  * Returns the current demand for an image, which determines whether the seeder reads it from the Glance store and
- * whether it can evict other chunks. A private image is read either for a waiting host, or once in the background.
+ * whether it can evict other chunks. A private image is read either for a waiting host or in the background.
  */
-export function decideDemand({
-  image,
-  wait,
-  hasStarted,
-  mayRead,
-  triesAllOffers,
-  needsReplicaHost,
-}: DemandFacts): Demand {
+export function decideDemand(facts: DemandFacts): Demand {
+  const { image, wait, hasStarted, isWithinHours, wasRead, triesAllOffers, needsReplicaHost } = facts;
   if (!isPrivate(image) || wait === 'chunks') return 'kept';
   // Finish a started read even if the waiting host has disappeared without sending `leave`. Such a host has not fallen
   // back to the Glance store, so its user will retry and need the image.
   if (wait === 'signature' || (hasStarted && image.isAwaited)) return 'awaited';
-  if (wait === 'ended' || !(mayRead || hasStarted)) return 'none';
+  if (!isWithinHours && !hasStarted) return 'none';
+  if (image.needsBackgroundRead) return 'awaited';
+  if (wait === 'ended' || (wasRead && !hasStarted)) return 'none';
   if (wait === 'replica') return 'kept';
   return needsReplicaHost || (image.isRequested && !triesAllOffers) ? 'none' : 'speculative';
 }

@@ -1,13 +1,16 @@
-import type { ImageRef } from '@quarry/content';
 import type { SignAnswer } from '@quarry/download';
-import type { SignProgress } from '../signing/signing-port.ts';
+import type { Clock } from '@quarry/runtime';
+import { followsBase } from '../fair-share.ts';
+import type { Signing, SignProgress } from '../signing/signing-port.ts';
 import type { WatchedImage } from '../watch-state.ts';
+import type { WatchTable } from '../watch-table.ts';
+import type { SeedQueue } from './seed-queue.ts';
 
-interface QueueFacts {
-  readonly queued: ReadonlyMap<ImageRef, WatchedImage>;
-  readonly running: ReadonlyMap<ImageRef, Readonly<SignProgress>>;
-  /** The current `Clock.now` time. */
-  readonly nowMs: number;
+export interface WaitDeps {
+  readonly table: Pick<WatchTable, 'queued'>;
+  readonly queue: Pick<SeedQueue, 'isReading' | 'offers' | 'waiters'>;
+  readonly signing: Pick<Signing, 'running' | 'workedBytes'>;
+  readonly clock: Pick<Clock, 'now'>;
 }
 
 /** The seeder reports that it is waiting for the Glance store after receiving no data for this long. */
@@ -15,12 +18,16 @@ const STORE_SILENCE_MS = 2000;
 
 /**
  * Estimates the work remaining before a queued image is signed, assuming that the images in progress share the seeder's
- * throughput equally.
+ * throughput equally. There is no estimate while the image waits for an offer or for another seeder.
  */
 export function describeWait(
+  { table: { queued }, queue, signing: { running }, clock }: WaitDeps,
   image: WatchedImage,
-  { queued, running, nowMs }: QueueFacts,
-): Pick<SignAnswer, 'aheadBytes' | 'storeBytes' | 'awaitsStore'> {
+): Pick<SignAnswer, 'isQueued' | 'aheadBytes' | 'storeBytes' | 'awaitsStore'> {
+  const awaitsOtherSeeder = followsBase(image, image.baseImage && queued.get(image.baseImage)) && running.size === 0;
+  if (!queue.isReading(image.ref) && (awaitsOtherSeeder || queue.offers.isExpected(image))) return { isQueued: true };
+
+  const nowMs = clock.now();
   const isSilent = ({ storeRequestAtMs = nowMs }: SignProgress): boolean =>
     nowMs - storeRequestAtMs >= STORE_SILENCE_MS;
   const runningBytes = (maxBytes: number): number =>

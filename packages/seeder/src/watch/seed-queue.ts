@@ -84,16 +84,21 @@ export function createSeedQueue(
         image: table.find(ref) ?? image,
         wait: waiters.find(ref),
         hasStarted: (signing.running.get(ref)?.storeBytes ?? 0) > 0,
-        mayRead: mayRead() && !wasReadInBackground(image),
+        isWithinHours: mayRead(),
+        wasRead: wasReadInBackground(image),
         triesAllOffers: tried.length > 0 && tried === offers.find(ref),
         needsReplicaHost: deps.needsReplicaHost(image),
       });
+    const isInBackground = (): boolean => {
+      const { needsBackgroundRead, isAwaited } = table.find(ref) ?? image;
+      if (needsBackgroundRead) return !isAwaited;
+      return waiters.find(ref) === 'replica' || (demand() === 'speculative' && tried.length === 0);
+    };
     const onRead = (bytes: number): void => {
       read.doneBytes += bytes;
       readBytes += bytes;
       metrics.count('quarry_watch_read_bytes_total', bytes);
-      const isBackgroundRead = waiters.find(ref) === 'replica' || (demand() === 'speculative' && tried.length === 0);
-      if (!isBackgroundRead || !isPrivate(image)) return;
+      if (!isInBackground() || !isPrivate(image)) return;
       read.backgroundBytes += bytes;
       backgroundBytes += bytes;
       table.readInBackground(ref, bytes);

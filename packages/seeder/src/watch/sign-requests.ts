@@ -5,22 +5,25 @@
  * that Glance hides from the seeder, and an offer for an image that has no hash.
  */
 import { asImage, isGlanceId, isOfImage } from '@quarry/content';
-import type { ImageRef, OriginImage, PeerId } from '@quarry/content';
+import type { ImageKey, ImageRef, OriginImage, PeerId } from '@quarry/content';
 import type { SignAnswer, SignRequest } from '@quarry/download';
 import { createExpiringMap, type Abortable } from '@quarry/runtime';
-import { followsBase } from '../fair-share.ts';
-import { AWAITED_ATTEMPTS, hasWastedImageSize } from '../image-stage.ts';
-import type { Signing } from '../signing/signing-port.ts';
+import { AWAITED_ATTEMPTS, hasWastedImageSize, isPostponed } from '../image-stage.ts';
+import { createMissHistory, type MissHistory } from '../misses/miss-history.ts';
+import { isConvertible } from '../raw-images/inspect-image.ts';
 import type { RawImageBuilder, RawImageObstacle } from '../raw-images/raw-image-port.ts';
+import type { Signing } from '../signing/signing-port.ts';
 import { isPrivate, type WatchedImage } from '../watch-state.ts';
-import { createReplicaRequests } from './replica-requests.ts';
+import { createBackgroundReads } from './background-reads.ts';
+import { answerMiss, type CacheMissDeps } from './cache-misses.ts';
 import { describeWait } from './describe-wait.ts';
+import { createReplicaRequests } from './replica-requests.ts';
 import type { AttemptDeps } from './seed-attempt.ts';
 import type { SeedQueue } from './seed-queue.ts';
 import type { Need } from './served-images.ts';
 import { createImageLookup, NOT_IN_GLANCE, type Sender, type ShowDeps, type Verdict } from './show-image.ts';
 
-export interface SignRequestsDeps extends ShowDeps, Pick<AttemptDeps, 'onHandled'> {
+export interface SignRequestsDeps extends ShowDeps, Pick<AttemptDeps, 'onHandled'>, Pick<CacheMissDeps, 'originLimit'> {
   readonly queue: SeedQueue;
   readonly listed: ReadonlyMap<ImageRef, OriginImage>;
   readonly signing: Pick<Signing, 'workedBytes' | 'running' | 'lastStoreBytes'>;
@@ -31,14 +34,14 @@ export interface SignRequestsDeps extends ShowDeps, Pick<AttemptDeps, 'onHandled
 
 export type SignRequestHandler = (request: SignRequest, from: Sender) => Promise<SignAnswer>;
 
-const WORKING: Verdict = { state: 'working', reason: '' };
-const RAW_IMAGES_OFF: RawImageObstacle = { obstacle: 'no-raw-images', reason: 'seeder.rawImages is off' };
-/**
- * The seeder is waiting for an offer, a raw image or another seeder, none of which shows up as progress in
- * `workedBytes`.
- */
-const QUEUED: Verdict = { ...WORKING, isQueued: true };
+type UnsignedDeps = SignRequestsDeps & Pick<CacheMissDeps, 'history' | 'buildsRawImages' | 'readInBackground'>;
 
+const WORKING: Verdict = { state: 'working', reason: '' };
+/** The seeder is building the raw image, which does not show up as progress in `workedBytes`. */
+const BUILDING: Verdict = { ...WORKING, isQueued: true };
+const RAW_IMAGES_OFF: RawImageObstacle = { obstacle: 'no-raw-images', reason: 'seeder.rawImages is off' };
+
+/** What the seeder must still have of an image in order to respond that it is signed. */
 const NEEDS: Readonly<Record<Exclude<SignRequest['kind'], 'replica'>, Need>> = {
   follow: 'record',
   deleted: 'record',
@@ -46,6 +49,7 @@ const NEEDS: Readonly<Record<Exclude<SignRequest['kind'], 'replica'>, Need>> = {
   adopt: 'descriptors',
   await: 'rawImage',
   offer: 'rawImage',
+  base: 'rawImage',
   refill: 'chunks',
 };
 /**
@@ -56,13 +60,17 @@ const REFILLS = { keepMs: 600_000, maxWeight: 65_536 };
 
 /** `signal` cancels the requests to Glance. */
 export function createSignRequests(deps: SignRequestsDeps, { signal }: Abortable): SignRequestHandler {
-  const { table, queue, seedService, listed, clock } = deps;
-  const ask = createImageLookup(deps, { signal });
-  const handleReplicaRequest = createReplicaRequests(deps, { signal });
+  const { table, queue, seedService, signing, listed, clock } = deps;
+  const isUnsigned = (ref: ImageRef): boolean => (table.find(ref)?.stage ?? 'seeded') !== 'seeded';
+  const history: MissHistory = createMissHistory({ clock, isUnsigned }, { signal });
+  const readInBackground = createBackgroundReads(deps, { signal });
+  const unsignedDeps = { ...deps, history, readInBackground, buildsRawImages: deps.rawImageBuilder !== undefined };
+  const lookUp = createImageLookup(deps, { signal });
+  const answerReplica = createReplicaRequests({ ...deps, history }, { signal });
   const refilled = createExpiringMap<ImageRef, true>(clock, REFILLS);
   signal.addEventListener('abort', refilled.clear);
 
-  const checkSeeded = async (kind: keyof typeof NEEDS, ref: ImageRef): Promise<void> => {
+  const requeueIfLost = async (kind: keyof typeof NEEDS, ref: ImageRef): Promise<void> => {
     const need = kind === 'refill' && refilled.get(ref) ? 'record' : NEEDS[kind];
     if (await seedService.keep(ref, listed.get(ref), need)) return;
     if (need === 'chunks') refilled.set(ref, true);
@@ -77,30 +85,30 @@ export function createSignRequests(deps: SignRequestsDeps, { signal }: Abortable
     // Refuse an offer that was already tried, because the host would otherwise keep resending it every few seconds.
     if (kind === 'offer' && before?.stage === 'skipped' && queue.offers.wasTried(ref, from.peer))
       return { state: 'refused', reason: `the seeder could not use this offer, and ${before.reason}` };
+
+    // 1. Look up the image in Glance, unless it is already queued.
     const wasQueued = before?.stage === 'queued' && isOfImage(key)(before) && kind !== 'deleted';
-    const refusal = wasQueued ? undefined : await ask(request, from);
+    const refusal = wasQueued ? undefined : await lookUp(request, from);
     if (refusal) return refusal;
     if (request.wasReadInBackground) table.readInBackground(ref, key.imageBytes);
-    if (kind === 'replica') return await handleReplicaRequest(key);
-    if (table.find(ref)?.stage === 'seeded') await checkSeeded(kind, ref);
+    if (kind === 'replica') return await answerReplica(key);
+
+    // 2. Requeue the image if the seeder has lost what this request needs, or is due to retry a failed read.
+    if (table.find(ref)?.stage === 'seeded') await requeueIfLost(kind, ref);
     if (['await', 'refill', 'offer', 'adopt'].includes(kind)) table.retryForHost(ref, clock.wallMs());
 
-    const known = table.find(ref);
-    // Do not respond with `gone` based on the table alone, because the host would delete its chunks. Glance is queried
-    // again in a few seconds.
-    if (!known || !isOfImage(key)(known)) return WORKING;
-    if (known.stage === 'seeded') return awaitsRawImage(deps, request) ? QUEUED : signedVerdict(deps, request);
-    const hasChanged = noteRequest(deps, request, known, from.peer);
-    const image = table.queued.get(ref);
-    if (!image && hasWastedImageSize(known)) return { state: 'refused', reason: known.reason, obstacle: 'read-failed' };
-    if (!image) return { state: 'refused', reason: known.reason, obstacle: listed.has(ref) ? undefined : 'image' };
-    if (hasChanged || !wasQueued) queue.start();
-    return queuedVerdict(deps, image, from.peer);
+    // 3. Respond. Never respond with `gone` based on the table alone, because the host would delete its chunks. Glance
+    //    is queried again in a few seconds.
+    const image = table.find(ref);
+    if (!image || !isOfImage(key)(image)) return WORKING;
+    if (image.stage === 'seeded') return signedVerdict(deps, request);
+    const verdict = answerUnsigned(unsignedDeps, request, image, from.peer);
+    if (!wasQueued) queue.start();
+    return verdict;
   };
 
   return async (request, from) => {
     const verdict = await decide(request, from);
-    const { signing } = deps;
     // An image that is waiting for a limit also blocks the images queued behind it.
     const isQueued = verdict.isQueued === true || signing.running.values().some((progress) => progress.isQueued);
     return {
@@ -111,55 +119,63 @@ export function createSignRequests(deps: SignRequestsDeps, { signal }: Abortable
   };
 }
 
-/**
- * Whether to delay the `signed` response for the raw image. A host retains the chunks of its offer only until the offer
- * is signed, and building the raw image may still need the qcow2 tables in those chunks.
- */
-function awaitsRawImage({ rawImageBuilder }: SignRequestsDeps, { kind, key }: SignRequest): boolean {
-  if (kind === 'offer') return rawImageBuilder?.needsHosts(key.ref) === true;
-  return kind === 'follow' && rawImageBuilder?.isBuilding(key.ref) === true;
-}
-
 function signedVerdict({ signing, rawImageBuilder }: SignRequestsDeps, { kind, key: { ref } }: SignRequest): Verdict {
+  // A host retains the chunks of its offer only until the offer is signed, and building the raw image may still need
+  // the qcow2 tables in those chunks.
+  if (kind === 'offer' && rawImageBuilder?.needsHosts(ref)) return BUILDING;
   const signed: Verdict = { state: 'signed', reason: '', storeBytes: signing.lastStoreBytes.get(ref) };
   if (kind !== 'follow') return signed;
+  if (rawImageBuilder?.isBuilding(ref)) return BUILDING;
   return { ...signed, ...(rawImageBuilder ? rawImageBuilder.findObstacle(ref) : RAW_IMAGES_OFF) };
 }
 
-/** Returns whether the queue may have changed. */
-function noteRequest(deps: SignRequestsDeps, request: SignRequest, image: WatchedImage, peer: PeerId): boolean {
-  const { table, onHandled } = deps;
-  const { offers, waiters } = deps.queue;
+function answerUnsigned(deps: UnsignedDeps, request: SignRequest, image: WatchedImage, peer: PeerId): Verdict {
+  const { table, queue } = deps;
   const { kind, key, offer } = request;
   const { ref } = key;
+  const isQueued = image.stage === 'queued';
+  const leave = (): void => noteDirectDownload(deps, key, image, peer);
+
+  const isMiss = kind === 'await' && request.canReadOrigin && (isQueued || isPostponed(image));
+  const verdict = isMiss && answerMiss({ ...deps, leave }, request, image, peer);
+  if (verdict) return verdict;
+
+  let isNew = false;
   if (kind === 'await' || kind === 'refill') {
-    const isNew = table.request(ref, 'await');
+    isNew = table.request(ref, 'await');
     const wait = { needsChunks: kind === 'refill' && isPrivate(image), isPrefetch: request.isPrefetch === true };
-    if (table.queued.has(ref)) waiters.poll(ref, peer, wait);
-    return isNew;
-  }
-  if (image.stage !== 'queued') return false;
-  if (kind === 'offer' && offer && asImage(offer).ref === ref)
-    return offers.add({ peer, record: offer }) && table.request(ref, 'offer');
-  if (kind === 'adopt') return isPrivate(image) && image.attempts === 0 && table.request(ref, 'offer');
-  if (kind !== 'leave' || ['never', 'replica', 'ended'].includes(waiters.find(ref))) return false;
-  waiters.leave(ref, peer);
-  if (waiters.find(ref) !== 'ended') return false;
-  table.left(ref);
-  // Tell the other seeders to skip the image only if it is private. Other hosts still need a public image.
-  if (isPrivate(image)) onHandled(key);
-  return true;
+    if (table.queued.has(ref)) queue.waiters.poll(ref, peer, wait);
+  } else if (kind === 'offer' && isQueued && offer && asImage(offer).ref === ref)
+    isNew = queue.offers.add({ peer, record: offer }) && table.request(ref, 'offer');
+  else if (kind === 'adopt' && isPrivate(image) && image.attempts === 0) isNew = table.request(ref, 'offer');
+  else if (kind === 'base' && canBeBorrowedFrom(deps, image)) deps.readInBackground(ref);
+  else if (kind === 'leave') leave();
+  if (isNew) queue.start();
+  return unsignedVerdict(deps, table.find(ref) ?? image, peer);
 }
 
-function queuedVerdict({ table, queue, signing, clock }: SignRequestsDeps, image: WatchedImage, peer: PeerId): Verdict {
-  const { ref, attempts, awaitsStore, reason } = image;
-  const isReading = queue.isReading(ref);
-  if (!isReading && attempts >= AWAITED_ATTEMPTS && !awaitsStore) {
-    queue.waiters.leave(ref, peer);
-    return { state: 'refused', reason, obstacle: image.isForbidden ? 'forbidden' : undefined };
-  }
-  const base = image.baseImage && table.queued.get(image.baseImage);
-  const awaitsOtherSeeder = followsBase(image, base) && signing.running.size === 0;
-  if (!isReading && (awaitsOtherSeeder || queue.offers.isExpected(image))) return QUEUED;
-  return { ...WORKING, ...describeWait(image, { queued: table.queued, running: signing.running, nowMs: clock.now() }) };
+/** Snapshots share chunks with a base image's raw image, or with its file if that stores the disk's blocks as they are. */
+function canBeBorrowedFrom({ rawImageBuilder }: SignRequestsDeps, { format = 'raw' }: WatchedImage): boolean {
+  return rawImageBuilder ? isConvertible(format) : ['raw', 'qcow2'].includes(format);
+}
+
+/** Cancels the reads of a private image that a direct download makes unnecessary, on this seeder and the others. */
+function noteDirectDownload(deps: SignRequestsDeps, key: ImageKey, image: WatchedImage, peer: PeerId): void {
+  const { table, queue, onHandled } = deps;
+  if (!queue.waiters.leave(key.ref, peer)) return;
+  table.left(key.ref);
+  // Other hosts still need a public image.
+  if (isPrivate(image) && image.isTaken) onHandled(key);
+  queue.start();
+}
+
+function unsignedVerdict(deps: SignRequestsDeps, image: WatchedImage, peer: PeerId): Verdict {
+  const { queue, listed } = deps;
+  const { ref, stage, attempts, awaitsStore, reason } = image;
+  if (stage !== 'queued' && hasWastedImageSize(image)) return { state: 'refused', reason, obstacle: 'read-failed' };
+  if (stage !== 'queued') return { state: 'refused', reason, obstacle: listed.has(ref) ? undefined : 'image' };
+  if (queue.isReading(ref) || attempts < AWAITED_ATTEMPTS || awaitsStore)
+    return { ...WORKING, ...describeWait(deps, image) };
+  queue.waiters.leave(ref, peer);
+  return { state: 'refused', reason, obstacle: image.isForbidden ? 'forbidden' : undefined };
 }

@@ -13,7 +13,11 @@ export interface Waiters {
   poll(ref: ImageRef, peer: PeerId, wait: { readonly needsChunks: boolean; readonly isPrefetch: boolean }): void;
   /** Returns the images that a download, rather than just a prefetch, is currently waiting for. */
   downloads(): readonly ImageRef[];
-  leave(ref: ImageRef, peer: PeerId): void;
+  /**
+   * Removes a host's wait, and the image's `replica` request. Returns whether this leaves no host waiting for the
+   * image.
+   */
+  leave(ref: ImageRef, peer: PeerId): boolean;
   /**
    * Records a `replica` request. It stays in effect without polling, so the read continues if another seeder takes over
    * replica placement.
@@ -50,8 +54,11 @@ export function createWaiters(clock: Pick<Clock, 'now'>): Waiters {
       images.set(ref, image);
     },
     leave(ref, peer) {
-      images.get(ref)?.polledAtMs.delete(peer);
-      images.get(ref)?.downloadsAtMs.delete(peer);
+      const image = images.get(ref);
+      replicas.delete(ref);
+      image?.polledAtMs.delete(peer);
+      image?.downloadsAtMs.delete(peer);
+      return !image || !hasLivePoll(image.polledAtMs);
     },
     find(ref) {
       const image = images.get(ref);

@@ -22,7 +22,7 @@ import type { WatchSummary } from './watch-summary.ts';
 export interface WatcherDeps
   extends PollDeps,
     SeedersDeps,
-    Pick<SignRequestsDeps, 'signing' | 'rawImageBuilder' | 'onHidden'> {
+    Pick<SignRequestsDeps, 'signing' | 'rawImageBuilder' | 'onHidden' | 'originLimit'> {
   /** Undefined if the origin is not Glance, in which case hosts cannot request its images. */
   readonly glance: (SignRequestsDeps['glance'] & PresenceDeps['glance']) | undefined;
   /** See `AdoptDeps`. */

@@ -80,6 +80,7 @@ export function watcherOf(
       ...(swarm && { hasPeers: async () => true }),
       labels: { note() {} },
       isPaused: () => false,
+      originLimit: () => Infinity,
     },
     { store: 'memory', everyMs, maxConcurrent: 1, hours },
   );

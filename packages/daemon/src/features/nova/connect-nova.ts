@@ -103,7 +103,6 @@ async function openPreparer(
       isPrefetchedWithoutRawImage(node, image, rawImage),
     observer: observerOf(node, use),
     settings: { instancesPath, isLazy, readTimeoutMs },
-    originLimit: () => cluster.swarm.originLimit(),
     planMs: planMsFor(base.config.gateway),
   };
   return createPreparer(deps, notes);

@@ -75,6 +75,7 @@ export const watch: Feature<{}, typeof metrics> = {
           hasPeers: images.hasPeers,
           freeBytes: () => images.cacheBudget.freeBytes(),
           isOnHosts: images.shelved.isOnHosts,
+          originLimit: () => cluster.swarm.originLimit(),
           isPaused,
           onHidden,
         },
