@@ -18,6 +18,7 @@ const KINDS = [
   'leave',
   'refill',
   'adopt',
+  'base',
 ] as const satisfies readonly SignRequest['kind'][];
 const PUBLIC = { visibility: 'public', owner: 'admin' };
 const SNAPSHOT = { image_type: 'snapshot' };
