@@ -1,8 +1,8 @@
 import { NO_BYTES, sumSources, type DownloadProgress, type OriginImage } from '@quarry/content';
 import { ImageError, imageDefaults, type ImageRange, type VerifiedStep } from '@quarry/image';
-import { errorCode, isCodedError, unlessAborted, type Clock } from '@quarry/runtime';
-import { DirectRead } from './direct/direct-read.ts';
+import { errorCode, unlessAborted, type Clock } from '@quarry/runtime';
 import type { LimitedOrigin } from './direct/limited-origin.ts';
+import { OriginFallback } from './origin-fallback.ts';
 import { Meter } from './meter.ts';
 import type { DownloadTuning } from './options.ts';
 import { Resolver, type ClusterPort, type ClusterSource } from './resolver.ts';
@@ -26,23 +26,21 @@ export interface DriverDeps {
 }
 
 const ZEROS = new Uint8Array(imageDefaults.stepBytes);
-/** Maximum distance by which an origin read can lag behind the download position before a new read replaces it. */
-const MAX_BEHIND_BYTES = 8 * 2 ** 20;
 
 /** Runs the state machine of one download, taking each block from the cache or the origin, whichever can provide it. */
 export class Driver {
   readonly #deps: DriverDeps;
   readonly #range: ImageRange;
   readonly #resolver: Resolver;
+  /** Undefined if the download has no origin. */
+  readonly #fallback: OriginFallback | undefined;
   readonly #sources: ClusterSource[] = [];
   readonly #meter = new Meter();
   #state = initialState;
   #at: number;
   #waits = 0;
-  #direct: DirectRead | undefined;
   #cached: { readonly source: ClusterSource; readonly at: number; step?: VerifiedStep } | undefined;
   #lookupError: unknown;
-  #originFailure: { error: unknown; sinceMs: number; retryAtMs: number } | undefined;
   #wake = (): void => {};
   #closed: Promise<void> | undefined;
   #cancelTick: (() => void) | undefined;
@@ -52,6 +50,20 @@ export class Driver {
     this.#range = range;
     this.#at = range.from;
     deps.signal?.addEventListener('abort', this.#onAbort, { once: true });
+    const { origin, image, clock, tuning } = deps;
+    this.#fallback =
+      origin &&
+      new OriginFallback({
+        origin,
+        image,
+        clock,
+        tuning,
+        meter: this.#meter,
+        onChange: this.#onChange,
+        onProblem: (reason) => deps.onProblem?.(reason),
+        // The manifest's descriptors are unavailable without the cache, so continue without a manifest.
+        onCacheError: (error) => this.#drop(error),
+      });
     this.#resolver = new Resolver({
       ...deps,
       retryMs: deps.tuning.retryMs,
@@ -113,7 +125,7 @@ export class Driver {
     this.#onChange();
     this.#deps.signal?.removeEventListener('abort', this.#onAbort);
     this.#cancelTick?.();
-    this.#closeDirect();
+    this.#fallback?.stop();
     const signal = this.#deps.cacheLoss?.();
     return (this.#closed = unlessAborted(this.#resolver.close(), { signal }).catch((error: unknown) => {
       if (!signal?.aborted) throw error;
@@ -130,19 +142,19 @@ export class Driver {
 
   #adopt(source: ClusterSource): void {
     if (this.#at === this.#range.from) {
-      this.#closeDirect();
+      this.#fallback?.stop();
       this.#state = this.#state.name === 'direct' ? initialState : this.#state;
     }
     this.#sources.push(source);
-    source.origin?.scan.setDirect(this.#direct !== undefined);
+    source.origin?.scan.setDirect(this.#fallback?.isReading === true);
   }
 
   #observe(waitedMs: number): Observations['source'] {
-    const { clock, tuning, origin, image, originLimit } = this.#deps;
+    const { clock, tuning, origin, originLimit } = this.#deps;
     if (this.#state.lagMs >= tuning.stallMs) this.#resolver.hasMissed = true;
     const source = this.#resolver.offer();
     const scan = this.source?.origin?.scan;
-    const isQueued = this.#direct?.isQueued === true || scan?.cursor.isQueued === true;
+    const isQueued = this.#fallback?.isQueued === true || scan?.cursor.isQueued === true;
     const seen = this.#meter.observe(this.#sources, { source, waitedMs, isQueued });
     // Without an origin there is no fallback, so queuing behind this host's other downloads does not count as a stall.
     const waits = this.source?.waits ?? 0;
@@ -153,10 +165,9 @@ export class Driver {
     // be no faster.
     const lateMs = scan?.isFilling ? 0 : waitedMs;
     this.#state = nextState(this.#state, { ...seen, ...known, waitedMs: lateMs }, clock.wallMs(), tuning);
-    // Without range support, a second request would restart from the first byte.
-    const isLastRequest = this.#direct?.hasBytes === true && origin?.canRange(image) === false;
-    if (this.#state.name !== 'direct' && this.#direct && !isLastRequest) this.#closeDirect();
-    scan?.setDirect(this.#direct !== undefined);
+    if (this.#state.name !== 'direct' && this.#fallback?.isReading && !this.#fallback.cannotResume)
+      this.#fallback.stop();
+    scan?.setDirect(this.#fallback?.isReading === true);
     return source;
   }
 
@@ -188,70 +199,35 @@ export class Driver {
   }
 
   #fromOrigin(offer: Observations['source']): VerifiedStep | undefined {
-    const { origin, image, clock, tuning } = this.#deps;
     const source = this.source;
     const at = this.#at;
-    if (!origin || this.#state.name !== 'direct') return;
-    if (source?.has(at) && this.#meter.silentMs < tuning.stallMs) return;
-    if (this.#direct && !this.#isUsable(this.#direct, offer)) {
-      this.#closeDirect();
-      this.#onChange();
-      return;
-    }
-    if (!this.#direct && this.#state.isTrial) this.#deps.onProblem?.('IMAGE_STALLED');
-    if (this.#originFailure && clock.now() < this.#originFailure.retryAtMs) return;
-    const onBytes = (bytes: number): void => void (this.#meter.originBytes += bytes);
-    const deps = { origin, image, known: source?.origin, onBytes, onChange: this.#onChange };
-    this.#direct ??= new DirectRead(deps, { from: at, to: this.#range.to });
-    source?.origin?.scan.setDirect(true);
-    const step = this.#direct.take(at);
-    if (step) this.#originFailure = undefined;
+    if (!this.#fallback || this.#state.name !== 'direct') return undefined;
+    if (source?.has(at) && this.#meter.silentMs < this.#deps.tuning.stallMs) return undefined;
+    const step = this.#fallback.take({
+      at,
+      to: this.#range.to,
+      known: source?.origin,
+      hasDelivered: at > this.#range.from,
+      hasSwarm: offer === 'swarm',
+      isTrial: this.#state.isTrial,
+    });
+    if (this.#fallback.isReading) source?.origin?.scan.setDirect(true);
     return step;
-  }
-
-  /**
-   * Whether the direct read can continue. If it has failed or stalled, reports that and prepares the retry or fallback.
-   */
-  #isUsable(direct: DirectRead, offer: Observations['source']): boolean {
-    const { origin, image, tuning } = this.#deps;
-    // Without range support, a new request would receive the same data again and probably stall at the same offset.
-    const isStalled = direct.hasBytes && this.#meter.originMs >= tuning.originStallMs && origin?.canRange(image);
-    if (direct.failure) this.#noteFailure(direct.failure.error, offer);
-    else if (isStalled) this.#deps.onProblem?.('IMAGE_STALLED');
-    else {
-      const isBehind = this.#at - direct.position > MAX_BEHIND_BYTES && origin?.canRange(image) === true;
-      return !isBehind && !direct.isEnded && !direct.hasPassed(this.#at);
-    }
-    return false;
-  }
-
-  #noteFailure(error: unknown, offer: Observations['source']): void {
-    const { clock, tuning, onProblem } = this.#deps;
-    // A cache error makes the manifest's descriptors unavailable, so drop the cluster source and read the origin
-    // without a manifest.
-    if (this.source && isCacheError(error)) return this.#drop(error);
-    onProblem?.(errorCode(error) ?? 'unknown');
-    const sinceMs = this.#originFailure?.sinceMs ?? clock.now();
-    // Do not wait if no data has been delivered yet: the caller can still report the origin's error, and its client can
-    // retry.
-    const mayWait = this.#at > this.#range.from && clock.now() - sinceMs < tuning.originStallMs;
-    const mayRetry = errorCode(error) === 'ORIGIN_NO_RANGE' || (isTemporary(error) && (mayWait || offer === 'swarm'));
-    const retryAtMs = mayRetry ? clock.now() + tuning.retryMs : Infinity;
-    this.#originFailure = { error, sinceMs, retryAtMs };
   }
 
   #throwIfNoSource(offer: Observations['source']): void {
     const { origin, tuning } = this.#deps;
     const { silentMs, queuedMs } = this.#meter;
-    const hasOrigin = origin !== undefined && this.#originFailure?.retryAtMs !== Infinity;
+    const originFailure = this.#fallback?.failure;
+    const hasOrigin = origin !== undefined && originFailure?.retryAtMs !== Infinity;
     const failure = this.source ? this.source.failure?.error : this.#lookupError;
     if (offer === 'none' && !hasOrigin) {
       const message = `no host in the cluster has image ${this.#deps.image.ref}`;
-      throw this.#originFailure?.error ?? failure ?? new ImageError('IMAGE_NOT_FOUND', message, { canRetry: true });
+      throw originFailure?.error ?? failure ?? new ImageError('IMAGE_NOT_FOUND', message, { canRetry: true });
     }
     const swarmMs = this.#state.sinceSpreadMs < tuning.stallMs ? tuning.spreadMs : tuning.stallMs;
     const maxSilentMs = hasOrigin ? tuning.idleTimeoutMs : swarmMs;
-    if (silentMs >= maxSilentMs) throw stalled(silentMs, this.#at, this.#originFailure?.error);
+    if (silentMs >= maxSilentMs) throw stalled(silentMs, this.#at, originFailure?.error);
     if (queuedMs >= tuning.queueMs && this.#at > this.#range.from) throw stalled(queuedMs, this.#at);
   }
 
@@ -270,28 +246,10 @@ export class Driver {
   }
 
   #drop(error: unknown): void {
-    this.#closeDirect();
+    this.#fallback?.stop();
     this.#resolver.drop(error);
     this.#onChange();
   }
-
-  #closeDirect(): void {
-    this.#direct?.close();
-    this.#direct = undefined;
-    this.#meter.originMs = 0;
-    this.#meter.queuedMs = 0;
-  }
-}
-
-function isCacheError(error: unknown): boolean {
-  const code = errorCode(error) ?? '';
-  const isOriginError = code === 'IMAGE_ORIGIN_MISMATCH' || code === 'IMAGE_STALLED';
-  return code.startsWith('CACHE_') || (error instanceof ImageError && !isOriginError);
-}
-
-/** Whether retrying the origin may help. It does not help with local cache errors or data mismatches. */
-function isTemporary(error: unknown): boolean {
-  return isCodedError(error) && error.canRetry && !(error instanceof ImageError);
 }
 
 function stalled(ms: number, offset: number, cause?: unknown): ImageError {

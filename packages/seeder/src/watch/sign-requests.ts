@@ -4,28 +4,21 @@
  * receives the same response as for an unknown ID. There are two exceptions, which are refused for any key: an image
  * that Glance hides from the seeder, and an offer for an image that has no hash.
  */
-import { asImage, isGlanceId, isOfImage } from '@quarry/content';
-import type { ImageKey, ImageRef, OriginImage, PeerId } from '@quarry/content';
+import { isGlanceId, isOfImage, type ImageRef } from '@quarry/content';
 import type { SignAnswer, SignRequest } from '@quarry/download';
 import { createExpiringMap, type Abortable } from '@quarry/runtime';
-import { AWAITED_ATTEMPTS, hasWastedImageSize, isPostponed } from '../image-stage.ts';
-import { createMissHistory, type MissHistory } from '../misses/miss-history.ts';
-import { isConvertible } from '../raw-images/inspect-image.ts';
+import { createMissHistory } from '../misses/miss-history.ts';
 import type { RawImageBuilder, RawImageObstacle } from '../raw-images/raw-image-port.ts';
 import type { Signing } from '../signing/signing-port.ts';
-import { isPrivate, type WatchedImage } from '../watch-state.ts';
 import { createBackgroundReads } from './background-reads.ts';
-import { answerMiss, type CacheMissDeps } from './cache-misses.ts';
-import { describeWait } from './describe-wait.ts';
 import { createReplicaRequests } from './replica-requests.ts';
-import type { AttemptDeps } from './seed-attempt.ts';
-import type { SeedQueue } from './seed-queue.ts';
 import type { Need } from './served-images.ts';
 import { createImageLookup, NOT_IN_GLANCE, type Sender, type ShowDeps, type Verdict } from './show-image.ts';
+import { answerUnsigned, type UnsignedDeps } from './unsigned-requests.ts';
 
-export interface SignRequestsDeps extends ShowDeps, Pick<AttemptDeps, 'onHandled'>, Pick<CacheMissDeps, 'originLimit'> {
-  readonly queue: SeedQueue;
-  readonly listed: ReadonlyMap<ImageRef, OriginImage>;
+export interface SignRequestsDeps
+  extends ShowDeps,
+    Pick<UnsignedDeps, 'queue' | 'listed' | 'originLimit' | 'onHandled'> {
   readonly signing: Pick<Signing, 'workedBytes' | 'running' | 'lastStoreBytes'>;
   readonly rawImageBuilder?:
     | Pick<RawImageBuilder, 'isBuilding' | 'needsHosts' | 'attempted' | 'findObstacle'>
@@ -33,8 +26,6 @@ export interface SignRequestsDeps extends ShowDeps, Pick<AttemptDeps, 'onHandled
 }
 
 export type SignRequestHandler = (request: SignRequest, from: Sender) => Promise<SignAnswer>;
-
-type UnsignedDeps = SignRequestsDeps & Pick<CacheMissDeps, 'history' | 'buildsRawImages' | 'readInBackground'>;
 
 const WORKING: Verdict = { state: 'working', reason: '' };
 /** The seeder is building the raw image, which does not show up as progress in `workedBytes`. */
@@ -62,7 +53,7 @@ const REFILLS = { keepMs: 600_000, maxWeight: 65_536 };
 export function createSignRequests(deps: SignRequestsDeps, { signal }: Abortable): SignRequestHandler {
   const { table, queue, seedService, signing, listed, clock } = deps;
   const isUnsigned = (ref: ImageRef): boolean => (table.find(ref)?.stage ?? 'seeded') !== 'seeded';
-  const history: MissHistory = createMissHistory({ clock, isUnsigned }, { signal });
+  const history = createMissHistory({ clock, isUnsigned }, { signal });
   const readInBackground = createBackgroundReads(deps, { signal });
   const unsignedDeps = { ...deps, history, readInBackground, buildsRawImages: deps.rawImageBuilder !== undefined };
   const lookUp = createImageLookup(deps, { signal });
@@ -102,7 +93,7 @@ export function createSignRequests(deps: SignRequestsDeps, { signal }: Abortable
     const image = table.find(ref);
     if (!image || !isOfImage(key)(image)) return WORKING;
     if (image.stage === 'seeded') return signedVerdict(deps, request);
-    const verdict = answerUnsigned(unsignedDeps, request, image, from.peer);
+    const verdict = answerUnsigned(unsignedDeps, { ...request, image, peer: from.peer });
     if (!wasQueued) queue.start();
     return verdict;
   };
@@ -127,55 +118,4 @@ function signedVerdict({ signing, rawImageBuilder }: SignRequestsDeps, { kind, k
   if (kind !== 'follow') return signed;
   if (rawImageBuilder?.isBuilding(ref)) return BUILDING;
   return { ...signed, ...(rawImageBuilder ? rawImageBuilder.findObstacle(ref) : RAW_IMAGES_OFF) };
-}
-
-function answerUnsigned(deps: UnsignedDeps, request: SignRequest, image: WatchedImage, peer: PeerId): Verdict {
-  const { table, queue } = deps;
-  const { kind, key, offer } = request;
-  const { ref } = key;
-  const isQueued = image.stage === 'queued';
-  const leave = (): void => noteDirectDownload(deps, key, image, peer);
-
-  const isMiss = kind === 'await' && request.canReadOrigin && (isQueued || isPostponed(image));
-  const verdict = isMiss && answerMiss({ ...deps, leave }, request, image, peer);
-  if (verdict) return verdict;
-
-  let isNew = false;
-  if (kind === 'await' || kind === 'refill') {
-    isNew = table.request(ref, 'await');
-    const wait = { needsChunks: kind === 'refill' && isPrivate(image), isPrefetch: request.isPrefetch === true };
-    if (table.queued.has(ref)) queue.waiters.poll(ref, peer, wait);
-  } else if (kind === 'offer' && isQueued && offer && asImage(offer).ref === ref)
-    isNew = queue.offers.add({ peer, record: offer }) && table.request(ref, 'offer');
-  else if (kind === 'adopt' && isPrivate(image) && image.attempts === 0) isNew = table.request(ref, 'offer');
-  else if (kind === 'base' && canBeBorrowedFrom(deps, image)) deps.readInBackground(ref);
-  else if (kind === 'leave') leave();
-  if (isNew) queue.start();
-  return unsignedVerdict(deps, table.find(ref) ?? image, peer);
-}
-
-/** Snapshots share chunks with a base image's raw image, or with its file if that stores the disk's blocks as they are. */
-function canBeBorrowedFrom({ rawImageBuilder }: SignRequestsDeps, { format = 'raw' }: WatchedImage): boolean {
-  return rawImageBuilder ? isConvertible(format) : ['raw', 'qcow2'].includes(format);
-}
-
-/** Cancels the reads of a private image that a direct download makes unnecessary, on this seeder and the others. */
-function noteDirectDownload(deps: SignRequestsDeps, key: ImageKey, image: WatchedImage, peer: PeerId): void {
-  const { table, queue, onHandled } = deps;
-  if (!queue.waiters.leave(key.ref, peer)) return;
-  table.left(key.ref);
-  // Other hosts still need a public image.
-  if (isPrivate(image) && image.isTaken) onHandled(key);
-  queue.start();
-}
-
-function unsignedVerdict(deps: SignRequestsDeps, image: WatchedImage, peer: PeerId): Verdict {
-  const { queue, listed } = deps;
-  const { ref, stage, attempts, awaitsStore, reason } = image;
-  if (stage !== 'queued' && hasWastedImageSize(image)) return { state: 'refused', reason, obstacle: 'read-failed' };
-  if (stage !== 'queued') return { state: 'refused', reason, obstacle: listed.has(ref) ? undefined : 'image' };
-  if (queue.isReading(ref) || attempts < AWAITED_ATTEMPTS || awaitsStore)
-    return { ...WORKING, ...describeWait(deps, image) };
-  queue.waiters.leave(ref, peer);
-  return { state: 'refused', reason, obstacle: image.isForbidden ? 'forbidden' : undefined };
 }

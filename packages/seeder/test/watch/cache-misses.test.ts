@@ -29,7 +29,10 @@ const rawImageBuilder = {
 };
 
 async function start(settingsOf?: Parameters<typeof startGlanceSeeder>[0], { hasRawImages = true } = {}) {
-  const seeder = await startGlanceSeeder(settingsOf, { ...createTestSeeder(), ...(hasRawImages && { rawImageBuilder }) });
+  const seeder = await startGlanceSeeder(settingsOf, {
+    ...createTestSeeder(),
+    ...(hasRawImages && { rawImageBuilder }),
+  });
   const { glance, watcher, clock, ask } = seeder;
   let images = 0;
   const poll = (key: ImageKey, host: string, more: Partial<SignRequest> = {}) =>
@@ -54,7 +57,7 @@ async function start(settingsOf?: Parameters<typeof startGlanceSeeder>[0], { has
     download,
     add: (fields = {}) => glance.add(createSeededRandom((images += 1)).bytes(IMAGE_BYTES), fields),
     /** Lets time pass, and lists Glance again. */
-    async wait(ms: number): Promise<void> {
+    wait: async (ms: number): Promise<void> => {
       await clock.advance(ms);
       await watcher.pollNow();
       await idle(watcher);
@@ -77,7 +80,10 @@ test('hosts that request an image together share one read', async () => {
 });
 
 test('the store sends an image at most three times, and at most twice if another host follows within a minute', async () => {
-  const anyRequest = fc.record({ host: fc.nat(3), pauseMs: fc.constantFrom(0, 3000, 50_000, 5 * MINUTE_MS, 30 * HOUR_MS) });
+  const anyRequest = fc.record({
+    host: fc.nat(3),
+    pauseMs: fc.constantFrom(0, 3000, 50_000, 5 * MINUTE_MS, 30 * HOUR_MS),
+  });
   const property = fc.asyncProperty(fc.array(anyRequest, { minLength: 2, maxLength: 8 }), async (requests) => {
     const { glance, add, download, wait } = await start();
     const key = add();
@@ -111,7 +117,9 @@ test('a direct download keeps the other seeders from reading the image in the ba
     requests.push(request);
     return { state: 'working', reason: '', workedBytes: 0 } as const;
   };
-  const { add, download } = await start(() => ({ swarm: { seedersFor: () => ['seeder', 'b'] as PeerId[], askSeeder } }));
+  const { add, download } = await start(() => ({
+    swarm: { seedersFor: () => ['seeder', 'b'] as PeerId[], askSeeder },
+  }));
   const key = add({ image_type: 'snapshot' });
   expect(await download([[key, 'a']])).toEqual(['glance']);
   await expect.poll(() => requests).toMatchObject([{ kind: 'adopt', key }]);
@@ -163,7 +171,9 @@ describe('unshelves', () => {
   });
 
   test('stream right after a seeder restart, while hosts may still resend their offers', async () => {
-    const { add, download } = await start((clock) => ({ saved: { markMs: 0, listedAtMs: clock.wallMs(), images: [] } }));
+    const { add, download } = await start((clock) => ({
+      saved: { markMs: 0, listedAtMs: clock.wallMs(), images: [] },
+    }));
     const snapshots = [add(SHELVED), add(SHELVED)].map((key) => [key, 'a'] as const);
     expect(await download(snapshots, UNSHELVE)).toEqual(['glance', 'glance']);
   });
@@ -229,7 +239,11 @@ describe('the unsigned base image of a shelved instance', () => {
 
   test.for([
     { what: 'is an ISO image', fields: { disk_format: 'iso' } },
-    { what: 'needs a raw image, which the seeder does not build', fields: { disk_format: 'vmdk' }, hasRawImages: false },
+    {
+      what: 'needs a raw image, which the seeder does not build',
+      fields: { disk_format: 'vmdk' },
+      hasRawImages: false,
+    },
     { what: 'is deactivated', fields: { status: 'deactivated' } },
     { what: "is skipped by the seeder's rules", fields: { name: 'skipped' } },
   ])('is not read if it $what', async ({ fields, hasRawImages = true }) => {
