@@ -1,4 +1,5 @@
-// Several hosts boot concurrently from an image that no seeder has read yet. Glance authorizes each of them.
+// Several hosts boot from a private image that no seeder has read yet. The first streams it from Glance, and the others
+// share one read by a seeder.
 import { join } from 'node:path';
 import { imageRef } from '@quarry/content';
 import { silentLogger, systemClock } from '@quarry/runtime';
@@ -34,7 +35,7 @@ async function manifestsOn({ directory }: Seeder, id: string): Promise<string[]>
   }
 }
 
-describeWithGlance('concurrent downloads of an uncached image on three hosts', () => {
+describeWithGlance('downloads of an uncached private image on three hosts', () => {
   let services: Cluster;
   let glance: Glance;
 
@@ -73,22 +74,34 @@ describeWithGlance('concurrent downloads of an uncached image on three hosts', (
       const response = await fetch(`${url}/v2/images/${id}/file`);
       return bytes.equals(Buffer.from(await response.arrayBuffer()));
     });
-    expect(await Promise.all(reads)).toEqual([true, true, true]);
+    expect(await Promise.all(reads)).not.toContain(false);
   };
-  const expectOneRead = async (id: string): Promise<void> =>
-    expect(readsOfImageData(await readAccessLog(glance), id)).toMatchObject([{ status: 200 }]);
+  const expectReads = async (id: string, count: number): Promise<void> => {
+    const listStatuses = async () => readsOfImageData(await readAccessLog(glance), id).map(({ status }) => status);
+    await expect.poll(listStatuses).toEqual(Array(count).fill(200));
+  };
 
-  test('reads the image from Glance once, and stores it once on each host', async () => {
+  test('streams to the first host without a warning, and reads the image only once more for all hosts', async () => {
     const cluster = await openCluster();
-    const nodes = await startHosts(cluster, [await startGlanceSeeder(cluster, glance.url, { flags: NO_RAW_IMAGES })]);
+    const seeder = await startGlanceSeeder(cluster, glance.url, { flags: NO_RAW_IMAGES });
+    const nodes = await startHosts(cluster, [seeder]);
+    const [first, ...others] = nodes as [GatewayNode, ...GatewayNode[]];
     const image = await createImage('one seeder');
-    await downloadOnAll(nodes, image);
-    await expectOneRead(image.id);
+    await downloadOnAll([first], image);
+    await expectReads(image.id, 1);
+    expect(await seeder.countSigned()).toMatchObject({ chunked: 0 });
+    const socket = ['--socket', join(first.directory, 'control.sock')];
+    expect((await cluster.run('explain', image.id, ...socket)).out).toContain('was not cached');
+    expect((await cluster.run('status', ...socket)).out).not.toContain('seeder has signed');
+
+    await downloadOnAll(others, image);
+    await downloadOnAll([first], image);
+    await expectReads(image.id, 2);
     for (const node of nodes) expect((await node.client.call(showStatus)).cache.presentBytes).toBe(IMAGE_BYTES);
     await glance.delete(image.id);
   });
 
-  test('reads the image from Glance once when two seeders poll Glance, and both sign the same manifest', async () => {
+  test('lets only one of two seeders read the image while both poll Glance, and both sign the same manifest', async () => {
     const cluster = await openCluster();
     const flags = [...NO_RAW_IMAGES, '--watch', '1h'];
     const first = await startGlanceSeeder(cluster, glance.url, { name: 'seeder-1', flags });
@@ -100,15 +113,16 @@ describeWithGlance('concurrent downloads of an uncached image on three hosts', (
     const nodes = await startHosts(cluster, seeders);
 
     const image = await createImage('two seeders');
+    await downloadOnAll(nodes.slice(0, 1), image);
     const listing = seeders.map((seeder) => seeder.member().client.call(listNow));
-    await Promise.all([downloadOnAll(nodes, image), ...listing]);
+    await Promise.all([downloadOnAll(nodes.slice(1), image), ...listing]);
     const countSigned = () => Promise.all(seeders.map((seeder) => seeder.countSigned()));
     await until(async () => (await countSigned()).every(({ chunked, adopted }) => chunked + adopted > 0));
     expect((await countSigned()).toSorted((a, b) => a.adopted - b.adopted)).toEqual([
       { offered: 0, adopted: 0, chunked: 1 },
       { offered: 0, adopted: 1, chunked: 0 },
     ]);
-    await expectOneRead(image.id);
+    await expectReads(image.id, 2);
 
     await Promise.all(seeders.map((seeder) => seeder.kill('SIGTERM')));
     const manifests = await manifestsOn(first, image.id);

@@ -42,9 +42,10 @@ describeWithOpenStack('a shelved snapshot', () => {
     await site.seeder.start();
   });
 
-  /** Publishes a golden image and boots it on `host`. */
+  /** Publishes a golden image, has the seeder sign it, and boots it on `host`. */
   const bootGolden = async (host = a, format: 'raw' | 'qcow2' | 'compressed' = 'qcow2'): Promise<Golden> => {
     const golden = await site.publish({ dataMiB: GOLDEN_MIB, format });
+    await site.seeder.sign(golden.id);
     await site.boot(host, golden);
     if (format !== 'raw') await until(() => site.seeder.hasRawImage(golden.id));
     return golden;
@@ -134,12 +135,52 @@ describeWithOpenStack('a shelved snapshot', () => {
     });
   });
 
+  describe('makes the seeder read its unsigned golden image once, so that the next snapshot borrows,', () => {
+    const histories = {
+      'was only downloaded directly': async () => {
+        const golden = await site.publish({ dataMiB: GOLDEN_MIB, format: 'compressed' });
+        await site.boot(a, golden);
+        return golden;
+      },
+      'was reactivated': async () => {
+        const golden = await bootGolden();
+        await site.cloud.as(site.cloud.nova).deactivate(golden.id);
+        await site.awaitForgotten(golden);
+        await site.cloud.as(site.cloud.nova).reactivate(golden.id);
+        return golden;
+      },
+      'has changed its owner': async () => {
+        const golden = await bootGolden();
+        await site.transfer(golden, site.cloud.alice.projectId);
+        return golden;
+      },
+    };
+
+    test.for(Object.entries(histories))('if the image %s', async ([, createGolden]) => {
+      const golden = await createGolden();
+      const { size } = await site.cloud.as(site.cloud.nova).getImage(golden.id);
+      const [storeBytes, { chunked }] = [await site.countStoreBytes(golden), await site.seeder.countSigned()];
+      await expectSelfContained(
+        await site.shelve(a, await createInstance(golden)),
+        `image ${golden.id} is not signed yet`,
+      );
+      await until(async () => (await site.seeder.countSigned()).chunked > chunked);
+      await site.seeder.sign(golden.id); // waits for the raw image
+
+      const second = await site.shelve(a, await createInstance(golden));
+      await expectBorrows(second, golden);
+      await expectUnshelves(b, second);
+      expect((await site.countStoreBytes(golden)) - storeBytes).toBe(size);
+    });
+  });
+
   test.for([
     ['community', 'compressed', ['qcow2']],
     ['community', 'raw', ['compressed']],
     ['shared', 'compressed', ['qcow2', 'compressed']],
   ] as const)('is as large as `quarry scan` predicts: %s %s base, %j', async ([visibility, format, formats]) => {
     const golden = await site.publish({ dataMiB: GOLDEN_MIB, format, visibility });
+    await site.seeder.sign(golden.id);
     await site.boot(a, golden);
     if (format !== 'raw') await until(() => site.seeder.hasRawImage(golden.id));
     const snapshots: Snapshot[] = [];
@@ -233,7 +274,7 @@ describeWithOpenStack('a shelved snapshot', () => {
         const snapshot = await site.shelve(a, await createInstance(golden));
         await site.explain(snapshot);
         await site.seeder.start();
-        await expectSelfContained(snapshot, `no connected host has a signed manifest of image ${golden.id}`);
+        await expectSelfContained(snapshot, `image ${golden.id} is not signed yet`);
       });
     });
   });

@@ -60,8 +60,8 @@ shared_base_image() {
   project=$(sql 'select id from keystone.project where name = "alpha"')
   WHO=admin api POST "$GLANCE/images/$image/members" "{member: \"$project\"}" > /dev/null
   WHO=admin create_flavor one 1 2> /dev/null || true # The flavor may already exist.
+  sign_private_image "$image"
   create_used_instances 2 "$image" c1 $GOLDEN_CHANGED_MIB
-  await_raw_image "$image"
 
   before=$(store_bytes)
   shelve_deduplicated "${IDS[@]}"

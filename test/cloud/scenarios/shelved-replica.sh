@@ -30,6 +30,7 @@ private_image() {
 shelved_replica() {
   local image id host store_before seeder_before store_sent seeder_sent
   if [ "$1" = public ]; then image=$(seeded_image tiny.qcow2); else image=$(private_image); fi
+  [ "$1" = public ] || sign_private_image "$image"
   id=$(create "$image" c1)
   act "$id" '{"os-stop": null}'
   settle "$id" SHUTOFF

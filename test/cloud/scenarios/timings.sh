@@ -11,6 +11,12 @@ has_no_task() { [ "$(sql "select task_state from nova.instances where uuid = '$1
 has_raw_image() { on controller journalctl -u quarry-seeder -o cat | grep 'raw image published' | grep -q "$1"; }
 await_raw_image() { on controller quarry watch now > /dev/null; POLL_SECONDS=2 wait_until 600 has_raw_image "$1"; }
 
+# sign_private_image IMAGE: makes the seeder read and sign a private image, which a lone download does not do.
+sign_private_image() {
+  on controller quarry prefetch "$1" --hosts c1 >&2
+  on controller quarry prefetch "$1" --hosts c1 --remove >&2
+}
+
 # build_large_image NAME: writes NAME.qcow2 to the shared directory: the test guest, followed by 2 GiB of new random data.
 build_large_image() {
   local raw=$CLOUD/shared/$1.raw
@@ -297,6 +303,7 @@ replica_timings() {
   public=$(new_image large.qcow2)
   await_raw_image "$public"
   private=$(upload golden golden.qcow2 qcow2 private)
+  sign_private_image "$private"
   # Nova does not copy a volume, so a small image is enough.
   volume=$(create_volume "$(image_id tiny)")
   on_volume=$(create_on_volume "$volume" c2)
@@ -341,24 +348,22 @@ first_byte_ms() {
     awk '/^quarry_gateway_first_byte_seconds_sum/ { sum += $NF } END { if (NR == 0) exit 1; printf "%d", sum * 1000 }'
 }
 
-# measure_gateway NAME IMAGE FILE: measures a download on c2, which must receive the entire image from the seeder.
+# measure_gateway NAME IMAGE FILE: measures a download on c2, which has none of the image's chunks.
 measure_gateway() {
-  local before waited_ms
+  local waited_ms
   on c2 quarry gc --max 0B --yes
-  before=$(seeder_bytes)
   waited_ms=$(first_byte_ms c2)
   measure_download "$1.download" c2 "$2" "$3"
   waited_ms=$(($(first_byte_ms c2) - waited_ms))
   [ "$waited_ms" -gt 0 ] || fail "the gateway did not record a time to first byte"
   add_sample "$1.firstByte" "$waited_ms"
-  [ $((($(seeder_bytes) - before) >> 20)) -ge $((DOWNLOAD_MIB * 9 / 10)) ] || missed "the seeder did not send the image"
 }
 
 # The case in which Quarry only adds work: one host downloads an image that no peer has, over an unlimited link. c1 uses
 # Glance directly, and c2 uses the gateway. The image is raw, so that Nova does not convert it. The seeder reads the
-# public image in advance, but a private one only when a host requests it.
+# public image in advance, whereas the private one streams from Glance.
 download_timings() {
-  local public private round
+  local public private round before
   local -A samples
   write_random_disk public.raw
   write_random_disk private.raw
@@ -369,7 +374,9 @@ download_timings() {
   on_each "${COMPUTES[*]}" wait_for_node
   for round in $(seq 0 "$TIMING_ROUNDS"); do
     measure_download off.download c1 "$public" public.raw
+    before=$(seeder_bytes)
     measure_gateway seeded "$public" public.raw
+    [ $((($(seeder_bytes) - before) >> 20)) -ge $((DOWNLOAD_MIB * 9 / 10)) ] || missed "the seeder did not send the image"
     private=$(WHO=admin upload unseeded private.raw raw private)
     measure_gateway unseeded "$private" private.raw
     WHO=admin api DELETE "$GLANCE/images/$private"

@@ -180,7 +180,17 @@ export async function startPrivateBaseSite(lifecycle: Lifecycle) {
       return { id, disk, marker };
     },
     unshare: ({ id }: Golden) => callMembers('DELETE', `${id}/members/${cloud.alice.projectId}`),
-    /** Creates a root disk from the image, so that the host has both its base file and its chunks. */
+    /** Makes another project the image's owner, as an administrator. */
+    async transfer({ id }: Golden, owner: string): Promise<void> {
+      const headers = {
+        'x-auth-token': cloud.nova.token,
+        'content-type': 'application/openstack-images-v2.1-json-patch',
+      };
+      const body = JSON.stringify([{ op: 'replace', path: '/owner', value: owner }]);
+      const response = await fetch(`${cloud.glance.url}/v2/images/${id}`, { method: 'PATCH', headers, body });
+      expect(response.ok, await response.text()).toBe(true);
+    },
+    /** Creates a root disk from the image, so that the host has its base file and, if it is signed, its chunks. */
     async boot(host: NovaHost, { id }: Golden): Promise<void> {
       const instance = randomUUID();
       await novaOn(host).spawnDisk({ instance, image: id });
