@@ -18,20 +18,21 @@ function start() {
     throw signal.reason;
   });
   const writer = { status: () => Promise.reject(new Error('not running')) };
-  const deps = { clock, nova: { url: 'http://nova', show }, writer, settings: { instancesPath: '/nonexistent' } };
+  const parts = { clock, nova: { url: 'http://nova', show }, writer, settings: { instancesPath: '/nonexistent' } };
+  const deps = parts as unknown as Parameters<typeof notePlan>[0];
   const notes = createUnshelveNotes(clock);
   const downloads = createDownloadTable({ clock });
-  downloads.explainUnshelves((record) => notes.explain(record));
+  downloads.explainUnshelves(notes);
   const ended = new Promise<string | undefined>((resolve) =>
     downloads.onEnded(({ slowUnshelve }) => resolve(slowUnshelve?.cause)),
   );
   const plan = { image, request: 'req-nova', beganMs: 0, trace: {}, timeoutMs: 1000 };
-  notePlan(deps as unknown as Parameters<typeof notePlan>[0], notes, plan);
+  notePlan(deps, notes, plan);
   const download = (request: string): void => {
     notes.noteDownload(image.ref, { headers: { 'x-openstack-request-id': request } });
     downloads.begin({ image: image.ref, via: 'gateway', totalBytes: 1 }).end({ result: 'ok' });
   };
-  return { clock, show, notes, downloads, ended, download };
+  return { clock, deps, show, notes, downloads, ended, download };
 }
 
 test('does not query the Nova API unless the same request downloads the snapshot', async () => {
@@ -57,19 +58,27 @@ test('abandons the diagnosis when the node stops', async () => {
   expect(await ended).toBeUndefined();
 });
 
-test("counts the wait for a seeder across one request's metadata reads, but not for a later request", async () => {
-  const clock = createVirtualClock();
-  const notes = createUnshelveNotes(clock);
-  const readMetadata = async (request: string, waitMs: number): Promise<number> => {
-    const beganMs = clock.now();
-    await clock.advance(waitMs + 1);
-    if (waitMs > 0) notes.noteSeederWait(image.ref, waitMs);
-    await clock.advance(1);
-    notes.set(image, { request, beganMs });
-    return notes.seederWaitOf(image.ref);
-  };
-  expect(await readMetadata('req-1', 90_000)).toBe(90_000);
-  expect(await readMetadata('req-1', 0)).toBe(90_000);
-  expect(await readMetadata('req-1', 5)).toBe(90_000);
-  expect(await readMetadata('req-2', 0)).toBe(0);
-});
+test.for([
+  ['unshelve', { hasDisk: true }],
+  ['gateway', {}],
+] as const)(
+  "counts the wait for a seeder across one request's metadata reads, but not for a later request (%s)",
+  async ([via, trace]) => {
+    const { clock, deps, notes, downloads } = start();
+    const readMetadata = async (request: string, waitMs: number): Promise<void> => {
+      const beganMs = clock.now();
+      void downloads.awaitSeeder({ ref: image.ref, imageBytes: 1 }, () => clock.sleep(waitMs));
+      await clock.advance(waitMs + 1);
+      notePlan(deps, notes, { image, request, beganMs, trace, timeoutMs: 1000 });
+    };
+    const download = (request: string): number => {
+      notes.noteDownload(image.ref, { headers: { 'x-openstack-request-id': request } });
+      return downloads.begin({ image: image.ref, via }).end({ result: 'ok' }).durationMs;
+    };
+    for (const waitMs of [90_000, 0, 5]) await readMetadata('req-1', waitMs);
+    expect(download('req-1')).toBe(90_005);
+    await readMetadata('req-2', 90_000);
+    await readMetadata('req-3', 0);
+    expect(download('req-3')).toBe(0);
+  },
+);

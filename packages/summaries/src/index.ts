@@ -217,6 +217,8 @@ export interface RunningSummary extends DownloadOnHost {
   /** The download's receive rate over the last few seconds. */
   readonly bytesPerSecond: number;
   readonly etaMs: number | null;
+  /** Whether the download is waiting for a seeder to read and sign the image. */
+  readonly isAwaitingSeeder?: boolean | undefined;
 }
 
 /**
@@ -411,7 +413,13 @@ export interface Savings {
 export interface HostProgress {
   readonly host: string;
   readonly zone: string;
-  readonly downloads: { readonly running: number; readonly done: number; readonly failed: number };
+  readonly downloads: {
+    readonly running: number;
+    /** How many of the running downloads are waiting for a seeder to read and sign their image. Default: 0. */
+    readonly waiting?: number;
+    readonly done: number;
+    readonly failed: number;
+  };
   /** Bytes that the downloads need, excluding zeros. The sum of `bytesBySource` is the amount received so far. */
   readonly totalBytes: number;
   readonly bytesBySource: BytesBySource;

@@ -25,18 +25,18 @@ type Ended = WithHost<DownloadSummary>;
 const purposeText = ({ via }: Running | Ended): string => purposeOf(via);
 const textOf = (row: Running | Ended): string => [row.image, row.host, row.node, row.zone, purposeText(row)].join(' ');
 
+function progressText({ doneBytes, totalBytes, isAwaitingSeeder }: Running): string {
+  if (isAwaitingSeeder) return 'waiting for a seeder';
+  if (totalBytes === null) return formatBytes(doneBytes);
+  return `${formatPercent(totalBytes === 0 ? 1 : doneBytes / totalBytes)} of ${formatBytes(totalBytes)}`;
+}
+
 const RUNNING: readonly Column<Running>[] = [
   { title: 'Image', show: ({ image }) => image, by: ({ image }) => image },
   { title: 'Host', show: hostName, by: hostName },
   { title: 'Purpose', show: purposeText, by: purposeText },
   { title: 'Sources', show: ({ bytesBySource }) => sourcesText(bytesBySource) },
-  {
-    title: 'Progress',
-    show: ({ doneBytes, totalBytes }) =>
-      totalBytes === null
-        ? formatBytes(doneBytes)
-        : `${formatPercent(totalBytes === 0 ? 1 : doneBytes / totalBytes)} of ${formatBytes(totalBytes)}`,
-  },
+  { title: 'Progress', show: progressText },
   {
     title: 'Rate',
     show: ({ bytesPerSecond }) => formatRate(bytesPerSecond),

@@ -59,9 +59,10 @@ export function stateText(host: HostProgress): string {
 }
 
 function runningText(host: HostProgress): string {
-  const { bytesBySource, elapsedMs, etaMs } = host;
+  const { downloads, bytesBySource, elapsedMs, etaMs } = host;
   const receivedBytes = sumOf(bytesBySource);
   const after = `after ${formatElapsed(elapsedMs)}`;
+  if (downloads.waiting === downloads.running) return `still waiting for a seeder ${after}`;
   if (receivedBytes === 0) return `no data ${after}`;
   // Nothing is known to be missing while a download is locating its image or writing its file.
   if (progressOf(host) === 1) return `${formatBytes(receivedBytes)} received, still running ${after}`;

@@ -61,6 +61,14 @@ export function utilizationText(
 
 /** Returns the current verdict. A node sees only its own traffic, so it cannot rule out the store as the bottleneck. */
 export function currentVerdict(origin: OriginTraffic, hosts: readonly HostProgress[], isWholeCluster = true): Verdict {
+  const verdict = trafficVerdict(origin, hosts, isWholeCluster);
+  const waiting = hosts.reduce((sum, { downloads }) => sum + (downloads.waiting ?? 0), 0);
+  if (waiting === 0) return verdict;
+  const waits = `${counted(waiting, 'download')} ${waiting === 1 ? 'is' : 'are'} waiting for a seeder`;
+  return { ...verdict, reason: `${verdict.reason}; ${waits}` };
+}
+
+function trafficVerdict(origin: OriginTraffic, hosts: readonly HostProgress[], isWholeCluster: boolean): Verdict {
   const running = hosts.filter(isRunning);
   if (!isWholeCluster) {
     const count = running.reduce((sum, { downloads }) => sum + downloads.running, 0);

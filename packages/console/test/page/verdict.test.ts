@@ -74,6 +74,13 @@ describe('the bottleneck verdict', () => {
     expect(currentVerdict(store(steady(1), 100), [host()], false).headline).toBe('This host is downloading');
   });
 
+  test.for([true, false])('counts the downloads that are waiting for a seeder (whole cluster: %s)', (isWhole) => {
+    const waiting = host({ downloads: { running: 12, waiting: 12, done: 0, failed: 0 } });
+    const { reason } = currentVerdict(store(steady(95), 100), [waiting], isWhole);
+    expect(reason).toMatch(/; 12 downloads are waiting for a seeder$/);
+    expect(stateText(waiting)).toMatch(/^still waiting for a seeder after /);
+  });
+
   test.for([
     [100, 'The store was the bottleneck'],
     [40, 'The store was the bottleneck for 40% of the time'],

@@ -30,7 +30,7 @@ export function serveNova(
   lifecycle: Lifecycle,
 ): () => Promise<void> {
   const { metrics, downloads } = cluster;
-  const { swarm, reads } = unlessPartitioned(cluster.swarm);
+  const { swarm, reads } = unlessPartitioned(cluster.downloadSwarm);
   const { url: novaUrl } = novaSectionOf(base.config);
   const connected = createLifecycle();
   lifecycle.onClose('the gateway', () => connected.close());

@@ -133,7 +133,7 @@ export const coreMetrics = {
   quarry_bad_pieces_total: counter(
     'Streams that ended with a digest mismatch. A peer that repeatedly sends corrupt data is banned.',
   ),
-  quarry_fetches_active: gauge('Number of active image downloads.'),
+  quarry_fetches_active: gauge('Number of active image downloads, including those that are waiting for a seeder.'),
   quarry_unavailable_segments: gauge('Number of segments that active downloads need and that no host has.'),
   quarry_streams: gauge('Number of active segment streams, by direction: sending, receiving.', 'direction'),
   quarry_received_streams_total: counter(

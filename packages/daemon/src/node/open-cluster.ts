@@ -114,6 +114,10 @@ export async function openCluster({ base, disk, operator, metricSpecs }: Cluster
       if (!operator.hosts.removed.has(peer)) operator.banned.add(peer, reason, namesNow().get(peer));
     },
   });
+  const downloadSwarm: QuarrySwarm = {
+    ...swarm,
+    awaitSignature: (image, options) => downloads.awaitSeeder(image, () => swarm.awaitSignature(image, options)),
+  };
   const { compute, cacheLoss, maxDescriptors } = disk;
   return {
     /** The dependencies of `openImageFile` and `findManifest`, shared by everything that fills or reads an image. */
@@ -121,6 +125,8 @@ export async function openCluster({ base, disk, operator, metricSpecs }: Cluster
     /** The configured link speed, or else the one reported by the system. Undefined if unknown. */
     linkBytesPerSecond,
     swarm,
+    /** The swarm for downloads that a client is waiting for. It reports their waits for a seeder to `downloads`. */
+    downloadSwarm,
     network,
     /** Transfer rates over the last few seconds. */
     rates,

@@ -3,6 +3,7 @@
  */
 import type { StreamEvent } from '@quarry/tracker';
 import type { Pressure } from './pressure.ts';
+import type { Period } from './seeder-waits.ts';
 
 export const causes = [
   'connecting',
@@ -37,6 +38,11 @@ export interface AttributionInputs {
   readonly isDirect: boolean;
   /** Non-overlapping periods in which this host was short of CPU time or waiting on the origin rate limit. */
   readonly pressure: readonly Pressure[];
+  /**
+   * The periods in which the download waited for a seeder to sign the image. Any streams in them belong to other
+   * downloads. Default: none.
+   */
+  readonly seederWaits?: readonly Period[];
 }
 
 /** A period of a download and its main cause. Times are in milliseconds since the start of the download. */
@@ -64,10 +70,9 @@ export function attributeTime(
   streams: readonly StreamEvent[],
   facts: AttributionInputs,
 ): { readonly waits: TimeByCause; readonly parts: readonly Part[] } {
-  const { beganMs, endedMs } = facts;
+  const { beganMs, seederWaits = [] } = facts;
   const waits = nothing();
   const parts: Part[] = [];
-  const widthMs = (endedMs - beganMs) / SLICES;
   const firstMs = streams.reduce((least, { beganAtMs }) => Math.min(least, beganAtMs), Infinity);
   const lastMs = streams.reduce((most, { endedAtMs }) => Math.max(most, endedAtMs), -Infinity);
   const gapCause = (atMs: number): Cause => {
@@ -75,11 +80,11 @@ export function attributeTime(
     if (atMs >= lastMs) return 'assembling';
     return atMs < firstMs ? 'connecting' : 'nobody';
   };
-  for (let slice = 0; slice < SLICES && widthMs > 0; slice += 1) {
-    const fromMs = beganMs + slice * widthMs;
-    const toMs = beganMs + (slice + 1) * widthMs;
+  for (const { fromMs, toMs } of slicesOf(facts)) {
     const { linkBytesPerSecond: link, pressure } = facts;
-    const { spent, bytes } = attributeSlice(streams, { fromMs, toMs, gapCause, link, pressure });
+    const { spent, bytes } = seederWaits.some((wait) => wait.fromMs <= fromMs && toMs <= wait.toMs)
+      ? { spent: { ...nothing(), seeder: toMs - fromMs }, bytes: 0 }
+      : attributeSlice(streams, { fromMs, toMs, gapCause, link, pressure });
     for (const cause of causes) waits[cause] += spent[cause];
     const cause = causes.reduce((most, one) => (spent[one] > spent[most] ? one : most));
     const before = parts.at(-1)?.cause === cause ? parts.pop() : undefined;
@@ -99,6 +104,14 @@ export function attributeTime(
     readerMs -= ms;
   }
   return { waits, parts };
+}
+
+/** Divides the download into equal slices, and splits those in which a wait for a seeder starts or ends. */
+function slicesOf({ beganMs, endedMs, seederWaits = [] }: AttributionInputs): readonly Period[] {
+  const equal = Array.from({ length: SLICES }, (_, slice) => beganMs + (slice * (endedMs - beganMs)) / SLICES);
+  const splits = seederWaits.flatMap(({ fromMs, toMs }) => [fromMs, toMs]).filter((atMs) => atMs > beganMs);
+  const edges = [...equal, ...splits, endedMs].sort((a, b) => a - b);
+  return edges.map((fromMs, at) => ({ fromMs, toMs: edges[at + 1] ?? fromMs })).filter((one) => one.toMs > one.fromMs);
 }
 
 interface Slice extends Pick<AttributionInputs, 'pressure'> {

@@ -27,11 +27,6 @@ export interface DownloadStart {
   readonly totalBytes?: number | undefined;
   /** When the caller started waiting, as a `Clock.now` timestamp. Default: now. */
   readonly beganMs?: number | undefined;
-  /**
-   * How long the caller had already waited for a seeder to sign the image before `beganMs`. The record includes this
-   * time in its duration. Default: 0.
-   */
-  readonly seederWaitMs?: number | undefined;
 }
 
 export interface RunningDownload extends Omit<ByteCounter, 'finish'> {

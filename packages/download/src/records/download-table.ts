@@ -5,7 +5,7 @@ import { errorCode, messageOf, type Clock } from '@quarry/runtime';
 import type { DownloadExplanation, DownloadSummary, RunningSummary } from '@quarry/summaries';
 import type { StreamEvent } from '@quarry/tracker';
 import type { Downloads, DownloadVia } from './download-port.ts';
-import { MAX_RECORDS, type DownloadRecord, type SlowUnshelve } from './download-record.ts';
+import { isDelivery, MAX_RECORDS, type DownloadRecord, type SlowUnshelve } from './download-record.ts';
 import { createRateMeter, type RateMeter } from './rate-meter.ts';
 import {
   explainDownload,
@@ -15,11 +15,18 @@ import {
   type MainCause,
 } from './explain-download.ts';
 import { createRecordMaker, type HostFacts } from './make-record.ts';
+import { createSeederWaits, totalMsOf, type SeederWait } from './seeder-waits.ts';
 
 export interface DownloadTable extends Downloads {
   /** Must be called for every stream that finishes on this host. */
   readonly observe: (stream: StreamEvent) => void;
-  /** Returns the running downloads, oldest first. */
+  /**
+   * Shows the image's download as waiting for a seeder for as long as `work` lasts, and attributes that time to the
+   * seeder. An unshelve can wait before its download has started. It is then listed as running, but the wait alone
+   * leaves no record.
+   */
+  awaitSeeder<T>(image: { readonly ref: string; readonly imageBytes: number }, work: () => Promise<T>): Promise<T>;
+  /** Returns the running downloads, oldest first, followed by the unshelves that are only waiting for a seeder. */
   running(): readonly RunningSummary[];
   /** Returns the finished downloads, newest first. */
   recent(): readonly DownloadSummary[];
@@ -39,14 +46,25 @@ export interface DownloadTable extends Downloads {
   causeSince(beganMs: number, bytesBySource: BytesBySource): MainCause | undefined;
   /** Adds a listener that is called whenever a download finishes. The listener must not throw. */
   onEnded(listener: EndListener): void;
-  /**
-   * Sets the function that checks each finished download for a slow unshelve. The function must not throw or reject. If
-   * it returns a promise, the record is listed at once, but receives its cause and reaches the listeners only later.
-   */
-  explainUnshelves(explain: ExplainUnshelve): void;
+  /** Sets the source of what is known about a download's unshelve. */
+  explainUnshelves(explainer: UnshelveExplainer): void;
 }
 
-type ExplainUnshelve = (record: DownloadRecord) => SlowUnshelve | undefined | Promise<SlowUnshelve | undefined>;
+/** The methods are called for each finished download, and must not throw or reject. */
+export interface UnshelveExplainer {
+  /**
+   * Returns the request that led to the download, if it may be an unshelve. `beganMs` is the `Clock.now` timestamp of
+   * its first metadata request. The record includes any wait for a seeder since then, for the image or its base image.
+   */
+  requestOf(
+    download: Pick<DownloadRecord, 'image' | 'via'>,
+  ): { readonly beganMs: number; readonly baseImage: string | undefined } | undefined;
+  /**
+   * Returns why the unshelve was slow, if it was. If the result is a promise, the record is listed at once, but receives
+   * its cause and reaches the listeners only later.
+   */
+  explain(record: DownloadRecord): SlowUnshelve | undefined | Promise<SlowUnshelve | undefined>;
+}
 
 type EndListener = (
   record: DownloadRecord,
@@ -61,7 +79,6 @@ interface DownloadTableDeps extends HostFacts {
 interface Running extends Pick<DownloadRecord, 'fetch' | 'image' | 'via' | 'beganAtMs'> {
   readonly bytes: () => DownloadBytes;
   readonly rateMeter: RateMeter;
-  readonly seederWaitMs: number;
 }
 
 const ID_RADIX = 36;
@@ -73,17 +90,28 @@ export function createDownloadTable(deps: DownloadTableDeps, saved: readonly Dow
   const { clock, place = { node: '', zone: '' } } = deps;
   const maker = createRecordMaker(clock, deps);
   const running = new Set<Running>();
+  const seederWaits = createSeederWaits(clock);
   const endedBytes = new Map<DownloadVia, BytesBySource>();
   const listeners: EndListener[] = [];
   let records = saved;
   let begunCount = 0;
-  let explainUnshelve: ExplainUnshelve | undefined;
+  let unshelves: UnshelveExplainer | undefined;
 
-  const record = ({ fetch, image, via, bytes, seederWaitMs }: Running, end: DownloadEnd & { durationMs: number }) => {
-    const transfer = maker.recordOf({ ...end, fetch, image, via, bytesBySource: bytes().bytesBySource });
-    const measured = withSeederWait(transfer, seederWaitMs);
+  const measure = ({ fetch, image, via, bytes }: Running, end: DownloadEnd & { durationMs: number }) => {
+    const beganMs = clock.now() - end.durationMs;
+    const request = unshelves?.requestOf({ image, via });
+    const isRequested = (other: string): boolean => other === image || other === request?.baseImage;
+    const isAwaited = (other: string): boolean =>
+      via === 'unshelve' ? isRequested(other) : other === image && isDelivery({ via });
+    const before = seederWaits.within({ fromMs: request?.beganMs ?? beganMs, toMs: beganMs }, isRequested);
+    const during = seederWaits.within({ fromMs: beganMs, toMs: clock.now() }, isAwaited);
+    const transfer = maker.recordOf({ ...end, fetch, image, via, bytesBySource: bytes().bytesBySource }, during);
+    return withSeederWait(transfer, totalMsOf(before));
+  };
+  const record = (download: Running, end: DownloadEnd & { durationMs: number }) => {
+    const measured = measure(download, end);
     maker.noteEnd();
-    addBytes(endedBytes, via, measured.bytesBySource);
+    addBytes(endedBytes, measured.via, measured.bytesBySource);
     records = [...records, measured].slice(-MAX_RECORDS);
     const complete = (slowUnshelve: SlowUnshelve | undefined): DownloadSummary => {
       const completed = slowUnshelve ? { ...measured, slowUnshelve } : measured;
@@ -92,16 +120,18 @@ export function createDownloadTable(deps: DownloadTableDeps, saved: readonly Dow
       for (const listener of listeners) listener(completed, { summary, traceparent: end.traceparent });
       return summary;
     };
-    const explained = explainUnshelve?.(measured);
+    const explained = unshelves?.explain(measured);
     if (!(explained instanceof Promise)) return complete(explained);
     void explained.then(complete);
     return summarizeDownload(measured, place);
   };
-  const watch: Downloads['watch'] = ({ image, via, beganMs = clock.now(), seederWaitMs = 0 }, bytes) => {
+  const identify = (beganMs: number): Pick<Running, 'fetch' | 'beganAtMs'> => {
     const beganAtMs = clock.wallMs() - (clock.now() - beganMs);
     begunCount += 1;
-    const fetch = idOf(beganAtMs, begunCount);
-    const download = { fetch, image, via, beganAtMs, bytes, seederWaitMs, rateMeter: createRateMeter(clock) };
+    return { fetch: idOf(beganAtMs, begunCount), beganAtMs };
+  };
+  const watch: Downloads['watch'] = ({ image, via, beganMs = clock.now() }, bytes) => {
+    const download = { ...identify(beganMs), image, via, bytes, rateMeter: createRateMeter(clock) };
     running.add(download);
     let summary: DownloadSummary | undefined;
     return (end) => {
@@ -113,15 +143,9 @@ export function createDownloadTable(deps: DownloadTableDeps, saved: readonly Dow
   return {
     ...downloadsOf(watch),
     observe: maker.observe,
-    running: () =>
-      Array.from(running, ({ fetch, image, via, beganAtMs, bytes, rateMeter }) => ({
-        fetch,
-        image,
-        via,
-        beganAtMs,
-        ...place,
-        ...rateMeter.measure(bytes()),
-      })),
+    awaitSeeder: ({ ref, imageBytes }, work) =>
+      seederWaits.run({ ...identify(clock.now()), image: ref, imageBytes }, work),
+    running: () => summarizeRunning([...running], seederWaits.current(), place),
     recent: () => records.map((one) => summarizeDownload(one, place)).toReversed(),
     records: () => records,
     explain(what) {
@@ -142,11 +166,31 @@ export function createDownloadTable(deps: DownloadTableDeps, saved: readonly Dow
     },
     causeSince(beganMs, bytesBySource) {
       const anyDownload = { fetch: '', image: '', via: 'gateway', result: 'ok' } as const;
-      return runningCause(maker.recordOf({ ...anyDownload, durationMs: clock.now() - beganMs, bytesBySource }));
+      const waits = seederWaits.within({ fromMs: beganMs, toMs: clock.now() }, () => true);
+      return runningCause(maker.recordOf({ ...anyDownload, durationMs: clock.now() - beganMs, bytesBySource }, waits));
     },
     onEnded: (listener) => void listeners.push(listener),
-    explainUnshelves: (explain) => void (explainUnshelve = explain),
+    explainUnshelves: (explainer) => void (unshelves = explainer),
   };
+}
+
+function summarizeRunning(
+  running: readonly Running[],
+  waits: ReadonlyMap<string, SeederWait>,
+  place: DownloadPlace,
+): readonly RunningSummary[] {
+  const started = running.map(({ bytes, rateMeter, ...download }) => ({
+    ...download,
+    ...place,
+    ...rateMeter.measure(bytes()),
+    isAwaitingSeeder: isDelivery(download) && waits.has(download.image),
+  }));
+  const listed = new Set(started.filter(({ isAwaitingSeeder }) => isAwaitingSeeder).map(({ image }) => image));
+  const progress = { bytesBySource: NO_BYTES, doneBytes: 0, bytesPerSecond: 0, etaMs: null, isAwaitingSeeder: true };
+  const unstarted = [...waits.values()]
+    .filter(({ image }) => !listed.has(image))
+    .map(({ fetch, image, beganAtMs, imageBytes }) => ({ fetch, image, beganAtMs, totalBytes: imageBytes }));
+  return [...started, ...unstarted.map((wait) => ({ ...wait, via: 'unshelve', ...place, ...progress }))];
 }
 
 function downloadsOf(watch: Downloads['watch']): Downloads {

@@ -12,7 +12,7 @@ export type { DailyTotals, DayTotals, TotalsOfToday } from './daily-totals.ts';
 export type * from './download-port.ts';
 export { isDelivery, isFailure, notableDownloads, sourcesSchema } from './download-record.ts';
 export type { DownloadRecord, SlowUnshelve } from './download-record.ts';
-export { createDownloadTable, type DownloadTable } from './download-table.ts';
+export { createDownloadTable, type DownloadTable, type UnshelveExplainer } from './download-table.ts';
 export { explanationWithHosts, summaryWithHosts, withHostNames } from './explain-download.ts';
 export type { HostFacts } from './make-record.ts';
 export { createPressureLog, createThreadReader } from './pressure.ts';

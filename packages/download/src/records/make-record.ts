@@ -9,13 +9,14 @@ import { attributeTime, causes } from './attribute-time.ts';
 import type { Cause } from './attribute-time.ts';
 import type { DownloadRecord, PeerUse } from './download-record.ts';
 import type { PressureLog } from './pressure.ts';
+import type { Period } from './seeder-waits.ts';
 
 type EndedDownload = DownloadEnd & Pick<DownloadRecord, 'fetch' | 'image' | 'via' | 'durationMs' | 'bytesBySource'>;
 
 interface RecordMaker {
   readonly observe: (stream: StreamEvent) => void;
   /** Builds the record of a download that is finishing now. */
-  readonly recordOf: (ended: EndedDownload) => DownloadRecord;
+  readonly recordOf: (ended: EndedDownload, seederWaits: readonly Period[]) => DownloadRecord;
   /** Counts a finished download for `DownloadRecord.beside`. */
   readonly noteEnd: () => void;
 }
@@ -39,7 +40,7 @@ const VAGUE = new Set([undefined, 'unknown-image', 'IMAGE_STALLED', 'IMAGE_UNKNO
 export function createRecordMaker(clock: Clock, { linkBytesPerSecond, trouble, ...host }: HostFacts): RecordMaker {
   const recent: StreamEvent[] = [];
   const endTimes: number[] = [];
-  const recordOf = (end: EndedDownload): DownloadRecord => {
+  const recordOf: RecordMaker['recordOf'] = (end, seederWaits) => {
     const endedMs = clock.now();
     const beganMs = endedMs - end.durationMs;
     const beside = endTimes.filter((atMs) => atMs > beganMs).length;
@@ -49,7 +50,7 @@ export function createRecordMaker(clock: Clock, { linkBytesPerSecond, trouble, .
     const isDirect = end.bytesBySource.origin > streamedBytes;
     const pressure = host.pressure?.since(beganMs) ?? [];
     const facts = { beganMs, endedMs, readerMs: end.readerMs ?? 0, linkBytesPerSecond, isDirect, pressure };
-    const { waits: spent, parts } = attributeTime(streams, facts);
+    const { waits: spent, parts } = attributeTime(streams, { ...facts, seederWaits });
     const waits: Partial<Record<Cause, number>> = {};
     for (const cause of causes) if (spent[cause] >= 0.005) waits[cause] = Math.round(spent[cause] * 100) / 100;
     return {

@@ -50,11 +50,30 @@ test('identifies the slow peer among several peers', async () => {
   expect(notified.timeline.at(-1)?.toMs).toBe(9000);
 });
 
-test('includes the wait for a seeder before the download in its duration and its cause', async () => {
+/** `awaitSeeder` waits for `ms` milliseconds. With `isRefused`, the seeder then does not sign the image. */
+function tableWithSeeder(request?: { readonly beganMs: number; readonly baseImage: string }) {
   const clock = createVirtualClock();
   const downloads = createDownloadTable({ clock });
-  await clock.advance(60_000);
-  const download = downloads.begin({ image: 'image', via: 'unshelve', seederWaitMs: 50_000 });
+  downloads.explainUnshelves({ requestOf: () => request, explain: () => undefined });
+  const awaitSeeder = (ref: string, ms: number, { isRefused = false } = {}): void => {
+    const work = async (): Promise<void> => {
+      await clock.sleep(ms);
+      if (isRefused) throw new Error('not signed');
+    };
+    downloads.awaitSeeder({ ref, imageBytes: MIB }, work).catch(() => {}); // only the refusal
+  };
+  const timeline = () => downloads.explain('image')?.timeline.map(({ toMs, what }) => [toMs, what]);
+  return { clock, downloads, awaitSeeder, timeline };
+}
+
+test('includes the wait for a seeder before the download in its duration and its cause', async () => {
+  const { clock, downloads, awaitSeeder } = tableWithSeeder({ beganMs: 10_000, baseImage: 'base' });
+  awaitSeeder('image', 5000); // for an earlier request
+  await clock.advance(10_000);
+  awaitSeeder('image', 50_000);
+  awaitSeeder('image', 20_000);
+  await clock.advance(50_000);
+  const download = downloads.begin({ image: 'image', via: 'unshelve' });
   await clock.advance(2000);
   downloads.observe(received('12D3quick', 60_000, 62_000));
   expect(download.end({ result: 'ok' })).toMatchObject({ durationMs: 52_000, cause: 'waiting for the seeder' });
@@ -62,6 +81,54 @@ test('includes the wait for a seeder before the download in its duration and its
   expect(explained?.waits.reduce((sum, { ms }) => sum + ms, 0)).toBeCloseTo(52_000, 0);
   expect(explained?.timeline.map(({ toMs }) => toMs)).toEqual([50_000, 52_000]);
 });
+
+test("attributes an unshelve's wait for its base image to the seeder, but not a wait for another image", async () => {
+  const { clock, downloads, awaitSeeder, timeline } = tableWithSeeder({ beganMs: 0, baseImage: 'base' });
+  awaitSeeder('base', 7100);
+  awaitSeeder('other', 9000);
+  await clock.advance(7100);
+  const download = downloads.begin({ image: 'image', via: 'unshelve', beganMs: 0 });
+  await clock.advance(2900);
+  downloads.observe(received('12D3peer', 7100, 10_000));
+  download.end({ result: 'ok' });
+  expect(timeline()).toEqual([
+    [7100, 'waiting for the seeder'],
+    [10_000, 'slow host 12D3peer'],
+  ]);
+});
+
+test('separates a failed wait for a seeder from the read from Glance that follows it', async () => {
+  const { clock, downloads, awaitSeeder, timeline } = tableWithSeeder();
+  const download = downloads.begin({ image: 'image', via: 'gateway' });
+  awaitSeeder('image', 7100, { isRefused: true });
+  await clock.advance(7000);
+  expect(downloads.running()).toMatchObject([{ image: 'image', via: 'gateway', isAwaitingSeeder: true }]);
+  expect(downloads.causeSince(0, NO_BYTES)).toEqual({ cause: 'waiting for the seeder', bottleneck: 'store' });
+  await clock.advance(3000);
+  expect(downloads.running()).toMatchObject([{ isAwaitingSeeder: false }]);
+  download.follow({ progress: () => ({ ...NOTHING, origin: MIB }) });
+  download.end({ result: 'ok' });
+  expect(timeline()).toEqual([
+    [7100, 'waiting for the seeder'],
+    [10_000, 'reading from Glance'],
+  ]);
+});
+
+test.for([false, true])(
+  'lists a wait for a seeder before its download has started, and keeps no record of it (isRefused: %s)',
+  async (isRefused) => {
+    const { clock, downloads, awaitSeeder } = tableWithSeeder();
+    downloads.begin({ image: 'image', via: 'prefetch' });
+    awaitSeeder('image', 1000, { isRefused });
+    awaitSeeder('image', 2000, { isRefused });
+    expect(downloads.running()).toMatchObject([
+      { via: 'prefetch', isAwaitingSeeder: false },
+      { via: 'unshelve', isAwaitingSeeder: true, image: 'image', doneBytes: 0, totalBytes: MIB },
+    ]);
+    await clock.advance(2000);
+    expect([downloads.running().length, downloads.records()]).toEqual([1, []]);
+  },
+);
 
 test.each([0, 1, 499, 500, 9000])('names a main cause for a %i ms download only if it was slow', async (ms) => {
   const [headline, ...rest] = explainDownload(await recordOf([received('12D3peer', 0, ms)], ms), place).words;

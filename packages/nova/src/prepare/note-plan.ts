@@ -35,15 +35,10 @@ const NOT_RUN = slowBecause(
 /** Tolerated clock skew between this host and the Nova controller. */
 const CLOCK_SKEW_MS = 1000;
 
-/**
- * Wraps the swarm so that `notes` records how long this host waits for a seeder, and each image that a seeder reads
- * from the Glance store on its behalf.
- */
+/** Wraps the swarm so that `notes` records each image that a seeder reads from the Glance store for this host. */
 export function withStoreReads(deps: PreparerDeps, notes: UnshelveNotes): PreparerDeps {
   const awaitSignature: Swarm['awaitSignature'] = (image, wait) => {
-    const beganMs = deps.clock.now();
     const onSigned = (report: SignatureReport): void => {
-      notes.noteSeederWait(image.ref, deps.clock.now() - beganMs);
       if (report.hasReadStore) notes.noteStoreRead(image.ref);
       wait.onSigned?.(report);
     };
@@ -60,7 +55,8 @@ export function notePlan(deps: DiagnosisDeps, notes: UnshelveNotes, plan: EndedP
   const isConcurrent = trace.isSecondClient || trace.inspection?.isDownloading;
   if (!nova || notes.hasBegun(image.ref, request) || (isConcurrent && notes.isOpen(image.ref))) return;
   if (!mayBeUnshelve(plan)) return notes.set(image, { request });
-  notes.set(image, { request, diagnose: (caller, options) => diagnosePlan({ ...deps, nova }, plan, caller, options) });
+  const diagnose = (caller: GlanceCaller, options: Abortable) => diagnosePlan({ ...deps, nova }, plan, caller, options);
+  notes.set(image, { request, beganMs, diagnose });
 }
 
 function mayBeUnshelve({ image, trace }: EndedPlan): boolean {

@@ -34,7 +34,7 @@ export interface Unshelve extends DiskPlan, Pick<GlanceFile, 'origin'>, Pick<Wan
 
 export interface DiskDeps extends PreparerDeps {
   readonly baseImages: BaseImages;
-  readonly notes: Pick<UnshelveNotes, 'noteDegradation' | 'seederWaitOf'>;
+  readonly notes: Pick<UnshelveNotes, 'noteDegradation'>;
 }
 
 export interface PlacedDisk extends Pick<HandoverResult, 'unconfirmed'> {
@@ -92,8 +92,7 @@ async function runSteps(
   const { backing, flatCause } = await ensureBackingFile(deps, unshelve, { signal });
   if (flatCause) deps.notes.noteDegradation(image.ref, flatCause);
 
-  const times = { beganMs, seederWaitMs: deps.notes.seederWaitOf(image.ref) };
-  const start = { image: image.ref, via: 'unshelve', totalBytes: image.imageBytes, ...times, signal } as const;
+  const start = { image: image.ref, via: 'unshelve', totalBytes: image.imageBytes, beganMs, signal } as const;
   return await deps.downloads.run(start, async (download) => {
     // 2. Compare the snapshot's signed digests with those of the backing file.
     const delta = await diffAgainstBacking(deps, unshelve, { snapshot, backing }, { download, signal });

@@ -87,8 +87,10 @@ async function planDownload(
     return disks?.isSpawning ? declines.disk(image, error) : declines.explain(image, error);
   });
 
-  // 4. Record the cause in case this unshelve turns out slow.
-  if (!signal.aborted) notePlan(deps, notes, { image, request, beganMs, trace, timeoutMs: timeoutMs() });
+  // 4. Record the cause in case this unshelve turns out slow. If Nova gave up waiting for a seeder, it retries, and the
+  //    wait counts toward that download.
+  if (!signal.aborted || !trace.hasDisk)
+    notePlan(deps, notes, { image, request, beganMs, trace, timeoutMs: timeoutMs() });
   if (plan === undefined || plan === 'placed') return plan;
   return { image, run: (options) => runPlan(preparer, plan, options) };
 }

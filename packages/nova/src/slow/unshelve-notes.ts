@@ -3,7 +3,7 @@
  * reasons, so a note takes effect only if a download follows.
  */
 import { isSuccess, publicScope } from '@quarry/content';
-import type { DownloadRecord, SlowUnshelve } from '@quarry/download/records';
+import type { DownloadRecord, SlowUnshelve, UnshelveExplainer } from '@quarry/download/records';
 import type { GlanceCaller, GlanceImage } from '@quarry/gateway';
 import { formatBytes, setRecent, type Abortable, type Clock } from '@quarry/runtime';
 import { slowBecause } from './causes.ts';
@@ -23,20 +23,13 @@ interface Outcome {
   readonly beganMs?: number;
 }
 
-export interface UnshelveNotes {
+export interface UnshelveNotes extends UnshelveExplainer {
   /** Replaces the note for this snapshot. */
   set(snapshot: Snapshot, outcome: Outcome): void;
   /** Replaces only the cause. Called after a preparation has failed. */
   setCause(snapshot: string, slow: SlowUnshelve): void;
   /** Records that a client requested this image's data. */
   noteDownload(image: string, caller?: GlanceCaller): void;
-  /** Records that this host has waited `ms` milliseconds for a seeder to sign this image. */
-  noteSeederWait(image: string, ms: number): void;
-  /**
-   * Returns how long the current request has waited for a seeder to sign this snapshot, in milliseconds. That wait
-   * happens during Nova's metadata requests, before the download starts.
-   */
-  seederWaitOf(snapshot: string): number;
   /** Records that a seeder read this image from the Glance store while this host was waiting. */
   noteStoreRead(image: string): void;
   /**
@@ -48,8 +41,6 @@ export interface UnshelveNotes {
   hasBegun(image: string, request: string | undefined): boolean;
   /** Whether a cause is recorded for this image and its download has not finished yet. */
   isOpen(image: string): boolean;
-  /** See `DownloadTable.explainUnshelves`. */
-  explain(record: DownloadRecord): SlowUnshelve | undefined | Promise<SlowUnshelve | undefined>;
   /** Cancels any running diagnosis. */
   readonly close: () => void;
 }
@@ -65,20 +56,26 @@ interface Note extends Outcome {
 }
 
 const MAX_IMAGES = 1024;
-const MAX_WAITS_PER_IMAGE = 4;
 /** Reasons are truncated, because they can contain text from another host. */
 const MAX_REASON_LENGTH = 1000;
 
 export function createUnshelveNotes(clock: Pick<Clock, 'now'>): UnshelveNotes {
   const notes = new Map<string, Note>();
   const storeReadTimes = new Map<string, number>();
-  const seederWaits = new Map<string, readonly { readonly endedMs: number; readonly ms: number }[]>();
   const closing = new AbortController();
 
   const runDiagnosis = async (note: Note, caller: GlanceCaller): Promise<void> => {
     const slow = await note.diagnose?.(caller, closing);
     note.slow ??= closing.signal.aborted ? undefined : slow;
     note.diagnosis = undefined;
+  };
+
+  const noteOf = ({ image, via }: Pick<DownloadRecord, 'image' | 'via'>): Note | undefined => {
+    const note = notes.get(image);
+    if (!note || note.stage === 'ended') return undefined;
+    // This was another client's download.
+    if (note.diagnose && note.stage === 'planned') return undefined;
+    return ['unshelve', 'gateway', 'base'].includes(via) ? note : undefined;
   };
 
   const explainPrepared = ({ snapshot, beganMs }: Note, { bytesBySource }: DownloadRecord): string | undefined => {
@@ -114,15 +111,6 @@ export function createUnshelveNotes(clock: Pick<Clock, 'now'>): UnshelveNotes {
       }
       note.stage = 'begun';
     },
-    noteSeederWait(image, ms) {
-      const earlier = seederWaits.get(image)?.slice(1 - MAX_WAITS_PER_IMAGE) ?? [];
-      setRecent(seederWaits, image, [...earlier, { endedMs: clock.now(), ms }], MAX_IMAGES);
-    },
-    seederWaitOf(snapshot) {
-      const sinceMs = notes.get(snapshot)?.beganMs ?? Infinity;
-      const waits = seederWaits.get(snapshot)?.filter(({ endedMs }) => endedMs >= sinceMs) ?? [];
-      return Math.max(0, ...waits.map(({ ms }) => ms)); // waits can overlap
-    },
     noteStoreRead: (image) => setRecent(storeReadTimes, image, clock.now(), MAX_IMAGES),
     noteDegradation(snapshot, slow) {
       const note = notes.get(snapshot);
@@ -136,13 +124,14 @@ export function createUnshelveNotes(clock: Pick<Clock, 'now'>): UnshelveNotes {
       const note = notes.get(image);
       return (note?.slow ?? note?.diagnosis) !== undefined && note?.stage !== 'ended';
     },
+    requestOf(download) {
+      const note = noteOf(download);
+      return note && { beganMs: note.beganMs, baseImage: note.snapshot.baseImage };
+    },
     explain(record) {
-      const note = notes.get(record.image);
+      const note = noteOf(record);
       // A failed download reports its own error. The note stays open, because the client may retry.
-      if (!note || note.stage === 'ended' || !isSuccess(record)) return undefined;
-      // This was another client's download.
-      if (note.diagnose && note.stage === 'planned') return undefined;
-      if (!['unshelve', 'gateway', 'base'].includes(record.via)) return undefined;
+      if (!note || !isSuccess(record)) return undefined;
       note.stage = 'ended';
       if (record.via === 'unshelve') {
         const reason = explainPrepared(note, record);

@@ -61,7 +61,11 @@ export function createDownloadMeter({ clock, downloads, originBytes, onOriginByt
   const bytesOf = ({ endedBytes }: Burst): BytesBySource =>
     sumSources([endedBytes, ...running.map(({ bytesBySource }) => bytesBySource)]);
   const updateBurst = (ended: readonly Ended[]): void => {
-    if (running.length + ended.length === 0) return;
+    if (running.length + ended.length === 0) {
+      // A wait for a seeder can end without a finished download.
+      burst &&= { ...burst, running: 0 };
+      return;
+    }
     const nowMs = clock.now();
     const beganMs = Math.min(
       ...running.map(({ beganAtMs }) => nowMs - Math.max(0, clock.wallMs() - beganAtMs)),
@@ -110,6 +114,7 @@ export function createDownloadMeter({ clock, downloads, originBytes, onOriginByt
       const averagePerMs = receivedOf(bytesBySource) / Math.max(1, elapsedMs);
       return {
         running: running.length,
+        waiting: running.filter(({ isAwaitingSeeder }) => isAwaitingSeeder).length,
         done,
         failed,
         cause,

@@ -75,7 +75,8 @@ function totalsOf(hosts: readonly KnownHost[], wallMs: number, days: number) {
 /** Returns the hosts that have been downloading since the whole cluster was last idle. */
 function lastStorm({ hosts, names, nowMs }: OverviewFacts): HostProgress[] {
   const busy = hosts.flatMap(({ peer, host, zone, progress }) => {
-    if (!progress) return [];
+    // A host that only waited for a seeder, without a download following, has nothing to show.
+    if (!progress || progress.running + progress.done + progress.failed + progress.totalBytes === 0) return [];
     const endedMs = progress.running > 0 ? nowMs : progress.endedMs;
     return { host: names.get(peer) || host, zone, progress, beganMs: progress.endedMs - progress.elapsedMs, endedMs };
   });
@@ -84,9 +85,9 @@ function lastStorm({ hosts, names, nowMs }: OverviewFacts): HostProgress[] {
   for (const { host, zone, progress, beganMs, endedMs } of busy.sort((a, b) => b.endedMs - a.endedMs)) {
     if (storm.length > 0 && endedMs < stormBeganMs - STORM_GAP_MS) break;
     stormBeganMs = Math.min(stormBeganMs, beganMs);
-    const { running, done, failed, totalBytes, bytesBySource, etaMs, cause, bottleneck } = progress;
+    const { running, waiting, done, failed, totalBytes, bytesBySource, etaMs, cause, bottleneck } = progress;
     const times = { elapsedMs: Math.round(endedMs - beganMs), etaMs, cause: withHostNames(cause, names), bottleneck };
-    storm.push({ host, zone, downloads: { running, done, failed }, totalBytes, bytesBySource, ...times });
+    storm.push({ host, zone, downloads: { running, waiting, done, failed }, totalBytes, bytesBySource, ...times });
   }
   return storm.sort((a, b) => (a.host < b.host ? -1 : 1));
 }

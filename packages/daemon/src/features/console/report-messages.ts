@@ -28,7 +28,7 @@ export interface Progress extends Omit<HostProgress, 'host' | 'zone' | 'download
   /** Bytes delivered by running downloads, which are not yet included in the daily totals. */
   readonly runningBytes: number;
 }
-type Downloads = HostProgress['downloads'];
+type Downloads = Required<HostProgress['downloads']>;
 
 type Stats = Omit<MemberStats, 'version' | 'atMs'>;
 type Transfer = Omit<RunningSummary, 'node' | 'zone'>;
@@ -122,6 +122,7 @@ const progress = pb.message<Progress>('HostProgress', {
   cause: [9, word],
   runningBytes: [10, amount],
   bottleneck: [11, pb.optional(pb.oneOf(['store', 'other']))],
+  waiting: [12, amount],
 });
 
 const transfer = pb.message<Transfer>('RunningDownload', {
@@ -134,6 +135,7 @@ const transfer = pb.message<Transfer>('RunningDownload', {
   bytesBySource: [7, sources],
   bytesPerSecond: [8, amount],
   etaMs: [9, nullable(amount)],
+  isAwaitingSeeder: [10, pb.optional(pb.bool)],
 });
 
 const ended = pb.message<Ended>('EndedDownload', {

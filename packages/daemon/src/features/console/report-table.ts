@@ -140,6 +140,7 @@ function interrupted<T extends Progress>(progress: T): T {
   return {
     ...progress,
     running: 0,
+    waiting: 0,
     failed: failed + running,
     etaMs: null,
     cause: 'the host stopped responding',

@@ -16,6 +16,7 @@ export function connectFetch(node: Node): void {
   node.addRoutes(
     fetchRoutes({
       ...images.downloadDeps,
+      swarm: cluster.downloadSwarm,
       downloads: cluster.downloads,
       stayWithinBudget: images.stayWithinBudget,
       origin: images.origin,

@@ -87,7 +87,7 @@ async function openPreparer(
   }
   const deps = {
     ...cluster.fileDeps,
-    ...unlessPartitioned(cluster.swarm),
+    ...unlessPartitioned(cluster.downloadSwarm),
     writer,
     fileNames: disk.fileNames,
     baseDigests: disk.baseDigests,

@@ -25,7 +25,7 @@ export function reportSlowUnshelves({ downloads, metrics, logger, warnings }: Re
   metrics.onScrape(() => {
     for (const [cause, count] of counts) metrics.set('quarry_slow_unshelves_total', count, { cause });
   });
-  downloads.explainUnshelves((record) => notes.explain(record));
+  downloads.explainUnshelves(notes);
   downloads.onEnded(({ image, via, result, slowUnshelve }) => {
     // The "unsigned" warning is normally cleared after a successful wait for a signature. A ready snapshot skips that
     // wait, so clear the warning here.

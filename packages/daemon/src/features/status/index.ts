@@ -1,10 +1,12 @@
 /** `quarry status`: shows a daemon's health, current activity, savings for today and problems. */
-import { errorCode, isTimeout, printableData, within } from '@quarry/runtime';
+import { errorCode, isTimeout, printableData, within, type Abortable } from '@quarry/runtime';
+import { summaryPaths, type Overview } from '@quarry/summaries';
 import type { Cli, Session } from '../../cli/feature-cli.ts';
 import { findPassthrough } from '../../cli/find-passthrough.ts';
 import { outputFailed } from '../../cli/standard-streams.ts';
 import type { DaemonStatus } from '../../common/call-types.ts';
 import * as api from '../../control/control-api.ts';
+import { query } from '../../control/control-call.ts';
 import { ControlError } from '../../control/control-error.ts';
 import type { Feature } from '../../node/node.ts';
 import { statusLine, statusText, type StatusReport } from './status-text.ts';
@@ -18,6 +20,8 @@ const WATCHED_HEALTH_MS = 3000;
 const REDRAW_MS = 1000;
 /** Refresh interval of `--watch` when the output is a file or a pipe. */
 const LINE_MS = 10_000;
+
+const showOverview = query<Overview>(summaryPaths.overview);
 
 export const hostStatus: Feature = {
   name: 'status',
@@ -78,18 +82,20 @@ async function requestStatus(session: Session): Promise<DaemonStatus> {
   });
 }
 
-/** Reads the status and, for text output, the health check results. */
-async function readStatus(session: Session, healthMs: number): Promise<StatusReport> {
+/** Reads the status and, for text output, the health check results and the waiting downloads on other hosts. */
+async function readStatus(session: Session, timeoutMs: number): Promise<StatusReport> {
   const { send, terminal, clock, signal } = session;
   const status = await requestStatus(session);
   if (terminal.isJson) return { status, health: undefined };
-  try {
-    return {
-      status,
-      health: await within(clock, healthMs, signal, (abortOptions) => send(api.showHealth, {}, abortOptions)),
-    };
-  } catch (error) {
-    if (isTimeout(error)) return { status, health: undefined };
-    throw error;
-  }
+  const unlessLate = <T>(call: (options: Abortable) => Promise<T>): Promise<T | undefined> =>
+    within(clock, timeoutMs, signal, call).catch((error: unknown) => {
+      if (isTimeout(error)) return undefined;
+      throw error;
+    });
+  const [health, overview] = await Promise.all([
+    unlessLate((options) => send(api.showHealth, {}, options)),
+    status.role === 'seeder' ? unlessLate((options) => send(showOverview, {}, options)) : undefined,
+  ]);
+  const others = overview?.hosts.filter(({ host }) => host !== status.host) ?? [];
+  return { status, health, waitingElsewhere: others.reduce((sum, { downloads }) => sum + (downloads.waiting ?? 0), 0) };
 }

@@ -15,6 +15,8 @@ import { lazyFileLines, lazyHostLines, lazyReaderLines } from '../../cli/lazy-fi
 export interface StatusReport {
   readonly status: DaemonStatus;
   readonly health: HealthSummary | undefined;
+  /** On a seeder, how many downloads on other hosts are waiting for a seeder. Default: 0. */
+  readonly waitingElsewhere?: number;
 }
 
 interface Problem {
@@ -36,7 +38,7 @@ export function statusText(report: StatusReport, { isVerbose }: { readonly isVer
   return [
     ...wrap(`${headline(report, problems)} ${placeOf(status)}`, WIDTH),
     '',
-    ...section('Now', activityLines(status)),
+    ...section('Now', activityLines(report)),
     ...section('Lazy', [
       ...lazyFileLines(status.lazyFiles),
       ...lazyReaderLines(status.lazyReaders),
@@ -57,8 +59,7 @@ export function statusText(report: StatusReport, { isVerbose }: { readonly isVer
 
 /** Formats the single-line status that `quarry status --watch` writes when its output is not a terminal. */
 export function statusLine(report: StatusReport): string {
-  const { status } = report;
-  const [first] = activityLines(status);
+  const [first] = activityLines(report);
   return `${headline(report, problemsOf(report))} Now: ${first ?? ''}`;
 }
 
@@ -103,11 +104,15 @@ function trackerText({ tracker, nodeId }: DaemonStatus): string {
   return tracker.isFallback ? `${name} (fallback until a seeder is reachable)` : name;
 }
 
-function activityLines({ role, activity, origin }: DaemonStatus): string[] {
+function activityLines({ status: { role, activity, origin }, waitingElsewhere = 0 }: StatusReport): string[] {
   const { downloads, reads, sentBytesPerSecond } = activity;
   const rate = downloads.reduce((sum, { bytesPerSecond }) => sum + bytesPerSecond, 0);
+  const waiting = downloads.filter(({ isAwaitingSeeder }) => isAwaitingSeeder).length;
+  const receiving = downloads.length - waiting;
   const work = [
-    ...(downloads.length > 0 ? [`downloading ${counted(downloads.length, 'image')} at ${formatRate(rate)}`] : []),
+    ...(receiving > 0 ? [`downloading ${counted(receiving, 'image')} at ${formatRate(rate)}`] : []),
+    ...(waiting > 0 ? [`${counted(waiting, 'download')} waiting for a seeder`] : []),
+    ...(waitingElsewhere > 0 ? [`${counted(waitingElsewhere, 'download')} on other hosts waiting for a seeder`] : []),
     ...(reads.length > 0 ? [`reading ${counted(reads.length, 'image')} from ${originName(origin)}`] : []),
     ...(sentBytesPerSecond > 0 ? [`sending ${formatRate(sentBytesPerSecond)} to other hosts`] : []),
   ];
@@ -119,8 +124,10 @@ function activityLines({ role, activity, origin }: DaemonStatus): string[] {
   return [
     summary,
     ...bars.slice(0, MAX_BARS).map((item) => {
+      const name = shortened(item.name, MAX_NAME).padEnd(nameWidth);
+      if ('isAwaitingSeeder' in item && item.isAwaitingSeeder) return `${name} waiting for a seeder`;
       const left = 'etaMs' in item && item.etaMs !== null ? `, ${formatDuration(item.etaMs)} left` : '';
-      return `${shortened(item.name, MAX_NAME).padEnd(nameWidth)} ${progressBar(item.doneBytes, item.totalBytes, 20)}${left}`;
+      return `${name} ${progressBar(item.doneBytes, item.totalBytes, 20)}${left}`;
     }),
     ...(more > 0 ? [`and ${more} more`] : []),
   ];

@@ -78,7 +78,7 @@ function addHost({ clock, add }: LocalCluster, name: string, options: HostOption
     stop();
   };
   const absent = () => [...host.client.roster().values()].filter(({ peer }) => !host.client.members().has(peer));
-  return { download, totals, received, kill, overview: () => overviewOf(clock, table, absent()) };
+  return { downloads, download, totals, received, kill, overview: () => overviewOf(clock, table, absent()) };
 }
 
 test.each([10, 900, 2500, 20_000])(
@@ -209,4 +209,23 @@ test('a download of unknown size never makes the total smaller than what has bee
   await clock.advance(1000);
   meter.sample();
   expect(meter.progress()).toMatchObject({ totalBytes: progress().origin, etaMs: null });
+});
+
+test('the overview shows a wait for a seeder while it lasts, and nothing if no download follows', async () => {
+  const cluster = createLocalCluster();
+  const { clock } = cluster;
+  const seeder = addHost(cluster, 'A', { role: 'seeder' });
+  const node = addHost(cluster, 'c');
+  await clock.advance(5000);
+  void node.downloads.awaitSeeder({ ref: 'secret', imageBytes: 6e6 }, () => clock.sleep(10_000));
+  await clock.advance(8000);
+  const downloads = { running: 1, waiting: 1, done: 0, failed: 0 };
+  expect(seeder.overview().hosts).toMatchObject([{ downloads, cause: 'waiting for the seeder' }]);
+  await clock.advance(10_000);
+  expect(seeder.overview()).toMatchObject({ hosts: [], attention: [{ check: 'host-warnings' }] });
+
+  await clock.advance(120_000);
+  void node.download(1000);
+  await clock.advance(4000);
+  expect(seeder.overview().hosts).toMatchObject([{ downloads: { running: 0, waiting: 0, done: 1 }, elapsedMs: 1000 }]);
 });

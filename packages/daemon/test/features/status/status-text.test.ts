@@ -130,6 +130,16 @@ Run "quarry status --verbose" to see addresses, limits and the other hosts.`);
   );
 });
 
+test('lists the downloads that are waiting for a seeder separately', () => {
+  const { downloads } = busyNode.activity;
+  const waiting = downloads.map((one) => ({ ...one, name: 'web-shelved', bytesPerSecond: 0, isAwaitingSeeder: true }));
+  expect(textOf({ ...newNode, activity: { ...newNode.activity, downloads: [...downloads, ...waiting] } })).toContain(`\
+Now        downloading 1 image at 128.0 MiB/s, 1 download waiting for a seeder
+           debian-12   [##########----------]  50% of 2.50 GiB, 10.0 s left
+           web-shelved waiting for a seeder
+`);
+});
+
 test('renders the status of a seeder that is reading an image', () => {
   const seeder: DaemonStatus = {
     ...newNode,
