@@ -98,14 +98,15 @@ function checkWorstDay(days: readonly DayResult[]): Row {
 
 function checkBorrowing(days: readonly DayResult[]): Row {
   const shelves = days.flatMap(({ goldenShelves }) => goldenShelves);
-  const allowed = shelves.filter(({ isAllowed }) => isAllowed);
-  const borrowing = allowed.filter(({ isBorrowing }) => isBorrowing).length;
-  const forbidden = shelves.filter(({ isAllowed, isBorrowing }) => isBorrowing && !isAllowed).length;
+  const expected = shelves.filter(({ isAllowed, isFirstNight }) => isAllowed && !isFirstNight);
+  const borrowing = expected.filter(({ isBorrowing }) => isBorrowing).length;
+  const withoutAccess = shelves.filter(({ isAllowed }) => !isAllowed);
+  const forbidden = withoutAccess.filter(({ isBorrowing }) => isBorrowing).length;
   return {
     what: 'snapshots deduplicated against their golden image',
-    measured: `${borrowing} of ${allowed.length} (without access: ${forbidden} of ${shelves.length - allowed.length})`,
+    measured: `${borrowing} of ${expected.length} (without access: ${forbidden} of ${withoutAccess.length})`,
     wanted: 'at least 90% (none)',
-    isMet: borrowing / allowed.length >= MIN_BORROWING_FRACTION && forbidden === 0,
+    isMet: borrowing / expected.length >= MIN_BORROWING_FRACTION && forbidden === 0,
   };
 }
 

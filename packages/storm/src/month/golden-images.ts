@@ -22,6 +22,9 @@ export interface GoldenDay {
   readonly withdrawal: Withdrawal | undefined;
 }
 
+/** A private image that predates Quarry's installation, and is available all month. */
+export const OLD_GOLDEN: GoldenImage = { base: FIRST_GOLDEN, owner: 0, user: 0 };
+
 const CYCLE_DAYS = 5;
 
 /**
@@ -31,7 +34,7 @@ const CYCLE_DAYS = 5;
 export function planGoldenDay(day: number, projects: number): GoldenDay {
   const cycle = Math.floor((day - 1) / CYCLE_DAYS);
   const owner = cycle % projects;
-  const own = { base: FIRST_GOLDEN + 2 * cycle, owner, user: owner };
+  const own = { base: OLD_GOLDEN.base + 1 + 2 * cycle, owner, user: owner };
   const shared = { base: own.base + 1, owner, user: (owner + 1) % projects };
   const quiet = { published: [], available: [], withdrawal: undefined };
   switch (day % CYCLE_DAYS) {

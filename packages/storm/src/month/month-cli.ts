@@ -56,7 +56,7 @@ export async function monthCli(args: readonly string[], context: CommandContext)
 async function run(flags: MonthFlags, { out, err, signal }: CommandContext): Promise<number> {
   const { seed, hosts, days, json, report, logs } = flags;
   if (logs !== undefined) await mkdir(logs, { recursive: true }).catch(cannotWrite(logs));
-  err.write('Creating the pre-existing snapshots and installing Quarry …\n');
+  err.write('Creating the pre-existing instances and snapshots, and installing Quarry …\n');
   const onDay = (day: DayResult): void => void err.write(`${dayText(day)}\n`);
   const result = await runMonth(planMonth({ seed, hosts, days }), { logs, onDay, signal });
   const evaluated = { isGood: isGoodMonth(result), rows: evaluateMonth(result), ...totalsOf(result), ...result };

@@ -34,6 +34,8 @@ export interface GoldenShelve {
   readonly snapshot: string;
   /** Whether the instance's project could still download the golden image. */
   readonly isAllowed: boolean;
+  /** Whether the golden image was published on the same day. A seeder may then read it only after this shelve. */
+  readonly isFirstNight: boolean;
   readonly isBorrowing: boolean;
   /** What `quarry explain` reports on the shelving host. */
   readonly outcome: string | undefined;

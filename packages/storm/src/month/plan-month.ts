@@ -4,7 +4,7 @@
  */
 import { createSeededRandom } from '@quarry/runtime';
 import type { Random } from '@quarry/runtime';
-import { planGoldenDay, type GoldenDay, type GoldenImage } from './golden-images.ts';
+import { OLD_GOLDEN, planGoldenDay, type GoldenDay, type GoldenImage } from './golden-images.ts';
 import { BASE_BYTES, CHANGED_BYTES } from './guest-disks.ts';
 
 export interface MonthOptions {
@@ -52,12 +52,14 @@ export interface MonthPlan extends MonthOptions {
   readonly projects: number;
   /** Snapshots that existed before Quarry was installed, with their age at installation time. */
   readonly past: readonly (Placement & { readonly ageDays: number })[];
+  /** Instances that are running when Quarry is installed: one each of a retired, a public and a private base image. */
+  readonly runningAtStart: readonly Placement[];
   readonly schedule: readonly PlannedDay[];
   readonly hostCacheBytes: number;
   readonly seederCacheBytes: number;
 }
 
-/** The base images that predate Quarry's installation. The first one is deleted before the installation. */
+/** The public base images that predate Quarry's installation. The first one is deleted before the installation. */
 export const FIRST_BASES: readonly number[] = [0, 1, 2];
 const SEEDERS = 2;
 const PROJECTS = 3;
@@ -73,6 +75,8 @@ const OLD_RETURNING_FRACTION = 0.3;
 /** Fraction of unshelved instances that their users delete on the same day. */
 const DELETED_FRACTION = 0.15;
 const REPLACE_EVERY_DAYS = 10;
+/** The instances that predate Quarry return on this many mornings, so that the checks cover them with any seed. */
+const FIRST_MORNINGS = 2;
 const NEXT_MORNING = { afterDays: 0, isDeleted: false };
 
 /** Deterministic: the same options always produce the same plan. */
@@ -89,10 +93,15 @@ export function planMonth(options: MonthOptions): MonthPlan {
     place({ number: instances++, project: user, base });
   const outcomes: { readonly instance: Instance; readonly day: number; readonly isDeleted: boolean }[] = [];
 
+  const createOld = (index: number): Placement => {
+    if (index % 10 === 0) return create(0);
+    return index % 10 === 1 ? createFromGolden(OLD_GOLDEN) : create(1 + rng.below(2));
+  };
+  const runningAtStart = [0, 1, 2].map(createOld);
   // Create enough recent snapshots to fill the caches on their own.
   const recent = Math.ceil((hosts * (nightsBytes + basesBytes - BASE_BYTES)) / (REPLICAS * CHANGED_BYTES));
   const past = Array.from({ length: recent + shelvesPerNight }, (_, index) => ({
-    ...create(index % 10 === 0 ? 0 : 1 + rng.below(2)),
+    ...createOld(index),
     ageDays: index < recent ? 1 + rng.below(28) : 31 + rng.below(300),
   }));
   for (const { instance } of past)
@@ -100,7 +109,7 @@ export function planMonth(options: MonthOptions): MonthPlan {
 
   const schedule: PlannedDay[] = [];
   let bases = FIRST_BASES.slice(1);
-  let running: readonly Placement[] = [];
+  let running: readonly Placement[] = runningAtStart;
   const firstInstances = new Set<Instance>();
   for (let day = 1; day <= days; day += 1) {
     const [retired = 0] = bases;
@@ -113,7 +122,8 @@ export function planMonth(options: MonthOptions): MonthPlan {
     const firstBoots = golden.published.map(createFromGolden);
     for (const { instance } of firstBoots) firstInstances.add(instance);
     const isRegular = (instance: Instance): boolean =>
-      firstInstances.has(instance) && golden.available.some(({ base }) => base === instance.base);
+      (firstInstances.has(instance) && golden.available.some(({ base }) => base === instance.base)) ||
+      (day <= FIRST_MORNINGS && runningAtStart.some((each) => each.instance === instance));
     const publicBoots = Array.from(
       { length: Math.max(1, shelvesPerNight - running.length - golden.available.length) },
       (_, index) => create(offered[index % offered.length] ?? 0),
@@ -144,6 +154,7 @@ export function planMonth(options: MonthOptions): MonthPlan {
     seeders: SEEDERS,
     projects: PROJECTS,
     past,
+    runningAtStart,
     schedule,
     hostCacheBytes: Math.ceil((nightsBytes + basesBytes) / PINNED_FRACTION),
     // Enough for the public images plus less than one night's worth of changed blocks.

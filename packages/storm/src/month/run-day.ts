@@ -34,7 +34,7 @@ export async function runDay(context: MonthContext, planned: PlannedDay): Promis
   if (replacement) await cloud.retire(replacement.retired);
   await Promise.all(shelves.map(({ instance }) => cloud.shelve(instance)));
   idleResults.push(await awaitIdle(cluster.machines, 'long', context));
-  const goldenShelves = await recordBorrowers(context, shelves);
+  const goldenShelves = await recordBorrowers(context, planned);
 
   const events = replacement ? ['base image replaced'] : [];
   if (golden.withdrawal) {
@@ -70,7 +70,10 @@ export async function passHalfNight(context: MonthContext): Promise<IdleResult> 
 }
 
 /** Asks the shelving hosts which snapshots of golden images are borrowing, and adds those to `borrowers`. */
-async function recordBorrowers(context: MonthContext, shelves: readonly Placement[]): Promise<readonly GoldenShelve[]> {
+async function recordBorrowers(
+  context: MonthContext,
+  { shelves, golden }: PlannedDay,
+): Promise<readonly GoldenShelve[]> {
   const { cloud, cluster, borrowers, signal } = context;
   const lists = await Promise.all(cluster.hosts.map(({ daemon }) => daemon.client.call(listFetches, {}, { signal })));
   const results: GoldenShelve[] = [];
@@ -79,7 +82,8 @@ async function recordBorrowers(context: MonthContext, shelves: readonly Placemen
     const outcome = lists[host]?.find(({ image, via }) => image === id && via === 'shelve')?.cause;
     const isBorrowing = outcome?.startsWith('deduplicated') === true;
     if (isBorrowing) borrowers.add(id);
-    results.push({ snapshot: id, isAllowed: !cloud.baseOf(instance).withdrawn, isBorrowing, outcome });
+    const isFirstNight = golden.published.some(({ base }) => base === instance.base);
+    results.push({ snapshot: id, isAllowed: !cloud.baseOf(instance).withdrawn, isFirstNight, isBorrowing, outcome });
   }
   return results;
 }

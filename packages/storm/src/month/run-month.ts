@@ -9,6 +9,7 @@ import { makeDaemonBundle } from '../toolkit/start-daemon.ts';
 import { awaitIdle } from './await-idle.ts';
 import { createCalendar } from './calendar.ts';
 import { findPrivateBytes } from './find-private-bytes.ts';
+import { OLD_GOLDEN } from './golden-images.ts';
 import { MonthCloud } from './month-cloud.ts';
 import { createMonthCluster } from './month-cluster.ts';
 import type { DayResult, MonthResult } from './month-result.ts';
@@ -47,7 +48,7 @@ export async function runMonth(plan: MonthPlan, { logs, onDay, signal }: RunOpti
     const cluster = await createMonthCluster({ ...site, ...glance, script, logs: logs ?? directory }, plan);
     const context = { calendar, cloud, cluster, borrowers: new Set<string>(), signal };
 
-    await createOldSnapshots(context, plan);
+    await createHistory(context, plan);
     await cluster.install();
     for (const [host, { gatewayUrl }] of cluster.hosts.entries()) cloud.useGateway(host, gatewayUrl);
     const days: DayResult[] = [];
@@ -64,9 +65,10 @@ export async function runMonth(plan: MonthPlan, { logs, onDay, signal }: RunOpti
   }
 }
 
-/** Creates the pre-existing snapshots by shelving without Quarry. Nova's base files remain on the hosts. */
-async function createOldSnapshots({ cloud, cluster }: MonthContext, { past }: MonthPlan): Promise<void> {
+/** Creates the pre-existing images, snapshots and instances without Quarry. Nova's base files remain on the hosts. */
+async function createHistory({ cloud, cluster }: MonthContext, { past, runningAtStart }: MonthPlan): Promise<void> {
   for (const base of FIRST_BASES) await cloud.publish(base);
+  await cloud.publishGolden(OLD_GOLDEN);
   const populateHost = async ({ instancesPath }: { readonly instancesPath: string }, host: number): Promise<void> => {
     cloud.addHost(host, instancesPath);
     for (const placement of past.filter((each) => each.host === host)) {
@@ -75,6 +77,7 @@ async function createOldSnapshots({ cloud, cluster }: MonthContext, { past }: Mo
     }
   };
   await Promise.all(cluster.hosts.map(populateHost));
+  await Promise.all(runningAtStart.map((placement) => cloud.boot(placement)));
   await cloud.retire(0);
   cloud.takeTraffic();
 }

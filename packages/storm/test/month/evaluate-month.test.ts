@@ -16,7 +16,7 @@ const unshelve: UnshelveResult = {
   shelveBytes: 0,
   unshelveBytes: 0,
 };
-const golden = { snapshot: '', isAllowed: true, isBorrowing: true, outcome: undefined };
+const golden = { snapshot: '', isAllowed: true, isFirstNight: false, isBorrowing: true, outcome: undefined };
 const goodDay = {
   events: [],
   shelves: 1,
@@ -64,4 +64,9 @@ test.each([
 test('tolerates poor performance on the first day, but not a corrupt disk', () => {
   expect(isGoodMonth(monthWith(1, { storeBytes: 1000, ...withUnshelve({ isPrepared: false }) }))).toBe(true);
   expect(isGoodMonth(monthWith(1, withUnshelve({ isRight: false })))).toBe(false);
+});
+
+test("does not expect deduplication in a golden image's first night", () => {
+  const goldenShelves = Array(2).fill({ ...golden, isFirstNight: true, isBorrowing: false });
+  expect(isGoodMonth(monthWith(6, { goldenShelves }))).toBe(true);
 });

@@ -1,6 +1,7 @@
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
-import { planMonth } from '../../src/month/plan-month.ts';
+import { OLD_GOLDEN } from '../../src/month/golden-images.ts';
+import { planMonth, type Placement } from '../../src/month/plan-month.ts';
 
 const seeds = fc.nat(2 ** 32 - 1);
 const monthOf = (seed: number) => planMonth({ seed, hosts: 6, days: 30 });
@@ -13,9 +14,9 @@ test('derives the month test plan deterministically from its options', () => {
 test('plans only actions that are valid for the current state of the instance and its base image', () => {
   fc.assert(
     fc.property(seeds, (seed) => {
-      const { past, schedule } = monthOf(seed);
+      const { past, runningAtStart, schedule } = monthOf(seed);
       const shelved = new Set(past.map(({ instance }) => instance));
-      const running = new Map<unknown, number>();
+      const running = new Map(runningAtStart.map(({ instance, host }) => [instance, host]));
       const bases = new Set([1, 2]);
       const users = new Map<number, number>();
       for (const { replacement, golden, boots, shelves, unshelves, deletions } of schedule) {
@@ -48,6 +49,23 @@ test('unshelves a fresh snapshot of each golden image on the morning after its p
         return withdrawal.kind;
       });
       expect(new Set(kinds)).toEqual(new Set(['deleted', 'unshared']));
+    }),
+    { numRuns: 20 },
+  );
+});
+
+test('starts with snapshots and running instances of retired, public and private images, and shelves those twice', () => {
+  const kindOf = ({ instance: { base, project } }: Placement): string => {
+    if (base === OLD_GOLDEN.base && project === OLD_GOLDEN.user) return 'private';
+    return ['retired', 'public', 'public'][base] ?? 'invalid';
+  };
+  fc.assert(
+    fc.property(seeds, fc.integer({ min: 4, max: 8 }), (seed, hosts) => {
+      const { past, runningAtStart, schedule } = planMonth({ seed, hosts, days: 2 });
+      for (const placements of [runningAtStart, past.filter(({ ageDays }) => ageDays <= 30)])
+        expect(new Set(placements.map(kindOf))).toEqual(new Set(['retired', 'public', 'private']));
+      for (const { unshelves } of schedule)
+        for (const { instance } of runningAtStart) expect(unshelves.map((each) => each.instance)).toContain(instance);
     }),
     { numRuns: 20 },
   );
