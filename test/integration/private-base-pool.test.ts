@@ -64,7 +64,6 @@ describeWithOpenStack(`${INSTANCES} instances of one private image`, () => {
         }),
       );
     const golden = await site.publish({ dataMiB: GOLDEN_MIB });
-    await seeder.sign(golden.id);
     for (const host of hosts) await site.boot(host, golden);
     await expect.poll(() => seeder.hasRawImage(golden.id)).toBe(true);
     const bootStoreBytes = await site.countStoreBytes(golden);

@@ -45,7 +45,7 @@ describeWithOpenStack('a shelved snapshot', () => {
   /** Publishes a golden image, has the seeder sign it, and boots it on `host`. */
   const bootGolden = async (host = a, format: 'raw' | 'qcow2' | 'compressed' = 'qcow2'): Promise<Golden> => {
     const golden = await site.publish({ dataMiB: GOLDEN_MIB, format });
-    await site.seeder.sign(golden.id);
+    await site.seeder.sign(golden.id, host.node());
     await site.boot(host, golden);
     if (format !== 'raw') await until(() => site.seeder.hasRawImage(golden.id));
     return golden;
@@ -165,7 +165,7 @@ describeWithOpenStack('a shelved snapshot', () => {
         `image ${golden.id} is not signed yet`,
       );
       await until(async () => (await site.seeder.countSigned()).chunked > chunked);
-      await site.seeder.sign(golden.id); // waits for the raw image
+      await until(() => site.seeder.hasRawImage(golden.id));
 
       const second = await site.shelve(a, await createInstance(golden));
       await expectBorrows(second, golden);
@@ -180,7 +180,7 @@ describeWithOpenStack('a shelved snapshot', () => {
     ['shared', 'compressed', ['qcow2', 'compressed']],
   ] as const)('is as large as `quarry scan` predicts: %s %s base, %j', async ([visibility, format, formats]) => {
     const golden = await site.publish({ dataMiB: GOLDEN_MIB, format, visibility });
-    await site.seeder.sign(golden.id);
+    await site.seeder.sign(golden.id, a.node());
     await site.boot(a, golden);
     if (format !== 'raw') await until(() => site.seeder.hasRawImage(golden.id));
     const snapshots: Snapshot[] = [];

@@ -1,7 +1,7 @@
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { listImages, seedImages, showMetrics } from '../../../packages/daemon/src/control/control-api.ts';
-import { startPrefetch } from '../../../packages/daemon/src/features/prefetch/api.ts';
+import { removePrefetch, startPrefetch } from '../../../packages/daemon/src/features/prefetch/api.ts';
 import { findFreePort } from '../../../packages/storm/src/toolkit/free-port.ts';
 import { flagArgs } from './cluster.ts';
 import type { Cluster, Member } from './cluster.ts';
@@ -17,11 +17,8 @@ export interface Seeder {
   member(): Member;
   /** Resolves once the seeder has the image and, with `getsRawImage`, its raw image. */
   seed(image: string, options: { readonly getsRawImage: boolean }): Promise<void>;
-  /**
-   * Signs an image as if several hosts were waiting for it, which a lone download of a private image does not cause.
-   * Requires a connected host.
-   */
-  sign(image: string): Promise<void>;
+  /** Signs an image and caches it on one host, unpinned. A lone download of a private image does neither. */
+  sign(image: string, host: Pick<Member, 'id'>): Promise<void>;
   hasRawImage(image: string): Promise<boolean>;
   /** Counts the images signed since startup for hosts or the watcher, grouped by the source of the manifest. */
   countSigned(): Promise<Record<'offered' | 'adopted' | 'chunked', number>>;
@@ -75,8 +72,10 @@ export async function startGlanceSeeder(
       if (failures[0]) throw new Error(`seeding failed: ${failures[0].message}`);
       if (getsRawImage) await until(() => hasRawImage(id));
     },
-    async sign(id) {
-      await member.client.call(startPrefetch, { images: [id], nodes: [], zones: [], percent: 0 });
+    async sign(id, host) {
+      const request = { images: [id], nodes: [host.id], zones: [], percent: 100 };
+      await member.client.call(startPrefetch, request);
+      await member.client.call(removePrefetch, request);
     },
     hasRawImage,
     async countSigned() {
