@@ -12,7 +12,7 @@ import { findImage, type FindImageDeps, type FindImageOptions, type FoundManifes
 import type { ClusterPort } from './resolver.ts';
 
 export type ManifestDeps = Omit<FindImageDeps, 'origin'>;
-type SearchOptions = Pick<FindImageOptions, 'searchMs' | 'secret' | 'signal'>;
+type SearchOptions = Pick<FindImageOptions, 'searchMs' | 'secret' | 'isScopeRequired' | 'signal'>;
 
 export interface DownloadDeps
   extends Omit<ImageFileDeps, 'catalog'>,
@@ -148,10 +148,10 @@ async function withFirstBlock(
 export async function findManifest(
   deps: ManifestDeps,
   { ref, imageBytes, hash, dedupScope }: ImageKey & { readonly dedupScope: DedupScope | undefined },
-  { searchMs, secret, signal }: SearchOptions,
+  { searchMs, secret, isScopeRequired, signal }: SearchOptions,
 ): Promise<FoundManifest | undefined> {
   const described: OriginImage = { ref, name: ref, imageBytes, hash, format: undefined, version: hash.value };
-  return (await findImage(deps, ref, { signal, searchMs, described, dedupScope, secret })).found;
+  return (await findImage(deps, ref, { signal, searchMs, described, dedupScope, secret, isScopeRequired })).found;
 }
 
 /**
@@ -203,7 +203,6 @@ export async function findPrivateBase(
   image: ImageKey & { readonly dedupScope: DedupScope; readonly secret?: Uint8Array },
   { signal }: AbortOptions,
 ): Promise<FoundManifest | undefined> {
-  const options = { searchMs: 0, secret: image.secret, signal };
-  const found = (await findRawImage(deps, image, options)) ?? (await findManifest(deps, image, options));
-  return found?.manifest.dedupScope === image.dedupScope ? found : undefined;
+  const options = { searchMs: 0, secret: image.secret, isScopeRequired: true, signal };
+  return (await findRawImage(deps, image, options)) ?? (await findManifest(deps, image, options));
 }

@@ -30,6 +30,8 @@ export interface FindImageOptions extends Pick<Expectation, 'publishedAfterMs'> 
   readonly described?: OriginImage | undefined;
   /** If set, peer records of other dedup scopes are ignored, because they could expose the image to the wrong users. */
   readonly dedupScope?: DedupScope | undefined;
+  /** Whether to ignore local records of other dedup scopes too, such as one from before the image changed owner. */
+  readonly isScopeRequired?: boolean | undefined;
   /** A record that the caller already has, in which case only its manifest is looked up. */
   readonly record?: ImageRecord | undefined;
   /** The secret of a private image, if the caller already has it. Otherwise it is requested from a seeder. */
@@ -64,7 +66,8 @@ export async function findImage(deps: FindImageDeps, ref: ImageRef, options: Fin
     ? { described: options.described, error: undefined }
     : await describe(deps, ref, signal);
   const expected = { ref, imageBytes: described?.imageBytes, hash: described?.hash, publishedAfterMs };
-  const here = record ? [record] : await catalog.findRecords(ref, { signal });
+  const local = record ? [record] : await catalog.findRecords(ref, { signal });
+  const here = local.filter(({ dedupScope }) => !options.isScopeRequired || dedupScope === options.dedupScope);
 
   // A local record that matches the origin's hash is current. If its packs are no longer cached, query the peers
   // anyway, because they may have a different manifest.
