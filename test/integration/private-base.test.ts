@@ -244,7 +244,9 @@ describeWithOpenStack('a shelved snapshot', () => {
 
       await site.awaitReady(snapshot);
       await expectSelfContained(snapshot, 'the base image was deleted or signed again before the snapshot was signed');
-      await expectUnshelves(b, snapshot);
+      // Nothing proves that the tenant could read the golden image, so Nova creates the disk.
+      await site.unshelve(b, snapshot);
+      expect(await site.countStoreBytes(snapshot)).toBe(0);
     });
 
     test.for([

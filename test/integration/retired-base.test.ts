@@ -1,7 +1,7 @@
 // Tests instances of a public image that the operator has deleted, with real daemons, a real Glance and Nova's own
 // code.
 import { randomUUID } from 'node:crypto';
-import { readFile } from 'node:fs/promises';
+import { readFile, stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import { runToEnd } from '@quarry/storm';
 import { expect, test } from 'vitest';
@@ -40,12 +40,12 @@ async function bootInstance() {
   await writeRandom(path, 1, BASE_MIB);
   const base = await site.publish(path, 'community');
   const disk = await home.compute.spawnDisk({ instance: randomUUID(), image: base });
-  return { site, home: home.node, base, disk };
+  return { site, home: home.node, homeNova: home.compute, base, disk };
 }
 
 describeWithOpenStack('retired base image', () => {
-  test('stores only the changed blocks of snapshots after their base image is deleted', async () => {
-    const { site, home, base, disk } = await bootInstance();
+  test('stores only the changed blocks in snapshots and disks after their base image is deleted', async () => {
+    const { site, home, homeNova, base, disk } = await bootInstance();
     const { seeder, glance } = site;
     const remove = async (id: string): Promise<void> => {
       await glance.delete(id);
@@ -74,6 +74,12 @@ describeWithOpenStack('retired base image', () => {
     const after = await shelve();
     expect(await readMetric(home, 'quarry_cache_stored_bytes')).toBeLessThan(2 * CHANGED_MIB * MIB);
     await site.unshelve(after, DISK_MIB * MIB);
+    // Only `home` has the base file. The restarted seeder still knows that the image was public.
+    const { path, ...unshelved } = after;
+    const thin = await homeNova.unshelveDisk({ ...unshelved, diskBytes: DISK_MIB * MIB });
+    await runToEnd(['qemu-img', 'compare', thin.path, path]);
+    expect((await stat(thin.path)).size).toBeLessThan((CHANGED_MIB + 1) * MIB);
+    expect(await readMetric(home, 'quarry_unshelve_disks_total{result="prepared"}')).toBe(1);
     expect(await seeder.countSigned()).toEqual({ offered: 1, adopted: 0, chunked: 0 });
     expect(await readMetric(site.node, 'quarry_unshelve_disks_total{result="prepared"}')).toBe(2);
     const reads = (await readFile(glance.logFile, 'utf8')).matchAll(/"GET \S+\/(\S+)\/file \S+" 20[06]/g);

@@ -94,7 +94,7 @@ describeWithOpenStack('an unshelve', () => {
 
       const orphan = await shelve();
       await site.glance.delete(base);
-      expect(await unshelve(orphan)).toEqual({ isThin: false, cause: 'base-image' });
+      expect(await unshelve(orphan)).toEqual({ isThin: true, cause: undefined });
     });
   });
 });

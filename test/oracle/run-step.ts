@@ -250,7 +250,8 @@ async function unshelve(step: StepOf<'unshelve'>, attempt: StepAttempt): Promise
   const server = world.save(instance, world.model, { image, taskState: 'spawning' });
   const baseImage = pathInBase(host.instancesPath, server.baseImage);
   const isCached = (await kindOf(baseImage)) !== undefined;
-  const isFlat = !isAvailable(itemOf(world.model.images, shelved.image), shelved.owner) && !isCached;
+  const isRetired = !isAvailable(itemOf(world.model.images, shelved.image), shelved.owner);
+  const isFlat = isRetired && !isCached;
   const disk = join(world.directoryOf(instance, index), 'disk');
   // About half of the steps corrupt the base file. The disk must still be correct, because Nova's rebase reads the base
   // image. This is skipped if the first attempt finished the disk: that disk is reused, and no disk survives later
@@ -265,9 +266,11 @@ async function unshelve(step: StepOf<'unshelve'>, attempt: StepAttempt): Promise
   if (outcome.error !== undefined) return outcome;
   if (stock) {
     // A disk from the first attempt may have been built on a corrupt base file, which has been repaired since.
-    const isThin = !isFinished && !isEdited && (await host.hasPreparedOverlay(image));
-    await compareWithStock(stock, unshelving, { isThin });
-    if (isThin) tally.thin += 1;
+    const isComparable = !isFinished && !isEdited;
+    const isOverlay = isComparable && (await host.hasPreparedOverlay(image));
+    // The file of a retired base image must give a thin disk, whether Quarry or Nova builds it.
+    await compareWithStock(stock, unshelving, { isThin: isOverlay || (isComparable && isRetired && isCached) });
+    if (isOverlay) tally.thin += 1;
   }
   if (damage) {
     await checkQcow2('the disk backed by a corrupt base file', disk, shelved.content, world.site);

@@ -13,7 +13,7 @@ import {
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { dedupScope, rawImageRef, imageRef } from '@quarry/content';
-import type { Manifest } from '@quarry/content';
+import type { Manifest, PackId } from '@quarry/content';
 import type { FoundManifest } from '@quarry/download';
 import { lazyMountPath, lazyRawPath } from '@quarry/files/protocol';
 import type { GlanceImage } from '@quarry/gateway';
@@ -21,7 +21,7 @@ import { findAbsentRanges, ingestImage } from '@quarry/image';
 import { createSeededRandom, systemClock } from '@quarry/runtime';
 import { createDiskCache, type DiskCache } from '@quarry/cache';
 import fc from 'fast-check';
-import { afterEach, beforeEach, expect, test } from 'vitest';
+import { afterEach, beforeEach, expect, test, vi } from 'vitest';
 import { describeWith } from '../../../test/setup/describe-with.ts';
 import { noise } from '../../image/test/support/any-image.ts';
 import { connect } from '../../image/test/support/fetch-node.ts';
@@ -147,16 +147,11 @@ describeWith(['qemu-utils', 'python3'], 'disk preparation', () => {
    * `isLazy`, plain files stand in for the files that the FUSE server would expose.
    */
   async function prepare(disk: Buffer, conditions: Conditions = {}): Promise<number> {
-    const {
-      baseImage,
-      isLazy = false,
-      isGone = false,
-      hasSpace = true,
-      beforeScan,
-      error,
-      hasBegun = false,
-    } = conditions;
-    const rawImage = await publish(snapshot, disk);
+    const { baseImage, isLazy = false, retired, hasSpace = true, beforeScan, error, hasBegun = false } = conditions;
+    const published = await publish(snapshot, disk);
+    const key = { ...imageOf(retired === 'borrowed' ? baseImageId : instance), secret: new Uint8Array(32) };
+    const privateBase = retired?.startsWith('borrowed') ? { key, packs: new Set<PackId>() } : undefined;
+    const rawImage = { ...published, manifest: { ...published.manifest, privateBase } };
     const contents = new Map([[rawImage.manifest.id, disk]]);
     if (baseImage) contents.set((await publish(baseImageId, baseImage)).manifest.id, baseImage);
     const node = connect({ ...createTestNode(), cache: cache.packs, catalog: cache.images }, [seeder], [seeder]);
@@ -175,8 +170,10 @@ describeWith(['qemu-utils', 'python3'], 'disk preparation', () => {
       return await usual.baseDigests.read(path, options);
     };
     const space = hasSpace ? usual.space : { ...usual.space, reserveInCache: async () => undefined };
-    const deps = { ...usual, space, baseDigests: { ...usual.baseDigests, read } };
-    const plan = { image: imageOf(snapshot), rawImage, instance, baseImage: isGone ? undefined : imageOf(baseImageId) };
+    const wasPublic = async (): Promise<boolean> => retired === 'public';
+    const deps = { ...usual, space, wasPublic, baseDigests: { ...usual.baseDigests, read } };
+    const image = { ...imageOf(snapshot), baseImage: retired === 'unlisted' ? undefined : imageRef(baseImageId) };
+    const plan = { image, rawImage, instance, baseImage: retired ? undefined : imageOf(baseImageId) };
     const novaDownload = { request, tokens: undefined, excludeOthers: () => new DisposableStack() };
     const handover = createHandover(writer, novaDownload, { onBuilt: () => void host.download(), signal });
     const { fetchedBytes } = await placeDisk(
@@ -304,31 +301,76 @@ describeWith(['qemu-utils', 'python3'], 'disk preparation', () => {
     expectAsNova(baseImage);
   });
 
-  test('does not take corrupt clusters from the complete file behind a lazy file link', async () => {
-    const baseImage = baseImageOf(3 * MIB, 14);
-    const { id } = (await publish(baseImageId, baseImage)).manifest;
-    const damaged = Buffer.from(baseImage).fill(7, MIB, 2 * MIB);
-    const directory = join(host.nova.baseDirectory, 'quarry');
-    for (const path of [lazyRawPath(directory, id), join(lazyMountPath(directory), id)]) writeFileSync(path, damaged);
-    symlinkSync(`quarry/lazy/${id}`, host.base(baseImageId));
-    await prepare(baseImage);
-    expectAsNova(baseImage);
+  test.for([undefined, 'public'] as const)(
+    'does not take corrupt clusters from the complete file behind a lazy file link (retired: %s)',
+    async (retired) => {
+      const baseImage = baseImageOf(3 * MIB, 14);
+      const { id } = (await publish(baseImageId, baseImage)).manifest;
+      const damaged = Buffer.from(baseImage).fill(7, MIB, 2 * MIB);
+      const directory = join(host.nova.baseDirectory, 'quarry');
+      for (const path of [lazyRawPath(directory, id), join(lazyMountPath(directory), id)]) writeFileSync(path, damaged);
+      symlinkSync(`quarry/lazy/${id}`, host.base(baseImageId));
+      await prepare(baseImage, { retired });
+      expectAsNova(baseImage);
+    },
+  );
+
+  test('builds a flat disk if a retired base image is not in _base', async () => {
+    const disk = baseImageOf(3 * MIB + 512, 9);
+    await prepare(disk, { retired: 'public' });
+    expectAsNova(disk, '');
   });
 
-  test('builds a flat disk if the base image is no longer available', async () => {
-    const disk = baseImageOf(3 * MIB + 512, 9);
-    await prepare(disk, { isGone: true });
-    expectAsNova(disk, '');
+  test.for([
+    ['public', true],
+    ['borrowed', false],
+  ] as const)(
+    'builds a thin disk on the file of a retired base image that was %s (lazy: %s)',
+    async ([retired, isLazy]) => {
+      const baseImage = baseImageOf(3 * MIB, 25);
+      const disk = usedDisk(baseImage, 4 * MIB, 25);
+      writeFileSync(host.base(baseImageId), baseImage);
+      const fetchedBytes = await prepare(disk, { retired, isLazy });
+      expect(Math.max(fetchedBytes, statSync(host.disk).size)).toBeLessThanOrEqual(expectAsNova(disk) + CLUSTER);
+    },
+  );
+
+  function expectOnlyBaseFile(disk: Buffer): void {
+    expect(readFileSync(`${host.base(snapshot)}.part`).equals(disk)).toBe(true);
+    expect(existsSync(host.disk)).toBe(false);
+  }
+
+  test.for([
+    ['unknown', true],
+    ['unknown', false],
+    ['borrowed-from-another', true],
+  ] as const)(
+    'leaves the disk to Nova without looking in _base if access to the base image is %s (in _base: %s)',
+    async ([retired, isCached]) => {
+      const disk = noise(2 * MIB, 26);
+      if (isCached) writeFileSync(host.base(baseImageId), disk);
+      const inspect = vi.spyOn(writer, 'inspectBaseImage');
+      expect(await prepare(disk, { retired, isLazy: true })).toBe(disk.length);
+      expect(inspect).not.toHaveBeenCalled();
+      expectOnlyBaseFile(disk);
+    },
+  );
+
+  test('leaves the disk to Nova if the lazy file of a retired base image is incomplete', async () => {
+    const disk = noise(MIB, 27);
+    symlinkSync(`quarry/lazy/${(await publish(baseImageId, disk)).manifest.id}`, host.base(baseImageId));
+    await prepare(disk, { retired: 'public' });
+    expectOnlyBaseFile(disk);
   });
 
   test.for([false, true])(
     'keeps the disk correct if Nova rebases it onto a different base image (no base image listed: %s)',
-    async (isGone) => {
+    async (isUnlisted) => {
       const baseImage = baseImageOf(3 * MIB, 11);
       writeFileSync(host.base(baseImageId), baseImage);
       writeFileSync(pathOf('other'), baseImageOf(4 * MIB, 12));
       const disk = usedDisk(baseImage, 4 * MIB, 11);
-      await prepare(disk, { isGone });
+      await prepare(disk, { retired: isUnlisted ? 'unlisted' : undefined });
       expectAsNova(disk, pathOf('other'));
     },
   );
@@ -376,11 +418,12 @@ interface Conditions {
   /** The content of the base image, if the seeder should have a raw image of it. */
   readonly baseImage?: Buffer;
   readonly isLazy?: boolean;
-  readonly isGone?: boolean;
+  /** Set if Glance does not provide the base image, to what is known about it. */
+  readonly retired?: 'public' | 'borrowed' | 'borrowed-from-another' | 'unknown' | 'unlisted' | undefined;
   readonly hasSpace?: boolean;
-  /** The error with which the disk writer rejects. */
   /** Whether `error` occurs after the response to Nova has started. */
   readonly hasBegun?: boolean;
+  /** The error with which the disk writer rejects. */
   readonly error?: Error;
   /** Delays the scan of the base file. Called with the snapshot's manifest. */
   readonly beforeScan?: (manifest: Manifest) => Promise<void>;

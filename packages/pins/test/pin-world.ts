@@ -232,6 +232,7 @@ export function createWorld() {
       isExpelled,
       deleteReplica: async (image) => void (await removeImage({ cache, catalog }, image)),
       openBaseFile: async () => undefined,
+      wasPublic: async () => true,
       readBaseFile: async () => {},
       recordKey: async () => {},
       isSigned: isValid,

@@ -127,3 +127,18 @@ test('scans the base file in advance for a new replica, and retains the base ima
   for (const { record } of [file, rawImage]) await removeImage(host, record.ref, { keepsPublic: true });
   expect(Object.keys(host.content())).toEqual(['0']);
 });
+
+test('does not scan the base file of a private image that a snapshot merely lists as its base image', async () => {
+  const { add, clock, signing } = createWorld();
+  signing.rawImages.push(rawImage.record);
+  const read: string[] = [];
+  const seeder = await add('seeder');
+  const host = await add('host', {
+    wasPublic: async () => false,
+    readBaseFile: async (image) => void read.push(image),
+  });
+  await seeder.request(host, { add: [{ ...wanted('shelve', file), baseImage: imageRef('secret') }] });
+  await clock.advance(1000);
+  expect(host.pins().list()).toMatchObject([{ state: 'complete' }]);
+  expect(read).toEqual([]);
+});

@@ -62,15 +62,26 @@ base_image_from() {
   move_prepared "$id" c2
 }
 
+# check_backing SERVER IMAGE
+check_backing() {
+  [ "$(backing_of "$1")" = "$(base_of "$2")" ] || fail "unexpected backing file: $(backing_of "$1")"
+  # Nova's rebase also sets the backing file of a disk that contains all data, so check that the guest reads from it.
+  on "$(host_of "$1")" qemu-img map -U --output=json "$INSTANCES/$1/disk" |
+    jq -e 'any(.depth == 1 and .data)' > /dev/null || fail "the disk of $1 contains its entire base image"
+}
+
 scenario deleted-base-image
 deleted_base_image() {
   local id image
   image=$(new_image)
   id=$(create "$image" c1)
+  await_raw_image "$image"
   WHO=admin api DELETE "$GLANCE/images/$image"
   move_prepared "$id" c1
+  check_backing "$id" "$image"
   move "$id" c2
   move_prepared "$id" c1
+  check_backing "$id" "$image"
 }
 
 scenario base-image-no-longer-shared
@@ -82,6 +93,9 @@ base_image_no_longer_shared() {
   id=$(create "$image" c1)
   move_prepared "$id" c1
   WHO=bob api DELETE "$GLANCE/images/$image/members/$project"
+  # The new snapshot cannot borrow from the image, so Nova builds the disk.
+  move "$id" c1
+  check_backing "$id" "$image"
   move "$id" c2
 }
 

@@ -11,7 +11,7 @@ import { DaemonError } from '../common/daemon-error.ts';
 import type { Metrics } from '../metrics/metrics.ts';
 import { LEASE_MS } from './decide-leases.ts';
 
-interface ImageLifecycleDeps {
+export interface ImageLifecycleDeps {
   readonly cache: PackCache;
   readonly catalog: ImageCatalog;
   /**
@@ -26,6 +26,8 @@ interface ImageLifecycleDeps {
   readonly glance: Pick<Origin, 'describe'> | undefined;
   /** Set only on a seeder. See `createRetiredPacks`. */
   readonly findObsolete?: ((packs: readonly PackId[], options: Abortable) => Promise<readonly PackId[]>) | undefined;
+  /** Set only on a seeder. Receives the records that are about to be deleted, except in a purge. */
+  readonly onRetired?: ((image: ImageRef, records: readonly ImageRecord[]) => void) | undefined;
   readonly clock: Clock;
   readonly logger: Logger;
   readonly metrics: Metrics;
@@ -80,6 +82,7 @@ export function createImageLifecycle(deps: ImageLifecycleDeps): ImageLifecycle {
     const shouldDelete = (record: ImageRecord): boolean => (ref === image || record.ref === ref) && which(record);
     const deleted = records.filter(shouldDelete);
     if (deleted.length === 0) return { packs: 0, bytes: 0 };
+    if (why !== 'purged') deps.onRetired?.(image, deleted);
     const isWholeImage = deleted.length === records.length;
     await pins.endWith(deleted, { isWholeImage });
     const keepsPublic = why !== 'purged' || deleted.every(({ dedupScope }) => dedupScope !== publicScope);

@@ -8,6 +8,7 @@ import { createLazyPins, openPins, pinOwners } from '@quarry/pins';
 import type { Lifecycle } from '@quarry/runtime';
 import { novaSectionOf } from '../config/nova-section.ts';
 import { MAX_PINNED_FRACTION, pinLimitsOf } from '../config/pins-section.ts';
+import { askWasPublic } from '../images/public-history.ts';
 import type { RecordKey } from '../operator/host-events.ts';
 import type { OperatorState } from '../operator/operator-state.ts';
 import type { Cluster } from './open-cluster.ts';
@@ -65,6 +66,8 @@ export async function connectPins(parts: PinParts, lifecycle: Lifecycle) {
       },
       openBaseFile: (image) => openBaseFile(nova.instancesPath, image),
       findVerification: async (file) => (await baseDigests.recall(file))?.verification,
+      wasPublic: (image, options) =>
+        askWasPublic({ network: cluster.network, swarm, logger: base.logger }, image, options),
       async readBaseFile(image, options) {
         if (nova.url !== '') await baseDigests.readAhead(basePathOf(nova.instancesPath, image), options);
       },

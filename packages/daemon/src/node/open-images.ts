@@ -5,6 +5,7 @@
  *   leases            deletes private images whose lease no seeder renews
  *   offers            offers the images that this node has chunked to the seeders
  *   retired-packs     decides how long a seeder retains the pack descriptors of a deleted public image
+ *   public-history    remembers on a seeder which retired images were public
  *   cache-budget      evicts images when the cache is too large
  *   image-names, image-demand, list-images, purge-images: support operator commands
  */
@@ -17,9 +18,10 @@ import type { RunningOriginReads } from '@quarry/seeder/signing';
 import { explainConnection } from '../cluster/explain-connection.ts';
 import { createTokenCheck } from '../images/check-tokens.ts';
 import { openImageDemand } from '../images/image-demand.ts';
-import { createImageLifecycle } from '../images/image-lifecycle.ts';
+import { createImageLifecycle, type ImageLifecycle, type ImageLifecycleDeps } from '../images/image-lifecycle.ts';
 import { createImageNames, openImageLabels } from '../images/image-names.ts';
 import { withoutOpenStackFiles, withoutRawImageNames } from '../images/openstack-files.ts';
+import { servePublicHistory } from '../images/public-history.ts';
 import { createRetiredPacks } from '../images/retired-packs.ts';
 import { createSkippedItems } from '../images/skipped-items.ts';
 import { createCacheBudget, readDiskSpace } from '../images/cache-budget.ts';
@@ -80,20 +82,7 @@ export async function openImages({ base, disk, operator, cluster }: ImageParts, 
   );
   const { pins, requestPins, pinLimits } = pinning;
   const isSeeder = self.role === 'seeder';
-  const findObsolete = isSeeder ? createRetiredPacks({ clock, swarm }) : undefined;
-  const imageLifecycle = createImageLifecycle({
-    ...base,
-    cache: disk.cache,
-    catalog: disk.catalog,
-    hasLostRecords: disk.hasLostRecords,
-    swarm,
-    trust: cluster.trust,
-    metrics: cluster.metrics,
-    pins,
-    glance: isSeeder ? glance : undefined,
-    findObsolete,
-  });
-  lifecycle.onClose('the sweep for orphaned chunks', () => imageLifecycle.close());
+  const imageLifecycle = await openImageLifecycle({ base, disk, cluster }, { pins, glance }, lifecycle);
   const leases = await connectLeases({ base, disk, cluster, imageLifecycle }, lifecycle);
   const originReads: RunningOriginReads = new Set();
   const hasPeers = createPeerCheck({ base, disk, cluster });
@@ -165,6 +154,34 @@ export async function openImages({ base, disk, operator, cluster }: ImageParts, 
     offersDeps: { ...downloadDeps, signer: disk.signer, downloads: cluster.downloads, leases, cacheBudget },
     peers: () => swarm.members().length,
   };
+}
+
+async function openImageLifecycle(
+  { base, disk, cluster }: Omit<ImageParts, 'operator'>,
+  { pins, glance }: Pick<ImageLifecycleDeps, 'pins' | 'glance'>,
+  lifecycle: Lifecycle,
+): Promise<ImageLifecycle> {
+  const { config, clock, logger } = base;
+  const { cache, catalog, hasLostRecords } = disk;
+  const { swarm, network, trust, metrics } = cluster;
+  const historyDeps = { clock, logger, network, trust, catalog, dataDirectory: config.node.dataDirectory };
+  const isSeeder = disk.self.role === 'seeder';
+  const imageLifecycle = createImageLifecycle({
+    clock,
+    logger,
+    cache,
+    catalog,
+    hasLostRecords,
+    swarm,
+    trust,
+    metrics,
+    pins,
+    glance: isSeeder ? glance : undefined,
+    findObsolete: isSeeder ? createRetiredPacks({ clock, swarm }) : undefined,
+    onRetired: isSeeder ? await servePublicHistory(historyDeps, lifecycle) : undefined,
+  });
+  lifecycle.onClose('the sweep for orphaned chunks', () => imageLifecycle.close());
+  return imageLifecycle;
 }
 
 /** Opens the rate-limited origin, and provides access to the files specified in `quarry seed`. */

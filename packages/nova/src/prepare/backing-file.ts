@@ -1,7 +1,8 @@
 /** The backing file of an unshelved instance's disk: the base file of the image that the instance was created from. */
+import { imageRef, type ImageRef } from '@quarry/content';
 import type { RunningDownload, SlowUnshelve } from '@quarry/download/records';
 import type { GlanceImage } from '@quarry/gateway';
-import { codesOf, type Abortable } from '@quarry/runtime';
+import { codesOf, messageOf, type Abortable } from '@quarry/runtime';
 import { asErrorOfBaseImage, slowBecause } from '../slow/causes.ts';
 import type { BaseInspection } from '../writer/disk-writer.ts';
 import type { BackingFile, BaseImages } from './base-images.ts';
@@ -12,15 +13,21 @@ import type { DiskPlan } from './plan-disk.ts';
 import type { PreparerDeps } from './preparer-deps.ts';
 
 export interface Backing extends BackingFile {
-  readonly image: GlanceImage;
+  readonly ref: ImageRef;
+  /** Undefined if the base image is retired. */
+  readonly image: GlanceImage | undefined;
 }
 
 interface BackingResult {
-  /** Undefined if the disk must be flat, that is, contain all of its data and have no backing file. */
+  /** Without it, a prepared disk is flat, that is, it contains all of its data and has no backing file. */
   readonly backing?: Backing;
-  /** Set if the disk must be flat although the snapshot has a base image. */
-  readonly flatCause?: SlowUnshelve;
+  /** Set if Nova must build the disk itself, from the snapshot's base file. */
+  readonly isLeftToNova?: boolean;
+  /** Why there is no backing file although the snapshot has a base image. */
+  readonly cause?: SlowUnshelve;
 }
+
+type BackingDeps = Pick<PreparerDeps, 'hasSeeder' | 'wasPublic' | 'logger'> & { readonly baseImages: BaseImages };
 
 interface BackingScan {
   /** The digests of the backing file's clusters. Empty if there is no backing file. */
@@ -31,7 +38,7 @@ interface BackingScan {
 
 const BASE_GONE = slowBecause(
   'base-image',
-  'Glance does not let the user read the base image, so the disk contains all data instead of only the changed blocks',
+  'Glance does not let the user read the base image, and _base does not have it, so the disk contains all data',
 );
 const NO_SEEDER = slowBecause(
   'seeder-down',
@@ -41,24 +48,23 @@ const NO_SEEDER = slowBecause(
 const NO_SOURCE = new Set(['SWARM_NOT_SIGNED', 'IMAGE_UNKNOWN_LAYOUT', 'IMAGE_CHUNKS_ABSENT']);
 
 /**
- * Adds the base image to `_base` if it is missing. The result has no backing file in two cases:
- * - the caller cannot read the base image in Glance;
- * - all seeders are down and no host can supply the image. Nova then downloads the base image itself and rebases the
- *   flat disk onto it.
+ * Adds the base image to `_base` if it is missing. If all seeders are down and no host can supply the image, the disk is
+ * flat, and Nova downloads the base image itself. See `findRetiredBacking` for an image that the caller cannot read.
  * @throws the same errors as `BaseImages.provide`
  */
 export async function ensureBackingFile(
-  { baseImages, hasSeeder, logger }: Pick<PreparerDeps, 'hasSeeder' | 'logger'> & { readonly baseImages: BaseImages },
+  deps: BackingDeps,
   unshelve: DiskPlan & Pick<BaseInspection, 'lazyObstacle' | 'guestObstacle'>,
   { signal }: Abortable,
 ): Promise<BackingResult> {
+  const { baseImages, hasSeeder, logger } = deps;
   const { image, rawImage, baseImage } = unshelve;
-  if (!baseImage) return downloadOf(image).baseImage === undefined ? {} : { flatCause: BASE_GONE };
+  if (!baseImage) return await findRetiredBacking(deps, unshelve, { signal });
   const lazyObstacle = unshelve.guestObstacle ?? unshelve.lazyObstacle;
   const maxBytes = rawImage.manifest.imageBytes;
   try {
     const file = await baseImages.provide(baseImage, { snapshot: image.ref, maxBytes, lazyObstacle, signal });
-    return { backing: { ...file, image: baseImage } };
+    return { backing: { ...file, ref: baseImage.ref, image: baseImage } };
   } catch (error) {
     if (hasSeeder(baseImage.ref) || !codesOf(error).some((code) => NO_SOURCE.has(code)))
       throw signal.aborted ? error : asErrorOfBaseImage(error);
@@ -66,8 +72,38 @@ export async function ensureBackingFile(
       image: image.ref,
       error,
     });
-    return { flatCause: NO_SEEDER };
+    return { cause: NO_SEEDER };
   }
+}
+
+/**
+ * Nova rebases a disk onto a file in `_base` without asking Glance, so a retired base image can still give a thin disk.
+ * However, users can list any image as the base image. Its file is therefore used only if the image was public, or if the
+ * snapshot's signed manifest borrows from it. Otherwise this function does not even check whether the file exists,
+ * because the duration of the unshelve would reveal that.
+ */
+async function findRetiredBacking(
+  { baseImages, wasPublic }: BackingDeps,
+  { image, rawImage: { manifest } }: DiskPlan,
+  { signal }: Abortable,
+): Promise<BackingResult> {
+  const named = downloadOf(image).baseImage;
+  if (named === undefined) return {};
+  const ref = imageRef(named);
+  if (manifest.privateBase?.key.ref !== ref && !(await wasPublic(ref, { signal })))
+    return leaveToNova('no seeder confirmed that it was public, and the snapshot does not borrow from it');
+  try {
+    const file = await baseImages.findExisting(ref, { snapshot: image.ref, maxBytes: manifest.imageBytes, signal });
+    return file ? { backing: { ...file, ref, image: undefined } } : { cause: BASE_GONE };
+  } catch (error) {
+    signal.throwIfAborted();
+    return leaveToNova(messageOf(error));
+  }
+}
+
+function leaveToNova(detail: string): BackingResult {
+  const reason = `Glance does not let the user read the base image, so Nova had to create the disk itself: ${detail}`;
+  return { isLeftToNova: true, cause: slowBecause('base-image', reason) };
 }
 
 /**

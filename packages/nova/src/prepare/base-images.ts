@@ -5,7 +5,7 @@ import { openImageFile, type FoundManifest } from '@quarry/download';
 import { lazyRawPath, novaLazyDirectory } from '@quarry/files/protocol';
 import type { GlanceImage } from '@quarry/gateway';
 import { createSingleFlight, exists, type Abortable } from '@quarry/runtime';
-import type { BaseFile } from '../writer/disk-writer.ts';
+import type { BaseDownload, BaseFile, BaseImageState } from '../writer/disk-writer.ts';
 import { openBase } from './base-digests.ts';
 import { digestsOfRawImage, type DiskDigests } from './compare-disks.ts';
 import { findFormatObstacle } from './decide.ts';
@@ -32,6 +32,11 @@ export interface BaseImages {
    * image share the work. Rejects with the reason if the image cannot be a disk's backing file.
    */
   provide(image: GlanceImage, options: ProvideOptions): Promise<BackingFile>;
+  /**
+   * Describes the base file of an image that Glance no longer provides, or resolves to undefined if `_base` has none.
+   * Rejects like `provide`, and also for a lazy file that is still incomplete.
+   */
+  findExisting(image: ImageRef, options: Omit<ProvideOptions, 'lazyObstacle'>): Promise<BackingFile | undefined>;
 }
 
 interface FileOptions extends Abortable {
@@ -57,7 +62,7 @@ class TooLargeError extends Error {
   }
 }
 
-function checkSize(rawBytes: number, { maxBytes }: FileOptions): void {
+function checkSize(rawBytes: number, { maxBytes }: Pick<FileOptions, 'maxBytes'>): void {
   if (rawBytes > maxBytes) throw new TooLargeError(rawBytes);
 }
 
@@ -78,29 +83,55 @@ export function createBaseImages(deps: PreparerDeps): BaseImages {
       throw error;
     }
   };
+  /**
+   * A user can create snapshots that list each other as their base image, and each unshelve would then wait for Nova's
+   * lock on the next snapshot.
+   */
+  const withoutDeadlock = async <T>(image: ImageRef, snapshot: ImageRef, work: () => Promise<T>): Promise<T> => {
+    if (waiting.has(image)) throw new Error('the base image is a snapshot that is being unshelved itself');
+    waiting.add(snapshot);
+    return await work().finally(() => waiting.delete(snapshot));
+  };
   return {
-    async provide(image, { snapshot, ...options }) {
-      // Prevents a deadlock: a user can create snapshots that list each other as their base image, and each unshelve
-      // would then wait for Nova's lock on the next snapshot.
-      if (waiting.has(image.ref)) throw new Error('the base image is a snapshot that is being unshelved itself');
-      waiting.add(snapshot);
-      return await share(image, options).finally(() => waiting.delete(snapshot));
-    },
+    provide: (image, { snapshot, ...options }) => withoutDeadlock(image.ref, snapshot, () => share(image, options)),
+    findExisting: (image, { snapshot, ...options }) =>
+      withoutDeadlock(image, snapshot, async () => {
+        const file = await findExisting(deps, image, options);
+        if (file) checkSize(file.rawBytes, options);
+        return file;
+      }),
   };
 }
 
+/** Waits until Nova has released the image's lock, and returns the state of its base file. */
+async function inspect(
+  { writer, clock }: PreparerDeps,
+  image: Pick<BaseDownload, 'image' | 'diskFormat'>,
+  options: Abortable,
+): Promise<Exclude<BaseImageState, { kind: 'locked' }>> {
+  for (;;) {
+    const state = await writer.inspectBaseImage(image, options);
+    if (state.kind !== 'locked') return state;
+    await clock.sleep(LOCKED_PAUSE_MS, options);
+  }
+}
+
+async function findExisting(deps: PreparerDeps, image: ImageRef, options: Abortable): Promise<BackingFile | undefined> {
+  const state = await inspect(deps, { image }, options);
+  if (state.kind === 'missing') return undefined;
+  if (state.kind === 'file') return await describeFile(deps, state.path);
+  const complete = await describeCompleteLazyFile(deps, state.name);
+  if (!complete) throw new Error('its lazy file is still downloading');
+  return complete;
+}
+
 async function provide(deps: PreparerDeps, image: GlanceImage, options: FileOptions): Promise<BackingFile> {
-  const { writer, clock } = deps;
-  for (let hasAdded = false; ; ) {
-    const state = await writer.inspectBaseImage({ image: image.ref, diskFormat: image.diskFormat }, options);
+  for (let hasAdded = false; ; hasAdded = true) {
+    const state = await inspect(deps, { image: image.ref, diskFormat: image.diskFormat }, options);
     if (state.kind === 'file') return await describeFile(deps, state.path);
     if (state.kind === 'lazy') return await describeLazyFile(deps, image, state.name, options);
-    if (state.kind === 'locked') await clock.sleep(LOCKED_PAUSE_MS, options);
-    else if (hasAdded) throw new Error('the base image is still missing from _base after it was added');
-    else {
-      await add(deps, image, options);
-      hasAdded = true;
-    }
+    if (hasAdded) throw new Error('the base image is still missing from _base after it was added');
+    await add(deps, image, options);
   }
 }
 
@@ -129,15 +160,20 @@ async function describeFile({ baseDigests }: PreparerDeps, path: string): Promis
   return { path, rawBytes: known?.rawBytes ?? (await file.stat()).size, content: known ?? { unread: path } };
 }
 
+/** As soon as the complete file exists, reads through the symlink are served from it. */
+async function describeCompleteLazyFile(deps: PreparerDeps, name: string): Promise<BackingFile | undefined> {
+  const path = lazyRawPath(novaLazyDirectory(deps.settings.instancesPath), name);
+  return (await exists(path)) ? { ...(await describeFile(deps, path)), path: undefined } : undefined;
+}
+
 async function describeLazyFile(
   deps: PreparerDeps,
   image: GlanceImage,
   name: string,
   options: FileOptions,
 ): Promise<BackingFile> {
-  // As soon as the complete file exists, reads through the symlink are served from it.
-  const complete = lazyRawPath(novaLazyDirectory(deps.settings.instancesPath), name);
-  if (await exists(complete)) return { ...(await describeFile(deps, complete)), path: undefined };
+  const complete = await describeCompleteLazyFile(deps, name);
+  if (complete) return complete;
   const rawImage = await rawImageOf(deps, image, options);
   if (rawImage.manifest.id !== name) throw new Error('the lazy file of the base image has a different manifest');
   const content = await describeRawImage(deps, rawImage, options);

@@ -20,8 +20,9 @@ export interface EarlyFetch {
   readonly rawImage: FoundManifest;
   /** The cluster digests of `rawImage`. */
   readonly digests: DiskDigests;
-  readonly baseImage: GlanceImage;
-  /** The path of the base file of `baseImage`. */
+  /** Undefined if the base image is retired. */
+  readonly baseImage: GlanceImage | undefined;
+  /** The path of the base image's file. */
   readonly path: string;
   /** Whether the snapshot's base file must be whole, regardless of the free space in the cache. */
   readonly isWhole: boolean;
@@ -70,7 +71,7 @@ async function guessMissingChanges(deps: PreparerDeps, early: EarlyFetch, option
   const { manifest } = early.rawImage;
   const absent = findAbsentRanges(deps.cache, manifest);
   if (absent.length === 0) return [];
-  const base = await findBase(deps, early.baseImage, early.digests, options);
+  const base = early.baseImage && (await findBase(deps, early.baseImage, early.digests, options));
   return withoutChunksOf(manifest, absent, base?.ranges ?? (await findData(early.path, options)));
 }
 

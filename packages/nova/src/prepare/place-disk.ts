@@ -37,14 +37,16 @@ export interface DiskDeps extends PreparerDeps {
   readonly notes: Pick<UnshelveNotes, 'noteDegradation'>;
 }
 
-export interface PlacedDisk extends Pick<HandoverResult, 'unconfirmed'> {
+export interface PlacedDisk {
+  /** False if only the snapshot's base file was placed, from which Nova creates the disk. */
+  readonly hasDisk: boolean;
   /** Bytes of the snapshot that came from other hosts or Glance. A missing base image counts as a separate download. */
   readonly fetchedBytes: number;
 }
 
 /** How the snapshot differs from its backing file. */
 interface Delta extends Changes {
-  /** Undefined for a flat disk. */
+  /** Undefined for a flat disk, and if Nova creates the disk. */
   readonly backing: Backing | undefined;
   /** Why the snapshot's base file must be whole. Undefined if it can be lazy. */
   readonly lazyObstacle: string | undefined;
@@ -57,6 +59,7 @@ type StepOptions = Abortable & { readonly download: RunningDownload };
  * space in the cache.
  */
 const NO_SPACE = "this host's cache has no space for the snapshot's changed blocks";
+const READ_BY_NOVA = 'Nova reads the entire file when it creates the disk';
 
 /**
  * Builds the disk and the snapshot's base file, and passes both to the disk writer through `handover`. If the file
@@ -88,9 +91,9 @@ async function runSteps(
   const beganMs = deps.clock.now();
   await using snapshot = openImageFile(deps, rawImage);
 
-  // 1. Make sure that the base image is in `_base`. Without it, the disk is flat.
-  const { backing, flatCause } = await ensureBackingFile(deps, unshelve, { signal });
-  if (flatCause) deps.notes.noteDegradation(image.ref, flatCause);
+  // 1. Make sure that the base image is in `_base`. Without it, the disk is flat or Nova creates it.
+  const { backing, isLeftToNova = false, cause } = await ensureBackingFile(deps, unshelve, { signal });
+  if (cause) deps.notes.noteDegradation(image.ref, cause);
 
   const start = { image: image.ref, via: 'unshelve', totalBytes: image.imageBytes, beganMs, signal } as const;
   return await deps.downloads.run(start, async (download) => {
@@ -107,7 +110,9 @@ async function runSteps(
     //    writer requests them.
     let placed: HandoverResult;
     try {
-      placed = await writeFiles(sources, { unshelve, delta, handover }, { download, signal });
+      placed = isLeftToNova
+        ? await writeOnlyBaseFile(sources, unshelve, handover, { download, signal })
+        : await writeFiles(sources, { unshelve, delta, handover }, { download, signal });
     } catch (error) {
       // Nova now falls back to its own download. Cache the unchanged chunks too, because otherwise a store without
       // range requests would have to send the whole file a second time.
@@ -120,7 +125,7 @@ async function runSteps(
     const { unconfirmed, isCloned } = placed;
     if (unconfirmed) deps.notes.noteDegradation(image.ref, slowByUnconfirmed(unconfirmed));
     download.end({ result: 'ok', isCloned });
-    return { unconfirmed, fetchedBytes: receivedOf(download.bytes().bytesBySource) };
+    return { hasDisk: !isLeftToNova && !unconfirmed, fetchedBytes: receivedOf(download.bytes().bytesBySource) };
   });
 }
 
@@ -177,7 +182,7 @@ async function writeFiles(
 
   const idle = { arriving: changed, base, copy: backing?.path };
   const prefill = (file: ImageFile) => cacheFromBacking(deps, file, { backing, ranges: unchanged }, { signal });
-  const disk = { instance, baseImage: backing?.image.ref, data, zeroed };
+  const disk = { instance, baseImage: backing?.ref, data, zeroed };
   const provided = await provideBaseFile(
     deps,
     { image, rawImage, lazyObstacle, idle, prefill, download, mayBeLinked },
@@ -185,6 +190,19 @@ async function writeFiles(
     { signal },
   );
   return provided.placed;
+}
+
+/** Writes the snapshot's base file, from which Nova creates the disk and rebases it as usual. */
+async function writeOnlyBaseFile(
+  deps: PreparerDeps,
+  { image, rawImage }: Unshelve,
+  handover: Handover,
+  { download, signal }: StepOptions,
+): Promise<HandoverResult> {
+  // Nova's disk can become as large as the base file.
+  await deps.space.evictFor(2 * dataBytesOf(rawImage.manifest));
+  const wanted = { image, rawImage, lazyObstacle: READ_BY_NOVA, download };
+  return (await provideBaseFile(deps, wanted, handover, { signal })).placed;
 }
 
 /**

@@ -5,7 +5,7 @@ import type { Downloads } from '@quarry/download/records';
 import type { LazyFiles } from '@quarry/files';
 import type { GlanceImage } from '@quarry/gateway';
 import type { Compute } from '@quarry/image';
-import type { FileNames } from '@quarry/runtime';
+import type { Abortable, FileNames } from '@quarry/runtime';
 import type { NovaApi } from '../nova-api.ts';
 import type { DiskWriter } from '../writer/disk-writer.ts';
 import type { BaseDigests } from './base-digests.ts';
@@ -15,6 +15,8 @@ export type PreparerDeps = ImageFileDeps &
     readonly swarm: Pick<Swarm, 'awaitSignature'>;
     /** Whether this host can currently request the image from a seeder. */
     readonly hasSeeder: (image: ImageRef) => boolean;
+    /** Whether a seeder confirms that the image is or was public. Rejects only with the signal's reason. */
+    readonly wasPublic: (image: ImageRef, options: Abortable) => Promise<boolean>;
     readonly compute: Pick<Compute, 'blocks' | 'digests' | 'digestRanges'>;
     readonly baseDigests: BaseDigests;
     readonly downloads: Downloads;

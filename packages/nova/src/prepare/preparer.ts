@@ -133,8 +133,8 @@ async function placeFiles(
   const named = downloadOf(plan.image).baseImage;
   const baseImage = named === undefined ? undefined : await options.findAllowed(imageRef(named), { signal });
   const unshelve = { ...plan, ...download, baseImage };
-  const { unconfirmed, fetchedBytes } = await placeDisk(deps, unshelve, handover, { signal });
-  if (unconfirmed) return observer.declined('disk');
+  const { hasDisk, fetchedBytes } = await placeDisk(deps, unshelve, handover, { signal });
+  if (!hasDisk) return observer.declined('disk');
   observer.preparedDisk(plan.image, { fetchedBytes, durationMs: clock.now() - startedAtMs });
 }
 

@@ -26,6 +26,7 @@ export function preparerDepsOf(
     fileNames: createFileNames(),
     nova: undefined,
     hasSeeder: () => true,
+    wasPublic: async () => false,
     space: {
       isShared: async () => true,
       reserveInCache: async () => ({ [Symbol.dispose]() {} }),

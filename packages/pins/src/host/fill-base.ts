@@ -1,6 +1,6 @@
 /** Caches the chunks that a shelved snapshot shares with its base images on the host that holds the replica. */
 import { intersect, ownPacksOf, receivedOf } from '@quarry/content';
-import type { ImageRef, PackId, PackWant, PrivateBaseKey } from '@quarry/content';
+import type { ImageRef, Manifest, PackId, PackWant, PrivateBaseKey } from '@quarry/content';
 import { fillFromLocalFile, findPrivateBase, findPublicRawImage, listImage, openImageFile } from '@quarry/download';
 import type { FoundManifest, ManifestDeps } from '@quarry/download';
 import { bytesInRanges, dataBytesOf } from '@quarry/image';
@@ -16,6 +16,8 @@ export type BaseDeps = FillDeps &
     readonly openBaseFile: (image: ImageRef) => Promise<({ readonly fd: number } & AsyncDisposable) | undefined>;
     /** Returns the earlier scan of an open base file, if `compute.digestRanges` reuses its digests. */
     readonly findVerification?: (file: { readonly fd: number }) => Promise<Verification | undefined>;
+    /** Whether a seeder confirms that the image is or was public. Rejects only with the signal's reason. */
+    readonly wasPublic: (image: ImageRef, options: Abortable) => Promise<boolean>;
     /**
      * Runs the verification scan of the base file that an unshelve would otherwise need. Rejects with ENOENT or ELOOP
      * if there is no base file.
@@ -52,14 +54,16 @@ const COPIED_TOGETHER_BYTES = 16 * 2 ** 20;
 
 /**
  * Scans the base file when a replica is created, so that a later unshelve can skip the scan. Waits for at most
- * `waitMs`, after which the scan continues in the background until the signal aborts. Rejects only with the signal's
- * reason.
+ * `waitMs`, after which the scan continues in the background until the signal aborts. Users can list any image as the
+ * base image, so the file is opened only if the image was public or the snapshot borrows from it. Rejects only with the
+ * signal's reason.
  */
 export async function readBaseAhead(
-  { readBaseFile, clock, logger }: BaseDeps,
-  image: ImageRef,
+  { readBaseFile, wasPublic, clock, logger }: BaseDeps,
+  { image, snapshot }: { readonly image: ImageRef; readonly snapshot: Manifest },
   { pace, waitMs, signal }: Abortable & { readonly pace: Pace; readonly waitMs: number },
 ): Promise<void> {
+  if (snapshot.privateBase?.key.ref !== image && !(await wasPublic(image, { signal }))) return;
   const reading = readBaseFile(image, { pace, signal }).catch((error: unknown) => {
     if (signal.aborted || ['ENOENT', 'ELOOP'].includes(errorCode(error) ?? '')) return;
     logger.info('cannot scan a Nova base file in advance', { image, error });

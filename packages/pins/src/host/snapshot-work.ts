@@ -108,7 +108,7 @@ export class SnapshotWork implements PinWork {
     );
     const { baseImage } = job.pin;
     const ahead = { pace: this.#basePolicy.diskPace, waitMs: MAX_WAIT_MS, signal };
-    if (baseImage && isNew) await readBaseAhead(this.#deps, baseImage, ahead);
+    if (baseImage && isNew) await readBaseAhead(this.#deps, { image: baseImage, snapshot: file.found.manifest }, ahead);
     await this.#copyBase(job, rawImage ? [file, rawImage] : [file]).catch(noteMissing('blocks of its base image'));
     await this.#deps.cache.sync();
     return partialReason;

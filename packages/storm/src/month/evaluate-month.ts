@@ -26,7 +26,8 @@ export function evaluateMonth({ days: [, ...days], privateBytes }: MonthResult):
   const unshelves = days.flatMap((day) => day.unshelves);
   const fresh = unshelves.filter(({ isOfLastNight }) => isOfLastNight);
   const right = unshelves.filter(({ isRight }) => isRight).length;
-  const prepared = fresh.filter(({ isPrepared }) => isPrepared).length;
+  const preparable = fresh.filter(({ isLeftToNova }) => !isLeftToNova);
+  const prepared = preparable.filter(({ isPrepared }) => isPrepared).length;
   const freshBytes = sumOf(fresh, ({ shelveBytes, unshelveBytes }) => shelveBytes + unshelveBytes);
   const freshFraction = freshBytes / sizeOf(fresh);
   const freshError = forecastErrorOf(fresh);
@@ -41,9 +42,9 @@ export function evaluateMonth({ days: [, ...days], privateBytes }: MonthResult):
     },
     {
       what: 'prepared disks for snapshots from the last 24 hours',
-      measured: `${percent(prepared / fresh.length)} (${prepared} of ${fresh.length})`,
+      measured: `${percent(prepared / preparable.length)} (${prepared} of ${preparable.length})`,
       wanted: 'at least 99%',
-      isMet: prepared / fresh.length >= MIN_PREPARED_FRACTION,
+      isMet: prepared / preparable.length >= MIN_PREPARED_FRACTION,
     },
     {
       what: 'store reads for those snapshots, relative to stock Nova',

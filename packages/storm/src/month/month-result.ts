@@ -9,6 +9,8 @@ export interface UnshelveResult {
   readonly isOfLastNight: boolean;
   readonly isRight: boolean;
   readonly isPrepared: boolean;
+  /** Whether Nova must create the disk, because the snapshot does not borrow from its withdrawn golden image. */
+  readonly isLeftToNova: boolean;
   /** If the snapshot borrows packs from a golden image, the state of that image during the unshelve. */
   readonly borrowedFrom: 'available' | 'deleted' | 'unshared' | undefined;
   /** Size of the snapshot in Glance. Without Quarry, Nova reads at least this much. */

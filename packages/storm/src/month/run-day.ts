@@ -117,6 +117,7 @@ async function runUnshelves(context: MonthContext, planned: PlannedDay, evening:
   for (const { instance, host, snapshot, isPrepared } of done) {
     const forecast = forecasts.find(({ image }) => image === snapshot.id);
     const baseBytes = morning.storeBytes.get(cloud.baseOf(instance).id) ?? 0;
+    const { withdrawn } = cloud.baseOf(instance);
     const baseUsers = done.filter((each) => each.instance.base === instance.base).length;
     unshelves.push({
       instance: instance.number,
@@ -125,7 +126,8 @@ async function runUnshelves(context: MonthContext, planned: PlannedDay, evening:
       isOfLastNight: planned.shelves.some((each) => each.instance === instance),
       isRight: await cloud.isDiskCorrect(instance),
       isPrepared,
-      borrowedFrom: borrowers.has(snapshot.id) ? (cloud.baseOf(instance).withdrawn ?? 'available') : undefined,
+      isLeftToNova: instance.base >= FIRST_GOLDEN && withdrawn !== undefined && !borrowers.has(snapshot.id),
+      borrowedFrom: borrowers.has(snapshot.id) ? (withdrawn ?? 'available') : undefined,
       imageBytes: snapshot.sizeBytes,
       foretoldBytes: forecast?.storeBytes,
       unready: forecast?.unready?.reason,

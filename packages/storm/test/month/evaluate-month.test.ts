@@ -9,6 +9,7 @@ const unshelve: UnshelveResult = {
   isOfLastNight: true,
   isRight: true,
   isPrepared: true,
+  isLeftToNova: false,
   borrowedFrom: undefined,
   imageBytes: 100,
   foretoldBytes: 0,

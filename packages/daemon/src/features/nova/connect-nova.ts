@@ -9,9 +9,11 @@ import { checkBaseFiles, checkClones, checkDisks, createLinkService, createPrepa
 import { planMsFor, watchNovaUse, type NovaUse, type PreparerObserver } from '@quarry/nova';
 import { checkPersistentCauses, createUnshelveNotes, findPersistentCauses, type UnshelveNotes } from '@quarry/nova';
 import { createDiskGuard, createNovaApi } from '@quarry/nova/host';
+import type { Abortable } from '@quarry/runtime';
 import { unlessPartitioned } from '../../cluster/unless-partitioned.ts';
 import { writesNovaFiles } from '../../config/nova-section.ts';
 import { findLocalManifest } from '../../images/list-images.ts';
+import { askWasPublic } from '../../images/public-history.ts';
 import type { Node } from '../../node/node.ts';
 import { createPreparerSpace } from './preparer-space.ts';
 import { reportSlowUnshelves } from './report-slow-unshelves.ts';
@@ -95,6 +97,8 @@ async function openPreparer(
     lazyFiles,
     nova,
     hasSeeder: (image: ImageRef) => cluster.swarm.seedersFor(image).length > 0,
+    wasPublic: (image: ImageRef, options: Abortable) =>
+      askWasPublic({ network: cluster.network, swarm: cluster.swarm, logger: base.logger }, image, options),
     space: createPreparerSpace(
       { cache: disk.cache, cacheBudget: images.cacheBudget, stayWithinBudget: images.stayWithinBudget },
       { instancesPath, dataDirectory: base.config.node.dataDirectory, maxBytes: base.config.cache.maxBytes },
