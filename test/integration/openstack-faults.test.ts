@@ -116,13 +116,13 @@ describeWithOpenStack('gateway during Glance failures', () => {
   });
 
   test('continues to serve a cached image when Glance dies after authorizing the read', async () => {
-    const { joining } = await startGlanceSeeder(cluster, cloud.glance.url, { token: cloud.nova.token });
+    const seeder = await startGlanceSeeder(cluster, cloud.glance.url, { token: cloud.nova.token });
     await node.kill();
-    node = await startGatewayNode(cluster, 'node', cloud.glance.url, joining);
+    node = await startGatewayNode(cluster, 'node', cloud.glance.url, seeder.joining);
     await until(async () => (await node.client.call(showStatus)).members === 2);
     const bytes = Buffer.concat([makeBytes('kept', 2 ** 20), large]);
     const id = await makeImage(bytes);
-    await readAll(await open(id));
+    await seeder.sign(id, node);
     await hasSigned(node, [id]);
     const response = await open(id);
     await cloud.glance.stop();
