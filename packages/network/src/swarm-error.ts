@@ -21,7 +21,7 @@ export type SwarmErrorCode =
    * No seeder is able or allowed to read the image, so this host reads it from Glance. The message gives the reason.
    */
   | 'SWARM_NOT_SIGNED'
-  /** No host has the image, and no other host needs it now, so this host reads it from Glance. This is not a fault. */
+  /** The image is not cached and waiting would not help, so this host reads it from Glance. This is not a fault. */
   | 'SWARM_CACHE_MISS'
   /** The host is banned. */
   | 'SWARM_BANNED'

@@ -58,7 +58,7 @@ export const anyImage: Omit<WatchRule, 'name'> = Object.freeze({
 
 /**
  * The default rules select public images, recent snapshots, and community images, which any user can create. Other
- * private images are read only when a host needs them.
+ * private images are read only on demand.
  */
 export function defaultPolicy(recentMs: number): WatchPolicy {
   return {
@@ -87,7 +87,7 @@ export const selectAll: WatchPolicy = Object.freeze({ rules: [{ ...anyImage, nam
 
 const EFFECTS = {
   take: 'selects the image',
-  'on-request': 'defers reading the image until a host needs it',
+  'on-request': 'reads the image only on demand',
   skip: 'skips the image',
 } as const;
 

@@ -62,14 +62,14 @@ export interface WatchTable {
   request(ref: ImageRef, demand: 'await' | 'offer'): boolean;
   /** Requeues a postponed image because a host has capacity for a replica. */
   resume(ref: ImageRef, wallMs: number): void;
-  /** Sets `WatchedImage.needsBackgroundRead` on a queued or postponed image. Returns false for any other image. */
+  /** Sets `WatchedImage.needsBackgroundRead` on a queued or postponed private image, or else returns false. */
   requestBackgroundRead(ref: ImageRef, wallMs: number): boolean;
   /** Requeues an image that is skipped because of failed reads, if `WatchedImage.retryAtMs` has passed. */
   retryForHost(ref: ImageRef, wallMs: number): void;
   /** Adds to `WatchedImage.backgroundBytes`. */
   readInBackground(ref: ImageRef, bytes: number): void;
   noteShelvedOn(ref: ImageRef, shelvedOn: WatchedImage['shelvedOn']): void;
-  /** Reports that the last host has stopped waiting for the image. */
+  /** Reports that no host is waiting for the image anymore. A private image is then not read speculatively either. */
   left(ref: ImageRef): void;
   /** Reports that hosts did not send an offered image in time. The image is retried after a delay. */
   offerTimedOut(ref: ImageRef, wallMs: number): void;
@@ -176,7 +176,10 @@ export function createWatchTable(initial: WatchState, policy: WatchPolicy): Watc
       const known = queued.get(ref);
       if (known) put(afterOfferTimeout(known, wallMs));
     },
-    left: (ref) => change(queued.get(ref), { isAwaited: false }),
+    left(ref) {
+      const known = queued.get(ref);
+      if (known) put({ ...known, isAwaited: false, isRequested: known.isRequested === true || isPrivate(known) });
+    },
 
     next(wallMs, slots) {
       const best = selectNextImage(queued, slots, { wallMs, lastTurn });
@@ -256,7 +259,7 @@ function request(index: ImageIndex, ref: ImageRef, demand: 'await' | 'offer'): b
 function requestBackgroundRead(index: ImageIndex, ref: ImageRef, wallMs: number): boolean {
   const known = index.all.get(ref);
   const queued = known && isPostponed(known) ? queuedWith(known, 'hosts will need the image', wallMs) : known;
-  if (queued?.stage !== 'queued') return false;
+  if (queued?.stage !== 'queued' || !isPrivate(queued)) return false;
   index.put({ ...queued, isRequested: true, needsBackgroundRead: true });
   return true;
 }

@@ -14,7 +14,7 @@ export interface MissFacts {
   /** Whether the Glance store has already sent part of the image to this seeder. */
   readonly isBeingRead: boolean;
   /** Whether this download, another one or a prefetch is already waiting for the seeder to read the image. */
-  readonly isAwaited: boolean;
+  readonly hasWaiters: boolean;
   /** Time since this download's first poll. */
   readonly waitedMs: number;
   /** Time since another host last requested the image. Infinity if none has. */
@@ -66,16 +66,19 @@ const CASES: readonly (readonly [MissDecision, (facts: MissFacts) => boolean])[]
   // Other hosts need the same read, or will.
   ['wait', ({ isPublic, sinceOtherHostMs }) => isPublic || sinceOtherHostMs < SHARED_MS],
   // The only waiter would have to abandon the read when its token expires, so it gives up before much is wasted.
-  ['stream', outlastsToken],
+  ['stream', (facts) => facts.hasWaiters && facts.waitedMs >= GATHER_MS && outlastsToken(facts, 1)],
   // A direct download would make the store send the image a second time.
-  ['wait', ({ isBeingRead, isAwaited }) => isBeingRead || isAwaited],
+  ['wait', ({ isBeingRead, hasWaiters }) => isBeingRead || hasWaiters],
   // The store does not send the same image indefinitely, not even to a single host.
   ['wait', ({ directDownloads }) => directDownloads >= MAX_DIRECT_DOWNLOADS],
-  // A mass unshelve must not queue behind the seeder, and a wait must not outlast the token.
-  ['stream', (facts) => isUnshelve(facts) && !mayPrepareDisk(facts)],
+  // A mass unshelve must not queue behind the seeder.
+  ['stream', (facts) => isUnshelve(facts) && facts.sinceOtherUnshelveMs < MASS_UNSHELVE_MS],
+  // Other hosts may be about to ask too, and an unshelve is still looking up its token's lifetime.
   ['defer', ({ waitedMs }) => waitedMs < GATHER_MS],
   // A prepared disk saves more time than the wait costs, because Nova neither converts nor rebases it.
-  ['wait', isUnshelve],
+  ['wait', (facts) => isUnshelve(facts) && !outlastsToken(facts, TOKEN_MARGIN)],
+  // Nova is about to delete the snapshot, so no other host will need it.
+  ['stream', isUnshelve],
   // This is the second host to need the image, so more are likely to follow.
   ['stream-and-seed', ({ sinceOtherHostMs }) => sinceOtherHostMs < Infinity],
 ];
@@ -89,13 +92,8 @@ function isUnshelve({ prepareWithinMs }: MissFacts): boolean {
   return prepareWithinMs !== undefined;
 }
 
-function outlastsToken(facts: MissFacts): boolean {
-  return facts.prepareWithinMs !== undefined && estimateWaitMs(facts) > facts.prepareWithinMs;
-}
-
-function mayPrepareDisk(facts: MissFacts): boolean {
-  const { sinceOtherUnshelveMs, prepareWithinMs = 0 } = facts;
-  return sinceOtherUnshelveMs >= MASS_UNSHELVE_MS && TOKEN_MARGIN * estimateWaitMs(facts) < prepareWithinMs;
+function outlastsToken(facts: MissFacts, margin: number): boolean {
+  return facts.prepareWithinMs !== undefined && margin * estimateWaitMs(facts) >= facts.prepareWithinMs;
 }
 
 function estimateWaitMs(facts: MissFacts): number {

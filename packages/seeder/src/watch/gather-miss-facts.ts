@@ -34,7 +34,7 @@ export function gatherMissFacts(
     isPublic: !isPrivate(image),
     isOffered,
     isBeingRead: storeBytes > 0,
-    isAwaited: ['signature', 'chunks'].includes(queue.waiters.find(ref)),
+    hasWaiters: ['signature', 'chunks'].includes(queue.waiters.find(ref)),
     prepareWithinMs,
     aheadBytes,
     limitBytesPerSecond: deps.originLimit(),

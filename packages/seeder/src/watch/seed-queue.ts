@@ -1,4 +1,5 @@
 import type { ImageRef } from '@quarry/content';
+import { createExpiringMap } from '@quarry/runtime';
 import { mayReadAt, minutesToNextEdge, type HourSpan } from '../reading-hours.ts';
 import type { Demand, Signing } from '../signing/signing-port.ts';
 import { isPrivate, wasReadInBackground, type WatchedImage } from '../watch-state.ts';
@@ -30,12 +31,19 @@ interface Read {
 const IMAGES_PER_UNSAVED_READ = 200;
 /** How often images that are waiting for an offer are rechecked. */
 const OFFER_CHECK_MS = 1000;
+/** Requested reads are remembered outside the watch table, where a tenant can reset an entry by changing the image. */
+const REQUESTED_READS = { keepMs: 24 * 3_600_000, maxWeight: 65_536 };
 
 export interface SeedQueue {
   /** Starts reading the queued images. Nothing is read before the first call. */
   start(): void;
   readonly offers: OfferTable;
   readonly waiters: Waiters;
+  /**
+   * Queues the background read of a private image that hosts will need, unless such a read started within the last day.
+   * Ignores an image that is signed, offered or skipped by the seeder's rules.
+   */
+  readInBackground(ref: ImageRef): void;
   mayRead(): boolean;
   isReading(ref: ImageRef): boolean;
   reads(): WatchSummary['reads'];
@@ -65,6 +73,8 @@ export function createSeedQueue(
   const offers = createOfferTable(clock, { isRestart, signal });
   const waiters = createWaiters(clock);
   const attempt = createSeedAttempts(deps);
+  const requestedReads = createExpiringMap<ImageRef, true>(clock, REQUESTED_READS);
+  signal.addEventListener('abort', requestedReads.clear);
   let readBytes = 0;
   let backgroundBytes = 0;
   let unsaved = 0;
@@ -128,6 +138,7 @@ export function createSeedQueue(
     for (let image = table.next(clock.wallMs(), slots); image; image = table.next(clock.wallMs(), slots)) {
       const { ref } = image;
       busy.add(ref);
+      if (image.needsBackgroundRead) requestedReads.set(ref, true);
       const read: Read = { image, startedMs: clock.now(), doneBytes: 0, backgroundBytes: 0 };
       const done = readOne(read)
         .catch((error: unknown) => logger.error('failed to record the result of an origin read', { error }))
@@ -148,6 +159,12 @@ export function createSeedQueue(
     start,
     offers,
     waiters,
+    readInBackground(ref) {
+      if (requestedReads.get(ref) || offers.find(ref).length > 0) return;
+      if (!table.requestBackgroundRead(ref, clock.wallMs())) return;
+      if (reads.has(ref)) requestedReads.set(ref, true);
+      start();
+    },
     mayRead,
     isReading: (ref: ImageRef): boolean => reads.has(ref),
     reads: (): WatchSummary['reads'] =>

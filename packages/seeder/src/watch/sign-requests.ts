@@ -10,7 +10,6 @@ import { createExpiringMap, type Abortable } from '@quarry/runtime';
 import { createMissHistory } from '../misses/miss-history.ts';
 import type { RawImageBuilder, RawImageObstacle } from '../raw-images/raw-image-port.ts';
 import type { Signing } from '../signing/signing-port.ts';
-import { createBackgroundReads } from './background-reads.ts';
 import { createReplicaRequests } from './replica-requests.ts';
 import type { Need } from './served-images.ts';
 import { createImageLookup, NOT_IN_GLANCE, type Sender, type ShowDeps, type Verdict } from './show-image.ts';
@@ -54,8 +53,7 @@ export function createSignRequests(deps: SignRequestsDeps, { signal }: Abortable
   const { table, queue, seedService, signing, listed, clock } = deps;
   const isUnsigned = (ref: ImageRef): boolean => (table.find(ref)?.stage ?? 'seeded') !== 'seeded';
   const history = createMissHistory({ clock, isUnsigned }, { signal });
-  const readInBackground = createBackgroundReads(deps, { signal });
-  const unsignedDeps = { ...deps, history, readInBackground, buildsRawImages: deps.rawImageBuilder !== undefined };
+  const unsignedDeps = { ...deps, history, buildsRawImages: deps.rawImageBuilder !== undefined };
   const lookUp = createImageLookup(deps, { signal });
   const answerReplica = createReplicaRequests({ ...deps, history }, { signal });
   const refilled = createExpiringMap<ImageRef, true>(clock, REFILLS);

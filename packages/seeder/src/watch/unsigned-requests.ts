@@ -17,8 +17,6 @@ export interface UnsignedDeps extends MissFactsDeps, Pick<AttemptDeps, 'onHandle
   readonly table: WatchTable;
   readonly queue: SeedQueue;
   readonly listed: ReadonlyMap<ImageRef, OriginImage>;
-  /** See `createBackgroundReads`. */
-  readonly readInBackground: (ref: ImageRef) => void;
 }
 
 export interface UnsignedRequest extends SignRequest {
@@ -49,7 +47,7 @@ export function answerUnsigned(deps: UnsignedDeps, request: UnsignedRequest): Ve
   }
   deps.history.noteDirect(image.ref, peer);
   noteLeave(deps, request);
-  if (decision === 'stream-and-seed') deps.readInBackground(image.ref);
+  if (decision === 'stream-and-seed') deps.queue.readInBackground(image.ref);
   return decision === 'overloaded' ? OVERLOADED : NOT_CACHED;
 }
 
@@ -72,7 +70,7 @@ function noteRequest(deps: UnsignedDeps, request: UnsignedRequest): void {
       if (isPrivate(image) && image.attempts === 0 && table.request(ref, 'offer')) queue.start();
       return;
     case 'base':
-      if (canBeBorrowedFrom(deps, image)) deps.readInBackground(ref);
+      if (canBeBorrowedFrom(deps, image)) queue.readInBackground(ref);
       return;
     default:
       return;

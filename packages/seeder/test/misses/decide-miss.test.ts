@@ -11,7 +11,7 @@ const lone: MissFacts = {
   isPublic: false,
   isOffered: false,
   isBeingRead: false,
-  isAwaited: false,
+  hasWaiters: false,
   waitedMs: 700,
   sinceOtherHostMs: Infinity,
   directDownloads: 0,
@@ -23,7 +23,7 @@ const lone: MissFacts = {
   recentDownloads: 1,
 };
 const unshelve = { prepareWithinMs: 30 * MINUTE_MS };
-const admitted = { ...unshelve, isAwaited: true, isBeingRead: true };
+const admitted = { ...unshelve, hasWaiters: true, isBeingRead: true };
 const behindLarge = { isOffered: true, imageBytes: GB, aheadBytes: 1000 * GB, seederBytesPerSecond: GB / 2 };
 
 test.for<[MissDecision, string, Partial<MissFacts>]>([
@@ -32,7 +32,7 @@ test.for<[MissDecision, string, Partial<MissFacts>]>([
   ['wait', 'an offered image', { isOffered: true, waitedMs: 0 }],
   ['wait', 'a public image', { isPublic: true, waitedMs: 0 }],
   ['wait', 'an image that the seeder is reading', { isBeingRead: true }],
-  ['wait', 'an image that a prefetch is waiting for', { isAwaited: true }],
+  ['wait', 'an image that a prefetch is waiting for', { hasWaiters: true }],
   ['wait', 'a second host within a minute', { sinceOtherHostMs: 59_000, directDownloads: 1 }],
   ['stream-and-seed', 'a second host minutes later', { sinceOtherHostMs: 5 * MINUTE_MS, directDownloads: 1 }],
   ['stream', 'the same host again', { directDownloads: 1 }],
@@ -40,6 +40,7 @@ test.for<[MissDecision, string, Partial<MissFacts>]>([
 
   ['wait', 'a lone unshelve', unshelve],
   ['defer', 'an unshelve that has just arrived', { ...unshelve, waitedMs: 0 }],
+  ['defer', 'an unshelve whose token lifetime is still a guess', { prepareWithinMs: 0, waitedMs: 0 }],
   ['stream', 'a mass unshelve', { ...unshelve, sinceOtherUnshelveMs: 2000, waitedMs: 0 }],
   ['stream', 'an unshelve whose token expires soon', { prepareWithinMs: 3 * MINUTE_MS }],
   ['stream', 'an unshelve of a huge snapshot', { ...unshelve, imageBytes: 1000 * GB, aheadBytes: 1000 * GB }],

@@ -72,6 +72,16 @@ test('the seeder never reads an image that only one host downloads', async () =>
   expect(glance.use.opened).toEqual([]);
 });
 
+test('a queued background read is canceled once a host streams the image', async () => {
+  const hoursOf = (minute: number) => [{ from: (minute + 60) % 1440, to: (minute + 180) % 1440 }];
+  const { glance, add, download, wait } = await start((clock) => ({ hours: hoursOf(minuteOfDay(clock)) }));
+  const [streamed, other] = [add({ image_type: 'snapshot' }), add({ image_type: 'snapshot' })];
+  await wait(0);
+  expect(await download([[streamed, 'a']])).toEqual(['glance']);
+  await wait(2 * HOUR_MS);
+  expect(glance.use.opened).toEqual([other.ref]);
+});
+
 test('hosts that request an image together share one read', async () => {
   const { glance, add, download } = await start();
   const key = add();
@@ -200,12 +210,14 @@ describe('the unsigned base image of a shelved instance', () => {
     expect([glance.use.opened, watcher.backgroundReads().bytes]).toEqual([[key.ref], IMAGE_BYTES]);
   });
 
-  test('is read once watch.hours allows it', async () => {
+  test('is read once watch.hours allows it, even if it has changed owner in the meantime', async () => {
     const hoursOf = (minute: number) => [{ from: (minute + 120) % 1440, to: (minute + 180) % 1440 }];
     const { glance, add, ask, wait } = await start((clock) => ({ hours: hoursOf(minuteOfDay(clock)) }));
     const key = add();
     await ask({ kind: 'base', key });
+    glance.change(key.ref, { owner: 'blue' });
     await wait(HOUR_MS);
+    await ask({ kind: 'base', key });
     expect(glance.use.opened).toEqual([]);
     await wait(HOUR_MS + MINUTE_MS);
     expect(glance.use.opened).toEqual([key.ref]);
