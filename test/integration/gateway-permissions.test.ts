@@ -11,12 +11,13 @@ import { createCluster } from './support/cluster.ts';
 import type { Cluster } from './support/cluster.ts';
 import { hasSigned, startGatewayNode } from './support/gateway-node.ts';
 import type { GatewayNode } from './support/gateway-node.ts';
-import { startGlanceSeeder } from './support/glance-seeder.ts';
+import { startGlanceSeeder, type Seeder } from './support/glance-seeder.ts';
 
 describeWithOpenStack("access to an image in a node's cache", () => {
   let cluster: Cluster;
   let cloud: Cloud;
   let node: GatewayNode;
+  let seeder: Seeder;
   const data = randomBytes(3 * 2 ** 20);
 
   beforeAll(async () => {
@@ -28,8 +29,8 @@ describeWithOpenStack("access to an image in a node's cache", () => {
     const glanceConfig = `[oslo_policy]\npolicy_file = ${policy}\n`;
     cloud = await startCloud({ dir: join(cluster.root, 'cloud'), glanceConfig });
     const account = { token: cloud.nova.token, flags: ['--raw-images', 'false'] };
-    const { joining } = await startGlanceSeeder(cluster, cloud.glance.url, account);
-    node = await startGatewayNode(cluster, 'node', cloud.glance.url, joining);
+    seeder = await startGlanceSeeder(cluster, cloud.glance.url, account);
+    node = await startGatewayNode(cluster, 'node', cloud.glance.url, seeder.joining);
   });
   afterAll(async () => {
     await cluster?.stop();
@@ -44,6 +45,7 @@ describeWithOpenStack("access to an image in a node's cache", () => {
   };
   const cacheImageOfAlice = async (name: string): Promise<string> => {
     const { id } = await cloud.as(cloud.alice).createImage({ name, diskFormat: 'raw', bytes: data });
+    await seeder.seed(id, { getsRawImage: false });
     expect(await download(id, cloud.nova.token)).toBe('image');
     await hasSigned(node, [id]);
     return id;

@@ -87,6 +87,8 @@ test('all hosts delete a deactivated image, including a host that was stopped', 
   const locked = newImage(2, 'private');
   await using watched = await createAttackedCluster([locked], { seeded: [], flags: ['--watch', '1s'] });
   const [running, stopped] = await Promise.all([watched.startNode('running'), watched.startNode('stopped')]);
+  // The first host streams the image from Glance, and caches it only in its second download.
+  for (const node of [running, stopped]) expect(await downloadsCorrectly(node, locked)).toBe(true);
   for (const node of [running, stopped]) {
     expect(await downloadsCorrectly(node, locked)).toBe(true);
     await until(async () => (await statusOf(node)).cache.presentBytes === locked.bytes.length);
