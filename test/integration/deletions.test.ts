@@ -146,12 +146,12 @@ describeWithOpenStack('deletions in a real Glance', () => {
     await untilDeleted(kept);
     await cloud.as(cloud.nova).reactivate(kept.id);
     await seeder.member().client.call(listNow);
-    for (const host of [other, uploader]) {
+    for (const host of [uploader, other, uploader]) {
       const response = await fetch(`${host.url}/v2/images/${kept.id}/file`, {
         headers: { 'x-auth-token': cloud.alice.token },
       });
       expect(kept.bytes.equals(await response.bytes())).toBe(true);
-      await hasSigned(host, [kept.id]);
     }
+    for (const host of [other, uploader]) await hasSigned(host, [kept.id]);
   });
 });
