@@ -2,7 +2,7 @@
 import type { HostProgress, Savings } from '@quarry/summaries';
 import { resample, sampleIntervalMs } from '@quarry/console/build-page';
 import type { Problem, LoadTestOutcome, LoadTestReport } from '@quarry/console/build-page';
-import { counted, formatBytes, moveToFront } from '@quarry/runtime';
+import { counted, moveToFront } from '@quarry/runtime';
 import { IDLE_LIMIT_PERCENT, textReport } from '../run/reports.ts';
 import type { MethodResult, LoadTestResult } from '../run/load-test-result.ts';
 import type { Recording } from './watch-storm.ts';
@@ -53,19 +53,21 @@ const arrivedBytes = ({ bytesBySource }: Pick<HostProgress, 'bytesBySource'>): n
   sum(Object.values(bytesBySource));
 
 /**
- * Compares Quarry's traffic with the measured traffic of direct Glance downloads. Returns null unless both runs
+ * Compares the Glance store's traffic with Quarry and with direct downloads. Returns null unless both runs
  * finished the same number of unshelves. The baseline is not derived from the hosts' byte counts, because those count
  * the raw size of images that Glance stores compressed.
  */
 function savingsOf(quarry: MethodResult | undefined, baseline: MethodResult | undefined): Savings | null {
   if (!quarry?.sources || baseline?.finished !== quarry.finished) return null;
-  return { bytesBySource: quarry.sources, sentBytes: quarry.originBytes, baselineBytes: baseline.originBytes };
+  // Glance sends its files as they are, so none of the savings come from compression.
+  const { sources: bytesBySource, storeBytes } = quarry;
+  return { bytesBySource, sentBytes: storeBytes, plainSentBytes: storeBytes, baselineBytes: baseline.storeBytes };
 }
 
 function outcomeOf(result: MethodResult | undefined): LoadTestOutcome {
-  const { makespanSeconds = 0, originBytes = 0, finished = 0, unshelves = [], wrongBytes = 0 } = result ?? {};
+  const { makespanSeconds = 0, storeBytes = 0, finished = 0, unshelves = [], wrongBytes = 0 } = result ?? {};
   const durationMs = 1000 * makespanSeconds;
-  return { durationMs, storeBytes: originBytes, unshelves: unshelves.length, finished, wrongBytes };
+  return { durationMs, storeBytes, unshelves: unshelves.length, finished, wrongBytes };
 }
 
 /**
@@ -100,7 +102,7 @@ function hostsAtEnd(
 }
 
 function problemsOf(result: MethodResult): readonly Problem[] {
-  const { name, failures, wrongBytes, cpuIdlePercent, notes, storeBytes, originBytes } = result;
+  const { name, failures, wrongBytes, cpuIdlePercent, notes } = result;
   const who = { quarry: 'With Quarry', direct: 'Without Quarry' }[name] ?? `With ${name}`;
   const [first] = moveToFront(failures, ({ isExpected }) => isExpected);
   const problems: Problem[] = notes.map((note) => ({ level: 'warning', text: `${who}: ${note}.` }));
@@ -112,10 +114,6 @@ function problemsOf(result: MethodResult): readonly Problem[] {
   if (first) {
     const text = `${who}, ${counted(failures.length, 'unshelve')} did not finish. First failure: ${first.failure}.`;
     problems.push({ level: first.isExpected ? 'error' : 'warning', text });
-  }
-  if (storeBytes > originBytes) {
-    const text = `${who}, hosts and seeders read ${formatBytes(storeBytes)} from Glance. The other results count only the data that reached the hosts.`;
-    problems.push({ level: 'warning', text });
   }
   if (cpuIdlePercent < IDLE_LIMIT_PERCENT) {
     const text = `${who}, the CPUs were the bottleneck (${cpuIdlePercent.toFixed(0)}% idle), because all hosts in a load test share one machine.`;

@@ -12,7 +12,7 @@ export interface Timeline {
 export interface TimelineSources {
   readonly clock: Clock;
   /** Reads the cumulative number of bytes that the Glance store has sent. */
-  readonly readOriginBytes: (options: Abortable) => Promise<number>;
+  readonly readStoreBytes: (options: Abortable) => Promise<number>;
   readonly readOverview?: ((options: Abortable) => Promise<Overview>) | undefined;
 }
 
@@ -25,10 +25,10 @@ const MAX_FRAMES = 48;
  * never rejects.
  */
 export async function recordTimeline(sources: TimelineSources, startMs: number, options: Abortable): Promise<Timeline> {
-  const { clock, readOriginBytes, readOverview } = sources;
+  const { clock, readStoreBytes, readOverview } = sources;
   // Sample each source in its own loop, so that a hung seeder does not stop the sampling of the store.
   const [counts, overviews] = await Promise.all([
-    sample(clock, MAX_POINTS, readOriginBytes, options),
+    sample(clock, MAX_POINTS, readStoreBytes, options),
     readOverview
       ? sample(clock, MAX_FRAMES, async (readOptions) => (await readOverview(readOptions)).hosts, options)
       : [],

@@ -19,7 +19,7 @@ export function watched(method: DownloadMethod, recordings: Map<string, Recordin
   return {
     ...method,
     async prepare(context) {
-      const { clock, network, lifecycle, note } = context;
+      const { clock, network, glance, lifecycle, note } = context;
       const methodRun = await method.prepare(context);
       const { seeder } = methodRun;
       if (seeder) note(`watch the storm at ${await forwardConsole(seeder.socket, lifecycle)}`);
@@ -28,7 +28,9 @@ export function watched(method: DownloadMethod, recordings: Map<string, Recordin
       lifecycle.onClose('the recording', () => over.abort());
       const sources = {
         clock,
-        readOriginBytes: network.originOutBytes.bind(network),
+        // Seeders share Glance's machine, so its link omits their reads and includes what they send from their caches.
+        // Without a seeder the link is more precise, because Glance also counts data that is still in socket buffers.
+        readStoreBytes: (options: Abortable) => (seeder ? glance.sentBytes(options) : network.originOutBytes(options)),
         readOverview:
           seeder && ((options: Abortable) => seeder.client.call<Overview, object>(showOverview, {}, options)),
       };

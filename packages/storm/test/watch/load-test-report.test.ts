@@ -37,12 +37,17 @@ test('includes the final host states without any seeder samples, and lists the f
 
 const sources = { local: 2500, peer: 700, seeder: 100, origin: 0 };
 
-test.for([1000, 3300, 5000])(
-  'calculates the savings relative to the %i bytes that Glance sent without Quarry',
+test.for([0, 60, 800, 5000])(
+  'derives the store reads and the savings from what Glance sent, although %i bytes reached the hosts',
   (originBytes) => {
-    const result = resultOf(methodResult({ sources, originBytes: 60 }), methodResult({ name: 'direct', originBytes }));
-    const { saved } = loadTestReport(result, Infinity, new Map());
-    expect(saved && savedBytes(saved)).toEqual({ sharing: originBytes - 100, compression: 40 });
+    const result = resultOf(
+      methodResult({ sources, storeBytes: 800, originBytes }),
+      methodResult({ name: 'direct', storeBytes: 1000 }),
+    );
+    const { quarry, baseline, saved, problems } = loadTestReport(result, Infinity, new Map());
+    expect([quarry.storeBytes, baseline?.storeBytes]).toEqual([800, 1000]);
+    expect(saved && savedBytes(saved)).toEqual({ sharing: 200, compression: 0 });
+    expect(problems).toEqual([]);
   },
 );
 

@@ -8,7 +8,7 @@ test.for(['hangs', 'fails'])('bounds the number of samples in a long storm, even
   const recording = recordTimeline(
     {
       clock,
-      readOriginBytes: async () => 500 + clock.now(),
+      readStoreBytes: async () => 500 + clock.now(),
       async readOverview(options) {
         await clock.sleep(fault === 'hangs' ? 1e9 : 0, options);
         throw new Error('the seeder is down');
