@@ -29,6 +29,7 @@ export type Resource =
   | 'storeLink'
   | 'storeLimit'
   | 'seederLink'
+  | 'seederCpu'
   | 'hostCpu'
   | 'hostDisk'
   | 'hostLink'

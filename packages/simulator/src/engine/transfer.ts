@@ -4,8 +4,6 @@ export interface TransferRequest {
   readonly bytes: number;
   /** The links that every byte crosses. Undefined entries stand for unlimited resources, and are ignored. */
   readonly links: readonly (Link | undefined)[];
-  /** Defaults to unlimited. */
-  readonly maxBytesPerSecond?: number;
   /** Called once, with the time at which the last byte has moved. It must not add a flow synchronously. */
   readonly onDone: (atMs: number) => void;
   /** Checked before each step. Once it returns true, the transfer stops without calling `onDone`. */
@@ -27,13 +25,12 @@ export class Transfer implements Flow {
     this.#entry = net.add(this);
   }
 
-  offer(_atMs: number, stepMs: number): number {
-    const { isAborted, maxBytesPerSecond = Infinity } = this.#request;
-    if (isAborted?.()) {
+  offer(): number {
+    if (this.#request.isAborted?.()) {
       this.#entry.isRemoved = true;
       return 0;
     }
-    return Math.min(this.#remainingBytes, (maxBytesPerSecond * stepMs) / 1000);
+    return this.#remainingBytes;
   }
 
   move(bytes: number, atMs: number): void {

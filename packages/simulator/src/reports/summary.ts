@@ -47,6 +47,7 @@ const resources: Readonly<Record<Resource, { readonly name: string; readonly key
   storeLink: { name: "the Glance store's link", key: 'origin.rate' },
   storeLimit: { name: "Quarry's limit on the Glance store", key: 'origin.budget' },
   seederLink: { name: "the seeders' link", key: 'origin.rate' },
+  seederCpu: { name: 'the main thread of the busiest seeder', key: 'origin.seeders' },
   hostCpu: { name: 'the CPU of the busiest host', key: 'hosts.cores' },
   hostDisk: { name: 'the disk of the busiest host', key: 'hosts.diskWrite' },
   hostLink: { name: 'the link of the busiest host', key: 'hosts.link' },

@@ -13,6 +13,7 @@ export function findBottleneck(storm: Storm, topology: Topology, completionMs: n
     ['storeLink', busyMsOf([store])],
     ['storeLimit', (1000 * Math.max(store.flowBytes, origin.flowBytes)) / storm.origin.budgetBytesPerSecond],
     ['seederLink', origin.flowBytes > store.flowBytes + 1 ? busyMsOf([origin]) : 0],
+    ['seederCpu', busyMsOf(topology.seederCpus)],
     ['hostLink', busyMsOf([...topology.up, ...topology.down])],
     ['hostCpu', busyMsOf(topology.cpus)],
     ['hostDisk', busyMsOf(topology.disks)],

@@ -33,9 +33,12 @@ export class OriginRead implements Flow {
 
   constructor(request: OriginRequest) {
     const { reader, bytes, isCached } = request;
-    const { topology, net } = reader.world;
+    const { storm, topology, net } = reader.world;
     const disk = isCached ? topology.disks[reader.endpoint] : undefined;
-    const others = [topology.store, disk, topology.cpus[reader.endpoint], reader.quota.link];
+    const cpu = reader.isSeeder
+      ? topology.seederCpus[reader.endpoint - storm.hosts.length]
+      : topology.cpus[reader.endpoint];
+    const others = [topology.store, disk, cpu, reader.quota.link];
     this.links = [...topology.path(topology.glance, reader.endpoint), ...others.filter((link) => link !== undefined)];
     this.#request = request;
     this.#sentBytes = bytes;

@@ -93,6 +93,7 @@ export class SimHost implements Host {
     this.generation += 1;
     for (const download of this.downloads) download.pause();
     this.fetcher.close();
+    this.seeding.close();
     this.client.session = undefined;
     this.runningTracker?.sessions.clear();
     this.runningTracker = undefined;

@@ -2,7 +2,7 @@
 // entire image from the Glance store and then signs it.
 import { fileBytesOf } from '@quarry/scenario';
 import type { Storm } from '@quarry/scenario';
-import { Transfer } from '../engine/transfer.ts';
+import { OriginRead } from './origin-read.ts';
 import type { Host } from './world.ts';
 
 /** A host that is waiting for a seeder to sign an image repeats its request at this interval. */
@@ -13,36 +13,41 @@ const CALL_BYTES = 200;
 /** A seeder's queue of images to read from Glance, one at a time. */
 export class SimSeeding {
   readonly #seeder: Host;
-  readonly #requested = new Set<number>();
   /** The first image is being read. */
-  readonly #queue: number[] = [];
+  readonly #queue = new Set<number>();
+  #read: OriginRead | undefined;
 
   constructor(seeder: Host) {
     this.#seeder = seeder;
   }
 
-  /** Reads the image over the Glance store's link, subject to the rate limit, and then signs it. */
+  /** Reads the image within the cluster's limits, and then signs it. The next request retries a failed read. */
   request(image: number): void {
-    if (this.#requested.has(image)) return;
-    this.#requested.add(image);
-    if (this.#queue.push(image) === 1) this.#readNext();
+    if (this.#seeder.world.signed.has(image) || this.#queue.has(image)) return;
+    this.#queue.add(image);
+    if (this.#queue.size === 1) this.#readNext();
   }
 
   #readNext(): void {
     const [image] = this.#queue;
     if (image === undefined) return;
-    const seeder = this.#seeder;
-    const { storm, net, topology, limit } = seeder.world;
-    const { generation } = seeder;
-    seeder.after(storm.origin.readDelayMs, () => {
-      void new Transfer(net, {
-        bytes: fileBytesOf(storm.images[image]),
-        links: [topology.store],
-        maxBytesPerSecond: limit.bytesPerSecond,
-        isAborted: () => seeder.generation !== generation,
-        onDone: () => seeder.after(0, () => this.#sign(image)),
-      });
+    const reader = this.#seeder;
+    const onEnd = (isComplete: boolean): void => {
+      if (isComplete) this.#sign(image);
+      this.#queue.delete(image);
+      this.#readNext();
+    };
+    this.#read = new OriginRead({
+      reader,
+      bytes: fileBytesOf(reader.world.storm.images[image]),
+      isCached: true,
+      onEnd,
     });
+  }
+
+  /** Stops reading when the seeder dies. */
+  close(): void {
+    this.#read?.stop();
   }
 
   #sign(image: number): void {
@@ -52,18 +57,18 @@ export class SimSeeding {
     seeder.cache.add(wants, queue.nowMs);
     seeder.fetcher.cached([...wants.keys()]);
     signed.add(image);
-    this.#queue.shift();
-    this.#readNext();
   }
 }
 
 /**
- * Sends a seeding request to the first reachable seeder. Returns false if no seeder can read the image, in which case
+ * Sends a seeding request to the image's seeder, or to the next one that is reachable. Returns false if no seeder can read the image, in which case
  * the host reads from Glance itself.
  */
 export function requestSeeding(host: Host, image: number): boolean {
-  const { candidates, wire, glance } = host.world;
-  const seeder = candidates.find((one) => one.isSeeder && one.isAlive && !wire.isBlocked(one.endpoint, host.endpoint));
+  const { storm, candidates, wire, glance } = host.world;
+  const first = image % storm.origin.seeders;
+  const seeders = [...candidates.slice(first, storm.origin.seeders), ...candidates.slice(0, first)];
+  const seeder = seeders.find((one) => one.isAlive && !wire.isBlocked(one.endpoint, host.endpoint));
   if (seeder === undefined || glance.fails !== undefined) return false;
   wire.send(host.endpoint, seeder.endpoint, CALL_BYTES, () => {
     wire.charge(seeder.endpoint, host.endpoint, CALL_BYTES);

@@ -1,6 +1,12 @@
 import type { Storm } from '@quarry/scenario';
 import { Link } from '../engine/flow-network.ts';
 
+/**
+ * A seeder's main thread handles every byte that the seeder reads from Glance. We measured 3.2 CPU seconds per GiB for
+ * a qcow2 snapshot over TLS.
+ */
+const SEEDER_READ_BYTES_PER_SECOND = 2 ** 30 / 3.2;
+
 /** The simulated network. Endpoints are numbered in this order: hosts, seeders, Glance. */
 export interface Topology {
   /** Indexed by host. */
@@ -10,6 +16,8 @@ export interface Topology {
   readonly disks: readonly (Link | undefined)[];
   /** A host's CPUs, as a link that carries every byte that the host processes. Undefined if they are unlimited. */
   readonly cpus: readonly (Link | undefined)[];
+  /** Each seeder's main thread, as a link that carries its reads from Glance. Empty if CPUs are unlimited. */
+  readonly seederCpus: readonly Link[];
   /** The Glance store's link, which carries all reads from Glance, by hosts and by seeders. */
   readonly store: Link;
   /** The link toward the hosts that the seeders and Glance share. It is as fast as `store`. */
@@ -39,6 +47,9 @@ export function createTopology(storm: Storm): Topology {
   );
   const cpuRate = storm.hostCosts?.cpuBytesPerSecond ?? Infinity;
   const cpus = hosts.map(({ name }) => (cpuRate < Infinity ? link(`the CPUs of ${name}`, cpuRate) : undefined));
+  const seederCpus = Array.from({ length: storm.hostCosts ? storm.origin.seeders : 0 }, (_, index) =>
+    link(`the main thread of seeder ${index}`, SEEDER_READ_BYTES_PER_SECOND * (storm.rateScale ?? 1)),
+  );
   const store = link("the Glance store's link", storm.origin.bytesPerSecond);
   const origin = link("the seeders' uplink", storm.origin.bytesPerSecond);
   const toOrigin = link("the seeders' downlink", storm.origin.bytesPerSecond);
@@ -49,6 +60,7 @@ export function createTopology(storm: Storm): Topology {
     down,
     disks,
     cpus,
+    seederCpus,
     store,
     origin,
     zoneUp,
