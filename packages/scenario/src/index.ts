@@ -13,3 +13,4 @@ export { loadScenario, scenarioFrom, scenarioNames } from './format/load-scenari
 export type { Scenario } from './format/scenario.ts';
 export { ScenarioError } from './format/scenario.ts';
 export type { ScenarioErrorCode } from './format/scenario.ts';
+export { visibilities } from './visibilities.ts';

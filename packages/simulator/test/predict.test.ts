@@ -92,19 +92,45 @@ describe('with Quarry', () => {
     expectWithin(0.01, summary.completionSeconds, (3 * 10_000) / 100 + 5);
   });
 
-  test('the store sends each snapshot without a replica in full, once', async () => {
-    const { storeBytes, completionSeconds, withoutQuarry } = await summaryOf({ state: 'unread' });
-    expectWithin(0.001, storeBytes, withoutQuarry.storeBytes);
-    expect(completionSeconds).toBeGreaterThan(withoutQuarry.completionSeconds);
+  test.for(['seeders = 1', 'seeders = 2'])(
+    'a mass unshelve of uncached snapshots streams from Glance, as fast as stock Nova (%s)',
+    async (origin) => {
+      const { storeBytes, seederBytes, completionSeconds, withoutQuarry } = await summaryOf({
+        state: 'unread',
+        origin,
+      });
+      expect(seederBytes).toBe(0);
+      expectWithin(0.001, storeBytes, withoutQuarry.storeBytes);
+      expectWithin(0.02, completionSeconds, withoutQuarry.completionSeconds);
+    },
+  );
+
+  test("a single uncached unshelve waits for a seeder, whose main thread limits the read's speed", async () => {
+    const hosts = 'link = "25Gbit/s"\ncores = 64\nnovaTime = "0s"';
+    const summary = await summaryOf(
+      { state: 'unread', count: 1, unshelves: 'count = 1', baseMB: 10_000, hosts },
+      { bytes: 100, time: 1 },
+    );
+    expect(summary.bottleneck).toBe('seederCpu');
+    // The seeder reads 20 GB at 3.2 CPU seconds per GiB, and then sends them over the host's link.
+    expectWithin(0.1, summary.completionSeconds, (20e9 / 2 ** 30) * 3.2 + 20e9 / (25e9 / 8));
   });
 
-  test('stock Nova and the seeders read the file size of a compressed snapshot, and hosts receive its delta', async () => {
-    const { storeBytes, seederBytes, withoutQuarry } = await summaryOf({
-      state: 'unread',
-      snapshots: 'fileSize = "25MB"',
-    });
-    for (const bytes of [storeBytes, withoutQuarry.storeBytes]) expectWithin(0.01, bytes, 20 * 25e6);
-    expect(seederBytes).toBeGreaterThan(20 * 49e6);
+  test("the rate limit covers the seeders' reads and the hosts' streams together", async () => {
+    // The first unshelve is still waiting for the seeder when the others arrive.
+    const unshelves = 'count = 3\nover = "9s"';
+    const cloud = { state: 'unread', count: 3, baseMB: 5, origin: 'budget = "1MB/s"', hosts: 'novaTime = "0s"' };
+    const { storeBytes, seederBytes, completionSeconds } = await summaryOf({ ...cloud, unshelves });
+    expect(seederBytes).toBeGreaterThan(0);
+    expect(completionSeconds).toBeGreaterThan((storeBytes + seederBytes) / 1e6);
+  });
+
+  test.for([1, 20])('the store sends the file size of each compressed snapshot (%i unshelves)', async (count) => {
+    const cloud = { state: 'unread', snapshots: 'fileSize = "25MB"', count, unshelves: `count = ${count}` };
+    const { storeBytes, seederBytes, withoutQuarry } = await summaryOf(cloud);
+    for (const bytes of [storeBytes, withoutQuarry.storeBytes]) expectWithin(0.01, bytes, count * 25e6);
+    // Only a single unshelve waits for the seeder, which sends it uncompressed chunks.
+    expect(seederBytes > 49e6).toBe(count === 1);
   });
 
   test.for(['rate = "10Mbit/s"', 'budget = "1MB/s"'])(

@@ -19,8 +19,8 @@ export function deltaBytesOf({ images }: Pick<Storm, 'images'>, image: number): 
 }
 
 /**
- * Returns the images that a seeder must read from the Glance store in full before hosts can download them: unread
- * images, and snapshots whose replica hosts are all dead from the start.
+ * Returns the images that must be read from the Glance store in full, by a host or a seeder: unread images, and
+ * snapshots whose replica hosts are all dead from the start.
  */
 export function unreadImagesOf({ images, faults, origin }: Storm): ReadonlySet<number> {
   const dead = new Set(faults.flatMap((fault) => (fault.kind === 'kill' && fault.atMs === 0 ? [fault.host] : [])));
@@ -32,7 +32,7 @@ export function unreadImagesOf({ images, faults, origin }: Storm): ReadonlySet<n
 
 /**
  * Roughly estimates how long the busiest resource works during a storm, in milliseconds. Unlike T*, it includes CPUs,
- * disks and the seeders' reads, but ignores arrival times and is not a bound. It is used to choose time limits and time
+ * disks and cache misses, but ignores arrival times and is not a bound. It is used to choose time limits and time
  * scales.
  */
 export function estimateBusyMs(storm: Storm): number {

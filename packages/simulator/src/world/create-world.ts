@@ -1,6 +1,6 @@
 import type { PeerId } from '@quarry/content';
 import { createSeededRandom } from '@quarry/runtime';
-import { unreadImagesOf } from '@quarry/scenario';
+import { unreadImagesOf, visibilities } from '@quarry/scenario';
 import type { Storm } from '@quarry/scenario';
 import { EventQueue } from '../engine/event-queue.ts';
 import { FlowNetwork } from '../engine/flow-network.ts';
@@ -38,6 +38,7 @@ export function createWorld(storm: Storm, trace?: TraceSink, defects: Defects = 
     limit: defects.ignoresLimit === true ? { bytesPerSecond: Infinity, reads: Infinity } : { bytesPerSecond, reads },
     requesters: new Map(),
     signed: new Set(storm.images.keys()).difference(unreadImages),
+    publicImages: new Set(visibilities(storm).flatMap((visibility, image) => (visibility === 'public' ? [image] : []))),
     timeOfDayMs: Math.floor(86_400_000 * random.next()),
     glance: { fails: undefined },
     counts: { streams: 0, replaced: 0, connections: 0, takeovers: 0, directReads: 0, wastedBytes: 0, finished: 0 },

@@ -10,16 +10,17 @@ const COPY_CPU_FACTOR = 1 / 3;
 
 /**
  * Models the rest of an unshelve after its download: the host writes the disk, and Nova starts the guest. Sets the
- * unshelve's `runningMs`, unless the host dies while it writes the disk.
+ * unshelve's `runningMs`, unless the host dies while it writes the disk. A streamed image is already on the disk, and
+ * Nova's conversion is omitted, as it is without Quarry.
  */
-export function finishUnshelve(host: Host, unshelve: number): void {
+export function finishUnshelve(host: Host, unshelve: number, { isStreamed }: { readonly isStreamed: boolean }): void {
   const { storm, unshelves, copying, net, topology, queue } = host.world;
   const { cloneDisks = true, novaMs = 0 } = storm.hostCosts ?? {};
   const startGuest = (atMs: number): void => {
     copying.delete(unshelve);
     Object.assign(unshelves[unshelve] ?? {}, { runningMs: atMs + novaMs });
   };
-  const bytes = cloneDisks ? 0 : takeBytesToCopy(host, storm.unshelves[unshelve]?.image ?? 0);
+  const bytes = cloneDisks || isStreamed ? 0 : takeBytesToCopy(host, storm.unshelves[unshelve]?.image ?? 0);
   if (bytes === 0) return startGuest(queue.nowMs);
   const { generation, endpoint } = host;
   copying.add(unshelve);

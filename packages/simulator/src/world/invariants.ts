@@ -1,4 +1,5 @@
 import { formatBytes } from '@quarry/runtime';
+import { visibilities } from '@quarry/scenario';
 import type { Storm } from '@quarry/scenario';
 import { expectedToFinish } from '../expected-to-finish.ts';
 import type { BrokenInvariant, InvariantName } from '../simulation.ts';
@@ -109,7 +110,10 @@ export function createInvariants(storm: Storm, topology: Topology, now: () => nu
       measure();
       const chunks = [...leftSegments].reduce((sum, { count }) => sum + count, 0);
       const amplification = topology.origin.flowBytes / (Math.max(MIN_AMPLIFICATION_CHUNKS, chunks) * CHUNK_BYTES);
-      const isShared = storm.origin.seeders > 0 || storm.images.every(({ isUnread }) => isUnread !== true);
+      // A host that streams an unread image receives all of it, including the chunks of its base image.
+      const isShared = visibilities(storm).every(
+        (visibility, image) => !storm.images[image]?.isUnread || (visibility === 'public' && storm.origin.seeders > 0),
+      );
       if (storm.faults.length === 0 && isShared && amplification > MAX_FAULT_FREE_AMPLIFICATION)
         fail(
           'amplificationExceeded',

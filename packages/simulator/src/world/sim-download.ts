@@ -8,7 +8,7 @@ import { OriginRead } from './origin-read.ts';
 import type { Download, Fetch, Host } from './world.ts';
 import { CHUNK_BYTES, packsOf } from './sim-packs.ts';
 import type { Segment, SegmentChunks } from './sim-packs.ts';
-import { requestSeeding, SEEDING_POLL_MS } from './sim-seeding.ts';
+import { isPrepared, requestSeeding, SEEDING_POLL_MS } from './sim-seeding.ts';
 
 /** As in the daemon, a fetch fails after this long without progress. */
 const GIVE_UP_MS = 60_000;
@@ -21,12 +21,9 @@ interface DirectRead {
   /** The chunk position at which the read started, and the bytes already reported to the download state machine. */
   readonly from: number;
   seenBytes: number;
+  /** The bytes that Glance sends for each chunk. */
+  readonly chunkBytes: number;
   readonly span: number | undefined;
-}
-
-/** Whether the image is a snapshot, which Quarry delivers as a prepared disk rather than as an ordinary download. */
-function isPrepared({ images }: Storm, image: number): boolean {
-  return images[image]?.replicaHosts !== undefined || images[image]?.base !== undefined;
 }
 
 /** An ordinary download tries Glance if its peers are slow. A prepared disk does so only if they have stalled. */
@@ -52,6 +49,8 @@ export class SimDownload implements Download {
   #isUnsigned = false;
   /** Whether a seeder accepted the most recent request to read the image. */
   #hasSeeder = false;
+  /** Whether a seeder has told the host to stream the unsigned image from Glance. */
+  #isStreaming = false;
   #direct: DirectRead | undefined;
   /** The image's chunks in order. Computed lazily, because only a direct download needs them. */
   #chunks: (readonly [Segment, number])[] | undefined;
@@ -92,6 +91,7 @@ export class SimDownload implements Download {
     const host = this.#host;
     this.#state = initialState;
     this.#hasFetchFailed = false;
+    this.#isStreaming = false;
     this.#position = 0;
     this.#seenBytes = 0;
     this.#retryAtMs = 0;
@@ -105,15 +105,15 @@ export class SimDownload implements Download {
   }
 
   /**
-   * Starts the fetch if the image is signed. Otherwise, repeats a seeding request until a seeder has read and signed
-   * the image.
+   * Starts the fetch if the image is signed. Otherwise, repeats a seeding request until a seeder has signed the
+   * image or tells the host to stream it.
    */
   #resolve(): void {
     const host = this.#host;
-    if (!host.downloads.has(this)) return;
+    if (!host.downloads.has(this) || this.#isStreaming) return;
     this.#isUnsigned = !host.world.signed.has(this.#image);
     if (this.#isUnsigned) {
-      this.#hasSeeder = requestSeeding(host, this.#image);
+      this.#hasSeeder = requestSeeding(host, this.#image, () => this.#stream());
       host.after(SEEDING_POLL_MS, () => this.#resolve());
       return;
     }
@@ -124,8 +124,14 @@ export class SimDownload implements Download {
     });
   }
 
+  #stream(): void {
+    if (!this.#host.downloads.has(this) || !this.#isUnsigned) return;
+    this.#isStreaming = true;
+    this.#readDirectly();
+  }
+
   #source(): Observations['source'] {
-    if (this.#hasFetchFailed || (this.#isUnsigned && !this.#hasSeeder)) return 'none';
+    if (this.#hasFetchFailed || this.#isStreaming || (this.#isUnsigned && !this.#hasSeeder)) return 'none';
     if (this.#isUnsigned) return 'seeder';
     return this.#fetch ? 'swarm' : 'searching';
   }
@@ -185,14 +191,18 @@ export class SimDownload implements Download {
     return this.#fetch !== undefined && this.#hostBytes > before && isPrepared(world.storm, this.#image);
   }
 
-  /** Reads directly from Glance, starting at the first chunk that is not cached. */
+  /**
+   * Reads directly from Glance, starting at the first chunk that is not cached. Without a manifest, the host cannot use
+   * its cache, so Nova receives Glance's entire file and writes it to the disk.
+   */
   #readDirectly(): void {
     const reader = this.#host;
-    const { queue, trace, counts } = reader.world;
+    const { storm, queue, trace, counts } = reader.world;
     const chunks = (this.#chunks ??= [...this.#wants].flatMap(([segment, set]) =>
       [...set.keys()].flatMap((chunk) => (set[chunk] === 1 ? [[segment, chunk] as const] : [])),
     ));
-    const isPresent = (at: number): boolean => reader.cache.segmentOf(chunks[at]![0]).has(chunks[at]![1]);
+    const isPresent = (at: number): boolean =>
+      !this.#isUnsigned && reader.cache.segmentOf(chunks[at]![0]).has(chunks[at]![1]);
     const before = this.#position;
     while (this.#position < chunks.length && isPresent(this.#position)) this.#position += 1;
     if (this.#position === chunks.length) return this.#end();
@@ -200,7 +210,8 @@ export class SimDownload implements Download {
     if (this.#direct || queue.nowMs < this.#retryAtMs) return;
     let until = this.#position;
     while (until < chunks.length && !isPresent(until)) until += 1;
-    const bytes = (until - this.#position) * CHUNK_BYTES;
+    const chunkBytes = CHUNK_BYTES * (this.#isUnsigned ? (storm.images[this.#image]?.fileSizeFactor ?? 1) : 1);
+    const bytes = (until - this.#position) * chunkBytes;
     const onEnd = (isComplete: boolean): void => {
       this.#closeDirect();
       if (isComplete) return this.#readDirectly();
@@ -208,8 +219,8 @@ export class SimDownload implements Download {
       this.#retryAtMs = queue.nowMs - this.#failsSinceMs < ORIGIN_FAILS_MS ? queue.nowMs + RETRY_MS : Infinity;
     };
     const span = trace?.begin(queue.nowMs, reader.endpoint, 'originRead', 'direct', { bytes });
-    const read = new OriginRead({ reader, bytes, isCached: false, onEnd });
-    this.#direct = { read, from: this.#position, seenBytes: 0, span };
+    const read = new OriginRead({ reader, bytes, isCached: this.#isUnsigned, onEnd });
+    this.#direct = { read, from: this.#position, seenBytes: 0, chunkBytes, span };
     counts.directReads += 1;
   }
 
@@ -226,7 +237,8 @@ export class SimDownload implements Download {
 
   #deliver(): void {
     if (!this.#direct) return;
-    const until = this.#direct.from + Math.floor(this.#direct.read.receivedBytes / CHUNK_BYTES);
+    const { from, read, chunkBytes } = this.#direct;
+    const until = from + Math.floor(read.receivedBytes / chunkBytes + 1e-6); // allow for floating-point error
     for (; this.#position < until; this.#position += 1)
       this.#host.world.invariants.readFromOrigin(...this.#chunks![this.#position]!, 'direct');
   }
@@ -252,7 +264,7 @@ export class SimDownload implements Download {
     Object.assign(unshelves[this.#unshelve] ?? {}, { endedMs: queue.nowMs, why });
     if (why === undefined) {
       counts.finished += 1;
-      finishUnshelve(host, this.#unshelve);
+      finishUnshelve(host, this.#unshelve, { isStreamed: this.#isUnsigned });
     }
     invariants.ended(this.#unshelve, why);
     if (this.#span !== undefined) trace?.end(queue.nowMs, this.#span, why === undefined ? {} : { error: why });

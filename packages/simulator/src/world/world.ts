@@ -42,6 +42,7 @@ export interface World {
   readonly requesters: Requesters;
   /** The images that have a signed manifest. */
   readonly signed: Set<number>;
+  readonly publicImages: ReadonlySet<number>;
   /** The time of day at which the simulation starts. */
   readonly timeOfDayMs: number;
   /** The cluster-wide limit on reads from the Glance store. */
@@ -83,7 +84,7 @@ export interface Host {
   readonly client: Client;
   readonly fetcher: Fetcher;
   readonly quota: Quota;
-  readonly seeding: { request(image: number): void };
+  readonly seeding: Seeding;
   maliciousBehavior: Extract<StormFault, { readonly kind: 'malicious' }>['behavior'] | undefined;
   readonly claimsEverything: boolean;
   readonly isAlive: boolean;
@@ -96,6 +97,10 @@ export interface Host {
   keepConnection(source: Host): void;
   die(): void;
   restart(): void;
+}
+
+export interface Seeding {
+  poll(host: Host, image: number): boolean;
 }
 
 export interface Download {

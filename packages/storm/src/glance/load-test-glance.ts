@@ -3,7 +3,7 @@ import { mkdir, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import type { Abortable } from '@quarry/runtime';
-import type { Storm } from '@quarry/scenario';
+import { visibilities } from '@quarry/scenario';
 import type { Site } from '../site.ts';
 import { LoadTestError } from '../load-test-error.ts';
 import { nodeCommand, startProcess } from '../toolkit/processes.ts';
@@ -97,19 +97,4 @@ export async function startLoadTestGlance(context: Site): Promise<LoadTestGlance
     },
     setId: (image, id) => void ids.set(image, id),
   };
-}
-
-/**
- * Returns the visibility of each image. An image is public if several hosts unshelve it, or if it is a base image,
- * meaning that all of its chunks also appear in other images. The rest are private snapshots in a single project.
- */
-export function visibilities({ images, unshelves }: Storm): readonly ('public' | 'private')[] {
-  const unshelvesOf = Map.groupBy(unshelves, ({ image }) => image);
-  const users = new Map<number, number>();
-  for (const { runs } of images)
-    for (const pack of new Set(runs.map((run) => run.pack))) users.set(pack, (users.get(pack) ?? 0) + 1);
-  return images.map(({ runs }, image) => {
-    const isBase = runs.every(({ pack }) => (users.get(pack) ?? 0) > 1);
-    return isBase || (unshelvesOf.get(image)?.length ?? 0) > 1 ? 'public' : 'private';
-  });
 }
