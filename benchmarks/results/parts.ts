@@ -45,6 +45,8 @@ export const parts = {
   'simulated-dead-hosts': simulation(validated('dead-hosts')),
   'no-replicas': validation('no-replicas'),
   'simulated-no-replicas': simulation(validated('no-replicas')),
+  uncached: storm(`${validated('uncached')} --link file --scale 1 --until disk --against direct`),
+  'simulated-uncached': simulation(validated('uncached')),
 } as const satisfies Readonly<Record<string, Part>>;
 
 export type PartName = keyof typeof parts;
