@@ -76,7 +76,7 @@ const losses = tableOf(
     (value) => ['off.download', 'seeded.download'].map((key) => timeRange(value, key)),
   ],
   [
-    'The same download, if the seeder must first read the image from Glance',
+    'The same download, if nothing has cached the image',
     'fast-store',
     (value) => ['off.download', 'unseeded.download'].map((key) => timeRange(value, key)),
   ],
@@ -137,7 +137,7 @@ const downloads = tableOf(
   ['One host downloads a 1 GiB raw image', 'Total time', 'Time to first byte'],
   ['Without Quarry', 'fast-store', (value) => [timeRange(value, 'off.download'), '–']],
   downloadRow('With Quarry: the seeder has cached the image', 'seeded'),
-  downloadRow('With Quarry: the seeder must first read it from Glance', 'unseeded'),
+  downloadRow('With Quarry: nothing has cached it, so it streams from Glance', 'unseeded'),
 );
 
 function debianRow(label: string, name: string): Row {

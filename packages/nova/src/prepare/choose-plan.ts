@@ -149,7 +149,7 @@ async function tryDiskPlan(
   const { image, trace } = attempt;
   if (!disks?.isSpawning) return undefined;
   try {
-    declines.refuseRepeat(image.ref);
+    declines.refuseRepeat(image.ref, attempt.requester.caller.headers['x-openstack-request-id']);
     if (obstacle) throw obstacle;
     if (disks.obstacle !== undefined) throw new Error(disks.obstacle);
     const disk = await planDisk(deps, attempt, baseFile.host);

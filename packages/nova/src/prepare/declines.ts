@@ -3,7 +3,7 @@ import type { GlanceImage } from '@quarry/gateway';
 import { errorCode, messageOf, setRecent } from '@quarry/runtime';
 import { createRecentFailures } from '../recent-failures.ts';
 import { ObstacleError, slowBecause } from '../slow/causes.ts';
-import type { PreparerDeps } from './preparer-deps.ts';
+import type { PreparerDeps, PreparerObserver } from './preparer-deps.ts';
 
 /**
  * Logs and counts the cases in which Quarry declines to prepare a file, so that Nova falls back to the ordinary
@@ -15,8 +15,11 @@ export interface Declines {
   base(image: GlanceImage, reason: unknown): undefined;
   /** Logs and counts a declined disk, at most once per hour for each snapshot. */
   disk(snapshot: GlanceImage, reason: unknown): undefined;
-  /** @throws ObstacleError if a disk for this snapshot was declined within the last hour */
-  refuseRepeat(snapshot: ImageRef): void;
+  /**
+   * Throws if a disk for this snapshot was declined within the last hour, except for a cache miss. Nova requests the
+   * metadata several times, so the same `request` receives the original reason, and any other one an ObstacleError.
+   */
+  refuseRepeat(snapshot: ImageRef, request: string | undefined): void;
 }
 
 /** Maximum number of log lines to remember. */
@@ -24,10 +27,14 @@ const MAX_LINES = 1024;
 /** The same reason is logged for an image at most once in this interval. */
 const LOG_AGAIN_MS = 60_000;
 
-export function createDeclines({ clock, logger, observer }: PreparerDeps): Declines {
+type DeclinesDeps = Pick<PreparerDeps, 'clock' | 'logger'> & { readonly observer: Pick<PreparerObserver, 'declined'> };
+
+export function createDeclines({ clock, logger, observer }: DeclinesDeps): Declines {
   const logged = new Map<string, number>();
   const disks = createRecentFailures(clock);
-  const reasons = new Map<ImageRef, string>();
+  const reasons = new Map<ImageRef, unknown>();
+  const lastAttempts = new Map<ImageRef, string | undefined>();
+  const isRefused = (image: ImageRef): boolean => disks.has(image) && !isMiss(reasons.get(image));
   const explain: Declines['explain'] = ({ ref: image }, reason) => {
     const message = `not providing a base file, so this image is downloaded as usual: ${messageOf(reason)}`;
     const quietUntilMs = logged.get(image + message);
@@ -42,21 +49,26 @@ export function createDeclines({ clock, logger, observer }: PreparerDeps): Decli
       explain(image, reason);
     },
     disk({ ref: image, instance }, reason) {
-      if (disks.has(image)) return;
+      if (isRefused(image) || (disks.has(image) && isMiss(reason))) return;
       disks.add(image);
-      setRecent(reasons, image, messageOf(reason), MAX_LINES);
+      setRecent(reasons, image, reason, MAX_LINES);
       observer.declined('disk');
       logger[levelOf(reason)](`not preparing a disk, so Nova downloads the whole snapshot: ${messageOf(reason)}`, {
         image,
         instance,
       });
     },
-    refuseRepeat(snapshot) {
-      if (!disks.has(snapshot)) return;
-      const reason = `an attempt to prepare this snapshot failed within the last hour: ${reasons.get(snapshot)}`;
+    refuseRepeat(snapshot, request) {
+      if (!isRefused(snapshot)) return setRecent(lastAttempts, snapshot, request, MAX_LINES);
+      if (lastAttempts.get(snapshot) === request) throw reasons.get(snapshot);
+      const reason = `an attempt to prepare this snapshot failed within the last hour: ${messageOf(reasons.get(snapshot))}`;
       throw new ObstacleError(slowBecause('earlier-failure', reason));
     },
   };
+}
+
+function isMiss(reason: unknown): boolean {
+  return errorCode(reason) === 'SWARM_CACHE_MISS';
 }
 
 function levelOf(reason: unknown): 'warn' | 'info' {

@@ -48,7 +48,10 @@ const MEASURE_MS = 3000;
 
 /** `isUnsigned` returns whether an image still exists and has not been signed. `signal` clears the history. */
 export function createMissHistory(
-  { clock, isUnsigned }: { readonly clock: Clock; readonly isUnsigned: (ref: ImageRef) => boolean },
+  {
+    clock,
+    isUnsigned,
+  }: { readonly clock: Pick<Clock, 'now' | 'after'>; readonly isUnsigned: (ref: ImageRef) => boolean },
   { signal }: Abortable,
 ): MissHistory {
   const downloads = createExpiringMap<string, Download>(clock, DOWNLOADS);

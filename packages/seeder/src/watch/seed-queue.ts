@@ -1,5 +1,5 @@
 import type { ImageRef } from '@quarry/content';
-import { createExpiringMap } from '@quarry/runtime';
+import { createExpiringMap, type Clock } from '@quarry/runtime';
 import { mayReadAt, minutesToNextEdge, type HourSpan } from '../reading-hours.ts';
 import type { Demand, Signing } from '../signing/signing-port.ts';
 import { isPrivate, wasReadInBackground, type WatchedImage } from '../watch-state.ts';
@@ -79,11 +79,7 @@ export function createSeedQueue(
   let backgroundBytes = 0;
   let unsaved = 0;
   let cancelWake = (): void => {};
-  const minuteOfDay = (): number => {
-    const time = new Date(clock.wallMs());
-    return time.getHours() * 60 + time.getMinutes();
-  };
-  const mayRead = (): boolean => mayReadAt(hours, minuteOfDay());
+  const mayRead = (): boolean => mayReadAt(hours, minuteOfDay(clock));
 
   const readOne = async (read: Read): Promise<void> => {
     const { image } = read;
@@ -149,7 +145,7 @@ export function createSeedQueue(
       reads.set(ref, Object.assign(read, { done }));
     }
     const dueMs = (table.dueAtMs(slots) ?? Infinity) - clock.wallMs();
-    const hoursMs = slots.isOnlyUrgent ? minutesToNextEdge(hours, minuteOfDay()) * 60_000 : Infinity;
+    const hoursMs = slots.isOnlyUrgent ? minutesToNextEdge(hours, minuteOfDay(clock)) * 60_000 : Infinity;
     const isOfferDue = table.queued.values().some(offers.isExpected);
     const pauseMs = Math.min(dueMs, hoursMs, isOfferDue ? OFFER_CHECK_MS : Infinity);
     if (pauseMs < Infinity) cancelWake = clock.after(Math.max(1, pauseMs), start);
@@ -185,4 +181,10 @@ export function createSeedQueue(
       await Promise.all([...reads.values()].map(({ done }) => done));
     },
   };
+}
+
+/** Returns the local time in minutes since midnight. */
+function minuteOfDay(clock: Pick<Clock, 'wallMs'>): number {
+  const time = new Date(clock.wallMs());
+  return time.getHours() * 60 + time.getMinutes();
 }

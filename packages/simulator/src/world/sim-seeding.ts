@@ -113,8 +113,8 @@ function refOf(image: number): ImageRef {
 }
 
 /** Returns the part of a clock that the miss history uses. */
-function clockOf(host: Host): Clock {
-  const clock: Pick<Clock, 'now' | 'after'> = {
+function clockOf(host: Host): Pick<Clock, 'now' | 'after'> {
+  return {
     now: () => host.world.queue.nowMs,
     after(ms, callback) {
       let isCanceled = false;
@@ -124,7 +124,6 @@ function clockOf(host: Host): Clock {
       return () => void (isCanceled = true);
     },
   };
-  return clock as Clock;
 }
 
 /**
