@@ -36,8 +36,8 @@ const OVERWRITE_FRACTION = 0.05;
 const SPARSENESS = 16;
 
 /**
- * Fills a cluster with unique, incompressible data. Its first sector is mostly zeros, because a seeder would reject a
- * random partition table.
+ * Fills a cluster with unique, incompressible data. Its first sector is mostly zeros, because recent Nova releases
+ * reject a random partition table.
  */
 function fillCluster(target: Buffer, index: number, kind: number): Buffer {
   const from = (Math.imul(index, 0x9e3779b1) >>> 0) % NOISE_BYTES;

@@ -298,11 +298,19 @@ describeWith(['python3-nova', 'qemu-utils', 'Landlock'], 'raw image conversion c
       ['VMDK type is neither', 'vmdk', patched(vmdk, vmdk.indexOf('monolithicSparse'), 'vmfs')],
       ['looks like an image in qcow2 format', 'qcow2', await convert(qcow2, 'qcow2')],
       ['looks like an image in iso format', 'qcow2', await convert(patched(disk, 32_769, 'CD001'), 'qcow2')],
-      ['because of its partition table', 'qcow2', await convert(patched(disk, 446, '\x01'), 'qcow2')],
       ['would expand', 'qcow2', await makeBomb()],
     ];
     const outcomes = await compare(cases.map(([, format, bytes], index) => [`hostile-${index}`, format, bytes]));
     expect(Object.values(outcomes)).toEqual(cases.map(([reason]) => expect.stringContaining(reason)));
+  });
+
+  test('builds the raw image of a disk with a nonstandard partition table, and leaves its inspection to Nova', async () => {
+    const disk = patched(bytesOf('raw'), 446, '\0\0\x01\0\xee\xfe\xff\xff\x01\0\0\0');
+    const outcomes = await compare([
+      ['parted', 'qcow2', await convert(disk, 'qcow2')],
+      ['parted-compressed', 'qcow2', await convert(disk, 'qcow2', '-c')],
+    ]);
+    expect(outcomes).toEqual({ parted: PUBLISHED, 'parted-compressed': PUBLISHED });
   });
 
   test('keeps the footer of a fixed-size VHD that is declared as raw, as Nova does', async () => {

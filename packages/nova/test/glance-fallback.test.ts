@@ -186,7 +186,13 @@ test('avoids a deadlock between two snapshots that list each other as their base
   const provide = (name: string, base: string) =>
     baseImages.provide(
       { ...wanted.image, ref: imageRef(base) },
-      { snapshot: imageRef(name), maxBytes: Infinity, lazyObstacle: undefined, signal: leaving.signal },
+      {
+        snapshot: imageRef(name),
+        snapshotRawImage: wanted.rawImage,
+        maxBytes: Infinity,
+        lazyObstacle: undefined,
+        signal: leaving.signal,
+      },
     );
   const first = provide('a', 'b');
   await expect(provide('b', 'a')).rejects.toThrow('being unshelved itself');

@@ -21,7 +21,7 @@ import { findAbsentRanges, ingestImage } from '@quarry/image';
 import { createSeededRandom, systemClock } from '@quarry/runtime';
 import { createDiskCache, type DiskCache } from '@quarry/cache';
 import fc from 'fast-check';
-import { afterEach, beforeEach, expect, test, vi } from 'vitest';
+import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
 import { describeWith } from '../../../test/setup/describe-with.ts';
 import { noise } from '../../image/test/support/any-image.ts';
 import { connect } from '../../image/test/support/fetch-node.ts';
@@ -57,6 +57,16 @@ function baseImageOf(bytes: number, seed: number): Buffer {
   const image = noise(bytes, seed);
   for (let at = 0; at < bytes; at += CLUSTER) if (random.next() < 0.3) image.fill(0, at, Math.min(bytes, at + CLUSTER));
   return image;
+}
+
+/** The start of a GPT's protective MBR entry, as the UEFI specification defines it and as older `parted` wrote it. */
+const GPT = { standard: '00000200eeffffff01000000', parted: '00000100eefeffff01000000' };
+
+function diskWithGpt(kind: keyof typeof GPT): Buffer {
+  const disk = noise(MIB, 21).fill(0, 0, 512);
+  disk.write(GPT[kind], 446, 'hex');
+  disk.write('55aa', 510, 'hex');
+  return disk;
 }
 
 /** Returns the disk after a guest has overwritten some clusters, discarded others and left the rest unchanged. */
@@ -173,7 +183,8 @@ describeWith(['qemu-utils', 'python3'], 'disk preparation', () => {
     const wasPublic = async (): Promise<boolean> => retired === 'public';
     const deps = { ...usual, space, wasPublic, baseDigests: { ...usual.baseDigests, read } };
     const image = { ...imageOf(snapshot), baseImage: retired === 'unlisted' ? undefined : imageRef(baseImageId) };
-    const plan = { image, rawImage, instance, baseImage: retired ? undefined : imageOf(baseImageId) };
+    const inGlance = { ...imageOf(baseImageId), diskFormat: conditions.baseFormat ?? 'qcow2' };
+    const plan = { image, rawImage, instance, baseImage: retired ? undefined : inGlance };
     const novaDownload = { request, tokens: undefined, excludeOthers: () => new DisposableStack() };
     const handover = createHandover(writer, novaDownload, { onBuilt: () => void host.download(), signal });
     const { fetchedBytes } = await placeDisk(
@@ -390,6 +401,34 @@ describeWith(['qemu-utils', 'python3'], 'disk preparation', () => {
     await expect(prepare(noise(MIB, 13))).rejects.toThrow('smaller than its base image');
   });
 
+  describe.for([false, true])('a base image with a nonstandard partition table (lazy: %s)', (isLazy) => {
+    const baseImage = diskWithGpt('parted');
+
+    test('is added if Nova will inspect such a table in the snapshot', async () => {
+      const disk = Buffer.concat([baseImage, noise(MIB, 22)]);
+      await prepare(disk, { baseImage, isLazy });
+      expectAsNova(disk);
+    });
+
+    test.for([
+      ["the snapshot's table is standard", 'standard', 'qcow2'],
+      ['its format is raw', 'parted', 'raw'],
+    ] as const)('is left to Nova if %s', async ([, table, baseFormat]) => {
+      const preparing = prepare(diskWithGpt(table), { baseImage, baseFormat, isLazy });
+      await expect(preparing).rejects.toMatchObject({
+        slow: { cause: 'base-image', reason: expect.stringContaining('its partition table is nonstandard') },
+      });
+      expect(readdirSync(host.nova.baseDirectory)).toEqual(['quarry']);
+      expect(readdirSync(join(host.nova.baseDirectory, 'quarry/lazy'))).toEqual([]);
+    });
+
+    test('is used if Nova already has it', async () => {
+      writeFileSync(host.base(baseImageId), baseImage);
+      await prepare(diskWithGpt('standard'), { baseFormat: 'raw', isLazy });
+      expectAsNova(diskWithGpt('standard'));
+    });
+  });
+
   test.for([false, true])('does not fetch a base image that is larger than the snapshot (lazy: %s)', async (isLazy) => {
     const preparing = prepare(noise(MIB, 15), { baseImage: noise(2 * MIB, 16), isLazy });
     await expect(preparing).rejects.toThrow('smaller than its base image');
@@ -407,7 +446,8 @@ describeWith(['qemu-utils', 'python3'], 'disk preparation', () => {
     const baseImages = createBaseImages(
       preparerDepsOf(connect(createTestNode(), [], []), { writer, lazyFiles, settings }),
     );
-    const options = { snapshot: imageRef(snapshot), lazyObstacle: undefined, signal };
+    const snapshotRawImage = await publish(snapshot, noise(MIB, 17));
+    const options = { snapshot: imageRef(snapshot), snapshotRawImage, lazyObstacle: undefined, signal };
     const providing = limits.map((maxBytes) => baseImages.provide(imageOf(baseImageId), { ...options, maxBytes }));
     const results = await Promise.allSettled(providing);
     expect(results.map(({ status }) => status === 'fulfilled')).toEqual(limits.map((bytes) => bytes === 2 * MIB));
@@ -417,6 +457,8 @@ describeWith(['qemu-utils', 'python3'], 'disk preparation', () => {
 interface Conditions {
   /** The content of the base image, if the seeder should have a raw image of it. */
   readonly baseImage?: Buffer;
+  /** The base image's format in Glance. Default: qcow2. */
+  readonly baseFormat?: string;
   readonly isLazy?: boolean;
   /** Set if Glance does not provide the base image, to what is known about it. */
   readonly retired?: 'public' | 'borrowed' | 'borrowed-from-another' | 'unknown' | 'unlisted' | undefined;

@@ -30,10 +30,7 @@ export interface LazyBase {
   readComplete(): Promise<Buffer>;
 }
 
-/**
- * A boot sector with one partition. Nova rejects a disk with a malformed partition table, so the seeder would not
- * create a raw image for such a disk.
- */
+/** A boot sector with one partition. Recent Nova releases reject a disk with a malformed partition table. */
 export const BOOT_SECTOR: Buffer = Buffer.alloc(512);
 BOOT_SECTOR.write('8020210083feffff0008000000080000', 446, 'hex');
 BOOT_SECTOR.writeUInt16BE(0x55aa, 510);

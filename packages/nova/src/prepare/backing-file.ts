@@ -63,7 +63,8 @@ export async function ensureBackingFile(
   const lazyObstacle = unshelve.guestObstacle ?? unshelve.lazyObstacle;
   const maxBytes = rawImage.manifest.imageBytes;
   try {
-    const file = await baseImages.provide(baseImage, { snapshot: image.ref, maxBytes, lazyObstacle, signal });
+    const options = { snapshot: image.ref, snapshotRawImage: rawImage, maxBytes, lazyObstacle, signal };
+    const file = await baseImages.provide(baseImage, options);
     return { backing: { ...file, ref: baseImage.ref, image: baseImage } };
   } catch (error) {
     if (hasSeeder(baseImage.ref) || !codesOf(error).some((code) => NO_SOURCE.has(code)))

@@ -7,6 +7,7 @@ import type { GlanceImage } from '@quarry/gateway';
 import { createSingleFlight, exists, type Abortable } from '@quarry/runtime';
 import type { BaseDownload, BaseFile, BaseImageState } from '../writer/disk-writer.ts';
 import { openBase } from './base-digests.ts';
+import { checkPartitionTable } from './check-partition-table.ts';
 import { digestsOfRawImage, type DiskDigests } from './compare-disks.ts';
 import { findFormatObstacle } from './decide.ts';
 import { awaitRawImage } from './plan-disk.ts';
@@ -36,7 +37,10 @@ export interface BaseImages {
    * Describes the base file of an image that Glance no longer provides, or resolves to undefined if `_base` has none.
    * Rejects like `provide`, and also for a lazy file that is still incomplete.
    */
-  findExisting(image: ImageRef, options: Omit<ProvideOptions, 'lazyObstacle'>): Promise<BackingFile | undefined>;
+  findExisting(
+    image: ImageRef,
+    options: Omit<ProvideOptions, 'lazyObstacle' | 'snapshotRawImage'>,
+  ): Promise<BackingFile | undefined>;
 }
 
 interface FileOptions extends Abortable {
@@ -46,6 +50,7 @@ interface FileOptions extends Abortable {
    */
   readonly maxBytes: number;
   readonly lazyObstacle: string | undefined;
+  readonly snapshotRawImage: FoundManifest;
 }
 
 interface ProvideOptions extends FileOptions {
@@ -141,9 +146,18 @@ async function add(deps: PreparerDeps, image: GlanceImage, options: FileOptions)
   const beganWallMs = clock.wallMs();
   const obstacle = findFormatObstacle(image);
   if (obstacle !== undefined) throw new Error(`Nova must download the base image itself, because ${obstacle}`);
-  const wanted = { image, rawImage: await rawImageOf(deps, image, options), lazyObstacle: options.lazyObstacle };
+  const { lazyObstacle, snapshotRawImage } = options;
+  let isChecked = false;
+  const wanted = {
+    image,
+    rawImage: await rawImageOf(deps, image, options),
+    lazyObstacle,
+    mayBeLinked: () => isChecked,
+  };
   const verification = deps.cache.chunkFiles?.oldestVerification(wanted.rawImage.manifest.packs);
   const place = async (file: BaseFile): Promise<boolean> => {
+    await checkPartitionTable(deps, { baseImage: image, baseRawImage: wanted.rawImage, snapshotRawImage }, options);
+    isChecked = true;
     const path = join(novaLazyDirectory(deps.settings.instancesPath), file.name);
     const findDigests = () => describeRawImage(deps, wanted.rawImage, options);
     if (!file.isLazy) await deps.baseDigests.learn(path, { beganWallMs, verification }, findDigests);

@@ -3,7 +3,7 @@
  * image without opening any other file, and the image must pass the format inspection of every Nova release:
  * `nova/image/format_inspector.py` in Zed, and the oslo.utils inspector in later ones. All functions here are pure.
  */
-import { findFormats } from '@quarry/content';
+import { findFormats, hasPartitionTable } from '@quarry/content';
 import { SeederError } from '../seeder-error.ts';
 
 /** Number of leading bytes needed for the inspection. VHDX metadata starts at an offset of 2 or 3 MiB. */
@@ -30,8 +30,12 @@ export function isConvertible(format: string): boolean {
   return Object.hasOwn(CHECKS, format);
 }
 
-export function refusal(reason: string): SeederError {
-  return new SeederError('SEEDER_IMAGE_REFUSED', reason);
+/**
+ * `reason` is sent to hosts, so it must not include any image content. `output` from qemu-img can, and is only logged.
+ */
+export function refusal(reason: string, output?: string): SeederError {
+  const message = output === undefined ? reason : `${reason}: ${output}`;
+  return new SeederError('SEEDER_IMAGE_REFUSED', message, { details: { reason } });
 }
 
 /**
@@ -46,7 +50,7 @@ export function inspectImage(head: Buffer, declared: string | undefined): string
     throw refusal(`the image format is declared as ${JSON.stringify(declared)}, but its content is ${format}`);
   const checks = CHECKS[format];
   if (!checks) throw refusal(`the image format ${format} is not supported`);
-  if (format !== 'raw' && hasBootSignature(head))
+  if (format !== 'raw' && hasPartitionTable(head))
     throw refusal(`the image has a partition table in its ${format} header`);
   if (head.length < SECTOR_BYTES) throw refusal('the image is smaller than one sector');
   for (const check of checks) {
@@ -57,16 +61,13 @@ export function inspectImage(head: Buffer, declared: string | undefined): string
 }
 
 /**
- * Rejects a converted disk that would fail Nova's inspection of raw-format files. The original file could pass that
- * inspection, because Nova does not see a partition table or an ISO signature nested in another format. Serving the raw
- * image would then break an instance that starts without Quarry.
+ * Rejects a converted disk that Nova or qemu-img would not detect as raw. The guest's partition table is not checked
+ * here, because only the Nova on each host can decide whether it is acceptable.
  * @throws SeederError SEEDER_IMAGE_REFUSED
  */
 export function inspectConverted(head: Buffer): void {
   const [format] = findFormats(head);
   if (format) throw refusal(`the converted disk looks like an image in ${format} format`);
-  if (hasOddPartitions(head))
-    throw refusal('newer Nova releases would reject the raw image because of its partition table');
 }
 
 /** The qcow2 incompatible-feature bits "dirty", "corrupt" and "compression type". */
@@ -157,24 +158,4 @@ function checkVhdx(head: Buffer): string | undefined {
   const sizeAt = metadataAt < 2 ** 20 ? 0 : follow(metadataAt, 32, VHDX_DISK_SIZE);
   const isUsual = sizeAt >= VHDX_TABLE_BYTES && metadataAt + sizeAt + 8 <= head.length;
   return isUsual ? undefined : 'the VHDX metadata is not at the expected location';
-}
-
-const PROTECTIVE_MBR = 0xee;
-
-function hasBootSignature(head: Buffer): boolean {
-  const isFat = head[0x10] === 2 && head[0x15] === 0xf8;
-  return head[510] === 0x55 && head[511] === 0xaa && !isFat;
-}
-
-function hasOddPartitions(head: Buffer): boolean {
-  if (!hasBootSignature(head)) return false;
-  const entries = [446, 462, 478, 494].map((at) => head.subarray(at, at + 16));
-  const used = entries.filter((entry) => entry[4] !== 0);
-  const isOddGpt = (entry: Buffer): boolean =>
-    entry !== entries[0] || used.length > 1 || entry.readUIntBE(1, 3) !== 0x200 || entry.readUInt32LE(8) !== 1;
-  return (
-    used.length === 0 ||
-    entries.some(([boot]) => boot !== 0 && boot !== 0x80) ||
-    used.some((entry) => entry[4] === PROTECTIVE_MBR && isOddGpt(entry))
-  );
 }

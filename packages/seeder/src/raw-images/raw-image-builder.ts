@@ -33,16 +33,12 @@ const MIN_CONVERSIONS = 2;
 const MAX_CONVERSIONS = 8;
 /** Kept low because inspections run on the main thread and each holds two manifests in memory. */
 const MAX_INSPECTIONS = 2;
-const REFUSED: RawImageObstacle = {
-  obstacle: 'image',
-  reason: 'the image cannot be converted safely within the time limit',
-};
 
 export function openRawImageBuilder(deps: RawImageBuilderDeps, lifecycle: Lifecycle): RawImageBuilder {
   const { cache, catalog, logger } = deps;
   const { maxConversions = Math.min(MAX_CONVERSIONS, Math.max(MIN_CONVERSIONS, availableParallelism())) } = deps;
   const tasks = new Map<ImageRef, RawImageTask>();
-  const refused = new Map<ImageRef, ManifestId>();
+  const refused = new Map<ImageRef, { readonly source: ManifestId; readonly obstacle: RawImageObstacle }>();
   const running = new Set<Promise<void>>();
   let evictImages: EvictImages | undefined;
   const space = createRawImageSpace(
@@ -62,7 +58,7 @@ export function openRawImageBuilder(deps: RawImageBuilderDeps, lifecycle: Lifecy
     queues: { inspections: createFairQueue(MAX_INSPECTIONS), conversions: createFairQueue(maxConversions), space },
     // The source image may have been deleted during the attempt.
     onAttempt: ({ ref }, ended) => background(ended.then(() => forgetStale(deps, ref))),
-    onRefused: ({ ref, source }) => void refused.set(ref, source.id),
+    onRefused: ({ ref, source }, obstacle) => void refused.set(ref, { source: source.id, obstacle }),
     onEnd(task) {
       if (tasks.get(task.ref) === task) tasks.delete(task.ref);
     },
@@ -82,7 +78,7 @@ export function openRawImageBuilder(deps: RawImageBuilderDeps, lifecycle: Lifecy
     const task = tasks.get(image ?? ref);
     if (image && task?.rawImage && !isListed(task.rawImage.id)) task.retry({ isDeleted: true });
     if (image) return;
-    if (!isListed(refused.get(ref))) refused.delete(ref);
+    if (!isListed(refused.get(ref)?.source)) refused.delete(ref);
     if (!isListed(task?.source.id)) task?.withdraw();
     background(forgetStale(deps, ref));
   });
@@ -106,7 +102,7 @@ export function openRawImageBuilder(deps: RawImageBuilderDeps, lifecycle: Lifecy
     awaitBaseImage: (image, options) => awaitBaseImage(image.baseImage && tasks.get(image.baseImage), image, options),
     needsHosts: (ref) => tasks.get(ref)?.needsHosts() === true,
     isBuilding: (ref) => tasks.get(ref)?.building !== undefined,
-    findObstacle: (ref) => (refused.has(ref) ? REFUSED : tasks.get(ref)?.obstacle),
+    findObstacle: (ref) => refused.get(ref)?.obstacle ?? tasks.get(ref)?.obstacle,
     makeSpace: (imageBytes, ownership) => space.makeSpace(imageBytes, projectOf(ownership)),
     onNoSpace: (evict) => void (evictImages = evict),
   };

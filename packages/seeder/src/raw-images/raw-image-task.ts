@@ -4,9 +4,10 @@
 import { countChunks, rawImageRef, limits } from '@quarry/content';
 import type { ImageRef, Manifest, OriginImage, PackReference } from '@quarry/content';
 import { isAllPresent, rangeOf } from '@quarry/image';
-import { errorCode, isTimeout, messageOf } from '@quarry/runtime';
+import { errorCode, isCodedError, isTimeout } from '@quarry/runtime';
 import { SeederError } from '../seeder-error.ts';
 import { projectOf, type Project } from './decide-shares.ts';
+import { refusal } from './inspect-image.ts';
 import { isOwn } from './own-raw-images.ts';
 import { provideRawImage } from './provide-raw-image.ts';
 import type { Attempt, ProvideRawImageDeps, Queues } from './provide-raw-image.ts';
@@ -21,7 +22,7 @@ export interface TaskOwner {
   /** `ended` never rejects. */
   onAttempt(task: RawImageTask, ended: Promise<void>): void;
   /** Called when no further attempt can succeed. */
-  onRefused(task: RawImageTask): void;
+  onRefused(task: RawImageTask, obstacle: RawImageObstacle): void;
   onEnd(task: RawImageTask): void;
 }
 
@@ -192,10 +193,11 @@ export class RawImageTask {
   #handleFailure(error: unknown): void {
     const { logger } = this.#deps;
     const code = errorCode(error);
-    if (code === 'SEEDER_IMAGE_REFUSED' || isTimeout(error)) {
-      const reason = isTimeout(error) ? 'the conversion timed out' : messageOf(error);
-      logger.info('skipping raw conversion; hosts will download the original format', { image: this.ref, reason });
-      return this.#owner.onRefused(this);
+    const refused = isTimeout(error) ? refusal('the conversion timed out') : error;
+    if (isCodedError(refused) && refused.code === 'SEEDER_IMAGE_REFUSED') {
+      const fields = { image: this.ref, reason: refused.message };
+      logger.info('skipping raw conversion; hosts will download the original format', fields);
+      return this.#owner.onRefused(this, { obstacle: 'image', reason: String(refused.details.reason) });
     }
     this.obstacle = obstacleOf(code);
     if (this.#retries === 0 && code !== 'SEEDER_NO_QEMU_IMG')

@@ -62,9 +62,10 @@ export async function runQemuImg(args: readonly string[], limits: Limits, option
   const detail = output.stderr.trim().slice(-MAX_REASON_CHARACTERS) || `terminated by ${endedBy}`;
   // A compromised qemu-img can exit with any code, so trust this exit code only if there was no input image.
   if (code === NO_SANDBOX_EXIT_CODE && limits.input === undefined) throw noSandbox(detail);
-  const reason = `qemu-img ${args[0]} failed: ${detail}`;
-  if (/(No space left on device|Disk quota exceeded)$/.test(reason)) throw new SeederError('SEEDER_NO_SPACE', reason);
-  throw refusal(reason);
+  const reason = `qemu-img ${args[0]} failed`;
+  if (/(No space left on device|Disk quota exceeded)$/.test(detail))
+    throw new SeederError('SEEDER_NO_SPACE', `${reason}: ${detail}`);
+  throw refusal(reason, detail);
 }
 
 /**

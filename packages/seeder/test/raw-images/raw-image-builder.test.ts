@@ -159,6 +159,15 @@ test('logs a rejected image once, with the reason', async () => {
   expect(seeder.lines).toHaveLength(2);
 });
 
+test('tells hosts why an image was rejected', async () => {
+  await seeder.seed('a', qcow2(), { format: 'raw' });
+  await seeder.outcome('a');
+  expect(seeder.builder().findObstacle(imageRef('a'))).toEqual({
+    obstacle: 'image',
+    reason: 'the image format is declared as "raw", but its content is qcow2',
+  });
+});
+
 test('warns once if qemu-img is missing, and still builds raw images for raw-format images', async () => {
   vi.stubEnv('PATH', root);
   for (const name of ['a', 'b']) await seeder.seed(name, qcow2(), { format: 'qcow2' });
@@ -168,7 +177,15 @@ test('warns once if qemu-img is missing, and still builds raw images for raw-for
   expect(seeder.lines).toHaveLength(2);
 });
 
-describeWith(['Landlock'], 'hanging qemu-img', () => {
+describeWith(['Landlock'], 'failing qemu-img', () => {
+  test('logs the output of qemu-img, but does not send it to hosts', async () => {
+    const program = await fakeQemuImg(root, '#!/bin/sh\n[ "$1" = --version ] && exit\necho guest data >&2\nexit 1\n');
+    await seeder.seed('a', qcow2(), { format: 'qcow2' });
+    expect(await seeder.outcome('a')).toContain('qemu-img info failed: guest data');
+    expect(seeder.builder().findObstacle(imageRef('a'))?.reason).toBe('qemu-img info failed');
+    await rm(program);
+  });
+
   test('runs qemu-img with resource limits and minimal privileges, and kills it on timeout', async () => {
     const program = await fakeQemuImg(root, HANGING);
     vi.stubEnv('OS_PASSWORD', 'secret');
@@ -184,6 +201,7 @@ describeWith(['Landlock'], 'hanging qemu-img', () => {
     expect((await stat(join(root, 'converting'))).mode & 0o777).toBe(0o700);
     await seeder.clock.advance(DAY_MS);
     expect(await seeder.outcome('a')).toContain('timed out');
+    expect(seeder.builder().findObstacle(imageRef('a'))?.reason).toBe('the conversion timed out');
     expect(await findHanging()).toEqual([]);
     await rm(program);
   });

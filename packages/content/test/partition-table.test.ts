@@ -1,7 +1,5 @@
-// Nova inspects a raw image like any other raw-format file. The seeder must reject exactly the partition tables that
-// Nova would reject.
 import { expect, test } from 'vitest';
-import { inspectConverted } from '../../src/raw-images/inspect-image.ts';
+import { hasNonstandardPartitionTable } from '../src/index.ts';
 
 const FIRST_ENTRY = 446;
 const ENTRY_BYTES = 16;
@@ -22,8 +20,8 @@ test.for([
   ['one partition', [LINUX]],
   ['only a second partition', [UNUSED, LINUX]],
   ['a GPT', [PROTECTIVE]],
-] as const)('accepts a disk with %s', ([, entries]) => {
-  expect(() => inspectConverted(diskWith(entries))).not.toThrow();
+] as const)('classifies a disk with %s as standard', ([, entries]) => {
+  expect(hasNonstandardPartitionTable(diskWith(entries))).toBe(false);
 });
 
 test.for([
@@ -33,7 +31,6 @@ test.for([
   ['a GPT protective entry in the second position', [UNUSED, PROTECTIVE]],
   ['a GPT protective entry with a nonstandard CHS start', [PROTECTIVE.replace('000200', '000100')]],
   ['a GPT protective entry with a nonstandard LBA start', [PROTECTIVE.replace('01000000', '02000000')]],
-] as const)('rejects a disk with %s', ([, entries]) => {
-  const head = diskWith(entries);
-  expect(() => inspectConverted(head)).toThrow('partition table');
+] as const)('classifies a disk with %s as nonstandard', ([, entries]) => {
+  expect(hasNonstandardPartitionTable(diskWith(entries))).toBe(true);
 });
