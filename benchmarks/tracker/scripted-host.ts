@@ -35,7 +35,7 @@ export function packsOf(sizeBytes: number): PackId[] {
 }
 
 export function memberOf(peer: PeerId, role: Role): Member {
-  const place = { addresses: ['/ip4/10.0.0.1/tcp/4747'], dataAddresses: [':4748'], clockAheadMs: 0 };
+  const place = { addresses: ['/ip4/10.0.0.1/tcp/4747'], dataAddresses: [':4748'] };
   return { peer, role, host: peer.slice(-8), zone: '', version: '0', ...place };
 }
 

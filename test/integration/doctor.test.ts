@@ -40,9 +40,7 @@ describe('quarry doctor', () => {
     expect(outcome.code).toBe({ ok: 0, warning: 1, error: 2 }[health.level]);
     expect(of(health, 'members')).toMatchObject([{ message: expect.stringContaining('1 other host') }]);
     expect(of(health, 'versions')).toMatchObject([{ message: expect.stringContaining('all hosts') }]);
-    expect(of(health, 'clock')).toMatchObject([
-      { message: expect.stringContaining("is in sync with the other host's clock") },
-    ]);
+    expect(of(health, 'clock')).toMatchObject([{ message: expect.stringContaining('the clock was not checked') }]);
     expect(of(health, 'reachability')).toMatchObject([{ message: expect.stringContaining('1 of 1 other host') }]);
     expect((await readdir(node.directory)).filter((name) => name.startsWith('.doctor'))).toEqual([]);
   });

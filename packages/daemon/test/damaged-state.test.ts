@@ -1,10 +1,11 @@
 import { mkdtemp, readdir, rm, stat, truncate, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join, relative } from 'node:path';
-import { silentLogger, systemRandom } from '@quarry/runtime';
+import { createVirtualClock, silentLogger, systemRandom } from '@quarry/runtime';
 import { createIdentity } from '@quarry/network';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { writeClusterKey } from '../src/cluster/open-network.ts';
+import { createWarnings, DAMAGE_WARNING_MS, type Warnings } from '../src/common/warnings.ts';
 import { startDaemon } from '../src/compose.ts';
 import type { RunningDaemon } from '../src/compose.ts';
 import { loadConfig } from '../src/load-config.ts';
@@ -25,13 +26,16 @@ beforeEach(async () => {
 });
 afterEach(() => rm(directory, { recursive: true, force: true }));
 
-function start(role: 'node' | 'seeder'): Promise<RunningDaemon> {
+function start(
+  role: 'node' | 'seeder',
+  warnings: Warnings = createWarnings({ logger: silentLogger }),
+): Promise<RunningDaemon> {
   const flags = {
     'node.dataDirectory': data(),
     'network.listen': '/ip4/127.0.0.1/tcp/0',
     'network.clusterKeyFile': join(directory, 'cluster.key'),
   };
-  return startDaemon(loadConfig({ flags }), { role, logger: silentLogger });
+  return startDaemon(loadConfig({ flags }), { role, logger: silentLogger, warnings });
 }
 
 /** Ensures that every state file that the daemon reads at startup exists. */
@@ -64,11 +68,15 @@ test.for([
     expect.arrayContaining(['banned.json', 'identity.key', 'operator.json', 'orders.json', 'cache/FORMAT']),
   );
   for (const path of files) await damage(path);
-  const node = await start('node');
+  const clock = createVirtualClock();
+  const node = await start('node', createWarnings({ logger: silentLogger, clock }));
   const { warnings } = await node.call(showStatus);
+  await clock.advance(DAMAGE_WARNING_MS);
+  const later = await node.call(showStatus);
   await node.close();
   expect(warnings.map(({ message }) => message)).toContainEqual(expect.stringContaining('identity.key'));
-  // The node has recovered, so the next start produces no warnings.
+  // The node has recovered, so the warnings expire, and the next start produces none.
+  expect(later.warnings).toEqual([]);
   const again = await start('node');
   expect((await again.call(showStatus)).warnings).toEqual([]);
   await again.close();

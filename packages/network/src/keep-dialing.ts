@@ -32,8 +32,8 @@ export async function keepDialing(deps: KeepDialingDeps, address: string, option
   while (!signal.aborted) {
     try {
       const peer = await deps.dial(address, signal);
-      if (peer === undefined) return; // Hosts may share one bootstrap list that includes this node.
       unreachable.delete(address);
+      if (peer === undefined) return; // Hosts may share one bootstrap list that includes this node.
       deps.logger.info('connected to a bootstrap address', { address, peer });
       const connectedAtMs = clock.now();
       await deps.disconnected(peer, signal);

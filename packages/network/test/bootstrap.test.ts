@@ -4,7 +4,7 @@ import { describe, expect, test } from 'vitest';
 import type { VirtualClock } from '@quarry/runtime';
 import { createIdentity } from '../src/identity.ts';
 import { keepDialing } from '../src/keep-dialing.ts';
-import type { SwarmError } from '../src/swarm-error.ts';
+import { SwarmError } from '../src/swarm-error.ts';
 import { connected, disconnected, startNode } from './nodes.ts';
 
 const peer = 'somebody' as PeerId;
@@ -129,5 +129,16 @@ describe('keepDialing', () => {
     const { clock } = run(async () => undefined);
     await clock.advance(1);
     expect(clock.pending).toBe(0);
+  });
+
+  test("no longer reports an unreachable address once it turns out to be the node's own", async () => {
+    const { clock, unreachable } = run(async (time) => {
+      if (time.now() < 10_000) throw new SwarmError('SWARM_REFUSED', 'connection refused');
+      return undefined;
+    });
+    await clock.advance(1);
+    expect(unreachable.size).toBe(1);
+    await clock.advance(60_000);
+    expect(unreachable.size).toBe(0);
   });
 });

@@ -245,7 +245,7 @@ export function createWorld() {
       onOutlived: (pins) => void (state.outlived = pins.map(({ requester }) => requester)),
       ...options,
     };
-    const unknown = { host: name, version: '', addresses: [], dataAddresses: [], clockAheadMs: 0 };
+    const unknown = { host: name, version: '', addresses: [], dataAddresses: [] };
     const place = { zone: options.zone ?? 'a', seenAt: options.address ?? '127.0.0.1' };
     let lifecycle = createLifecycle();
     const open = () => {

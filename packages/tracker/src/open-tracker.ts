@@ -12,7 +12,7 @@ import { DESCRIBE_CALL, descriptionMessage, streamLimits, TRACKER_PROTOCOL } fro
 export interface TrackerDeps {
   readonly network: Network;
   /** Returns the current description of this host. Called every few seconds. */
-  readonly self: () => Omit<Member, 'clockAheadMs'>;
+  readonly self: () => Member;
   /** Whether the peer is banned or removed cluster-wide, in which case it loses its share of the origin limit. */
   readonly isExpelled: (peer: PeerId) => boolean;
   /** Returns the signed host list. Called four times per second. */
@@ -37,8 +37,6 @@ export interface OpenedTracker {
   readonly client: TrackerClient;
   /** The other seeders known to this host. Works even while the member list is unavailable. */
   knownSeeders(): readonly Member[];
-  /** `Member.clockAheadMs` of this host. */
-  clockAheadMs(): number;
   /** Call this after all services have been registered with `tracker` and `client`. */
   start(): void;
   /** Closes all sessions. The caller is responsible for closing the network afterwards. */
@@ -57,7 +55,7 @@ export function openTracker(deps: TrackerDeps): OpenedTracker {
   // file descriptors.
   const self = (): Member => {
     try {
-      const now = { ...deps.self(), clockAheadMs: 0 };
+      const now = deps.self();
       if (hasMoved(last, now)) queueMicrotask(() => roster.members.forEach(({ peer }) => disconnect(peer, [])));
       return (last = now);
     } catch (error) {
@@ -76,7 +74,6 @@ export function openTracker(deps: TrackerDeps): OpenedTracker {
     tracker: server,
     client,
     knownSeeders: () => client.knownSeeders(),
-    clockAheadMs: () => client.clockAheadMs(),
     start() {
       network.handleMessages(TRACKER_PROTOCOL, streamLimits, (peer, stream) => {
         const certificate = network.certificateOf(peer);

@@ -38,7 +38,7 @@ export const batchMessage: Message<Batch> = pb.message<Batch>('Batch', { parts: 
 /** A host's first update. It is resent whenever the host's description changes. */
 export interface Hello {
   readonly member: Member;
-  /** Unix time in milliseconds. */
+  /** Unix time in milliseconds. Only the previous version reads it, and would report clock skew without it. */
   readonly wallMs: number;
   /**
    * Set by a seeder when `member` describes another host from its roster. A new tracker would otherwise not count that

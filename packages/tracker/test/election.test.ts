@@ -206,7 +206,7 @@ describe('tracker election', () => {
 
 describe('a second seeder', () => {
   const memberOf = (peer: string, role: Role): Member => {
-    const facts = { version: '0', host: peer, zone: '', addresses: [], dataAddresses: [], clockAheadMs: 0 };
+    const facts = { version: '0', host: peer, zone: '', addresses: [], dataAddresses: [] };
     return { peer: peer as PeerId, role, ...facts };
   };
 

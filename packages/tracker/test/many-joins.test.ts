@@ -14,7 +14,7 @@ test('batches join notices into one message per second per member in a large clu
     const peer = `h${number}`.replaceAll('0', 'o') as PeerId; // base58 has no zero
     const [stream, otherEnd] = createStreamPair();
     server.accept(peer, { role: 'node', name: peer, zone: '' }, otherEnd);
-    const place = { zone: '', addresses: [], dataAddresses: [], clockAheadMs: 0 };
+    const place = { zone: '', addresses: [], dataAddresses: [] };
     const member = { peer, role: 'node', host: peer, version: '0', ...place } as const;
     const body = memberChannel.update.encode({ member, wallMs: clock.wallMs() });
     stream.send(batchMessage.encode({ parts: [{ channel: memberChannel.number, body }] }));

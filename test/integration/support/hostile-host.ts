@@ -136,7 +136,7 @@ async function startIdentity(clusterKey: ClusterKey, options: HostileOptions, on
 }
 
 export function memberOf(peer: string, claims: Partial<Member> = {}): Member {
-  const place = { host: 'hostile', zone: '', addresses: [], dataAddresses: [], clockAheadMs: 0 };
+  const place = { host: 'hostile', zone: '', addresses: [], dataAddresses: [] };
   return { peer: peer as PeerId, role: 'node', version: '0', ...place, ...claims };
 }
 

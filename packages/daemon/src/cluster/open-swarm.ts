@@ -149,7 +149,6 @@ export async function openSwarm(deps: SwarmDeps, lifecycle: Lifecycle): Promise<
         // Prefer the listed name, because a host can rejoin under a new name while its node is stopped.
         .map((member) => ({ ...member, host: deps.listedHosts.get(member.peer)?.name ?? member.host })),
     tracker: () => client.current(),
-    clockAheadMs: () => parts.opened.clockAheadMs(),
     dataAddresses: () => transfer.addresses(),
     dataFinding: () => probes?.finding(),
     holdings,

@@ -33,8 +33,6 @@ export interface QuarrySwarm
   absentMembers(): readonly Member[];
   /** The current tracker. Undefined for a few seconds after startup or after losing the tracker. */
   tracker(): CurrentTracker | undefined;
-  /** This host's `Member.clockAheadMs`. */
-  clockAheadMs(): number;
   /** See `Transfer.addresses`. */
   dataAddresses(): readonly string[];
   /** See `DataProbes.finding`. */

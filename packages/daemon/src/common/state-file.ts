@@ -4,7 +4,7 @@ import type { Clock, Lifecycle, Logger } from '@quarry/runtime';
 import { fromJson } from '@quarry/runtime/schema';
 import type { Schema } from '@quarry/runtime/schema';
 import { DaemonError } from './daemon-error.ts';
-import type { Warnings } from './warnings.ts';
+import { DAMAGE_WARNING_MS, type Warnings } from './warnings.ts';
 
 /**
  * A small JSON file with mode 0600. Updates are atomic, so after a crash it contains either the old or the new value.
@@ -59,7 +59,8 @@ async function read<T>(path: string, { absent, schema, loss, warnings }: StateFi
   } catch (error) {
     const aside = `${path}.damaged`;
     await rename(path, aside).catch(() => {}); // if this fails, the next write replaces the file
-    warnings.set(path, `${path} was corrupt and has been renamed to ${aside}: ${loss}. Error: ${messageOf(error)}`);
+    const message = `${path} was corrupt and has been renamed to ${aside}: ${loss}. Error: ${messageOf(error)}`;
+    warnings.set(path, message, { forMs: DAMAGE_WARNING_MS });
     return absent;
   }
 }

@@ -20,6 +20,9 @@ export const ISOLATED_TOPIC = 'isolated';
 /** Warning topic: hosts can connect to each other, but chunk transfers fail. */
 export const DATA_TOPIC = 'data';
 
+/** How long to report a file that was found damaged at startup. The daemon has no later event that could clear it. */
+export const DAMAGE_WARNING_MS: number = 24 * 3_600_000;
+
 /** A warning, with a machine-readable topic and a human-readable message. */
 export interface Warning {
   readonly topic: string;

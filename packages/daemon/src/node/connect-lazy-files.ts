@@ -6,6 +6,7 @@ import type { LazyFilesHost, LazyImages, LazyObserver, OpenLazyFiles } from '@qu
 import { lazySocketPath, novaLazyDirectory } from '@quarry/files/protocol';
 import { exists, messageOf } from '@quarry/runtime';
 import type { Lifecycle } from '@quarry/runtime';
+import { DAMAGE_WARNING_MS } from '../common/warnings.ts';
 import { novaSectionOf, writesNovaFiles } from '../config/nova-section.ts';
 import { removeStaleSocket, closeServer, http, listenOn } from '../control/sockets.ts';
 import { findSignedRawImage } from '../images/find-signed-raw-image.ts';
@@ -92,6 +93,7 @@ function observerOf({ base, cluster }: Parts): LazyObserver {
       warnings.set(
         'lazy',
         `a lazy file cannot be read, so the instances that use it will see I/O errors: ${messageOf(error)}`,
+        { forMs: DAMAGE_WARNING_MS },
       ),
   };
 }

@@ -18,6 +18,7 @@ import type { ClusterKey, Credentials, Identity } from '@quarry/network';
 import { errorCode, isDiskFault } from '@quarry/runtime';
 import type { Lifecycle } from '@quarry/runtime';
 import type { Role } from '@quarry/tracker';
+import { DAMAGE_WARNING_MS } from '../common/warnings.ts';
 import { hostKeyFileOf } from '../config/config.ts';
 import type { Config } from '../config/config.ts';
 import type { Base } from './base.ts';
@@ -90,7 +91,7 @@ async function openIdentity({ config, random, warnings }: Base): Promise<Identit
     lost = `${path} was corrupt and has been renamed to ${path}.damaged`;
     return await load();
   });
-  if (lost) warnings.set(path, `${lost}. This host's new peer ID is ${identity.peerId}`);
+  if (lost) warnings.set(path, `${lost}. This host's new peer ID is ${identity.peerId}`, { forMs: DAMAGE_WARNING_MS });
   return identity;
 }
 

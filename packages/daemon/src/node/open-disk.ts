@@ -16,7 +16,7 @@ import { createDiskCache, findNewerFormat, openOptionalCache, cacheDefaults, Cac
 import type { DiskCache } from '@quarry/cache';
 import { DaemonError } from '../common/daemon-error.ts';
 import { fallbackPath } from '../common/fallback-path.ts';
-import { CACHE_TOPIC } from '../common/warnings.ts';
+import { CACHE_TOPIC, DAMAGE_WARNING_MS } from '../common/warnings.ts';
 import { novaSectionOf, writesNovaFiles } from '../config/nova-section.ts';
 import type { Base } from './base.ts';
 import { explainNewerData, removeCacheDependentState, saveVersion } from './data-version.ts';
@@ -83,7 +83,8 @@ export async function openDisk(base: Base, { isCacheOptional = false }, lifecycl
   const cache = optional ?? (await createDiskCache(cacheDeps, options));
   lifecycle.onClose('the cache', () => cache.close());
   await saveVersion(dataDirectory);
-  if (cache.indexDamage) warnings.set(cacheDirectory, damageText(cache.indexDamage, cacheDirectory));
+  if (cache.indexDamage)
+    warnings.set(cacheDirectory, damageText(cache.indexDamage, cacheDirectory), { forMs: DAMAGE_WARNING_MS });
   const compute = createCompute({ clock });
   lifecycle.onClose('compute threads', () => compute.close());
   const baseDigests = createBaseDigests({ clock, compute, verifications }, cacheDirectory);

@@ -23,7 +23,6 @@ function startCluster(count: number, links: Links, zoneOf = (_host: string) => '
       addresses: [],
       dataAddresses: [],
       seenAt: '',
-      clockAheadMs: 0,
     };
     return { ...unknown, peer: `h${at}` as PeerId, host: `h${at}`, role: at === 0 ? 'seeder' : 'node' };
   });

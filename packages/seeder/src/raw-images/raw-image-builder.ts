@@ -16,6 +16,7 @@ import type { RawImageBuilder, RawImageObstacle } from './raw-image-port.ts';
 import { createRawImageSpace } from './raw-image-space.ts';
 import type { EvictImages, RawImageSpaceDeps } from './raw-image-space.ts';
 import { RawImageTask, type TaskOwner } from './raw-image-task.ts';
+import { recheckQemuImg } from './recheck-qemu-img.ts';
 
 export interface RawImageBuilderDeps extends ProvideRawImageDeps, Omit<RawImageSpaceDeps, 'cache'> {
   /**
@@ -63,9 +64,13 @@ export function openRawImageBuilder(deps: RawImageBuilderDeps, lifecycle: Lifecy
       if (tasks.get(task.ref) === task) tasks.delete(task.ref);
     },
   };
+  const setQemuImgWarning = recheckQemuImg(deps, lifecycle, () => {
+    for (const task of tasks.values()) task.resumeWithQemuImg();
+  });
+  const taskDeps = { ...deps, setQemuImgWarning };
   const taskFor = (ref: ImageRef, manifest: Manifest): RawImageTask => {
     if (tasks.get(ref)?.source.id !== manifest.id) tasks.get(ref)?.end();
-    const task = tasks.get(ref) ?? new RawImageTask(deps, owner, ref, manifest);
+    const task = tasks.get(ref) ?? new RawImageTask(taskDeps, owner, ref, manifest);
     tasks.set(ref, task);
     return task;
   };

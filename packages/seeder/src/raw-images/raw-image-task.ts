@@ -119,6 +119,11 @@ export class RawImageTask {
     this.#retries += 1;
   }
 
+  /** Skips the backoff delay if the last attempt failed because qemu-img could not run. */
+  resumeWithQemuImg(): void {
+    if (this.obstacle?.obstacle === 'no-raw-images') this.#begin();
+  }
+
   /** Cancels the request made by `build`. */
   withdraw(): void {
     this.#wanted = undefined;

@@ -178,6 +178,28 @@ test('warns once if qemu-img is missing, and still builds raw images for raw-for
 });
 
 describeWith(['Landlock'], 'failing qemu-img', () => {
+  test('clears the warning and retries within a minute after qemu-img is installed', async () => {
+    let warning: string | undefined;
+    await seeder.close();
+    seeder = createSeederWithRawImages(join(root, 'converting'), {
+      setQemuImgWarning: (message) => void (warning = message),
+    });
+    vi.stubEnv('PATH', root);
+    await seeder.seed('a', qcow2(), { format: 'qcow2' });
+    await seeder.builder().attempted(imageRef('a'));
+    // Let the task back off until its next retry is more than a minute away.
+    for (const delayMs of [1000, 4000, 16_000]) {
+      await seeder.clock.advance(delayMs);
+      await seeder.builder().attempted(imageRef('a'));
+    }
+    expect(warning).toContain('cannot run qemu-img');
+    const program = await fakeQemuImg(root, '#!/bin/sh\n[ "$1" = --version ]\n');
+    await seeder.clock.advance(60_000);
+    expect(await seeder.outcome('a')).toContain('qemu-img info failed');
+    expect(warning).toBeUndefined();
+    await rm(program);
+  });
+
   test('logs the output of qemu-img, but does not send it to hosts', async () => {
     const program = await fakeQemuImg(root, '#!/bin/sh\n[ "$1" = --version ] && exit\necho guest data >&2\nexit 1\n');
     await seeder.seed('a', qcow2(), { format: 'qcow2' });

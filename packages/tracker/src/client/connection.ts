@@ -26,8 +26,6 @@ export interface Connection {
   readonly members: ReadonlyMap<PeerId, Member>;
   /** The hosts that belonged to the cluster but were offline when the session started. */
   readonly absent: ReadonlyMap<PeerId, Member>;
-  /** How far this host's clock is ahead of the tracker's, in milliseconds. */
-  clockAheadMs(): number;
   send(part: Part, options?: { readonly isUrgent: boolean }): void;
   /** Sends heartbeats, and closes the connection if the tracker is silent. */
   tick(): void;
@@ -71,7 +69,6 @@ export function openConnection(
   let silentTicks = 0;
   let flushedAtMs = -Infinity;
   let described = '';
-  let clockAheadMs = 0;
 
   const flush = (): void => {
     isFlushDue = false;
@@ -104,7 +101,6 @@ export function openConnection(
   };
   const handleMember = (notice: MemberNotice): void => {
     const { joined, left } = notice;
-    if (joined?.peer === self) clockAheadMs = joined.clockAheadMs;
     if (joined?.peer === self || (joined && members.size >= MAX_MEMBERS)) return;
     if (joined) members.set(joined.peer, verify(joined));
     if (left) members.delete(left);
@@ -143,7 +139,6 @@ export function openConnection(
     peer,
     members,
     absent,
-    clockAheadMs: () => clockAheadMs,
     send,
     tick() {
       silentTicks += 1;

@@ -108,10 +108,6 @@ export class Client implements TrackerClient {
     return [...known.values()].filter(({ peer }) => peer !== this.self && this.isSeeder(peer));
   }
 
-  clockAheadMs(): number {
-    return this.#current?.connection.clockAheadMs() ?? 0;
-  }
-
   describe(): Description {
     const peer = this.#current?.candidate.peer;
     const tracker = peer && this.#members.get(peer);

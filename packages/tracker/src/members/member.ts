@@ -37,8 +37,6 @@ export interface Member {
   readonly addresses: readonly string[];
   /** See `Transfer.addresses`. */
   readonly dataAddresses: readonly string[];
-  /** How far the host's clock is ahead of the tracker's, in milliseconds. */
-  readonly clockAheadMs: number;
   /** The problem found by the host's latest connectivity probes. Shown to operators. */
   readonly dataProblem?: DataProblem | undefined;
   /** Shown to operators. Hosts with an older version do not send this field, and drop it when they are the tracker. */
@@ -69,12 +67,6 @@ export function hasMoved(before: Pick<Member, 'addresses'> | undefined, now: Pic
   return first !== undefined && !now.addresses.some((address) => hostOf(address) === hostOf(first));
 }
 
-/** A zigzag-encoded signed integer. */
-const signed = pb.mapped<number, number>(pb.uint(), {
-  encode: (value) => (value < 0 ? -2 * Math.floor(value) - 1 : 2 * Math.floor(value)),
-  decode: (value) => (value % 2 === 1 ? -(value + 1) / 2 : value / 2),
-});
-
 /** An optional enum field. Both 0 and unknown values from a later version decode to undefined. */
 function noneOrOneOf<Name extends string>(names: readonly Name[]) {
   return pb.mapped<Name | undefined, number>(pb.uint(), {
@@ -91,7 +83,7 @@ export const memberMessage: Message<Member> = pb.message<Member>('Member', {
   version: [5, pb.text(64)],
   addresses: [6, pb.repeated(pb.text(255), MAX_ADDRESSES)],
   dataAddresses: [7, pb.repeated(pb.text(255), 4)],
-  clockAheadMs: [9, { ...signed, proto: 'sint64' }],
+  // Do not reuse field 9, which the previous version reads as a clock offset.
   dataProblem: [12, noneOrOneOf(dataProblems)],
   passthroughReason: [13, noneOrOneOf(passthroughReasons)],
 });

@@ -65,7 +65,7 @@ export function followHostList(
   for (const { peer, role, name: host, zone, version } of listed) {
     const isMissing = role === 'node' && version !== '' && peer !== self && !roster.members.has(peer);
     if (isMissing && !isExpelled(peer) && roster.members.size < MAX_MEMBERS)
-      roster.add({ peer, role, host, zone, version, addresses: [], dataAddresses: [], clockAheadMs: 0 });
+      roster.add({ peer, role, host, zone, version, addresses: [], dataAddresses: [] });
   }
 }
 

@@ -192,14 +192,13 @@ export class Server implements TrackerServer {
     else if (link.certificate.role === 'seeder') this.#addChange(memberPart({ absent: hello.member }));
   }
 
-  #hello(link: Link, { member: claimed, wallMs }: Hello): void {
+  #hello(link: Link, { member: claimed }: Hello): void {
     const { self, roster, clock } = this.#deps;
     const { peer } = link;
     const { role, name: host, zone } = link.certificate;
     if (this.#isCharged(link) && !this.#credit.take(peer, HELLO_COST)) return this.#end(link);
     const known = this.sessions.get(peer);
-    const clockAheadMs = Math.min(wallMs - clock.wallMs(), 2 ** 48);
-    const member: Member = { ...claimed, peer, role, host, zone, clockAheadMs };
+    const member: Member = { ...claimed, peer, role, host, zone };
     const session = Object.assign(known ?? {}, member);
     link.joined = memberPart({ joined: member });
     this.#addChange(link.joined);

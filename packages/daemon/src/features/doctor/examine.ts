@@ -68,7 +68,7 @@ export async function examine(
     const glance = describeGlance(host, { signal: ending });
     const all: Readonly<Record<string, Check>> = { ...quickChecks, ...(isThorough && thoroughChecks) };
     const found = await Promise.all([
-      run('clock', async () => checkClock(host, await glance)),
+      run('clock', async () => checkClock(await glance)),
       ...Object.entries(all).map(([name, check]) => run(name, () => check(host, { signal: ending }))),
       ...[...(host.daemon?.checks ?? [])].map(([name, check]) => run(name, () => check({ signal: ending }))),
       run('glance', async () => checkGlance(await glance)),

@@ -62,8 +62,6 @@ export interface MemberFacts {
   readonly zone: string;
   readonly version: string;
   readonly addresses: readonly string[];
-  /** Clock skew relative to this member. Positive if the local clock is ahead. */
-  readonly clockAheadMs: number;
 }
 
 /** Factories for the findings of one check. Scripts and the console identify the check by its name, `check`. */

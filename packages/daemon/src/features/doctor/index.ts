@@ -79,16 +79,11 @@ function factsOf({ base, disk, operator, cluster, images }: Core) {
   const { swarm, network, trackerSummary, hostNames, outages } = cluster;
   const { scheduler, quota } = swarm.stats();
   const { cachedBytes, pinnedPacks } = disk.cache.usage();
-  const ownAheadMs = swarm.clockAheadMs();
   const names = hostNames();
   return {
     version,
     addresses: network.addresses(),
-    members: swarm.members().map((member) => ({
-      ...member,
-      host: names.get(member.peer) ?? '',
-      clockAheadMs: ownAheadMs - member.clockAheadMs,
-    })),
+    members: swarm.members().map((member) => ({ ...member, host: names.get(member.peer) ?? '' })),
     outages: outages(),
     tracker: trackerSummary(),
     setAside: scheduler.suspended.map(({ peer, reason }) => ({ host: names.get(peer) || peer, reason })),

@@ -32,7 +32,6 @@ describe('quarry doctor', () => {
     role: 'node',
     zone: 'default',
     addresses: [],
-    clockAheadMs: 40,
     version,
     ...more,
   });
@@ -200,17 +199,17 @@ describe('quarry doctor', () => {
     [2000, 'ok'],
     [9000, 'warning'],
     [-40_000, 'error'],
-  ] as const)('rates a clock skew of %i ms from Glance and the other hosts as %s', async (aheadMs, level) => {
+  ] as const)('rates a clock skew of %i ms from Glance as %s, until the clock is corrected', async (skewMs, level) => {
     const url = await fixture.serve((_, response) => response.writeHead(300).end());
+    let aheadMs: number = skewMs;
     const clock = { ...systemClock, wallMs: () => systemClock.wallMs() + aheadMs };
-    const members = [1, 2, 3].map(() => member({ clockAheadMs: aheadMs }));
-    // Add two hosts whose own clocks are far off. They must not affect the result.
-    members.push(member({ clockAheadMs: 500_000 }), member({ clockAheadMs: -500_000 }));
     const examinedHost = fixture.examinedHost(
       { 'origin.kind': 'glance', 'origin.url': url },
-      { clock, daemon: healthyDaemon({ members }) },
+      { clock, daemon: healthyDaemon({ members: [member()] }) },
     );
-    expect((await findingsFor(examinedHost, 'clock')).map((finding) => finding.level)).toEqual([level, level]);
+    expect(await findingsFor(examinedHost, 'clock')).toMatchObject([{ level }]);
+    aheadMs = 0;
+    expect(await findingsFor(examinedHost, 'clock')).toMatchObject([{ level: 'ok' }]);
   });
 
   test('reports missing peers, a default zone, mixed versions, and a Glance read limit that no host grants', async () => {

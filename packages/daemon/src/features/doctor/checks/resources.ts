@@ -41,8 +41,8 @@ export async function checkResources({ root, daemon }: ExaminedHost): Promise<re
 }
 
 /**
- * Clock skew above this is a warning. Smaller values may be measurement error, because peer messages can be delayed and
- * Glance's `Date` header has a resolution of one second.
+ * Clock skew above this is a warning. Smaller values may be measurement error, because Glance's `Date` header has a
+ * resolution of one second.
  */
 const WARN_MS = 5000;
 /**
@@ -53,28 +53,16 @@ const ERROR_MS = 25_000;
 const ADVICE =
   'Check time synchronization ("timedatectl", "chronyc tracking"). With clock skew, hosts can retain a public image that was deleted shortly after it was published.';
 
-/** Compares this host's clock with the clocks of Glance and the other hosts. */
-export function checkClock({ daemon }: ExaminedHost, glance: GlanceProbe): readonly Finding[] {
+/** Compares this host's clock with Glance's. */
+export function checkClock(glance: GlanceProbe): readonly Finding[] {
   const { ok, warning, error } = findingsOf('clock');
-  const evaluate = (aheadMs: number, than: string): Finding => {
-    const seconds = Math.round(Math.abs(aheadMs) / 1000);
-    const message = `this host's clock is ${seconds} s ${aheadMs > 0 ? 'ahead of' : 'behind'} ${than}`;
-    if (Math.abs(aheadMs) > ERROR_MS) return error(message, ADVICE);
-    return Math.abs(aheadMs) > WARN_MS ? warning(message, ADVICE) : ok(`this host's clock is in sync with ${than}`);
-  };
-  const findings: Finding[] = [];
-  if (glance.kind === 'answered' && glance.clockAheadMs !== undefined)
-    findings.push(evaluate(glance.clockAheadMs, "Glance's clock"));
-  const ahead = (daemon?.members ?? []).map(({ clockAheadMs }) => clockAheadMs).toSorted((a, b) => a - b);
-  const median = ahead[Math.floor(ahead.length / 2)];
-  if (median !== undefined) {
-    findings.push(
-      evaluate(median, ahead.length === 1 ? "the other host's clock" : `the clocks of ${ahead.length} other hosts`),
-    );
-  }
-  return findings.length > 0
-    ? findings
-    : [ok('the clock was not checked, because neither Glance nor another host is available for comparison')];
+  const aheadMs = glance.kind === 'answered' ? glance.clockAheadMs : undefined;
+  if (aheadMs === undefined) return [ok('the clock was not checked, because no Date header was received from Glance')];
+  const skewMs = Math.abs(aheadMs);
+  if (skewMs <= WARN_MS) return [ok("this host's clock is in sync with Glance's clock")];
+  const direction = aheadMs > 0 ? 'ahead of' : 'behind';
+  const message = `this host's clock is ${Math.round(skewMs / 1000)} s ${direction} Glance's clock`;
+  return [(skewMs > ERROR_MS ? error : warning)(message, ADVICE)];
 }
 
 /** Checks that the daemon is listening on its ports or, if it is not running, that the ports are free. */

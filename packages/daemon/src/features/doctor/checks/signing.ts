@@ -27,7 +27,7 @@ const ADVICE = [
   {
     topic: QEMU_IMG_TOPIC,
     check: 'raw-images',
-    advice: 'Then restart the seeder. If no host needs raw images, set seeder.rawImages = false.',
+    advice: 'The seeder checks again every minute. If no host needs raw images, set seeder.rawImages = false.',
   },
   {
     topic: UNSIGNED_TOPIC,
