@@ -4,8 +4,13 @@
  */
 import { generateKeyPairSync, sign } from 'node:crypto';
 import {
+  asImage,
   chunksOf,
   createManifestBuilder,
+  decodeManifest,
+  encodeManifest,
+  imageKeyOf,
+  ownPacksOf,
   digestHex,
   dedupScope,
   fixed64k,
@@ -13,7 +18,7 @@ import {
   imageRef,
 } from '@quarry/content';
 import { publicScope, signImageRecord, verifyImageRecord } from '@quarry/content';
-import type { ChunkSet, ImageRecord, Manifest, PackId, PackCache, PeerId, Signer } from '@quarry/content';
+import type { ChunkSet, ImageKey, ImageRecord, Manifest, PackId, PackCache, PeerId, Signer } from '@quarry/content';
 import { samplePack } from '@quarry/content/conformance';
 import { createMemoryImageCatalog, createMemoryPackCache } from '@quarry/content/memory';
 import { listImage } from '@quarry/download';
@@ -92,6 +97,15 @@ export async function rawImageOf({ record }: FoundManifest, seeds: readonly numb
     publishedAtMs: 0,
   };
   return { record: await signImageRecord({ ...fields, manifest: manifest.id }, seederKey), manifest };
+}
+
+/** Turns a signed image into a snapshot that borrows every pack that it shares with `base`. */
+export async function borrowing({ record, manifest: own }: FoundManifest, base: FoundManifest): Promise<FoundManifest> {
+  const key = { ...(imageKeyOf(asImage(base.record)) as ImageKey), dedupScope: PROJECT, secret: new Uint8Array(32) };
+  const packs = new Set(ownPacksOf(own)).intersection(new Set(base.manifest.packs));
+  const manifest = decodeManifest(encodeManifest({ ...own, privateBase: { key, packs } }));
+  manifests.set(manifest.id, manifest);
+  return { record: await signImageRecord({ ...record, manifest: manifest.id }, seederKey), manifest };
 }
 
 export function wanted(owner: PinOwner, { record }: { readonly record: ImageRecord }, lifeMs = DAY_MS): WantedPin {
@@ -230,7 +244,9 @@ export function createWorld() {
       trustsPeer: (other) => other === peer || other.startsWith('seeder'),
       hostList,
       isExpelled,
-      deleteReplica: async (image) => void (await removeImage({ cache, catalog }, image)),
+      async deleteImage(image) {
+        for (const ref of [image, rawImageRef(image)]) await removeImage({ cache, catalog }, ref);
+      },
       openBaseFile: async () => undefined,
       wasPublic: async () => true,
       readBaseFile: async () => {},

@@ -71,7 +71,7 @@ export async function connectPins(parts: PinParts, lifecycle: Lifecycle) {
       async readBaseFile(image, options) {
         if (nova.url !== '') await baseDigests.readAhead(basePathOf(nova.instancesPath, image), options);
       },
-      async deleteReplica(image) {
+      async deleteImage(image) {
         if (!cluster.downloads.running().some((download) => download.image === image)) await parts.forget(image);
       },
       onOutlived: (outlived) => warnings.set('lazy-pins', describeOutlived(outlived, cluster.hostNames())),

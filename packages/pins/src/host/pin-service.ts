@@ -11,6 +11,7 @@ import { findRefusalReason } from './decide-request.ts';
 import type { HostFacts } from './decide-request.ts';
 import { findQuotaViolation, capacityForReplicas, totalBytesOf, unionOf } from './decide-space.ts';
 import type { ReplicaCapacity, PinNeeds, Reservation, Space } from './decide-space.ts';
+import { findPrivateBases, isBorrowedFrom } from './private-bases.ts';
 import { createPinTable, keyOfPin } from './pin-table.ts';
 import type { Pin, PinTable } from './pin-table.ts';
 import type { PinWork } from './pin-work.ts';
@@ -19,7 +20,7 @@ import { sleepUnlessAborted } from '../sleep-unless-aborted.ts';
 
 export interface PinServiceDeps extends Pick<HostFacts, 'self' | 'isSeeder' | 'isSigned' | 'hasTombstone'> {
   readonly cache: PackCache;
-  readonly catalog: Pick<ImageCatalog, 'findRecords'>;
+  readonly catalog: Pick<ImageCatalog, 'findRecords' | 'findManifest' | 'countUses'>;
   readonly works: Readonly<Record<PinOwner, PinWork>>;
   readonly isDraining: () => boolean;
   /** Whether the peer has been banned cluster-wide or removed from the cluster. */
@@ -27,8 +28,8 @@ export interface PinServiceDeps extends Pick<HostFacts, 'self' | 'isSeeder' | 'i
   /** Whether the peer is a seeder or an operator-approved node. */
   readonly isApproved: (peer: string) => boolean;
   readonly readSpace: () => Promise<Space>;
-  /** Deletes a snapshot after a seeder has removed its pin, unless a download is using it. */
-  readonly deleteReplica: (image: ImageRef) => Promise<void>;
+  /** Deletes an image from this host, unless a download is using it. */
+  readonly deleteImage: (image: ImageRef) => Promise<void>;
   /** Called hourly with the pins whose image has been deleted. */
   readonly onOutlived: (pins: readonly Pin[]) => void;
   readonly clock: Clock;
@@ -214,15 +215,22 @@ export class PinService {
   }
 
   /**
-   * Deletes the image from the cache unless another pin retains it, so that a tenant's disk does not linger on a host
-   * that should no longer store it. Never rejects.
+   * Deletes a snapshot, and its private base image if no other snapshot here borrows from it, so that a tenant's data
+   * does not linger on a host that should no longer store it. Never rejects.
    */
   async #deleteReplica(image: ImageRef): Promise<void> {
-    const { deleteReplica, logger } = this.#deps;
-    if (this.#live().some(({ pin }) => pin.image === image)) return;
-    await deleteReplica(image).catch((error: unknown) =>
-      logger.error('cannot delete an unpinned snapshot', { image, error }),
-    );
+    const { catalog, logger } = this.#deps;
+    try {
+      const bases = await findPrivateBases(catalog, image);
+      await this.#deleteUnlessPinned(image);
+      for (const base of bases) if (!(await isBorrowedFrom(catalog, base))) await this.#deleteUnlessPinned(base);
+    } catch (error) {
+      logger.error('cannot delete an unpinned snapshot', { image, error });
+    }
+  }
+
+  async #deleteUnlessPinned(image: ImageRef): Promise<void> {
+    if (!this.#live().some(({ pin }) => pin.image === image)) await this.#deps.deleteImage(image);
   }
 
   #create(pin: Pin, record: ImageRecord | undefined): RunningPin {
