@@ -1,6 +1,6 @@
 import { rawImageRef, imageKeyOf, possibleRawImageKey, publicScope } from '@quarry/content';
 import type { DedupScope, ImageKey, ImageReads, ImageRef, OpenedImage, OriginImage } from '@quarry/content';
-import type { ProgressSource, SignatureWait, Swarm } from '@quarry/content';
+import type { PrivateBaseKey, ProgressSource, SignatureWait, Swarm } from '@quarry/content';
 import { rangeOf } from '@quarry/image';
 import type { Abortable, AbortOptions } from '@quarry/runtime';
 import { ClusterRead } from './cluster-read.ts';
@@ -205,4 +205,17 @@ export async function findPrivateBase(
 ): Promise<FoundManifest | undefined> {
   const options = { searchMs: 0, secret: image.secret, isScopeRequired: true, signal };
   return (await findRawImage(deps, image, options)) ?? (await findManifest(deps, image, options));
+}
+
+/**
+ * Whether a private image borrows packs, or undefined if no host provides the manifest of its file. The raw image cannot
+ * answer this, because it does not use borrowed packs that contain only qcow2 tables.
+ */
+export async function borrowsPacks(
+  deps: ManifestDeps,
+  key: PrivateBaseKey,
+  { signal }: AbortOptions,
+): Promise<boolean | undefined> {
+  const file = await findManifest(deps, key, { searchMs: 0, secret: key.secret, isScopeRequired: true, signal });
+  return file && file.manifest.privateBase !== undefined;
 }

@@ -4,6 +4,7 @@ export {
   createDownload,
   findRawImage,
   findManifest,
+  borrowsPacks,
   findPrivateBase,
   findPublicRawImage,
   findRawImageWhenSigned,

@@ -81,6 +81,14 @@ test.for([GOLDEN_SCOPE, TENANT_SCOPE])('never borrows from another private image
   expect(manifest.packs.filter((pack) => other.manifest.packs.includes(pack))).toEqual([]);
 });
 
+test('borrows from its base image even if another private image has the same data', async () => {
+  const { host, base: twin } = await hostWithBase(golden, () => true);
+  const base = await ingestPrivate(host, 'own', golden);
+  const { manifest } = await ingestPrivate(host, 'snapshot', golden, { base });
+  expect(manifest.privateBase?.key).toEqual(base.key);
+  expect(manifest.packs.filter((pack) => twin.manifest.packs.includes(pack))).toEqual([]);
+});
+
 test('borrows nothing from a cached private image unless it is given as the base image', async () => {
   const { host } = await hostWithBase(golden, () => true, TENANT_SCOPE);
   const { manifest, report } = await ingestPrivate(host, 'snapshot', golden);

@@ -9,6 +9,7 @@
 import { imageRef, isGlanceId, packBytes, publicScope } from '@quarry/content';
 import type { ImageKey, ImageRef } from '@quarry/content';
 import {
+  borrowsPacks,
   findPrivateBase,
   findPublicRawImage,
   openImageFile,
@@ -104,12 +105,17 @@ async function lookUp(
   const found = await findPrivateBase(deps, allowed, options);
   const secret = found?.record.secret;
   if (!found || !secret) return await requestSignature(deps, { ref, imageBytes, hash });
-  if (found.manifest.privateBase) return { reason: `image ${ref} itself borrows chunks from another image` };
+  const key = { ref, imageBytes, hash, dedupScope, secret };
+  const borrows = await borrowsPacks(deps, key, options);
+  if (borrows) return { reason: `image ${ref} itself borrows chunks from another image` };
   await using file = openImageFile(deps, found);
   const descriptorOf = await file.describe(undefined, options);
   const baseBytes = found.manifest.packs.reduce((sum, pack) => sum + packBytes(descriptorOf(pack)), 0);
   const tooLarge = await checkSize(deps, ref, baseBytes);
-  return tooLarge ?? { base: { key: { ref, imageBytes, hash, dedupScope, secret }, manifest: found.manifest } };
+  if (tooLarge) return tooLarge;
+  // The seeder makes the final check. It may only be offline, but if it has lost the manifest, it must sign again.
+  if (borrows === undefined) deps.reportUnsignedBase({ ref, imageBytes, hash });
+  return { base: { key, manifest: found.manifest } };
 }
 
 async function requestSignature(deps: SnapshotBaseDeps, key: ImageKey): Promise<SnapshotBase> {

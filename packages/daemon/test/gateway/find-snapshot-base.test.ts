@@ -104,6 +104,26 @@ test("prefers the manifest of the base image's raw image", async () => {
   expect(await find()).toEqual({ base: { key: golden.key, manifest } });
 });
 
+test.for([false, true])('refuses a base image whose file borrows (unrelated raw image: %s)', async (hasRawImage) => {
+  const { seeder, golden, allowed, addRawImage, show, findAllowed, find } = await start();
+  await seeder.catalog.removeRecords(OTHER);
+  const { key } = await ingestPrivate(seeder, OTHER, diskImage(2, 1), { base: golden });
+  if (hasRawImage) await addRawImage(key);
+  findAllowed.mockResolvedValue({ ...allowed, ...key });
+  show.mockResolvedValue({ ...shelving, image: OTHER });
+  expect(await find()).toEqual({ reason: `image ${OTHER} itself borrows chunks from another image` });
+});
+
+test('borrows, and asks a seeder to sign the base image, if only its raw image can be found', async () => {
+  const { seeder, golden, addRawImage, reportUnsignedBase, find } = await start();
+  const { manifest } = await addRawImage(golden.key);
+  await find();
+  expect(reportUnsignedBase).not.toHaveBeenCalled();
+  await seeder.catalog.removeRecords(GOLDEN);
+  expect(await find()).toEqual({ base: { key: golden.key, manifest } });
+  expect(reportUnsignedBase).toHaveBeenCalledOnce();
+});
+
 test.for([OTHER, PUBLIC])('ignores a base_image_ref property of %s', async (baseImage) => {
   const { findAllowed, find } = await start();
   expect((await find({ baseImage })).base?.key.ref).toBe(GOLDEN);
@@ -153,6 +173,11 @@ test.for<[string, string, (site: Site) => unknown]>([
     'the instance is being unshelved',
     'is shelving',
     ({ show }) => show.mockResolvedValue({ ...shelving, taskState: 'unshelving' }),
+  ],
+  [
+    'the instance is only being snapshotted',
+    'is shelving',
+    ({ show }) => show.mockResolvedValue({ ...shelving, taskState: 'image_uploading' }),
   ],
   ['the instance has no image', 'no image', ({ show }) => show.mockResolvedValue({ ...shelving, image: undefined })],
   ['the image ID is not valid', 'no image', ({ show }) => show.mockResolvedValue({ ...shelving, image: '../x' })],

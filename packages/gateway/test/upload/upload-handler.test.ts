@@ -1,8 +1,9 @@
 import { createHash } from 'node:crypto';
 import { once } from 'node:events';
 import http from 'node:http';
+import { imageRef } from '@quarry/content';
 import { createVirtualClock } from '@quarry/runtime';
-import { afterEach, describe, expect, test } from 'vitest';
+import { afterEach, describe, expect, test, vi } from 'vitest';
 import { takes } from './support/upload-glance.ts';
 import { blocks, startUploadGateway, type UploadGateway } from './support/upload-gateway.ts';
 
@@ -297,6 +298,20 @@ describe('image upload', () => {
 });
 
 describe('upload ingest', () => {
+  test.for([
+    ['active', true],
+    ['deactivated', false],
+  ] as const)('lets an administrator borrow from a base image that is %s: %s', async ([status, isAllowed]) => {
+    const { glance, images, put } = await open();
+    const base = glance.add({ status, size: 1234, os_hash_algo: 'sha512', os_hash_value: 'ab'.repeat(64) });
+    // Glance accepts an administrator's probe even for a deactivated image.
+    glance.onShow = (response) => response.req.headers.range !== undefined && Boolean(response.writeHead(416).end());
+    const ingest = vi.spyOn(images, 'ingest');
+    await put(glance.add().id, MIB);
+    const found = await ingest.mock.lastCall?.[2].uploader.findAllowed(imageRef(base.id), new AbortController());
+    expect(found !== undefined).toBe(isAllowed);
+  });
+
   test.for([
     ['a different size', { size: 1 }],
     ['a status other than active', { status: 'deactivated' }],

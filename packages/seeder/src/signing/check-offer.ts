@@ -20,7 +20,7 @@ import {
   publicScope,
 } from '@quarry/content';
 import type { DedupScope, ImageKey, Manifest, PackDescriptor, PackId, PrivateBase } from '@quarry/content';
-import { addPacks, findPrivateBase, type DescribedManifest } from '@quarry/download';
+import { addPacks, borrowsPacks, findPrivateBase, type DescribedManifest } from '@quarry/download';
 import { filterUnusedPacks } from '@quarry/image';
 import type { Abortable } from '@quarry/runtime';
 import { SeederError } from '../seeder-error.ts';
@@ -104,14 +104,15 @@ export async function addOfferedPacks(
 
 /**
  * Whether the base image is still signed and owns all packs that the offer borrows, and the offer has its key. A base
- * image that itself borrows is refused, because its key would lead to yet another image. A negative result does not make
- * the offer invalid, because the base image may have been deleted or signed again since the upload.
+ * image that borrows, or might, is refused, because its key would lead to yet another image. A negative result does not
+ * make the offer invalid, because the base image may have been deleted or signed again since the upload.
  */
 async function ownsBorrowedPacks(deps: CheckDeps, { key, packs }: PrivateBase, options: Abortable): Promise<boolean> {
   // The offered secret is untrusted, so the lookup must not use it.
   const { secret, ...image } = key;
   const base = await findPrivateBase(deps, image, options);
-  if (!base?.record.secret || !digestEquals(base.record.secret, secret) || base.manifest.privateBase) return false;
+  if (!base?.record.secret || !digestEquals(base.record.secret, secret)) return false;
+  if ((await borrowsPacks(deps, key, options)) !== false) return false;
   return packs.isSubsetOf(new Set(ownPacksOf(base.manifest)));
 }
 

@@ -1,10 +1,11 @@
 // Tests offers that borrow packs from a private base image.
-import { deriveImageSecret, ownPacksOf } from '@quarry/content';
+import { deriveImageSecret, ownPacksOf, publicScope, rawImageRef } from '@quarry/content';
 import type { PackDescriptor, PackId } from '@quarry/content';
-import { removeImage, type IngestBase } from '@quarry/image';
+import { ingestImage, removeImage, type IngestBase } from '@quarry/image';
 import { expect, onTestFinished, test } from 'vitest';
 import { diskImage, noise } from '../../../image/test/support/any-image.ts';
 import { ingestPrivate } from '../../../image/test/support/private-images.ts';
+import { streamOf } from '../../../image/test/support/streams.ts';
 import { openDiskSeeder } from '../test-seeder.ts';
 import { BLUE, CHUNK_BYTES, forgeOffer, putImage, RED, strayPacks } from './offering.ts';
 
@@ -51,6 +52,16 @@ test("signs an offer that borrows from another project's image, and fetches only
   expect((await seeder.read(offered.key.ref)).equals(snapshot)).toBe(true);
 });
 
+/** Signs a snapshot whose file borrows from the golden image, and a raw image of it that borrows nothing. */
+async function signWithUnrelatedRawImage({ seeder, host, upload, base }: Site): Promise<IngestBase> {
+  const { key, sign } = await upload('parent', golden.subarray(0, 2 * CHUNK_BYTES), { scope: BLUE, base });
+  expect((await sign()).manifest.privateBase).toBeDefined();
+  const source = { ref: rawImageRef(key.ref), dedupScope: BLUE, rawImageOf: key };
+  const { manifest } = await ingestImage(seeder, { ...source, bytes: streamOf(new Uint8Array(golden)) });
+  for (const pack of manifest.packs) await host.cache.addPack((await seeder.cache.findPack(pack)) as PackDescriptor);
+  return { key, manifest };
+}
+
 const unusableBases: Record<string, (site: Site) => Promise<IngestBase>> = {
   async 'has been deleted'({ seeder, base }) {
     await removeImage(seeder, base.key.ref);
@@ -75,6 +86,12 @@ const unusableBases: Record<string, (site: Site) => Promise<IngestBase>> = {
     expect(ownPacksOf((await parent.sign()).manifest)).toEqual([]);
     return { key: parent.key, manifest: base.manifest };
   },
+  'borrows in its file, but not in its raw image': signWithUnrelatedRawImage,
+  async 'might borrow, because only its raw image can be found'(site) {
+    const parent = await signWithUnrelatedRawImage(site);
+    for (const { catalog } of [site.seeder, site.host]) await catalog.removeRecords(parent.key.ref);
+    return parent;
+  },
 };
 
 test.for(Object.entries(unusableBases))(
@@ -93,6 +110,19 @@ test.for(Object.entries(unusableBases))(
     expect(await strayPacks(site.seeder)).toEqual([]);
   },
 );
+
+test("uses neither the base image's packs nor its key when it signs the snapshot again as a public image", async () => {
+  const { seeder, host, upload, base } = await start();
+  const offered = await upload('snapshot', snapshot, { base });
+  await offered.sign();
+
+  const image = await putImage(seeder, 'snapshot', snapshot, publicScope);
+  const offers = [{ peer: host.peer, record: offered.record }];
+  const { manifest } = await seeder.signing.signImage(seeder.origin, image, { offers });
+
+  expect([manifest.dedupScope, manifest.privateBase, manifest.secrets.size]).toEqual([publicScope, undefined, 0]);
+  expect(manifest.packs.filter((pack) => base.manifest.packs.includes(pack))).toEqual([]);
+});
 
 test("rejects an offer that uses a base image's pack without marking it as borrowed", async () => {
   const { seeder, host, base } = await start();
