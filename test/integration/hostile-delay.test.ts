@@ -47,7 +47,7 @@ async function timeDownloads(nodes: readonly GatewayNode[], image: GlanceImage) 
   return { seconds, text: `${seconds.toFixed(1)} s (${wallSeconds.toFixed(1)} s wall time)` };
 }
 
-describe('downloads during an attack', { retry: 1 }, () => {
+describe('downloads during an attack', () => {
   test.for(Object.entries(attacks))(
     'honest downloads are barely delayed by a host that %s',
     async ([name, attack], { expect }) => {

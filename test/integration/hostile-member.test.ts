@@ -23,7 +23,7 @@ import { until } from './support/until.ts';
 
 const [image, unseeded] = [newImage(4), newImage(4)];
 
-describe('a malicious cluster member', { retry: 1 }, () => {
+describe('a malicious cluster member', () => {
   test('is blocked on both ports by one ban, even with new keys or on a host that was offline during the ban', async ({
     expect,
   }) => {

@@ -44,12 +44,13 @@ async function prepare(bytesPerSecond: number, { bytes = image.bytes, hasRawImag
     joinAsHolder: async () => {
       const host = await join();
       host.update(segmentChannel, { ...noUpdate, holdings: [{ pack, whole: segments, partial: [] }] });
+      await readPublicMetadata(host, world.seeder, image); // ensures that the seeder has received the holdings
       return host;
     },
   };
 }
 
-describe('a malicious source', { retry: 1 }, () => {
+describe('a malicious source', () => {
   test.for([0, 30e3, 600e3])('replaces a source that sends %i bytes per second', async (rate, { expect }) => {
     await using world = await prepare(rate);
     await world.joinAsHolder();
@@ -78,7 +79,7 @@ describe('a malicious source', { retry: 1 }, () => {
   });
 });
 
-describe('a malicious reader', { retry: 1 }, () => {
+describe('a malicious reader', () => {
   test.for<[string, (ms: number) => number]>([
     ['no progress', () => 0],
     ['fast progress', (ms) => ms],
@@ -143,9 +144,9 @@ describe('a malicious reader', { retry: 1 }, () => {
 });
 
 describeIf(missingForFuse, 'a malicious source for a lazy file', () => {
-  test('completes every guest read within 10 s although a silent source reconnects after each request', {
-    retry: 1,
-  }, async ({ expect }) => {
+  test('completes every guest read within 10 s although a silent source reconnects after each request', async ({
+    expect,
+  }) => {
     await using world = await prepare(0, { hasRawImage: true });
     await using guestHost = await startLazyHost(world, 'guest');
     // The rate limit keeps the image incomplete, so every read needs a source.

@@ -46,7 +46,7 @@ async function takeOver(images: readonly GlanceImage[], ...flags: string[]) {
   return { ...world, victim, host, pack, sessions, session: sessions.at(-1) as Session };
 }
 
-describe('a malicious tracker', { retry: 1 }, () => {
+describe('a malicious tracker', () => {
   test('cannot delete images, change settings or raise the Glance read limit', async ({ expect }) => {
     await using world = await takeOver([cached, deleted], '--origin-rate', '8MB/s');
     const { victim, session } = world;

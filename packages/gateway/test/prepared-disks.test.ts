@@ -2,7 +2,7 @@ import { expect, test } from 'vitest';
 import { GatewayError } from '../src/index.ts';
 import type { Preparation, PreparedDisks } from '../src/index.ts';
 import { asGlance, bytes, FILE, image, start } from './support/file-gateway.ts';
-import { respondAsGlance, ID } from './support/glance-images.ts';
+import { respondAsGlance, ID, imageFixture } from './support/glance-images.ts';
 import { openBytes } from './support/memory-images.ts';
 import { reply } from './support/scripted-glance.ts';
 import type { WireRequest } from './support/scripted-glance.ts';
@@ -107,6 +107,25 @@ test.for([
   const answer = await query(gateway.url, FILE, { headers: sent });
   expect(answer.headers['content-length']).toBe(`${bytes.length}`);
   expect(answer.body.equals(bytes)).toBe(true);
+});
+
+test('keeps the hash and sends the image if Glance has no checksum with which Nova could verify a fallback', async () => {
+  const record = { ...image.record, checksum: null };
+  const { gateway } = await start(respondAsGlance({ bytes, record }), { preparedDisks: disks(placed) });
+  gateway.images.onOpen = async (_, options) => openBytes(bytes, options);
+  expect(await show(gateway.url)).toEqual(record);
+  expect((await query(gateway.url, FILE, { headers })).body.equals(bytes)).toBe(true);
+});
+
+test('sends the image instead of preparing a disk if its ID has been reused since the plan was made', async () => {
+  let respond = asGlance;
+  const { gateway } = await start((request) => respond(request), { preparedDisks: disks(placed) });
+  gateway.images.onOpen = async (_, options) => openBytes(wrong, options);
+  await show(gateway.url);
+  respond = respondAsGlance(imageFixture(wrong));
+  // With a different token, the gateway fetches the metadata again.
+  const answer = await query(gateway.url, FILE, { headers: { ...headers, 'X-Auth-Token': 'renewed' } });
+  expect(answer.body.equals(wrong)).toBe(true);
 });
 
 test('does not prepare a disk for a caller that Glance rejects', async () => {
