@@ -165,3 +165,23 @@ weigher() {
   [ "$(shelve_and_unshelve "$id" true)" = c1 ] || fail "the instance did not return to the host that shelved it"
   [ "$(shelve_and_unshelve "$id" reserve_memory c1 total)" = c2 ] || fail "the instance did not avoid the full host"
 }
+
+# Nova 2024.2 and later reject a GPT written by an older parted, and earlier releases accept it. Quarry must not change
+# the outcome of the first boot or of a retry.
+scenario nonstandard-partition-table
+nonstandard_partition_table() {
+  local image host id outcomes=() raw=$CLOUD/shared/parted.raw
+  { head -c 1M /dev/zero; head -c 8M /dev/urandom; } > "$raw"
+  printf '\x00\x00\x01\x00\xee\xfe\xff\xff\x01\0\0\0\xff\x7f\0\0' | dd of="$raw" bs=1 seek=446 conv=notrunc status=none
+  printf '\x55\xaa' | dd of="$raw" bs=1 seek=510 conv=notrunc status=none
+  on controller qemu-img convert -c -f raw -O qcow2 /shared/parted.raw /shared/parted.qcow2
+  image=$(seeded_image parted.qcow2)
+  set_mode c1 off
+  for host in c1 c1 c2 c2; do
+    id=$(start_create "$image" "$host")
+    wait_for_idle "$id"
+    outcomes+=("$(server_field "$id" .status)")
+  done
+  echo "TIMING Stock Nova: ${outcomes[*]:0:2}. With Quarry: ${outcomes[*]:2}"
+  [ "${outcomes[*]:0:2}" = "${outcomes[*]:2}" ] || fail "Quarry changed the outcome"
+}
