@@ -15,7 +15,7 @@ export type GatewayErrorCode =
   | 'GATEWAY_CONTENT_MISMATCH'
   /** The client closed the connection. */
   | 'GATEWAY_CLIENT_GONE'
-  /** Chunking stalled during an upload. The upload continued, but this host does not cache the image. */
+  /** The cache could not keep up with an upload. The upload continued, but this host does not cache the image. */
   | 'GATEWAY_TEE_DROPPED'
   /** Glance rejected an upload, or reports an image that does not match the uploaded data. */
   | 'GATEWAY_UPLOAD_REJECTED'

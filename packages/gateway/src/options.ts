@@ -1,9 +1,6 @@
 /** Default timeouts and limits for the gateway. Times are in milliseconds and sizes are in bytes. */
 export const gatewayDefaults = {
-  /**
-   * Idle timeout for the body of a small Glance response. Also the longest that an upload pauses for the local cache to
-   * catch up before it continues without being cached.
-   */
+  /** Idle timeout for the body of a small Glance response. */
   stallMs: 30_000,
   /**
    * Idle timeout for the body of a Glance response that is relayed to the client. Defaults to ten times `stallMs`,
@@ -47,6 +44,16 @@ export const gatewayDefaults = {
    * temporary files.
    */
   teeBytes: 16_777_216,
+  /**
+   * The longest that an upload pauses for the local cache before it continues without being cached. This must stay well
+   * below uWSGI's `socket-timeout`, usually 10 s, after which Glance fails the upload.
+   */
+  teeStallMs: 3_000,
+  /**
+   * Uploads continue without being cached if the cache holds them below this combined rate, because a slow upload
+   * occupies a Glance worker that other shelves need.
+   */
+  teeMinBytesPerSecond: 52_428_800,
   /**
    * How long an upload waits for `100 Continue` before sending its data anyway, because some servers never send it (RFC
    * 9110, 10.1.1).

@@ -1,8 +1,8 @@
 /**
  * Splits one stream between two readers. The first reader receives every byte as fast as it can consume it. Data that
  * the second reader has not consumed yet is buffered in memory up to `maxAheadBytes`, and in temporary files beyond
- * that. If the spool is full or slow, the first reader blocks. If a single wait reaches `stallMs`, the second reader is
- * dropped and the first continues without it.
+ * that. If the spool is full or slow, the first reader blocks. If it blocks for too long, at a time or in total, the
+ * second reader is dropped and the first continues without it.
  *
  * The source is read only while `first` is being read. The first reader receives the source's own buffers and must not
  * modify them. The second reader receives copies in large blocks, so it cannot affect what the first reader sees. The
@@ -23,6 +23,11 @@ export interface TeeOptions {
   readonly maxAheadBytes: number;
   /** How long the first reader can be blocked at a time before the second reader is dropped. */
   readonly stallMs: number;
+  /**
+   * The first reader can be blocked for a total of `stallMs` plus the time that its data so far would take at this
+   * rate. Concurrent streams share the rate, because they share the disk.
+   */
+  readonly minBytesPerSecond: number;
   /** Called for each source buffer once the first reader has released it and the second reader no longer needs it. */
   readonly onDone?: ((bytes: Uint8Array) => void) | undefined;
 }
@@ -51,11 +56,13 @@ export class Tee {
   readonly first: AsyncIterable<Uint8Array>;
   /** Called when the second reader is dropped after a stall, because a hung reader would not notice that on its own. */
   onStall: (reason: GatewayError) => void = () => {};
-  /** Called when the first reader has been blocked for `BLOCKED_MS`, which is long before that counts as a stall. */
+  /** Called when the first reader has been blocked for `BLOCKED_MS`, which is before that counts as a stall. */
   onBlocked: () => void = () => {};
   readonly #deps: TeeDeps;
   readonly #options: TeeOptions;
   readonly #backlog: Backlog;
+  /** How much longer the first reader can be blocked in total. */
+  #waitBudgetMs: number;
   #isEnded = false;
   #isSpilling = false;
   #dropped: { readonly reason: unknown } | undefined;
@@ -68,6 +75,7 @@ export class Tee {
   constructor(source: AsyncIterable<Uint8Array>, deps: TeeDeps, options: TeeOptions) {
     this.#deps = deps;
     this.#options = options;
+    this.#waitBudgetMs = options.stallMs;
     this.#backlog = new Backlog({ spool: deps.spool, onDone: this.done });
     this.first = this.#readFirst(source);
   }
@@ -158,23 +166,26 @@ export class Tee {
 
   /** Waits until the excess data in memory has been spilled to a file or consumed by the second reader. */
   async #awaitSpace(): Promise<void> {
-    const { stallMs } = this.#options;
-    const cancel = this.#deps.clock.after(stallMs, () => {
-      const message = `the upload waited ${stallMs / 1000} s for this host's cache, then continued without caching. Check the disk`;
+    const { clock } = this.#deps;
+    const beganMs = clock.now();
+    const cancel = clock.after(Math.max(0, Math.min(this.#options.stallMs, this.#waitBudgetMs)), () => {
+      const message = "this host's cache could not keep up, so the upload continued without caching. Check the disk";
       const reason = new GatewayError('GATEWAY_TEE_DROPPED', message);
       this.#fail(reason);
       this.onStall(reason);
     });
-    const cancelBlocked = this.#deps.clock.after(BLOCKED_MS, () => this.onBlocked());
+    const cancelBlocked = clock.after(BLOCKED_MS, () => this.onBlocked());
     this.#startSpilling(); // this stream's memory share might have shrunk
     this.#wakeSecond();
     while (this.#exceedsShares(MAX_SHARES)) await new Promise<void>((resolve) => (this.#wakeFirst = resolve));
     cancel();
     cancelBlocked();
+    this.#waitBudgetMs -= clock.now() - beganMs;
   }
 
   #keep(bytes: Uint8Array): void {
     bufferingTees.add(this);
+    this.#waitBudgetMs += (1000 * bytes.length * bufferingTees.size) / this.#options.minBytesPerSecond;
     this.#backlog.push(bytes);
     this.#startSpilling();
     if (this.#exceedsShares(WAKE_SHARES)) this.#wakeSecond();

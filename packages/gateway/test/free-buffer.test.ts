@@ -25,7 +25,7 @@ describe('Tee buffer release', () => {
   const secondOf = (tee: Tee, bufferBytes: number) => tee.readSecond(createBufferAllocator({ bufferBytes }).openPool());
   const start = (count: number) => {
     const freed: number[] = [];
-    const options = { maxAheadBytes: 1 << 20, stallMs: 1000 };
+    const options = { maxAheadBytes: 1 << 20, stallMs: 1000, minBytesPerSecond: 1 };
     const onDone = ([number = -1]: Uint8Array): void => void freed.push(number);
     return { freed, tee: new Tee(source(count), { clock }, { ...options, onDone }) };
   };
@@ -49,7 +49,11 @@ describe('Tee buffer release', () => {
     const blocks = async function* (): AsyncGenerator<Uint8Array> {
       for (let i = 0; i < 20; i += 1) yield new Uint8Array(10_000);
     };
-    const tee = new Tee(blocks(), { clock }, { stallMs: 1000, maxAheadBytes: 50_000, onDone: freeBuffer });
+    const tee = new Tee(
+      blocks(),
+      { clock },
+      { stallMs: 1000, minBytesPerSecond: 1, maxAheadBytes: 50_000, onDone: freeBuffer },
+    );
     const second = secondOf(tee, 10_000);
     for await (const bytes of tee.first) {
       tee.done(bytes);

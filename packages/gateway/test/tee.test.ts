@@ -7,7 +7,7 @@ import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { openSpool, type Spool } from '../src/spool.ts';
 import { Tee } from '../src/tee.ts';
 
-const OPTIONS = { maxAheadBytes: 10_000, stallMs: 5000 };
+const OPTIONS = { maxAheadBytes: 10_000, stallMs: 5000, minBytesPerSecond: 100 };
 const FILE_BYTES = 8000;
 const MIB = 2 ** 20;
 let clock: ReturnType<typeof createVirtualClock>;
@@ -177,7 +177,7 @@ describe('Tee', () => {
     },
   );
 
-  test('waits indefinitely for a slow second reader as long as it makes progress', async () => {
+  test('waits for a slow second reader as long as it sustains the minimum rate', async () => {
     const tee = new Tee(chunksOf(100), { clock }, OPTIONS);
     const sending = drain(tee.first);
     for await (const _ of secondOf(tee)) {
@@ -185,6 +185,19 @@ describe('Tee', () => {
       await clock.advance(OPTIONS.stallMs - 1);
     }
     expect((await sending).length).toBe(100_000);
+  });
+
+  test('drops a second reader that never stalls but stays below the minimum rate', async () => {
+    const tee = new Tee(chunksOf(1000), { clock }, { ...OPTIONS, minBytesPerSecond: 10_000 });
+    const sending = drain(tee.first);
+    const readSlowly = async (): Promise<void> => {
+      for await (const _ of secondOf(tee)) {
+        for (let i = 0; i < 5; i += 1) await turn();
+        await clock.advance(OPTIONS.stallMs / 2);
+      }
+    };
+    await expect(readSlowly()).rejects.toMatchObject({ code: 'GATEWAY_TEE_DROPPED' });
+    expect((await sending).equals(await drain(chunksOf(1000)))).toBe(true);
   });
 
   test('waits for slow spool writes without dropping the second reader', async () => {

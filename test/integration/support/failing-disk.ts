@@ -12,8 +12,8 @@ import { getEnvironmentData, isMainThread, setEnvironmentData } from 'node:worke
 const CODES = ['ENOSPC', 'EIO', 'EMFILE', 'EROFS', 'HANG', 'THROW'];
 const TEXTS = ['No space left on device', 'Input/output error', 'Too many open files', 'Read-only file system'];
 const [CODE, CALLS, FIRST, COUNT] = [0, 1, 2, 3];
-/** Matches the cache directory, but not `packages/cache`, from which a daemon that runs from source loads its code. */
-const CACHE_PATH = /(?<!\/packages)\/cache(\/|$)/;
+/** Matches the cache and the spool, but not `packages/cache`, from which a daemon that runs from source loads code. */
+const CACHE_PATH = /(?<!\/packages)\/(cache|spool)(\/|$)/;
 
 type Call = (...args: unknown[]) => unknown;
 

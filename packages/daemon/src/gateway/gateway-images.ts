@@ -3,7 +3,7 @@ import type { ImageReads, ImageRef, OriginImage, PackId, PackReference } from '@
 import { createDownload, findManifest, findPublicRawImage, limitedBytes, openImageFile } from '@quarry/download';
 import type { DownloadDeps, GlanceTokens } from '@quarry/download';
 import type { Downloads } from '@quarry/download/records';
-import type { GlanceImage, ImageService } from '@quarry/gateway';
+import type { GlanceImage, ImageService, Uploader } from '@quarry/gateway';
 import { dataBytesOf, ingestImage, type Compute, type IngestDeps, type IngestResult } from '@quarry/image';
 import { errorCode, messageOf, unlessAborted, within, type Abortable, type Logger } from '@quarry/runtime';
 import { findLocalManifest } from '../images/list-images.ts';
@@ -60,7 +60,11 @@ export function createGatewayImages(deps: GatewayImagesDeps, { stallMs }: { read
     searchMs: SEARCH_MS,
   };
   const download = createDownload(parts, tuning);
-  const withSpace = createDownloadSpace(deps);
+  const withSpace = createDownloadSpace({
+    ...deps,
+    // A hung cache disk blocks all file system calls. The download then bypasses the cache and needs no reservation.
+    isSharedDisk: () => unlessAborted(deps.isSharedDisk(), { signal: deps.cacheLoss?.() }).catch(() => false),
+  });
 
   return {
     open(image, { offset, length, ...options }) {
@@ -106,7 +110,7 @@ export function createGatewayImages(deps: GatewayImagesDeps, { stallMs }: { read
             : undefined;
         const search = await findSnapshotBase(parts, image, uploader, { minWaitMs: tuning.stallMs, signal });
         if (search.base) references.push(cache.reference(search.base.manifest.packs));
-        const remotePacks = await findingRemotePacks;
+        const remotePacks = await unlessBlocked(findingRemotePacks, uploader);
         // Start a worker thread first, or the main thread would hash the first chunks.
         await unlessAborted(compute.warmUp(), { signal });
         const pool = compute.blocks.openPool();
@@ -139,6 +143,11 @@ export function createGatewayImages(deps: GatewayImagesDeps, { stallMs }: { read
       deps.noteCaller(ref, { authToken: headers['x-auth-token'], serviceToken: headers['x-service-token'] }),
     forget: (image) => deps.forget(image),
   };
+}
+
+/** Resolves to undefined once the upload is blocked, because it would soon continue without being cached. */
+function unlessBlocked<T>(lookup: Promise<T> | undefined, { overdue }: Uploader): Promise<T | undefined> {
+  return Promise.race([lookup, overdue.then((cause) => (cause === 'blocked' ? undefined : lookup))]);
 }
 
 /** Returns undefined if the upload has no private base image. */

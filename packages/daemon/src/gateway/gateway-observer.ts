@@ -7,10 +7,13 @@ import type { Metrics } from '../metrics/metrics.ts';
 
 /** The maximum number of distinct error codes in a metric label, because each one creates a time series. */
 const MAX_REASONS = 40;
-const NO_HASH_WARNING_MS = 3_600_000;
+/** How long `quarry status` reports a problem with a single transfer. */
+const WARNING_MS = 3_600_000;
 
 const describeNoHash = (image: string): string =>
   `Glance has no hash for image ${image} that Quarry can verify, so every host reads the image from the Glance store. Upload the image again`;
+const describeSlowCache = (image: string, directory: string): string =>
+  `the cache could not keep up with an upload, so this host did not cache image ${image}. Check the speed and free space of the disk that contains ${directory}`;
 
 /** Records the gateway's metrics, and logs each read with `"audit": true`, because Glance does not see these reads. */
 export function createGatewayObserver({
@@ -18,11 +21,13 @@ export function createGatewayObserver({
   logger,
   downloads,
   warnings,
+  dataDirectory,
 }: {
   readonly metrics: Metrics;
   readonly logger: Logger;
   readonly downloads: Downloads;
   readonly warnings: Warnings;
+  readonly dataDirectory: string;
 }): GatewayObserver {
   const reasonOf = createBoundedLabel(MAX_REASONS);
   return {
@@ -36,7 +41,7 @@ export function createGatewayObserver({
       logger.info('image served', { audit: true, ...entry });
       metrics.count('quarry_gateway_served_images_total', 1, { served });
       if (reason === 'no-hash' && entry.status === 200)
-        warnings.set('no-hash', describeNoHash(entry.image), { forMs: NO_HASH_WARNING_MS });
+        warnings.set('no-hash', describeNoHash(entry.image), { forMs: WARNING_MS });
       if (firstByteMs !== undefined)
         metrics.observe('quarry_gateway_first_byte_seconds', firstByteMs / 1000, { served });
       if (reason !== undefined)
@@ -46,6 +51,8 @@ export function createGatewayObserver({
       logger.info('image uploaded', { audit: true, ...entry });
       metrics.count('quarry_gateway_uploads_total', 1, { seeded: entry.seeded, status: String(entry.status) });
       metrics.count('quarry_gateway_uploaded_bytes_total', entry.receivedBytes);
+      if (entry.reason === 'GATEWAY_TEE_DROPPED' && entry.status === 204)
+        warnings.set('slow-cache', describeSlowCache(entry.image, dataDirectory), { forMs: WARNING_MS });
     },
   };
 }

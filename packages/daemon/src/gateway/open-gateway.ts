@@ -119,7 +119,7 @@ export async function openGateway(
     async begin(parts, lifecycle) {
       node = parts;
       lifecycle.onClose('the gateway', () => close(drainMs));
-      observer = createGatewayObserver({ ...parts, logger, warnings });
+      observer = createGatewayObserver({ ...parts, logger, warnings, dataDirectory: config.node.dataDirectory });
       for (const notify of earlyEvents ?? []) notify(observer);
       stopWaiting();
       await standby?.begin(parts.findShare, parts.clusterLimit);

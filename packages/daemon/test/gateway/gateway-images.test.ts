@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto';
-import { dedupScope, imageRef, signImageRecord } from '@quarry/content';
+import { dedupScope, imageRef, rawImageRef, signImageRecord } from '@quarry/content';
 import type { ImageCatalog, ImageHash, ImageReads, PackCache, Signer, Swarm } from '@quarry/content';
 import { createMemoryImageCatalog, createMemoryPackCache } from '@quarry/content/memory';
 import type { GlanceImage, ImageService } from '@quarry/gateway';
@@ -27,6 +27,7 @@ function service(
   publishers: readonly Uint8Array[] = [],
   reads: Partial<ImageReads> = {},
   ownSigner: Signer = createSigner(),
+  overrides: Partial<Parameters<typeof createGatewayImages>[0]> = {},
 ): {
   readonly images: ImageService;
   readonly disk: { readonly cache: PackCache; readonly catalog: ImageCatalog };
@@ -69,6 +70,7 @@ function service(
       noteCaller() {},
       reportUpload: () => {},
       reportUnsignedBase: () => {},
+      ...overrides,
     },
     { stallMs: 30_000 },
   );
@@ -114,6 +116,25 @@ test('reads an unsigned image from Glance and does not cache it', async () => {
   expect((await collect(opened)).equals(bytes)).toBe(true);
   expect(opened.isSigned).toBe(false);
   expect([...disk.cache.inventory()]).toEqual([]);
+});
+
+test('reads an image from Glance once the cache is reported as hung, even if no file system call returns', async () => {
+  const loss = new AbortController();
+  const hung = { isSharedDisk: () => new Promise<boolean>(() => {}), cacheLoss: () => loss.signal };
+  const opened = service([], {}, createSigner(), hung).images.open(image, opening);
+  loss.abort(new CodedError('CACHE_IO', 'the disk is hung'));
+  expect((await collect(await opened)).equals(bytes)).toBe(true);
+});
+
+test('stops waiting for the public base image once the upload is blocked', async () => {
+  const catalog = createMemoryImageCatalog();
+  const findRecords: ImageCatalog['findRecords'] = (ref, options) =>
+    ref === rawImageRef(imageRef('base')) ? new Promise(() => {}) : catalog.findRecords(ref, options);
+  const { images } = service([], {}, createSigner(), { catalog: { ...catalog, findRecords }, hasSeeder: () => true });
+  const blocked = { ...uploader, overdue: Promise.resolve('blocked' as const) };
+  const options = { signal, uploader: blocked, confirm: async () => image.hash };
+  await images.ingest({ ...image, baseImage: imageRef('base') }, () => inBlocks(), options);
+  expect(await catalog.findRecords(image.ref)).toHaveLength(1);
 });
 
 test('propagates a Glance error that occurs before the first byte', async () => {

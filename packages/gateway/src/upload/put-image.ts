@@ -32,7 +32,12 @@ export async function streamUpload(
 ): Promise<PutResponse> {
   const { overflow, clock, tuning } = deps;
   if (client.isEmpty) return await putImage(deps, exchange, undefined);
-  const teeOptions = { maxAheadBytes: tuning.teeBytes, stallMs: tuning.stallMs, onDone: freeBuffer };
+  const teeOptions = {
+    maxAheadBytes: tuning.teeBytes,
+    stallMs: tuning.teeStallMs,
+    minBytesPerSecond: tuning.teeMinBytesPerSecond,
+    onDone: freeBuffer,
+  };
   const tee = record && new Tee(client.read(), { spool: overflow, clock }, teeOptions);
   if (tee && record) {
     const seeding = seed(record, (pool) => tee.readSecond(pool));

@@ -357,18 +357,33 @@ describe('upload ingest', () => {
     expect(await uploaded()).toMatchObject({ status: 204, seeded: 'not-seeded' });
   });
 
-  test('abandons a hung ingest and completes the upload', async () => {
-    const { glance, images, uploaded, put } = await open({ teeBytes: MIB, stallMs: 2000, publishMs: 50 });
+  test("abandons a hung ingest within half of uWSGI's usual socket timeout, and completes the upload", async () => {
+    const clock = createVirtualClock();
+    const { glance, images, uploaded, put } = await open({
+      clock,
+      teeBytes: MIB,
+      publishBytes: 0,
+      clientIdleMs: Infinity,
+    });
     const { id } = glance.add();
     let resume = (): void => {};
     const hanging = new Promise<void>((resolve) => {
       resume = resolve;
     });
-    images.onBlock = () => hanging;
-    expect((await put(id, 8 * MIB)).status).toBe(204);
-    expect(glance.data.get(id)?.length).toBe(8 * MIB);
+    const reading = Promise.withResolvers<void>();
+    images.onBlock = () => {
+      reading.resolve();
+      return hanging;
+    };
+    const putting = put(id, 8 * MIB);
+    await reading.promise;
+    // The ingest is told after one second that it blocks the upload.
+    while (!images.isBlocking) await clock.advance(10);
+    await clock.advance(4000);
+    expect((await putting).status).toBe(204);
+    expect(glance.data.get(id)?.equals(Buffer.concat([...blocks(8 * MIB)]))).toBe(true);
     resume();
-    expect(await uploaded()).toMatchObject({ status: 204, seeded: 'not-seeded' });
+    expect(await uploaded()).toMatchObject({ status: 204, seeded: 'not-seeded', reason: 'GATEWAY_TEE_DROPPED' });
     expect(images.published.size).toBe(0);
   });
 

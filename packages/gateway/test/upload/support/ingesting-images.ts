@@ -11,6 +11,8 @@ export interface IngestingImages extends ImageService {
   readonly published: Map<string, { readonly image: PendingImage; readonly bytes: Buffer; readonly hash: ImageHash }>;
   /** Number of ingests in progress. */
   readonly ingesting: number;
+  /** Whether the gateway has reported that an ingest blocks its upload. */
+  isBlocking: boolean;
   readonly begun: PendingImage[];
   readonly forgotten: GlanceImage[];
   /** Called for each block. Can block or throw to simulate a slow or failing ingest. */
@@ -23,6 +25,7 @@ export function createIngestingImages(): IngestingImages {
   let ingesting = 0;
   const images: IngestingImages = {
     published,
+    isBlocking: false,
     begun: [],
     forgotten: [],
     get ingesting() {
@@ -33,7 +36,8 @@ export function createIngestingImages(): IngestingImages {
     async open() {
       throw new Error('no host has the image');
     },
-    async ingest(image, read, { confirm, signal }) {
+    async ingest(image, read, { confirm, uploader, signal }) {
+      void uploader.overdue.then((cause) => (images.isBlocking ||= cause === 'blocked'));
       ingesting += 1;
       images.begun.push(image);
       try {
