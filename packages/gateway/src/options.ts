@@ -9,15 +9,9 @@ export const gatewayDefaults = {
    */
   idleTimeoutMs: 300_000,
   /**
-   * How long an upload waits for Glance to accept more data. Matches Glance's own timeout for an idle client
-   * (client_socket_timeout). Hosts that shelve concurrently share Glance's link, and aborting an upload loses the
-   * snapshot.
-   */
-  acceptMs: 900_000,
-  /**
    * Timeout for connecting to Glance, and for the response headers of a retryable request. Defaults to `idleTimeoutMs`,
-   * because stock Nova also waits for an overloaded Glance. Other requests wait for a response as long as the client
-   * does, because storing an image is slow.
+   * because stock Nova also waits for an overloaded Glance. Other requests wait as long as the client does, because
+   * a proxy can queue an upload, and storing an image is slow.
    */
   responseMs: 300_000,
   /**
@@ -61,11 +55,8 @@ export const gatewayDefaults = {
   continueMs: 1_000,
   /** How long a client can be idle in the middle of an upload. Matches Glance's own timeout (client_socket_timeout). */
   clientIdleMs: 900_000,
-  /**
-   * Timeout for Glance's response after the last byte of an upload. The same timeout then applies to waiting for the
-   * updated image metadata. A Glance store that copies or splits an upload can take minutes.
-   */
-  uploadResponseMs: 1_800_000,
+  /** How long an uploaded image stays in the cache while an overloaded Glance does not return its updated metadata. */
+  storedMetadataMs: 1_800_000,
   /** How long a client is allowed to keep sending a rejected upload while the gateway is shutting down. */
   drainMs: 20_000,
   /**

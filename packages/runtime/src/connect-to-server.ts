@@ -29,6 +29,8 @@ export interface ConnectOptions extends AbortOptions {
 
 /** The idle time before the first TCP keepalive probe, as in Nova's client library (keystoneauth). */
 const KEEP_ALIVE_MS = 60_000;
+/** Delay before the next address is tried in parallel (RFC 8305). */
+const ATTEMPT_DELAY_MS = 250;
 
 /**
  * Resolves once the connection is open and, for HTTPS, the certificate has been verified against the current CAs. TLS
@@ -44,22 +46,24 @@ function openSocket({ url, caFile }: HttpServer, { signal, ...more }: ConnectOpt
   const host = hostOf(url);
   const isTls = url.protocol === 'https:';
   const port = Number(url.port) || (isTls ? 443 : 80);
+  const connectTo = (address: LookupAddress): Socket => {
+    const target = { ...more, host, port, lookup: lookupOf(address) };
+    if (!isTls) return connect(target);
+    // A static import would load the module in every process.
+    return process.getBuiltinModule('node:tls').connect({
+      ...target,
+      servername: isIP(host) ? '' : host,
+      secureContext: secureContextOf({ caFile }),
+      rejectUnauthorized: true,
+      ALPNProtocols: ['http/1.1'],
+    });
+  };
   const open = async (addresses: readonly LookupAddress[], options: AbortOptions): Promise<Socket> => {
     options.signal?.throwIfAborted();
-    const target = { ...more, host, port, lookup: lookupOf(addresses) };
-    const socket = isTls
-      ? // A static import would load the module in every process.
-        process.getBuiltinModule('node:tls').connect({
-          ...target,
-          servername: isIP(host) ? '' : host,
-          secureContext: secureContextOf({ caFile }),
-          rejectUnauthorized: true,
-          ALPNProtocols: ['http/1.1'],
-        })
-      : connect(target);
-    socket.on('error', () => {}); // reported by `once` below, and later by the caller's own listener
+    const socket = await connectFirst(addresses, connectTo, options);
     try {
-      await once(socket, isTls ? 'secureConnect' : 'connect', options);
+      if (socket.errored) throw socket.errored;
+      if (isTls) await once(socket, 'secureConnect', options);
       return socket.setNoDelay(true).setKeepAlive(true, KEEP_ALIVE_MS);
     } catch (error) {
       socket.destroy();
@@ -68,7 +72,45 @@ function openSocket({ url, caFile }: HttpServer, { signal, ...more }: ConnectOpt
     }
   };
   // DNS results are shared by the whole process, so they cannot follow the clock of any one caller.
-  return isIP(host) ? open([], { signal }) : withAddresses(systemClock, host, open, { signal });
+  if (!isIP(host)) return withAddresses(systemClock, host, open, { signal });
+  return open([{ address: host, family: isIP(host) }], { signal });
+}
+
+/**
+ * Resolves to the first socket that completes its TCP handshake, and destroys the others. The next address is tried
+ * after `ATTEMPT_DELAY_MS`, or once all earlier ones have failed. Node's `autoSelectFamily` would cancel the pending
+ * attempt at that point, and so fail if the only reachable address is slow.
+ * @throws the first address's error if all fail, or the signal's reason
+ */
+async function connectFirst(
+  addresses: readonly LookupAddress[],
+  connectTo: (address: LookupAddress) => Socket,
+  { signal }: AbortOptions,
+): Promise<Socket> {
+  const sockets: Socket[] = [];
+  const attempts: Promise<Socket>[] = [];
+  let first: Socket | undefined;
+  try {
+    for (const address of addresses) {
+      signal?.throwIfAborted();
+      const socket = connectTo(address).on('error', () => {}); // reported by `once`, and later by the caller's listener
+      sockets.push(socket);
+      attempts.push(once(socket, 'connect', { signal }).then(() => socket));
+      const delay = Promise.withResolvers<undefined>();
+      const cancel = systemClock.after(ATTEMPT_DELAY_MS, () => delay.resolve(undefined));
+      // If all attempts so far have failed, continue at once. Their errors are thrown below.
+      first = await Promise.race([Promise.any(attempts).catch(() => undefined), delay.promise]).finally(cancel);
+      if (first) return first;
+    }
+    first = await Promise.any(attempts).catch((error: AggregateError) => {
+      signal?.throwIfAborted();
+      throw error.errors[0];
+    });
+    return first;
+  } finally {
+    // The error settles a pending attempt, which then removes its listener from the signal.
+    for (const socket of sockets) if (socket !== first) socket.destroy(new Error('the connection is not needed'));
+  }
 }
 
 /** Resolves the server's name in the background, so that even the first connection has addresses to fall back on. */
@@ -108,9 +150,7 @@ function hostOf(url: URL): string {
   return url.hostname.replace(/^\[|\]$/g, '');
 }
 
-function lookupOf(addresses: readonly LookupAddress[]): LookupFunction {
+function lookupOf({ address, family }: LookupAddress): LookupFunction {
   return (_, { all }, done) =>
-    process.nextTick(() =>
-      all ? done(null, [...addresses]) : done(null, addresses[0]?.address ?? '', addresses[0]?.family),
-    );
+    process.nextTick(() => (all ? done(null, [{ address, family }]) : done(null, address, family)));
 }

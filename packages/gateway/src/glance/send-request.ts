@@ -23,7 +23,7 @@ import type { UpstreamResponse, UpstreamRequest } from './upstream-messages.ts';
 export interface GlanceServer extends HttpServer {
   /** Prefixes a request path with the path of Glance's base URL. */
   readonly pathOf: (path: string) => string;
-  readonly limits: Pick<GatewayTuning, 'stallMs' | 'acceptMs' | 'responseMs' | 'maxHeaderBytes' | 'socketBufferBytes'>;
+  readonly limits: Pick<GatewayTuning, 'stallMs' | 'responseMs' | 'maxHeaderBytes' | 'socketBufferBytes'>;
   readonly clock: Clock;
   /** Aborts when the gateway shuts down. */
   readonly closing: AbortSignal;
@@ -151,17 +151,17 @@ export function sendRequest(
       glance.closing.removeEventListener('abort', onAbort);
     };
     const silent = (): void => end(fail('GATEWAY_STALLED', describeTimeout(isConnected)));
-    let watch = createStallWatch(clock, limits.responseMs, silent);
+    const watch = createStallWatch(clock, limits.responseMs, silent);
     watch.expect();
     signal.addEventListener('abort', onAbort, { once: true });
     glance.closing.addEventListener('abort', onAbort, { once: true });
 
     sent.on('socket', () => {
       isConnected = true;
-      watch.stop();
-      // Requests that modify state have no response timeout. They time out only if Glance stops accepting their body.
-      watch = createStallWatch(clock, isSafe ? limits.responseMs : limits.acceptMs, silent);
-      if (isSafe) watch.expect();
+      // Requests that modify state wait as long as the client does, because a proxy can queue an upload for hours. TCP
+      // still detects a dead peer.
+      if (isSafe) watch.touch();
+      else watch.stop();
     });
     sent.on('continue', () => onContinue?.());
     sent.on('response', (answer) => {
@@ -188,11 +188,7 @@ export function sendRequest(
       reject(fail('GATEWAY_GLANCE_UNREACHABLE', `closed the connection before responding. ${CHECK_GLANCE}`));
     });
     if (body === undefined) return void sent.end();
-    sendBody(body, sent, {
-      waiting: () => watch.expect(),
-      moving: () => watch.pause(),
-      done: onDone,
-    }).catch((error: unknown) => {
+    sendBody(body, sent, onDone).catch((error: unknown) => {
       // Abort the request, so that Glance cannot mistake a truncated body for a complete one.
       if (!answered) end(error);
       else sent.destroy();

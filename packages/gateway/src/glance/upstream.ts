@@ -48,7 +48,7 @@ export interface Upstream {
   close(): void;
 }
 
-export interface UpstreamOptions extends Partial<Pick<GatewayTuning, 'stallMs' | 'acceptMs' | 'responseMs'>> {
+export interface UpstreamOptions extends Partial<Pick<GatewayTuning, 'stallMs' | 'responseMs'>> {
   /** Base URL of the upstream Glance server, optionally with a path prefix. */
   readonly url: string;
   /** PEM file with the CA certificates for Glance. Defaults to the host's trust store. */

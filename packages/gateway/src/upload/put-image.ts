@@ -101,8 +101,7 @@ function notAccepted(): GatewayError {
  * headers, the source is not read until Glance sends `100 Continue` or `continueMs` elapses. If Glance responds before
  * the upload is complete, the source is stopped, unless the attempt can be repeated. `source` is undefined if the request has no body.
  * @throws GatewayError the errors of `Upstream.request` and `readResponse`; GATEWAY_BAD_RESPONSE if Glance reports
- *   success before it has received all data; GATEWAY_STALLED if it does not respond within `uploadResponseMs`; any
- *   error from the source
+ *   success before it has received all data; any error from the source
  */
 async function putImage(
   deps: GlanceDeps,
@@ -120,7 +119,6 @@ async function putImage(
   let wasRequested = false;
   let hasSent = false;
   let canRepeat = false;
-  let cancelResponseTimeout: (() => void) | undefined;
   const go = (): void => {
     wasRequested = true;
     going.resolve();
@@ -128,10 +126,6 @@ async function putImage(
   const onSent = (): void => {
     hasSent = true;
     sent.resolve();
-    cancelResponseTimeout = clock.after(tuning.uploadResponseMs, () => {
-      const message = `Glance received the entire image, but did not respond within ${tuning.uploadResponseMs / 1000} s`;
-      ending.abort(new GatewayError('GATEWAY_STALLED', message));
-    });
   };
   const bytes = async function* (from: UploadSource): AsyncGenerator<Uint8Array, void, undefined> {
     await going.promise;
@@ -186,7 +180,6 @@ async function putImage(
     exchange.signal.removeEventListener('abort', onAbort);
     cancelGrace?.();
     cancelWait();
-    cancelResponseTimeout?.();
     if (!hasSent) {
       const reason = notAccepted();
       going.reject(reason);

@@ -64,7 +64,7 @@ export function watchStoredMetadata(
       let why: string;
       // By default, allow the long timeout, because a mass shelve can overload Glance for a long time. Once Glance
       // responds normally, only database replication lag remains, so the shorter timeout applies.
-      let limitMs = tuning.uploadResponseMs;
+      let limitMs = tuning.storedMetadataMs;
       try {
         const { status, record } = await showImage(deps, ref, rawHeaders, { signal });
         if (record && !predatesUpload(record)) return record;

@@ -189,35 +189,26 @@ describe('image upload', () => {
     expect((await put(id, 4 * MIB)).status).toBe(502);
   });
 
-  test('does not apply the download stall timeout to an upload that Glance reads slowly', async () => {
+  test.for([
+    ['stops reading it', MIB],
+    ['has received all of it', undefined],
+  ] as const)('waits for days if Glance or a proxy queues an upload and %s', async ([, readBytes]) => {
     const clock = createVirtualClock();
-    const { glance, put } = await open({ clock, stallMs: 1 });
+    // The client is idle between blocks, during which this test advances the clock.
+    const { glance, put } = await open({ clock, clientIdleMs: Infinity, teeBytes: 64 * MIB });
     const { id } = glance.add();
+    let head: Buffer = Buffer.alloc(0);
     glance.puts = [
       async (scene) => {
-        await scene.read(MIB);
+        head = await scene.read(readBytes);
         // Advance the clock while the socket buffers fill up.
-        for (let turn = 0; turn < 200; turn += 1) await clock.advance(1);
+        for (let turn = 0; turn < 200; turn += 1) await clock.advance(3_600_000);
         await scene.take();
       },
     ];
     expect((await put(id, 32 * MIB)).status).toBe(204);
-  });
-
-  test('returns 504 when Glance stops reading an upload', async () => {
-    const { glance, images, put } = await open({ acceptMs: 200 });
-    const { id } = glance.add();
-    glance.puts = [async (scene) => void (await scene.read(MIB))];
-    expect((await put(id, 32 * MIB)).status).toBe(504);
-    expect(images.published.size).toBe(0);
-  });
-
-  test('returns 504 when Glance receives an entire upload but never responds', async () => {
-    const { glance, uploaded, put } = await open({ uploadResponseMs: 100 });
-    const { id } = glance.add();
-    glance.puts = [async (scene) => void (await scene.read())];
-    expect((await put(id, MIB)).status).toBe(504);
-    expect(await uploaded()).toMatchObject({ reason: 'GATEWAY_STALLED' });
+    const received = Buffer.concat([head, glance.data.get(id) ?? Buffer.alloc(0)]);
+    expect(received.equals(Buffer.concat([...blocks(32 * MIB)]))).toBe(true);
   });
 
   test('returns 502 when Glance reports success before it has received the entire upload', async () => {
