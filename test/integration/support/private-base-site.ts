@@ -146,7 +146,7 @@ export async function startPrivateBaseSite(lifecycle: Lifecycle) {
     const shelved = { instance: instance.id, snapshot: id, base: instance.baseImageRef, diskBytes };
     const disk = await novaOn(host).unshelveDisk(shelved);
     await runToEnd(['qemu-img', 'compare', '-f', 'qcow2', '-F', 'qcow2', disk.path, instance.disk.path]);
-    await rm(join(host.instances, instance.id), { recursive: true });
+    await rm(join(host.instances, instance.id), { recursive: true, maxRetries: 3 });
     await rm(basePathOf(host.instances, id));
   };
 
@@ -194,7 +194,7 @@ export async function startPrivateBaseSite(lifecycle: Lifecycle) {
     async boot(host: NovaHost, { id }: Golden): Promise<void> {
       const instance = randomUUID();
       await novaOn(host).spawnDisk({ instance, image: id });
-      await rm(join(host.instances, instance), { recursive: true });
+      await rm(join(host.instances, instance), { recursive: true, maxRetries: 3 });
     },
     /** Takes a regular snapshot of a running instance, for use as a golden image. */
     async takeSnapshot(host: ReplicaHost, instance: Instance): Promise<Golden> {

@@ -105,7 +105,7 @@ export async function startReplicaSite() {
       const disk = await novaOn(host).unshelveDisk({ instance, snapshot: id, base, diskBytes: 4 * BASE_BYTES });
       await runToEnd(['qemu-img', 'compare', '-f', 'qcow2', '-F', 'raw', disk.path, path]);
       expect(await countPrepared(host.node()), `${id} in ${host.instances}`).toBe(before + 1);
-      await rm(join(host.instances, instance), { recursive: true });
+      await rm(join(host.instances, instance), { recursive: true, maxRetries: 3 });
     },
     /** Returns the number of bytes of this image that Glance has sent. */
     countStoreBytes: async ({ id }: { readonly id: string }): Promise<number> =>

@@ -44,8 +44,9 @@ export async function expectSameBytesEverywhere({ client }: Member): Promise<rea
   );
   expect(bytesByVia(measured), 'metrics').toEqual(bytesByVia(explained));
 
-  const listed = await client.call(query<readonly DownloadSummary[]>(summaryPaths.clusterFetches));
-  expect(bytesByVia(listed), "the console's download list").toEqual(bytesByVia(explained));
+  const listed = async () =>
+    bytesByVia(await client.call(query<readonly DownloadSummary[]>(summaryPaths.clusterFetches)));
+  await expect.poll(listed, { ...LONG_POLL, message: "the console's download list" }).toEqual(bytesByVia(explained));
   const overview = () => client.call(query<Overview>(summaryPaths.overview));
   await expect.poll(async () => (await overview()).saved?.today.bytesBySource, LONG_POLL).toEqual(delivered);
   return explained;
