@@ -9,7 +9,10 @@ export interface UnshelveResult {
   readonly isOfLastNight: boolean;
   readonly isRight: boolean;
   readonly isPrepared: boolean;
-  /** Whether Nova must create the disk, because the snapshot does not borrow from its withdrawn golden image. */
+  /**
+   * Whether Nova must create the disk, because its base image was retired before Quarry's installation, or is a withdrawn
+   * golden image that the snapshot does not borrow from.
+   */
   readonly isLeftToNova: boolean;
   /** If the snapshot borrows packs from a golden image, the state of that image during the unshelve. */
   readonly borrowedFrom: 'available' | 'deleted' | 'unshared' | undefined;

@@ -59,8 +59,10 @@ export interface MonthPlan extends MonthOptions {
   readonly seederCacheBytes: number;
 }
 
-/** The public base images that predate Quarry's installation. The first one is deleted before the installation. */
-export const FIRST_BASES: readonly number[] = [0, 1, 2];
+/** A public base image that is deleted before Quarry's installation. */
+export const RETIRED_BASE = 0;
+/** The public base images that predate Quarry's installation. */
+export const FIRST_BASES: readonly number[] = [RETIRED_BASE, 1, 2];
 const SEEDERS = 2;
 const PROJECTS = 3;
 const SHELVES_PER_HOST = 11 / 6;
@@ -94,7 +96,7 @@ export function planMonth(options: MonthOptions): MonthPlan {
   const outcomes: { readonly instance: Instance; readonly day: number; readonly isDeleted: boolean }[] = [];
 
   const createOld = (index: number): Placement => {
-    if (index % 10 === 0) return create(0);
+    if (index % 10 === 0) return create(RETIRED_BASE);
     return index % 10 === 1 ? createFromGolden(OLD_GOLDEN) : create(1 + rng.below(2));
   };
   const runningAtStart = [0, 1, 2].map(createOld);

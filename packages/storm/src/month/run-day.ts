@@ -7,7 +7,7 @@ import { FIRST_GOLDEN } from './guest-disks.ts';
 import type { MonthCloud, Traffic } from './month-cloud.ts';
 import type { Machine, MonthCluster } from './month-cluster.ts';
 import { sumOf, type DayResult, type GoldenShelve, type UnshelveResult } from './month-result.ts';
-import type { MachineFault, Placement, PlannedDay } from './plan-month.ts';
+import { RETIRED_BASE, type MachineFault, type Placement, type PlannedDay } from './plan-month.ts';
 
 export interface MonthContext extends Abortable {
   readonly calendar: Calendar;
@@ -118,6 +118,7 @@ async function runUnshelves(context: MonthContext, planned: PlannedDay, evening:
     const forecast = forecasts.find(({ image }) => image === snapshot.id);
     const baseBytes = morning.storeBytes.get(cloud.baseOf(instance).id) ?? 0;
     const { withdrawn } = cloud.baseOf(instance);
+    const isWithdrawnGolden = instance.base >= FIRST_GOLDEN && withdrawn !== undefined;
     const baseUsers = done.filter((each) => each.instance.base === instance.base).length;
     unshelves.push({
       instance: instance.number,
@@ -126,7 +127,7 @@ async function runUnshelves(context: MonthContext, planned: PlannedDay, evening:
       isOfLastNight: planned.shelves.some((each) => each.instance === instance),
       isRight: await cloud.isDiskCorrect(instance),
       isPrepared,
-      isLeftToNova: instance.base >= FIRST_GOLDEN && withdrawn !== undefined && !borrowers.has(snapshot.id),
+      isLeftToNova: instance.base === RETIRED_BASE || (isWithdrawnGolden && !borrowers.has(snapshot.id)),
       borrowedFrom: borrowers.has(snapshot.id) ? (withdrawn ?? 'available') : undefined,
       imageBytes: snapshot.sizeBytes,
       foretoldBytes: forecast?.storeBytes,

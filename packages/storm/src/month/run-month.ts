@@ -13,7 +13,7 @@ import { OLD_GOLDEN } from './golden-images.ts';
 import { MonthCloud } from './month-cloud.ts';
 import { createMonthCluster } from './month-cluster.ts';
 import type { DayResult, MonthResult } from './month-result.ts';
-import { FIRST_BASES, type MonthPlan } from './plan-month.ts';
+import { FIRST_BASES, RETIRED_BASE, type MonthPlan } from './plan-month.ts';
 import { passHalfNight, runDay, type MonthContext } from './run-day.ts';
 
 interface RunOptions extends Abortable {
@@ -78,7 +78,7 @@ async function createHistory({ cloud, cluster }: MonthContext, { past, runningAt
   };
   await Promise.all(cluster.hosts.map(populateHost));
   await Promise.all(runningAtStart.map((placement) => cloud.boot(placement)));
-  await cloud.retire(0);
+  await cloud.retire(RETIRED_BASE);
   cloud.takeTraffic();
 }
 
