@@ -55,9 +55,10 @@ export interface WatchTable {
    */
   show(image: ListedImage, facts: { readonly wallMs: number; readonly isRequested: boolean }): void;
   /**
-   * Reports that a host is waiting for a queued image or has sent a new offer for it. This cancels any delay caused by
-   * a failure or by deferring to another seeder. Waiting also prioritizes the image's queued base image, and repeated
-   * waits have no further effect. Returns whether the queue may have changed.
+   * Reports that a host is waiting for an image, or that there is a new offer or manifest for it. This requeues an image
+   * that was postponed as unneeded, and cancels any delay caused by a failure or by deferring to another seeder. Waiting
+   * also prioritizes the image's queued base image, and repeated waits have no further effect. Returns whether the queue
+   * may have changed.
    */
   request(ref: ImageRef, demand: 'await' | 'offer'): boolean;
   /** Requeues a postponed image because a host has capacity for a replica. */
@@ -245,7 +246,7 @@ function request(index: ImageIndex, ref: ImageRef, demand: 'await' | 'offer'): b
   const known = index.all.get(ref);
   const isWait = demand === 'await';
   const wasUnneeded = known !== undefined && isPostponed(known) && known.problem === undefined;
-  if (!known || (known.stage !== 'queued' && !(isWait && wasUnneeded))) return false;
+  if (!known || (known.stage !== 'queued' && !wasUnneeded)) return false;
   const base = known.baseImage && index.queued.get(known.baseImage);
   const isNewForBase = isWait && followsBase(known, base) && !base.isAwaited;
   // Do not mark the base image as requested, because another seeder may be responsible for signing it.

@@ -135,6 +135,17 @@ test('a direct download keeps the other seeders from reading the image in the ba
   await expect.poll(() => requests).toMatchObject([{ kind: 'adopt', key }]);
 });
 
+test('a seeder looks for a manifest to adopt on every request, without reading the store', async () => {
+  const { glance, watcher, add, ask } = await start();
+  const key = add({ image_type: 'snapshot' });
+  // The other seeder sends one request when a host streams the image, and another when it has signed it.
+  for (let requests = 0; requests < 2; requests += 1) {
+    expect(await ask({ kind: 'adopt', key })).toMatchObject({ state: 'working' });
+    await expect.poll(() => watcher.table.find(key.ref)?.stage).toBe('skipped');
+  }
+  expect(glance.use.opened).toEqual([]);
+});
+
 describe('unshelves', () => {
   test('that follow each other all wait for their prepared disks', async () => {
     const { add, download } = await start();
