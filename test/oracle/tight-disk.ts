@@ -28,7 +28,7 @@ export interface TightDisk {
 export async function mountTightDisk({ root, keyFile }: Cluster, prefix: readonly string[]): Promise<TightDisk> {
   const directory = await mkdtemp(join(root, 'tight-'));
   await runToEnd(['mke2fs', '-q', '-t', 'ext4', '-m', '0', `${directory}.img`, '1G']);
-  // Without `sync`, Nova writes at the speed of the loop file's page cache, and can outrun eviction on a fast machine.
+  // The reserve of this disk is only 100 MiB. Without `sync`, Nova can fill it in 50 ms, before an eviction completes.
   await runToEnd(['mount', '-o', 'loop,sync', `${directory}.img`, directory]);
   const { stdout: device } = await runToEnd(['findmnt', '-no', 'SOURCE', directory]);
   await runToEnd([...prefix, 'mount', device.trim(), directory]);
