@@ -3,7 +3,7 @@ import { imageRef } from '@quarry/content';
 import type { FoundManifest } from '@quarry/download';
 import { expect, test } from 'vitest';
 import { nameOfPin } from '../src/pin.ts';
-import { borrowing, createWorld, imageOf, rawImageOf, wanted } from './pin-world.ts';
+import { borrowing, createWorld, imageOf, PACK_CHUNKS, rawImageOf, wanted } from './pin-world.ts';
 
 const golden = await imageOf('golden', [4, 5]);
 const goldenRawImage = await rawImageOf(golden, [4, 5]);
@@ -22,6 +22,8 @@ async function start(...snapshots: FoundManifest[]) {
   return {
     seeder,
     host,
+    clock,
+    pinOf,
     packs: () => Object.keys(host.content()).map(Number),
     remove: async (...removed: FoundManifest[]): Promise<void> => {
       await seeder.request(host, { remove: removed.map((snapshot) => nameOfPin(pinOf(snapshot))) });
@@ -45,6 +47,19 @@ test('deletes a private base image when all of its replicas are removed at once'
   const { packs, remove } = await start(web, mail);
   await remove(web, mail);
   expect(packs()).toEqual([]);
+});
+
+test.for([
+  ['borrows from it', mail, [4, 5, 7]],
+  ['merely lists it', await imageOf('other', [8]), [8]],
+] as const)('replaces the last replica of a private base image with one that %s', async ([, added, retained]) => {
+  const { seeder, host, clock, pinOf, packs } = await start(web);
+  const { findManifest } = host.deps.swarm;
+  host.deps.swarm.findManifest = (...args) => clock.sleep(100).then(() => findManifest(...args));
+  host.state.cachedChunks = 0;
+  await seeder.request(host, { remove: [nameOfPin(pinOf(web))], add: [pinOf(added)] });
+  await clock.advance(60_000);
+  expect([packs(), host.state.cachedChunks]).toEqual([retained, PACK_CHUNKS]);
 });
 
 test.for([

@@ -223,7 +223,12 @@ export class PinService {
     try {
       const bases = await findPrivateBases(catalog, image);
       await this.#deleteUnlessPinned(image);
-      for (const base of bases) if (!(await isBorrowedFrom(catalog, base))) await this.#deleteUnlessPinned(base);
+      for (const base of bases) {
+        // A new replica can borrow from the base image, but the catalog shows that only once it has the manifest.
+        await Promise.all(this.#live().flatMap(({ pin, settled }) => (pin.baseImage === base ? settled : [])));
+        if (this.#closing.signal.aborted) return;
+        if (!(await isBorrowedFrom(catalog, base))) await this.#deleteUnlessPinned(base);
+      }
     } catch (error) {
       logger.error('cannot delete an unpinned snapshot', { image, error });
     }
