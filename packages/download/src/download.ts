@@ -208,14 +208,17 @@ export async function findPrivateBase(
 }
 
 /**
- * Whether a private image borrows packs, or undefined if no host provides the manifest of its file. The raw image cannot
- * answer this, because it does not use borrowed packs that contain only qcow2 tables.
+ * Whether a private image borrows packs, or undefined if no host provides the manifest of its file. `base` is the result
+ * of `findPrivateBase`. Both manifests count, because the raw image omits borrowed qcow2 tables, and continues to borrow
+ * after the file has been signed again from the Glance store.
  */
 export async function borrowsPacks(
   deps: ManifestDeps,
   key: PrivateBaseKey,
+  base: FoundManifest,
   { signal }: AbortOptions,
 ): Promise<boolean | undefined> {
+  if (base.manifest.privateBase) return true;
   const file = await findManifest(deps, key, { searchMs: 0, secret: key.secret, isScopeRequired: true, signal });
   return file && file.manifest.privateBase !== undefined;
 }

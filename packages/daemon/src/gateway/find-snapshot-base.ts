@@ -106,7 +106,7 @@ async function lookUp(
   const secret = found?.record.secret;
   if (!found || !secret) return await requestSignature(deps, { ref, imageBytes, hash });
   const key = { ref, imageBytes, hash, dedupScope, secret };
-  const borrows = await borrowsPacks(deps, key, options);
+  const borrows = await borrowsPacks(deps, key, found, options);
   if (borrows) return { reason: `image ${ref} itself borrows chunks from another image` };
   await using file = openImageFile(deps, found);
   const descriptorOf = await file.describe(undefined, options);

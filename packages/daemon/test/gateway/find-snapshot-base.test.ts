@@ -114,6 +114,14 @@ test.for([false, true])('refuses a base image whose file borrows (unrelated raw 
   expect(await find()).toEqual({ reason: `image ${OTHER} itself borrows chunks from another image` });
 });
 
+test('refuses a base image whose raw image borrows, even if its file has been signed again', async () => {
+  const { seeder, golden, find } = await start();
+  const base = await ingestPrivate(seeder, 'ancestor', diskImage(2, 4), { scope: GOLDEN_SCOPE });
+  const source = { ref: rawImageRef(GOLDEN), dedupScope: GOLDEN_SCOPE, rawImageOf: golden.key };
+  await ingestImage(seeder, { ...source, bytes: streamOf(new Uint8Array(diskImage(2, 4))) }, { base });
+  expect(await find()).toEqual({ reason: `image ${GOLDEN} itself borrows chunks from another image` });
+});
+
 test('borrows, and asks a seeder to sign the base image, if only its raw image can be found', async () => {
   const { seeder, golden, addRawImage, reportUnsignedBase, find } = await start();
   const { manifest } = await addRawImage(golden.key);

@@ -112,7 +112,7 @@ async function ownsBorrowedPacks(deps: CheckDeps, { key, packs }: PrivateBase, o
   const { secret, ...image } = key;
   const base = await findPrivateBase(deps, image, options);
   if (!base?.record.secret || !digestEquals(base.record.secret, secret)) return false;
-  if ((await borrowsPacks(deps, key, options)) !== false) return false;
+  if ((await borrowsPacks(deps, key, base, options)) !== false) return false;
   return packs.isSubsetOf(new Set(ownPacksOf(base.manifest)));
 }
 

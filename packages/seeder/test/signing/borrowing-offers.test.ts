@@ -87,6 +87,16 @@ const unusableBases: Record<string, (site: Site) => Promise<IngestBase>> = {
     return { key: parent.key, manifest: base.manifest };
   },
   'borrows in its file, but not in its raw image': signWithUnrelatedRawImage,
+  async 'borrows in its raw image, but not in its file'({ seeder, host, upload, base }) {
+    // A seeder that signs a snapshot again from the Glance store adopts the earlier raw image.
+    const { key, sign } = await upload('parent', noise(CHUNK_BYTES, 3), { scope: BLUE });
+    await sign();
+    const source = { ref: rawImageRef(key.ref), dedupScope: BLUE, rawImageOf: key };
+    const { manifest } = await ingestImage(seeder, { ...source, bytes: streamOf(new Uint8Array(snapshot)) }, { base });
+    expect(manifest.privateBase).toBeDefined();
+    for (const pack of manifest.packs) await host.cache.addPack((await seeder.cache.findPack(pack)) as PackDescriptor);
+    return { key, manifest };
+  },
   async 'might borrow, because only its raw image can be found'(site) {
     const parent = await signWithUnrelatedRawImage(site);
     for (const { catalog } of [site.seeder, site.host]) await catalog.removeRecords(parent.key.ref);
@@ -100,7 +110,7 @@ test.for(Object.entries(unusableBases))(
     const site = await start();
     const base = await prepare(site);
     const offered = await site.upload('snapshot', snapshot, { base });
-    expect(offered.manifest.privateBase?.packs).toEqual(new Set(base.manifest.packs));
+    expect(offered.manifest.privateBase?.packs).toEqual(new Set(ownPacksOf(base.manifest)));
 
     const { manifest, originBytes } = await offered.sign();
 
