@@ -15,6 +15,7 @@ import { checkBaseFiles } from '../src/doctor/check-base-files.ts';
 import { findLazyInstances, removeOwnFiles } from '../src/lazy-instances.ts';
 import { openDiskWriter } from '../src/writer/open-disk-writer.ts';
 import type { WriterProcess } from '../src/writer/open-disk-writer.ts';
+import { takeFile } from '../src/writer/take-file.ts';
 import { createWriterClient } from '../src/writer/writer-client.ts';
 import { createWriterServer } from '../src/writer/writer-server.ts';
 import type { Placement, DiskWriter } from '../src/writer/disk-writer.ts';
@@ -221,6 +222,33 @@ describeWith(['qemu-utils', 'python3'], 'base file placement', () => {
       await expect(place({ name, isLazy: true }), name).rejects.toThrow();
     expect(await namesInBase()).toEqual([]);
     expect((await fs.lstat(join(own, 'tree'))).isDirectory()).toBe(true);
+  });
+
+  test('rejects a lazy file if the daemon has replaced the FUSE mount point with a symlink', async () => {
+    const elsewhere = join(host.nova.instancesPath, 'elsewhere');
+    await Promise.all([lock(), fs.rename(join(own, 'lazy'), elsewhere)]);
+    await fs.symlink(elsewhere, join(own, 'lazy'));
+    await expect(place({ name: lazyName, isLazy: true })).rejects.toThrow('resolves to a different file');
+    expect(await namesInBase()).toEqual([]);
+  });
+
+  test.for([
+    ['size', 'is not a regular file', (kept: fs.FileHandle) => kept.truncate(512)],
+    ['mode', 'has the wrong mode', (kept: fs.FileHandle) => kept.chmod(0o666)],
+  ] as const)('rejects a base file if the daemon changes its %s just before closing it', async ([, reason, change]) => {
+    await using kept = await fs.open(join(own, file.name), 'r+');
+    // The disk writer sleeps only after its first checks, while it waits for the file to be closed.
+    const sleep = (): Promise<void> => change(kept).then(() => kept.close());
+    const taking = takeFile(host.nova, { ...writerDeps.clock, sleep }, { image, ...file, isLazy: false }, options);
+    await expect(taking).rejects.toThrow(reason);
+  });
+
+  describeIf(process.getuid?.() === 0 ? [] : ['root'], 'a file that belongs to the daemon', () => {
+    test('is rejected as a base file, because its owner could make it writable again', async () => {
+      await Promise.all([lock(), fs.chown(join(own, file.name), 65_534, 65_534)]);
+      await expect(place()).rejects.toThrow('belongs to another user');
+      expect(await namesInBase()).toEqual([]);
+    });
   });
 
   test('keeps a base file read-only until Nova renames it from .part, so that Nova cannot truncate it', async () => {

@@ -401,6 +401,22 @@ describeWith(['qemu-utils', 'python3'], 'disk preparation', () => {
     await expect(prepare(noise(MIB, 13))).rejects.toThrow('smaller than its base image');
   });
 
+  test('refuses to prepare a disk if the base file has grown since its size was checked', async () => {
+    writeFileSync(host.base(baseImageId), noise(MIB, 28));
+    const beforeScan = async (): Promise<void> => writeFileSync(host.base(baseImageId), noise(3 * MIB, 28));
+    await expect(prepare(noise(2 * MIB, 28), { beforeScan })).rejects.toThrow('the size of its base file');
+    expect(existsSync(host.disk)).toBe(false);
+  });
+
+  test("refuses to prepare a disk on a lazy file whose manifest is not the base image's", async () => {
+    const [baseImage, other] = [noise(MIB, 29), noise(MIB, 30)];
+    const { id } = (await publish(instance, other)).manifest;
+    writeFileSync(join(lazyMountPath(join(host.nova.baseDirectory, 'quarry')), id), other);
+    symlinkSync(`quarry/lazy/${id}`, host.base(baseImageId));
+    await expect(prepare(baseImage, { baseImage })).rejects.toThrow('has a different manifest');
+    expect(existsSync(host.disk)).toBe(false);
+  });
+
   describe.for([false, true])('a base image with a nonstandard partition table (lazy: %s)', (isLazy) => {
     const baseImage = diskWithGpt('parted');
 
