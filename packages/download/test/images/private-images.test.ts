@@ -1,8 +1,9 @@
 import { imageLocator, makeImageProof, makePackProof, publicScope } from '@quarry/content';
 import { decodeManifest, deriveImageSecret, signImageRecord } from '@quarry/content';
-import type { PackDescriptor } from '@quarry/content';
+import type { PackDescriptor, PeerId } from '@quarry/content';
 import { within } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
+import type { Member } from '@quarry/tracker';
 import { describe, expect, test } from 'vitest';
 import { manifestName, topicOfRef } from '../../src/images/records.ts';
 import { seederRequest } from '../../src/images/sign-messages.ts';
@@ -52,7 +53,7 @@ describe('private image lookup', () => {
     const mayDownload = async ({ tokens }: SecretRequest) => tokens.authToken === 'right-token';
     const seeder = await world.add('seeder', { mayDownload });
     const [holder, requester] = [await world.add('has'), await world.add('asks', noAccount)];
-    world.addHostile('bad', { claimedRole: 'seeder' });
+    world.addHostile('bad', { claimedRole: 'seeder' }).answer('seeder', () => NOTHING);
     await give(holder, image);
     await world.settle();
     const receivers = new Set<string>();
@@ -62,6 +63,24 @@ describe('private image lookup', () => {
     expect((await world.run(resolve(requester, image))).manifest).toBeUndefined();
     requester.images.noteCaller(key.ref, { authToken: 'right-token' });
     expect(await world.run(resolve(requester, image))).toEqual(partsOf(image));
+    expect([...receivers]).toEqual([seeder.peer]);
+  });
+
+  test('sends no token to a node that a malicious tracker lists as a seeder', async () => {
+    const world = createImageWorld();
+    const seeder = await world.add('seeder', { mayDownload: async () => false });
+    const requester = await world.add('asks', noAccount);
+    const impostor = world.addHostile('bad');
+    impostor.answer('seeder', () => NOTHING);
+    await world.settle();
+    const members = requester.client.members() as Map<PeerId, Member>;
+    members.set(impostor.peer, { ...(members.get(impostor.peer) as Member), role: 'seeder' });
+    expect(requester.client.isSeeder(impostor.peer), 'the certificate should not be known yet').toBe(true);
+    const receivers = new Set<string>();
+    world.networks.onSend = (_, to, bytes) => void (Buffer.from(bytes).includes('-token') && receivers.add(to));
+    requester.images.noteCaller(key.ref, { authToken: 'user-token' });
+    await world.run(resolve(requester, image));
+    expect(requester.network.peers()).toContain(impostor.peer);
     expect([...receivers]).toEqual([seeder.peer]);
   });
 
