@@ -59,7 +59,11 @@ interface Range {
 /** In Node.js, `Level` is ClassicLevel, which has a `repair` function that the type declarations omit. */
 const { repair } = Level as unknown as { readonly repair: (location: string) => Promise<void> };
 
-const SCAN_ENTRIES = 512;
+/**
+ * The batch sizes of a scan. An iterator reserves 64 bytes of native memory for each requested entry, which V8 does not
+ * count and which is freed only by a full garbage collection. Most scans find one or two entries, so they start small.
+ */
+const SCAN_ENTRIES = { first: 8, later: 512 } as const;
 /** Allows one repair of the index, followed by one replacement. */
 const MAX_RECOVERY_ATTEMPTS = 2;
 
@@ -165,11 +169,11 @@ export async function openDatabase(
       const end = afterPrefix(prefix);
       let from: Omit<Range, 'lt'> = { gte: prefix };
       // Read in batches so that a slow consumer does not hold an iterator open.
-      for (;;) {
-        const entries = await use('reading', () => level.iterator({ ...from, lt: end, limit: SCAN_ENTRIES }).all());
+      for (let limit: number = SCAN_ENTRIES.first; ; limit = SCAN_ENTRIES.later) {
+        const entries = await use('reading', () => level.iterator({ ...from, lt: end, limit }).all());
         for (const [key, value] of entries) yield { key, value };
         const last = entries.at(-1);
-        if (!last || entries.length < SCAN_ENTRIES) return;
+        if (!last || entries.length < limit) return;
         from = { gt: last[0] };
       }
     },

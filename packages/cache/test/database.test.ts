@@ -1,3 +1,4 @@
+import { execFileSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
@@ -44,6 +45,13 @@ test.runIf(process.platform === 'linux')('reopening the database unmaps the file
   expect(mapped()).toBe(true);
   await database.reopen();
   expect(mapped()).toBe(false);
+});
+
+test('a short scan leaves little native memory for the garbage collector to free', () => {
+  const scanner = join(import.meta.dirname, 'processes/scanner.ts');
+  const args = ['--conditions=source', scanner, join(directory, 'scanned')];
+  const bytesPerScan = Number.parseFloat(execFileSync(process.execPath, args, { encoding: 'utf8' }));
+  expect(bytesPerScan).toBeLessThan(8192);
 });
 
 test('rejects a reopen after the database has been closed', async () => {
