@@ -17,6 +17,7 @@ import { createKnownHosts } from './known-hosts.ts';
 import type { Base } from './base.ts';
 import type { Disk } from './open-disk.ts';
 import { openDownloads } from './open-downloads.ts';
+import { trimMemoryPeriodically } from './trim-memory.ts';
 
 interface ClusterParts {
   readonly base: Base;
@@ -62,6 +63,7 @@ export async function openCluster({ base, disk, operator, metricSpecs }: Cluster
   );
   const { uploadBytesPerSecond, downloadBytesPerSecond, originBytesPerSecond, originReads } = operator.limits;
   const growHeap = createHeapGrowth({ clock }, process);
+  lifecycle.onClose('memory trimming', trimMemoryPeriodically({ clock, logger }));
   const swarm: QuarrySwarm = await openSwarm(
     {
       ...base,
