@@ -1,7 +1,7 @@
 import { imageKeyOf, imageLocator, openTombstone, TOMBSTONE_MS } from '@quarry/content';
 import type { ImageKey, ImageLocator, ImageRecord, Tombstone } from '@quarry/content';
 import type { RelayedTombstone } from '@quarry/tracker';
-import { setRecent } from '@quarry/runtime';
+import { setRecent, type Clock } from '@quarry/runtime';
 import { isTrusted } from '../resolving/usable-records.ts';
 import type { ClusterImagesDeps, ImageHandlers } from './images-port.ts';
 import { isPublic, topicsOf } from './records.ts';
@@ -19,7 +19,7 @@ export interface Tombstones {
 }
 
 export function createTombstones(
-  { clock, logger, trust }: ClusterImagesDeps,
+  { clock, logger, trust }: Pick<ClusterImagesDeps, 'logger' | 'trust'> & { readonly clock: Pick<Clock, 'wallMs'> },
   local: Pick<ImageHandlers, 'onTombstoned'> & { recordsOf(locator: string): readonly ImageRecord[] },
 ): Tombstones {
   const table = new Map<string, Tombstone & { readonly locator: ImageLocator }>();
@@ -32,6 +32,14 @@ export function createTombstones(
     const isSigned = 'publisher' in image && (isPublic(image) || isTrusted(trust, image));
     const sinceMs = isSigned ? image.publishedAtMs : 0;
     return tombstone !== undefined && isValid(tombstone) && tombstone.deletedAtMs >= sinceMs;
+  };
+
+  /** The table is in order of arrival, which is nearly the order of expiry. */
+  const dropExpired = (): void => {
+    for (const [locator, tombstone] of table) {
+      if (isValid(tombstone)) return;
+      table.delete(locator);
+    }
   };
 
   const apply = (records: readonly ImageRecord[]): void => {
@@ -51,6 +59,7 @@ export function createTombstones(
       const locator = imageLocator(key);
       if ((table.get(locator)?.deletedAtMs ?? -1) >= tombstone.deletedAtMs) return;
       const live = local.recordsOf(locator).filter((record) => !covers(record));
+      dropExpired();
       setRecent(table, locator, { ...tombstone, locator }, MAX_TOMBSTONES);
       if (live.some(covers)) logger.info('image was withdrawn from the cluster', { image: key.ref });
       apply(local.recordsOf(locator)); // also retries records that an earlier tombstone failed to delete

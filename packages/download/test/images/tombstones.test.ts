@@ -1,10 +1,12 @@
 import { imageLocator, signTombstone, TOMBSTONE_MS } from '@quarry/content';
 import type { Signer } from '@quarry/content';
+import { silentLogger } from '@quarry/runtime';
 import { imageChannel } from '@quarry/tracker';
 import { describe, expect, test } from 'vitest';
 import { recordsAnswer } from '../../src/images/blob-messages.ts';
 import { topicOfRef } from '../../src/images/records.ts';
-import { createImageWorld, give, imageOf, partsOf, recordOf, resolve } from './image-world.ts';
+import { createTombstones } from '../../src/images/tombstones.ts';
+import { createImageWorld, give, imageOf, partsOf, recordOf, resolve, trust } from './image-world.ts';
 import type { TestImage } from './image-world.ts';
 
 const NOT_FOUND = { manifest: undefined, packs: [] };
@@ -198,4 +200,20 @@ describe('tombstone', () => {
     expect(requester.tombstoned).toEqual([report]);
     expect(hostile.notices.map(({ answer }) => answer?.tombstones.length)).toEqual([0, 1, 5]);
   });
+});
+
+test('a host stores only the tombstones of the last day, however long it runs', async () => {
+  const world = createImageWorld();
+  const { signer } = await world.add('seeder');
+  const hourMs = 3_600_000;
+  let wallMs = 0;
+  const deps = { clock: { wallMs: () => wallMs }, logger: silentLogger, trust };
+  const tombstones = createTombstones(deps, { recordsOf: () => [], onTombstoned() {} });
+  for (let hour = 0; hour < 72; hour += 1) {
+    wallMs = hour * hourMs;
+    const { key } = imageOf(`image-${hour}`);
+    tombstones.receive(key, (await signTombstone(key, wallMs, signer)).signed);
+  }
+  wallMs = 0; // reveals any expired tombstones that are still stored
+  expect(tombstones.all()).toHaveLength(TOMBSTONE_MS / hourMs);
 });
