@@ -5,8 +5,8 @@ import { join } from 'node:path';
 import { InstallError } from './install.mjs';
 
 /**
- * The oldest release on which the tests pass. On 24.16, uploads over TLS can hang, and zstd accepts truncated frames.
- * Later major versions are untested.
+ * The oldest release on which the tests pass. Node 24.16 to 24.20 can lose a `drain` event, which makes uploads over TLS
+ * hang (Node's pull requests 62936 and 64991). Later major versions are untested.
  */
 const OLDEST = { major: 24, minor: 21 };
 
