@@ -10,6 +10,9 @@ type Level = Config['log']['level'];
 
 const LEVELS: readonly Level[] = ['debug', 'info', 'warn', 'error'];
 
+/** The most recently created log, which reports uncaught exceptions. */
+let processLog: PinoLogger | undefined;
+
 /** A logger whose level can be changed at run time. The change also applies to its child loggers. */
 export interface DaemonLog extends Logger {
   setLevel(level: Level): void;
@@ -43,13 +46,16 @@ export function createLog(options: Config['log']): DaemonLog {
     stream,
   );
   unblockOutput((lines) => log.warn({ lines }, 'dropped log lines because the log reader was too slow'));
-  process.on('uncaughtExceptionMonitor', (error) => {
-    if (process.listenerCount('uncaughtException') > 0) return;
-    // Log and exit here, because Node.js would otherwise print the error itself and block on a slow reader.
-    log.error(fieldsOf({ error }), 'exiting because of an unexpected error');
-    process.exit(1);
-  });
+  if (!processLog) process.on('uncaughtExceptionMonitor', logAndExit);
+  processLog = log;
   return { ...wrap(log, isOn), setLevel: (level) => void (least = LEVELS.indexOf(level)) };
+}
+
+/** Node.js would otherwise print the error itself, and block on a slow reader. */
+function logAndExit(error: Error): void {
+  if (process.listenerCount('uncaughtException') > 0) return;
+  processLog?.error(fieldsOf({ error }), 'exiting because of an unexpected error');
+  process.exit(1);
 }
 
 function wrap(log: PinoLogger, isOn: (level: Level) => boolean): Logger {
