@@ -44,7 +44,7 @@ const slow = [
   'packages/tracker/test/{priorities/urgent-reads,scheduler/storms,settings/settings}.test.ts',
   'packages/cache/test/{agreement,crash,damage,disk-full,optional-pack-cache,cache-directory}.test.ts',
   'packages/network/test/{buffer-limits,join-exchange,stop-node,streams}.test.ts',
-  'packages/nova/test/{base-writer,killed-writer,place-disk,writer}.test.ts',
+  'packages/nova/test/killed-writer.test.ts',
   'packages/gateway/test/{framing,upload/upload-permits}.test.ts',
   'packages/origin/test/{glance-list,origin-conformance}.test.ts',
   'packages/image/test/{image-hasher,sparse-source}.test.ts',
@@ -54,7 +54,7 @@ const slow = [
   'packages/pins/test/shelved.test.ts',
   'test/{changing-cloud,dedup/*,threaded-ingest,transfer-threads}.test.ts',
   'packages/daemon/test/{cli/log,program/read-only,damaged-state,newer-data}.test.ts',
-  'packages/daemon/test/{program/process-exit,features/nova/whole-base-file}.test.ts',
+  'packages/daemon/test/program/process-exit.test.ts',
   'packages/dedup/test/{compact/compact-files,scan/scan-images}.test.ts',
 ];
 
