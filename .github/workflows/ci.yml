@@ -1,3 +1,4 @@
+# This workflow has been checked with actionlint but never run, because the authors had no runner.
 name: CI
 
 on:
@@ -13,11 +14,28 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
-  ci:
+  # Gives a contributor an answer within a few minutes. The tests run without root.
+  quick:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: actions/setup-node@v4
+        with:
+          node-version-file: .node-version
+      - name: Install qemu-img for the tests of the disk writer
+        run: |
+          sudo apt-get update
+          sudo apt-get install -y --no-install-recommends qemu-utils
+      - run: npm run check
+      - run: npm test
+
+  full:
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     # The tests use Debian 12's OpenStack packages, and need root to create namespaces, loop devices and FUSE mounts.
-    # This workflow has been checked with actionlint but never run, because the authors had no runner.
     container:
       image: debian:12
       options: --privileged --init --volume /dev:/dev --volume /tmp
