@@ -52,7 +52,7 @@ const gains = tableOf(
     (value) => [...bytes('private.128.snapshotBytes', 'private.128.replicaBytes')(value), '–'],
   ],
   [
-    '**Data read from the Glance store** while 25 hosts unshelve 300 snapshots of 10 MiB each',
+    '**Traffic on the link of the Glance store** while 25 hosts unshelve 300 snapshots of 10 MiB each',
     'reference-cloud',
     (value) => [...versus('direct', 'originBytes', formatBytes)(value), '–'],
   ],
@@ -66,33 +66,23 @@ const gains = tableOf(
 const losses = tableOf(
   ['Case', 'Without Quarry', 'With Quarry'],
   [
-    'Time to shelve an instance with 2 GiB of changed blocks',
+    'Time to shelve an instance with 2 GiB of changed blocks, when Nova, Glance and Quarry share two cores',
     'unshelve',
     times('off.2048.shelve', 'prepared.2048.shelve'),
   ],
   [
-    'Time for Nova to download a 1 GiB image from a fast Glance store, if only the seeder has cached it',
-    'fast-store',
-    (value) => ['off.download', 'seeded.download'].map((key) => timeRange(value, key)),
-  ],
-  [
-    'The same download, if nothing has cached the image',
+    'Time for Nova to download an uncached 1 GiB image from a fast Glance store',
     'fast-store',
     (value) => ['off.download', 'unseeded.download'].map((key) => timeRange(value, key)),
   ],
   [
-    'Data read from the Glance store when snapshots share no data and no host has them cached',
-    'unrelated',
-    versus('direct', 'originBytes', formatBytes),
+    'Time for 8 hosts to download 24 uncached snapshots in a mass unshelve',
+    'uncached',
+    versus('direct', 'makespanSeconds', seconds),
   ],
   [
     'Time for 4 CPU-bound hosts to download a 1 GiB image, compared with BitTorrent',
     'four-hosts',
-    versus('aria2', 'makespanSeconds', seconds),
-  ],
-  [
-    'Time for 4 network-bound hosts to download a 256 MiB image, compared with BitTorrent',
-    'network-bound',
     versus('aria2', 'makespanSeconds', seconds),
   ],
 );
@@ -195,13 +185,14 @@ const storms = tableOf(
     'Load test',
     'Baseline',
     'Total time (baseline → Quarry)',
-    'Data read from the Glance store (baseline → Quarry)',
+    "Traffic on the store's link (baseline → Quarry)",
     'CPU seconds per GB (baseline → Quarry)',
     'Idle CPU with Quarry',
   ],
   stormRow('300 unshelves arriving within 4 minutes (25 hosts, 20 Mbit/s links)', 'reference-cloud', 'direct'),
-  stormRow('Uncached snapshots of one base image (4 hosts, 1 Gbit/s links)', 'distinct', 'direct'),
-  stormRow('Uncached snapshots that share no data (8 hosts, 20 Mbit/s links)', 'unrelated', 'direct'),
+  stormRow('Snapshots of one base image, cached only on the seeder (4 hosts, 1 Gbit/s links)', 'distinct', 'direct'),
+  stormRow('Unrelated snapshots, cached only on the seeder (8 hosts, 20 Mbit/s links)', 'unrelated', 'direct'),
+  stormRow('24 uncached snapshots (8 hosts, 20 Mbit/s links)', 'uncached', 'direct'),
   stormRow('Same image on all hosts, network-bound (4 hosts, 125 Mbit/s links)', 'network-bound', 'aria2'),
   stormRow('Same image on all hosts, network-bound (8 hosts, 20 Mbit/s links)', 'slow-links', 'aria2'),
   stormRow('Same image on all hosts, CPU-bound (4 hosts, 1 Gbit/s links)', 'four-hosts', 'aria2'),
@@ -224,7 +215,7 @@ const simulations = tableOf(
 );
 
 /** Compares a simulation with a load test of the same scenario. */
-function validationRow(label: string, name: 'weigher' | 'no-weigher' | 'dead-hosts' | 'no-replicas'): Row {
+function validationRow(label: string, name: 'weigher' | 'no-weigher' | 'dead-hosts' | 'no-replicas' | 'uncached'): Row {
   const signedPercent = (fraction: number, digits: number): string =>
     (100 * fraction).toLocaleString('en', { signDisplay: 'exceptZero', maximumFractionDigits: digits }) + '%';
   const cellsOf = (value: ValueOf): Cells => {
@@ -254,6 +245,7 @@ const validation = tableOf(
   validationRow('No weigher', 'no-weigher'),
   validationRow('A tenth of the hosts are dead', 'dead-hosts'),
   validationRow('Half of the snapshots have no replica', 'no-replicas'),
+  validationRow('Nothing is cached', 'uncached'),
 );
 
 const tracker = tableOf(
