@@ -3,7 +3,7 @@
 import { spawn } from 'node:child_process';
 import { randomUUID } from 'node:crypto';
 import { once } from 'node:events';
-import { mkdir, mkdtemp, readdir, rm, symlink, writeFile } from 'node:fs/promises';
+import { mkdir, mkdtemp, readdir, rm, symlink, truncate, writeFile } from 'node:fs/promises';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
@@ -89,6 +89,22 @@ describe('quarry scan', () => {
     ]);
     expect(out).not.toContain('too high');
   });
+
+  test.for([['-O'], ['-cO']] as const)(
+    'warns about a truncated base image or snapshot (qemu-img %s)',
+    async ([flag]) => {
+      await writeFile(at('text.raw'), Buffer.alloc(2 ** 22, Array.from({ length: 2000 }, () => randomUUID()).join()));
+      for (const name of ['whole', 'cut'])
+        await runToEnd(['qemu-img', 'convert', flag, 'qcow2', at('text.raw'), at(name)]);
+      await truncate(at('cut'), 2 ** 20);
+      const { out } = await runQuarry(['scan', 'whole', 'cut'], inDirectory());
+      expect(out.match(/\S+ is truncated/g)).toEqual(['cut is truncated']);
+      const { images } = JSON.parse(
+        (await runQuarry(['scan', '--json', 'cut', 'whole'], inDirectory())).out,
+      ) as ScanReport;
+      expect(images.map(({ isTruncated }) => isTruncated)).toEqual([true, false]);
+    },
+  );
 
   test('says that it read only a sample', async () => {
     const { out } = await runQuarry(['scan', BASE, ...SNAPSHOTS, '--sample', '30%'], inDirectory());

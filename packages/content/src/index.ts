@@ -48,6 +48,7 @@ export type * from './ports/transfer.ts';
 export type { AbortOptions } from '@quarry/runtime';
 export * from './raw-image.ts';
 export { findFormats, SIGNATURE_BYTES } from './disk-formats.ts';
+export { measureQcow2 } from './measure-qcow2.ts';
 export { hasNonstandardPartitionTable, hasPartitionTable } from './partition-table.ts';
 export { isOfImage, isOwnRecord } from './image-record.ts';
 export { deriveImageSecret, isImageProof, makeImageProof } from './image-secret.ts';

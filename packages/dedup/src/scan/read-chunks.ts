@@ -8,6 +8,7 @@ import type { Compute, SparseSource } from '@quarry/image';
 import { messageOf } from '@quarry/runtime';
 import type { Abortable, BufferPool, RateLimit } from '@quarry/runtime';
 import { bytesOf, keysOf, unionOf, type ChunkKeys } from './chunk-keys.ts';
+import { isTruncatedQcow2 } from './is-truncated.ts';
 import { ScanError } from './scan-error.ts';
 import type { ImageChunks } from './sharing-rules.ts';
 import { createTemporaryDirectory, type TemporaryDirectory } from './temporary-directory.ts';
@@ -54,6 +55,7 @@ interface ReadOptions extends Abortable {
 export interface ReadImage extends ImageChunks {
   /** Why the image could not be converted to raw. */
   readonly conversionProblem?: string;
+  readonly isTruncated: boolean;
 }
 
 interface Stream extends SparseSource {
@@ -82,18 +84,20 @@ export async function readChunks(deps: ReadChunksDeps, source: ScanSource, optio
   }
   const stream = { ...opened, bytes };
   await using cleanUp = new AsyncDisposableStack();
+  let isTruncated = false;
   let conversion: { readonly format: string; readonly directory: TemporaryDirectory } | undefined;
   try {
     const format = converter.inspect(head, image.format);
+    isTruncated = await isTruncatedQcow2(head, image.imageBytes, source.origin.pathOf?.(image));
     if (!reusesChunks(head, format, image.imageBytes)) {
       conversion = { format, directory: cleanUp.use(await createTemporaryDirectory(deps.temporaryRoot)) };
       await conversion.directory.reserve(image.imageBytes);
     }
   } catch (error) {
     const file = await digest(compute, stream, { signal });
-    return { file, converted: undefined, conversionProblem: messageOf(error) };
+    return { file, converted: undefined, conversionProblem: messageOf(error), isTruncated };
   }
-  if (!conversion) return { file: await digest(compute, stream, { signal }), converted: undefined };
+  if (!conversion) return { file: await digest(compute, stream, { signal }), converted: undefined, isTruncated };
 
   const { format, directory } = conversion;
   const rawPath = join(directory.path, RAW_NAME);
@@ -103,10 +107,10 @@ export async function readChunks(deps: ReadChunksDeps, source: ScanSource, optio
     options.onConvert();
     const limits = { sourceBytes: bytesOf(file), reserve: (needed: number) => directory.reserve(needed), signal };
     if (format !== 'raw') await converter.convert({ path, format }, rawPath, limits);
-    return { file, converted: await digestRawImage(deps, directory.path, { signal }) };
+    return { file, converted: await digestRawImage(deps, directory.path, { signal }), isTruncated };
   } catch (error) {
     signal.throwIfAborted();
-    return { file, converted: undefined, conversionProblem: messageOf(error) };
+    return { file, converted: undefined, conversionProblem: messageOf(error), isTruncated };
   }
 }
 

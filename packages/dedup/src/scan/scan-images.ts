@@ -84,6 +84,7 @@ function describe({ image }: ScanSource, read: ReadImage, stored: ChunkKeys): Om
     storedBytes: bytesOf(stored),
     sharedBytes: bytesOf(without(diskChunksOf(read), stored)),
     conversionProblem: read.conversionProblem ?? null,
+    isTruncated: read.isTruncated,
   };
 }
 

@@ -21,6 +21,8 @@ export interface ScannedImage {
   readonly sharedBytes: number;
   /** Why the image could not be converted to raw, or null. Its file was then compared as it is. */
   readonly conversionProblem: string | null;
+  /** Whether the image is a truncated or corrupt qcow2 file, which makes the estimate unreliable. */
+  readonly isTruncated: boolean;
 }
 
 interface ScanSummary {

@@ -4,7 +4,7 @@ import type { Stats } from 'node:fs';
 import { open, stat } from 'node:fs/promises';
 import type { FileHandle } from 'node:fs/promises';
 import { basename, join, resolve } from 'node:path';
-import { findFormats, SIGNATURE_BYTES } from '@quarry/content';
+import { findFormats, measureQcow2, SIGNATURE_BYTES } from '@quarry/content';
 import { errorCode, messageOf } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import { LoadTestError } from '../load-test-error.ts';
@@ -147,10 +147,6 @@ async function inspectFile(path: string, stats: Stats): Promise<Omit<DemoImage, 
 
 /** The incompatible feature bits for an external data file and for extended L2 entries. */
 const UNSUPPORTED_FEATURES = 0b10100n;
-const OFFSET_MASK = 0x00ff_ffff_ffff_fe00n;
-const COMPRESSED = 1n << 62n;
-const ENTRY_BYTES = 8;
-const CLUSTER_BITS = { min: 9, max: 21 };
 
 /** Counts the allocated clusters of a self-contained image. See QEMU's docs/interop/qcow2.rst for the layout. */
 async function inspectQcow2(
@@ -164,26 +160,9 @@ async function inspectQcow2(
   if (head.readUInt32BE(32) !== 0) throw unusable(path, 'it is encrypted, so it shares no data with other images');
   if (head.readUInt32BE(4) >= 3 && head.readBigUInt64BE(72) & UNSUPPORTED_FEATURES)
     throw unusable(path, `it uses an external data file or subclusters. ${convertAdvice(path)}`);
-  const corrupt = (): LoadTestError => unusable(path, 'it is truncated or corrupt. Run "qemu-img check" on it');
-  const readTable = async (offset: bigint, bytes: number): Promise<readonly bigint[]> => {
-    if (Number(offset) + bytes > fileBytes) throw corrupt();
-    const table = await readAt(file, Number(offset), bytes);
-    return Array.from({ length: bytes / ENTRY_BYTES }, (_, index) => table.readBigUInt64BE(index * ENTRY_BYTES));
-  };
-  const clusterBits = head.readUInt32BE(20);
-  if (clusterBits < CLUSTER_BITS.min || clusterBits > CLUSTER_BITS.max) throw corrupt();
-  const clusterBytes = 2 ** clusterBits;
-  let dataBytes = 0;
-  let isCompressed = false;
-  for (const l1Entry of await readTable(head.readBigUInt64BE(40), head.readUInt32BE(36) * ENTRY_BYTES)) {
-    if ((l1Entry & OFFSET_MASK) === 0n) continue;
-    for (const entry of await readTable(l1Entry & OFFSET_MASK, clusterBytes)) {
-      if (entry & COMPRESSED) isCompressed = true;
-      else if (Number(entry & OFFSET_MASK) >= fileBytes) throw corrupt();
-      if (entry & (COMPRESSED | OFFSET_MASK)) dataBytes += clusterBytes;
-    }
-  }
-  return { dataBytes, isCompressed };
+  const usage = await measureQcow2((position, length) => readAt(file, position, length), fileBytes);
+  if (!usage) throw unusable(path, 'it is truncated or corrupt. Run "qemu-img check" on it');
+  return usage;
 }
 
 /** Reads `length` bytes, padded with zeros beyond the end of the file. */

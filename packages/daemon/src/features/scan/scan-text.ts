@@ -42,6 +42,7 @@ function imagesText(bases: readonly ScannedImage[], snapshots: readonly ScannedI
 
 function problemsText({ images, failures, isTooHigh }: ScanReport, snapshots: readonly ScannedImage[]): string {
   const unconverted = images.filter(({ conversionProblem }) => conversionProblem !== null);
+  const truncated = images.filter(({ isTruncated }) => isTruncated).map(labelOf);
   const withoutBase = snapshots.filter(({ base }) => base === null);
   const reasons = [
     ...limited(unconverted.map((image) => `Cannot convert ${labelOf(image)} to raw: ${image.conversionProblem}`)),
@@ -50,6 +51,12 @@ function problemsText({ images, failures, isTooHigh }: ScanReport, snapshots: re
   ];
   return [
     ...limited(failures.map(({ image, message }) => `Excluded ${image}: ${message}`)),
+    ...limited(
+      truncated.map(
+        (label) =>
+          `Warning: ${label} is truncated or corrupt, so the estimate is unreliable. Run "qemu-img check" on it.`,
+      ),
+    ),
     ...(isTooHigh ? ['Warning: the estimate is too high, because some images could not be compared.'] : []),
     ...reasons.map((reason) => `  ${reason}`),
   ].join('\n');
