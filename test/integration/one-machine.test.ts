@@ -42,6 +42,7 @@ test('the one-machine page starts a cluster that transfers only changed blocks, 
   expect(local).toBeGreaterThan(63 * MIB);
   expect(changed).toBeLessThan(5 * MIB);
   expect(peers).toBeGreaterThan(seeder);
+  expect(output).toMatch(/^Most requested public images:\n.*\nsnapshot.img .*\nbase.img .*\n+prefetch: complete$/m);
   expect(output).toContain('http://127.0.0.1:');
   expect(await readdir(home)).not.toContain('quarry-lab');
 });

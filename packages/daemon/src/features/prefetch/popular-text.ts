@@ -22,7 +22,7 @@ export function popularText(
   const parts = [
     taken.length > 0
       ? `Most requested public images:\n${textTable(HEADINGS, taken.map(rowOf))}`
-      : 'No public images are popular yet, so there is nothing to prefetch. To choose one, run "quarry prefetch IMAGE".',
+      : 'No public images are popular yet, so there is nothing to prefetch. To choose one, run "quarry prefetch IMAGE".\nOnly requests on approved hosts count. To list the hosts, run "quarry hosts".',
   ];
   if (unsigned.length > 0) parts.push(unsignedText(unsigned));
   if (ofProjects.length > 0) parts.push(projectsText(ofProjects));
