@@ -103,6 +103,21 @@ test('every heading in the message reference is a message that Quarry prints', (
   expect(headings.filter((heading) => !heading.split('…').every((part) => code.includes(part.trim())))).toEqual([]);
 });
 
+test('every log line that the documentation tells operators to find is logged at the default level', () => {
+  const code = files
+    .filter((file) => /^packages\/\w+\/src\//.test(file))
+    .map(read)
+    .join();
+  const logged = [...code.matchAll(/\.(?:info|warn|error)\(\s*'([^']+)'/g)].map(([, message]) => message);
+  const quoted = withCommands.flatMap(([, text]) =>
+    [...text.matchAll(/\blog\s+for\s+`([^`]+)`|[`"]([^`"\n]+)[`"]\s+(?:log\s+line|entry\s+(?:in|with))/g)].map(
+      ([, searched, named]) => searched ?? named,
+    ),
+  );
+  expect(quoted).toContain('image uploaded');
+  expect(quoted.filter((message) => !logged.includes(message))).toEqual([]);
+});
+
 test('every npm script mentioned in the documentation exists', () => {
   const { scripts } = JSON.parse(read('package.json')) as { readonly scripts: object };
   const named = [...pages.values()].flatMap((text) => text.match(/(?<=npm run )[a-z][a-z:]*[a-z]/g) ?? []);
