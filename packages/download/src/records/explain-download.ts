@@ -65,10 +65,11 @@ const CHANGES_TEXTS = {
 
 /**
  * Returns the reason for a slow unshelve. Returns undefined if fast unshelves are turned off on this host, because the
- * operator then wants to know what the regular download waited for.
+ * operator then wants to know what the regular download waited for, provided that it waited for anything.
  */
-function slowUnshelveReason({ slowUnshelve }: DownloadRecord): string | undefined {
-  return slowUnshelve?.cause === 'turned-off' ? undefined : slowUnshelve?.reason;
+function slowUnshelveReason(record: DownloadRecord): string | undefined {
+  const { slowUnshelve: slow } = record;
+  return slow?.cause === 'turned-off' && mainCause(record).cause !== NO_BOTTLENECK ? undefined : slow?.reason;
 }
 
 function causeOf(record: DownloadRecord): MainCause {
@@ -91,7 +92,7 @@ const PROBLEM_TEXTS: ReadonlyMap<string, string> = new Map([
   ['receives-nothing', LOST_PACKETS],
   ['SWARM_PARTITIONED', LOST_PACKETS],
   ['reaches-no-node', 'this host could not connect to other nodes'],
-  ['IMAGE_STALLED', 'other hosts sent the image too slowly or not at all'],
+  ['IMAGE_STALLED', 'the transfer from other hosts stalled'],
   ['no-hash', 'Glance has no hash for the image'],
 ]);
 
@@ -110,7 +111,7 @@ export function whyNotShared(record: DownloadRecord): string | undefined {
 
 export function explainDownload(record: DownloadRecord, place: DownloadPlace): DownloadExplanation {
   const waits = Object.entries(record.waits)
-    .map(([cause, ms]) => ({ cause: causeText(record, cause as Cause), ms }))
+    .map(([cause, ms]) => ({ cause: phaseText(record, cause as Cause), ms }))
     .sort((a, b) => b.ms - a.ms);
   return {
     ...summarizeDownload(record, place),
@@ -119,7 +120,7 @@ export function explainDownload(record: DownloadRecord, place: DownloadPlace): D
     timeline: record.parts.map(({ fromMs, toMs, cause, bytes }) => ({
       fromMs,
       toMs,
-      what: causeText(record, cause),
+      what: phaseText(record, cause),
       from: null,
       bytes,
     })),
@@ -196,6 +197,20 @@ function slowPeerOf({ peers }: DownloadRecord): PeerUse | undefined {
   return peers.find(({ ms }) => ms > SLOW_PEER_FRACTION * total);
 }
 
+const NEUTRAL_TEXTS: Readonly<Partial<Record<Cause, string>>> = {
+  link: "receiving at this host's link speed",
+  peer: 'receiving from other hosts',
+  disk: "writing to this host's disk",
+  reader: 'delivering the image',
+  assembling: 'writing the image file',
+};
+
+/** Describes a part of the download's time. If the download had no bottleneck, no part of it is called slow. */
+function phaseText(record: DownloadRecord, cause: Cause): string {
+  const hasBottleneck = !isSuccess(record) || mainCause(record).cause !== NO_BOTTLENECK;
+  return (hasBottleneck ? undefined : NEUTRAL_TEXTS[cause]) ?? causeText(record, cause);
+}
+
 function causeText(record: DownloadRecord, cause: Cause): string {
   const seconds = (record.waits.assembling ?? 0) / 1000;
   switch (cause) {
@@ -246,7 +261,7 @@ function explanationLines(record: DownloadRecord, place: DownloadPlace): string[
   const longest = Object.entries(waits)
     .sort((a, b) => b[1] - a[1])
     .filter(([, ms]) => ms > 0 && ms >= MIN_LISTED_FRACTION * durationMs)
-    .map(([name, ms]) => `${Math.round((100 * ms) / Math.max(1, durationMs))}% ${causeText(record, name as Cause)}`);
+    .map(([name, ms]) => `${Math.round((100 * ms) / Math.max(1, durationMs))}% ${phaseText(record, name as Cause)}`);
   if (longest.length > 0) words.push(`Time: ${longest.join('; ')}.`);
   const corruptPeer = corruptPeerOf(record);
   if (corruptPeer)

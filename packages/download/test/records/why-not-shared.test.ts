@@ -6,7 +6,7 @@ test.each([
   ['origin', 'unknown-image', undefined, 'no seeder had signed the image'],
   ['origin', 'SWARM_NOT_SIGNED', undefined, 'no seeder had signed the image'],
   ['origin', 'unknown-image', 'isolated', 'no other host was connected'],
-  ['origin', 'IMAGE_STALLED', undefined, 'too slowly'],
+  ['origin', 'IMAGE_STALLED', undefined, 'stalled'],
   ['origin', 'IMAGE_STALLED', 'receives-nothing', 'large packets were dropped'],
   ['origin', 'SWARM_PARTITIONED', undefined, 'large packets were dropped'],
   ['origin', 'no-hash', 'isolated', 'Glance has no hash'],
