@@ -223,19 +223,27 @@ test('adopts the signature of a snapshot that hosts pinned while the seeder was 
 
 type Cloud = Awaited<ReturnType<typeof start>>;
 
-test.for<[string, (cloud: Cloud) => unknown]>([
+test.for<[string, (cloud: Cloud) => unknown, string?]>([
   ['no-group', ({ groups }) => groups.set('n2', 'bank')],
-  ['no-host', ({ groups }) => groups.set('n1', undefined).set('n2', undefined)],
-  ['no-host', ({ groups }) => groups.set('n1', 'bank').set('n2', undefined)],
+  ['no-host', ({ groups }) => groups.set('n1', undefined).set('n2', undefined), '2 hosts are awaiting approval'],
+  ['no-host', ({ groups }) => groups.set('n1', 'bank').set('n2', undefined), '1 host is awaiting approval'],
   ['replication-off', ({ settings }) => (settings.replicas = 1)],
   ['hosts-offline', ({ nodes }) => nodes[1]?.stop()],
   ['replicating', ({ glance }) => glance.set(web.record.ref, { ...listedOf(web), stage: 'queued' })],
-])('does not read from the Glance store while the unready reason is %s', async ([reason, cause]) => {
+])('does not read from the Glance store while the unready reason is %s', async ([reason, cause, detail]) => {
   const cloud = await start([9, 9], [1]);
   await cause(cloud);
   await cloud.clock.advance(9 * MINUTE_MS);
   expect(cloud.requests).toEqual([]);
-  expect(cloud.replicas.explain(web.record.ref)).toEqual({ reason });
+  expect(cloud.replicas.explain(web.record.ref)).toEqual({ reason, detail });
+});
+
+test('reports that hosts are awaiting approval even before all hosts have connected', async () => {
+  const { clock, groups, nodes, replicas } = await start([9, 9], [1]);
+  groups.set('n1', undefined).set('n2', undefined);
+  await nodes[1]?.stop();
+  await clock.advance(MINUTE_MS);
+  expect(replicas.explain(web.record.ref)).toEqual({ reason: 'no-host', detail: '1 host is awaiting approval' });
 });
 
 test("reports a seeder's refusal as the unready reason for as long as it lasts, and retries rarely", async () => {

@@ -5,7 +5,7 @@ import type { ImageRef } from '@quarry/content';
  * Why compute hosts are missing chunks of a snapshot.
  * - `replicating`: a host is assigned, and replication is in progress or queued.
  * - `no-capacity`: no candidate host has space for it alongside higher-priority replicas.
- * - `no-host`: no approved host can accept a replica.
+ * - `no-host`: no approved host can accept a replica. `detail` says how many hosts are awaiting approval, if any.
  * - `no-group`: the cluster has several host groups, and the shelving host is unknown.
  * - `replication-off`: `pins.shelvedReplicas` does not allow a replica on another host.
  * - `hosts-offline`: the hosts that hold it are disconnected, or may not have reconnected since the seeder started.

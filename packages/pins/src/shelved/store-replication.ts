@@ -1,6 +1,7 @@
 /** Replicates snapshots that no host holds from the Glance store, and determines why a snapshot is not ready. */
 import { imageKeyOf } from '@quarry/content';
 import type { ImageRef, ManifestId } from '@quarry/content';
+import { counted } from '@quarry/runtime';
 import { DEFAULT_GROUP, findHome, type HostGroups } from '../groups.ts';
 import type { ReplicaHost, HostCapacity, Snapshot } from './replica-facts.ts';
 import { decideReads, needsSource, sentBySeeder } from './decide-reads.ts';
@@ -146,14 +147,20 @@ export class StoreReplication {
     const { hostList, isMakingRawImage, wantedReplicas, clock } = this.#deps;
     const hasSeveralGroups = hostList.allGroups().size > 1;
     const groupsWithHosts = new Set(hosts.flatMap(({ isAvailable, group }) => (isAvailable ? group : [])));
+    const waiting = this.#deps.hosts().filter(({ group }) => group === undefined).length;
+    const detail =
+      waiting > 0 ? `${counted(waiting, 'host')} ${waiting === 1 ? 'is' : 'are'} awaiting approval` : undefined;
+    const noHost: Unready = { reason: 'no-host', detail };
     return ({ ref, stage, seeded, shelvedOn }: GlanceSnapshot, group: string | undefined): Unready | undefined => {
       const isNew = stage === 'seeded' && seeded !== undefined && clock.wallMs() - seeded.atMs < PIN_WITHIN_MS;
       const mayGetPin = ref !== this.reads.current && (stage === 'queued' || isNew || isMakingRawImage(ref));
       if (mayGetPin) return this.reads.findRefusal(ref) ?? REPLICATING;
       if (wantedReplicas() < 2) return { reason: 'replication-off' };
+      // Waiting for more hosts to connect does not help while none is approved.
+      if (waiting > 0 && hostList.allGroups().size === 0) return noHost;
       if (!hasSeenHosts) return { reason: 'hosts-offline' };
-      if (group === undefined) return { reason: hasSeveralGroups && !shelvedOn ? 'no-group' : 'no-host' };
-      return groupsWithHosts.has(group) ? undefined : { reason: 'no-host' };
+      if (group === undefined) return hasSeveralGroups && !shelvedOn ? { reason: 'no-group' } : noHost;
+      return groupsWithHosts.has(group) ? undefined : noHost;
     };
   }
 
