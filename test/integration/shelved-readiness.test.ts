@@ -5,8 +5,10 @@ import { randomBytes } from 'node:crypto';
 import { readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
+import { summaryPaths, type DownloadSummary } from '@quarry/summaries';
 import { expect, onTestFinished, test } from 'vitest';
 import { showMetrics } from '../../packages/daemon/src/control/control-api.ts';
+import { query } from '../../packages/daemon/src/control/control-call.ts';
 import { showPins } from '../../packages/daemon/src/features/pins/api.ts';
 import { startPrefetch } from '../../packages/daemon/src/features/prefetch/api.ts';
 import { listNow } from '../../packages/daemon/src/features/watch/api.ts';
@@ -110,6 +112,16 @@ test('does not warn about an old snapshot, which becomes ready after the suggest
   expect(await runOn(seeder, 'prefetch', snapshot.id, '--hosts', largeHost.id)).toMatchObject({ code: 0 });
   await until(async () => (await statusOf(seeder.member())).readiness?.readySnapshots === 1);
   expect(glance.readsOf(snapshot)).toBe(1);
+
+  // The seeder shows the private snapshot's name, which the host that stores it does not learn.
+  const name = String.raw`web\u001b[2J-shelved`;
+  const listOnConsole = () => seeder.member().client.call(query<DownloadSummary[]>(summaryPaths.clusterFetches));
+  await until(async () => (await listOnConsole()).some(({ node }) => node === largeHost.id));
+  expect(await listOnConsole()).toContainEqual(expect.objectContaining({ node: largeHost.id, imageName: name }));
+  expect((await runOn(seeder, 'explain', `${name}@${largeHost.id}`)).out).toContain(`${name} (`);
+  const { out: onHost } = await runOn(largeHost, 'explain');
+  expect(onHost).toContain(snapshot.id);
+  expect(onHost).not.toContain('-shelved');
 });
 
 test('replicates a snapshot again with a single store read when its owner changes, and releases the old replicas', async () => {

@@ -24,6 +24,7 @@ export { inForeignDirectory } from './foreign-directory.ts';
 export { inspectCaCertificates, readCaCertificates, secureContextOf } from './ca-certificates.ts';
 export { isCertificateError } from './is-certificate-error.ts';
 export { decompressed, isCompression } from './decompressed.ts';
+export { coveredMs, mergePeriods, type Period } from './periods.ts';
 export { moveToFront } from './move-to-front.ts';
 export { withShortStrings } from './short-strings.ts';
 export { createAlarm, systemClock } from './clock.ts';

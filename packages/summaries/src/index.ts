@@ -200,6 +200,8 @@ interface DownloadOnHost {
   /** The download's ID, which is unique per host. */
   readonly fetch: string;
   readonly image: string;
+  /** The image's name, shortened for display. Undefined if the host that responds does not know it. */
+  readonly imageName?: string | undefined;
   /** The downloading host's peer ID. */
   readonly node: string;
   readonly zone: string;
@@ -423,8 +425,10 @@ export interface HostProgress {
   /** Bytes that the downloads need, excluding zeros. The sum of `bytesBySource` is the amount received so far. */
   readonly totalBytes: number;
   readonly bytesBySource: BytesBySource;
-  /** Time from the start of the host's first download to the end of its last one, or until now. */
+  /** Time during which at least one of the host's downloads was running. */
   readonly elapsedMs: number;
+  /** Idle time between the downloads, which `elapsedMs` excludes. Default: 0. */
+  readonly gapsMs?: number;
   /** Estimated time remaining, or null if unknown. */
   readonly etaMs: number | null;
   /** What took most of the host's time, as worded by `quarry explain`. Empty if unknown. */

@@ -23,7 +23,10 @@ type Running = WithHost<RunningSummary>;
 type Ended = WithHost<DownloadSummary>;
 
 const purposeText = ({ via }: Running | Ended): string => purposeOf(via);
-const textOf = (row: Running | Ended): string => [row.image, row.host, row.node, row.zone, purposeText(row)].join(' ');
+const nameOf = ({ image, imageName }: Running | Ended): string => imageName ?? image;
+const imageCell = (row: Running | Ended): VNode => <span title={row.image}>{nameOf(row)}</span>;
+const textOf = (row: Running | Ended): string =>
+  [row.image, nameOf(row), row.host, row.node, row.zone, purposeText(row)].join(' ');
 
 function progressText({ doneBytes, totalBytes, isAwaitingSeeder }: Running): string {
   if (isAwaitingSeeder) return 'waiting for a seeder';
@@ -32,7 +35,7 @@ function progressText({ doneBytes, totalBytes, isAwaitingSeeder }: Running): str
 }
 
 const RUNNING: readonly Column<Running>[] = [
-  { title: 'Image', show: ({ image }) => image, by: ({ image }) => image },
+  { title: 'Image', show: imageCell, by: nameOf },
   { title: 'Host', show: hostName, by: hostName },
   { title: 'Purpose', show: purposeText, by: purposeText },
   { title: 'Sources', show: ({ bytesBySource }) => sourcesText(bytesBySource) },
@@ -50,7 +53,7 @@ const RUNNING: readonly Column<Running>[] = [
 ];
 
 const ENDED: readonly Column<Ended>[] = [
-  { title: 'Image', show: ({ image }) => image, by: ({ image }) => image },
+  { title: 'Image', show: imageCell, by: nameOf },
   { title: 'Host', show: hostName, by: hostName },
   { title: 'Purpose', show: purposeText, by: purposeText },
   { title: 'Started', show: ({ beganAtMs }) => formatDateTime(beganAtMs), by: ({ beganAtMs }) => beganAtMs },
@@ -115,7 +118,7 @@ function Explanation({ fetch }: { fetch: Ended }): VNode {
   return (
     <section class="card" aria-label="Time breakdown">
       <h4>
-        {fetch.image} on {hostName(fetch)}
+        {nameOf(fetch)} on {hostName(fetch)}
       </h4>
       <QueryContent query={query} what="the time breakdown">
         {({ words, waits, durationMs }) => (

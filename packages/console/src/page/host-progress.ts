@@ -24,6 +24,11 @@ export function isRunning({ downloads }: HostProgress): boolean {
   return downloads.running > 0;
 }
 
+/** Returns the time since the host's first download started, up to the end of its last one. */
+export function spanOf({ elapsedMs, gapsMs = 0 }: HostProgress): number {
+  return elapsedMs + gapsMs;
+}
+
 /** Returns the fraction (0 to 1) of its data that a host has received. */
 export function progressOf(host: HostProgress): number {
   if (!isRunning(host) && host.downloads.failed === 0) return 1;
@@ -71,11 +76,10 @@ function runningText(host: HostProgress): string {
   return `${done}, about ${formatElapsed(Math.max(1, Math.ceil(etaMs / 1000)) * 1000)} left`;
 }
 
-/** For multiple downloads, the elapsed time includes the pauses between them. */
 function doneText({ downloads: { done }, elapsedMs }: HostProgress): string {
   const time = formatElapsed(elapsedMs);
   if (done === 0) return `canceled after ${time}`;
-  return done === 1 ? `took ${time}` : `${formatCount(done)} downloads within ${time}`;
+  return done === 1 ? `took ${time}` : `${formatCount(done)} downloads took ${time}`;
 }
 
 /** Returns what delayed the host or made a download fail. Undefined if nothing did, or if that is not known yet. */

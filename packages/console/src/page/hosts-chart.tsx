@@ -31,7 +31,7 @@ export function HostsChart(props: { hosts: readonly HostProgress[]; children?: C
   const running = hosts.filter(isRunning).length;
   const all = counted(hosts.length, 'host');
   const title =
-    running > 0 ? `${formatCount(running)} of ${all} downloading` : `${all}: completion time and data sources`;
+    running > 0 ? `${formatCount(running)} of ${all} downloading` : `${all}: download time and data sources`;
   const label = `${title}. One bar per host, colored by data source. The "Slowest hosts" list describes the first few.`;
   return (
     <>
@@ -81,7 +81,7 @@ function tooltipOf(host: HostProgress): string[] {
 
 /**
  * Builds the chart configuration. Once all downloads have finished (`isOver`), every progress bar would be full, so bar
- * length shows each host's elapsed time instead.
+ * length shows the time that each host spent downloading instead.
  */
 function configure(hosts: readonly HostProgress[], isOver: boolean): ChartConfiguration<'bar'> {
   const hasRows = hosts.length <= MAX_ROWS;

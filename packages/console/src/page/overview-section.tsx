@@ -3,7 +3,7 @@ import { summaryPaths } from '@quarry/summaries';
 import type { Finding, HealthSummary, HostProgress, Overview, OriginTraffic } from '@quarry/summaries';
 import type { Problem } from '../report.ts';
 import { counted, formatPercent, formatRate, formatTime, sentence, withShortPeers } from './format.ts';
-import { isRunning, slowestFirst } from './host-progress.ts';
+import { isRunning, slowestFirst, spanOf } from './host-progress.ts';
 import { HostsChart } from './hosts-chart.tsx';
 import { QueryContent, usePage, useQuery } from './page.tsx';
 import { Attention, SavedTile, Tile, VerdictCard } from './dashboard.tsx';
@@ -70,7 +70,7 @@ function Dashboard({ overview }: { overview: Overview }): VNode {
 /** During a storm, trims the samples to the storm's duration plus a short lead-in. */
 function recent(store: OriginTraffic, hosts: readonly HostProgress[]): OriginTraffic {
   if (!hosts.some(isRunning)) return store;
-  const count = Math.ceil(Math.max(MIN_CHART_MS, ...hosts.map(({ elapsedMs }) => 1.1 * elapsedMs)) / store.everyMs);
+  const count = Math.ceil(Math.max(MIN_CHART_MS, ...hosts.map((host) => 1.1 * spanOf(host))) / store.everyMs);
   return { ...store, sentBytes: store.sentBytes.slice(-count), deliveredBytes: store.deliveredBytes.slice(-count) };
 }
 

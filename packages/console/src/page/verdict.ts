@@ -1,7 +1,7 @@
 /** Determines whether the Glance store is the bottleneck. */
 import type { HostProgress, OriginTraffic } from '@quarry/summaries';
 import { counted, formatCount, formatPercent, formatRate } from './format.ts';
-import { isRunning } from './host-progress.ts';
+import { isRunning, spanOf } from './host-progress.ts';
 
 /** Rendered as a single sentence: `headline: reason.` */
 export interface Verdict {
@@ -31,7 +31,7 @@ function rateOf(bytes: readonly number[], everyMs: number): number {
 
 /** Returns the current rates in bytes per second, excluding any time before the running storm started. */
 export function ratesNow(origin: OriginTraffic, hosts: readonly HostProgress[]): { sent: number; delivered: number } {
-  const stormMs = hosts.some(isRunning) ? Math.max(...hosts.map(({ elapsedMs }) => elapsedMs)) : NOW_MS;
+  const stormMs = hosts.some(isRunning) ? Math.max(...hosts.map(spanOf)) : NOW_MS;
   const count = Math.max(1, Math.floor(Math.min(NOW_MS, stormMs) / origin.everyMs));
   return {
     sent: rateOf(origin.sentBytes.slice(-count), origin.everyMs),

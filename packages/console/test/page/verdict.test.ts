@@ -134,7 +134,7 @@ test('ranks the host that will finish last as the slowest, not one that has just
   );
   expect(hosts.map(stateText)[4]).toBe('1 download failed');
   const several = hosts.map((one) => stateText({ ...one, downloads: { running: 0, done: 3, failed: 0 } }));
-  expect(several[0]).toMatch(/^3 downloads within /);
+  expect(several[0]).toMatch(/^3 downloads took /);
 });
 
 test("describes a host's progress without contradictions, whatever is known about its downloads", () => {

@@ -2,7 +2,7 @@
 import type { HostProgress, Savings } from '@quarry/summaries';
 import { resample, sampleIntervalMs } from '@quarry/console/build-page';
 import type { Problem, LoadTestOutcome, LoadTestReport } from '@quarry/console/build-page';
-import { counted, moveToFront } from '@quarry/runtime';
+import { counted, coveredMs, moveToFront } from '@quarry/runtime';
 import { IDLE_LIMIT_PERCENT, textReport } from '../run/reports.ts';
 import type { MethodResult, LoadTestResult } from '../run/load-test-result.ts';
 import type { Recording } from './watch-storm.ts';
@@ -81,10 +81,10 @@ function hostsAtEnd(
 ): readonly HostProgress[] {
   return [...Map.groupBy(result?.unshelves ?? [], ({ host }) => host)].map(([host, unshelves]) => {
     const done = unshelves.filter(({ seconds }) => seconds !== undefined);
-    const startMs = 1000 * Math.min(...unshelves.map(({ startedSeconds }) => startedSeconds));
-    const ends = unshelves.map(({ startedSeconds, seconds }) =>
-      seconds === undefined ? stormMs : 1000 * (startedSeconds + seconds),
-    );
+    const periods = unshelves.map(({ startedSeconds, seconds }) => ({
+      fromMs: 1000 * startedSeconds,
+      toMs: Math.max(1000 * startedSeconds, seconds === undefined ? stormMs : 1000 * (startedSeconds + seconds)),
+    }));
     const bytesBySource = recording?.sourcesByHost?.get(host) ?? NO_BYTES;
     const [longest] = unshelves.toSorted((a, b) => (b.seconds ?? stormMs) - (a.seconds ?? stormMs));
     return {
@@ -93,7 +93,7 @@ function hostsAtEnd(
       downloads: { running: 0, done: done.length, failed: unshelves.length - done.length },
       totalBytes: (arrivedBytes({ bytesBySource }) * unshelves.length) / Math.max(1, done.length),
       bytesBySource,
-      elapsedMs: Math.max(startMs, ...ends) - startMs,
+      elapsedMs: coveredMs(periods),
       etaMs: null,
       cause: longest?.cause ?? '',
       bottleneck: longest?.bottleneck,

@@ -60,3 +60,9 @@ test('contains no NaN or Infinity values if no download method ran', () => {
   const report = loadTestReport(resultOf({ name: 'quarry', whyNot: 'no' }), Infinity, new Map());
   expect(JSON.parse(JSON.stringify(report))).toEqual(report);
 });
+
+test("a host's time excludes idle time and counts overlapping unshelves once", () => {
+  const unshelves = unshelved(3, 3, 2).map((one, n) => ({ ...one, host: 'h0', startedSeconds: [0, 1, 30][n] ?? 0 }));
+  const { frames } = loadTestReport(resultOf(methodResult({ unshelves })), Infinity, new Map());
+  expect(frames.at(-1)?.hosts).toMatchObject([{ elapsedMs: 6000 }]);
+});

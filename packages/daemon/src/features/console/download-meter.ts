@@ -2,7 +2,7 @@
 import { isSuccess, receivedOf, sumSources, totalOf, type BytesBySource } from '@quarry/content';
 import { isDelivery, isFailure } from '@quarry/download/records';
 import type { DayTotals, DownloadRecord, DownloadTable } from '@quarry/download/records';
-import type { Clock } from '@quarry/runtime';
+import { coveredMs, mergePeriods, type Clock, type Period } from '@quarry/runtime';
 import type { RunningSummary } from '@quarry/summaries';
 import { STORM_GAP_MS } from './report-messages.ts';
 import type { Progress, Traffic } from './report-messages.ts';
@@ -36,6 +36,9 @@ interface Burst extends Pick<Progress, 'running' | 'done' | 'failed' | 'cause' |
   readonly beganMs: number;
   readonly endedMs: number;
   readonly endedBytes: BytesBySource;
+  /** The latest periods in which a download was running, and the total length of the earlier ones. */
+  readonly periods: readonly Period[];
+  readonly earlierMs: number;
   /**
    * Duration of the download from which `cause` was taken, or Infinity if it failed. The download with the highest
    * weight provides the cause.
@@ -43,6 +46,8 @@ interface Burst extends Pick<Progress, 'running' | 'done' | 'failed' | 'cause' |
   readonly causeWeight: number;
 }
 
+/** Bounds the memory of a burst that never ends. */
+const MAX_PERIODS = 256;
 const CAUSE_EVERY_MS = 5000;
 /** Weight of the latest sample in the rate's moving average. */
 const SMOOTHING = 0.3;
@@ -67,12 +72,13 @@ export function createDownloadMeter({ clock, downloads, originBytes, onOriginByt
       return;
     }
     const nowMs = clock.now();
-    const beganMs = Math.min(
-      ...running.map(({ beganAtMs }) => nowMs - Math.max(0, clock.wallMs() - beganAtMs)),
-      ...ended.map(({ endedMs, durationMs }) => endedMs - durationMs),
-    );
+    const periods = [
+      ...running.map(({ beganAtMs }) => ({ fromMs: nowMs - Math.max(0, clock.wallMs() - beganAtMs), toMs: nowMs })),
+      ...ended.map(({ endedMs, durationMs }) => ({ fromMs: endedMs - durationMs, toMs: endedMs })),
+    ];
+    const beganMs = Math.min(...periods.map(({ fromMs }) => fromMs));
     const endedMs = running.length > 0 ? nowMs : (ended.at(-1)?.endedMs ?? nowMs);
-    burst = continued(burst, { beganMs, endedMs, running: running.length }, ended);
+    burst = continued(burst, { beganMs, endedMs, periods, running: running.length }, ended);
     if (running.length === 0 || burst.failed > 0 || nowMs - explainedAtMs < CAUSE_EVERY_MS) return;
     const main = downloads.causeSince(beganMs, bytesOf(burst));
     if (!main) return;
@@ -110,7 +116,7 @@ export function createDownloadMeter({ clock, downloads, originBytes, onOriginByt
       const { done, failed, cause, bottleneck, beganMs, endedMs } = burst;
       const bytesBySource = bytesOf(burst);
       const missingBytes = sumOf(running, ({ totalBytes, doneBytes }) => Math.max(0, (totalBytes ?? 0) - doneBytes));
-      const elapsedMs = endedMs - beganMs;
+      const elapsedMs = burst.earlierMs + coveredMs(burst.periods);
       const averagePerMs = receivedOf(bytesBySource) / Math.max(1, elapsedMs);
       return {
         running: running.length,
@@ -123,6 +129,7 @@ export function createDownloadMeter({ clock, downloads, originBytes, onOriginByt
         totalBytes: totalOf(bytesBySource) + missingBytes,
         runningBytes: sumOf(running.filter(isDelivery), (one) => receivedOf(one.bytesBySource)),
         elapsedMs,
+        gapsMs: Math.max(0, endedMs - beganMs - elapsedMs),
         idleMs: clock.now() - endedMs,
         etaMs: running.length === 0 ? 0 : estimateMs(missingBytes, bytesPerMs, averagePerMs),
       };
@@ -142,7 +149,7 @@ function estimateMs(missingBytes: number, bytesPerMs: number, averagePerMs: numb
 /** Adds a sample to the current burst, or starts a new burst after a long idle period. */
 function continued(
   before: Burst | undefined,
-  { beganMs, endedMs, running }: Pick<Burst, 'beganMs' | 'endedMs' | 'running'>,
+  { beganMs, endedMs, periods, running }: Pick<Burst, 'beganMs' | 'endedMs' | 'periods' | 'running'>,
   ended: readonly Ended[],
 ): Burst {
   const earlier = before && (before.running > 0 || beganMs - before.endedMs < STORM_GAP_MS) ? before : undefined;
@@ -156,8 +163,11 @@ function continued(
     if (causeWeight >= heaviest.causeWeight)
       heaviest = { cause: download.cause, bottleneck: download.bottleneck, causeWeight };
   }
+  const merged = mergePeriods([...(earlier?.periods ?? []), ...periods]);
   return {
     ...heaviest,
+    periods: merged.slice(-MAX_PERIODS),
+    earlierMs: (earlier?.earlierMs ?? 0) + coveredMs(merged.slice(0, -MAX_PERIODS)),
     beganMs: Math.min(beganMs, earlier?.beganMs ?? beganMs),
     endedMs,
     running,

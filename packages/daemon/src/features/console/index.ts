@@ -27,6 +27,7 @@ async function open(node: Node): Promise<void> {
   const { createClusterSummaries } = await import('./cluster-summaries.ts');
   const { createClusterSummary, loadPage, pageRoutes, permissionsOf } = await import('./summaries.ts');
   const { SLOW_HOSTS_CHECK } = await import('./make-overview.ts');
+  const { nameDownloads } = await import('../../images/name-downloads.ts');
   const startedAtMs = clock.wallMs();
   const lifecycle = createLifecycle();
   node.onClose(() => lifecycle.close());
@@ -69,10 +70,13 @@ async function open(node: Node): Promise<void> {
     return { ...overview, shelved: readiness && summarizeReadiness(readiness) };
   });
   node.serve(query(summaryPaths.cluster), async (request) => summarizeCluster(await show('hosts', request)));
-  node.serve(query(summaryPaths.transfers), async (request) => withHosts(await show('transfers', request)));
+  node.serve(query(summaryPaths.transfers), async (request) =>
+    withHosts(await nameDownloads(images, await show('transfers', request), request)),
+  );
   node.serve(query(summaryPaths.clusterFetches), async (request) => {
     const hosts = cluster.hostNames();
-    return withHosts(await show('fetches', request)).map((fetch) => summaryWithHosts(fetch, hosts));
+    const fetches = await nameDownloads(images, await show('fetches', request), request);
+    return withHosts(fetches).map((fetch) => summaryWithHosts(fetch, hosts));
   });
 }
 

@@ -78,15 +78,17 @@ function lastStorm({ hosts, names, nowMs }: OverviewFacts): HostProgress[] {
     // A host that only waited for a seeder, without a download following, has nothing to show.
     if (!progress || progress.running + progress.done + progress.failed + progress.totalBytes === 0) return [];
     const endedMs = progress.running > 0 ? nowMs : progress.endedMs;
-    return { host: names.get(peer) || host, zone, progress, beganMs: progress.endedMs - progress.elapsedMs, endedMs };
+    const beganMs = progress.endedMs - progress.elapsedMs - progress.gapsMs;
+    return { host: names.get(peer) || host, zone, progress, beganMs, endedMs };
   });
   const storm: HostProgress[] = [];
   let stormBeganMs = Infinity;
   for (const { host, zone, progress, beganMs, endedMs } of busy.sort((a, b) => b.endedMs - a.endedMs)) {
     if (storm.length > 0 && endedMs < stormBeganMs - STORM_GAP_MS) break;
     stormBeganMs = Math.min(stormBeganMs, beganMs);
-    const { running, waiting, done, failed, totalBytes, bytesBySource, etaMs, cause, bottleneck } = progress;
-    const times = { elapsedMs: Math.round(endedMs - beganMs), etaMs, cause: withHostNames(cause, names), bottleneck };
+    const { running, waiting, done, failed, totalBytes, bytesBySource, gapsMs, etaMs, cause, bottleneck } = progress;
+    const elapsedMs = Math.round(endedMs - beganMs - gapsMs);
+    const times = { elapsedMs, gapsMs, etaMs, cause: withHostNames(cause, names), bottleneck };
     storm.push({ host, zone, downloads: { running, waiting, done, failed }, totalBytes, bytesBySource, ...times });
   }
   return storm.sort((a, b) => (a.host < b.host ? -1 : 1));

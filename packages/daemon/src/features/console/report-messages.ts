@@ -25,14 +25,15 @@ export interface Traffic {
 export interface Progress extends Omit<HostProgress, 'host' | 'zone' | 'downloads'>, Downloads {
   /** Time since the latest download finished. */
   readonly idleMs: number;
+  readonly gapsMs: number;
   /** Bytes delivered by running downloads, which are not yet included in the daily totals. */
   readonly runningBytes: number;
 }
 type Downloads = Required<HostProgress['downloads']>;
 
 type Stats = Omit<MemberStats, 'version' | 'atMs'>;
-type Transfer = Omit<RunningSummary, 'node' | 'zone'>;
-type Ended = Omit<DownloadSummary, 'node' | 'zone' | 'changes' | 'slowUnshelve' | 'bottleneck'>;
+type Transfer = Omit<RunningSummary, 'node' | 'zone' | 'imageName'>;
+type Ended = Omit<DownloadSummary, 'node' | 'zone' | 'imageName' | 'changes' | 'slowUnshelve' | 'bottleneck'>;
 
 export interface HostReport {
   readonly stats: Stats;
@@ -123,6 +124,7 @@ const progress = pb.message<Progress>('HostProgress', {
   runningBytes: [10, amount],
   bottleneck: [11, pb.optional(pb.oneOf(['store', 'other']))],
   waiting: [12, amount],
+  gapsMs: [13, amount],
 });
 
 const transfer = pb.message<Transfer>('RunningDownload', {

@@ -1,12 +1,12 @@
 /** `quarry explain`: shows where a download spent its time, based on the download table. */
 import { purposeOf, summaryPaths } from '@quarry/summaries';
 import type { DownloadExplanation, DownloadSummary } from '@quarry/summaries';
-import type { PeerId } from '@quarry/content';
+import type { ImageRef, PeerId } from '@quarry/content';
 import { errorCode, formatBytes } from '@quarry/runtime';
 import { tryParse } from '@quarry/runtime/schema';
 import * as v from 'valibot';
 import { examples } from '../../cli/command-help.ts';
-import type { Cli, Names } from '../../cli/feature-cli.ts';
+import type { Cli } from '../../cli/feature-cli.ts';
 import { textTable } from '../../cli/terminal.ts';
 import { findMember } from '../../cluster/member-names.ts';
 import { DaemonError } from '../../common/daemon-error.ts';
@@ -29,15 +29,18 @@ async function open(node: Node): Promise<void> {
   const { self } = disk;
   const { downloads, memberReports, swarm, network, hostNames } = cluster;
   const { labels } = images;
-  const { imageRef } = await import('@quarry/content');
   const { explanationWithHosts, notableDownloads, summaryWithHosts } = await import('@quarry/download/records');
   const { parseRemoteDownload, parseRemoteDownloads } = await import('./remote-downloads.ts');
   const { matchImages } = await import('../../images/image-names.ts');
+  const { nameDownloads } = await import('../../images/name-downloads.ts');
+  const findImage = (what: string, fetches: readonly DownloadSummary[]): string | undefined => {
+    const known = fetches.map(({ image }) => ({ image, name: labels.of(image as ImageRef).name }));
+    return matchImages(what, known)[0]?.image;
+  };
   /** `what` is a download ID, or an image name, ID or ID prefix. */
   const find = (what: string): DownloadExplanation | undefined => {
-    const known = downloads.recent().map((fetch) => ({ ...fetch, name: labels.of(imageRef(fetch.image)).name }));
-    const [named] = matchImages(what, known);
-    return downloads.explain(what) ?? (named && downloads.explain(named.image));
+    const image = findImage(what, downloads.recent());
+    return downloads.explain(what) ?? (image === undefined ? undefined : downloads.explain(image));
   };
   memberReports.provide('fetches', (query) => {
     const most = tryParse(v.object({ most: v.number() }), query)?.most;
@@ -65,6 +68,15 @@ async function open(node: Node): Promise<void> {
       );
     }
   };
+  const findOn = async (peer: PeerId, what: string, signal: AbortSignal): Promise<DownloadExplanation | undefined> => {
+    let answer = await request(peer, 'fetch', { fetch: what }, signal);
+    if (answer === NO_RECORD) {
+      // A host does not know the names of the private snapshots that it only stores.
+      const image = findImage(what, parseRemoteDownloads(await request(peer, 'fetches', {}, signal)));
+      if (image !== undefined) answer = await request(peer, 'fetch', { fetch: image }, signal);
+    }
+    return answer === NO_RECORD ? undefined : parseRemoteDownload(answer);
+  };
   /** Returns the peer ID of the node that the caller selected, or undefined for the local node. */
   const hostOf = ({ host }: { readonly host?: unknown }): PeerId | undefined => {
     const peer =
@@ -78,15 +90,14 @@ async function open(node: Node): Promise<void> {
     const fetches =
       peer === undefined ? downloads.recent() : parseRemoteDownloads(await request(peer, 'fetches', {}, signal));
     const names = hostNames();
-    return fetches.map((fetch) => summaryWithHosts(fetch, names));
+    return (await nameDownloads(images, fetches, { signal })).map((fetch) => summaryWithHosts(fetch, names));
   });
   node.serve(explainFetch, async ({ args, signal }) => {
     const fetch = textOf(args, 'rest');
     const peer = hostOf(args);
-    const answer = peer === undefined ? undefined : await request(peer, 'fetch', { fetch }, signal);
-    const remote = answer === undefined || answer === NO_RECORD ? undefined : parseRemoteDownload(answer);
-    const found = peer === undefined ? find(fetch) : remote;
-    if (found) return explanationWithHosts(found, hostNames());
+    const found = peer === undefined ? find(fetch) : await findOn(peer, fetch, signal);
+    const [named] = await nameDownloads(images, found ? [found] : [], { signal });
+    if (named) return explanationWithHosts(named, hostNames());
     const host = String(args.host);
     const [who, list] = peer === undefined ? ['this host', 'quarry explain'] : [host, `quarry explain @${host}`];
     throw new DaemonError(
@@ -109,10 +120,7 @@ function addCommands(cli: Cli): void {
     const host = what.slice(name.length + 1);
     if (name !== '') {
       const explanation = await send(explainFetch, { rest: name, host });
-      const { image } = explanation;
-      return await print(explanation, (displayed, names) =>
-        explanationText(displayed).replaceAll(image, () => names.image(image)),
-      );
+      return await print(explanation, explanationText);
     }
     const downloads = (await send(listFetches, { host })).toSorted((a, b) => b.durationMs - a.durationMs);
     await print(downloads, downloadsText);
@@ -122,7 +130,7 @@ function addCommands(cli: Cli): void {
 const BAR = 40;
 
 function explanationText(download: DownloadExplanation): string {
-  const { words, waits, timeline, durationMs } = download;
+  const { image, imageName = image, words, waits, timeline, durationMs } = download;
   const totalMs = Math.max(1, durationMs);
   const bar = (fromMs: number, toMs: number): string => {
     const from = Math.min(BAR - 1, Math.max(0, Math.floor((BAR * fromMs) / totalMs)));
@@ -130,7 +138,7 @@ function explanationText(download: DownloadExplanation): string {
     return `${' '.repeat(from)}${'█'.repeat(length)}${' '.repeat(BAR - from - length)}`;
   };
   return [
-    ...words,
+    ...words.map((text) => text.replaceAll(image, () => imageName)),
     `Purpose: ${purposeText(download)}.`,
     '',
     ...waits.map(({ cause, ms }) => `${(ms / 1000).toFixed(2).padStart(9)} s  ${cause}`),
@@ -142,14 +150,14 @@ function explanationText(download: DownloadExplanation): string {
   ].join('\n');
 }
 
-function downloadsText(downloads: readonly DownloadSummary[], names: Names): string {
+function downloadsText(downloads: readonly DownloadSummary[]): string {
   if (downloads.length === 0) return 'No downloads yet.';
   const fixes = downloads.flatMap(({ slowUnshelve: slow }) => (slow ? `Fix (${slow.cause}): ${slow.fix}` : []));
   const table = textTable(
     ['download', 'image', 'purpose', 'duration', 'size', 'from store', 'main cause'],
-    downloads.map(({ fetch, image, durationMs, isOk, imageBytes, bytesBySource, cause, ...purpose }) => [
+    downloads.map(({ fetch, image, imageName, durationMs, isOk, imageBytes, bytesBySource, cause, ...purpose }) => [
       fetch,
-      names.image(image),
+      imageName ?? image,
       purposeText(purpose),
       `${(durationMs / 1000).toFixed(2)} s`,
       formatBytes(imageBytes),

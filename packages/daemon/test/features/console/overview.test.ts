@@ -229,3 +229,22 @@ test('the overview shows a wait for a seeder while it lasts, and nothing if no d
   await clock.advance(4000);
   expect(seeder.overview().hosts).toMatchObject([{ downloads: { running: 0, waiting: 0, done: 1 }, elapsedMs: 1000 }]);
 });
+
+test.each([
+  { when: 'after a pause', startMs: 35_400, elapsedMs: 4700, gapsMs: 32_200 },
+  { when: 'after a pause between two samples', startMs: 3500, elapsedMs: 4700, gapsMs: 300 },
+  { when: 'before the first ends', startMs: 2500, elapsedMs: 4000, gapsMs: 0 },
+  { when: 'and ends during the first', startMs: 500, elapsedMs: 3200, gapsMs: 0 },
+])(
+  "a host's time is the time spent downloading if a second download starts $when",
+  async ({ startMs, elapsedMs, gapsMs }) => {
+    const cluster = createLocalCluster();
+    const seeder = addHost(cluster, 'A', { role: 'seeder' });
+    const node = addHost(cluster, 'c');
+    await cluster.clock.advance(5000);
+    void node.download(3200);
+    cluster.clock.after(startMs, () => void node.download(1500));
+    await cluster.clock.advance(45_000);
+    expect(seeder.overview().hosts).toMatchObject([{ downloads: { done: 2 }, elapsedMs, gapsMs }]);
+  },
+);
