@@ -8,7 +8,7 @@ import type { SendQuota } from '@quarry/content';
 import type { SamplePack } from '@quarry/content/sample-pack';
 import { usageOfThreads } from '@quarry/storm';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
-import { connectRaw, encodeRequest, plainRecord, serveRaw } from '../packages/transfer/test/support/raw-peer.ts';
+import { connectRaw, encodeRequest, plainBlock, serveRaw } from '../packages/transfer/test/support/raw-peer.ts';
 import { newCredentials, newPack, range, startHost, until } from '../packages/transfer/test/support/test-host.ts';
 import type { TestHost } from '../packages/transfer/test/support/test-host.ts';
 
@@ -87,7 +87,7 @@ async function sourceOfFour(answer: (request: { readonly segment: number }, sock
 }
 
 const records = (pack: SamplePack, chunks: readonly number[]): Buffer =>
-  Buffer.concat(chunks.map((chunk) => plainRecord(pack.chunk(chunk))));
+  Buffer.concat(chunks.map((chunk) => plainBlock(pack.chunk(chunk))));
 
 /** Repeats a download until the host has four threads, each of which carries one segment of the same download. */
 async function startThreadsOf(host: TestHost, from: Parameters<TestHost['receive']>[0]): Promise<void> {

@@ -168,7 +168,7 @@ function createAttacker(seed: number, host: NovaHost, writer: DiskWriter): () =>
    * Sends a newly prepared file. If the daemon has kept the file open, the daemon writes a qcow2 header to it once the
    * disk writer has had time to accept it.
    */
-  const offer = async (send: (taken: string) => Promise<unknown>): Promise<void> => {
+  const submit = async (send: (taken: string) => Promise<unknown>): Promise<void> => {
     const responded = send(await prepareFile()).catch(() => {}); // the call may be rejected
     if (isKeeping) await Promise.race([responded, systemClock.sleep(PATIENCE_MS)]).then(attack);
     await responded;
@@ -190,9 +190,9 @@ function createAttacker(seed: number, host: NovaHost, writer: DiskWriter): () =>
     },
     () => writer.addBase(fileOf(name())),
     () => place(name()),
-    () => offer((taken) => writer.addBase({ ...fileOf(taken), image: pick([cachedImage, ...missingImages]) })),
-    () => offer(place),
-    () => offer((taken) => place(taken, { image: pick(lockedImages), instance: pick(newInstances) })),
+    () => submit((taken) => writer.addBase({ ...fileOf(taken), image: pick([cachedImage, ...missingImages]) })),
+    () => submit(place),
+    () => submit((taken) => place(taken, { image: pick(lockedImages), instance: pick(newInstances) })),
   ];
   return async () => {
     await pick(calls)().catch(() => {}); // most calls are rejected

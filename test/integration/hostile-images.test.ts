@@ -17,8 +17,8 @@ import { seederRequest } from '../../packages/download/src/images/sign-messages.
 import { pinOwners } from '../../packages/pins/src/pin.ts';
 import { pinAnswer, pinRequest } from '../../packages/pins/src/pin-messages.ts';
 import { settingsChannel } from '../../packages/tracker/src/settings/settings-messages.ts';
-import { PLAIN } from '../../packages/transfer/src/records.ts';
-import { absentRecord, encodeRequest } from '../../packages/transfer/test/support/raw-peer.ts';
+import { PLAIN } from '../../packages/transfer/src/blocks.ts';
+import { absentBlock, encodeRequest } from '../../packages/transfer/test/support/raw-peer.ts';
 import {
   downloadsCorrectly,
   createAttackedCluster,
@@ -200,7 +200,7 @@ test("a host cannot read a private image even if it knows all of its IDs and ano
     expect((await firstRecord(reader, packProof(reader.peer)))[0]).toBe(PLAIN);
     const packProofs = [new Uint8Array(), packProof(reader.peer), packProof(thief.peer, ownSecret)];
     const responses = await Promise.all(packProofs.map((proof) => firstRecord(thief, proof)));
-    expect(responses).toEqual(packProofs.map(() => absentRecord(8)));
+    expect(responses).toEqual(packProofs.map(() => absentBlock(8)));
     for (const proof of packProofs)
       expect(await thief.sendQuery(holder, 'descriptor', { id: pack, proof })).toHaveLength(0);
     for (const proof of [undefined, await proofOf(secret, reader.peer, holder), await proofOf(own, thief.peer, holder)])

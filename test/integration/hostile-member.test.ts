@@ -6,7 +6,7 @@ import { systemRandom } from '@quarry/runtime';
 import { quotaChannel, segmentChannel } from '@quarry/tracker/decisions';
 import { describe, test } from 'vitest';
 import { ban, changeLimits, listBans } from '../../packages/daemon/src/control/control-api.ts';
-import { PLAIN } from '../../packages/transfer/src/records.ts';
+import { PLAIN } from '../../packages/transfer/src/blocks.ts';
 import { encodeRequest } from '../../packages/transfer/test/support/raw-peer.ts';
 import {
   downloadsCorrectly,

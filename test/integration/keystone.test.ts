@@ -41,7 +41,7 @@ describeWithOpenStack('credentials for a real Keystone', () => {
     try {
       const images: number[] = [];
       for (let i = 0; i < 2; i += 1) {
-        images.push(await countOf(glance.listRecords()));
+        images.push(await countOf(glance.listMetadata()));
         if (i === 0) await revoke(await tokens.token());
       }
       return { images, tokens: used.size };

@@ -54,8 +54,8 @@ describe('operator commands', () => {
 
   test('sets a cluster-wide limit from the seeder, which a killed node still applies after its restart', async () => {
     const set = await done(seeder, 'limits', '--origin-rate', '50MB/s', '--cluster');
-    expect(set).toMatchObject({ originBytesPerSecond: 50e6, cluster: { notTaken: [] } });
-    expect((set.cluster as { taken: string[] }).taken.toSorted()).toEqual([one.id, two.id].toSorted());
+    expect(set).toMatchObject({ originBytesPerSecond: 50e6, cluster: { unconfirmed: [] } });
+    expect((set.cluster as { confirmed: string[] }).confirmed.toSorted()).toEqual([one.id, two.id].toSorted());
     for (const node of [one, two]) expect((await node.client.call(showStatus)).limits.originBytesPerSecond).toBe(50e6);
     await two.kill();
     two = await started('two');
@@ -118,7 +118,7 @@ describe('operator commands', () => {
 
   test('disconnects a member that is banned cluster-wide, and readmits it when the ban is removed', async () => {
     const banned = await done(seeder, 'ban', two.id, '--reason', 'corrupt disk', '--cluster');
-    expect((banned.cluster as { taken: string[] }).taken).toContain(one.id);
+    expect((banned.cluster as { confirmed: string[] }).confirmed).toContain(one.id);
     await connected(one, 1);
     await connected(seeder, 1);
     const bans = await one.client.call(listBans);

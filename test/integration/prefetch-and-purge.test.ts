@@ -103,7 +103,7 @@ test('purges only the local host by default, and allows only a seeder to purge t
   expect(preview).toEqual({ images: [{ image: 'other', name: 'other', bytes: IMAGE_BYTES }], bytes: IMAGE_BYTES });
   const here = await quarry(n3, 'purge', 'other');
   expect(here.code).toBe(0);
-  expect(JSON.parse(here.out)).toMatchObject({ images: ['other'], bytes: IMAGE_BYTES, told: 0 });
+  expect(JSON.parse(here.out)).toMatchObject({ images: ['other'], bytes: IMAGE_BYTES, clusterWideCount: 0 });
   expect(await Promise.all([n1, n2, n3].map(presentBytes))).toEqual([2 * IMAGE_BYTES, IMAGE_BYTES, IMAGE_BYTES]);
   expect((await quarry(n3, 'purge', 'other')).code).toBe(3);
   const refused = await quarry(n1, 'purge', 'all', '--cluster');

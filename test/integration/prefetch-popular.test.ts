@@ -139,7 +139,7 @@ describeWithOpenStack('quarry prefetch --popular', () => {
     expect(await prefetchJson('--popular', '2')).toMatchObject({
       state: 'complete',
       nodes: [],
-      popular: { taken: [] },
+      popular: { selected: [] },
     });
   });
 
@@ -174,8 +174,8 @@ describeWithOpenStack('quarry prefetch --popular', () => {
     expect((await cluster.run('purge', 'debian-13', '--json', '--data', c1.directory)).code).toBe(0);
 
     const { state, popular } = await prefetchJson('--popular', '2', '--all-zones');
-    expect([state, namesOf(popular.taken)]).toEqual(['complete', POPULAR]);
-    const [first, second] = popular.taken as [PopularImage, PopularImage];
+    expect([state, namesOf(popular.selected)]).toEqual(['complete', POPULAR]);
+    const [first, second] = popular.selected as [PopularImage, PopularImage];
     expect(first.perDay / second.perDay).toBeCloseTo(9 / 5, 1);
     expect(namesOf(popular.ofProjects)).toEqual(['lab-desktop', 'free-games']);
     const pins = (await listPins()).map((pin) => `${pin.host} ${pin.name} ${pin.state}`);
@@ -192,7 +192,8 @@ describeWithOpenStack('quarry prefetch --popular', () => {
     expect(sentBefore[0]).toBeGreaterThan(0);
     const endsBefore = await expirationsOf('debian-13');
     expect(Math.max(...endsBefore)).toBeLessThan(Date.now() + 7 * DAY_MS + 60_000);
-    const readDemand = async () => (await prefetchJson('--popular', '2', '--all-zones')).popular.taken[0]?.perDay ?? 0;
+    const readDemand = async () =>
+      (await prefetchJson('--popular', '2', '--all-zones')).popular.selected[0]?.perDay ?? 0;
     const demandBefore = await readDemand();
     expect(await readDemand()).toBeLessThanOrEqual(demandBefore);
     const { code, out } = await prefetch('--popular', '2', '--all-zones', '--for', '8d');
@@ -242,7 +243,7 @@ describeWithOpenStack('quarry prefetch --popular', () => {
     await until(() => hasMembers(4));
     await cloud.as(cloud.nova).delete(images['debian-13'].id);
     const { state, popular } = await prefetchJson('--popular', '2', '--all-zones');
-    expect([state, namesOf(popular.taken)]).toEqual(['complete', ['ubuntu-24.04', 'rocky-10']]);
+    expect([state, namesOf(popular.selected)]).toEqual(['complete', ['ubuntu-24.04', 'rocky-10']]);
     expect(popular.ofProjects).toMatchObject([{ name: 'lab-desktop', perDay: 100_000 }]);
   });
 });

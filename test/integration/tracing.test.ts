@@ -9,7 +9,7 @@ import { createSeededRandom } from '@quarry/runtime';
 import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest';
 import { createCluster } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
-import { causes } from '../../packages/download/src/records/attribute-time.ts';
+import { causes } from '../../packages/download/src/history/attribute-time.ts';
 import { fetchImage } from '../../packages/daemon/src/features/fetch/fetch-image.ts';
 import { showMetrics } from '../../packages/daemon/src/control/control-api.ts';
 

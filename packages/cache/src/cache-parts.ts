@@ -1,5 +1,5 @@
 import type { PackId } from '@quarry/content';
-import type { FileNames } from '@quarry/runtime';
+import type { DirectoryOperations } from '@quarry/runtime';
 import type { ChunkIndex } from './chunk-index.ts';
 import type { ComparedChunks } from './compared-chunks.ts';
 import type { DescriptorFiles } from './descriptor-files.ts';
@@ -24,7 +24,7 @@ import type { SyncBatcher } from './sync-batcher.ts';
 export interface PackCacheParts {
   readonly directory: CacheDirectory;
   readonly directories: ImageDirectories;
-  readonly fileNames: FileNames;
+  readonly directoryOperations: DirectoryOperations;
   /** See `CacheOptions`. */
   readonly keepsDescriptors: boolean;
   readonly known: PackTable;
@@ -46,7 +46,7 @@ export interface PackCacheParts {
   readonly onAbsent: Listeners<[PackId]>;
   /** Emitted when a hidden pack (one that was discarded while in use) may have lost its last user. */
   readonly onUnused: Listeners<[PackId]>;
-  /** Packs that had files on disk but no record in the index when the cache was opened. */
+  /** Packs that had files on disk but no entry in the index when the cache was opened. */
   readonly unknown: readonly PackId[];
 }
 

@@ -8,7 +8,7 @@ import type { DedupScope, ImageRef, ManifestId, PackId } from '@quarry/content';
 //   L  last use      pack ID                                                             →  float64
 //   M  manifest      manifest ID                                                         →  canonical encoding
 //   N  named by      manifest ID, then ref, 0, publisher of a record that refers to it   →  empty
-//   P  pack          pack ID                                                             →  pack record
+//   P  pack          pack ID                                                             →  pack entry
 //   R  image record  ref, 0, publisher                                                   →  canonical encoding
 //   U  pin           reason                                                              →  pack IDs, +1 byte if weak
 //   W  waiting       ID of a pack whose chunks are not all indexed yet                   →  empty

@@ -69,8 +69,8 @@ const MAX_RECOVERY_ATTEMPTS = 2;
 
 /**
  * Opens the index, or creates an empty one. A corrupt index, for example after a power failure, is repaired, or
- * replaced if the repair fails. A repair can resurrect old pack records that list chunks that no longer exist, so all
- * pack records are deleted afterwards. The cache then recovers the packs from their files, and the catalog rebuilds the
+ * replaced if the repair fails. A repair can resurrect old pack entries that list chunks that no longer exist, so all
+ * pack entries are deleted afterwards. The cache then recovers the packs from their files, and the catalog rebuilds the
  * pack use counts.
  * @throws errors from `level`
  */

@@ -2,7 +2,7 @@ import { rm, stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { ImageCatalog, PackCache } from '@quarry/content';
 import { createLifecycle } from '@quarry/runtime';
-import type { Clock, VerificationCache, FileNames, Logger } from '@quarry/runtime';
+import type { Clock, VerificationCache, DirectoryOperations, Logger } from '@quarry/runtime';
 import { openDatabase, openFailure } from './database.ts';
 import type { Database, IndexDamage } from './database.ts';
 import { createDiskImageCatalog } from './disk-image-catalog.ts';
@@ -40,7 +40,7 @@ export interface DiskCacheDeps {
   readonly clock: Clock;
   readonly logger: Logger;
   /** Creates, links and deletes the directory entries of image files. By default this process does so itself. */
-  readonly fileNames?: FileNames | undefined;
+  readonly directoryOperations?: DirectoryOperations | undefined;
   /**
    * Lets the cache remember which chunks it has verified. Without it, `OpenChunks.findDamaged` rereads them every time.
    */
@@ -58,7 +58,7 @@ export interface DiskCacheDeps {
  */
 export async function createDiskCache(deps: DiskCacheDeps, options: CacheOptions): Promise<DiskCache> {
   const settings = cacheSettings(options);
-  const { clock, fileNames, verifications } = deps;
+  const { clock, directoryOperations, verifications } = deps;
   const logger = deps.logger.child({ cache: settings.directory });
   const directory = await openCacheDirectory(settings.directory, settings.fallbackIndex);
   if (directory.index === settings.fallbackIndex) {
@@ -75,7 +75,10 @@ export async function createDiskCache(deps: DiskCacheDeps, options: CacheOptions
     lifecycle.onClose('the holder file', () => removeLockHolder(directory));
     await emptyOlderCache(directory, database, { logger, onEmptied: deps.onOlderCacheEmptied });
     await clearStages(directory);
-    const packs = await openDiskPackCache({ clock, logger, database, directory, fileNames, verifications }, settings);
+    const packs = await openDiskPackCache(
+      { clock, logger, database, directory, directoryOperations, verifications },
+      settings,
+    );
     lifecycle.onClose('the pack cache', () => packs.close());
     const images = createDiskImageCatalog({ database, logger, directory: directory.path });
     lifecycle.onClose('the image catalog', () => images.close());

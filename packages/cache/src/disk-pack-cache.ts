@@ -21,9 +21,9 @@ import { findStrayFiles, verifyPacks } from './verify-packs.ts';
 import type { StrayFileUses } from './verify-packs.ts';
 import type { ChunkRun } from './pack-source.ts';
 
-/** An on-disk PackCache, which stores each pack as a sparse file plus a record in the index. */
+/** An on-disk PackCache, which stores each pack as a sparse file plus an entry in the index. */
 export interface DiskPackCache extends Required<PackCache> {
-  /** True if the index was lost, which means that pack files exist but the index has no pack records. */
+  /** True if the index was lost, which means that pack files exist but the index has no pack entries. */
   readonly hasLostIndex: boolean;
 }
 

@@ -15,7 +15,7 @@ export interface FreeSpace {
    */
   reserve(bytes: number, packs?: readonly PackId[]): Promise<void>;
   /** Like `reserve`, but for a pack's metadata, which is allowed to use the space reserved for other programs. */
-  reserveForRecord(bytes: number): Promise<void>;
+  reserveForEntry(bytes: number): Promise<void>;
 }
 
 export interface FreeSpaceOptions {
@@ -78,6 +78,6 @@ export function createFreeSpace(options: FreeSpaceOptions): FreeSpace {
   };
   return {
     reserve: (bytes, packs = []) => reserve(bytes, () => (packs.some(mayUseReserve) ? reserveBytes : reserved)),
-    reserveForRecord: (bytes) => reserve(bytes, () => reserveBytes),
+    reserveForEntry: (bytes) => reserve(bytes, () => reserveBytes),
   };
 }

@@ -60,8 +60,7 @@ export function createImageFiles(
         return await sweeper.lock(prefix, () => work({ image, directory, prefix, packs, check }));
       } catch (error) {
         check();
-        // Rethrow coded errors unchanged, so that an outage of the process behind `fileNames` is not reported as a disk
-        // fault.
+        // Rethrow coded errors unchanged, so that an outage of the disk writer is not reported as a disk fault.
         if (error instanceof CodedError && !isDiskFull(error)) throw error;
         throw ioError(error, `writing an image file in ${directory}`, { directory });
       } finally {
@@ -143,9 +142,13 @@ async function findReusable(job: ImageJob, found: readonly FoundFile[]): Promise
 }
 
 /** Creates an empty sparse file with the size of the image, and returns its inode. */
-async function createFile({ directories, fileNames }: PackCacheParts, job: ImageJob, path: string): Promise<string> {
+async function createFile(
+  { directories, directoryOperations }: PackCacheParts,
+  job: ImageJob,
+  path: string,
+): Promise<string> {
   await directories.add(job.directory);
-  await fileNames.create(path);
+  await directoryOperations.create(path);
   await using file = await open(path, constants.O_WRONLY | constants.O_NOFOLLOW);
   await file.truncate(job.image.imageBytes);
   await syncDirectory(job.directory);
@@ -255,15 +258,18 @@ async function finishFile(
 }
 
 /**
- * Creates a new hard link to a finished file and returns its path. The pack records are persisted first, so that no
+ * Creates a new hard link to a finished file and returns its path. The pack entries are persisted first, so that no
  * later process treats the file as unfinished and writes to it.
  */
-async function createLink({ known, marks, batcher, fileNames }: PackCacheParts, path: string): Promise<string> {
+async function createLink(
+  { known, marks, batcher, directoryOperations }: PackCacheParts,
+  path: string,
+): Promise<string> {
   for (const pack of known.inFile(path)) marks.noteWritten(pack);
   batcher.noteWritten(0);
   await batcher.sync();
   const name = join(dirname(path), `${randomUUID()}${TAKEN}`);
-  await fileNames.link(path, name);
+  await directoryOperations.link(path, name);
   known.linked.add(path);
   await syncDirectory(dirname(path));
   return name;

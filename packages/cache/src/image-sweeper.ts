@@ -27,7 +27,7 @@ type Parts = Pick<
   | 'batcher'
   | 'directories'
   | 'directory'
-  | 'fileNames'
+  | 'directoryOperations'
   | 'files'
   | 'known'
   | 'lifecycle'
@@ -53,7 +53,7 @@ export function createImageSweeper(parts: Parts): ImageSweeper {
     if (known.inFile(path).length > 0) return;
     parts.files.forget(path);
     await parts.sources.forget(path);
-    await parts.fileNames.remove(path).catch(() => {
+    await parts.directoryOperations.remove(path).catch(() => {
       // The process that owns the directory may be down. The file name is never reused, and the next sweep retries.
     });
   };
@@ -98,7 +98,7 @@ async function checkFile(parts: Parts, path: string): Promise<boolean> {
   if (!stats) return false;
   if (stats.nlink > 1) {
     known.linked.add(path);
-    // Only finished files are linked. A pack record that still describes this file as being filled is therefore stale:
+    // Only finished files are linked. A pack entry that still describes this file as being filled is therefore stale:
     // the previous process failed to update it.
     const outdated = known.inFile(path).filter(({ presence }) => isFilling(presence.source));
     for (const pack of outdated) await loseSource(parts, pack, path);

@@ -17,7 +17,7 @@ export class KnownPack {
   /** True if the pack has not been added yet, was evicted, or is corrupt. Callers must not use its files. */
   isRemoved = true;
   /**
-   * True if the pack was discarded while in use. It has no record in the index, and only its current users can find it.
+   * True if the pack was discarded while in use. It has no entry in the index, and only its current users can find it.
    */
   isHidden = false;
   /** True if the pack file exists or is being renamed into place (see `fileReady`). */

@@ -1,6 +1,6 @@
 import type { PackId } from '@quarry/content';
-import { createFileNames, createSemaphore, hasReliableCtime } from '@quarry/runtime';
-import type { Clock, VerificationCache, FileNames, Logger } from '@quarry/runtime';
+import { createDirectoryOperations, createSemaphore, hasReliableCtime } from '@quarry/runtime';
+import type { Clock, VerificationCache, DirectoryOperations, Logger } from '@quarry/runtime';
 import { createChunkIndex } from './chunk-index.ts';
 import { createComparedChunks, NOTHING_COMPARED } from './compared-chunks.ts';
 import { packOfKey, unindexedPrefix } from './database-keys.ts';
@@ -32,12 +32,12 @@ export interface PackCachePartsDeps {
   readonly logger: Logger;
   readonly database: Database;
   readonly directory: CacheDirectory;
-  readonly fileNames?: FileNames | undefined;
+  readonly directoryOperations?: DirectoryOperations | undefined;
   readonly verifications?: VerificationCache | undefined;
 }
 
 export async function openPackCacheParts(deps: PackCachePartsDeps, settings: CacheSettings): Promise<PackCacheParts> {
-  const { clock, logger, database, directory, verifications, fileNames = createFileNames() } = deps;
+  const { clock, logger, database, directory, verifications, directoryOperations = createDirectoryOperations() } = deps;
   const { packs } = directory;
   const { keepsDescriptors } = settings;
   const onPresent = createListeners<[PackId, number, number]>();
@@ -111,7 +111,7 @@ export async function openPackCacheParts(deps: PackCachePartsDeps, settings: Cac
   const lifecycle = createPackLifecycle({ ...shared, exclusively, ...events });
 
   const directories = await openImageDirectories(directory);
-  const opened = { ...shared, directory, directories, fileNames, sources, lifecycle, batcher, onAbsent };
+  const opened = { ...shared, directory, directories, directoryOperations, sources, lifecycle, batcher, onAbsent };
   const sweeper = createImageSweeper({ ...opened, clock });
 
   const { truncated, unknown } = await recoverPacks(opened);

@@ -62,9 +62,9 @@ export function createPackLifecycle(deps: PackLifecycleDeps): PackLifecycle {
     const pack = known.reserve(descriptor.id, descriptor, createPresentChunks(descriptor.chunkCount));
     try {
       await descriptors.write(descriptor);
-      const record = marks.record(pack, durableMark(pack.presence));
+      const entry = marks.entry(pack, durableMark(pack.presence));
       const unindexed = { key: unindexedKey(pack.id), value: NOTHING };
-      await database.write([record, unindexed], { isDurable: removal.undeleted.has(pack.id) });
+      await database.write([entry, unindexed], { isDurable: removal.undeleted.has(pack.id) });
       removal.undeleted.delete(pack.id);
     } catch (error) {
       known.remove(pack); // lookups now ignore the pack's index entries
@@ -81,7 +81,7 @@ export function createPackLifecycle(deps: PackLifecycleDeps): PackLifecycle {
     deps.exclusively(async () => {
       const { presence } = pack;
       const mark = durableMark(presence);
-      const writes = [marks.record(pack, mark), { key: discardedKey(pack.id), value: undefined }];
+      const writes = [marks.entry(pack, mark), { key: discardedKey(pack.id), value: undefined }];
       await database.write(writes, { isDurable: true });
       confirmMark(presence, mark);
       removal.undeleted.delete(pack.id);
@@ -117,7 +117,7 @@ export function createPackLifecycle(deps: PackLifecycleDeps): PackLifecycle {
       // Reserve three times the descriptor's size: for the descriptor itself, its index entries and LevelDB compaction.
       // Do this before taking the pack's lock, because an eviction may need that lock.
       if (!known.findAny(descriptor.id))
-        await deps.freeSpace.reserveForRecord(3 * encodePackDescriptor(descriptor).length);
+        await deps.freeSpace.reserveForEntry(3 * encodePackDescriptor(descriptor).length);
       return await locks.run(descriptor.id, async () => {
         const pack = known.findAny(descriptor.id) ?? (await add(descriptor));
         if (pack.isHidden) await unhide(pack, descriptor);
@@ -153,10 +153,10 @@ export function createPackLifecycle(deps: PackLifecycleDeps): PackLifecycle {
 /** The result of discarding a pack. `gone` means that the pack no longer existed. */
 export type DiscardOutcome = 'gone' | 'pinned' | 'referenced' | 'removed';
 
-/** Removes packs along with their records and files. The caller must prevent concurrent changes to the pack. */
+/** Removes packs along with their entries and files. The caller must prevent concurrent changes to the pack. */
 export interface PackRemoval {
   /**
-   * Removed packs whose records could not be deleted. If such a pack is added again, its stale record must be deleted
+   * Removed packs whose entries could not be deleted. If such a pack is added again, its stale entry must be deleted
    * before the first write.
    */
   readonly undeleted: Set<PackId>;
@@ -189,14 +189,14 @@ export function createPackRemoval(deps: PackRemovalDeps): PackRemoval {
   const undeleted = new Set<PackId>();
 
   /**
-   * Deletes a pack's record. If that fails, for example on a full disk, the pack's files are deleted anyway and the
+   * Deletes a pack's entry. If that fails, for example on a full disk, the pack's files are deleted anyway and the
    * next startup detects that they are missing.
    */
-  const deleteRecord = async (id: PackId, others: readonly DatabaseWrite[] = []): Promise<void> => {
+  const deleteEntry = async (id: PackId, others: readonly DatabaseWrite[] = []): Promise<void> => {
     const deletes = [packKey(id), lastUseKey(id)].map((key) => ({ key, value: undefined }));
     await database.write([...deletes, ...others], { isDurable: true }).catch((error: unknown) => {
       undeleted.add(id);
-      logger.warn('could not delete the index record of a removed pack', { pack: id, error: errorCode(error) });
+      logger.warn('could not delete the index entry of a removed pack', { pack: id, error: errorCode(error) });
     });
   };
   /** Deletes a pack's files and chunk index entries. Returns false if some remain, which is harmless. */
@@ -221,21 +221,21 @@ export function createPackRemoval(deps: PackRemovalDeps): PackRemoval {
     await database.write([{ key: discardedKey(pack.id), value: undefined }], { isDurable: false }).catch(() => {});
   };
   const isUsed = (pack: KnownPack): boolean => pack.users > 0 || protections.isReferenced(pack.id);
-  /** Durably deletes the record before the files, so that a crash in between leaves only orphaned files. */
+  /** Durably deletes the entry before the files, so that a crash in between leaves only orphaned files. */
   const remove: PackRemoval['remove'] = async (pack, { isForced }) => {
     const wasRemoved = await deps.exclusively(async () => {
       if (pack.isRemoved || (!isForced && (pack.isHidden || pack.users > 0 || protections.isProtected(pack.id))))
         return false;
       known.remove(pack);
       deps.onAbsent(pack.id);
-      await deleteRecord(pack.id);
+      await deleteEntry(pack.id);
       return true;
     });
     if (wasRemoved) await removeFiles(pack);
     return wasRemoved;
   };
   /**
-   * Replaces the pack's record with a tombstone that tells the next startup to delete its files, so that a discarded
+   * Replaces the pack's entry with a tombstone that tells the next startup to delete its files, so that a discarded
    * pack cannot reappear after a crash.
    */
   const discard: PackRemoval['discard'] = async (pack) => {
@@ -246,7 +246,7 @@ export function createPackRemoval(deps: PackRemovalDeps): PackRemoval {
       if (isProtected) known.hide(pack);
       else known.remove(pack);
       deps.onAbsent(pack.id);
-      await deleteRecord(pack.id, [{ key: discardedKey(pack.id), value: new Uint8Array(0) }]);
+      await deleteEntry(pack.id, [{ key: discardedKey(pack.id), value: new Uint8Array(0) }]);
       return isProtected ? 'referenced' : 'removed';
     });
     if (outcome === 'removed') await removeDiscarded(pack);

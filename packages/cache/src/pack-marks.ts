@@ -7,7 +7,7 @@ import type { Database } from './database.ts';
 import type { DescriptorFiles } from './descriptor-files.ts';
 import { ioError } from './errors.ts';
 import type { HandlePool } from './handle-pool.ts';
-import { encodePackRecord } from './pack-record.ts';
+import { encodePackEntry } from './pack-entry.ts';
 import type { KnownPack } from './known-pack.ts';
 import { confirmMark, dropPresent, durableMark, markOf, rollBack } from './present-chunks.ts';
 import type { PresenceMark } from './present-chunks.ts';
@@ -18,24 +18,24 @@ import { packDirectory, packFile } from './cache-directory.ts';
  * Makes written chunks durable, always in this order:
  *   1. Take a snapshot (a "mark") of which chunks are present (`markOf`).
  *   2. fdatasync the data files. On a pack's first flush, also fsync its descriptor and both parent directories.
- *   3. Write all pack records in one synced batch.
+ *   3. Write all pack entries in one synced batch.
  * A crash before step 3 loses the chunks written since the previous flush. Only this module adds chunks to a pack
- * record.
+ * entry.
  */
 export interface PackMarks {
-  /** Notes that the pack has chunks that its record does not list yet. */
+  /** Notes that the pack has chunks that its entry does not list yet. */
   noteWritten(pack: KnownPack): void;
   /**
-   * Syncs the data files and writes the pack records. If a file cannot be synced, resolves to the error, and the chunks
-   * written to that file since the last flush are lost. If only the records cannot be written, rejects without losing
+   * Syncs the data files and writes the pack entries. If a file cannot be synced, resolves to the error, and the chunks
+   * written to that file since the last flush are lost. If only the entries cannot be written, rejects without losing
    * data.
    */
   flush(): Promise<Error | undefined>;
-  /** Marks chunks absent, both in memory and in the pack record. Returns how many of them were present. */
+  /** Marks chunks absent, both in memory and in the pack entry. Returns how many of them were present. */
   drop(pack: KnownPack, descriptor: PackDescriptor, chunks: ChunkSet): Promise<number>;
-  /** Rewrites the pack record if it still lists dropped chunks. */
+  /** Rewrites the pack entry if it still lists dropped chunks. */
   settle(pack: KnownPack): Promise<void>;
-  record(pack: KnownPack, mark: PresenceMark): { readonly key: Uint8Array; readonly value: Uint8Array };
+  entry(pack: KnownPack, mark: PresenceMark): { readonly key: Uint8Array; readonly value: Uint8Array };
 }
 
 export interface PackMarksDeps {
@@ -63,9 +63,9 @@ export function createPackMarks(deps: PackMarksDeps): PackMarks {
     source && dirname(source.path) === images
       ? { ...source, path: join(basename(images), basename(source.path)) }
       : source;
-  const record: PackMarks['record'] = ({ id, number, dedupScope, secret, chunkCount }, mark) => ({
+  const entry: PackMarks['entry'] = ({ id, number, dedupScope, secret, chunkCount }, mark) => ({
     key: packKey(id),
-    value: encodePackRecord({ number, dedupScope, secret, chunkCount, ...mark, source: recordedSource(mark.source) }),
+    value: encodePackEntry({ number, dedupScope, secret, chunkCount, ...mark, source: recordedSource(mark.source) }),
   });
   const fileOf = ({ id, presence }: KnownPack): string => presence.source?.path ?? packFile(packs, id);
   const syncFiles = async (path: string, together: readonly KnownPack[]): Promise<void> => {
@@ -82,9 +82,9 @@ export function createPackMarks(deps: PackMarksDeps): PackMarks {
     }
   };
   const settleNow = async (pack: KnownPack): Promise<void> => {
-    if (!pack.presence.isRecordAhead || pack.isRemoved || pack.isHidden) return; // hidden packs have no record
+    if (!pack.presence.isEntryAhead || pack.isRemoved || pack.isHidden) return; // hidden packs have no entry
     const mark = durableMark(pack.presence);
-    await database.write([record(pack, mark)], { isDurable: true });
+    await database.write([entry(pack, mark)], { isDurable: true });
     confirmMark(pack.presence, mark);
   };
 
@@ -117,8 +117,8 @@ export function createPackMarks(deps: PackMarksDeps): PackMarks {
       const byFile = Map.groupBy(flushed, fileOf);
       await Promise.all([...byFile].map(([path, together]) => syncing.run(() => flushFile(path, together))));
       try {
-        const records = [...marks].map(([pack, mark]) => record(pack, mark));
-        if (records.length > 0) await database.write(records, { isDurable: true });
+        const entries = [...marks].map(([pack, mark]) => entry(pack, mark));
+        if (entries.length > 0) await database.write(entries, { isDurable: true });
       } catch (error) {
         for (const pack of marks.keys()) unmarked.add(pack);
         throw error;
@@ -136,6 +136,6 @@ export function createPackMarks(deps: PackMarksDeps): PackMarks {
         return dropped;
       }),
     settle: (pack) => deps.exclusively(() => settleNow(pack)),
-    record,
+    entry,
   };
 }

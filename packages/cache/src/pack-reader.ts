@@ -38,10 +38,10 @@ export function createPackReader({ packs, files, sources, marks, logger }: PackR
   const raw = createRawReader({ packs, files, sources });
   const drop = async (pack: KnownPack, descriptor: PackDescriptor, chunks: ChunkSet): Promise<void> => {
     await marks.drop(pack, descriptor, chunks).catch(() => {
-      // Safe to ignore, because the record is rewritten before these chunks can be overwritten.
+      // Safe to ignore, because the entry is rewritten before these chunks can be overwritten.
     });
   };
-  /** Drops the chunks beyond the end of a file that is shorter than the pack record says. */
+  /** Drops the chunks beyond the end of a file that is shorter than the pack entry says. */
   const dropTruncated = async (pack: KnownPack, descriptor: PackDescriptor, endOfFile: number): Promise<void> => {
     if (pack.isRemoved) return;
     const { source } = pack.presence;

@@ -27,12 +27,12 @@ export interface PackTable {
   /** The source file paths of all packs, including hidden packs. */
   sourcePaths(): Set<string>;
   /**
-   * Assigns a pack number, or restores the one in `record`. The chunk index can refer to the pack from now on, but
+   * Assigns a pack number, or restores the one in `entry`. The chunk index can refer to the pack from now on, but
    * `find` does not return it until `publish` is called.
    */
   reserve(
     id: PackId,
-    record: Pick<KnownPack, 'dedupScope' | 'secret'> & { readonly number?: number },
+    entry: Pick<KnownPack, 'dedupScope' | 'secret'> & { readonly number?: number },
     presence: PresentChunks,
   ): KnownPack;
   /** Makes a reserved or hidden pack visible to `find`. */

@@ -35,7 +35,7 @@ export interface PieceWriter {
   idle(pack: KnownPack, firstPiece: number, pieceCount: number): Promise<void>;
   /**
    * Returns undefined if the pack can be written now. Otherwise returns a promise, which the caller must await before
-   * checking again. Writes must wait while the pack file is being replaced. They must also wait while the pack record
+   * checking again. Writes must wait while the pack file is being replaced. They must also wait while the pack entry
    * still lists dropped chunks, because a crash would then leave partially written chunks marked as present.
    */
   unwritable(pack: KnownPack): Promise<void> | undefined;
@@ -58,7 +58,7 @@ export function createPieceWriter(deps: PieceWriterDeps): PieceWriter {
 
   const unwritable: PieceWriter['unwritable'] = (pack) => {
     if (pack.fileReady) return pack.fileReady;
-    return pack.presence.isRecordAhead && !pack.isRemoved && !pack.isHidden ? marks.settle(pack) : undefined;
+    return pack.presence.isEntryAhead && !pack.isRemoved && !pack.isHidden ? marks.settle(pack) : undefined;
   };
   const writeSlot = async (pack: KnownPack, verified: VerifiedPiece): Promise<number> => {
     const { descriptor, piece, mask } = verified;

@@ -14,16 +14,16 @@ import {
   removeChunk,
 } from '@quarry/content';
 import type { ChunkSet, PackDescriptor } from '@quarry/content';
-import type { PackRecord } from './pack-record.ts';
+import type { PackEntry } from './pack-entry.ts';
 import { isFilling, isInSource } from './pack-source.ts';
 import type { ChunkRun, PackSource } from './pack-source.ts';
 import { isShared, sharedSet } from './shared-sets.ts';
 
 /**
- * Tracks which chunks of a pack are present, and which of them are durable (listed in the pack record on disk). The
+ * Tracks which chunks of a pack are present, and which of them are durable (listed in the pack entry on disk). The
  * functions in this file only update this state, and the caller performs the I/O. A chunk moves through these states:
- *   written → present → (file synced) → marked → (record written) → durable
- * `durable` is always a subset of `present`. The record lists only chunks in `durable`, except while `isRecordAhead` is
+ *   written → present → (file synced) → marked → (entry written) → durable
+ * `durable` is always a subset of `present`. The entry lists only chunks in `durable`, except while `isEntryAhead` is
  * true. To save memory, equal sets share one object, even across packs, so a set must be copied before it is modified
  * and must not be stored elsewhere.
  */
@@ -44,25 +44,25 @@ export interface PresentChunks {
    */
   lossCount: number;
   /**
-   * True while the pack record still lists dropped chunks. Their file ranges must not be overwritten until the record
+   * True while the pack entry still lists dropped chunks. Their file ranges must not be overwritten until the entry
    * has been rewritten. Otherwise, partially written data would be treated as present after a crash.
    */
-  isRecordAhead: boolean;
+  isEntryAhead: boolean;
   /** Called after each `setContent`. */
   onContent: ((before: PackContent) => void) | undefined;
 }
 
 export type PackContent = Pick<PresentChunks, 'presentBytes' | 'source'>;
 
-/** A snapshot of the chunk state to write to the pack record after the file's next sync. */
-export type PresenceMark = Pick<PackRecord, 'bits' | 'presentBytes' | 'dataEnd' | 'source'>;
+/** A snapshot of the chunk state to write to the pack entry after the file's next sync. */
+export type PresenceMark = Pick<PackEntry, 'bits' | 'presentBytes' | 'dataEnd' | 'source'>;
 
 export function createPresentChunks(chunkCount: number): PresentChunks {
   const present = createChunkSet(chunkCount);
   return presenceOf(present, { presentBytes: 0, dataEnd: 0 });
 }
 
-export function recordedPresentChunks({ chunkCount, bits, ...mark }: PackRecord): PresentChunks {
+export function recordedPresentChunks({ chunkCount, bits, ...mark }: PackEntry): PresentChunks {
   return presenceOf({ chunkCount, bits }, mark);
 }
 
@@ -77,7 +77,7 @@ function presenceOf(durable: ChunkSet, mark: Omit<PresenceMark, 'bits'>): Presen
     dataEnd,
     source,
     lossCount: 0,
-    isRecordAhead: false,
+    isEntryAhead: false,
     onContent: undefined,
   };
 }
@@ -130,7 +130,7 @@ export function forgetSource(presence: PresentChunks, descriptor: PackDescriptor
       presence.dataEnd = Math.max(presence.dataEnd, chunkOffset(descriptor, chunk + 1));
   setContent(presence, { source: undefined });
   presence.lossCount += 1; // makes in-flight reads of the old file retry
-  presence.isRecordAhead = true;
+  presence.isEntryAhead = true;
 }
 
 /** Returns the present chunks that are stored in the pack file. */
@@ -150,18 +150,18 @@ export function markOf({ present, presentBytes, dataEnd, source }: PresentChunks
   };
 }
 
-/** Records that `mark` has been written to the pack record, which makes its chunks durable. */
+/** Records that `mark` has been written to the pack entry, which makes its chunks durable. */
 export function confirmMark(presence: PresentChunks, mark: PresenceMark): void {
   const { present } = presence;
   const isAll = Buffer.compare(present.bits, mark.bits) === 0;
   presence.durable = isAll ? sharedSet(present) : { ...present, bits: new Uint8Array(mark.bits) };
   if (isAll) presence.present = presence.durable;
   presence.durableBytes = mark.presentBytes;
-  presence.isRecordAhead = false;
+  presence.isEntryAhead = false;
 }
 
 /**
- * Returns a snapshot of only the durable chunks. It can be written to the pack record without syncing the file first,
+ * Returns a snapshot of only the durable chunks. It can be written to the pack entry without syncing the file first,
  * for example after chunks are dropped.
  */
 export function durableMark(presence: PresentChunks): PresenceMark {
@@ -194,7 +194,7 @@ export function loseAll(presence: PresentChunks): void {
   setContent(presence, { presentBytes: 0, source: undefined });
   presence.durableBytes = 0;
   presence.lossCount += 1;
-  presence.isRecordAhead = true;
+  presence.isEntryAhead = true;
 }
 
 /**
@@ -223,7 +223,7 @@ function drop(presence: PresentChunks, chunk: number, bytes: number): void {
   if (!hasChunk(presence.durable, chunk)) return;
   removeChunk(ownDurable(presence), chunk);
   presence.durableBytes -= bytes;
-  presence.isRecordAhead = true;
+  presence.isEntryAhead = true;
 }
 
 /** Returns the first absent chunk of a run. */

@@ -8,8 +8,8 @@ import type { Calls } from './calls.ts';
 import { discardedPrefix, lastUsePrefix, packKey, packOfKey, packPrefix } from './database-keys.ts';
 import type { Database, DatabaseWrite } from './database.ts';
 import { isDescriptorLost } from './descriptor-files.ts';
-import { decodePackRecord } from './pack-record.ts';
-import type { PackRecord } from './pack-record.ts';
+import { decodePackEntry } from './pack-entry.ts';
+import type { PackEntry } from './pack-entry.ts';
 import type { PackCacheParts } from './cache-parts.ts';
 import type { KnownPack } from './known-pack.ts';
 import type { PackTable } from './pack-table.ts';
@@ -21,12 +21,12 @@ import type { CacheDirectory } from './cache-directory.ts';
 const MANY_PACKS = 256;
 
 /**
- * Loads the pack records left by the previous process, and reconciles them with the files on disk:
- *   discarded pack without a record             →  delete its files
- *   corrupt record, or missing descriptor       →  delete the record
- *   record without a pack file                  →  mark all chunks absent
+ * Loads the pack entries left by the previous process, and reconciles them with the files on disk:
+ *   discarded pack without an entry             →  delete its files
+ *   corrupt entry, or missing descriptor       →  delete the entry
+ *   entry without a pack file                  →  mark all chunks absent
  *   pack file that ends before its last chunk   →  verify its chunks again (`truncated`)
- *   files without a record                      →  scan them for valid chunks (`unknown`)
+ *   files without an entry                      →  scan them for valid chunks (`unknown`)
  */
 export async function recoverPacks(deps: {
   readonly directory: CacheDirectory;
@@ -41,13 +41,13 @@ export async function recoverPacks(deps: {
   const forgotten: DatabaseWrite[] = [];
   const truncated: KnownPack[] = [];
 
-  const restore = (id: PackId, record: PackRecord): void => {
-    // Ignore the source file of an empty pack, because that field can be stale: the record is not rewritten when an
+  const restore = (id: PackId, entry: PackEntry): void => {
+    // Ignore the source file of an empty pack, because that field can be stale: the entry is not rewritten when an
     // empty pack is detached from an image file, and the file may have been finished since.
-    const recorded = record.presentBytes > 0 ? record.source : undefined;
+    const recorded = entry.presentBytes > 0 ? entry.source : undefined;
     const source = recorded && { ...recorded, path: resolve(directory.path, recorded.path) };
-    const pack = known.reserve(id, record, recordedPresentChunks({ ...record, source }));
-    pack.isMetadataSynced = record.dataEnd > 0;
+    const pack = known.reserve(id, entry, recordedPresentChunks({ ...entry, source }));
+    pack.isMetadataSynced = entry.dataEnd > 0;
     pack.hasFile = names.packs.has(id);
     known.publish(pack);
   };
@@ -65,12 +65,12 @@ export async function recoverPacks(deps: {
   };
   for await (const { key, value } of database.scan(packPrefix)) {
     const id = packOfKey(key);
-    const record = readRecord(value);
-    if (record && names.descriptors.has(id)) restore(id, record);
+    const entry = readEntry(value);
+    if (entry && names.descriptors.has(id)) restore(id, entry);
     else {
       logger.warn('the metadata of a cache data file (pack) is lost; its data will be downloaded again when needed', {
         pack: id,
-        why: record ? 'missing descriptor' : 'corrupt record',
+        why: entry ? 'missing descriptor' : 'corrupt entry',
       });
       forgotten.push({ key: packKey(id), value: undefined });
     }
@@ -94,7 +94,7 @@ export async function recoverPacks(deps: {
 }
 
 /**
- * Completes pack removals that were interrupted. A discarded pack that has a record was added again later, so its files
+ * Completes pack removals that were interrupted. A discarded pack that has an entry was added again later, so its files
  * are retained.
  */
 async function removeDiscarded(packs: string, database: Database, logger: Logger): Promise<void> {
@@ -114,20 +114,20 @@ async function removeDiscarded(packs: string, database: Database, logger: Logger
   if (done.length > 0) await database.write(done, { isDurable: true });
 }
 
-function readRecord(value: Uint8Array): PackRecord | undefined {
+function readEntry(value: Uint8Array): PackEntry | undefined {
   try {
-    return decodePackRecord(value);
+    return decodePackEntry(value);
   } catch {
-    return undefined; // the caller discards the corrupt record
+    return undefined; // the caller discards the corrupt entry
   }
 }
 
 /** Interval between sweeps of the image files. */
 const SWEEP_EVERY_MS = 10_000;
 
-/** The cache's background tasks, which remove unused packs and image files and recover packs that have no record. */
+/** The cache's background tasks, which remove unused packs and image files and recover packs that have no entry. */
 export interface Maintenance {
-  /** Resolves when the files of all packs without a record have been checked. */
+  /** Resolves when the files of all packs without an entry have been checked. */
   readonly recovered: Promise<void>;
   /** Stops scheduling new work. */
   stop(): void;
@@ -169,7 +169,7 @@ export function startMaintenance(
 }
 
 /**
- * Recovers packs that have files but no record, for example after index corruption. Verifies every chunk, and deletes
+ * Recovers packs that have files but no entry, for example after index corruption. Verifies every chunk, and deletes
  * files that contain no valid chunks. Processes one pack at a time to leave disk bandwidth for other work. Calls
  * `check` between pieces, and stops if it throws.
  */
@@ -189,13 +189,13 @@ async function recoverFiles(
       sums.bytes += bytes;
     } catch (error) {
       check();
-      logger.warn('could not recover a pack that has no index record; will retry at the next startup', {
+      logger.warn('could not recover a pack that has no index entry; will retry at the next startup', {
         pack: id,
         error: errorCode(error),
       });
     }
   }
-  logger.info('finished checking packs that had no index record', sums);
+  logger.info('finished checking packs that had no index entry', sums);
 }
 
 /** Returns the number of valid bytes recovered, or undefined if the pack was added again in the meantime. */

@@ -161,7 +161,7 @@ test('does not link a silently corrupted image file again after its owner has de
   await take();
 });
 
-test('never writes to a hard-linked image file, even if the pack records say that it is unfinished', async () => {
+test('never writes to a hard-linked image file, even if the pack entries say that it is unfinished', async () => {
   await subject.cache.packs.beginImage(image);
   await write(two);
   await subject.cache.packs.writePiece(one.piece(0));

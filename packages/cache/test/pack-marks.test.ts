@@ -11,7 +11,7 @@ import { openDatabase } from '../src/database.ts';
 import type { Database } from '../src/database.ts';
 import { cacheSettings } from '../src/cache-settings.ts';
 import { keepStaged } from '../src/keep-staged.ts';
-import { decodePackRecord } from '../src/pack-record.ts';
+import { decodePackEntry } from '../src/pack-entry.ts';
 import { openPackCacheParts } from '../src/open-cache-parts.ts';
 import type { PackCacheParts } from '../src/cache-parts.ts';
 import { loseAll } from '../src/present-chunks.ts';
@@ -28,7 +28,7 @@ let syncFailure: Error | undefined;
 let writeFailure: Error | undefined;
 
 /**
- * Uses the real components, but wraps the file sync and the record write so that tests can log them and make them fail.
+ * Uses the real components, but wraps the file sync and the entry write so that tests can log them and make them fail.
  * Crash safety depends on the order of these two calls.
  */
 beforeEach(async () => {
@@ -42,8 +42,8 @@ beforeEach(async () => {
   database = {
     ...real,
     async write(writes, options) {
-      const record = writes.find(({ key, value }) => value && Buffer.compare(key, packKey(id)) === 0)?.value;
-      const chunks = record && marksIn(record);
+      const entry = writes.find(({ key, value }) => value && Buffer.compare(key, packKey(id)) === 0)?.value;
+      const chunks = entry && marksIn(entry);
       if (chunks) events.push(`${options.isDurable ? 'durably ' : ''}marked ${chunks.join(' ') || 'nothing'}`);
       if (writeFailure && options.isDurable) throw writeFailure;
       await real.write(writes, options);
@@ -70,8 +70,8 @@ afterEach(async () => {
   await rm(path, { recursive: true, force: true });
 });
 
-function marksIn(record: Uint8Array): number[] {
-  const { chunkCount, bits } = decodePackRecord(record);
+function marksIn(entry: Uint8Array): number[] {
+  const { chunkCount, bits } = decodePackEntry(entry);
   return [...chunksOf({ chunkCount, bits })];
 }
 
@@ -92,7 +92,7 @@ function present(): number[] {
   return [...chunksOf(parts.known.get(id).presence.present)];
 }
 
-test('adds chunks to the pack record only after their data has been synced', async () => {
+test('adds chunks to the pack entry only after their data has been synced', async () => {
   await write(0);
   expect(await recorded()).toEqual([]);
   await parts.batcher.sync();
@@ -141,7 +141,7 @@ test('a failed file sync loses the chunks written since the last flush, and sync
   expect(await recorded()).toEqual([0, 1, 2, 3, 4, 5, 6, 7]);
 });
 
-test('a failed record write loses no chunks and is retried by the next flush', async () => {
+test('a failed entry write loses no chunks and is retried by the next flush', async () => {
   await write(0);
   writeFailure = new Error('No space left on device');
   await expect(parts.batcher.sync()).rejects.toThrow(writeFailure);
@@ -151,7 +151,7 @@ test('a failed record write loses no chunks and is retried by the next flush', a
   expect(await recorded()).toEqual([0, 1, 2, 3]);
 });
 
-test('overwrites a dropped chunk only after the pack record no longer lists it', async () => {
+test('overwrites a dropped chunk only after the pack entry no longer lists it', async () => {
   await write(0);
   await parts.batcher.sync();
   const dropped = createChunkSet(11);
@@ -170,7 +170,7 @@ test('overwrites a dropped chunk only after the pack record no longer lists it',
   expect(await recorded()).toEqual([0, 1, 2, 3]);
 });
 
-test("if an evicted pack's record could not be deleted, clears it durably before the pack is written again", async () => {
+test("if an evicted pack's entry could not be deleted, clears it durably before the pack is written again", async () => {
   await write(0);
   await parts.batcher.sync();
   writeFailure = new Error('No space left on device');
@@ -188,7 +188,7 @@ function chunks(...which: number[]): ChunkSet {
   return set;
 }
 
-test('does not overwrite a fully dropped piece until the updated pack record is durable', async () => {
+test('does not overwrite a fully dropped piece until the updated pack entry is durable', async () => {
   const second = () => write(0, 0b0110);
   await write(0);
   await parts.batcher.sync();
@@ -227,7 +227,7 @@ test('a write that races with a drop of the same piece waits until the drop is d
   expect(present()).toEqual([0, 1, 2, 3]);
 });
 
-test('a staging file replaces a lost pack file only after the record no longer lists the lost chunks', async () => {
+test('a staging file replaces a lost pack file only after the entry no longer lists the lost chunks', async () => {
   await write(0);
   await parts.batcher.sync();
   const known = parts.known.get(id);

@@ -50,13 +50,13 @@ function check(presence: PresentChunks, recorded: PresenceMark): void {
   expect(presence.presentBytes).toBe(bytesOf(present));
   expect(presence.durableBytes).toBe(bytesOf(durable));
   const named = [...chunksOf({ chunkCount: 30, bits: recorded.bits })];
-  if (!presence.isRecordAhead) expect(named, 'the record lists exactly the durable chunks').toEqual(durable);
+  if (!presence.isEntryAhead) expect(named, 'the entry lists exactly the durable chunks').toEqual(durable);
   expect(recorded.presentBytes).toBe(bytesOf(named));
   for (const chunk of named) expect(recorded.dataEnd).toBeGreaterThanOrEqual(descriptor.offsets[chunk + 1] ?? 0);
 }
 
 describe('chunk presence', () => {
-  test('the pack record stays consistent with the durable chunks after any sequence of operations', () => {
+  test('the pack entry stays consistent with the durable chunks after any sequence of operations', () => {
     fc.assert(
       fc.property(fc.array(step, { maxLength: 40, size: 'max' }), (steps) => {
         const presence = createPresentChunks(30);

@@ -64,16 +64,16 @@ const MAX_QUOTED_CHARACTERS = 100;
  */
 export function parseGlanceMetadata(json: unknown): GlanceMetadata | undefined {
   if (typeof json !== 'object' || json === null) return undefined;
-  const record = json as Readonly<Record<string, unknown>>;
+  const metadata = json as Readonly<Record<string, unknown>>;
   const text = (name: string): string | undefined => {
-    const value = record[name];
+    const value = metadata[name];
     return typeof value === 'string' && value !== '' ? value : undefined;
   };
   const id = text('id');
   if (id === undefined || !isGlanceId(id)) return undefined;
-  const { size } = record;
-  const tags = Array.isArray(record.tags) ? record.tags.filter((tag) => typeof tag === 'string') : [];
-  const texts = Object.entries(record).filter((entry): entry is [string, string] => typeof entry[1] === 'string');
+  const { size } = metadata;
+  const tags = Array.isArray(metadata.tags) ? metadata.tags.filter((tag) => typeof tag === 'string') : [];
+  const texts = Object.entries(metadata).filter((entry): entry is [string, string] => typeof entry[1] === 'string');
   const fields = {
     ref: imageRef(id),
     name: text('name') ?? id,
@@ -105,12 +105,12 @@ export function isGlanceId(text: string): boolean {
   return /^[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}$/i.test(text);
 }
 
-function findProblem(record: Omit<GlanceMetadata, 'problem'>, size: unknown): string | undefined {
-  const { status, imageBytes, owner } = record;
+function findProblem(metadata: Omit<GlanceMetadata, 'problem'>, size: unknown): string | undefined {
+  const { status, imageBytes, owner } = metadata;
   if (status === 'unknown') return 'its metadata has no status';
   if (imageBytes === undefined && (status === 'active' || size !== null))
     return `its status is ${status}, but its size is ${JSON.stringify(size)}`;
-  if (record.dedupScope !== undefined) return undefined;
+  if (metadata.dedupScope !== undefined) return undefined;
   return `its owner ${JSON.stringify(owner?.slice(0, MAX_QUOTED_CHARACTERS))} is not a project ID`;
 }
 

@@ -36,7 +36,7 @@ export type PackAccess = { readonly kind: 'open' } | { readonly kind: 'secret'; 
 const OPEN: PackAccess = Object.freeze({ kind: 'open' });
 
 /**
- * A pack without a secret can safely be treated as open, because the decoders for descriptors and cache records reject
+ * A pack without a secret can safely be treated as open, because the decoders for descriptors and pack entries reject
  * a private pack that has none.
  */
 export function packAccess({ secret }: Pick<PackDescriptor, 'secret'>): PackAccess {

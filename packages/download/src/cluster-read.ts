@@ -3,7 +3,7 @@
  * the origin.
  */
 import { totalOf, type DownloadProgress, type OriginImage, type PackId } from '@quarry/content';
-import { createDescriptorCache, type ImageRange, type VerifiedStep } from '@quarry/image';
+import { createDescriptorCache, type ImageRange, type VerifiedBlock } from '@quarry/image';
 import { unlessAborted, type Abortable } from '@quarry/runtime';
 import type { LimitedOrigin } from './direct/limited-origin.ts';
 import { isDiscarded } from './file/file-packs.ts';
@@ -82,7 +82,7 @@ export class ClusterRead implements ClusterSource {
     return opened;
   }
 
-  async read(at: number): Promise<VerifiedStep> {
+  async read(at: number): Promise<VerifiedBlock> {
     const { range } = this.#options;
     if (this.origin && at > range.from) this.origin.scan.deliveredTo = at;
     const reading = this.#reading?.at === at ? this.#reading : this.#readFrom(at);

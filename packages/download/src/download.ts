@@ -1,5 +1,5 @@
 import { rawImageRef, imageKeyOf, possibleRawImageKey, publicScope } from '@quarry/content';
-import type { DedupScope, ImageKey, ImageReads, ImageRef, OpenedImage, OriginImage } from '@quarry/content';
+import type { DedupScope, ImageKey, OriginReadLimiter, ImageRef, OpenedImage, OriginImage } from '@quarry/content';
 import type { PrivateBaseKey, ProgressSource, SignatureWait, Swarm } from '@quarry/content';
 import { rangeOf } from '@quarry/image';
 import type { Abortable, AbortOptions } from '@quarry/runtime';
@@ -20,7 +20,7 @@ export interface DownloadDeps
     Pick<DriverDeps, 'originLimit'> {
   readonly swarm: Swarm;
   /** The limiter for origin reads. Required for downloads that have an origin. */
-  readonly reads?: ImageReads | undefined;
+  readonly reads?: OriginReadLimiter | undefined;
   /**
    * Whether the cache has space for part of an image of this size, after eviction if necessary. Default: always true.
    */

@@ -1,5 +1,5 @@
 import { NO_BYTES, sumSources, type DownloadProgress, type OriginImage } from '@quarry/content';
-import { ImageError, imageDefaults, type ImageRange, type VerifiedStep } from '@quarry/image';
+import { ImageError, imageDefaults, type ImageRange, type VerifiedBlock } from '@quarry/image';
 import { errorCode, unlessAborted, type Clock } from '@quarry/runtime';
 import type { LimitedOrigin } from './direct/limited-origin.ts';
 import { OriginFallback } from './origin-fallback.ts';
@@ -39,7 +39,7 @@ export class Driver {
   #state = initialState;
   #at: number;
   #waits = 0;
-  #cached: { readonly source: ClusterSource; readonly at: number; step?: VerifiedStep } | undefined;
+  #cached: { readonly source: ClusterSource; readonly at: number; step?: VerifiedBlock } | undefined;
   #lookupError: unknown;
   #wake = (): void => {};
   #closed: Promise<void> | undefined;
@@ -103,12 +103,13 @@ export class Driver {
       signal?.throwIfAborted();
       if (this.#closed) throw new Error('the download was closed');
       const isEmpty = this.#range.from === this.#range.to;
-      if (this.#at === this.#range.to && (!isEmpty || this.source || this.#resolver.offer() === 'none')) return;
+      if (this.#at === this.#range.to && (!isEmpty || this.source || this.#resolver.availableSource() === 'none'))
+        return;
       this.#leaveLostCache();
-      const offer = this.#observe(waitedMs);
-      const step = isEmpty ? undefined : (this.#fromCache() ?? this.#fromOrigin(offer));
+      const available = this.#observe(waitedMs);
+      const step = isEmpty ? undefined : (this.#fromCache() ?? this.#fromOrigin(available));
       if (step) return this.#deliver(step);
-      this.#throwIfNoSource(offer);
+      this.#throwIfNoSource(available);
       const beganMs = clock.now();
       this.#cancelTick ??= clock.after(tuning.tickMs, () => {
         this.#cancelTick = undefined;
@@ -152,7 +153,7 @@ export class Driver {
   #observe(waitedMs: number): Observations['source'] {
     const { clock, tuning, origin, originLimit } = this.#deps;
     if (this.#state.lagMs >= tuning.stallMs) this.#resolver.hasMissed = true;
-    const source = this.#resolver.offer();
+    const source = this.#resolver.availableSource();
     const scan = this.source?.origin?.scan;
     const isQueued = this.#fallback?.isQueued === true || scan?.cursor.isQueued === true;
     const seen = this.#meter.observe(this.#sources, { source, waitedMs, isQueued });
@@ -182,12 +183,12 @@ export class Driver {
     this.#resolver.stopWaiting();
   }
 
-  #fromCache(): VerifiedStep | undefined {
+  #fromCache(): VerifiedBlock | undefined {
     const source = this.source;
     const at = this.#at;
     if (!source) return undefined;
     if (this.#cached?.source === source && this.#cached.at === at) return this.#cached.step;
-    const cached: { source: ClusterSource; at: number; step?: VerifiedStep } = (this.#cached = { source, at });
+    const cached: { source: ClusterSource; at: number; step?: VerifiedBlock } = (this.#cached = { source, at });
     const onError = (error: unknown): void => {
       if (this.source === source && this.#cached === cached) this.#drop(error);
     };
@@ -198,7 +199,7 @@ export class Driver {
     return undefined;
   }
 
-  #fromOrigin(offer: Observations['source']): VerifiedStep | undefined {
+  #fromOrigin(available: Observations['source']): VerifiedBlock | undefined {
     const source = this.source;
     const at = this.#at;
     if (!this.#fallback || this.#state.name !== 'direct') return undefined;
@@ -208,20 +209,20 @@ export class Driver {
       to: this.#range.to,
       known: source?.origin,
       hasDelivered: at > this.#range.from,
-      hasSwarm: offer === 'swarm',
+      hasSwarm: available === 'swarm',
       isTrial: this.#state.isTrial,
     });
     if (this.#fallback.isReading) source?.origin?.scan.setDirect(true);
     return step;
   }
 
-  #throwIfNoSource(offer: Observations['source']): void {
+  #throwIfNoSource(available: Observations['source']): void {
     const { origin, tuning } = this.#deps;
     const { silentMs, queuedMs } = this.#meter;
     const originFailure = this.#fallback?.failure;
     const hasOrigin = origin !== undefined && originFailure?.retryAtMs !== Infinity;
     const failure = this.source ? this.source.failure?.error : this.#lookupError;
-    if (offer === 'none' && !hasOrigin) {
+    if (available === 'none' && !hasOrigin) {
       const message = `no host in the cluster has image ${this.#deps.image.ref}`;
       throw originFailure?.error ?? failure ?? new ImageError('IMAGE_NOT_FOUND', message, { canRetry: true });
     }
@@ -231,7 +232,7 @@ export class Driver {
     if (queuedMs >= tuning.queueMs && this.#at > this.#range.from) throw stalled(queuedMs, this.#at);
   }
 
-  #deliver(step: VerifiedStep): Uint8Array {
+  #deliver(step: VerifiedBlock): Uint8Array {
     const { offset, bytes } = step;
     const from = this.#at;
     const to = Math.min(offset + step.length, this.#range.to, bytes ? Infinity : from + ZEROS.length);

@@ -2,14 +2,14 @@
 import { asImage, chunkNeeds } from '@quarry/content';
 import type { ImageRef, Manifest, PackDescriptor, PackId, PackCache, Swarm } from '@quarry/content';
 import { dataBytesOf, imageSteps } from '@quarry/image';
-import type { VerifiedStep } from '@quarry/image';
+import type { VerifiedBlock } from '@quarry/image';
 import type { Abortable, Logger } from '@quarry/runtime';
 import { mismatchError, gatheredSteps, piecesOf } from './direct/verified-steps.ts';
 import { copyLocal } from './file/copy-local.ts';
 import { createFileProgress } from './file/file-progress.ts';
 import { planFetch } from './file/plan-fetch.ts';
-import { missingBytesOf, runFetch, type ChunkCounts } from './file/run-fetch.ts';
-import type { Downloads } from './records/download-port.ts';
+import { missingBytesOf, runFetch, type FetchByteCounts } from './file/run-fetch.ts';
+import type { Downloads } from './history/download-port.ts';
 import { addPacks } from './resolving/descriptors.ts';
 
 /** A manifest with the descriptors of all its packs. The caller must protect the packs from eviction. */
@@ -43,7 +43,7 @@ export async function fillFromSwarm(
   await deps.downloads.run(start, async (download) => {
     using counted = download.follow(createFileProgress()).begin();
     let copiedBytes = 0;
-    const onCounts = (counts: ChunkCounts): void => {
+    const onCounts = (counts: FetchByteCounts): void => {
       counted.update(counts.bytesBySource, missingBytesOf(counts));
       options.onBytes?.(counts.bytesBySource.local - copiedBytes);
       copiedBytes = counts.bytesBySource.local;
@@ -88,7 +88,7 @@ export async function fillFromManifest(
 export async function fillFromBlocks(
   deps: Pick<FillDeps, 'cache'>,
   image: DescribedManifest,
-  blocks: AsyncIterable<VerifiedStep>,
+  blocks: AsyncIterable<VerifiedBlock>,
   { signal }: Abortable,
 ): Promise<void> {
   const descriptorOf = descriptorsOf(image);

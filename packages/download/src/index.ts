@@ -13,7 +13,7 @@ export type { DownloadDeps, ManifestDeps, OpenOptions } from './download.ts';
 export type { FetchListener, ImageFile, ImageFileDeps } from './file/file-port.ts';
 export { openImageFile } from './file/image-file.ts';
 export { chunksOfPiece } from './file/read-uncached.ts';
-export type { ChunkCounts } from './file/run-fetch.ts';
+export type { FetchByteCounts } from './file/run-fetch.ts';
 export {
   fillFromBlocks,
   fillFromManifest,
@@ -24,8 +24,8 @@ export { createClusterImages } from './images/cluster-images.ts';
 export { digestOfContent } from './images/digest-of-content.ts';
 export type * from './images/images-port.ts';
 export type { SignAnswer, SignRequest } from './images/sign-messages.ts';
-export { addPacks, addSharedPacks, getDescriptors, listImage } from './resolving/descriptors.ts';
-export { findImage, fits, type FindImageDeps, type FoundManifest } from './resolving/find-image.ts';
+export { addPacks, addSharedPacks, getDescriptors, addToCatalog } from './resolving/descriptors.ts';
+export { findImage, matchesManifest, type FindImageDeps, type FoundManifest } from './resolving/find-image.ts';
 export { isTrusted, usableRecords, type Trust } from './resolving/usable-records.ts';
 export { fillFromBytes } from './file/fill-from-bytes.ts';
 export { fillFromLocalFile } from './file/fill-from-local-file.ts';

@@ -1,5 +1,5 @@
 import type { OriginImage } from '@quarry/content';
-import { ImageError, type VerifiedStep } from '@quarry/image';
+import { ImageError, type VerifiedBlock } from '@quarry/image';
 import { errorCode, isCodedError, type Clock } from '@quarry/runtime';
 import type { Meter } from './meter.ts';
 import type { DownloadTuning } from './options.ts';
@@ -64,7 +64,7 @@ export class OriginFallback {
   }
 
   /** Returns the block that contains the next byte if it has arrived. Otherwise starts or continues a read. */
-  take(demand: OriginDemand): VerifiedStep | undefined {
+  take(demand: OriginDemand): VerifiedBlock | undefined {
     const { origin, image, clock, meter, onChange, onProblem } = this.#deps;
     const { at, to, known } = demand;
     if (this.#read && !this.#canContinue(this.#read, demand)) {

@@ -1,5 +1,5 @@
 import type { ProgressSource } from '@quarry/content';
-import type { VerifiedStep } from '@quarry/image';
+import type { VerifiedBlock } from '@quarry/image';
 import { unlessAborted, type Abortable, type Clock } from '@quarry/runtime';
 import type { Observations } from './states.ts';
 import type { KnownOrigin } from './direct/direct-read.ts';
@@ -12,7 +12,7 @@ export interface ClusterSource extends ProgressSource {
    * Resolves to the block containing byte `at` once it has arrived. `at` must not decrease between calls. A pending
    * read can reject if a later call skips past it.
    */
-  read(at: number): Promise<VerifiedStep>;
+  read(at: number): Promise<VerifiedBlock>;
   /** Whether byte `at` is known to be cached on this host. */
   has(at: number): boolean;
   /** See `ImageFile.recycle`. */
@@ -85,10 +85,10 @@ export class Resolver {
   }
 
   /**
-   * Returns what the cluster currently offers (see `Observations.source`). After the first failed lookup, this also
+   * Returns what the cluster can provide now (see `Observations.source`). After the first failed lookup, this also
    * starts the wait for a seeder.
    */
-  offer(): Observations['source'] {
+  availableSource(): Observations['source'] {
     if (this.source) return this.source.failure ? 'none' : 'swarm';
     if (!this.hasMissed) return 'searching';
     if (this.#waiting.signal.aborted) return 'none';

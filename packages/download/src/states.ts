@@ -62,7 +62,7 @@ export const stateDefaults: StateTuning = {
 
 export interface Observations {
   /**
-   * What the cluster currently offers:
+   * What the cluster can currently provide:
    * - `searching`: the lookup has not returned yet.
    * - `seeder`: a seeder is reading the image in order to sign it.
    * - `swarm`: the manifest is known and its chunks are being fetched.
@@ -85,7 +85,7 @@ export interface Observations {
 
 export interface DownloadState {
   readonly name: 'resolving' | 'swarming' | 'direct';
-  /** True in `direct` until the first origin measurement is complete, as long as the cluster still offers the image. */
+  /** True in `direct` until the first origin measurement is complete, as long as the cluster still has the image. */
   readonly isTrial: boolean;
   /** The stall timer: how far the swarm has fallen behind its allowed pace. */
   readonly lagMs: number;

@@ -2,7 +2,7 @@ import { imageRef } from '@quarry/content';
 import type { PackDescriptor, PackCache } from '@quarry/content';
 import { CodedError } from '@quarry/runtime';
 import { expect, test } from 'vitest';
-import { addPacks, listImage } from '../src/resolving/descriptors.ts';
+import { addPacks, addToCatalog } from '../src/resolving/descriptors.ts';
 import { diskImage } from '../../image/test/support/any-image.ts';
 import { createTestNode, ingestBytes } from '../../image/test/support/test-node.ts';
 
@@ -16,10 +16,10 @@ const descriptors = new Map(
   await Promise.all(packs.map(async (id) => [id, (await publisher.cache.findPack(id)) as PackDescriptor] as const)),
 );
 
-test("addPacks and listImage store an image's packs, record and manifest", async () => {
+test("addPacks and addToCatalog store an image's packs, record and manifest", async () => {
   const node = createTestNode();
   await addPacks(node, descriptors.values(), {});
-  await listImage(node, images[0], {});
+  await addToCatalog(node, images[0], {});
   expect(await node.catalog.findRecords(images[0].record.ref)).toEqual([images[0].record]);
   expect(await node.catalog.findManifest(images[0].manifest.id)).toEqual(images[0].manifest);
   for (const pack of packs) expect(await node.cache.findPack(pack)).toBeDefined();

@@ -1,6 +1,6 @@
 import { dedupScope } from '@quarry/content';
 import type { PackDescriptor, PackId } from '@quarry/content';
-import { ingestImage, type VerifiedStep } from '@quarry/image';
+import { ingestImage, type VerifiedBlock } from '@quarry/image';
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { propertyRuns } from '../../../test/setup/property-runs.ts';
@@ -10,7 +10,7 @@ import { readImage } from '../../image/test/support/read-image.ts';
 import { streamOf } from '../../image/test/support/streams.ts';
 import { anyRef, createTestNode, type TestNode } from '../../image/test/support/test-node.ts';
 import { fillFromBlocks, fillFromManifest, fillFromSwarm, type DescribedManifest } from '../src/fill-manifest.ts';
-import { createDownloadTable } from '../src/records/index.ts';
+import { createDownloadTable } from '../src/history/index.ts';
 
 const CHUNK = 65_536;
 const { signal } = new AbortController();
@@ -30,7 +30,7 @@ async function ingestPrivate(bytes: Uint8Array, node: TestNode = createTestNode(
 }
 
 /** Splits the data into blocks, yielding all-zero blocks as holes. */
-async function* blocksOf(bytes: Uint8Array, blockBytes: number): AsyncGenerator<VerifiedStep> {
+async function* blocksOf(bytes: Uint8Array, blockBytes: number): AsyncGenerator<VerifiedBlock> {
   const zeros = Buffer.alloc(blockBytes);
   for (let offset = 0; offset < bytes.length; offset += blockBytes) {
     const block = bytes.subarray(offset, offset + blockBytes);
@@ -39,7 +39,7 @@ async function* blocksOf(bytes: Uint8Array, blockBytes: number): AsyncGenerator<
   }
 }
 
-async function fill(image: DescribedManifest, blocks: AsyncIterable<VerifiedStep>) {
+async function fill(image: DescribedManifest, blocks: AsyncIterable<VerifiedBlock>) {
   const node = createTestNode();
   await fillFromBlocks(node, image, blocks, { signal });
   return node;
@@ -111,5 +111,5 @@ test("fillFromSwarm fetches a manifest's chunks from a peer without an image rec
   await expect(fillFromSwarm({ ...isolated, downloads }, image, { ref: anyRef, signal })).rejects.toMatchObject({
     code: 'IMAGE_CHUNKS_ABSENT',
   });
-  expect(downloads.records()).toMatchObject([{ via: 'seed', result: 'ok' }, { result: 'failed' }]);
+  expect(downloads.history()).toMatchObject([{ via: 'seed', result: 'ok' }, { result: 'failed' }]);
 });

@@ -12,7 +12,7 @@ import { createMemoryOrigin } from '@quarry/content/memory';
 import type { MemoryOriginOptions } from '@quarry/content/memory';
 import { describe, expect, test } from 'vitest';
 import { ingestImage } from '@quarry/image';
-import { findRawImageWhenSigned, type ChunkCounts } from '../src/index.ts';
+import { findRawImageWhenSigned, type FetchByteCounts } from '../src/index.ts';
 import { fillImage } from './support/fill-image.ts';
 import { readImage } from '../../image/test/support/read-image.ts';
 import { diskImage, noise } from '../../image/test/support/any-image.ts';
@@ -86,8 +86,8 @@ describe('image record selection', () => {
   test('reports when two seeders publish different images under the same name', async () => {
     const [one, other] = [await seederOf(image), await seederOf(diskImage(20, 2))];
     const among = connect(createFetchNode(one, [one]), [one, other], [one, other]);
-    expect((await fillImage(among, anyRef)).rivals).toBe(1);
-    expect((await fillImage(createFetchNode(one, [one]), anyRef)).rivals).toBe(0);
+    expect((await fillImage(among, anyRef)).nameConflicts).toBe(1);
+    expect((await fillImage(createFetchNode(one, [one]), anyRef)).nameConflicts).toBe(0);
   });
 
   test('ignores a record with an invalid signature', async () => {
@@ -259,7 +259,7 @@ describe('chunk fetch', () => {
     const seeder = await seederOf(image);
     const node = createFetchNode(seeder, [seeder]);
     await ingestBytes(node, Buffer.concat([image.subarray(0, 10 * 65536), noise(65536, 8)]), { ref: imageRef('half') });
-    const seen: ChunkCounts[] = [];
+    const seen: FetchByteCounts[] = [];
     await fillImage(node, anyRef, { onCounts: (counts) => seen.push(counts) });
     expect(seen[0]).toMatchObject({ wantedBytes: image.length, presentBytes: 0, bytesBySource: { local: 0, peer: 0 } });
     expect(seen.at(-1)?.bytesBySource).toMatchObject({ local: 10 * 65536, peer: image.length - 10 * 65536 });

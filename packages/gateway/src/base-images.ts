@@ -23,7 +23,7 @@ interface Lookup {
 
 export interface BaseImages {
   /** Replaces an image's cached metadata with what Glance just returned to a client. Undefined removes it. */
-  note(ref: ImageRef, record: GlanceMetadata | undefined): void;
+  note(ref: ImageRef, metadata: GlanceMetadata | undefined): void;
   /**
    * Resolves to undefined unless Glance allows the caller to download the image.
    * @throws GatewayError the errors of `findAllowedImage`; GATEWAY_BAD_RESPONSE if the token has expired
@@ -32,7 +32,7 @@ export interface BaseImages {
 }
 
 interface Entry {
-  readonly record: GlanceMetadata;
+  readonly metadata: GlanceMetadata;
   readonly scope: DedupScope;
   readonly atMs: number;
 }
@@ -46,22 +46,22 @@ export function createBaseImages(deps: GlanceDeps): BaseImages {
   const entries = new Map<ImageRef, Entry>();
   const flights = createSingleFlight<void>();
 
-  const note = (ref: ImageRef, record: GlanceMetadata | undefined, scope = record?.dedupScope): void => {
-    if (record && scope && boundImage(record))
-      setRecent(entries, ref, { record, scope, atMs: clock.now() }, MAX_IMAGES);
+  const note = (ref: ImageRef, metadata: GlanceMetadata | undefined, scope = metadata?.dedupScope): void => {
+    if (metadata && scope && boundImage(metadata))
+      setRecent(entries, ref, { metadata, scope, atMs: clock.now() }, MAX_IMAGES);
     else entries.delete(ref);
   };
   const findCached = ({ ref, scope }: Lookup): ImageDetails | undefined => {
     const entry = entries.get(ref);
     if (!entry || clock.now() - entry.atMs > MAX_METADATA_AGE_MS) return undefined;
-    const { record } = entry;
-    return [publicScope, scope].includes(record.dedupScope) || entry.scope === scope
-      ? { status: 200, record }
+    const { metadata } = entry;
+    return [publicScope, scope].includes(metadata.dedupScope) || entry.scope === scope
+      ? { status: 200, metadata }
       : undefined;
   };
   const fetchDetails = async ({ ref, scope, rawHeaders }: Lookup, options: Abortable): Promise<ImageDetails> => {
     const details = await showImage(deps, ref, rawHeaders, options);
-    if (details.record) note(ref, details.record, scope);
+    if (details.metadata) note(ref, details.metadata, scope);
     return details;
   };
   /** Concurrent lookups share one request. Its refusal or failure applies only to the caller whose token it used. */

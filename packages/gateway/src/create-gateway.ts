@@ -200,7 +200,7 @@ function createHandlers(
     ...deps,
     ...glance,
     baseImages: createBaseImages(glance),
-    records: createRecentMetadata(deps.clock),
+    recentMetadata: createRecentMetadata(deps.clock),
     preparations: new Map(),
     endedWaits: new Map(),
     downloads: new Map(),

@@ -69,7 +69,7 @@ export interface HandlerDeps extends GatewayDeps {
   readonly upstream: Upstream;
   readonly throttle: Throttle;
   readonly tuning: GatewayTuning;
-  readonly records: RecentMetadata;
+  readonly recentMetadata: RecentMetadata;
   readonly baseImages: BaseImages;
   /**
    * Disks that Quarry plans to prepare for an unshelve, keyed by `downloadKey`. In each case, the gateway removed the
@@ -91,7 +91,7 @@ export interface RecentMetadata {
    * Replaces the metadata stored for this caller, and waits for its watchers. Pass undefined if Glance's response
    * contained no usable metadata.
    */
-  note(show: Exchange, record: GlanceMetadata | undefined): Promise<void>;
+  note(show: Exchange, metadata: GlanceMetadata | undefined): Promise<void>;
   /** Records that Glance has accepted an upload, after which Nova fetches the metadata once more. */
   noteUpload(upload: Exchange): void;
   /** Whether this is the metadata request that follows an upload. Returns true only once for each upload. */
@@ -111,7 +111,7 @@ export interface MetadataWatcher {
    * `rawHeaders` are the headers of the caller's metadata request, which carry its current tokens. The response to that
    * request waits for the result, which must not reject.
    */
-  onMetadata(record: GlanceMetadata | undefined, rawHeaders: RawHeaders): Promise<void>;
+  onMetadata(metadata: GlanceMetadata | undefined, rawHeaders: RawHeaders): Promise<void>;
   onDeleted(): void;
 }
 

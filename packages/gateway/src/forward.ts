@@ -151,13 +151,14 @@ export function withHeaders(answer: UpstreamResponse, values: Readonly<Record<st
  * 404 for an existing image that the user cannot access.
  */
 export async function forwardDeletion(deps: HandlerDeps, exchange: Exchange): Promise<void> {
-  const findImage = (record: GlanceMetadata | undefined): GlanceImage | undefined => record && boundImage(record);
+  const findImage = (metadata: GlanceMetadata | undefined): GlanceImage | undefined => metadata && boundImage(metadata);
   // An image's size and hash are immutable, so metadata of any age is good enough. It has to be obtained first, because
   // Glance cannot return it after the deletion.
-  const image = findImage(deps.records.take(exchange, Infinity)) ?? findImage(await tryShowImage(deps, exchange));
+  const image =
+    findImage(deps.recentMetadata.take(exchange, Infinity)) ?? findImage(await tryShowImage(deps, exchange));
   const answer = await requestFromGlance(deps, exchange);
   if (answer.status === 204 && exchange.route.image) {
-    deps.records.noteDeletion(exchange.route.image);
+    deps.recentMetadata.noteDeletion(exchange.route.image);
     deps.baseImages.note(exchange.route.image, undefined);
   }
   const forgotten = answer.status === 204 && image ? forget(deps, image) : undefined;
@@ -193,7 +194,7 @@ export async function tryShowImage(deps: HandlerDeps, exchange: Exchange): Promi
   const ref = route.image;
   if (ref === undefined) return undefined;
   try {
-    return (await showImage(deps, ref, request.rawHeaders, { signal })).record;
+    return (await showImage(deps, ref, request.rawHeaders, { signal })).metadata;
   } catch (error) {
     signal.throwIfAborted();
     const message = messageOf(error);

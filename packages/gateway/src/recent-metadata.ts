@@ -11,25 +11,25 @@ import { downloadKey, type Exchange, type MetadataWatcher, type RecentMetadata }
 import type { GlanceMetadata } from './glance/image-metadata.ts';
 
 /** Maximum number of metadata entries. The oldest entry is evicted first. */
-const MAX_RECORDS = 4096;
+const MAX_ENTRIES = 4096;
 /** Users can choose the request ID, so a much later request with the same ID may belong to another action. */
 const MAX_UPLOAD_AGE_MS = 300_000;
 
 export function createRecentMetadata(clock: Pick<Clock, 'now'>): RecentMetadata {
-  const records = new Map<string, { readonly record: GlanceMetadata | undefined; readonly atMs: number }>();
+  const entries = new Map<string, { readonly metadata: GlanceMetadata | undefined; readonly atMs: number }>();
   const uploadTimes = new Map<string, number>();
   const watchers = new Map<Exchange, MetadataWatcher & { readonly key: string | undefined }>();
   return {
-    async note(show, record) {
+    async note(show, metadata) {
       const key = keyOf(show);
       if (key === undefined) return;
-      setRecent(records, key, { record, atMs: clock.now() }, MAX_RECORDS);
+      setRecent(entries, key, { metadata, atMs: clock.now() }, MAX_ENTRIES);
       for (const watcher of watchers.values())
-        if (watcher.key === key) await watcher.onMetadata(record, show.request.rawHeaders);
+        if (watcher.key === key) await watcher.onMetadata(metadata, show.request.rawHeaders);
     },
     noteUpload(upload) {
       const key = keyOf(upload);
-      if (key !== undefined) setRecent(uploadTimes, key, clock.now(), MAX_RECORDS);
+      if (key !== undefined) setRecent(uploadTimes, key, clock.now(), MAX_ENTRIES);
     },
     takeUpload(show) {
       const key = keyOf(show) ?? '';
@@ -42,9 +42,9 @@ export function createRecentMetadata(clock: Pick<Clock, 'now'>): RecentMetadata 
     },
     take(exchange, maxAgeMs) {
       const key = keyOf(exchange) ?? '';
-      const shown = records.get(key);
-      records.delete(key);
-      return shown && clock.now() - shown.atMs <= maxAgeMs ? shown.record : undefined;
+      const shown = entries.get(key);
+      entries.delete(key);
+      return shown && clock.now() - shown.atMs <= maxAgeMs ? shown.metadata : undefined;
     },
     watch(exchange, watcher) {
       watchers.set(exchange, { ...watcher, key: keyOf(exchange) });

@@ -250,11 +250,11 @@ describe('failover during a download', () => {
     ['the image ID now refers to different content in Glance', { os_hash_value: 'ab'.repeat(64) }, 200],
     ['the image has been deleted', {}, 404],
     ['the token has expired', {}, 401],
-  ])('aborts the download if the read from the cluster fails and %s', async (_, record, status) => {
+  ])('aborts the download if the read from the cluster fails and %s', async (_, metadata, status) => {
     let shows = 0;
     const { glance, gateway } = await start((request) => {
       if (request.target.endsWith('/file') || shows++ === 0) return asGlance(request);
-      reply(request, `${status} So`, [['Content-Type', 'x']], JSON.stringify({ ...image.record, ...record }));
+      reply(request, `${status} So`, [['Content-Type', 'x']], JSON.stringify({ ...image.metadata, ...metadata }));
     });
     gateway.images.onOpen = async (_image, options) => openBroken(bytes, options, 131_072, fail);
     const answer = await query(gateway.url, FILE);

@@ -29,13 +29,13 @@ const FRAMES: Readonly<Record<string, Frame>> = {
 };
 
 /** Glance behind a proxy that also removes `Content-Md5`. */
-function proxy(frame: Frame, { hasRanges = true, record = image.record, data = bytes } = {}) {
+function proxy(frame: Frame, { hasRanges = true, metadata = image.metadata, data = bytes } = {}) {
   return ({ target, headers, socket }: WireRequest): void => {
     const send = (status: string, type: string, body: Buffer): void => {
       for (const part of frame(`${status}\r\nContent-Type: ${type}\r\n`, body)) socket.write(part);
       socket.end();
     };
-    if (target !== FILE) send('200 OK', 'application/json', Buffer.from(JSON.stringify(record)));
+    if (target !== FILE) send('200 OK', 'application/json', Buffer.from(JSON.stringify(metadata)));
     else if (hasRanges && headers['range']) send('416 Range', 'text/html', Buffer.from('no'));
     else send('200 OK', 'application/octet-stream', data);
   };
@@ -64,8 +64,8 @@ describe.for(Object.entries(FRAMES))('a proxy that responds with %s', ([, frame]
   test.for([-100_000, -1])(
     'aborts a forwarded download whose size differs from the metadata by %i bytes',
     async (difference) => {
-      const record = { ...image.record, os_hash_value: null, size: bytes.length - difference };
-      const { gateway } = await start(proxy(frame, { record }));
+      const metadata = { ...image.metadata, os_hash_value: null, size: bytes.length - difference };
+      const { gateway } = await start(proxy(frame, { metadata }));
       expect((await query(gateway.url, FILE).catch(() => undefined))?.isWhole).not.toBe(true);
     },
   );
@@ -73,9 +73,9 @@ describe.for(Object.entries(FRAMES))('a proxy that responds with %s', ([, frame]
 
 test('serves an image with the largest metadata that Glance allows, and relays that metadata in full', async () => {
   const notes = Array.from({ length: 128 }, (_, i) => [`note${i}`, '"\\x'.repeat(8000)]);
-  const record = { ...Object.fromEntries(notes), ...image.record };
-  const { gateway } = await start(proxy(chunked, { record }), { preparedDisks: { plan: async () => undefined } });
+  const metadata = { ...Object.fromEntries(notes), ...image.metadata };
+  const { gateway } = await start(proxy(chunked, { metadata }), { preparedDisks: { plan: async () => undefined } });
   const details = await query(gateway.url, `/v2/images/${ID}`, { headers: { 'X-OpenStack-Request-ID': 'req-nova' } });
-  expect(details.body.toString() === JSON.stringify(record)).toBe(true);
+  expect(details.body.toString() === JSON.stringify(metadata)).toBe(true);
   expect((await query(gateway.url, FILE)).body.equals(bytes)).toBe(true);
 });

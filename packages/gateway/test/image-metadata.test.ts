@@ -53,9 +53,9 @@ describe('parseMetadata', () => {
   ] as const)(
     'accepts a hash only if it is supported and well-formed (algorithm %s, value %s)',
     ([os_hash_algo, os_hash_value, hash]) => {
-      const record = parse({ status: 'active', size: 3, os_hash_algo, os_hash_value });
-      expect(record.hash).toEqual(hash);
-      expect(boundImage(record) !== undefined).toBe(hash !== undefined);
+      const metadata = parse({ status: 'active', size: 3, os_hash_algo, os_hash_value });
+      expect(metadata.hash).toEqual(hash);
+      expect(boundImage(metadata) !== undefined).toBe(hash !== undefined);
     },
   );
 
@@ -65,8 +65,8 @@ describe('parseMetadata', () => {
 
   test('finds the signature, instance and base image among thousands of user properties', () => {
     const others = Object.fromEntries(Array.from({ length: 2000 }, (_, index) => [`p${index}`, 'short']));
-    const record = parse({ ...others, img_signature: 'x'.repeat(500), instance_uuid: BASE, base_image_ref: BASE });
-    expect(record).toMatchObject({ isSigned: true, instance: BASE, baseImage: BASE });
+    const metadata = parse({ ...others, img_signature: 'x'.repeat(500), instance_uuid: BASE, base_image_ref: BASE });
+    expect(metadata).toMatchObject({ isSigned: true, instance: BASE, baseImage: BASE });
   });
 
   test.for([

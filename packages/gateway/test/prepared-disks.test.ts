@@ -16,7 +16,7 @@ const placed: Preparation['run'] = async ({ beginResponse }) => {
   beginResponse();
   return true;
 };
-const qcow2 = { ...image.record, disk_format: 'qcow2' };
+const qcow2 = { ...image.metadata, disk_format: 'qcow2' };
 const withQcow2 = (request: WireRequest): void =>
   request.target === SHOW
     ? reply(request, '200 OK', [['Content-Type', 'application/json']], JSON.stringify(qcow2))
@@ -27,7 +27,7 @@ const show = async (url: string, sent: Record<string, string> = headers): Promis
 test('sends Nova metadata without a hash, and an empty body, when its disk is prepared', async () => {
   const { gateway } = await start(asGlance, { preparedDisks: disks(placed) });
   const details = await query(gateway.url, SHOW, { headers });
-  const { checksum: _, os_hash_algo: __, os_hash_value: ___, ...rest } = image.record;
+  const { checksum: _, os_hash_algo: __, os_hash_value: ___, ...rest } = image.metadata;
   expect(JSON.parse(details.body.toString())).toEqual(rest);
   expect(Number(details.headers['content-length'])).toBe(details.body.length);
 
@@ -62,7 +62,7 @@ test('falls back to sending the image, with Content-Md5 and Content-Length, if t
   expect(answer.body.equals(bytes)).toBe(true);
   expect(answer.isWhole).toBe(true);
   expect(answer.headers).toMatchObject({
-    'content-md5': image.record['checksum'],
+    'content-md5': image.metadata['checksum'],
     'content-length': `${bytes.length}`,
   });
   expect(gateway.served).toMatchObject([{ served: 'quarry', sentBytes: bytes.length }]);
@@ -103,17 +103,17 @@ test.for([
     preparedDisks: isExpected ? disks(placed) : { plan: async () => undefined },
   });
   gateway.images.onOpen = async (_, options) => openBytes(bytes, options);
-  expect(JSON.parse((await query(gateway.url, SHOW, { headers: sent })).body.toString())).toEqual(image.record);
+  expect(JSON.parse((await query(gateway.url, SHOW, { headers: sent })).body.toString())).toEqual(image.metadata);
   const answer = await query(gateway.url, FILE, { headers: sent });
   expect(answer.headers['content-length']).toBe(`${bytes.length}`);
   expect(answer.body.equals(bytes)).toBe(true);
 });
 
 test('keeps the hash and sends the image if Glance has no checksum with which Nova could verify a fallback', async () => {
-  const record = { ...image.record, checksum: null };
-  const { gateway } = await start(respondAsGlance({ bytes, record }), { preparedDisks: disks(placed) });
+  const metadata = { ...image.metadata, checksum: null };
+  const { gateway } = await start(respondAsGlance({ bytes, metadata }), { preparedDisks: disks(placed) });
   gateway.images.onOpen = async (_, options) => openBytes(bytes, options);
-  expect(await show(gateway.url)).toEqual(record);
+  expect(await show(gateway.url)).toEqual(metadata);
   expect((await query(gateway.url, FILE, { headers })).body.equals(bytes)).toBe(true);
 });
 

@@ -62,7 +62,8 @@ async function startSite({ visibility = 'public', prepares = true } = {}) {
     site.sent.push({ kind, atMs: site.nowMs });
     if (kind === 'base show') await site.beforeBaseShow();
     const [status, retryAfter] = site.refuse(kind, request.headers['x-auth-token'] ?? '') ?? [];
-    const json = (fields: object): void => reply(request, '200 OK', [], JSON.stringify({ ...image.record, ...fields }));
+    const json = (fields: object): void =>
+      reply(request, '200 OK', [], JSON.stringify({ ...image.metadata, ...fields }));
     if (status) reply(request, status, retryAfter === undefined ? [] : [['Retry-After', retryAfter]]);
     else if (kind === 'other') reply(request, '200 OK', []);
     else if (kind === 'show') json({ owner: site.owner });

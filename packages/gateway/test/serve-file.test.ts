@@ -62,7 +62,7 @@ describe('downloads of a cached image', () => {
       instance: '11111111-2222-3333-4444-555555555555',
       name: 'vm-shelved',
       imageBytes: bytes.length,
-      hash: { algorithm: 'sha512', value: image.record['os_hash_value'] },
+      hash: { algorithm: 'sha512', value: image.metadata['os_hash_value'] },
       diskFormat: 'raw',
       isSigned: false,
       isOfUser: true,
@@ -131,18 +131,18 @@ describe('downloads of a cached image', () => {
 
   it.each([
     ['is not visible to the caller', { status: 404 }],
-    ['is deactivated', { record: { status: 'deactivated' } }],
-    ['has no hash', { record: { os_hash_value: null } }],
-    ['has an unsupported hash algorithm', { record: { os_hash_algo: 'sha3_512' } }],
-    ['metadata has a different ID', { record: { id: '00000000-0000-4000-8000-000000000000' } }],
-    ['is empty', { record: { size: 0 } }],
+    ['is deactivated', { metadata: { status: 'deactivated' } }],
+    ['has no hash', { metadata: { os_hash_value: null } }],
+    ['has an unsupported hash algorithm', { metadata: { os_hash_algo: 'sha3_512' } }],
+    ['metadata has a different ID', { metadata: { id: '00000000-0000-4000-8000-000000000000' } }],
+    ['is empty', { metadata: { size: 0 } }],
   ])(
     'forwards the download to Glance if the image %s',
-    async (_, { status, record }: { status?: number; record?: object }) => {
+    async (_, { status, metadata }: { status?: number; metadata?: object }) => {
       const { glance, gateway } = await start((request) => {
         if (request.target.endsWith('/file'))
           return reply(request, '418 Own Words', [['Content-Type', 'text/html']], 'x');
-        const body = JSON.stringify({ ...image.record, ...record });
+        const body = JSON.stringify({ ...image.metadata, ...metadata });
         reply(request, `${status ?? 200} So`, [['Content-Type', 'application/json']], body);
       });
       const answer = await query(gateway.url, FILE);
@@ -181,7 +181,7 @@ describe('downloads of a cached image', () => {
     const answer = await query(gateway.url, FILE);
     expect(answer.status).toBe(503);
     expect(gateway.served).toEqual([]);
-    expect(gateway.downloads.records()).toMatchObject([
+    expect(gateway.downloads.history()).toMatchObject([
       {
         result: 'failed-early',
         error: 'GATEWAY_GLANCE_UNREACHABLE',

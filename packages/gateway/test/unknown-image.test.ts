@@ -106,7 +106,7 @@ describe('downloads of an unsigned image', () => {
     expect(`${answer.status} ${answer.statusMessage} ${answer.headers['content-type']}`).toBe(`${status} ${type}`);
     expect(answer.body.toString()).toBe(body);
     const message = `Glance returned HTTP ${answer.status}`;
-    expect(gateway.downloads.records()).toMatchObject([{ result: 'failed-early', message }]);
+    expect(gateway.downloads.history()).toMatchObject([{ result: 'failed-early', message }]);
     expect(gateway.images.origin.held).toBe(0);
     expect(gateway.served).toEqual([]);
   });

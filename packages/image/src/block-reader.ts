@@ -5,7 +5,7 @@ import type { ChunkSet, Manifest, PackDescriptor, PackId, PackCache } from '@qua
 import { errorCode, type AbortOptions, type Logger } from '@quarry/runtime';
 import { ImageError, cacheFailure } from './image-error.ts';
 import { packsIn } from './image-layout.ts';
-import { imageSteps, type ImageRange, type StepPart, type VerifiedStep } from './image-steps.ts';
+import { imageSteps, type ImageRange, type StepPart, type VerifiedBlock } from './image-steps.ts';
 import type { ChunkTest } from './select-chunks.ts';
 import type { Compute } from './threads/compute.ts';
 
@@ -31,7 +31,7 @@ export interface BlockReaderOptions extends AbortOptions {
  * @throws ImageError IMAGE_CHUNK_BAD if chunks were corrupt or lost (they are marked absent), IMAGE_CACHE_FAILED,
  *   IMAGE_BAD_MANIFEST; errors from `descriptorOf`; the signal's reason
  */
-export type BlockReader = (range: ImageRange) => Promise<VerifiedStep | undefined>;
+export type BlockReader = (range: ImageRange) => Promise<VerifiedBlock | undefined>;
 
 /**
  * Opens a reader for a single read. The reader skips verification of chunks that arrive after this call, so it must not
@@ -86,7 +86,7 @@ function presentStart(parts: readonly StepPart[], presentOf: (pack: PackId) => C
 }
 
 /** Trims a block of complete chunks to the requested range. */
-function clipTo(range: ImageRange, { offset, length, bytes }: VerifiedStep): VerifiedStep {
+function clipTo(range: ImageRange, { offset, length, bytes }: VerifiedBlock): VerifiedBlock {
   const to = Math.min(range.to, offset + length);
   return { offset: range.from, length: to - range.from, bytes: bytes?.subarray(range.from - offset, to - offset) };
 }

@@ -5,7 +5,7 @@ import { openBlockReader, type BlockReaderDeps } from './block-reader.ts';
 import { createPartFile } from './file/part-file.ts';
 import { ImageError } from './image-error.ts';
 import { dataBytesOf } from './image-layout.ts';
-import { createDescriptorCache, rangeOf, type ImageRange, type VerifiedStep } from './image-steps.ts';
+import { createDescriptorCache, rangeOf, type ImageRange, type VerifiedBlock } from './image-steps.ts';
 import { imageDefaults } from './options.ts';
 
 export interface CachedImageDeps extends BlockReaderDeps {
@@ -20,7 +20,7 @@ export async function* readCachedImage(
   deps: CachedImageDeps,
   manifest: Manifest,
   { range = rangeOf(manifest.imageBytes), signal }: AbortOptions & { readonly range?: ImageRange } = {},
-): AsyncGenerator<VerifiedStep, void, undefined> {
+): AsyncGenerator<VerifiedBlock, void, undefined> {
   const { cache, compute } = deps;
   const isLong = range.to - range.from >= imageDefaults.stepBytes;
   const pool = (compute?.blocks ?? createBufferAllocator({ bufferBytes: imageDefaults.stepBytes })).openPool();

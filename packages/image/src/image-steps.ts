@@ -38,8 +38,8 @@ export interface ImageStep {
   readonly parts: readonly StepPart[];
 }
 
-/** A step whose chunks have been read and verified. `bytes` is undefined for a run of zeros. */
-export interface VerifiedStep extends Omit<ImageStep, 'parts'> {
+/** The verified data of an `ImageStep`. `bytes` is undefined for a run of zeros. */
+export interface VerifiedBlock extends Omit<ImageStep, 'parts'> {
   readonly bytes: Uint8Array | undefined;
 }
 

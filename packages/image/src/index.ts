@@ -8,7 +8,7 @@ export { digestRangesOf, imageRuns, offsetInImage } from './image-runs.ts';
 export { ImageError, cacheFailure, type ImageErrorCode } from './image-error.ts';
 export { dataBytesOf, hasRun, isAllPresent, packsIn, rangeNeeds } from './image-layout.ts';
 export { createDescriptorCache, extentAtOffset, imageSteps, rangeOf } from './image-steps.ts';
-export type { ImageRange, ImageStep, StepPart, VerifiedStep } from './image-steps.ts';
+export type { ImageRange, ImageStep, StepPart, VerifiedBlock } from './image-steps.ts';
 export { digestImage, type DigestedBatch, type DigestedImage } from './ingest/chunk-image.ts';
 export { openSparse, type SparseSource } from './ingest/open-sparse.ts';
 export { ingestImage, restoreSharedPacks, nextPublishTime } from './ingest/ingest-image.ts';

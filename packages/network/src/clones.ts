@@ -20,7 +20,7 @@ import { toMessageStream } from './streams.ts';
 
 export const CLONE_PROTOCOL = '/quarry/clone/1';
 
-export interface Clone {
+export interface IdentityClone {
   /** Whether this host must give up the identity. True on exactly one of the two hosts. */
   readonly isThisHost: boolean;
 }
@@ -29,7 +29,7 @@ interface CloneDeps {
   readonly node: Libp2p;
   readonly identity: Identity;
   readonly certificate: Pick<Certificate, 'role'>;
-  readonly onClone?: ((clone: Clone) => void) | undefined;
+  readonly onClone?: ((clone: IdentityClone) => void) | undefined;
   readonly clock: Clock;
   readonly random: Random;
   readonly traffic: Traffic;

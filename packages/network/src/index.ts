@@ -16,7 +16,7 @@ export type { RejectedHost } from './cluster-noise.ts';
 export { certify, encodeHostKey, loadHostKey } from './credentials.ts';
 export type { Credentials } from './credentials.ts';
 export type { Traffic } from './frames.ts';
-export type { Clone } from './clones.ts';
+export type { IdentityClone } from './clones.ts';
 export { createIdentity, loadIdentity, saveIdentity } from './identity.ts';
 export type { Identity } from './identity.ts';
 export { redeemTicket } from './join-exchange.ts';

@@ -14,7 +14,7 @@ import { CALL_PROTOCOL } from './call-messages.ts';
 import { createCallServer } from './call-server.ts';
 import type { Certificate } from './certificate.ts';
 import { CLONE_PROTOCOL, watchForClones } from './clones.ts';
-import type { Clone } from './clones.ts';
+import type { IdentityClone } from './clones.ts';
 import { createRejectedHosts } from './cluster-noise.ts';
 import type { RejectedHost } from './cluster-noise.ts';
 import { createConnectedPeers } from './connected-peers.ts';
@@ -47,7 +47,7 @@ export interface NetworkDeps extends Credentials {
    */
   readonly admits?: ((peer: PeerId) => boolean) | undefined;
   /** Called whenever another running process proves that it holds this host's identity. */
-  readonly onClone?: ((clone: Clone) => void) | undefined;
+  readonly onClone?: ((clone: IdentityClone) => void) | undefined;
 }
 
 /** The Network interface, extended with operations and diagnostics that only apply to a real network. */

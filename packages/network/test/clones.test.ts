@@ -2,11 +2,11 @@ import { createVirtualClock, systemRandom } from '@quarry/runtime';
 import { expect, test } from 'vitest';
 import { CLONE_PROTOCOL } from '../src/clones.ts';
 import { createIdentity } from '../src/index.ts';
-import type { Clone, Identity, Libp2pNetwork, Role } from '../src/index.ts';
+import type { IdentityClone, Identity, Libp2pNetwork, Role } from '../src/index.ts';
 import { connected, roundTrip, startNode, until } from './nodes.ts';
 
 async function startHost(identity: Identity, startedAtMs: number, role: Role = 'node') {
-  const found: Clone[] = [];
+  const found: IdentityClone[] = [];
   const clock = Object.assign(createVirtualClock(), { wallMs: () => startedAtMs });
   const network = await startNode({}, { identity, role, clock, onClone: (clone) => found.push(clone) });
   return { network, found };

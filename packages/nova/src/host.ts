@@ -9,4 +9,4 @@ export { createWriterClient } from './writer/writer-client.ts';
 export { isDirectoryOfNova } from './writer/running-nova.ts';
 export { parseNovaSettings, readFilesOfProcess, readNovaFiles, type NovaFiles } from './nova-settings.ts';
 export { createDiskGuard } from './prepare/disk-guard.ts';
-export { isElsewhere } from './unshelve-obstacle.ts';
+export { isOnOtherHost } from './unshelve-obstacle.ts';

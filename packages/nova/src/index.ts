@@ -5,7 +5,7 @@ export { checkDisks } from './doctor/check-disks.ts';
 export { verifyBaseFiles, type SignedForms } from './doctor/verify-base-files.ts';
 export { watchNovaUse, type NovaUse } from './doctor/watch-nova-use.ts';
 export { findLazyInstances, removeOwnFiles } from './lazy-instances.ts';
-export { createNovaFileNames } from './nova-file-names.ts';
+export { createNovaDirectoryOperations } from './nova-directory-operations.ts';
 export { createWriterClient } from './writer/writer-client.ts';
 export type { DiskWriter } from './writer/disk-writer.ts';
 export { createBaseDigests, type BaseDigests } from './prepare/base-digests.ts';

@@ -18,7 +18,7 @@ export function findUnshelveObstacle(
   // requests to Glance, but Nova does not rebase their disks.
   if (!instance || !isUnshelving(instance)) return 'Nova is not unshelving the instance that the snapshot refers to';
   if (instance.image !== snapshot) return "Nova is booting the snapshot's instance from a different image";
-  if (isElsewhere(instance, host)) return `Nova is unshelving the snapshot's instance on a host other than "${host}"`;
+  if (isOnOtherHost(instance, host)) return `Nova is unshelving the snapshot's instance on a host other than "${host}"`;
   return undefined;
 }
 
@@ -27,7 +27,7 @@ export function isUnshelving({ vmState, taskState }: NovaInstance): boolean {
 }
 
 /** Whether Nova has assigned the instance to a host other than `host`. Source: `generate_hostid` in nova/utils.py. */
-export function isElsewhere({ project, hostId }: NovaInstance, host: string): boolean {
+export function isOnOtherHost({ project, hostId }: NovaInstance, host: string): boolean {
   return hostId !== undefined && hostId !== createHash('sha224').update(`${project}${host}`).digest('hex');
 }
 

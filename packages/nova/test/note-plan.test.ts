@@ -1,6 +1,6 @@
 // The diagnosis of a slow unshelve is optional, so it must neither delay Nova nor query the Nova API without need.
 import { randomUUID } from 'node:crypto';
-import { createDownloadTable } from '@quarry/download/records';
+import { createDownloadTable } from '@quarry/download/history';
 import type { GlanceImage } from '@quarry/gateway';
 import { createVirtualClock, untilAborted } from '@quarry/runtime';
 import { expect, test, vi } from 'vitest';
@@ -44,10 +44,10 @@ test('does not query the Nova API unless the same request downloads the snapshot
 test('adds the cause to a download that finished before the Nova API timed out', async () => {
   const { clock, show, download, downloads, ended } = start();
   download('req-nova');
-  expect(downloads.records()).toMatchObject([{ result: 'ok' }]);
+  expect(downloads.history()).toMatchObject([{ result: 'ok' }]);
   await clock.advance(NOVA_TIMEOUT_MS);
   expect(await ended).toBe('nova-busy');
-  expect(downloads.records()).toMatchObject([{ slowUnshelve: { cause: 'nova-busy' } }]);
+  expect(downloads.history()).toMatchObject([{ slowUnshelve: { cause: 'nova-busy' } }]);
   expect(show).toHaveBeenCalledOnce();
 });
 

@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs';
 import { imageRef } from '@quarry/content';
-import type { SlowUnshelve } from '@quarry/download/records';
+import type { SlowUnshelve } from '@quarry/download/history';
 import { CodedError } from '@quarry/runtime';
 import { expect, test } from 'vitest';
 import type { NovaInstance } from '../src/nova-api.ts';

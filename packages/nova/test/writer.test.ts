@@ -7,7 +7,7 @@ import type { FileHandle } from 'node:fs/promises';
 import type { Server } from 'node:http';
 import { hostname } from 'node:os';
 import { basename, dirname, join } from 'node:path';
-import { createFileNames, createVirtualClock, silentLogger, systemClock } from '@quarry/runtime';
+import { createDirectoryOperations, createVirtualClock, silentLogger, systemClock } from '@quarry/runtime';
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from 'vitest';
 import { describeWith } from '../../../test/setup/describe-with.ts';
 import { closeServer, listenOn } from '../../daemon/src/control/sockets.ts';
@@ -200,7 +200,7 @@ describeWith(['qemu-utils', 'python3'], 'DiskWriter.place with a disk', () => {
     await open({ preallocates: true });
     const { instancesPath } = host.nova;
     const directories = { cacheDirectory: instancesPath, novaDirectory: instancesPath };
-    const findings = await checkClones({ fileNames: createFileNames(), writer }, directories, {});
+    const findings = await checkClones({ directoryOperations: createDirectoryOperations(), writer }, directories, {});
     expect(findings).toMatchObject([{ level: 'ok', message: expect.stringContaining('preallocate_images') }]);
   });
 

@@ -2,19 +2,19 @@ import { parseGlanceMetadata, type GlanceMetadata, type ImageRef, type OriginIma
 import { OriginError } from './options.ts';
 
 /** @throws OriginError ORIGIN_BAD_RESPONSE if `json` is not valid metadata for the image `ref` */
-export function recordOf(json: unknown, ref: ImageRef): GlanceMetadata {
-  const record = parseGlanceMetadata(json);
-  if (!record) throw invalidMetadata('it has no valid image ID');
-  if (record.ref !== ref) throw invalidMetadata(`requested image ${ref}, but received image ${record.ref}`);
-  return record;
+export function metadataOf(json: unknown, ref: ImageRef): GlanceMetadata {
+  const metadata = parseGlanceMetadata(json);
+  if (!metadata) throw invalidMetadata('it has no valid image ID');
+  if (metadata.ref !== ref) throw invalidMetadata(`requested image ${ref}, but received image ${metadata.ref}`);
+  return metadata;
 }
 
 /**
  * Converts image metadata to an `OriginImage`.
  * @throws OriginError if the image data cannot be read in the image's current status
  */
-export function imageOf(record: GlanceMetadata): OriginImage {
-  const { ref, name, status, imageBytes, hash, format, tags, isOfUser, dedupScope: scope, problem } = record;
+export function imageOf(metadata: GlanceMetadata): OriginImage {
+  const { ref, name, status, imageBytes, hash, format, tags, isOfUser, dedupScope: scope, problem } = metadata;
   const details = { ref, status };
   if (problem !== undefined && (status === 'active' || status === 'unknown'))
     throw new OriginError('ORIGIN_BAD_RESPONSE', `image ${ref} cannot be used: ${problem}`, { details });
@@ -26,13 +26,13 @@ export function imageOf(record: GlanceMetadata): OriginImage {
         name,
         tags,
         isOfUser,
-        owner: record.owner,
-        baseImage: record.baseImage,
+        owner: metadata.owner,
+        baseImage: metadata.baseImage,
         imageBytes,
         hash,
         dedupScope: scope,
         format,
-        version: versionOf(record, imageBytes),
+        version: versionOf(metadata, imageBytes),
       };
     case 'deactivated':
       throw new OriginError('ORIGIN_FORBIDDEN', `image ${ref} is deactivated. An administrator can reactivate it`, {

@@ -26,10 +26,10 @@ export async function* listGlanceMetadata(
   // Sort by the immutable creation time, so that updates during the listing do not move images between pages.
   const all = { ...filter, member_status: 'all', sort_key: 'created_at', sort_dir: 'asc' };
   for (const query of [all, { ...all, os_hidden: 'true' }]) {
-    for await (const record of listVisibilities(getPage, query, onSkipped)) {
-      if (seen.has(record.ref)) continue;
-      seen.add(record.ref);
-      yield record;
+    for await (const metadata of listVisibilities(getPage, query, onSkipped)) {
+      if (seen.has(metadata.ref)) continue;
+      seen.add(metadata.ref);
+      yield metadata;
     }
   }
 }
@@ -79,13 +79,13 @@ async function* listPages(
     }
     const { images, next } = parsePage(json);
     for (const image of images) {
-      const record = parseGlanceMetadata(image);
-      if (!record) {
+      const metadata = parseGlanceMetadata(image);
+      if (!metadata) {
         onSkipped?.({ name: 'an image without an ID', reason: invalidMetadata('it has no valid image ID').message });
         continue;
       }
-      fallbackMarkers.push(record.ref);
-      yield record;
+      fallbackMarkers.push(metadata.ref);
+      yield metadata;
     }
     if (next === undefined) return;
     if (followed.has(next)) throw invalidMetadata('the image list repeats a page');

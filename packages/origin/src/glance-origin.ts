@@ -3,7 +3,7 @@ import type { GlanceMetadata, ImageRef, ListOptions, Origin, OriginImage } from 
 import type { Clock, AbortOptions } from '@quarry/runtime';
 import { createCallScope, type Call } from './call-scope.ts';
 import { listGlanceMetadata } from './glance-list.ts';
-import { checksumIn, imageOf, recordOf } from './glance-image.ts';
+import { checksumIn, imageOf, metadataOf } from './glance-image.ts';
 import { createHttpClient, httpStatus, type HttpResponse } from './http-client.ts';
 import { findPresence, type GlancePresence } from './glance-presence.ts';
 import { createGlanceThrottle } from './glance-throttle.ts';
@@ -38,14 +38,14 @@ export interface GlanceOrigin extends Origin {
    * be missed. Unlike `list`, it includes entries that have a `problem`, and calls `onSkipped` only for entries without
    * a valid ID.
    */
-  listRecords(options?: ListOptions & { readonly changedSinceMs?: number | undefined }): AsyncIterable<GlanceListing>;
+  listMetadata(options?: ListOptions & { readonly changedSinceMs?: number | undefined }): AsyncIterable<GlanceListing>;
   /** Whether Glance has asked this account to wait, and that time has not passed yet. */
   readonly isThrottled: () => boolean;
 }
 
 /** An image's Glance metadata, and the corresponding `OriginImage` if its data is readable. */
 export interface GlanceListing {
-  readonly record: GlanceMetadata;
+  readonly metadata: GlanceMetadata;
   readonly image: OriginImage | undefined;
 }
 
@@ -107,10 +107,10 @@ export function createGlanceOrigin({ clock, token }: GlanceOriginDeps, options: 
   };
   const show = async (ref: ImageRef, call: Call): Promise<GlanceMetadata> => {
     checkId(ref);
-    return recordOf(await getJson(`/${ref}`, `Glance image ${ref}`, call), ref);
+    return metadataOf(await getJson(`/${ref}`, `Glance image ${ref}`, call), ref);
   };
   const describe = async (ref: ImageRef, call: Call): Promise<OriginImage> => imageOf(await show(ref, call));
-  const records = (filter: Readonly<Record<string, string>>, call: Call, onSkipped: ListOptions['onSkipped']) =>
+  const listPages = (filter: Readonly<Record<string, string>>, call: Call, onSkipped: ListOptions['onSkipped']) =>
     listGlanceMetadata((query) => getJson(query, 'the Glance image list', call), filter, onSkipped);
   const canRange = ({ ref }: OriginImage): boolean => ranges.find(ref) !== false;
 
@@ -122,17 +122,17 @@ export function createGlanceOrigin({ clock, token }: GlanceOriginDeps, options: 
       scope.run(signal, (call) => findPresence(ref, (path, what) => get(path, what, {}, call))),
     list: ({ signal, onSkipped } = {}) =>
       scope.stream(signal, async function* list(call) {
-        for await (const record of records({ status: 'active' }, call, onSkipped)) {
-          if (record.status !== 'active' || record.imageBytes === 0) continue;
-          if (record.problem === undefined) yield imageOf(record);
-          else onSkipped?.({ name: record.name, reason: record.problem });
+        for await (const metadata of listPages({ status: 'active' }, call, onSkipped)) {
+          if (metadata.status !== 'active' || metadata.imageBytes === 0) continue;
+          if (metadata.problem === undefined) yield imageOf(metadata);
+          else onSkipped?.({ name: metadata.name, reason: metadata.problem });
         }
       }),
-    listRecords: ({ signal, changedSinceMs, onSkipped } = {}) =>
+    listMetadata: ({ signal, changedSinceMs, onSkipped } = {}) =>
       scope.stream(signal, async function* list(call) {
         const since = changedSinceMs === undefined ? undefined : new Date(changedSinceMs).toISOString().slice(0, 19);
-        for await (const record of records(since ? { updated_at: `gte:${since}Z` } : {}, call, onSkipped))
-          yield listingOf(record);
+        for await (const metadata of listPages(since ? { updated_at: `gte:${since}Z` } : {}, call, onSkipped))
+          yield listingOf(metadata);
       }),
     open(image, { offset, length, signal, onSkip } = {}) {
       const range = rangeOf(image, { offset, length });
@@ -184,9 +184,9 @@ function confirmsVersion(response: HttpResponse, image: OriginImage): boolean {
   return true;
 }
 
-function listingOf(record: GlanceMetadata): GlanceListing {
-  const canBeRead = record.status === 'active' && record.problem === undefined;
-  return { record, image: canBeRead ? imageOf(record) : undefined };
+function listingOf(metadata: GlanceMetadata): GlanceListing {
+  const canBeRead = metadata.status === 'active' && metadata.problem === undefined;
+  return { metadata, image: canBeRead ? imageOf(metadata) : undefined };
 }
 
 function tokenHeader(token: string): Readonly<Record<string, string>> {

@@ -13,7 +13,7 @@
  */
 import { isGlanceId, publicScope } from '@quarry/content';
 import type { ImageHash, ImageRef } from '@quarry/content';
-import { recordOf } from './glance-image.ts';
+import { metadataOf } from './glance-image.ts';
 import { httpStatus, type HttpResponse } from './http-client.ts';
 import { failed, readJson } from './read-body.ts';
 
@@ -52,7 +52,7 @@ export async function findPresence(
   };
 
   const presenceIn = async (response: HttpResponse): Promise<GlancePresence> => {
-    const { status, hash, dedupScope } = recordOf(await readJson(response, what, 'Glance'), ref);
+    const { status, hash, dedupScope } = metadataOf(await readJson(response, what, 'Glance'), ref);
     if (status === 'deactivated' && dedupScope !== publicScope) return { kind: 'locked' };
     return status === 'deleted' || status === 'pending_delete' ? { kind: 'deleted' } : { kind: 'present', hash };
   };

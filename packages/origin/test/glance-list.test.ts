@@ -35,7 +35,7 @@ async function listed(images: Image[], send: Send = (response, json) => response
       page.length === Number(query.get('limit')) ? `/v2/images?marker=${String(page.at(-1)?.id)}` : undefined;
     send(response, JSON.stringify({ images: page, next }), page);
   });
-  return await Array.fromAsync(originAt(server).origin.listRecords(), ({ record }) => record);
+  return await Array.fromAsync(originAt(server).origin.listMetadata(), ({ metadata }) => metadata);
 }
 
 test.for(['Rocky', 'Stein'])(
@@ -46,31 +46,31 @@ test.for(['Rocky', 'Stein'])(
       os_hidden: i % 3 === 0,
       status: i % 5 === 0 ? 'deactivated' : 'active',
     }));
-    const records = await listed(images, undefined, release === 'Rocky');
-    expect(records.map(({ ref }) => ref).sort()).toEqual(images.map(({ id }) => id));
-    for (const { isOfUser, visibility } of records) expect(isOfUser).toBe(visibility !== 'public');
+    const listings = await listed(images, undefined, release === 'Rocky');
+    expect(listings.map(({ ref }) => ref).sort()).toEqual(images.map(({ id }) => id));
+    for (const { isOfUser, visibility } of listings) expect(isOfUser).toBe(visibility !== 'public');
   },
 );
 
 test.for([1, 5, 40, 250])('continues listing if the last %i images of each page are deleted', async (count) => {
   const images = imagesOf(800);
   const ids = images.map(({ id }) => id);
-  const records = await listed(images, (response, json, page) => {
+  const listings = await listed(images, (response, json, page) => {
     for (const image of page.slice(-count)) images.splice(images.indexOf(image), 1);
     response.end(json);
   });
-  expect(records.map(({ ref }) => ref)).toEqual(ids);
+  expect(listings.map(({ ref }) => ref)).toEqual(ids);
 });
 
 test('retains only a bounded amount of very large properties and tags', async () => {
   const notes = Object.fromEntries(Array.from({ length: 128 }, (_, i) => [`note${i}`, 'x'.repeat(2500)]));
   const tags = [...Array.from({ length: 127 }, (_, i) => `${i}`.padEnd(255, 't')), 'golden'];
   const huge = { ...notes, tags, image_type: 'snapshot' };
-  const records = await listed(imagesOf(20, (i) => (i === 3 ? { ...huge, more: 'x'.repeat(5e6) } : huge)));
-  expect(records).toHaveLength(20);
-  for (const record of records) {
-    expect(JSON.stringify(record).length).toBeLessThan(12_000);
-    expect([record.tags.at(-1), record.properties.image_type]).toEqual(['golden', 'snapshot']);
+  const listings = await listed(imagesOf(20, (i) => (i === 3 ? { ...huge, more: 'x'.repeat(5e6) } : huge)));
+  expect(listings).toHaveLength(20);
+  for (const metadata of listings) {
+    expect(JSON.stringify(metadata).length).toBeLessThan(12_000);
+    expect([metadata.tags.at(-1), metadata.properties.image_type]).toEqual(['golden', 'snapshot']);
   }
 });
 

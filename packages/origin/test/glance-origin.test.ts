@@ -15,7 +15,7 @@ import {
   originAt,
   type Subject,
   withData,
-  withRecord,
+  withMetadata,
 } from './support/glance-subject.ts';
 import { startHttpServer, startRawServer } from './support/http-server.ts';
 import { readAll } from './support/scratch.ts';
@@ -239,15 +239,15 @@ describe('image data validation', () => {
   });
 
   test('rechecks the image metadata to detect a change if the response has no checksum', async () => {
-    let record = glanceMetadata(ID, BYTES);
+    let metadata = glanceMetadata(ID, BYTES);
     const server = await startHttpServer((request, response) => {
       if (request.url?.endsWith('/file')) serveBytes(request, response, BYTES);
-      else response.end(JSON.stringify(record));
+      else response.end(JSON.stringify(metadata));
     });
     const { origin } = originAt(server);
     const image = await origin.describe(REF);
     expect((await readAll(origin.open(image))).equals(BYTES)).toBe(true);
-    record = { ...record, os_hash_value: '0'.repeat(128) };
+    metadata = { ...metadata, os_hash_value: '0'.repeat(128) };
     expect(await failureOf(readAll(origin.open(image)))).toMatchObject({ code: 'ORIGIN_CHANGED' });
   });
 
@@ -384,7 +384,7 @@ describe('Glance URLs and requests', () => {
 });
 
 async function imageLike(): Promise<OriginImage> {
-  const { origin } = await withRecord(glanceMetadata(ID, BYTES));
+  const { origin } = await withMetadata(glanceMetadata(ID, BYTES));
   return await origin.describe(REF);
 }
 

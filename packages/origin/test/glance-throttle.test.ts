@@ -36,7 +36,7 @@ test('fails lookups and listings without a request until Retry-After has passed'
     limit.nowMs = nowMs;
     expect(await failureOf(origin.describe(REF))).toMatchObject(THROTTLED);
     expect(await failureOf(origin.presenceOf(REF))).toMatchObject(THROTTLED);
-    expect(await failureOf(Array.fromAsync(origin.listRecords()))).toMatchObject(THROTTLED);
+    expect(await failureOf(Array.fromAsync(origin.listMetadata()))).toMatchObject(THROTTLED);
   }
   expect([refusedAtMs, origin.isThrottled()]).toEqual([[0], true]);
   Object.assign(limit, { nowMs: 60_000, perMinute: 1 });
@@ -45,7 +45,7 @@ test('fails lookups and listings without a request until Retry-After has passed'
 
 test('finishes a listing that needs more requests than the limit allows', async () => {
   const { origin, refusedAtMs } = await start(1);
-  expect(await Array.fromAsync(origin.listRecords())).toHaveLength(1);
+  expect(await Array.fromAsync(origin.listMetadata())).toHaveLength(1);
   expect(refusedAtMs).toEqual([0]);
 });
 

@@ -21,9 +21,9 @@ import { publicScope, signImageRecord, verifyImageRecord } from '@quarry/content
 import type { ChunkSet, ImageKey, ImageRecord, Manifest, PackId, PackCache, PeerId, Signer } from '@quarry/content';
 import { samplePack } from '@quarry/content/conformance';
 import { createMemoryImageCatalog, createMemoryPackCache } from '@quarry/content/memory';
-import { listImage } from '@quarry/download';
+import { addToCatalog } from '@quarry/download';
 import type { FoundManifest, SignAnswer, SignRequest } from '@quarry/download';
-import { createDownloadTable } from '@quarry/download/records';
+import { createDownloadTable } from '@quarry/download/history';
 import { removeImage } from '@quarry/image';
 import type { CallHandler } from '@quarry/network';
 import { SwarmError } from '@quarry/network/messages';
@@ -301,7 +301,7 @@ export function createWorld() {
       },
       /** Caches an entire image, as a download would. */
       async download(image: FoundManifest): Promise<void> {
-        await listImage({ catalog }, image, {});
+        await addToCatalog({ catalog }, image, {});
         for (const pack of image.manifest.packs) await writeChunks(cache, pack, Array(PACK_CHUNKS).keys());
       },
       async delete({ record }: FoundManifest): Promise<void> {

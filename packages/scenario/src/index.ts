@@ -1,6 +1,6 @@
 /** Scenario files for the simulator and the load test. See ../README.md. */
 export type * from './storm.ts';
-export { awaitedUnshelves, bindingPart, boundOf } from '@quarry/content/bound';
+export { awaitedUnshelves, bottleneckNameOf, boundOf } from '@quarry/content/bound';
 export type { Bound, BoundParts } from '@quarry/content/bound';
 export { deltaBytesOf, estimateBusyMs, fileBytesOf, imageBytesOf, unreadImagesOf } from './bound/busy-time.ts';
 export { describeShelved, shelvedBytesOf } from './bound/shelved-bytes.ts';

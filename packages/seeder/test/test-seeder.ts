@@ -2,7 +2,7 @@ import { mkdir, mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import type { ImageRef, Origin, PackCache, PackWant, PeerId, VerifiedPiece } from '@quarry/content';
-import { createDownloadTable } from '@quarry/download/records';
+import { createDownloadTable } from '@quarry/download/history';
 import { createCompute } from '@quarry/image';
 import { createDirectoryOrigin } from '@quarry/origin';
 import { silentLogger, systemClock } from '@quarry/runtime';

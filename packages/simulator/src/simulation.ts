@@ -57,7 +57,7 @@ export interface SimulationResult {
    * Number of chunks read from the Glance store more than once, by how they were read: through a seeder (`seeder`), in
    * a tracker-assigned read (`origin`), or in a direct download (`direct`).
    */
-  readonly regives: Readonly<Record<string, number>>;
+  readonly rereadChunks: Readonly<Record<string, number>>;
   /** Undefined if no host unshelves an image that was shelved before the start. */
   readonly shelved: ShelvedBytes | undefined;
   /** Number of simulated events. */

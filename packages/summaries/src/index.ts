@@ -120,7 +120,7 @@ export interface ClusterSummary {
 }
 
 /** The state of a host as set by an operator. */
-export type OwnState = 'ok' | 'draining' | 'paused';
+export type OperatorState = 'ok' | 'draining' | 'paused';
 
 /** A cluster member, as seen by the responding daemon. */
 export interface MemberSummary {
@@ -130,7 +130,7 @@ export interface MemberSummary {
   readonly zone: string;
   readonly role: 'node' | 'seeder';
   /** `silent` means offline. `passthrough` means that the host only forwards Nova's requests to Glance. */
-  readonly state: OwnState | 'banned' | 'silent' | 'passthrough';
+  readonly state: OperatorState | 'banned' | 'silent' | 'passthrough';
   /** Why the member is banned. */
   readonly reason?: string;
   /** The statistics that the member reported, or null if there are none. */
@@ -138,7 +138,7 @@ export interface MemberSummary {
 }
 
 export interface MemberStats {
-  readonly state: OwnState;
+  readonly state: OperatorState;
   readonly version: string;
   readonly atMs: number;
   /** The uncompressed size of the cached chunks, and the cache size limit. */

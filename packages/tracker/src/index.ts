@@ -15,7 +15,7 @@ export { serveImages } from './images/image-service.ts';
 export {
   decodeSetting,
   encodeSetting,
-  isGenuine,
+  isSignedByCluster,
   isHostChange,
   MAX_CERTIFICATES,
   subjectOf,

@@ -15,7 +15,7 @@ export const LINK_BYTES = 7;
 /** Indexes of the per-thread counters. `IS_QUOTA_LIMITED` is written by the main thread. */
 export const CONNECTIONS = 0;
 export const REFUSED = 1;
-/** The number of responses that are currently sending a record. */
+/** The number of responses that are currently sending a block. */
 export const SENDING = 2;
 export const IS_QUOTA_LIMITED = 3;
 

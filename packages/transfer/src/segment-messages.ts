@@ -6,7 +6,7 @@ import { MAX_LINK_BYTES_PER_SECOND } from './pace.ts';
 /** The libp2p protocol for segment transfers. Connections to the data port use the same wire format. */
 export const SEGMENT_PROTOCOL = '/quarry/segment/1';
 
-/** A request for chunks of one segment. The response format is described in `records.ts`. */
+/** A request for chunks of one segment. The response format is described in `blocks.ts`. */
 export interface ChunkRequest {
   readonly pack: PackId;
   readonly segment: number;

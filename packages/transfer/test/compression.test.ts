@@ -2,10 +2,10 @@ import { zstdCompressSync } from 'node:zlib';
 import { samplePack } from '@quarry/content/sample-pack';
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
-import { isWorthCompressing, urgentRecordBytes } from '../src/compression-choice.ts';
+import { isWorthCompressing, urgentBlockBytes } from '../src/compression-choice.ts';
 import { countOf, createCounters, LINK_BYTES, LINK_MS } from '../src/counters.ts';
 import { addSample, linkSpeedOf, MAX_LINK_BYTES_PER_SECOND, NO_PACE } from '../src/pace.ts';
-import { BLOCK_BYTES, HEAD_BYTES } from '../src/records.ts';
+import { BLOCK_BYTES, HEAD_BYTES } from '../src/blocks.ts';
 import { createCompressor, createLink } from '../src/thread/compressor.ts';
 import { decodeFrame, encodeFrame } from '../src/thread/frames.ts';
 import { createLinkMeter } from '../src/thread/link-meter.ts';
@@ -24,13 +24,13 @@ function startSender({ isSeeder = false, linkBytesPerSecond = Infinity } = {}) {
     { isSeeder, linkBytesPerSecond },
   );
   const buffer = Buffer.alloc(HEAD_BYTES + BLOCK_BYTES);
-  const record = { buffer, wireBytes: buffer.length, plainBytes: BLOCK_BYTES, chunkCount: 1, isFrame: false };
+  const outgoing = { buffer, wireBytes: buffer.length, plainBytes: BLOCK_BYTES, chunkCount: 1, isFrame: false };
   const connect = (bytesPerSecond: number) => {
     const link = createLink();
     compressor.noteSpeed(link, bytesPerSecond);
     return (block = text, sendingResponses = 1): boolean => {
       buffer.set(block, HEAD_BYTES);
-      return compressor.compress(link, record, sendingResponses).isFrame;
+      return compressor.compress(link, outgoing, sendingResponses).isFrame;
     };
   };
   return { machine, compressor, connect };
@@ -94,7 +94,7 @@ describe('the decision to compress', () => {
     expect(send()).toBe(false);
   });
 
-  test('tries to compress under 10% of incompressible data, and detects compressible data within 16 records', () => {
+  test('tries to compress under 10% of incompressible data, and detects compressible data within 16 blocks', () => {
     const { machine, connect } = startSender();
     const send = connect(100 * MBIT);
     let attempts = 0;
@@ -117,14 +117,14 @@ describe('the decision to compress', () => {
     expect(Array.from({ length: 200 }, () => send()).at(-1)).toBe(true);
   });
 
-  test('limits an urgent record to a full block on a fast link, and to under two chunks on a slow one', () => {
-    expect(urgentRecordBytes({ waitMsPerByte: 1000 / (100 * MBIT) })).toBe(BLOCK_BYTES);
-    expect(urgentRecordBytes({ waitMsPerByte: 1000 / (10 * MBIT) })).toBeLessThan(2 * 65_536);
+  test('limits an urgent block to its full size on a fast link, and to under two chunks on a slow one', () => {
+    expect(urgentBlockBytes({ waitMsPerByte: 1000 / (100 * MBIT) })).toBe(BLOCK_BYTES);
+    expect(urgentBlockBytes({ waitMsPerByte: 1000 / (10 * MBIT) })).toBeLessThan(2 * 65_536);
   });
 });
 
 describe('link speed measurement', () => {
-  test('measures link speed within records, regardless of the gaps between them', () => {
+  test('measures link speed within blocks, regardless of the gaps between them', () => {
     const gaps = fc.array(fc.nat(5000), { minLength: 1 });
     fc.assert(
       fc.property(fc.integer({ min: 1, max: 10_000 }), gaps, (mbits, gapsMs) => {

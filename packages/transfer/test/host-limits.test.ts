@@ -70,7 +70,7 @@ test('gives urgent flows on an additional thread three quarters of the limit', a
   expect(urgent.reduce((sum, { bytes }) => sum + bytes, 0) / (2 * RATE)).toBeCloseTo(0.75, 1);
 });
 
-test('avoids a cross-thread call per record while the limit is not reached, until the rate changes', async () => {
+test('avoids a cross-thread call per block while the limit is not reached, until the rate changes', async () => {
   const { first, extra, clock } = startThreads();
   const waiting = first.upload.take(1);
   await clock.advance(50);

@@ -3,7 +3,7 @@ import type { PeerId } from '@quarry/content';
 import { createVirtualClock } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
 import { expect, test } from 'vitest';
-import { PROBE_UNITS, probeResponseBytes } from '../src/records.ts';
+import { PROBE_UNITS, probeResponseBytes } from '../src/blocks.ts';
 import type { Connection } from '../src/thread/connection.ts';
 import type { Dialer } from '../src/thread/dialer.ts';
 import { probe } from '../src/thread/probe.ts';

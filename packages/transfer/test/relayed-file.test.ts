@@ -6,7 +6,7 @@ import type { ChunkFiles } from '@quarry/content';
 import { expect, onTestFinished, test } from 'vitest';
 import { createArrivals } from '../src/arrivals.ts';
 import { createClientTable } from '../src/client-table.ts';
-import { LENGTH_BYTES } from '../src/records.ts';
+import { LENGTH_BYTES } from '../src/blocks.ts';
 import { createSegmentClient } from '../src/segment-client.ts';
 import { createSegmentServer } from '../src/segment-server.ts';
 import type { ToThread } from '../src/thread-protocol.ts';

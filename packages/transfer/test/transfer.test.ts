@@ -14,16 +14,8 @@ import { createSeededRandom } from '@quarry/runtime';
 import { createTransfer } from '@quarry/transfer';
 import type { Worker } from 'node:worker_threads';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
-import { FRAME, PLAIN, PRIORITIZE, withLength } from '../src/records.ts';
-import {
-  absentRecord,
-  connectRaw,
-  encodeRequest,
-  frameRecord,
-  plainRecord,
-  record,
-  serveRaw,
-} from './support/raw-peer.ts';
+import { FRAME, PLAIN, PRIORITIZE, withLength } from '../src/blocks.ts';
+import { absentBlock, connectRaw, encodeRequest, frameBlock, plainBlock, block, serveRaw } from './support/raw-peer.ts';
 import type { RawClient, RawServer } from './support/raw-peer.ts';
 import { newClusterKey, newCredentials, newPack, range, startHost, until } from './support/test-host.ts';
 import type { TestHost } from './support/test-host.ts';
@@ -68,8 +60,8 @@ afterAll(() => Promise.all([a, b, c].map((host) => host.close())));
 
 const fetchFrom = async (...call: Parameters<TestHost['receive']>) => (await b.receive(...call)).done;
 const chunks = (pack: SamplePack, first: number, end: number) =>
-  plainRecord(...range(first, end).map((chunk) => pack.chunk(chunk)));
-const frameOf = (plain: Uint8Array) => frameRecord(zstdCompressSync(plain));
+  plainBlock(...range(first, end).map((chunk) => pack.chunk(chunk)));
+const frameOf = (plain: Uint8Array) => frameBlock(zstdCompressSync(plain));
 
 async function rawServer(...[response, options]: [Parameters<typeof serveRaw>[1], Parameters<typeof serveRaw>[2]?]) {
   const server = await serveRaw(await newCredentials(), response, options);
@@ -140,7 +132,7 @@ describe('segment transfers', () => {
     await a.put(pack, [pack.piece(1)]);
     const client = await rawClient(a);
     client.socket.write(encodeRequest({ pack: pack.descriptor.id, skipsMissing: true }));
-    expect(await client.read(4)).toEqual(absentRecord(4));
+    expect(await client.read(4)).toEqual(absentBlock(4));
   });
 
   test('sends compressed frames of at most one block over a slow link, and smaller ones for an urgent request', async () => {
@@ -236,7 +228,7 @@ describe('streams in progress', () => {
     expect(await stream.done).toMatchObject({ outcome: 'complete' });
   });
 
-  test('relays a chunk before the rest of its record has arrived over a slow link', async () => {
+  test('relays a chunk before the rest of its block has arrived over a slow link', async () => {
     const pack = newPack();
     const response = chunks(pack, 0, 8);
     const source = await stalledSource(response.subarray(0, 10));
@@ -264,7 +256,7 @@ describe('streams in progress', () => {
     expect(await child.done).toMatchObject({ outcome: 'complete' });
   });
 
-  test('keeps and relays the complete chunks of the last record when a connection breaks', async () => {
+  test('keeps and relays the complete chunks of the last block when a connection breaks', async () => {
     const pack = newPack();
     const source = await rawServer((_, socket) => socket.end(chunks(pack, 0, 8).subarray(0, 7000)));
     const child = await c.receive(b, pack);
@@ -342,7 +334,7 @@ describe('damaged and corrupt data', () => {
     const pack = newPack();
     const wrong = Buffer.alloc(pack.chunk(2).length);
     const attacker = await rawServer(({ isChecked }, socket) =>
-      socket.write(isChecked ? plainRecord(wrong) : plainRecord(pack.chunk(0), pack.chunk(1), wrong)),
+      socket.write(isChecked ? plainBlock(wrong) : plainBlock(pack.chunk(0), pack.chunk(1), wrong)),
     );
     const child = await c.receive(b, pack);
     expect(await fetchFrom(attacker, pack)).toMatchObject({ outcome: 'corrupt' });
@@ -360,18 +352,18 @@ describe('damaged and corrupt data', () => {
   });
 
   test.each<[string, (pack: SamplePack) => Buffer]>([
-    ['an unknown record kind', () => record(9, 1)],
-    ['an empty record', () => record(PLAIN, 0)],
-    ['more chunks than requested', () => record(PLAIN, 9)],
-    ['an oversized frame', () => record(FRAME, 0xffffff)],
+    ['an unknown block kind', () => block(9, 1)],
+    ['an empty block', () => block(PLAIN, 0)],
+    ['more chunks than requested', () => block(PLAIN, 9)],
+    ['an oversized frame', () => block(FRAME, 0xffffff)],
     ['a decompression bomb', () => frameOf(Buffer.alloc(2 ** 24))],
     ['an empty frame', () => frameOf(Buffer.alloc(0))],
     ['a frame that ends in the middle of a chunk', (pack) => frameOf(pack.run(0, 2).subarray(0, -1))],
     ['a frame with more chunks than requested', (pack) => frameOf(Buffer.concat([pack.bytes, pack.chunk(0)]))],
-    ['a frame with trailing bytes', (pack) => frameRecord(Buffer.concat([zstdCompressSync(pack.bytes), Buffer.of(0)]))],
+    ['a frame with trailing bytes', (pack) => frameBlock(Buffer.concat([zstdCompressSync(pack.bytes), Buffer.of(0)]))],
     ['a frame with the wrong chunks', (pack) => frameOf(pack.run(4, 4))],
-    ['a frame that is not zstd', () => frameRecord(Buffer.alloc(50, 1))],
-    ['bytes after the end of the response', () => Buffer.concat([absentRecord(8), absentRecord(1)])],
+    ['a frame that is not zstd', () => frameBlock(Buffer.alloc(50, 1))],
+    ['bytes after the end of the response', () => Buffer.concat([absentBlock(8), absentBlock(1)])],
   ])('reports a source as corrupt if it sends %s', async (_, response) => {
     const pack = newPack({ isCompressible: true, chunkBytes: () => 3000 });
     const source = await rawServer((_request, socket) => socket.write(response(pack)));
@@ -402,7 +394,7 @@ describe('access control', () => {
     });
     await until(() => a.transfer.stats().servedStreams === requests.length);
     await a.clock.advance(2000);
-    for (const response of responses) expect(await response).toEqual({ bytes: absentRecord(8), atMs: a.clock.now() });
+    for (const response of responses) expect(await response).toEqual({ bytes: absentBlock(8), atMs: a.clock.now() });
   });
 
   test('rejects a client that lacks a cluster certificate or the private key for its peer ID', async () => {

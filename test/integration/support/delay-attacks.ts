@@ -12,7 +12,7 @@ import type { Credentials } from '@quarry/network';
 import { systemRandom } from '@quarry/runtime';
 import { segmentChannel } from '@quarry/tracker/decisions';
 import { openUnnamedStream, startRawNode } from '../../../packages/network/test/nodes.ts';
-import { PRIORITIZE } from '../../../packages/transfer/src/records.ts';
+import { PRIORITIZE } from '../../../packages/transfer/src/blocks.ts';
 import { connectRaw, encodeRequest } from '../../../packages/transfer/test/support/raw-peer.ts';
 import { readPublicMetadata, noUpdate, range } from './attacked-cluster.ts';
 import type { AttackedCluster, GlanceImage } from './attacked-cluster.ts';

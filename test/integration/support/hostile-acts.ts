@@ -8,10 +8,10 @@ import { imageChannel } from '@quarry/tracker';
 import { quotaChannel, segmentChannel } from '@quarry/tracker/decisions';
 import type { Assignment, PackNeed } from '@quarry/tracker/decisions';
 import { memberChannel } from '../../../packages/tracker/src/stream-messages.ts';
-import { PLAIN } from '../../../packages/transfer/src/records.ts';
+import { PLAIN } from '../../../packages/transfer/src/blocks.ts';
 import { chunksOfMask } from '../../../packages/transfer/src/segment-messages.ts';
 import type { ChunkRequest } from '../../../packages/transfer/src/segment-messages.ts';
-import { record } from '../../../packages/transfer/test/support/raw-peer.ts';
+import { block } from '../../../packages/transfer/test/support/raw-peer.ts';
 import { noUpdate, range } from './attacked-cluster.ts';
 import type { HostileHost, Session } from './hostile-host.ts';
 
@@ -40,7 +40,7 @@ export function serveAt(bytesPerSecond: number, descriptor: PackDescriptor, byte
     for (const offset of bytesPerSecond > 0 ? chunksOfMask(mask) : []) {
       const chunk = segmentChunks(descriptor.chunkCount, segment).first + offset;
       const body = bytes.subarray(chunkOffset(descriptor, chunk)).subarray(0, chunkLength(descriptor, chunk));
-      const response = record(PLAIN, 1, body);
+      const response = block(PLAIN, 1, body);
       for (let at = 0; at < response.length; at += SLICE_BYTES) {
         if (socket.destroyed) return;
         const slice = response.subarray(at, at + SLICE_BYTES);

@@ -12,7 +12,7 @@ import type { Channel, Member, Role } from '@quarry/tracker';
 import { blobRequest } from '../../../packages/download/src/images/blob-messages.ts';
 import type { BlobRequest } from '../../../packages/download/src/images/blob-messages.ts';
 import * as tracker from '../../../packages/tracker/src/stream-messages.ts';
-import { LENGTH_BYTES } from '../../../packages/transfer/src/records.ts';
+import { LENGTH_BYTES } from '../../../packages/transfer/src/blocks.ts';
 import { chunkRequest, SEGMENT_PROTOCOL } from '../../../packages/transfer/src/segment-messages.ts';
 import type { ChunkRequest } from '../../../packages/transfer/src/segment-messages.ts';
 import { connectRaw, serveRaw } from '../../../packages/transfer/test/support/raw-peer.ts';

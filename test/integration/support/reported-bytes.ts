@@ -2,7 +2,7 @@
 import { summaryPaths } from '@quarry/summaries';
 import type { DownloadSummary, Overview } from '@quarry/summaries';
 import { NO_BYTES, sumSources, type BytesBySource } from '@quarry/content';
-import { isDelivery } from '@quarry/download/records';
+import { isDelivery } from '@quarry/download/history';
 import { expect } from 'vitest';
 import { showMetrics, showStatus } from '../../../packages/daemon/src/control/control-api.ts';
 import { query } from '../../../packages/daemon/src/control/control-call.ts';

@@ -220,7 +220,7 @@ const partNames: Readonly<Record<keyof Bound['parts'], string>> = {
 };
 
 /** Returns the display name of the bottleneck, which is the part that determines the bound. */
-export function bindingPart(bound: Bound): string {
+export function bottleneckNameOf(bound: Bound): string {
   const names = Object.keys(partNames) as (keyof Bound['parts'])[];
   return partNames[names.find((name) => bound.parts[name] === bound.boundMs) ?? 'nodeMs'];
 }

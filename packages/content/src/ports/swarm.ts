@@ -181,7 +181,7 @@ export interface DownloadClient {
 }
 
 /** Enforces the origin budget, which is the cluster-wide limit on reads from the origin. */
-export interface ImageReads {
+export interface OriginReadLimiter {
   /**
    * Resolves when the cluster's origin budget allows this node to start another read, or immediately if no budget is
    * set. Reads with different `caller` values are served round-robin. Rejects with the signal's reason.

@@ -1,7 +1,7 @@
 /** The options that select images and hosts for `quarry prefetch`. */
 import { InvalidArgumentError } from 'commander';
 import type { Command } from 'commander';
-import { listShelved } from '../control/control-api.ts';
+import { listShelvedIds } from '../control/control-api.ts';
 import type { SendCall } from '../control/control-client.ts';
 import { CliError } from './cli-error.ts';
 
@@ -31,7 +31,7 @@ export function addBatchOptions(command: Command): Command {
 
 /** Returns the images selected by the flags and by `args`, the command's positional arguments. */
 export async function chosenImages(send: SendCall, flags: BatchFlags, args: readonly string[]): Promise<string[]> {
-  return [...args, ...(flags.images ?? []), ...(flags.shelved ? await send(listShelved) : [])];
+  return [...args, ...(flags.images ?? []), ...(flags.shelved ? await send(listShelvedIds) : [])];
 }
 
 /**

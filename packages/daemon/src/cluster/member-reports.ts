@@ -1,6 +1,6 @@
-import type { MemberStats, OwnState } from '@quarry/summaries';
+import type { MemberStats, OperatorState } from '@quarry/summaries';
 import type { PackCache, PeerId } from '@quarry/content';
-import type { DownloadTable } from '@quarry/download/records';
+import type { DownloadTable } from '@quarry/download/history';
 import { createRequestLimit } from '@quarry/network/messages';
 import type { Abortable, Clock } from '@quarry/runtime';
 import type { ControlSummary } from '../common/call-types.ts';
@@ -87,7 +87,7 @@ export function createMemberStats({
     const { isPaused, isDraining } = deps.operator();
     // A stopping seeder also counts as draining, because it waits for nodes to fetch the chunks that only it holds.
     const unpausedState = isDraining || leaving !== undefined ? 'draining' : 'ok';
-    const state: OwnState = isPaused ? 'paused' : unpausedState;
+    const state: OperatorState = isPaused ? 'paused' : unpausedState;
     return {
       state,
       version,

@@ -1,4 +1,4 @@
-import type { ImageReads, PeerId, Swarm } from '@quarry/content';
+import type { OriginReadLimiter, PeerId, Swarm } from '@quarry/content';
 import type { ClusterImages, ImageHandlers, SeederCalls } from '@quarry/download';
 import type { AbortOptions } from '@quarry/runtime';
 import type {
@@ -18,7 +18,7 @@ import type { LeaveStatus, SwarmCounters, SwarmStats, SwarmRates } from '../comm
 /** The daemon's interface to the rest of the cluster. Each consumer picks only the methods that it needs. */
 export interface QuarrySwarm
   extends Swarm,
-    ImageReads,
+    OriginReadLimiter,
     Omit<PeerCalls, 'handle'>,
     Pick<ClusterImages, 'listRecords' | 'publishTombstone' | 'hasTombstone' | 'noteCaller'>,
     Omit<SeederCalls, keyof Swarm>,

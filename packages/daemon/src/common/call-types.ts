@@ -1,7 +1,7 @@
 /** Request and response types of the core control calls. */
 import type { Limits, RunningSummary, ShelvedSummary } from '@quarry/summaries';
 import type { ByteRange, BytesBySource, ImageHash, ImageRef, SkippedItem } from '@quarry/content';
-import type { TotalsOfToday } from '@quarry/download/records';
+import type { TotalsOfToday } from '@quarry/download/history';
 import type { LazyFileSummary } from '@quarry/files';
 import type { LazyReaders } from '@quarry/files/protocol';
 import type { Member, QuotaStatus, PassthroughReason, Role } from '@quarry/tracker';
@@ -24,7 +24,7 @@ export interface PurgeReport {
    * The number of images that all nodes were asked to delete. Excludes images without a hash, which the operator must
    * purge on each host separately.
    */
-  readonly told: number;
+  readonly clusterWideCount: number;
   /** Snapshots on this host that borrow packs from a purged image. Those packs stay cached until they are deleted. */
   readonly borrowers: readonly string[];
 }
@@ -97,7 +97,7 @@ export interface ServedImage {
    * The number of other seeders that publish a different image under this name. If there are any, the newest image was
    * fetched.
    */
-  readonly rivals?: number | undefined;
+  readonly nameConflicts?: number | undefined;
   readonly imageBytes: number;
   /** See `ReadyImage.isSigned`. */
   readonly isSigned: boolean;
@@ -285,8 +285,8 @@ export interface DrainSummary {
 
 /** Which members applied a cluster setting. Offline hosts receive the setting from the tracker when they reconnect. */
 export interface ClusterReport {
-  readonly taken: readonly string[];
-  readonly notTaken: readonly string[];
+  readonly confirmed: readonly string[];
+  readonly unconfirmed: readonly string[];
 }
 
 export interface BannedPeer {

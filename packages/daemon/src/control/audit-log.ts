@@ -4,7 +4,7 @@ import type { Clock, Logger } from '@quarry/runtime';
 import type { AuditQuery } from '../common/call-types.ts';
 import { createAppendedFile } from './appended-file.ts';
 import type { AppendedFileOptions } from './appended-file.ts';
-import { listChanges } from './control-api.ts';
+import { listAuditEntries } from './control-api.ts';
 import type { ChangeNote, ControlRoute } from './control-call.ts';
 import { ControlError } from './control-error.ts';
 import { parseAuditQuery, readEntries } from './read-audit.ts';
@@ -182,7 +182,7 @@ export function audited(route: ControlRoute, log: AuditLog): ControlRoute {
 export function auditRoutes(log: AuditLog): readonly ControlRoute[] {
   return [
     {
-      ...listChanges,
+      ...listAuditEntries,
       handle({ query }) {
         const checked = parseAuditQuery(Object.fromEntries(query));
         return { kind: 'work', run: () => log.read(checked) };

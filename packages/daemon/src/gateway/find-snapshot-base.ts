@@ -18,7 +18,7 @@ import {
 } from '@quarry/download';
 import type { PendingImage, Uploader } from '@quarry/gateway';
 import type { IngestBase } from '@quarry/image';
-import { isElsewhere, type NovaApi } from '@quarry/nova/host';
+import { isOnOtherHost, type NovaApi } from '@quarry/nova/host';
 import { isShelvedSnapshot, keepsBase } from '@quarry/pins';
 import { formatBytes, messageOf, unlessAborted, type Abortable, type Clock } from '@quarry/runtime';
 
@@ -92,7 +92,7 @@ async function lookUp(
 
   // Users can also set `instance_uuid`, so it must not select an instance whose data this host does not already have.
   progress.waitingFor = 'the disk writer';
-  if (shown.hostId !== undefined && isElsewhere(shown, (await deps.findNovaHost(options)) ?? ''))
+  if (shown.hostId !== undefined && isOnOtherHost(shown, (await deps.findNovaHost(options)) ?? ''))
     return { reason: 'Nova reports that its instance is on another host' };
 
   progress.waitingFor = 'Glance';

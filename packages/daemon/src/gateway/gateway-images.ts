@@ -1,8 +1,8 @@
 /** Connects the gateway to the node, which opens, ingests and deletes images based on fresh metadata from Glance. */
-import type { ImageReads, ImageRef, OriginImage, PackId, PackReference } from '@quarry/content';
+import type { OriginReadLimiter, ImageRef, OriginImage, PackId, PackReference } from '@quarry/content';
 import { createDownload, findManifest, findPublicRawImage, limitedBytes, openImageFile } from '@quarry/download';
 import type { DownloadDeps, GlanceTokens } from '@quarry/download';
-import type { Downloads } from '@quarry/download/records';
+import type { Downloads } from '@quarry/download/history';
 import type { GlanceImage, ImageService, Uploader } from '@quarry/gateway';
 import { dataBytesOf, ingestImage, type Compute, type IngestDeps, type IngestResult } from '@quarry/image';
 import { errorCode, messageOf, unlessAborted, within, type Abortable, type Logger } from '@quarry/runtime';
@@ -17,7 +17,7 @@ interface GatewayImagesDeps
     IngestDeps,
     Omit<DownloadSpaceDeps, 'clock'> {
   readonly compute: Compute;
-  readonly reads: ImageReads;
+  readonly reads: OriginReadLimiter;
   readonly downloads: Pick<Downloads, 'begin'>;
   /** Called when a client requests an image. */
   readonly onRequested: (image: GlanceImage) => void;
@@ -179,7 +179,7 @@ function originImageOf({ ref, imageBytes, hash, dedupScope }: GlanceImage): Orig
  * Makes the Glance read limit fail open. The limit only protects Glance from load, so a failure to apply it must not
  * keep Nova from receiving its image.
  */
-function failingOpen(reads: ImageReads, logger: Logger): ImageReads {
+function failingOpen(reads: OriginReadLimiter, logger: Logger): OriginReadLimiter {
   return {
     openOriginRead: (abortOptions) =>
       reads.openOriginRead(abortOptions).catch((error: unknown) => {

@@ -1,5 +1,5 @@
 import type { DownloadEnd } from '@quarry/content';
-import type { Downloads } from '@quarry/download/records';
+import type { Downloads } from '@quarry/download/history';
 import type { GatewayObserver } from '@quarry/gateway';
 import type { Logger } from '@quarry/runtime';
 import type { Warnings } from '../common/warnings.ts';
@@ -80,8 +80,8 @@ export function deferredObserver(observe: (notify: (observer: GatewayObserver) =
   return {
     answered: (...answer) => observe((observer) => observer.answered(...answer)),
     began(image, bytes) {
-      let endRecord: ((end: DownloadEnd) => void) | undefined;
-      const begin = (observer: GatewayObserver) => (endRecord ??= observer.began?.(image, bytes));
+      let endEntry: ((end: DownloadEnd) => void) | undefined;
+      const begin = (observer: GatewayObserver) => (endEntry ??= observer.began?.(image, bytes));
       observe(begin);
       // A node that started late has missed the start of the download, but must still record its end.
       return (end) => observe((observer) => begin(observer)?.(end));

@@ -1,9 +1,9 @@
-import type { ImageReads } from '@quarry/content';
+import type { OriginReadLimiter } from '@quarry/content';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
 import { connectToStandby } from '../common/standby-connection.ts';
 
 /** The cluster-wide Glance read limit. */
-export interface ClusterLimit extends Pick<ImageReads, 'openOriginRead'> {
+export interface ClusterLimit extends Pick<OriginReadLimiter, 'openOriginRead'> {
   /** The limit in bytes per second. */
   originLimit(): number;
 }

@@ -1,5 +1,5 @@
 import { join, resolve } from 'node:path';
-import type { Downloads } from '@quarry/download/records';
+import type { Downloads } from '@quarry/download/history';
 import { createGateway, openSpool, type GatewayObserver, type ImageService, type Spool } from '@quarry/gateway';
 import { createRateLimit, unlessAborted } from '@quarry/runtime';
 import type { AbortOptions, Clock, Lifecycle, Logger, RateLimit } from '@quarry/runtime';

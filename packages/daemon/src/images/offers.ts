@@ -8,7 +8,7 @@ import { asImage, fullChunkSet, limits, imageKeyOf, isOwnRecord, publicScope } f
 import type { ImageKey, ImageRecord, Manifest, PackId, Signer } from '@quarry/content';
 import { addSharedPacks, fillFromManifest, findManifest, isTrusted, openImageFile } from '@quarry/download';
 import type { DownloadDeps, SeederCalls, SignAnswer, SignRequest } from '@quarry/download';
-import type { Downloads } from '@quarry/download/records';
+import type { Downloads } from '@quarry/download/history';
 import { isAllPresent, rangeOf, removeImage } from '@quarry/image';
 import { createSemaphore, errorCode } from '@quarry/runtime';
 import type { Abortable, Lifecycle } from '@quarry/runtime';

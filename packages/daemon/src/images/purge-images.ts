@@ -59,7 +59,13 @@ export async function purgeImages(
       notified += 1;
     }
   }
-  return { images, packs, bytes, told: notified, borrowers: await findBorrowers(catalog, images, { signal }) };
+  return {
+    images,
+    packs,
+    bytes,
+    clusterWideCount: notified,
+    borrowers: await findBorrowers(catalog, images, { signal }),
+  };
 }
 
 async function findBorrowers(

@@ -1,5 +1,5 @@
 import type { ImageRef } from '@quarry/content';
-import type { Downloads } from '@quarry/download/records';
+import type { Downloads } from '@quarry/download/history';
 import { formatBytes, type Logger } from '@quarry/runtime';
 
 /** `ownBytes` is the size of the chunks that the snapshot does not share with any other image. */

@@ -1,10 +1,10 @@
-import type { DownloadTable } from '@quarry/download/records';
+import type { DownloadTable } from '@quarry/download/history';
 import type { Metrics } from './metrics.ts';
 
 /** Derives all download metrics from the download table. */
 export function reportDownloads(downloads: DownloadTable, metrics: Metrics): void {
   downloads.onEnded(({ via, result, durationMs }) => {
-    if (via === 'shelve') return; // records how an upload was deduplicated, and downloads nothing
+    if (via === 'shelve') return; // describes how an upload was deduplicated, and downloads nothing
     metrics.count('quarry_fetches_total', 1, { via, result });
     metrics.observe('quarry_fetch_seconds', durationMs / 1000, { via, result });
   });

@@ -12,7 +12,7 @@ import {
   TracerProvider,
 } from '@opentelemetry/sdk-trace';
 import type { SpanExporter } from '@opentelemetry/sdk-trace';
-import type { DownloadRecord } from '@quarry/download/records';
+import type { HistoryEntry } from '@quarry/download/history';
 import { connectToServer } from '@quarry/runtime';
 
 export interface TraceExport {
@@ -20,7 +20,7 @@ export interface TraceExport {
    * Exports one trace, with a root span for the download and a child span for each of its phases, named after the cause
    * that took most of the phase's time. If `traceparent` (W3C Trace Context) is given, the caller's trace is continued.
    */
-  add(record: DownloadRecord, traceparent: string | undefined): void;
+  add(entry: HistoryEntry, traceparent: string | undefined): void;
   /** Flushes the remaining spans. */
   close(): Promise<void>;
 }
@@ -72,8 +72,8 @@ export function createTraceExport({ endpoint, ratio, resource, onLost }: TraceEx
   const tracer = provider.getTracer('quarry');
   const propagator = new W3CTraceContextPropagator();
   return {
-    add(record, traceparent) {
-      const { image, via, beganAtMs, durationMs, error, bytesBySource, parts } = record;
+    add(entry, traceparent) {
+      const { image, via, beganAtMs, durationMs, error, bytesBySource, parts } = entry;
       const bytes = Object.entries(bytesBySource).map(([source, sum]) => [`quarry.bytes.${source}`, sum] as const);
       const attributes = { 'quarry.image': image, 'quarry.via': via, ...Object.fromEntries(bytes) };
       const kind = via === 'gateway' ? SpanKind.SERVER : SpanKind.INTERNAL;

@@ -19,7 +19,7 @@ export async function connectLazyFiles(parts: Parts, lifecycle: Lifecycle): Prom
   const { disk, cluster } = parts;
   const ports = { host: await hostOf(parts), images: imagesOf(parts), observer: observerOf(parts) };
   const lazyFiles = await openLazyFiles(
-    { ...cluster.fileDeps, fileNames: disk.fileNames, downloads: cluster.downloads, ...ports },
+    { ...cluster.fileDeps, directoryOperations: disk.directoryOperations, downloads: cluster.downloads, ...ports },
     lifecycle,
   );
   const { metrics } = cluster;

@@ -1,4 +1,4 @@
-import type { Clone } from '@quarry/network';
+import type { IdentityClone } from '@quarry/network';
 import type { Base } from './base.ts';
 import type { Disk } from './open-disk.ts';
 
@@ -13,7 +13,7 @@ const WARNING_MS = 600_000;
 export function handleClones(
   { config, self, warnings, logger }: Pick<Base & Disk, 'config' | 'self' | 'warnings' | 'logger'>,
   leaveCluster: () => void,
-): (clone: Clone) => void {
+): (clone: IdentityClone) => void {
   const problem = `another running host has the same identity as this one (${self.peer}), so one of them is a clone`;
   const advice = `On the clone, delete ${config.node.dataDirectory}/identity.key and restart Quarry`;
   return ({ isThisHost }) => {

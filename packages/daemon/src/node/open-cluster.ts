@@ -1,4 +1,4 @@
-import { createPressureLog, createThreadReader } from '@quarry/download/records';
+import { createPressureLog, createThreadTimeReader } from '@quarry/download/history';
 import type { PeerId } from '@quarry/content';
 import { peerOfPublicKey } from '@quarry/network';
 import type { Lifecycle } from '@quarry/runtime';
@@ -37,14 +37,14 @@ export async function openCluster({ base, disk, operator, metricSpecs }: Cluster
   const configured = config.network.linkBytesPerSecond;
   const linkBytesPerSecond = configured < Infinity ? configured : await findLinkSpeed();
   const { metrics, observe } = openMetrics({ logger, metricSpecs, directory: disk.cacheDirectory }, lifecycle);
-  const trouble = (): string | undefined => {
+  const swarmProblem = (): string | undefined => {
     const problem = swarm.dataFinding()?.problem;
     if (problem === 'receives-nothing' || problem === 'reaches-no-node') return problem;
     return swarm.members().length > 0 ? undefined : 'isolated';
   };
-  const readThreads = createThreadReader();
+  const readThreads = createThreadTimeReader();
   const pressure = createPressureLog(clock, () => ({ threads: readThreads(), budgetMs: swarm.originWaitMs() }));
-  const host = { linkBytesPerSecond, trouble, pressure, runningStreams: () => swarm.runningStreams() };
+  const host = { linkBytesPerSecond, swarmProblem, pressure, runningStreams: () => swarm.runningStreams() };
   const { downloads, dailyTotals } = await openDownloads({ ...base, self, metrics }, host, lifecycle);
   const trust = { keys: [credentials.cluster] };
   const trustsPeer = (peer: string): boolean => swarm.services.client.isSeeder(peer as PeerId);

@@ -1,7 +1,7 @@
 import { readdir, realpath } from 'node:fs/promises';
 import { join, resolve } from 'node:path';
 import { createCompute } from '@quarry/image';
-import { createBaseDigests, createNovaFileNames, createWriterClient, type DiskWriter } from '@quarry/nova';
+import { createBaseDigests, createNovaDirectoryOperations, createWriterClient, type DiskWriter } from '@quarry/nova';
 import {
   createVerificationCache,
   errorCode,
@@ -69,10 +69,10 @@ export async function openDisk(base: Base, { isCacheOptional = false }, lifecycl
     );
   const nova = novaSectionOf(config);
   const writer: DiskWriter = createWriterClient({ socketPath: nova.writer });
-  const fileNames = createNovaFileNames({ writer, clock }, resolve(nova.instancesPath));
+  const directoryOperations = createNovaDirectoryOperations({ writer, clock }, resolve(nova.instancesPath));
   const verifications = createVerificationCache(clock);
   const cacheDeps = {
-    fileNames,
+    directoryOperations,
     verifications: writesNovaFiles(nova) ? verifications : undefined,
     clock,
     logger: base.logger,
@@ -99,7 +99,7 @@ export async function openDisk(base: Base, { isCacheOptional = false }, lifecycl
     /** The cache stops writing when free space drops below this. */
     reserveBytes: cacheDefaults.reserveBytes,
     writer,
-    fileNames,
+    directoryOperations,
     cache: cache.packs,
     catalog: cache.images,
     /**

@@ -1,7 +1,7 @@
 /** Wires the download table to its state files, the metrics and the trace exporter. */
 import { join } from 'node:path';
-import { createDailyTotals, createDownloadTable, createRecordWriter } from '@quarry/download/records';
-import { parseSavedTotals, readRecords, type HostFacts } from '@quarry/download/records';
+import { createDailyTotals, createDownloadTable, createHistoryWriter } from '@quarry/download/history';
+import { parseSavedTotals, readHistory, type HostFacts } from '@quarry/download/history';
 import { readSaved, type Lifecycle } from '@quarry/runtime';
 import { createSaver } from '../common/state-file.ts';
 import { reportDownloads } from '../metrics/download-metrics.ts';
@@ -20,11 +20,11 @@ export async function openDownloads(
 ) {
   const { config, clock, logger, self, metrics } = deps;
   const traces = await openTraceExport(config, deps, lifecycle);
-  const recordPath = join(config.node.dataDirectory, 'fetches.jsonl');
+  const historyPath = join(config.node.dataDirectory, 'fetches.jsonl');
   const place = { node: self.peer, zone: self.zone };
-  const downloads = createDownloadTable({ ...host, clock, place }, await readRecords(recordPath, logger));
-  const records = () => downloads.records();
-  const writer = createRecordWriter(recordPath, records, logger);
+  const downloads = createDownloadTable({ ...host, clock, place }, await readHistory(historyPath, logger));
+  const history = () => downloads.history();
+  const writer = createHistoryWriter(historyPath, history, logger);
   lifecycle.onClose('the download history', () => writer.close());
 
   const path = join(config.node.dataDirectory, 'totals.json');
@@ -33,13 +33,13 @@ export async function openDownloads(
   );
   const content = (): unknown => dailyTotals.saved();
   const save = createSaver(deps, lifecycle, { path, what: 'the daily totals', content, withinMs: SAVE_TOTALS_MS });
-  const dailyTotals = createDailyTotals({ clock, records, onChange: save }, saved);
+  const dailyTotals = createDailyTotals({ clock, history, onChange: save }, saved);
 
   reportDownloads(downloads, metrics);
-  downloads.onEnded((record, { traceparent }) => {
-    writer.add(record);
-    dailyTotals.addDownload(record);
-    traces?.add(record, traceparent);
+  downloads.onEnded((entry, { traceparent }) => {
+    writer.add(entry);
+    dailyTotals.addDownload(entry);
+    traces?.add(entry, traceparent);
   });
   return { downloads, dailyTotals };
 }

@@ -1,4 +1,4 @@
-import { decodeSetting, encodeSetting, isGenuine } from '@quarry/tracker';
+import { decodeSetting, encodeSetting, isSignedByCluster } from '@quarry/tracker';
 import type { ClusterSetting } from '@quarry/tracker';
 import * as v from 'valibot';
 import { openStateFile } from '../common/state-file.ts';
@@ -22,7 +22,7 @@ export async function openSignedFile(
   const file = await openStateFile<readonly string[]>(path, options);
   const toText = (setting: ClusterSetting): string => Buffer.from(encodeSetting(setting)).toString('base64');
   return {
-    saved: file.value.flatMap((signed) => readSetting(signed) ?? []).filter((one) => isGenuine(one, cluster)),
+    saved: file.value.flatMap((signed) => readSetting(signed) ?? []).filter((one) => isSignedByCluster(one, cluster)),
     write: (settings) => file.update(() => Array.from(settings(), toText)),
   };
 }

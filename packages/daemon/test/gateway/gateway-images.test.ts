@@ -1,11 +1,11 @@
 import { createHash } from 'node:crypto';
 import { dedupScope, imageRef, rawImageRef, signImageRecord } from '@quarry/content';
-import type { ImageCatalog, ImageHash, ImageReads, PackCache, Signer, Swarm } from '@quarry/content';
+import type { ImageCatalog, ImageHash, OriginReadLimiter, PackCache, Signer, Swarm } from '@quarry/content';
 import { createMemoryImageCatalog, createMemoryPackCache } from '@quarry/content/memory';
 import type { GlanceImage, ImageService } from '@quarry/gateway';
 import { createCompute, ingestImage } from '@quarry/image';
 import { CodedError, createSeededRandom, createVirtualClock, silentLogger } from '@quarry/runtime';
-import { createDownloadTable } from '@quarry/download/records';
+import { createDownloadTable } from '@quarry/download/history';
 import { expect, test } from 'vitest';
 import { createGatewayImages } from '../../src/gateway/gateway-images.ts';
 import { createSigner } from '../support/signer.ts';
@@ -25,7 +25,7 @@ const { signal } = new AbortController();
 /** Creates the gateway's image service in a cluster where no seeder signs images. */
 function service(
   publishers: readonly Uint8Array[] = [],
-  reads: Partial<ImageReads> = {},
+  reads: Partial<OriginReadLimiter> = {},
   ownSigner: Signer = createSigner(),
   overrides: Partial<Parameters<typeof createGatewayImages>[0]> = {},
 ): {
@@ -34,7 +34,7 @@ function service(
   /** Stores a forged record from another node that maps the ID and hash of `image` to different data. */
   readonly plantFalseRecord: () => Promise<void>;
 } {
-  const swarm: Swarm & ImageReads = {
+  const swarm: Swarm & OriginReadLimiter = {
     findRecords: async () => [],
     findManifest: async () => undefined,
     findDescriptor: async () => undefined,

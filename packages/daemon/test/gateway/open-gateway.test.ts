@@ -4,7 +4,7 @@ import http from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { createDownloadTable } from '@quarry/download/records';
+import { createDownloadTable } from '@quarry/download/history';
 import type { ImageService } from '@quarry/gateway';
 import { createLifecycle, silentLogger, systemClock } from '@quarry/runtime';
 import type { LogFields } from '@quarry/runtime';

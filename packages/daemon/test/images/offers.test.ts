@@ -5,7 +5,7 @@ import { removeImage } from '@quarry/image';
 import { CodedError, createLifecycle, createSeededRandom } from '@quarry/runtime';
 import { expect, onTestFinished, test } from 'vitest';
 import { readImage } from '../../../image/test/support/read-image.ts';
-import { createDownloadTable } from '@quarry/download/records';
+import { createDownloadTable } from '@quarry/download/history';
 import { createCacheBackedSwarm } from '../../../image/test/support/cache-backed-swarm.ts';
 import { RED, strayPacks, validOffer } from '../../../seeder/test/signing/offering.ts';
 import { idle, startGlanceSeeder } from '../../../seeder/test/watch/watching-seeder.ts';
@@ -105,8 +105,11 @@ test.for([
     const { seeder, host, key, records, shelve, run, untilEnded } = await start({ image_type: 'snapshot' });
     const { glance } = seeder;
     const { presenceOf, showMetadata } = glance.api;
-    const { record } = await showMetadata(key.ref);
-    const older = { record: { ...record, status: fault, imageBytes: undefined, hash: undefined }, image: undefined };
+    const { metadata } = await showMetadata(key.ref);
+    const older = {
+      metadata: { ...metadata, status: fault, imageBytes: undefined, hash: undefined },
+      image: undefined,
+    };
     glance.api.showMetadata = async () =>
       fault.startsWith('ORIGIN') ? Promise.reject(new CodedError(fault, fault)) : older;
     glance.api.presenceOf = async () => ({ kind: 'absent' });

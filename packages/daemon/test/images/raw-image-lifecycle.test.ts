@@ -74,7 +74,10 @@ describe.each([[['rawImage']], [['image', 'rawImage']]] as const)('a host that c
       forget: () => host.images.forget(ref, 'purged'),
       publishTombstone: (record: ImageRecord) => host.images.publishTombstone(record),
     };
-    expect(await purgeImages(deps, { what: ref, isClusterWide: true }, {})).toMatchObject({ images: [ref], told: 1 });
+    expect(await purgeImages(deps, { what: ref, isClusterWide: true }, {})).toMatchObject({
+      images: [ref],
+      clusterWideCount: 1,
+    });
     expect([await host.left(), host.tombstoned]).toEqual([[0, 0], [key]]);
   });
 });

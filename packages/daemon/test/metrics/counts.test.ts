@@ -4,7 +4,7 @@ import { describe, expect, test } from 'vitest';
 import { createMetrics } from '../../src/metrics/metrics.ts';
 import { createEventLoopMonitor, createStreamTally } from '../../src/metrics/open-metrics.ts';
 import { createBoundedLabel } from '../../src/gateway/gateway-observer.ts';
-import { streamEvent } from '../../../download/test/records/stream-event.ts';
+import { streamEvent } from '../../../download/test/history/stream-event.ts';
 
 describe('event loop monitor', () => {
   test('reports the longest event loop delay in the last 30 to 60 seconds', async () => {

@@ -1,5 +1,5 @@
 import dns from 'node:dns';
-import type { DownloadRecord } from '@quarry/download/records';
+import type { HistoryEntry } from '@quarry/download/history';
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { createTraceExport } from '../../src/metrics/trace-export.ts';
 
@@ -16,9 +16,9 @@ test('performs only one DNS lookup for a trace collector whose name server hangs
   let lost = 0;
   const endpoint = 'http://collector.invalid/v1/traces';
   const traces = createTraceExport({ endpoint, ratio: 1, resource: {}, onLost: (spans) => (lost += spans) });
-  const record = { image: 'a', via: 'file', beganAtMs: 0, durationMs: 1, error: null, bytesBySource: {}, parts: [] };
+  const entry = { image: 'a', via: 'file', beganAtMs: 0, durationMs: 1, error: null, bytesBySource: {}, parts: [] };
   const spans = 1500; // three batches
-  for (let i = 0; i < spans; i += 1) traces.add(record as unknown as DownloadRecord, undefined);
+  for (let i = 0; i < spans; i += 1) traces.add(entry as unknown as HistoryEntry, undefined);
   await expect(traces.close()).rejects.toThrow();
   expect(lookups.flatMap(({ mock }) => mock.calls.map(([name]) => name))).toEqual(['collector.invalid']);
   await expect.poll(() => lost).toBe(spans);

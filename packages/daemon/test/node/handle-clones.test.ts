@@ -1,4 +1,4 @@
-import type { Clone } from '@quarry/network';
+import type { IdentityClone } from '@quarry/network';
 import { createVirtualClock, silentLogger as logger } from '@quarry/runtime';
 import type { Role } from '@quarry/tracker';
 import { expect, test, vi } from 'vitest';
@@ -9,7 +9,7 @@ import { handleClones } from '../../src/node/handle-clones.ts';
 
 const HOUR_MS = 3_600_000;
 
-function findClone(role: Role, clone: Clone) {
+function findClone(role: Role, clone: IdentityClone) {
   const clock = createVirtualClock();
   const warnings = createWarnings({ logger, clock });
   const leaveCluster = vi.fn();

@@ -1,13 +1,13 @@
 // Tests the read limit with a Glance store that does not support range requests, so that more data is read than the
 // caller receives.
-import type { ImageReads } from '@quarry/content';
+import type { OriginReadLimiter } from '@quarry/content';
 import { limitedOrigin } from '@quarry/download';
 import { expect, test } from 'vitest';
 import { createGlanceLike } from '../../../origin/test/support/glance-like.ts';
 import { BYTES, ID, originAt, REF } from '../../../origin/test/support/glance-subject.ts';
 import { startHttpServer } from '../../../origin/test/support/http-server.ts';
 
-async function originWith(openOriginRead: ImageReads['openOriginRead']) {
+async function originWith(openOriginRead: OriginReadLimiter['openOriginRead']) {
   const glance = createGlanceLike({ hasRanges: false });
   glance.images.set(ID, BYTES);
   const { origin } = originAt(await startHttpServer(glance.answer));

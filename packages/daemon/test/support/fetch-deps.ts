@@ -1,5 +1,5 @@
 import { imageRef } from '@quarry/content';
-import { createDownloadTable, type DownloadTable } from '@quarry/download/records';
+import { createDownloadTable, type DownloadTable } from '@quarry/download/history';
 import { createTestNode, type TestNode } from '../../../image/test/support/test-node.ts';
 import { createCacheBackedSwarm } from '../../../image/test/support/cache-backed-swarm.ts';
 import type { FetchRoutesDeps } from '../../src/features/fetch/fetch-routes.ts';

@@ -1,5 +1,5 @@
 import type { OriginImage } from '@quarry/content';
-import type { ImageRange, VerifiedStep } from '@quarry/image';
+import type { ImageRange, VerifiedBlock } from '@quarry/image';
 import type { Abortable } from '@quarry/runtime';
 import type { LimitedOrigin } from './limited-origin.ts';
 import { mismatchError } from './verified-steps.ts';
@@ -10,7 +10,7 @@ import { mismatchError } from './verified-steps.ts';
  */
 export interface KnownOrigin {
   /** See `readDirectly`. */
-  read(range: ImageRange, options: Abortable): Promise<VerifiedStep>;
+  read(range: ImageRange, options: Abortable): Promise<VerifiedBlock>;
 }
 
 export interface DirectReadDeps {
@@ -31,8 +31,8 @@ export interface DirectReadDeps {
 export class DirectRead {
   readonly #deps: DirectReadDeps;
   readonly #closing = new AbortController();
-  readonly #blocks: AsyncGenerator<VerifiedStep, void, undefined>;
-  #block: VerifiedStep | undefined;
+  readonly #blocks: AsyncGenerator<VerifiedBlock, void, undefined>;
+  #block: VerifiedBlock | undefined;
   #isReading = false;
   #wantedAt = 0;
   /** Offset of the first byte that has not been received yet. */
@@ -51,7 +51,7 @@ export class DirectRead {
   /**
    * Returns the block containing byte `at` if it has arrived. Otherwise continues reading and discards earlier blocks.
    */
-  take(at: number): VerifiedStep | undefined {
+  take(at: number): VerifiedBlock | undefined {
     if (this.position > at) return this.#block;
     this.#wantedAt = at;
     if (!this.#isReading && !this.isEnded) void this.#readBlock();
@@ -84,7 +84,7 @@ export class DirectRead {
     this.#deps.onChange();
   }
 
-  async *#readKnown(known: KnownOrigin, { to }: ImageRange): AsyncGenerator<VerifiedStep, void, undefined> {
+  async *#readKnown(known: KnownOrigin, { to }: ImageRange): AsyncGenerator<VerifiedBlock, void, undefined> {
     for (;;) yield await known.read({ from: this.#wantedAt, to }, this.#closing);
   }
 
@@ -92,7 +92,7 @@ export class DirectRead {
    * Streams the range from the origin. Withholds the last block until the stream ends, because some origins report a
    * changed image only at that point.
    */
-  async *#open({ from, to }: ImageRange): AsyncGenerator<VerifiedStep, void, undefined> {
+  async *#open({ from, to }: ImageRange): AsyncGenerator<VerifiedBlock, void, undefined> {
     const { origin, image, onBytes } = this.#deps;
     const count = (bytes: number): void => {
       this.hasBytes = true;
@@ -108,7 +108,7 @@ export class DirectRead {
       },
     });
     let offset = from;
-    let last: VerifiedStep | undefined;
+    let last: VerifiedBlock | undefined;
     for await (const bytes of stream) {
       count(bytes.length);
       const block = { offset, length: bytes.length, bytes };

@@ -1,4 +1,4 @@
-import type { ImageReads, Origin, OriginImage, OriginRead } from '@quarry/content';
+import type { OriginReadLimiter, Origin, OriginImage, OriginRead } from '@quarry/content';
 import type { AbortOptions } from '@quarry/runtime';
 
 /** The subset of the `Origin` interface that a download uses. */
@@ -27,7 +27,7 @@ export interface LimitedOrigin extends OriginReader {
  */
 export function limitedOrigin<Opened extends OriginReader>(
   origin: Opened,
-  reads: Pick<ImageReads, 'openOriginRead'>,
+  reads: Pick<OriginReadLimiter, 'openOriginRead'>,
 ): LimitedOrigin & Opened {
   if ('isLimited' in origin) return origin as LimitedOrigin & Opened;
   const open: LimitedOrigin['open'] = (image, options = {}) =>
@@ -40,7 +40,7 @@ export function limitedOrigin<Opened extends OriginReader>(
 
 /** Opens an origin stream once the limiter grants a read slot, and forwards the data at the permitted rate. */
 export async function* limitedBytes(
-  reads: Pick<ImageReads, 'openOriginRead'>,
+  reads: Pick<OriginReadLimiter, 'openOriginRead'>,
   { signal, onQueued, onSlot, caller }: LimitOptions,
   open: (take: (bytes: number) => Promise<void>) => AsyncIterable<Uint8Array>,
 ): AsyncGenerator<Uint8Array, void, undefined> {

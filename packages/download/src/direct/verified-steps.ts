@@ -1,6 +1,6 @@
 import { verifyPiece, type VerifiedPiece } from '@quarry/content';
 import { ImageError } from '@quarry/image';
-import type { ImageRange, ImageStep, StepPart, VerifiedStep } from '@quarry/image';
+import type { ImageRange, ImageStep, StepPart, VerifiedBlock } from '@quarry/image';
 
 /**
  * Yields each step of the image together with its data. Verifies that zero runs contain only zeros, but does not verify
@@ -10,7 +10,7 @@ import type { ImageRange, ImageStep, StepPart, VerifiedStep } from '@quarry/imag
 export async function* gatheredSteps(
   steps: readonly ImageStep[],
   range: ImageRange,
-  open: (range: ImageRange) => AsyncIterable<VerifiedStep>,
+  open: (range: ImageRange) => AsyncIterable<VerifiedBlock>,
 ): AsyncGenerator<ImageStep & { readonly bytes: Uint8Array | undefined }, void, undefined> {
   const first = steps[0];
   const last = steps.at(-1);

@@ -10,7 +10,7 @@ import type { FetchListener, ImageFileDeps } from './file-port.ts';
 import type { FileProgress } from './file-progress.ts';
 import type { OriginScan } from './origin-scan.ts';
 import { planFetch } from './plan-fetch.ts';
-import { missingBytesOf, runFetch, type ChunkCounts } from './run-fetch.ts';
+import { missingBytesOf, runFetch, type FetchByteCounts } from './run-fetch.ts';
 
 export interface FileFetches {
   /** Resolves once every chunk of the ranges has been in the cache at some point. */
@@ -18,7 +18,7 @@ export interface FileFetches {
     ranges: readonly ImageRange[],
     priority: FetchPriority,
     options: Abortable & FetchListener,
-  ): Promise<ChunkCounts>;
+  ): Promise<FetchByteCounts>;
 }
 
 export function createFileFetches(
@@ -41,7 +41,7 @@ export function createFileFetches(
         onCacheError: (error) => failing.abort(error),
       });
       const earlierBytes = scan?.cachedBytes ?? 0;
-      const corrected = (counts: ChunkCounts) => withOriginBytes(counts, (scan?.cachedBytes ?? 0) - earlierBytes);
+      const corrected = (counts: FetchByteCounts) => withOriginBytes(counts, (scan?.cachedBytes ?? 0) - earlierBytes);
       const descriptorOf = await preparing;
       const needs = await rangeNeeds(manifest, descriptorOf, ranges);
       const plan = await planFetch({ cache: planningCache }, needs, descriptorOf, options);
@@ -72,7 +72,7 @@ export function createFileFetches(
  * Corrects the per-source counts. The swarm counts a chunk as local if the origin delivered it without a tracker
  * assignment.
  */
-function withOriginBytes(counts: ChunkCounts, originBytes: number): ChunkCounts {
+function withOriginBytes(counts: FetchByteCounts, originBytes: number): FetchByteCounts {
   const { local, origin } = counts.bytesBySource;
   const moved = Math.min(local, Math.max(0, originBytes - origin));
   return { ...counts, bytesBySource: { ...counts.bytesBySource, local: local - moved, origin: origin + moved } };

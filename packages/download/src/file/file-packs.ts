@@ -7,7 +7,7 @@ import { beginCacheFile, createDescriptorCache, packsIn, rangeNeeds, rangeOf, ca
 import { ImageError, type ImageRange } from '@quarry/image';
 import { unlessAborted, type Abortable } from '@quarry/runtime';
 import { downloadDefaults } from '../options.ts';
-import { addPacks, getDescriptors, listImage } from '../resolving/descriptors.ts';
+import { addPacks, getDescriptors, addToCatalog } from '../resolving/descriptors.ts';
 import type { FoundManifest } from '../resolving/find-image.ts';
 import type { ImageFileDeps, ImageFileOptions } from './file-port.ts';
 
@@ -42,7 +42,7 @@ export function createFilePacks(
 
   const list = once(async () => {
     if (!isListed) return;
-    await listImage(deps, found, closing);
+    await addToCatalog(deps, found, closing);
     wasListed = true;
   });
   /**

@@ -6,7 +6,7 @@ import type { LimitedOrigin } from '../direct/limited-origin.ts';
 import type { DownloadTuning } from '../options.ts';
 import type { FoundManifest } from '../resolving/find-image.ts';
 import type { OriginScan } from './origin-scan.ts';
-import type { ChunkCounts } from './run-fetch.ts';
+import type { FetchByteCounts } from './run-fetch.ts';
 
 /**
  * An image, or its raw image, exposed as a file that is filled on demand. Contract:
@@ -39,7 +39,7 @@ export interface ImageFile extends FoundManifest {
    */
   readFiles(ranges: readonly ImageRange[], options?: FileReadOptions): AsyncGenerator<FileBatch, void, undefined>;
   /** Resolves once every chunk of the ranges has been in the cache at some point. Default: the entire file. */
-  fill(ranges?: readonly ImageRange[], options?: FillOptions): Promise<ChunkCounts>;
+  fill(ranges?: readonly ImageRange[], options?: FillOptions): Promise<FetchByteCounts>;
   /**
    * Fills and syncs the file, and resolves to the path of a new hard link to it, with mode 0644. The caller must rename
    * or remove that path within a minute, and must never write to the file. Requires the `cacheFile` option.
@@ -114,7 +114,7 @@ export interface FetchListener extends SwarmListener {
    */
   readonly onBytes?: ((bytes: number, isOrigin?: boolean) => void) | undefined;
   /** Called when the fetch starts and whenever chunks have been cached. */
-  readonly onCounts?: ((counts: Readonly<ChunkCounts>) => void) | undefined;
+  readonly onCounts?: ((counts: Readonly<FetchByteCounts>) => void) | undefined;
 }
 
 export interface FillOptions extends AbortOptions, FetchListener {

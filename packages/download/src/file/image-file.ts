@@ -2,7 +2,7 @@
 import type { FetchProgress } from '@quarry/content';
 import { freeBytes } from '@quarry/content/chunk-bytes';
 import { imageDefaults, ImageError, isAllPresent, linkCacheFile, openBatch, openBlockReader } from '@quarry/image';
-import { packsIn, rangeOf, selectOldChunks, type FileBatch, type ImageRange, type VerifiedStep } from '@quarry/image';
+import { packsIn, rangeOf, selectOldChunks, type FileBatch, type ImageRange, type VerifiedBlock } from '@quarry/image';
 import { errorCode, type Abortable, type AbortOptions } from '@quarry/runtime';
 import { downloadDefaults } from '../options.ts';
 import type { FoundManifest } from '../resolving/find-image.ts';
@@ -142,7 +142,7 @@ class OpenFile implements ImageFile {
     return this.close();
   }
 
-  #readBlocks(ranges: readonly ImageRange[], options: ReadOptions & Abortable): AsyncGenerator<VerifiedStep, void> {
+  #readBlocks(ranges: readonly ImageRange[], options: ReadOptions & Abortable): AsyncGenerator<VerifiedBlock, void> {
     const { signal } = options;
     const reading = { ranges, descriptorOf: this.#packs.descriptorOf, allocate: this.#buffers.allocate, signal };
     return this.#readWith(ranges, options, () => openBlockReader(this.#deps, this.manifest, reading));
@@ -168,7 +168,7 @@ class OpenFile implements ImageFile {
     yield* readRanges(deps, ranges, { isMiss, isFilled, signal });
   }
 
-  async *#readUrgently(ranges: readonly ImageRange[], options: ReadOptions & Abortable): AsyncGenerator<VerifiedStep> {
+  async *#readUrgently(ranges: readonly ImageRange[], options: ReadOptions & Abortable): AsyncGenerator<VerifiedBlock> {
     const { signal } = options;
     for (const range of ranges) {
       this.#readAheadOf(range);

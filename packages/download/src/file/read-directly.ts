@@ -1,6 +1,6 @@
 /** Reads a download's next block directly from the origin. This works even while the cache is full or unresponsive. */
 import type { Manifest, PackDescriptor, PackId, PackCache } from '@quarry/content';
-import { hasRun, imageSteps, type ImageRange, type ImageStep, type VerifiedStep } from '@quarry/image';
+import { hasRun, imageSteps, type ImageRange, type ImageStep, type VerifiedBlock } from '@quarry/image';
 import type { Abortable } from '@quarry/runtime';
 import { piecesOf } from '../direct/verified-steps.ts';
 import type { OriginScan } from './origin-scan.ts';
@@ -22,7 +22,7 @@ const MIN_SKIPPED_BYTES = 4 * 2 ** 20;
  * Returns the first block of the range, verified against its chunk digests, and caches it in the background.
  * @throws ImageError IMAGE_ORIGIN_MISMATCH; the errors of `OriginCursor.read` and `imageSteps`
  */
-export async function readDirectly(deps: DirectDeps, range: ImageRange, { signal }: Abortable): Promise<VerifiedStep> {
+export async function readDirectly(deps: DirectDeps, range: ImageRange, { signal }: Abortable): Promise<VerifiedBlock> {
   const { cache, manifest, descriptorOf, scan } = deps;
   const to = Math.min(range.to, scan.cursor.endFor(range.from));
   const { value: step } = await imageSteps(manifest, descriptorOf, { from: range.from, to }).next();

@@ -9,7 +9,7 @@ import { withWants, type FetchPlan } from './plan-fetch.ts';
  * Byte counts of a fetch: uncompressed chunk sizes, with each chunk counted once and zero runs excluded. On completion,
  * `wantedBytes` equals `presentBytes` plus the sum over all sources.
  */
-export interface ChunkCounts {
+export interface FetchByteCounts {
   wantedBytes: number;
   /** Bytes that were already cached before the fetch. */
   presentBytes: number;
@@ -20,7 +20,7 @@ export interface ChunkCounts {
 }
 
 /** Returns the number of bytes that a fetch still has to cache. */
-export function missingBytesOf({ wantedBytes, presentBytes, bytesBySource }: ChunkCounts): number {
+export function missingBytesOf({ wantedBytes, presentBytes, bytesBySource }: FetchByteCounts): number {
   return Math.max(0, wantedBytes - presentBytes - totalOf(bytesBySource));
 }
 
@@ -32,7 +32,7 @@ export interface RunFetchDeps {
 
 export interface RunFetchOptions extends Omit<NonNullable<Parameters<Swarm['fetch']>[1]>, 'onProgress'> {
   /** Called when the fetch starts and whenever chunks have been cached. */
-  readonly onCounts: (counts: ChunkCounts) => void;
+  readonly onCounts: (counts: FetchByteCounts) => void;
 }
 
 /**
@@ -44,11 +44,11 @@ export async function runFetch(
   plan: FetchPlan,
   descriptorOf: (pack: PackId) => PackDescriptor,
   { onCounts, ...options }: RunFetchOptions,
-): Promise<ChunkCounts> {
+): Promise<FetchByteCounts> {
   const { wantedBytes, presentBytes } = plan;
   let copiedBytes = 0;
   let fetched = { bytesBySource: NO_BYTES, wireBytesBySource: NO_BYTES };
-  const report = (): ChunkCounts => {
+  const report = (): FetchByteCounts => {
     const { wireBytesBySource } = fetched;
     const bytesBySource = { ...fetched.bytesBySource, local: fetched.bytesBySource.local + copiedBytes };
     const counts = { wantedBytes, presentBytes, bytesBySource, wireBytesBySource };

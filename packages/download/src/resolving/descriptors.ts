@@ -87,7 +87,7 @@ export async function addSharedPacks(
  * `isDurable`.
  * @throws ImageError IMAGE_NO_SPACE, IMAGE_CACHE_FAILED
  */
-export async function listImage(
+export async function addToCatalog(
   { catalog }: { readonly catalog: Pick<ImageCatalog, 'findRecords' | 'putManifest' | 'putRecord'> },
   { record, manifest }: { readonly record: ImageRecord; readonly manifest: Manifest },
   { signal, isDurable = false }: AbortOptions & { readonly isDurable?: boolean },

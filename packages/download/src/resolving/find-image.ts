@@ -44,7 +44,7 @@ export interface FoundImage {
   /** The origin's metadata for the image. Undefined if there is no origin or it did not respond. */
   readonly described: OriginImage | undefined;
   /** Number of other images that seeders publish under the same name. The newest image was chosen. */
-  readonly rivals: number;
+  readonly nameConflicts: number;
   /** Why `found` is undefined. */
   readonly reason: ImageError | undefined;
 }
@@ -73,8 +73,13 @@ export async function findImage(deps: FindImageDeps, ref: ImageRef, options: Fin
   // anyway, because they may have a different manifest.
   const [certain] = record || described?.hash ? usableRecords(here, trust, expected) : [];
   const known = certain && (await catalog.findManifest(certain.manifest, { signal }));
-  if (certain && known && fits(certain, known) && (record || known.packs.every((pack) => cache.present(pack))))
-    return { found: { record: certain, manifest: known }, described, rivals: 0, reason: undefined };
+  if (
+    certain &&
+    known &&
+    matchesManifest(certain, known) &&
+    (record || known.packs.every((pack) => cache.present(pack)))
+  )
+    return { found: { record: certain, manifest: known }, described, nameConflicts: 0, reason: undefined };
 
   let seen = here;
   const secret = record ? usableRecords([record], trust, { ref })[0]?.secret : options.secret;
@@ -89,8 +94,13 @@ export async function findImage(deps: FindImageDeps, ref: ImageRef, options: Fin
     return await findManifestOf(deps, usableRecords(seen, trust, expected), signal);
   };
   const found = await retryUntilFound(deps, request, { signal, searchMs });
-  if (!found) return { found, described, rivals: 0, reason: reasonFor(deps, seen, expected, error) };
-  return { found, described, rivals: logConflicts(deps, ref, usableRecords(seen, trust, expected)), reason: undefined };
+  if (!found) return { found, described, nameConflicts: 0, reason: reasonFor(deps, seen, expected, error) };
+  return {
+    found,
+    described,
+    nameConflicts: logConflicts(deps, ref, usableRecords(seen, trust, expected)),
+    reason: undefined,
+  };
 }
 
 function logConflicts({ logger }: FindImageDeps, image: ImageRef, records: readonly ImageRecord[]): number {
@@ -110,13 +120,13 @@ async function findManifestOf(
       (await catalog.findManifest(record.manifest, { signal })) ??
       (await swarm.findManifest(record.manifest, { signal }));
     if (!manifest) continue;
-    if (fits(record, manifest)) return { record, manifest };
+    if (matchesManifest(record, manifest)) return { record, manifest };
     logger.warn('image record does not match its manifest', { image: record.ref, manifest: manifest.id });
   }
   return undefined;
 }
 
-export function fits(record: ImageRecord, manifest: Manifest): boolean {
+export function matchesManifest(record: ImageRecord, manifest: Manifest): boolean {
   if (isRawImage(record.ref))
     return record.dedupScope === manifest.dedupScope && manifest.chunker.name === fixed64k.name && !manifest.hash;
   const sameHash =

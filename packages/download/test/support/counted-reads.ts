@@ -1,6 +1,6 @@
-import type { ImageReads } from '@quarry/content';
+import type { OriginReadLimiter } from '@quarry/content';
 
-export interface CountedReads extends ImageReads {
+export interface CountedReads extends OriginReadLimiter {
   readonly stats: { budgetedBytes: number; openReads: number };
 }
 

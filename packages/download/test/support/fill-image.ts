@@ -11,9 +11,9 @@ export async function fillImage(
 ) {
   const record = typeof target === 'string' ? undefined : target;
   const ref = typeof target === 'string' ? target : target.ref;
-  const { found, described, reason, rivals } = await findImage(node, ref, { ...options, searchMs, record });
+  const { found, described, reason, nameConflicts } = await findImage(node, ref, { ...options, searchMs, record });
   if (!found) throw reason;
   const origin = node.origin && described && { reader: limitedOrigin(node.origin, node.reads), image: described };
   await using file = openImageFile(node, found, { origin, searchMs });
-  return { ...found, rivals, report: await file.fill(undefined, options) };
+  return { ...found, nameConflicts, report: await file.fill(undefined, options) };
 }

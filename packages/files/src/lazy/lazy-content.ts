@@ -1,7 +1,7 @@
 /** Manages the data of one lazy file: pins its chunks, serves reads, and downloads the rest in the background. */
 import { asImage } from '@quarry/content';
-import { listImage, openImageFile, type ImageFile } from '@quarry/download';
-import type { RunningDownload } from '@quarry/download/records';
+import { addToCatalog, openImageFile, type ImageFile } from '@quarry/download';
+import type { RunningDownload } from '@quarry/download/history';
 import { dataBytesOf, rangeOf, type ImageRange } from '@quarry/image';
 import { createSemaphore, type Abortable } from '@quarry/runtime';
 import { fillFromBase } from './fill-from-base.ts';
@@ -34,7 +34,7 @@ export class LazyContent {
    * `ImageFile` has no backing file in the cache, and loads descriptors on demand.
    */
   #idleFile: ImageFile | undefined;
-  /** The download record, which spans all fill attempts until the file is complete or closed. */
+  /** The history entry, which spans all fill attempts until the file is complete or closed. */
   #download: RunningDownload | undefined;
   /** The time at which fetches started to fail because no host has a missing chunk. Reset whenever data arrives. */
   #noSourceSinceMs: number | undefined;
@@ -125,7 +125,7 @@ export class LazyContent {
     if (await this.#isDeleted(rawImage)) await this.#saved.update({ isDeleted: true });
   }
 
-  /** Closes the files but keeps the pins, so that the next run can resume. `message` goes into the download record. */
+  /** Closes the files but keeps the pins, so that the next run can resume. `message` goes into the history entry. */
   async close(message: string): Promise<void> {
     await Promise.all([this.#imageFile?.close(), this.#idleFile?.close()]);
     this.#download?.end({ result: 'cancelled', message });
@@ -147,7 +147,7 @@ export class LazyContent {
     for (const image of deleted) {
       // These chunks survived the deletion because they were pinned. Restore the image record, which `forget` needs to
       // find them.
-      await listImage(this.#deps, image, {});
+      await addToCatalog(this.#deps, image, {});
       await images.forget(image);
     }
   }
@@ -174,7 +174,7 @@ export class LazyContent {
     await restorePacks(this.#deps, this.#saved.current, options);
     if (!isCacheNew && this.#noSourceSinceMs === undefined) return;
     if (!isCacheNew) await this.noteDeletion();
-    if (!images.hasTombstone(rawImage.record)) await listImage(this.#deps, rawImage, options);
+    if (!images.hasTombstone(rawImage.record)) await addToCatalog(this.#deps, rawImage, options);
   }
 
   /**

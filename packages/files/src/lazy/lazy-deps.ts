@@ -2,14 +2,14 @@
 import type { RequestListener } from 'node:http';
 import type { ImageRecord, ImageRef } from '@quarry/content';
 import type { ImageFileDeps, Trust } from '@quarry/download';
-import type { Downloads } from '@quarry/download/records';
-import type { Abortable, AbortOptions, FileNames } from '@quarry/runtime';
+import type { Downloads } from '@quarry/download/history';
+import type { Abortable, AbortOptions, DirectoryOperations } from '@quarry/runtime';
 import type { RawImage } from './lazy-port.ts';
 
 export interface LazyFilesDeps extends ImageFileDeps {
   readonly trust: Trust;
   readonly downloads: Downloads;
-  readonly fileNames: FileNames;
+  readonly directoryOperations: DirectoryOperations;
   readonly host: LazyFilesHost;
   readonly images: LazyImages;
   readonly observer: LazyObserver;

@@ -133,7 +133,7 @@ export class LazyFile {
       const { manifest } = rawImage;
       const info: LazyFileInfo = { bytes: manifest.imageBytes, timeoutMs, holes: findHoles(manifest) };
       const infoPath = lazyInfoPath(directory, this.#saved.name);
-      const announcing = this.#deps.fileNames.replace(infoPath, Buffer.from(JSON.stringify(info)));
+      const announcing = this.#deps.directoryOperations.replace(infoPath, Buffer.from(JSON.stringify(info)));
       const pinning = this.isComplete || this.#content.pin(options, idle).then(isKept);
       await Promise.allSettled([announcing, pinning]);
       await announcing;
@@ -152,7 +152,7 @@ export class LazyFile {
     const [format] = findFormats(Buffer.from(head));
     // `quarry fuse` would fail reads of such a file with an I/O error.
     if (format !== undefined) throw new Error(`its disk starts with an image header (${format})`);
-    await this.#deps.fileNames.replace(path, head);
+    await this.#deps.directoryOperations.replace(path, head);
   }
 
   /** Resolves to the number of remaining owners. */
@@ -183,10 +183,10 @@ export class LazyFile {
    * has closed it.
    */
   async remove(): Promise<void> {
-    const { fileNames, states } = this.#deps;
+    const { directoryOperations, states } = this.#deps;
     await this.release();
     for (const pathOf of [lazyInfoPath, lazyHeadPath, lazyPacksPath])
-      await fileNames.remove(pathOf(this.state.directory, this.#saved.name));
+      await directoryOperations.remove(pathOf(this.state.directory, this.#saved.name));
     await states.remove(this.state);
   }
 
@@ -235,12 +235,12 @@ export class LazyFile {
   }
 
   async #fill(options: Abortable): Promise<void> {
-    const { fileNames, logger } = this.#deps;
+    const { directoryOperations, logger } = this.#deps;
     const { rawImage, directory } = this.state;
     if (!this.#isConfirmed) await this.#confirm(options);
     await this.#content.pin(options);
     const filled = await this.#content.fill(() => void (this.problem = undefined), options);
-    await fileNames.rename(filled, lazyRawPath(directory, this.#saved.name));
+    await directoryOperations.rename(filled, lazyRawPath(directory, this.#saved.name));
     await syncDirectory(directory);
     logger.info('lazy file is complete', { image: rawImage.record.ref, directory });
   }

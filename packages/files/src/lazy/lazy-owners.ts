@@ -41,7 +41,7 @@ export class LazyOwners {
   async drop(label: string): Promise<number> {
     const owners = new Map(this.#saved.current.owners);
     if (!owners.delete(label)) return owners.size;
-    await this.#deps.fileNames.remove(this.#hardLinkPath(label));
+    await this.#deps.directoryOperations.remove(this.#hardLinkPath(label));
     await this.#saved.update({ owners });
     this.#done.delete(label);
     return owners.size;
@@ -125,12 +125,12 @@ export class LazyOwners {
     options: Abortable,
   ): Promise<void> {
     if (this.#done.get(label) === openedAtMs) return this.#onDone(label, openedAtMs);
-    const { clock, fileNames } = this.#deps;
+    const { clock, directoryOperations } = this.#deps;
     const { directory, isAbandoned = false } = this.#saved.current;
     const complete = lazyRawPath(directory, this.#saved.name);
     const path = this.#hardLinkPath(label);
     // Linux refuses the hard link if libvirt has changed the file's ownership, so fall back to a copy.
-    if (!(await exists(path))) await fileNames.link(complete, path).catch(() => this.#copyTo(path, options));
+    if (!(await exists(path))) await directoryOperations.link(complete, path).catch(() => this.#copyTo(path, options));
     const isReplaced = await linkService.replaceLink({ ...this.#link(label), path, isAbandoned }, options);
     if (!isReplaced && this.#mayStillLink(openedAtMs)) return;
     await clock.sleep(LINGER_MS, options);
@@ -141,7 +141,7 @@ export class LazyOwners {
   async #copyTo(path: string, options: Abortable): Promise<void> {
     const { rawImage, directory } = this.#saved.current;
     await using file = openImageFile(this.#deps, rawImage, { cacheFile: { directory }, isListed: false });
-    await this.#deps.fileNames.rename(await file.link(options), path);
+    await this.#deps.directoryOperations.rename(await file.link(options), path);
   }
 
   #mayStillLink(openedAtMs: number): boolean {

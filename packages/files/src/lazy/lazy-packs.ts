@@ -17,7 +17,7 @@ const LENGTH_BYTES = 4;
  * Writes `NAME.packs` unless it exists. Failures are only logged, because the download does not depend on that file.
  */
 export async function savePacks(
-  { fileNames, logger }: Pick<LazyFilesDeps, 'fileNames' | 'logger'>,
+  { directoryOperations, logger }: Pick<LazyFilesDeps, 'directoryOperations' | 'logger'>,
   { directory, rawImage: { manifest } }: LazyState,
   descriptorOf: (pack: PackId) => PackDescriptor,
 ): Promise<void> {
@@ -29,7 +29,7 @@ export async function savePacks(
     length.writeUInt32BE(bytes.length);
     return [length, bytes];
   });
-  await fileNames
+  await directoryOperations
     .replace(path, Buffer.concat(parts))
     .catch((error: unknown) => logger.warn('cannot save the pack descriptors of a lazy file', { path, error }));
 }

@@ -6,7 +6,7 @@
 import { readdir, readFile } from 'node:fs/promises';
 import { decodeImageRecord, decodeManifest, digestHex, digestOf } from '@quarry/content';
 import { encodeImageRecord, encodeManifest } from '@quarry/content';
-import { errorCode, type FileNames } from '@quarry/runtime';
+import { errorCode, type DirectoryOperations } from '@quarry/runtime';
 import { fromJson, tryJson } from '@quarry/runtime/schema';
 import * as v from 'valibot';
 import { lazyStatePath } from '../protocol/lazy-protocol.ts';
@@ -51,7 +51,7 @@ export interface LazyStates {
   remove(state: LazyState): Promise<void>;
 }
 
-export function createLazyStates(fileNames: FileNames): LazyStates {
+export function createLazyStates(directoryOperations: DirectoryOperations): LazyStates {
   const pathOf = ({ rawImage, directory }: LazyState): string => lazyStatePath(directory, rawImage.manifest.id);
   const read = async (directory: string, name: string): Promise<LazyState> => {
     const path = lazyStatePath(directory, name);
@@ -59,7 +59,7 @@ export function createLazyStates(fileNames: FileNames): LazyStates {
     try {
       return { ...parse(text), directory };
     } catch (cause) {
-      await fileNames.rename(path, `${path}.damaged`);
+      await directoryOperations.rename(path, `${path}.damaged`);
       throw new Error(`${path} is corrupt`, { cause });
     }
   };
@@ -77,9 +77,9 @@ export function createLazyStates(fileNames: FileNames): LazyStates {
         base: base && { ...base, ...encodeRawImage(base) },
         owners: [...owners],
       });
-      await fileNames.replace(pathOf(state), Buffer.from(text));
+      await directoryOperations.replace(pathOf(state), Buffer.from(text));
     },
-    remove: (state) => fileNames.remove(pathOf(state)),
+    remove: (state) => directoryOperations.remove(pathOf(state)),
   };
 }
 

@@ -60,7 +60,7 @@ export async function openLazyFiles(deps: LazyFilesDeps, lifecycle: Lifecycle): 
   };
   const fileDeps: LazyFileDeps = {
     ...deps,
-    states: createLazyStates(deps.fileNames),
+    states: createLazyStates(deps.directoryOperations),
     linkServiceOf: (directory) => linkServices.get(directory),
     onDone: (file, label, openedAtMs) =>
       void exclusively(idOf(file), async () => {

@@ -55,7 +55,7 @@ export async function createBaseDirectory(baseDirectory: string, uid: number): P
 }
 
 /** Whether `createBaseDirectory` has succeeded for this directory. Setting the mode is its last step. */
-export async function isProvided(directory: string): Promise<boolean> {
+export async function isBaseDirectoryReady(directory: string): Promise<boolean> {
   const found = await stat(directory).catch(() => undefined); // missing before the first start
   return found !== undefined && (found.mode & 0o777) === DIRECTORY_MODE;
 }

@@ -5,13 +5,13 @@ import { join } from 'node:path';
 import { chunksOf } from '@quarry/content';
 import type { PackCache } from '@quarry/content';
 import { removeImage } from '@quarry/image';
-import { CodedError, createFileNames, createLifecycle, systemClock } from '@quarry/runtime';
-import type { Clock, FileNames } from '@quarry/runtime';
+import { CodedError, createDirectoryOperations, createLifecycle, systemClock } from '@quarry/runtime';
+import type { Clock, DirectoryOperations } from '@quarry/runtime';
 import { createDiskCache } from '@quarry/cache';
 import { connect } from '../../../image/test/support/fetch-node.ts';
 import { createTestNode } from '../../../image/test/support/test-node.ts';
 import type { TestNode } from '../../../image/test/support/test-node.ts';
-import { createDownloadTable } from '@quarry/download/records';
+import { createDownloadTable } from '@quarry/download/history';
 import type { RawImage } from '../../src/lazy/lazy-port.ts';
 import { openLazyFiles } from '../../src/lazy/open-lazy-files.ts';
 import { listenAt } from './listen-at.ts';
@@ -75,8 +75,8 @@ export async function createLazyHost(seeder: TestNode) {
       if (world.isClosedToDaemon) throw Object.assign(new Error('permission denied'), { code: 'EACCES' });
       return await call(...args);
     };
-  const names = createFileNames();
-  const fileNames: FileNames = {
+  const names = createDirectoryOperations();
+  const directoryOperations: DirectoryOperations = {
     ...names,
     async link(path, newPath) {
       if (world.refusesLinks && path.endsWith('.raw')) throw Object.assign(new Error('refused'), { code: 'EPERM' });
@@ -114,7 +114,7 @@ export async function createLazyHost(seeder: TestNode) {
       {
         ...deps,
         swarm: { ...deps.swarm, fetch, reportNoSource },
-        fileNames,
+        directoryOperations,
         host: {
           directories: [directory],
           listen: listenAt(join(root, 'lazy.sock')),

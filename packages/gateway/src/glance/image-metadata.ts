@@ -22,7 +22,7 @@ export interface GlanceMetadata extends Omit<GlanceImage, 'imageBytes' | 'hash'>
 export interface ImageDetails {
   readonly status: number;
   /** Undefined unless the status is 200. */
-  readonly record: GlanceMetadata | undefined;
+  readonly metadata: GlanceMetadata | undefined;
 }
 
 /**
@@ -41,7 +41,7 @@ export async function showImage(
   const request = { path: `/v2/images/${ref}`, rawHeaders: headers, signal };
   const answer = await deps.throttle.optional(request, () => retryIfBusy(deps, () => deps.upstream.get(request)));
   const body = await deps.upstream.readResponse(answer, withShortStrings);
-  return { status: answer.status, record: answer.status === 200 ? parseMetadata(body.toString(), ref) : undefined };
+  return { status: answer.status, metadata: answer.status === 200 ? parseMetadata(body.toString(), ref) : undefined };
 }
 
 /**
@@ -97,12 +97,12 @@ export function parseMetadata(json: string, ref: ImageRef): GlanceMetadata {
   } catch (cause) {
     throw invalidMetadata(ref, `the body is not JSON (${errorCode(cause) ?? 'syntax'})`);
   }
-  const record = parseGlanceMetadata(value);
-  if (record?.ref !== ref) throw invalidMetadata(ref, 'the image ID does not match');
-  const { dedupScope, status, name, isOfUser, imageBytes, hash, checksum } = record;
+  const metadata = parseGlanceMetadata(value);
+  if (metadata?.ref !== ref) throw invalidMetadata(ref, 'the image ID does not match');
+  const { dedupScope, status, name, isOfUser, imageBytes, hash, checksum } = metadata;
   if (status === 'unknown') throw invalidMetadata(ref, 'the status is missing');
   if (dedupScope === undefined) throw invalidMetadata(ref, 'the owner is not a project ID');
-  const { baseImage, instance, format: diskFormat, createdAtMs, isSigned } = record;
+  const { baseImage, instance, format: diskFormat, createdAtMs, isSigned } = metadata;
   const forNova = { baseImage, instance, diskFormat, createdAtMs, isSigned };
   return { ref, dedupScope, status, name, isOfUser, imageBytes, hash, checksum, ...forNova };
 }
@@ -213,8 +213,8 @@ export async function findAllowedImage(
     ...(await (show?.(rawHeaders) ?? showImage(deps, ref, rawHeaders, options))),
     rawHeaders,
   }));
-  const isActive = details.record?.status === 'active';
-  const image = details.record && boundImage(details.record);
+  const isActive = details.metadata?.status === 'active';
+  const image = details.metadata && boundImage(details.metadata);
   if (!image) return { image, isActive, status: details.status };
   const { isAllowed, status } = await mayDownload(deps, image, details.rawHeaders, options);
   return { image: isAllowed ? image : undefined, isActive, status };

@@ -157,7 +157,7 @@ async function checkUnchanged(deps: HandlerDeps, { request, signal }: Exchange, 
   });
   if (!details) return;
   if (details.status !== 200) throw refused(details.status, allowed);
-  const now = details.record && boundImage(details.record);
+  const now = details.metadata && boundImage(details.metadata);
   if (!now || !isSameContent(now, allowed.image)) throw cannotResume(allowed, CHANGED);
 }
 

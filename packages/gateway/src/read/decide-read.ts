@@ -42,26 +42,26 @@ export function decideRead(request: ReadRequest, details: ImageDetails, minImage
   // Leave these cases to Glance, which has its own responses for them (204, 400, 403, 404 or 416).
   const refusal = findRefusal(request, details, minImageBytes);
   if (refusal !== undefined) return { kind: 'pass', reason: refusal };
-  const { record } = details as { readonly record: GlanceMetadata };
-  const image = boundImage(record);
+  const { metadata } = details as { readonly metadata: GlanceMetadata };
+  const image = boundImage(metadata);
   if (!image) return { kind: 'pass', reason: 'no-hash' };
   const range = findRange(request.range, image.imageBytes);
   if (!range) return { kind: 'pass', reason: 'odd-range' };
-  return { kind: 'probe', image, checksum: record.checksum, range };
+  return { kind: 'probe', image, checksum: metadata.checksum, range };
 }
 
 function findRefusal(
   request: ReadRequest,
-  { status, record }: ImageDetails,
+  { status, metadata }: ImageDetails,
   minImageBytes: number,
 ): string | undefined {
   if (request.hasBody) return 'has-body';
   if (request.hasContentRange) return 'content-range';
   if (status !== 200) return 'not-shown';
-  if (!record) return 'odd-record';
-  if (record.status !== 'active') return 'not-active';
-  if (record.imageBytes === undefined || record.imageBytes === 0) return 'no-data';
-  return record.imageBytes < minImageBytes ? 'small' : undefined;
+  if (!metadata) return 'invalid-metadata';
+  if (metadata.status !== 'active') return 'not-active';
+  if (metadata.imageBytes === undefined || metadata.imageBytes === 0) return 'no-data';
+  return metadata.imageBytes < minImageBytes ? 'small' : undefined;
 }
 
 /** Interprets Glance's response to the authorization probe. */

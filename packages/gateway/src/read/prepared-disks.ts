@@ -30,7 +30,7 @@ export async function forwardMetadata(deps: HandlerDeps, exchange: Exchange): Pr
 async function withChanges(deps: HandlerDeps, exchange: Exchange, answer: UpstreamResponse): Promise<UpstreamResponse> {
   const isPlain = answer.status === 200 && answer.header('content-encoding') === undefined;
   // Invalidate any previously stored metadata, even if this response contains none to replace it.
-  await deps.records.note(exchange, undefined);
+  await deps.recentMetadata.note(exchange, undefined);
   if (!isPlain || downloadKey(exchange) === undefined) return answer;
   const blocks: Buffer[] = [];
   const rest = readBody(answer, deps.clock, deps.tuning.stallMs);
@@ -44,7 +44,7 @@ async function withChanges(deps: HandlerDeps, exchange: Exchange, answer: Upstre
   const body = Buffer.concat(blocks);
   const metadata = metadataIn(body, exchange);
   if (metadata) deps.baseImages.note(metadata.ref, metadata);
-  await deps.records.note(exchange, metadata);
+  await deps.recentMetadata.note(exchange, metadata);
   const changes = deps.preparedDisks && (await findChanges(deps, exchange, metadata));
   if (!changes) return { ...answer, body: Readable.from([body]) };
   const bytes = Buffer.from(JSON.stringify({ ...(JSON.parse(body.toString()) as object), ...changes }));
@@ -63,7 +63,7 @@ async function findChanges(
   metadata: GlanceMetadata | undefined,
 ): Promise<object | undefined> {
   takePreparation(deps, exchange); // discard any stale preparation
-  const followsUpload = deps.records.takeUpload(exchange);
+  const followsUpload = deps.recentMetadata.takeUpload(exchange);
   if (metadata?.status !== 'active') return undefined;
   const { caller, signal } = exchange;
   const image = boundImage(metadata);

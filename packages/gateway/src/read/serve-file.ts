@@ -41,7 +41,7 @@ export class FileRequest {
   readonly #counter = createByteCounter();
   #isAllowed = false;
   #imageBytes: number | undefined;
-  #endRecord: ((end: DownloadEnd) => void) | undefined;
+  #endEntry: ((end: DownloadEnd) => void) | undefined;
 
   constructor(deps: HandlerDeps, exchange: Exchange) {
     this.#deps = deps;
@@ -69,8 +69,8 @@ export class FileRequest {
   async #authorize(): Promise<Allowed | undefined> {
     const { route, request, signal } = this.#exchange;
     const { headers, rawHeaders, url: path = '/' } = request;
-    const record = this.#deps.records.take(this.#exchange, MAX_METADATA_AGE_MS);
-    let details: ImageDetails | undefined = record && { status: 200, record };
+    const metadata = this.#deps.recentMetadata.take(this.#exchange, MAX_METADATA_AGE_MS);
+    let details: ImageDetails | undefined = metadata && { status: 200, metadata };
     try {
       if (route.image) details ??= await showImage(this.#deps, route.image, rawHeaders, { signal });
     } catch (error) {
@@ -78,9 +78,9 @@ export class FileRequest {
       if (errorCode(error) === 'GATEWAY_THROTTLED') return this.#forwardToGlance('throttled');
       if (errorCode(error) !== 'GATEWAY_BAD_RESPONSE') throw error;
     }
-    if (!details) return this.#forwardToGlance('odd-record');
-    this.#audit.dedupScope = details.record?.dedupScope ?? 'unknown';
-    this.#imageBytes = details.record?.imageBytes;
+    if (!details) return this.#forwardToGlance('invalid-metadata');
+    this.#audit.dedupScope = details.metadata?.dedupScope ?? 'unknown';
+    this.#imageBytes = details.metadata?.imageBytes;
     const requested = { range: headers.range, hasContentRange: 'content-range' in headers, hasBody: hasBody(request) };
     const read = decideRead(requested, details, this.#deps.tuning.minImageBytes);
     if (read.kind === 'pass') return this.#forwardToGlance(read.reason);
@@ -149,7 +149,7 @@ export class FileRequest {
     const wait = { awaitsSeeder: isWhole, client: downloadClientOf(this.#deps, this.#exchange, image.ref) };
     const options = { offset, length, signal, origin, ...wait, onProblem, follow: this.#counter.follow };
     this.#counter.setSize(length);
-    this.#beginRecord();
+    this.#beginEntry();
     const opened = await this.#deps.images.open(image, options);
     if (opened.isFromCluster) this.#audit.served = 'quarry';
     return opened;
@@ -202,7 +202,7 @@ export class FileRequest {
       const progress = () => ({ peer: 0, seeder: 0, origin: this.#audit.sentBytes, missingBytes: Infinity });
       this.#counter.follow({ progress });
       this.#counter.setSize(lengthOf(answer, this.#imageBytes) ?? 0);
-      this.#beginRecord();
+      this.#beginEntry();
     }
     await relayResponse(this.#deps, this.#exchange, answer, { onSent: this.#onSent });
   }
@@ -231,13 +231,13 @@ export class FileRequest {
   }
 
   /** Starts recording this download. Only the first call has an effect. */
-  #beginRecord(): void {
-    this.#endRecord ??= this.#deps.observer.began?.(this.#exchange.route.image ?? 'unknown', this.#counter.bytes);
+  #beginEntry(): void {
+    this.#endEntry ??= this.#deps.observer.began?.(this.#exchange.route.image ?? 'unknown', this.#counter.bytes);
   }
 
   #record(end: DownloadEnd): void {
-    this.#beginRecord();
-    this.#endRecord?.(end);
+    this.#beginEntry();
+    this.#endEntry?.(end);
   }
 
   #report(): void {
@@ -266,7 +266,7 @@ export class FileRequest {
     // Do not record requests that Glance denied, because Glance logs them. Also skip clients that disconnected before
     // authorization, so that a client without a token cannot flood the download list.
     const isUnlisted = (response.headersSent && !isGlanceFailing) || (signal.aborted && !this.#isAllowed);
-    if (isUnlisted && !this.#endRecord) return;
+    if (isUnlisted && !this.#endEntry) return;
     const reason = isGlanceFailing ? 'GATEWAY_GLANCE_UNREACHABLE' : this.#audit.reason;
     const message = response.headersSent ? `Glance returned HTTP ${response.statusCode}` : this.#audit.message;
     const { traceparent } = caller.headers;

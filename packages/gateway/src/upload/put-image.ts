@@ -12,7 +12,7 @@ import type { ClientBody } from './client-body.ts';
 import type { Seeding } from './seeding.ts';
 
 /** Starts ingesting an upload into the cache. */
-type Seed = (record: GlanceMetadata, read: ReadUpload) => Seeding;
+type Seed = (metadata: GlanceMetadata, read: ReadUpload) => Seeding;
 
 interface Upload {
   readonly exchange: Exchange;
@@ -21,14 +21,14 @@ interface Upload {
    * The image metadata before the upload. Undefined if Glance did not return it, in which case the image is not
    * ingested.
    */
-  readonly record: GlanceMetadata | undefined;
+  readonly metadata: GlanceMetadata | undefined;
   readonly seed: Seed;
 }
 
 /** Streams the client's data to Glance as it arrives, and tees it to the ingest. */
 export async function streamUpload(
   deps: HandlerDeps,
-  { exchange, client, record, seed }: Upload,
+  { exchange, client, metadata, seed }: Upload,
 ): Promise<PutResponse> {
   const { overflow, clock, tuning } = deps;
   if (client.isEmpty) return await putImage(deps, exchange, undefined);
@@ -38,9 +38,9 @@ export async function streamUpload(
     minBytesPerSecond: tuning.teeMinBytesPerSecond,
     onDone: freeBuffer,
   };
-  const tee = record && new Tee(client.read(), { spool: overflow, clock }, teeOptions);
-  if (tee && record) {
-    const seeding = seed(record, (pool) => tee.readSecond(pool));
+  const tee = metadata && new Tee(client.read(), { spool: overflow, clock }, teeOptions);
+  if (tee && metadata) {
+    const seeding = seed(metadata, (pool) => tee.readSecond(pool));
     tee.onBlocked = () => seeding.hurry();
     tee.onStall = (reason) => seeding.refuse(reason);
     void seeding.ended.then(() => tee.close());

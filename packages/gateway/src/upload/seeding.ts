@@ -55,11 +55,11 @@ export function startSeeding(
 
   const confirm = async (uploadedBytes: number): Promise<ImageHash> => {
     await accepted;
-    const record = await stored.find({ signal });
+    const metadata = await stored.find({ signal });
     const refuse = (why: string): Error => notShared(image.ref, why);
-    if (record.status !== 'active') throw refuse(`its status in Glance is ${record.status}`);
-    if (record.dedupScope !== image.dedupScope) throw refuse('its owner changed');
-    const { hash, imageBytes } = record;
+    if (metadata.status !== 'active') throw refuse(`its status in Glance is ${metadata.status}`);
+    if (metadata.dedupScope !== image.dedupScope) throw refuse('its owner changed');
+    const { hash, imageBytes } = metadata;
     if (imageBytes !== uploadedBytes)
       throw refuse(`Glance reports ${imageBytes} bytes, but ${uploadedBytes} were uploaded`);
     if (!hash) throw refuse('Glance reports no hash that Quarry supports');

@@ -40,19 +40,19 @@ export function watchStoredMetadata(
   exchange: Exchange,
   { ref, isNovaSnapshot, onShown, onDeleted }: WatchedUpload,
 ): StoredMetadata {
-  const { clock, tuning, records } = deps;
+  const { clock, tuning, recentMetadata } = deps;
   let rawHeaders: RawHeaders = exchange.request.rawHeaders;
   let shown: GlanceMetadata | undefined;
   const showing = Promise.withResolvers<GlanceMetadata>();
   const lagging = Promise.withResolvers<void>();
-  const watch = records.watch(exchange, {
+  const watch = recentMetadata.watch(exchange, {
     onDeleted,
-    async onMetadata(record, newerHeaders) {
+    async onMetadata(metadata, newerHeaders) {
       rawHeaders = newerHeaders;
-      if (!record) return;
-      if (predatesUpload(record)) return lagging.resolve();
-      shown = record;
-      showing.resolve(record);
+      if (!metadata) return;
+      if (predatesUpload(metadata)) return lagging.resolve();
+      shown = metadata;
+      showing.resolve(metadata);
       await onShown();
     },
   });
@@ -66,9 +66,9 @@ export function watchStoredMetadata(
       // responds normally, only database replication lag remains, so the shorter timeout applies.
       let limitMs = tuning.storedMetadataMs;
       try {
-        const { status, record } = await showImage(deps, ref, rawHeaders, { signal });
-        if (record && !predatesUpload(record)) return record;
-        why = record ? `Glance reports it as ${record.status}, without a hash` : `Glance returned HTTP ${status}`;
+        const { status, metadata } = await showImage(deps, ref, rawHeaders, { signal });
+        if (metadata && !predatesUpload(metadata)) return metadata;
+        why = metadata ? `Glance reports it as ${metadata.status}, without a hash` : `Glance returned HTTP ${status}`;
         if (!isBusy(status)) limitMs = tuning.responseMs;
       } catch (error) {
         signal.throwIfAborted();

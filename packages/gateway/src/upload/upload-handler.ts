@@ -26,7 +26,7 @@ const NOT_SEEDED: SeedingEnd = { isSeeded: false, reason: undefined };
 const MAX_METADATA_AGE_MS = 60_000;
 
 export function createUploadHandler(deps: HandlerDeps, permits: UploadPermits): Handler {
-  const { images, clock, tuning, logger, observer, records } = deps;
+  const { images, clock, tuning, logger, observer, recentMetadata } = deps;
 
   return async (exchange) => {
     const { route, request, response } = exchange;
@@ -38,28 +38,28 @@ export function createUploadHandler(deps: HandlerDeps, permits: UploadPermits): 
     const awaitPublication = async (): Promise<void> => {
       if (seeding && client.readBytes - seeding.readBytes() <= tuning.publishBytes) await published(deps, seeding);
     };
-    const recent = records.take(exchange, MAX_METADATA_AGE_MS);
+    const recent = recentMetadata.take(exchange, MAX_METADATA_AGE_MS);
     const isNovaSnapshot = recent?.instance !== undefined;
     using stored = watchStoredMetadata(deps, exchange, { ref, isNovaSnapshot, onShown: awaitPublication, onDeleted });
     let failure: unknown;
     const history = permits.take(exchange);
     try {
-      const record = recent ?? (await tryShowImage(deps, exchange));
-      if (record) exchange.accept();
-      if (mayBeSnapshot(exchange, record)) await requireFirstAttempt(exchange, client, history, record);
+      const metadata = recent ?? (await tryShowImage(deps, exchange));
+      if (metadata) exchange.accept();
+      if (mayBeSnapshot(exchange, metadata)) await requireFirstAttempt(exchange, client, history, metadata);
       const put = await streamUpload(deps, {
         exchange,
         client,
-        record,
+        metadata,
         seed(image, read) {
           seeding = startSeeding({ images, logger, stored, uploader: uploaderOf(deps, exchange) }, image, read);
           return seeding;
         },
       });
       if (put.answer.status < 300) {
-        if (seeding && record) images.noteCaller?.(record.ref, exchange.caller);
+        if (seeding && metadata) images.noteCaller?.(metadata.ref, exchange.caller);
         seeding?.accept();
-        records.noteUpload(exchange);
+        recentMetadata.noteUpload(exchange);
         // Nova's snapshot is published during its next request, which provides the hash.
         if (!isNovaSnapshot) await awaitPublication();
       } else seeding?.refuse(uploadRejected(put.answer.status));
@@ -103,14 +103,14 @@ async function requireFirstAttempt(
   exchange: Exchange,
   client: ClientBody,
   history: UploadHistory,
-  record: GlanceMetadata | undefined,
+  metadata: GlanceMetadata | undefined,
 ): Promise<void> {
   const { image } = exchange.route;
   const head = await peekBody(client, HEAD_BYTES, { signal: exchange.signal });
   const retryReason = findRetryReason({
     history,
     isFromService: isFromService(exchange),
-    diskFormat: record?.diskFormat,
+    diskFormat: metadata?.diskFormat,
     head,
   });
   if (retryReason === undefined) return;

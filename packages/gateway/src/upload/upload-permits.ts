@@ -84,11 +84,11 @@ export function isFromService({ request: { headers } }: Exchange): boolean {
 }
 
 /**
- * Whether an upload might be an instance snapshot. If Glance did not return the image metadata (`record` is undefined),
+ * Whether an upload might be an instance snapshot. If Glance did not return the image metadata,
  * any upload from an OpenStack service might be one.
  */
-export function mayBeSnapshot(exchange: Exchange, record: GlanceMetadata | undefined): boolean {
-  return record ? record.instance !== undefined : isFromService(exchange);
+export function mayBeSnapshot(exchange: Exchange, metadata: GlanceMetadata | undefined): boolean {
+  return metadata ? metadata.instance !== undefined : isFromService(exchange);
 }
 
 const QCOW2_MAGIC = Buffer.from('QFI\xfb', 'latin1');

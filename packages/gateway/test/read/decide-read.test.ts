@@ -4,7 +4,7 @@ import { describe, expect, it } from 'vitest';
 import { probeRange, type GlanceMetadata, type ImageDetails } from '../../src/glance/image-metadata.ts';
 import { decideByProbe, decideRead, findRange, servedHead } from '../../src/read/decide-read.ts';
 
-const record: GlanceMetadata = {
+const metadata: GlanceMetadata = {
   ref: imageRef('7f2f0b1c-5d41-4f5c-9a51-0d9a6a9d1b2e'),
   dedupScope: dedupScope('project:alpha'),
   baseImage: undefined,
@@ -18,7 +18,7 @@ const record: GlanceMetadata = {
 const plain = { range: undefined, hasContentRange: false, hasBody: false };
 const details = (change: Partial<GlanceMetadata> = {}): ImageDetails => ({
   status: 200,
-  record: { ...record, ...change },
+  metadata: { ...metadata, ...change },
 });
 
 describe('decideRead', () => {
@@ -29,7 +29,7 @@ describe('decideRead', () => {
   });
 
   it.each([
-    ['Glance does not return the image metadata', plain, { status: 404, record: undefined }, 'not-shown'],
+    ['Glance does not return the image metadata', plain, { status: 404, metadata: undefined }, 'not-shown'],
     ['the image is not active', plain, details({ status: 'deactivated' }), 'not-active'],
     [
       'the image is still queued',
@@ -106,7 +106,7 @@ describe('findRange', () => {
 });
 
 describe('servedHead', () => {
-  const headOf = (range: string | undefined, checksum = record.checksum): ReturnType<typeof servedHead> => {
+  const headOf = (range: string | undefined, checksum = metadata.checksum): ReturnType<typeof servedHead> => {
     const step = decideRead({ ...plain, range }, details({ checksum }), 1);
     if (step.kind !== 'probe') throw new Error('not served');
     return servedHead(step, { requestId: 'req-1', date: new Date(0) });
@@ -118,7 +118,7 @@ describe('servedHead', () => {
       message: 'OK',
       headers: [
         ['Content-Type', 'application/octet-stream'],
-        ['Content-Md5', record.checksum],
+        ['Content-Md5', metadata.checksum],
         ['Content-Length', '1000'],
         ['X-Openstack-Request-Id', 'req-1'],
         ['Date', 'Thu, 01 Jan 1970 00:00:00 GMT'],
@@ -132,7 +132,7 @@ describe('servedHead', () => {
       headers: [
         ['Content-Type', 'application/octet-stream'],
         ['Content-Range', 'bytes 10-19/1000'],
-        ['Content-Md5', record.checksum],
+        ['Content-Md5', metadata.checksum],
         ['Content-Length', '10'],
         ['X-Openstack-Request-Id', 'req-1'],
         ['Date', 'Thu, 01 Jan 1970 00:00:00 GMT'],

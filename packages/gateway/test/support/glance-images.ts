@@ -4,15 +4,15 @@ import { reply, type WireRequest } from './scripted-glance.ts';
 /** The data and Glance metadata of a test image. */
 export interface GlanceImageFixture {
   readonly bytes: Buffer;
-  readonly record: Record<string, unknown>;
+  readonly metadata: Record<string, unknown>;
 }
 
 export const ID = '7f2f0b1c-5d41-4f5c-9a51-0d9a6a9d1b2e';
 
-export function imageFixture(bytes: Buffer, record: Record<string, unknown> = {}): GlanceImageFixture {
+export function imageFixture(bytes: Buffer, metadata: Record<string, unknown> = {}): GlanceImageFixture {
   return {
     bytes,
-    record: {
+    metadata: {
       id: ID,
       name: 'vm-shelved',
       status: 'active',
@@ -26,7 +26,7 @@ export function imageFixture(bytes: Buffer, record: Record<string, unknown> = {}
       os_hash_value: createHash('sha512').update(bytes).digest('hex'),
       instance_uuid: '11111111-2222-3333-4444-555555555555',
       base_image_ref: '99999999-8888-7777-6666-555555555555',
-      ...record,
+      ...metadata,
     },
   };
 }
@@ -54,11 +54,11 @@ export function respondAsGlance(
       reply(request, status, [['Content-Type', 'text/html; charset=UTF-8'], id], `<html>${text}</html>`);
     const path = request.target.split('?')[0];
     if (path === `/v2/images/${ID}`) {
-      return reply(request, '200 OK', [['Content-Type', 'application/json'], id], JSON.stringify(image.record));
+      return reply(request, '200 OK', [['Content-Type', 'application/json'], id], JSON.stringify(image.metadata));
     }
     if (path !== `/v2/images/${ID}/file`) return refuse('404 Not Found', 'No image found');
     const { bytes } = image;
-    const md5: [string, string] = ['Content-Md5', String(image.record['checksum'])];
+    const md5: [string, string] = ['Content-Md5', String(image.metadata['checksum'])];
     const type: [string, string] = ['Content-Type', 'application/octet-stream'];
     const { range } = request.headers;
     if (range === undefined) return reply(request, '200 OK', [type, md5, id], bytes);

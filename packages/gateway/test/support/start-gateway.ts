@@ -1,7 +1,7 @@
 import http from 'node:http';
 import { connect, type Socket } from 'node:net';
 import { systemClock, type Clock, type LogFields, type Logger } from '@quarry/runtime';
-import { createDownloadTable, type DownloadTable } from '../../../download/src/records/index.ts';
+import { createDownloadTable, type DownloadTable } from '../../../download/src/history/index.ts';
 import {
   createGateway,
   type ServedDownload,

@@ -67,8 +67,8 @@ describe('image upload', () => {
 
   test('caches nothing and aborts the Glance request when Nova aborts an upload', async () => {
     const { glance, images, url, uploaded } = await open();
-    const record = glance.add();
-    const { id } = record;
+    const metadata = glance.add();
+    const { id } = metadata;
     const brokenOff = new Promise<unknown>((resolve) => {
       glance.puts = [(scene) => scene.take().catch(resolve)];
     });
@@ -79,20 +79,20 @@ describe('image upload', () => {
     request.destroy();
     expect(await brokenOff).toBeInstanceOf(Error);
     expect(await uploaded()).toMatchObject({ seeded: 'not-seeded', reason: 'GATEWAY_CLIENT_GONE' });
-    expect([record.status, images.published.size, images.ingesting]).toEqual(['queued', 0, 0]);
+    expect([metadata.status, images.published.size, images.ingesting]).toEqual(['queued', 0, 0]);
   });
 
   test('aborts an upload and caches nothing when the client stops sending data', async () => {
     const { glance, images, url, uploaded } = await open({ clientIdleMs: 50 });
-    const record = glance.add();
+    const metadata = glance.add();
     glance.puts = [(scene) => scene.take().catch(() => {})];
-    const request = http.request(`${url}/v2/images/${record.id}/file`, { method: 'PUT' });
+    const request = http.request(`${url}/v2/images/${metadata.id}/file`, { method: 'PUT' });
     request.on('error', () => {});
     request.write(Buffer.alloc(1000));
     expect(await uploaded()).toMatchObject({ seeded: 'not-seeded', reason: 'GATEWAY_STALLED' });
     request.destroy();
     expect(images.published.size).toBe(0);
-    await expect.poll(() => record.status).toBe('queued');
+    await expect.poll(() => metadata.status).toBe('queued');
   });
 
   test.for([401, 403, 404, 409, 415] as const)(
@@ -310,13 +310,13 @@ describe('upload ingest', () => {
     ['a different owner', { owner: 'project-2' }],
   ] as const)('does not publish an uploaded image if Glance then reports %s', async ([, fields]) => {
     const { glance, images, uploaded, put } = await open();
-    const record = glance.add();
+    const metadata = glance.add();
     glance.onShow = (response) => {
-      const details = record.status === 'queued' ? record : { ...record, ...fields };
+      const details = metadata.status === 'queued' ? metadata : { ...metadata, ...fields };
       response.writeHead(200).end(JSON.stringify(details));
       return true;
     };
-    expect((await put(record.id, MIB)).status).toBe(204);
+    expect((await put(metadata.id, MIB)).status).toBe(204);
     expect(await uploaded()).toMatchObject({ seeded: 'not-seeded', reason: 'GATEWAY_UPLOAD_REJECTED' });
     expect(images.published.size).toBe(0);
   });
@@ -327,14 +327,14 @@ describe('upload ingest', () => {
       async (scene) => {
         const body = await scene.read();
         const os_hash_value = createHash('sha256').update(body).digest('hex');
-        Object.assign(scene.record, { status: 'active', size: body.length, os_hash_algo: 'sha256', os_hash_value });
+        Object.assign(scene.metadata, { status: 'active', size: body.length, os_hash_algo: 'sha256', os_hash_value });
         scene.answer(204);
       },
     ];
-    const record = glance.add();
-    await put(record.id, MIB);
+    const metadata = glance.add();
+    await put(metadata.id, MIB);
     await uploaded();
-    expect(images.published.get(record.id)?.hash).toEqual({ algorithm: 'sha256', value: record.os_hash_value });
+    expect(images.published.get(metadata.id)?.hash).toEqual({ algorithm: 'sha256', value: metadata.os_hash_value });
   });
 
   test('completes the upload even if the ingest fails', async () => {

@@ -1,4 +1,4 @@
-import type { ImageReads, Manifest } from '@quarry/content';
+import type { OriginReadLimiter, Manifest } from '@quarry/content';
 import { createCacheBackedSwarm } from './cache-backed-swarm.ts';
 import type { Peer, CacheBackedSwarm } from './cache-backed-swarm.ts';
 import { createTestNode } from './test-node.ts';
@@ -7,12 +7,12 @@ import type { TestNode } from './test-node.ts';
 export interface FetchNode extends TestNode {
   readonly trust: { readonly keys: readonly Uint8Array[] };
   readonly swarm: CacheBackedSwarm;
-  readonly reads: ImageReads;
+  readonly reads: OriginReadLimiter;
   readonly peers: readonly Peer[];
 }
 
 /** Allows unlimited reads from the origin. */
-export const reads: ImageReads = {
+export const reads: OriginReadLimiter = {
   openOriginRead: async () => ({ take: async () => {}, release() {} }),
 };
 

@@ -1,13 +1,13 @@
 import { open } from 'node:fs/promises';
 import { join } from 'node:path';
 import { CLUSTER_BYTES } from '@quarry/qcow2';
-import { unlessAborted, type AbortOptions, type FileNames } from '@quarry/runtime';
+import { unlessAborted, type AbortOptions, type DirectoryOperations } from '@quarry/runtime';
 import { createRangeCopier, openNamelessFile } from '@quarry/runtime/linux';
 import type { DiskWriter } from '../writer/disk-writer.ts';
 import type { Finding } from './finding.ts';
 
 interface CloneCheckDeps {
-  readonly fileNames: Pick<FileNames, 'create' | 'remove'>;
+  readonly directoryOperations: Pick<DirectoryOperations, 'create' | 'remove'>;
   readonly writer: Pick<DiskWriter, 'status'>;
 }
 
@@ -22,7 +22,7 @@ interface Directories {
  * cannot clone is still reported as healthy.
  */
 export async function checkClones(
-  { fileNames, writer }: CloneCheckDeps,
+  { directoryOperations, writer }: CloneCheckDeps,
   directories: Directories,
   options: AbortOptions,
 ): Promise<readonly Finding[]> {
@@ -37,7 +37,7 @@ export async function checkClones(
       },
     ];
   // Ignore errors, because other checks report a broken cache or disk writer.
-  const isCloned = await unlessAborted(tryClone(fileNames, directories), options).catch(() => undefined);
+  const isCloned = await unlessAborted(tryClone(directoryOperations, directories), options).catch(() => undefined);
   options.signal?.throwIfAborted();
   if (isCloned === undefined) return [];
   if (isCloned)
@@ -47,18 +47,18 @@ export async function checkClones(
 }
 
 async function tryClone(
-  fileNames: Pick<FileNames, 'create' | 'remove'>,
+  directoryOperations: Pick<DirectoryOperations, 'create' | 'remove'>,
   { cacheDirectory, novaDirectory }: Directories,
 ): Promise<boolean> {
   const path = join(novaDirectory, 'doctor.clone');
   await using source = await openNamelessFile(cacheDirectory);
   await source.writeFile(new Uint8Array(CLUSTER_BYTES).fill(1));
-  await fileNames.remove(path); // an interrupted check may have left the file
-  await fileNames.create(path);
+  await directoryOperations.remove(path); // an interrupted check may have left the file
+  await directoryOperations.create(path);
   try {
     await using target = await open(path, 'r+');
     return await createRangeCopier().copy(target.fd, [{ fd: source.fd, position: 0, length: CLUSTER_BYTES, to: 0 }]);
   } finally {
-    await fileNames.remove(path);
+    await directoryOperations.remove(path);
   }
 }

@@ -1,17 +1,17 @@
 /**
  * Warns about persistent causes of slow unshelves. Some problems can be detected only during an unshelve, because the
- * daemon has no Keystone token of its own. The warnings are derived entirely from the download records, so they survive
+ * daemon has no Keystone token of its own. The warnings are derived entirely from the download history, so they survive
  * a restart.
  */
 import { isSuccess } from '@quarry/content';
-import type { DownloadRecord, SlowUnshelve } from '@quarry/download/records';
+import type { HistoryEntry, SlowUnshelve } from '@quarry/download/history';
 import type { AbortOptions } from '@quarry/runtime';
 import type { NovaApi } from '../nova-api.ts';
 import type { DiskWriter } from '../writer/disk-writer.ts';
 import { describeSetup } from '../slow/causes.ts';
 import type { Finding } from './finding.ts';
 
-type Ended = Pick<DownloadRecord, 'via' | 'result' | 'beganAtMs' | 'slowUnshelve'>;
+type Ended = Pick<HistoryEntry, 'via' | 'result' | 'beganAtMs' | 'slowUnshelve'>;
 
 /**
  * A warning expires after this time, because a host with no further unshelves cannot notice that the cause was fixed
@@ -21,10 +21,10 @@ const WARNING_MS = 24 * 3_600_000;
 
 /**
  * Returns the latest slow unshelve for each persistent cause, considering only those since the last prepared disk.
- * `records` must be sorted oldest first.
+ * `entries` must be sorted oldest first.
  */
-export function findPersistentCauses(records: readonly Ended[], wallMs: number): SlowUnshelve[] {
-  const recent = records.filter((record) => isSuccess(record) && wallMs - record.beganAtMs < WARNING_MS);
+export function findPersistentCauses(entries: readonly Ended[], wallMs: number): SlowUnshelve[] {
+  const recent = entries.filter((entry) => isSuccess(entry) && wallMs - entry.beganAtMs < WARNING_MS);
   const suspects = recent
     .slice(recent.findLastIndex(({ via }) => via === 'unshelve') + 1)
     .flatMap(({ slowUnshelve }) => (slowUnshelve?.warns ? slowUnshelve : []));

@@ -1,6 +1,6 @@
 /** The backing file of an unshelved instance's disk: the base file of the image that the instance was created from. */
 import { imageRef, type ImageRef } from '@quarry/content';
-import type { RunningDownload, SlowUnshelve } from '@quarry/download/records';
+import type { RunningDownload, SlowUnshelve } from '@quarry/download/history';
 import type { GlanceImage } from '@quarry/gateway';
 import { codesOf, messageOf, type Abortable } from '@quarry/runtime';
 import { asErrorOfBaseImage, slowBecause } from '../slow/causes.ts';

@@ -4,7 +4,7 @@
  */
 import type { Swarm } from '@quarry/content';
 import { openImageFile, type FoundManifest } from '@quarry/download';
-import type { RunningDownload } from '@quarry/download/records';
+import type { RunningDownload } from '@quarry/download/history';
 import { novaLazyDirectory } from '@quarry/files/protocol';
 import type { GlanceImage } from '@quarry/gateway';
 import { bytesInRanges, findAbsentRanges, withoutChunksOf, type ImageRange } from '@quarry/image';

@@ -6,7 +6,7 @@
 import { chunksOf, fixed64k, NO_BYTES } from '@quarry/content';
 import type { BytesBySource, FetchProgress, Manifest, OriginImage, PackWant, Swarm } from '@quarry/content';
 import type { ProgressSource } from '@quarry/content';
-import { findManifest, limitedOrigin, openImageFile, type ChunkCounts, type FetchListener } from '@quarry/download';
+import { findManifest, limitedOrigin, openImageFile, type FetchByteCounts, type FetchListener } from '@quarry/download';
 import type { GlanceImage, GlanceOrigin } from '@quarry/gateway';
 import { bytesInRanges, chunksInImage, chunksInSets, findAbsentRanges, ImageError, selectRanges } from '@quarry/image';
 import type { ChunkTest } from '@quarry/image';
@@ -181,7 +181,7 @@ async function fillFile(
   await using file = openImageFile({ ...deps, swarm }, found, { origin: { reader, image: originImageOf(image) } });
   // Take the byte count from the file's progress. Unlike `counts`, it includes the bytes between the chunks, which a
   // store without range requests also sends.
-  const count = (counts: ChunkCounts): void =>
+  const count = (counts: FetchByteCounts): void =>
     onCounts?.({ ...counts, bytesBySource: { ...counts.bytesBySource, origin: file.progress().origin } });
   await file.fill(ranges, { onCounts: count, signal });
 }

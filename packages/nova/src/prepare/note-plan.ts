@@ -2,7 +2,7 @@
 import { stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { SignatureReport, Swarm } from '@quarry/content';
-import type { SlowUnshelve } from '@quarry/download/records';
+import type { SlowUnshelve } from '@quarry/download/history';
 import type { GlanceCaller, GlanceImage } from '@quarry/gateway';
 import { isTimeout, messageOf, type Abortable } from '@quarry/runtime';
 import type { NovaApi, NovaInstance } from '../nova-api.ts';

@@ -4,7 +4,7 @@
  */
 import { receivedOf } from '@quarry/content';
 import { fillFromLocalFile, openImageFile, type ImageFile } from '@quarry/download';
-import type { RunningDownload } from '@quarry/download/records';
+import type { RunningDownload } from '@quarry/download/history';
 import { bytesInRanges, chunksInImage, dataBytesOf, findAbsentRanges } from '@quarry/image';
 import type { ChunkTest, ImageRange } from '@quarry/image';
 import type { Abortable, FileRange } from '@quarry/runtime';

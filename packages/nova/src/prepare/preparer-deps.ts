@@ -1,11 +1,11 @@
 /** The daemon services needed to prepare base files and disks. */
-import type { ImageReads, ImageRef, Manifest, Swarm } from '@quarry/content';
+import type { OriginReadLimiter, ImageRef, Manifest, Swarm } from '@quarry/content';
 import type { ImageFileDeps, ManifestDeps } from '@quarry/download';
-import type { Downloads } from '@quarry/download/records';
+import type { Downloads } from '@quarry/download/history';
 import type { LazyFiles } from '@quarry/files';
 import type { GlanceImage } from '@quarry/gateway';
 import type { Compute } from '@quarry/image';
-import type { Abortable, FileNames } from '@quarry/runtime';
+import type { Abortable, DirectoryOperations } from '@quarry/runtime';
 import type { NovaApi } from '../nova-api.ts';
 import type { DiskWriter } from '../writer/disk-writer.ts';
 import type { BaseDigests } from './base-digests.ts';
@@ -20,10 +20,10 @@ export type PreparerDeps = ImageFileDeps &
     readonly compute: Pick<Compute, 'blocks' | 'digests' | 'digestRanges'>;
     readonly baseDigests: BaseDigests;
     readonly downloads: Downloads;
-    readonly reads: ImageReads;
+    readonly reads: OriginReadLimiter;
     readonly space: PreparerSpace;
     readonly writer: DiskWriter;
-    readonly fileNames: Pick<FileNames, 'remove'>;
+    readonly directoryOperations: Pick<DirectoryOperations, 'remove'>;
     /** Undefined if prepared disks are disabled. */
     readonly nova: NovaApi | undefined;
     readonly lazyFiles: Pick<LazyFiles, 'open'>;

@@ -1,7 +1,7 @@
 import { basename } from 'node:path';
 import { publicScope, receivedOf } from '@quarry/content';
 import type { FoundManifest } from '@quarry/download';
-import type { RunningDownload } from '@quarry/download/records';
+import type { RunningDownload } from '@quarry/download/history';
 import type { IdleOptions } from '@quarry/files';
 import { novaLazyDirectory } from '@quarry/files/protocol';
 import type { GlanceImage, GlanceOrigin } from '@quarry/gateway';
@@ -28,7 +28,7 @@ export interface WantedFile extends Pick<WholeFileOptions, 'prefill'> {
   /** Set if no guest is expected to read the file, as with a snapshot's base file. */
   readonly idle?: IdleOptions;
   /**
-   * The download record to which a whole file's transfer is attributed. By default the file has its own record, as a
+   * The history entry to which a whole file's transfer is attributed. By default the file has its own entry, as a
    * lazy file does.
    */
   readonly download?: RunningDownload;
@@ -84,7 +84,7 @@ async function placeWholeFile<T>(
     const placed = await place({ image: image.ref, rawBytes, name: basename(path), isLazy: false });
     return { placed, isLazy: false, fetchedBytes: receivedOf(download.bytes().bytesBySource) };
   } catch (error) {
-    await deps.fileNames.remove(path).catch(() => {}); // the cache removes unclaimed files
+    await deps.directoryOperations.remove(path).catch(() => {}); // the cache removes unclaimed files
     throw error;
   }
 }

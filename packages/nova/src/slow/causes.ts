@@ -2,7 +2,7 @@
  * The causes of slow unshelves, each with its fix. The keys are used as metric labels and are listed in
  * docs/troubleshooting.md.
  */
-import type { SlowUnshelve } from '@quarry/download/records';
+import type { SlowUnshelve } from '@quarry/download/history';
 import { codesOf, isCertificateError, isCodedError, messageOf } from '@quarry/runtime';
 import type { NovaApi } from '../nova-api.ts';
 import { isNovaBusy } from '../nova-error.ts';

@@ -4,12 +4,12 @@
  * creating a disk. The host and the Nova API are therefore checked first, and the plan's own error last.
  */
 import { resolve } from 'node:path';
-import type { SlowUnshelve } from '@quarry/download/records';
+import type { SlowUnshelve } from '@quarry/download/history';
 import type { GlanceImage } from '@quarry/gateway';
 import { messageOf } from '@quarry/runtime';
 import type { NovaInstance } from '../nova-api.ts';
 import type { BaseInspection, DiskInspection, WriterStatus } from '../writer/disk-writer.ts';
-import { isElsewhere, isUnshelving } from '../unshelve-obstacle.ts';
+import { isOnOtherHost, isUnshelving } from '../unshelve-obstacle.ts';
 import { slowBecause, slowByError, slowByNovaError } from './causes.ts';
 
 /** The facts gathered during a plan. */
@@ -76,7 +76,7 @@ function findInstanceCause(facts: CauseFacts, instance: NovaInstance): SlowUnshe
   const { disks, inspection, baseDirectory, isDiskNew, error } = facts;
   if (!disks || !inspection) return slowByError(error);
   const isLocked = inspection.stage === 'locked';
-  if (isElsewhere(instance, inspection.host)) {
+  if (isOnOtherHost(instance, inspection.host)) {
     if (!disks.isSpawning) return undefined;
     const reason = `Nova is unshelving the instance on a host whose name is not "${inspection.host}"`;
     return slowBecause('host-name', reason, isDiskNew ? 'at-once' : undefined);

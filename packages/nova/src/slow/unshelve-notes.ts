@@ -1,9 +1,9 @@
 /**
- * Carries the cause of a slow unshelve from the plan to the download record. Nova reads a snapshot's metadata for many
+ * Carries the cause of a slow unshelve from the plan to the history entry. Nova reads a snapshot's metadata for many
  * reasons, so a note takes effect only if a download follows.
  */
 import { isSuccess, publicScope } from '@quarry/content';
-import type { DownloadRecord, SlowUnshelve, UnshelveExplainer } from '@quarry/download/records';
+import type { HistoryEntry, SlowUnshelve, UnshelveExplainer } from '@quarry/download/history';
 import type { GlanceCaller, GlanceImage } from '@quarry/gateway';
 import { formatBytes, setRecent, type Abortable, type Clock } from '@quarry/runtime';
 import { slowBecause } from './causes.ts';
@@ -70,7 +70,7 @@ export function createUnshelveNotes(clock: Pick<Clock, 'now'>): UnshelveNotes {
     note.diagnosis = undefined;
   };
 
-  const noteOf = ({ image, via }: Pick<DownloadRecord, 'image' | 'via'>): Note | undefined => {
+  const noteOf = ({ image, via }: Pick<HistoryEntry, 'image' | 'via'>): Note | undefined => {
     const note = notes.get(image);
     if (!note || note.stage === 'ended') return undefined;
     // This was another client's download.
@@ -78,7 +78,7 @@ export function createUnshelveNotes(clock: Pick<Clock, 'now'>): UnshelveNotes {
     return ['unshelve', 'gateway', 'base'].includes(via) ? note : undefined;
   };
 
-  const explainPrepared = ({ snapshot, beganMs }: Note, { bytesBySource }: DownloadRecord): string | undefined => {
+  const explainPrepared = ({ snapshot, beganMs }: Note, { bytesBySource }: HistoryEntry): string | undefined => {
     const wasRead = (image = ''): boolean => {
       const readAtMs = storeReadTimes.get(image);
       return readAtMs !== undefined && readAtMs >= beganMs;
@@ -128,13 +128,13 @@ export function createUnshelveNotes(clock: Pick<Clock, 'now'>): UnshelveNotes {
       const note = noteOf(download);
       return note && { beganMs: note.beganMs, baseImage: note.snapshot.baseImage };
     },
-    explain(record) {
-      const note = noteOf(record);
+    explain(entry) {
+      const note = noteOf(entry);
       // A failed download reports its own error. The note stays open, because the client may retry.
-      if (!note || !isSuccess(record)) return undefined;
+      if (!note || !isSuccess(entry)) return undefined;
       note.stage = 'ended';
-      if (record.via === 'unshelve') {
-        const reason = explainPrepared(note, record);
+      if (entry.via === 'unshelve') {
+        const reason = explainPrepared(note, entry);
         const notReady = reason === undefined ? undefined : slowBecause('not-ready', reason);
         // A deleted base image needs no action, so report a read from the Glance store in preference to that cause.
         return note.degradation?.cause === 'base-image'

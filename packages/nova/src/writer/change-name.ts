@@ -1,10 +1,10 @@
 import { join } from 'node:path';
-import { createFileNames } from '@quarry/runtime';
+import { createDirectoryOperations } from '@quarry/runtime';
 import { ownDirectoryIn, type NovaPaths } from './instance-files.ts';
 import { badRequest, type NameChange } from './disk-writer.ts';
 
 /** The group bits of this mode cap the access that the directory's ACL grants to the daemon. */
-const fileNames = createFileNames(0o660);
+const directoryOperations = createDirectoryOperations(0o660);
 /** Requires a file extension, so that a name can never refer to the FUSE mount point. */
 const FILE_NAME = /^\w[\w-]*(?:[.]\w+)+$/;
 /** The largest legitimate content is a lazy file's state, which includes a manifest. */
@@ -20,12 +20,12 @@ export async function changeName({ baseDirectory }: NovaPaths, change: NameChang
   switch (action) {
     case 'create':
     case 'remove':
-      return await fileNames[action](pathOf(name));
+      return await directoryOperations[action](pathOf(name));
     case 'link':
     case 'rename':
-      return await fileNames[action](pathOf(name), pathOf(newName));
+      return await directoryOperations[action](pathOf(name), pathOf(newName));
     case 'replace':
-      return await fileNames.replace(pathOf(name), await readAll(content));
+      return await directoryOperations.replace(pathOf(name), await readAll(content));
     default:
       throw badRequest(`unknown action ${JSON.stringify(action)}`);
   }

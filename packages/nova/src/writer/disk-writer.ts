@@ -58,7 +58,7 @@ export interface DiskWriter {
    * permission.
    */
   shareDirectory(uid: number, abortOptions?: AbortOptions): Promise<void>;
-  /** Performs a `FileNames` operation in `_base/quarry`, where the daemon itself can only write to existing files. */
+  /** Performs a directory operation in `_base/quarry`, where the daemon itself can only write to existing files. */
   changeName(change: NameChange, abortOptions?: AbortOptions): Promise<void>;
   /** Returns the instances whose disks are backed by an image's base file. */
   findInstances(image: string, abortOptions?: AbortOptions): Promise<readonly string[]>;
@@ -68,7 +68,7 @@ export interface DiskWriter {
 }
 
 export interface NameChange {
-  /** The name of a `FileNames` method. */
+  /** The name of a `DirectoryOperations` method. */
   readonly action: string;
   readonly name: string;
   readonly newName?: string | undefined;

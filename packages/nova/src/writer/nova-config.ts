@@ -2,7 +2,7 @@ import { constants } from 'node:fs';
 import { access, readFile, realpath, stat, statfs } from 'node:fs/promises';
 import { hostname } from 'node:os';
 import { join, sep } from 'node:path';
-import { isProvided } from '@quarry/files/protocol';
+import { isBaseDirectoryReady } from '@quarry/files/protocol';
 import { errorCode } from '@quarry/runtime';
 import { supportsAcls } from '@quarry/runtime/linux';
 import type { NovaProcess } from '../nova-process.ts';
@@ -181,7 +181,7 @@ export async function findUnsupportedFileSystem({
   const network = await findNetworkFileSystem(instancesPath);
   if (network !== undefined) return `${instancesPath} is on ${network}`;
   // A daemon that runs as Nova's user needs no ACL, so a directory that is already set up is sufficient.
-  if (supportsAcls(instancesPath) || (await isProvided(ownDirectoryIn(baseDirectory)))) return undefined;
+  if (supportsAcls(instancesPath) || (await isBaseDirectoryReady(ownDirectoryIn(baseDirectory)))) return undefined;
   return `the file system of ${instancesPath} does not support POSIX ACLs`;
 }
 

@@ -1,6 +1,6 @@
-import { createDownloadTable } from '@quarry/download/records';
+import { createDownloadTable } from '@quarry/download/history';
 import { createCompute } from '@quarry/image';
-import { createVerificationCache, createFileNames, systemClock } from '@quarry/runtime';
+import { createVerificationCache, createDirectoryOperations, systemClock } from '@quarry/runtime';
 import { onTestFinished } from 'vitest';
 import type { FetchNode } from '../../../image/test/support/fetch-node.ts';
 import { createBaseDigests } from '../../src/prepare/base-digests.ts';
@@ -23,7 +23,7 @@ export function preparerDepsOf(
     downloads: createDownloadTable({ clock: systemClock }),
     compute,
     baseDigests,
-    fileNames: createFileNames(),
+    directoryOperations: createDirectoryOperations(),
     nova: undefined,
     hasSeeder: () => true,
     wasPublic: async () => false,

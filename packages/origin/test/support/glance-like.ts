@@ -38,8 +38,8 @@ export function createGlanceLike({ hasRanges = true }: { readonly hasRanges?: bo
     answer(request, response) {
       const [, id = '', isFile] = /^\/v2\/images\/([^/?]+)(\/file)?$/.exec(request.url ?? '') ?? [];
       if (request.url?.startsWith('/v2/images?')) {
-        const records = [...images].map(([each, bytes]) => glanceMetadata(each, bytes));
-        return void response.end(JSON.stringify({ images: records, first: '/v2/images' }));
+        const listings = [...images].map(([each, bytes]) => glanceMetadata(each, bytes));
+        return void response.end(JSON.stringify({ images: listings, first: '/v2/images' }));
       }
       const bytes = images.get(id);
       if (!bytes) return void response.writeHead(404).end();

@@ -39,19 +39,19 @@ type Answer = (request: IncomingMessage, response: ServerResponse) => void;
 /** Creates an origin for a server with one image. Requests for the image data go to the given handler. */
 export async function withData(
   answer: Answer,
-  options: Partial<GlanceOriginOptions> & { record?: object } = {},
+  options: Partial<GlanceOriginOptions> & { metadata?: object } = {},
 ): Promise<Subject & { image: OriginImage }> {
-  const { record, ...rest } = options;
+  const { metadata, ...rest } = options;
   const server = await startHttpServer((request, response) => {
     if (request.url?.endsWith('/file')) answer(request, response);
-    else response.end(JSON.stringify({ ...glanceMetadata(ID, BYTES), ...record }));
+    else response.end(JSON.stringify({ ...glanceMetadata(ID, BYTES), ...metadata }));
   });
   const subject = originAt(server, rest);
   return { ...subject, image: await subject.origin.describe(REF) };
 }
 
-export async function withRecord(record: object): Promise<Subject> {
-  return originAt(await startHttpServer((_, response) => response.end(JSON.stringify(record))));
+export async function withMetadata(metadata: object): Promise<Subject> {
+  return originAt(await startHttpServer((_, response) => response.end(JSON.stringify(metadata))));
 }
 
 /** Returns the error that a promise rejects with, after asserting that no part of the error contains the token. */

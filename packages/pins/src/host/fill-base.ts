@@ -1,7 +1,7 @@
 /** Caches the chunks that a shelved snapshot shares with its base images on the host that holds the replica. */
 import { intersect, ownPacksOf, receivedOf } from '@quarry/content';
 import type { ImageRef, Manifest, PackId, PackWant, PrivateBaseKey } from '@quarry/content';
-import { fillFromLocalFile, findPrivateBase, findPublicRawImage, listImage, openImageFile } from '@quarry/download';
+import { fillFromLocalFile, findPrivateBase, findPublicRawImage, addToCatalog, openImageFile } from '@quarry/download';
 import type { FoundManifest, ManifestDeps } from '@quarry/download';
 import { bytesInRanges, dataBytesOf } from '@quarry/image';
 import { errorCode, unlessAborted, within, type Abortable, type Verification } from '@quarry/runtime';
@@ -148,7 +148,7 @@ export async function listPublicBase(
 ): Promise<ListedBase | undefined> {
   try {
     const rawImage = await findPublicRawImage(deps, image, options);
-    if (rawImage) await listImage(deps, rawImage, options);
+    if (rawImage) await addToCatalog(deps, rawImage, options);
     return rawImage && { image, rawImage };
   } catch (error) {
     options.signal.throwIfAborted();
@@ -170,7 +170,7 @@ export async function listPrivateBase(
   try {
     const rawImage = await findPrivateBase(deps, key, { signal });
     if (!rawImage || !fits(dataBytesOf(rawImage.manifest))) return undefined;
-    await listImage(deps, rawImage, { signal });
+    await addToCatalog(deps, rawImage, { signal });
     await using file = openImageFile(deps, rawImage);
     await file.describe(undefined, { signal });
     const { needs } = await findNeeds(deps, rawImage, ownPacksOf(rawImage.manifest), { signal });

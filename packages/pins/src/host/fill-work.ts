@@ -1,8 +1,8 @@
 /** Fills prefetch pins, which download an entire image to this host. */
 import { asImage, type PackId } from '@quarry/content';
-import { listImage, openImageFile } from '@quarry/download';
+import { addToCatalog, openImageFile } from '@quarry/download';
 import type { ImageFile } from '@quarry/download';
-import type { Downloads } from '@quarry/download/records';
+import type { Downloads } from '@quarry/download/history';
 import { bytesInRanges, type ImageRange } from '@quarry/image';
 import { createSemaphore } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
@@ -45,7 +45,7 @@ export function createImageWork(deps: FillDeps): PinWork {
       const { found, needs } = await describing.run(describe, { signal });
       job.showProgress(() => progressOf(needs, (pack) => deps.cache.present(pack)));
       await job.reserve(needs);
-      await listImage(deps, found, { signal });
+      await addToCatalog(deps, found, { signal });
       await job.save([...needs.chunks.keys()]);
       await fetchMissing(deps, { found, needs }, policy, { signal });
       return undefined;

@@ -6,7 +6,7 @@
  */
 import { imageKeyOf, ownPacksOf, sharedPacksOf } from '@quarry/content';
 import type { PackReference } from '@quarry/content';
-import { addSharedPacks, listImage, type FoundManifest } from '@quarry/download';
+import { addSharedPacks, addToCatalog, type FoundManifest } from '@quarry/download';
 import { createSemaphore, messageOf } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import { keepsBase } from '../pin.ts';
@@ -197,7 +197,7 @@ export class SnapshotWork implements PinWork {
 
   /**
    * Adds one form of the snapshot (file or raw image) to the pin.
-   * @throws PinError PIN_REFUSED; the errors of `listImage`
+   * @throws PinError PIN_REFUSED; the errors of `addToCatalog`
    */
   async #pin(job: PinJob, added: NeededImage, earlier: readonly NeededImage[]): Promise<void> {
     const { signal } = job;
@@ -206,7 +206,7 @@ export class SnapshotWork implements PinWork {
     const needs = unionOf([...earlier, added]);
     await job.reserve(needs);
     job.showProgress(() => progressOf(needs, (pack) => cache.present(pack)));
-    await listImage(this.#deps, added.found, { isDurable: true, signal });
+    await addToCatalog(this.#deps, added.found, { isDurable: true, signal });
     // An earlier attempt may have pinned the raw image, which must stay pinned while this attempt checks the file.
     await job.save([...new Set([...job.savedPacks(), ...needs.chunks.keys()])]);
 

@@ -3,7 +3,14 @@
  */
 import { chunkNeeds, isOfImage, minus, plainBytesOf, signImageRecord } from '@quarry/content';
 import type { DedupScope, ImageKey, ImageRecord, Manifest, PackDescriptor, PackId } from '@quarry/content';
-import { addPacks, fillFromSwarm, fits, getDescriptors, usableRecords, type DescribedManifest } from '@quarry/download';
+import {
+  addPacks,
+  fillFromSwarm,
+  matchesManifest,
+  getDescriptors,
+  usableRecords,
+  type DescribedManifest,
+} from '@quarry/download';
 import { isAllPresent, restoreSharedPacks, nextPublishTime } from '@quarry/image';
 import { errorCode, type Abortable } from '@quarry/runtime';
 import { manifestParts } from './manifest-parts.ts';
@@ -41,7 +48,7 @@ export async function* signedManifests(
       const manifest =
         (await catalog.findManifest(record.manifest, { signal })) ??
         (await swarm.findManifest(record.manifest, { signal }));
-      if (!manifest || !fits(record, manifest)) continue;
+      if (!manifest || !matchesManifest(record, manifest)) continue;
       tried.add(record.manifest);
       const reference = cache.reference(manifest.packs);
       try {

@@ -1,6 +1,6 @@
 import type { PackCache } from '@quarry/content';
 import { fillFromBlocks, type DescribedManifest } from '@quarry/download';
-import type { SparseSource, VerifiedStep } from '@quarry/image';
+import type { SparseSource, VerifiedBlock } from '@quarry/image';
 import type { Abortable, BufferPool } from '@quarry/runtime';
 
 interface MapOptions extends Abortable {
@@ -18,7 +18,7 @@ export async function mapManifest(
   source: SparseSource,
   { signal, pool }: MapOptions,
 ): Promise<void> {
-  async function* recycled(): AsyncGenerator<VerifiedStep, void, undefined> {
+  async function* recycled(): AsyncGenerator<VerifiedBlock, void, undefined> {
     for await (const block of blocksOf(source)) {
       yield block;
       if (block.bytes) pool.give(block.bytes);
@@ -28,7 +28,7 @@ export async function mapManifest(
 }
 
 /** Yields the stream's blocks, reinserting its holes as blocks without data. */
-async function* blocksOf({ bytes, skipped }: SparseSource): AsyncGenerator<VerifiedStep, void, undefined> {
+async function* blocksOf({ bytes, skipped }: SparseSource): AsyncGenerator<VerifiedBlock, void, undefined> {
   const holes = [...skipped];
   let offset = 0;
   let streamedBytes = 0;

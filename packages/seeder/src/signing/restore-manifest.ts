@@ -5,7 +5,7 @@
  */
 import { isOfImage, isOwnRecord, publicScope } from '@quarry/content';
 import type { ImageRecord, Manifest, ManifestId, PackDescriptor, PackId, PeerId } from '@quarry/content';
-import { fillFromManifest, fits, type FoundManifest } from '@quarry/download';
+import { fillFromManifest, matchesManifest, type FoundManifest } from '@quarry/download';
 import { createExpiringMap, createKeyedSemaphore, createSemaphore, within } from '@quarry/runtime';
 import type { Abortable, Lifecycle } from '@quarry/runtime';
 import { isComplete } from './adopt-manifest.ts';
@@ -129,7 +129,7 @@ async function requestManifest(
   { signal }: Abortable,
 ): Promise<Manifest | undefined> {
   const manifest = await within(clock, REQUEST_MS, signal, (options) => swarm.requestManifest(peer, record, options));
-  return manifest && fits(record, manifest) ? manifest : undefined;
+  return manifest && matchesManifest(record, manifest) ? manifest : undefined;
 }
 
 /**

@@ -25,11 +25,14 @@ export interface ImageLister {
   }): AsyncIterable<ListedEntry>;
 }
 
-export function entryOf({ record, image }: GlanceListing): ListedEntry {
-  return { listed: { ...record, content: image?.version, lacksHash: !record.hash, unreadable: record.problem }, image };
+export function entryOf({ metadata, image }: GlanceListing): ListedEntry {
+  return {
+    listed: { ...metadata, content: image?.version, lacksHash: !metadata.hash, unreadable: metadata.problem },
+    image,
+  };
 }
 
-export function listGlance(glance: Pick<GlanceOrigin, 'listRecords'>, skipped: SkippedItems): ImageLister {
+export function listGlance(glance: Pick<GlanceOrigin, 'listMetadata'>, skipped: SkippedItems): ImageLister {
   // Remember unusable images between listings, because an incremental listing omits those that have not changed.
   const unusable = new Map<ImageRef, SkippedItem>();
   return {
@@ -37,11 +40,11 @@ export function listGlance(glance: Pick<GlanceOrigin, 'listRecords'>, skipped: S
     list({ signal, changedSinceMs }) {
       return skipped.during('glance', async function* list(onSkipped): AsyncGenerator<ListedEntry, void, undefined> {
         if (changedSinceMs === undefined) unusable.clear();
-        for await (const { record, image } of glance.listRecords({ signal, changedSinceMs, onSkipped })) {
-          const { ref, name, problem } = record;
+        for await (const { metadata, image } of glance.listMetadata({ signal, changedSinceMs, onSkipped })) {
+          const { ref, name, problem } = metadata;
           if (problem === undefined) unusable.delete(ref);
           else unusable.set(ref, { name: name === ref ? name : `${name} (${ref})`, reason: problem });
-          yield entryOf({ record, image });
+          yield entryOf({ metadata, image });
         }
         for (const item of unusable.values()) onSkipped(item);
       });

@@ -12,7 +12,7 @@ import type { Abortable, Clock, Logger } from '@quarry/runtime';
 export type Presence = Awaited<ReturnType<GlanceOrigin['presenceOf']>> | { readonly kind: 'failed' };
 
 export interface PresenceDeps {
-  readonly glance: Pick<GlanceOrigin, 'presenceOf' | 'listRecords'>;
+  readonly glance: Pick<GlanceOrigin, 'presenceOf' | 'listMetadata'>;
   /** Called when Glance has confirmed a deletion. Must not throw. */
   readonly onDeleted: (key: ImageKey) => void;
   readonly clock: Clock;
@@ -93,7 +93,7 @@ export class PresenceCache {
   async #list(): Promise<ReadonlyMap<ImageRef, ImageHash | undefined>> {
     const hashes = new Map<ImageRef, ImageHash | undefined>();
     try {
-      for await (const { image } of this.#deps.glance.listRecords(this.#options))
+      for await (const { image } of this.#deps.glance.listMetadata(this.#options))
         if (image) hashes.set(image.ref, image.hash);
     } catch (error) {
       this.#options.signal.throwIfAborted();

@@ -102,7 +102,7 @@ async function showOnce(
   { signal }: Abortable,
 ): Promise<Verdict | undefined> {
   const { glance, table, seedService, clock } = deps;
-  const listing = await findRecord(deps, key.ref, { signal });
+  const listing = await findListing(deps, key.ref, { signal });
   if (listing) {
     const entry = entryOf(listing);
     const seen = table.find(key.ref);
@@ -110,7 +110,7 @@ async function showOnce(
     if (kind === 'offer' && !entry.listed.hash && ['queued', 'saving', 'active'].includes(entry.listed.status))
       return { state: 'refused', reason: 'Glance does not report a hash for the image yet', obstacle: 'origin' };
     if (!isOfImage(key)(entry.listed)) return NOT_IN_GLANCE;
-    await showBase(deps, listing.record.baseImage, { signal });
+    await showBase(deps, listing.metadata.baseImage, { signal });
     deps.onShown(entry);
     table.show(entry.listed, { wallMs: clock.wallMs(), isRequested: !['follow', 'deleted', 'replica'].includes(kind) });
     return undefined;
@@ -132,11 +132,15 @@ async function showOnce(
 }
 
 /** Resolves to undefined if the image is deleted or not visible in Glance. */
-async function findRecord({ glance }: ShowDeps, ref: ImageRef, options: Abortable): Promise<GlanceListing | undefined> {
+async function findListing(
+  { glance }: ShowDeps,
+  ref: ImageRef,
+  options: Abortable,
+): Promise<GlanceListing | undefined> {
   const listing = await glance.showMetadata(ref, options).catch((error: unknown) => {
     if (errorCode(error) !== 'ORIGIN_NOT_FOUND' && errorCode(error) !== 'ORIGIN_GONE') throw error;
   });
-  return listing && !['deleted', 'pending_delete'].includes(listing.record.status) ? listing : undefined;
+  return listing && !['deleted', 'pending_delete'].includes(listing.metadata.status) ? listing : undefined;
 }
 
 /**
@@ -146,7 +150,7 @@ async function findRecord({ glance }: ShowDeps, ref: ImageRef, options: Abortabl
 async function showBase(deps: ShowDeps, base: ImageRef | undefined, options: Abortable): Promise<void> {
   const { table, clock } = deps;
   if (base === undefined || !deps.isListing || table.find(base)) return;
-  const listing = await findRecord(deps, base, options).catch(() => undefined); // the base image is optional
+  const listing = await findListing(deps, base, options).catch(() => undefined); // the base image is optional
   if (!listing) return;
   const entry = entryOf(listing);
   deps.onShown(entry);

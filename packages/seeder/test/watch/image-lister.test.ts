@@ -6,19 +6,19 @@ import { listGlance } from '../../src/watch/image-lister.ts';
 
 const { signal } = new AbortController();
 
-function record(name: string, problem?: string): GlanceListing {
+function listing(name: string, problem?: string): GlanceListing {
   const ref = imageRef(`id-of-${name}`);
-  return { record: { ref, name, status: 'active', problem } as GlanceListing['record'], image: undefined };
+  return { metadata: { ref, name, status: 'active', problem } as GlanceListing['metadata'], image: undefined };
 }
 
 test('reports an image with unusable metadata as skipped, with the reason, until its metadata changes', async () => {
   const warnings: string[] = [];
   const skipped = createSkippedItems(({ name }) => warnings.push(name));
-  let records = [record('good'), record('odd', 'its size is null')];
+  let listings = [listing('good'), listing('odd', 'its size is null')];
   const lister = listGlance(
     {
-      listRecords: async function* listRecords() {
-        yield* records;
+      listMetadata: async function* listMetadata() {
+        yield* listings;
       },
     },
     skipped,
@@ -29,11 +29,11 @@ test('reports an image with unusable metadata as skipped, with the reason, until
     return reasons;
   };
   expect(await list()).toEqual([undefined, 'its size is null']);
-  records = [record('new')];
+  listings = [listing('new')];
   expect(await list(1)).toEqual([undefined]);
   expect(skipped.all()).toEqual([{ name: 'odd (id-of-odd)', reason: 'its size is null' }]);
   expect(warnings).toHaveLength(1);
-  records = [record('odd')];
+  listings = [listing('odd')];
   await list(2);
   expect(skipped.all()).toEqual([]);
 });

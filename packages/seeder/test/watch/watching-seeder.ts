@@ -5,7 +5,7 @@ import { removeImage } from '@quarry/image';
 import type { GlanceListing, GlanceOrigin } from '@quarry/origin';
 import { CodedError, createRateLimit, type Clock } from '@quarry/runtime';
 import { onTestFinished } from 'vitest';
-import { recordOf } from '../../../origin/src/glance-image.ts';
+import { metadataOf } from '../../../origin/src/glance-image.ts';
 import { glanceId, glanceMetadata } from '../../../origin/test/support/glance-like.ts';
 import { createWatchTable, defaultPolicy, emptyState, type HourSpan, type WatchPolicy } from '../../src/index.ts';
 import type { WatchState } from '../../src/index.ts';
@@ -99,26 +99,26 @@ export async function idle(watcher: Watcher): Promise<void> {
 /** Creates an in-memory Glance that remembers deletions and counts requests. */
 function createGlance() {
   const files = createMemoryOrigin();
-  const records = new Map<ImageRef, Record<string, unknown>>();
+  const metadataById = new Map<ImageRef, Record<string, unknown>>();
   const hidden = new Set<ImageRef>();
   const use = { lookups: 0, presences: 0, lists: 0, opened: [] as ImageRef[] };
   /** Each entry of `breaksAfter` truncates one response after that many bytes. */
   const link = { sentBytes: 0, breaksAfter: [] as number[], hasRanges: true, isCorrupt: false };
   const faults: { lookup?: Error; read?: Error; readWaitsFor?: Promise<void>; duringList?: () => Promise<unknown> } =
     {};
-  const isShown = (ref: ImageRef): boolean => records.has(ref) && !hidden.has(ref);
+  const isShown = (ref: ImageRef): boolean => metadataById.has(ref) && !hidden.has(ref);
   const listingOf = async (ref: ImageRef): Promise<GlanceListing> => {
     if (!isShown(ref)) throw new CodedError('ORIGIN_NOT_FOUND', 'HTTP 404');
-    const record = recordOf(records.get(ref), ref);
+    const metadata = metadataOf(metadataById.get(ref), ref);
     const image = {
       ...(await files.describe(ref)),
-      dedupScope: record.dedupScope,
-      isOfUser: record.isOfUser,
-      format: record.format,
+      dedupScope: metadata.dedupScope,
+      isOfUser: metadata.isOfUser,
+      format: metadata.format,
     };
-    return { record, image: record.status === 'active' ? image : undefined };
+    return { metadata, image: metadata.status === 'active' ? image : undefined };
   };
-  const api: Origin & Pick<GlanceOrigin, 'showMetadata' | 'presenceOf' | 'listRecords'> = {
+  const api: Origin & Pick<GlanceOrigin, 'showMetadata' | 'presenceOf' | 'listMetadata'> = {
     ...files,
     async *open(image, options) {
       use.opened.push(image.ref);
@@ -147,12 +147,12 @@ function createGlance() {
     async presenceOf(ref) {
       use.presences += 1;
       if (!isShown(ref)) return { kind: hidden.has(ref) ? 'hidden' : 'deleted' };
-      const { status, hash, visibility } = recordOf(records.get(ref), ref);
+      const { status, hash, visibility } = metadataOf(metadataById.get(ref), ref);
       return status === 'deactivated' && visibility !== 'public' ? { kind: 'locked' } : { kind: 'present', hash };
     },
-    async *listRecords() {
+    async *listMetadata() {
       use.lists += 1;
-      for (const ref of records.keys().filter(isShown)) yield await listingOf(ref);
+      for (const ref of metadataById.keys().filter(isShown)) yield await listingOf(ref);
       await faults.duringList?.();
     },
   };
@@ -167,14 +167,14 @@ function createGlance() {
     add(bytes: Uint8Array, fields: Record<string, unknown> = {}): ImageKey {
       imageCount += 1;
       const ref = imageRef(glanceId(imageCount));
-      const record = { ...glanceMetadata(ref, bytes), name: 'disk', visibility: 'private', owner: 'red', ...fields };
+      const metadata = { ...glanceMetadata(ref, bytes), name: 'disk', visibility: 'private', owner: 'red', ...fields };
       files.put(ref, bytes);
-      records.set(ref, record);
-      return { ref, imageBytes: bytes.length, hash: recordOf(record, ref).hash as ImageKey['hash'] };
+      metadataById.set(ref, metadata);
+      return { ref, imageBytes: bytes.length, hash: metadataOf(metadata, ref).hash as ImageKey['hash'] };
     },
     change: (ref: ImageRef, fields: Record<string, unknown>) =>
-      void records.set(ref, { ...records.get(ref), ...fields }),
-    remove: (ref: ImageRef) => void records.delete(ref),
+      void metadataById.set(ref, { ...metadataById.get(ref), ...fields }),
+    remove: (ref: ImageRef) => void metadataById.delete(ref),
   };
 }
 

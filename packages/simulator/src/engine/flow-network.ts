@@ -45,7 +45,7 @@ export class Link {
 export interface Flow {
   readonly links: readonly Link[];
   /** Returns the maximum number of bytes that the flow can transfer in a step of length `stepMs` centered on `atMs`. */
-  offer(atMs: number, stepMs: number): number;
+  sendableBytes(atMs: number, stepMs: number): number;
   /**
    * Reports the bytes that the flow transferred in this step. The callback may remove the flow, but must not add one.
    */
@@ -140,7 +140,7 @@ export class FlowNetwork {
     const middleMs = (fromMs + untilMs) / 2;
     const entries = this.#entries;
     const open = this.#open;
-    const offering: FlowEntry[] = [];
+    const sending: FlowEntry[] = [];
     const step = this.#steps++;
     let kept = 0;
     let opened = 0;
@@ -149,10 +149,10 @@ export class FlowNetwork {
       entries[kept++] = entry;
       if (entry.idleUntilMs > middleMs) continue;
       entry.moved = 0;
-      entry.wanted = entry.flow.offer(middleMs, untilMs - fromMs);
+      entry.wanted = entry.flow.sendableBytes(middleMs, untilMs - fromMs);
       if (entry.wanted <= 0) continue;
       open[opened++] = entry;
-      offering.push(entry);
+      sending.push(entry);
       for (const link of entry.links) {
         if (link.step !== step) link.open(fromMs, untilMs);
         link.step = step;
@@ -162,7 +162,7 @@ export class FlowNetwork {
     for (let round = 0; round < ROUNDS && opened > 0; round += 1) opened = shareOnce(open, opened);
     this.#movedUntilMs = untilMs;
     let mostBytes = 0;
-    for (const entry of offering) {
+    for (const entry of sending) {
       if (entry.moved === 0 || entry.isRemoved) continue;
       for (const link of entry.links) link.flowBytes += entry.moved;
       mostBytes = Math.max(mostBytes, entry.moved);

@@ -25,7 +25,7 @@ export class Transfer implements Flow {
     this.#entry = net.add(this);
   }
 
-  offer(): number {
+  sendableBytes(): number {
     if (this.#request.isAborted?.()) {
       this.#entry.isRemoved = true;
       return 0;

@@ -1,6 +1,6 @@
 /** Reports on the scheduler's behavior, for `--details` and `--chaos`. */
 import { formatBytes } from '@quarry/runtime';
-import { bindingPart, describeShelved } from '@quarry/scenario';
+import { bottleneckNameOf, describeShelved } from '@quarry/scenario';
 import type { Bound } from '@quarry/scenario';
 import type { ChaosOutcome, ChaosSummary } from '../chaos/run-chaos.ts';
 import type { SimulationResult } from '../simulation.ts';
@@ -11,13 +11,13 @@ const MAX_LISTED_PER_SEED = 5;
 
 /** Builds the scheduler's part of the `--json` output. Infinite values are serialized as null. */
 export function detailsJson(result: SimulationResult, realSeconds: number): Record<string, unknown> {
-  const { report, regives, events, notes, broken, unshelves, shelved } = result;
+  const { report, rereadChunks, events, notes, broken, unshelves, shelved } = result;
   const failed = unshelves.filter(({ endedMs, why }) => endedMs === undefined || why !== undefined);
   return {
     ...report,
     realSeconds,
     shelved,
-    regives,
+    rereadChunks,
     events,
     notes,
     broken,
@@ -26,14 +26,14 @@ export function detailsJson(result: SimulationResult, realSeconds: number): Reco
 }
 
 export function detailsText({ report, ...result }: SimulationResult, bound: Bound, realSeconds: number): string {
-  const again = Object.entries(result.regives).map(([reason, chunks]) => `${reason} ${chunks}`);
+  const again = Object.entries(result.rereadChunks).map(([reason, chunks]) => `${reason} ${chunks}`);
   const rows: readonly (readonly [string, string])[] = [
     ['scenario', `${report.scenario}, seed ${report.seed}`],
     ['hosts', String(report.hosts)],
     ['finished', `${report.finished} of ${result.unshelves.length} unshelves, ${report.expectedToFinish} expected`],
     [
       'makespan',
-      `${seconds(report.makespanSeconds)} / bound ${seconds(report.boundSeconds)} = ${report.ratio.toFixed(3)} (bound by ${bindingPart(bound)})`,
+      `${seconds(report.makespanSeconds)} / bound ${seconds(report.boundSeconds)} = ${report.ratio.toFixed(3)} (bound by ${bottleneckNameOf(bound)})`,
     ],
     ['p50, p99', `${seconds(report.p50Seconds)}, ${seconds(report.p99Seconds)}`],
     [

@@ -35,7 +35,7 @@ export interface InvariantReport {
   /** Total number of violations, including those omitted from `broken`. */
   readonly brokenCount: number;
   /** Number of chunks read from the Glance store more than once, keyed by the `way` passed to `readFromOrigin`. */
-  readonly regives: Readonly<Record<string, number>>;
+  readonly rereadChunks: Readonly<Record<string, number>>;
   readonly badChunksAccepted: number;
   /** Number of unshelves that were required to finish, plus any others that did finish. */
   readonly expectedToFinish: number;
@@ -58,7 +58,7 @@ export function createInvariants(storm: Storm, topology: Topology, now: () => nu
   const demanded = expectedToFinish(storm);
   const left = storm.packs.map((pack) => new Uint8Array(pack.chunks));
   const endedWith = new Map<number, string | undefined>();
-  const regives: Record<string, number> = {};
+  const rereadChunks: Record<string, number> = {};
   const counts = new Map<InvariantName, number>();
   const broken: BrokenInvariant[] = [];
   const { budgetReads } = storm.origin;
@@ -87,7 +87,7 @@ export function createInvariants(storm: Storm, topology: Topology, now: () => nu
     readFromOrigin(segment, chunk, way) {
       const { of, first } = segment;
       const chunks = left[of.index] as Uint8Array;
-      if (chunks[first + chunk] === 1) regives[way] = (regives[way] ?? 0) + 1;
+      if (chunks[first + chunk] === 1) rereadChunks[way] = (rereadChunks[way] ?? 0) + 1;
       else leftSegments.add(segment);
       chunks[first + chunk] = 1;
     },
@@ -135,7 +135,7 @@ export function createInvariants(storm: Storm, topology: Topology, now: () => nu
       return {
         broken,
         brokenCount: [...counts.values()].reduce((sum, count) => sum + count, 0),
-        regives,
+        rereadChunks,
         badChunksAccepted: counts.get('badChunkAccepted') ?? 0,
         expectedToFinish: new Set([...demanded, ...finished]).size,
       };

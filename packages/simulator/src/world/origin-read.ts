@@ -46,7 +46,7 @@ export class OriginRead implements Flow {
     this.#entry = net.add(this);
   }
 
-  offer(atMs: number): number {
+  sendableBytes(atMs: number): number {
     const { reader } = this.#request;
     const { wire, topology } = reader.world;
     const isBlocked = wire.isBlocked(topology.glance, reader.endpoint);

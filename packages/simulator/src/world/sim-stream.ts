@@ -58,7 +58,7 @@ export class SimStream implements Flow {
   readonly #sourceGeneration: number;
   #chunks: readonly number[];
   /** How many leading chunks the source has sent or can send, and how many the reader has verified. */
-  #offered = 0;
+  #sendable = 0;
   #verified = 0;
   #verifiedAtMs = 0;
   #bytes = 0;
@@ -88,7 +88,7 @@ export class SimStream implements Flow {
     this.#entry.idleUntilMs = sentMs + setUpMs + roundTripMs;
   }
 
-  offer(atMs: number, stepMs: number): number {
+  sendableBytes(atMs: number, stepMs: number): number {
     const { reader, source } = this.#request;
     const { wire, storm } = reader.world;
     if (wire.isBlocked(source.endpoint, reader.endpoint)) return 0;
@@ -98,10 +98,10 @@ export class SimStream implements Flow {
     const chunks = this.#chunks;
     const readyAtMs = this.#from.readyAtMs;
     const sentMs = source.maliciousBehavior === 'slow' ? Infinity : atMs - wire.hopMs(reader.endpoint);
-    let offered = this.#offered;
-    while (offered < chunks.length && readyAtMs[chunks[offered]!]! <= sentMs) offered += 1;
-    this.#offered = offered;
-    const bytes = offered * CHUNK_BYTES - this.#bytes;
+    let sendable = this.#sendable;
+    while (sendable < chunks.length && readyAtMs[chunks[sendable]!]! <= sentMs) sendable += 1;
+    this.#sendable = sendable;
+    const bytes = sendable * CHUNK_BYTES - this.#bytes;
     if (bytes <= 0) return this.#wait(atMs);
     this.#missingSinceMs = Infinity;
     if (source.maliciousBehavior !== 'slow') return bytes;
@@ -117,8 +117,8 @@ export class SimStream implements Flow {
     this.#bytes += bytes;
     // Allow for floating-point error, which can leave the sum just short of a chunk boundary.
     const arrived = Math.floor((this.#bytes + 0.01) / CHUNK_BYTES);
-    if (arrived === this.#offered) this.#bytes = arrived * CHUNK_BYTES;
-    const isDue = arrived === this.#offered || atMs - this.#verifiedAtMs >= MAX_BLOCK_MS;
+    if (arrived === this.#sendable) this.#bytes = arrived * CHUNK_BYTES;
+    const isDue = arrived === this.#sendable || atMs - this.#verifiedAtMs >= MAX_BLOCK_MS;
     this.#verify(isDue ? arrived : arrived - (arrived % BLOCK_CHUNKS), atMs);
   }
 
@@ -154,7 +154,7 @@ export class SimStream implements Flow {
    */
   #wait(atMs: number): 0 {
     const { source, segment } = this.#request;
-    const next = this.#chunks[this.#offered];
+    const next = this.#chunks[this.#sendable];
     if (next === undefined) return this.#end(this.#hasSkipped ? 'absent' : 'complete');
     if (this.#from.has(next)) return 0;
     this.#entry.idleUntilMs = atMs + RECHECK_MS;
@@ -166,7 +166,7 @@ export class SimStream implements Flow {
     this.#entry.idleUntilMs = atMs;
     this.#hasSkipped = true;
     this.#chunks = this.#chunks.filter(
-      (chunk, at) => at < this.#offered || this.#from.has(chunk) || source.fetcher.expects(segment, chunk),
+      (chunk, at) => at < this.#sendable || this.#from.has(chunk) || source.fetcher.expects(segment, chunk),
     );
     return 0;
   }

@@ -58,7 +58,7 @@ function summarize(
     },
     unshelves: world.unshelves,
     broken: checked.broken,
-    regives: checked.regives,
+    rereadChunks: checked.rereadChunks,
     shelved: shelvedBytesOf(storm),
     events,
     notes: { ...notes, messages: wire.messages, messageBytes: wire.messageBytes },

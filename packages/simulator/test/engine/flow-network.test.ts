@@ -14,7 +14,7 @@ function endsOf(flows: readonly { readonly links: readonly Link[]; readonly byte
       entry.isRemoved = (left -= moved) < 0.01;
       if (entry.isRemoved) ends[at] = queue.nowMs;
     };
-    const entry = net.add({ links, offer: () => left, move });
+    const entry = net.add({ links, sendableBytes: () => left, move });
   }
   while (queue.runNext(1e6));
   return ends;

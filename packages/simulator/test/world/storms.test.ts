@@ -34,8 +34,8 @@ test('produces identical results for the same scenario and seed', async () => {
 });
 
 test("sends the image over the Glance store's link only once, plus descriptors and messages", async () => {
-  const { report, regives } = await run(evenStorm(8));
-  expect(regives).toEqual({});
+  const { report, rereadChunks } = await run(evenStorm(8));
+  expect(rereadChunks).toEqual({});
   expect(report.originBytes - IMAGE_BYTES).toBeGreaterThan(8 * (1024 * 35 + 64 * 90));
   expect(report.originAmplification).toBeLessThan(1.02);
   expect(report.ratio).toBeGreaterThan(report.originAmplification);

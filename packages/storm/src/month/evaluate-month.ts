@@ -129,8 +129,8 @@ function checkCpuTime(days: readonly DayResult[]): Row {
  * contributes its full size.
  */
 function forecastErrorOf(unshelves: readonly UnshelveResult[]): number {
-  const errorOf = ({ foretoldBytes, unshelveBytes, imageBytes }: UnshelveResult): number =>
-    foretoldBytes === undefined ? imageBytes : Math.abs(unshelveBytes - foretoldBytes);
+  const errorOf = ({ forecastBytes, unshelveBytes, imageBytes }: UnshelveResult): number =>
+    forecastBytes === undefined ? imageBytes : Math.abs(unshelveBytes - forecastBytes);
   return sumOf(unshelves, errorOf) / sizeOf(unshelves);
 }
 

@@ -22,7 +22,7 @@ export interface UnshelveResult {
    * Bytes that the seeder, just before the mass unshelve, predicted would be read from the Glance store. Undefined if
    * the seeder did not list the snapshot.
    */
-  readonly foretoldBytes: number | undefined;
+  readonly forecastBytes: number | undefined;
   /** The reason that the seeder reported if the snapshot was not ready. */
   readonly unready: string | undefined;
   /** Bytes of the snapshot read from the Glance store on this day before the mass unshelve. */

@@ -117,7 +117,7 @@ export function planMonth(options: MonthOptions): MonthPlan {
     const [retired = 0] = bases;
     const replacement = day % REPLACE_EVERY_DAYS === 2 ? { published: retired + bases.length, retired } : undefined;
     if (replacement) bases = [...bases.slice(1), replacement.published];
-    const offered = bases.toReversed();
+    const newestFirst = bases.toReversed();
     const golden = planGoldenDay(day, PROJECTS);
     // The first instance of a golden image returns every morning for as long as the image is available. With any seed,
     // a borrowing snapshot is therefore unshelved after its base image was deleted or unshared.
@@ -128,7 +128,7 @@ export function planMonth(options: MonthOptions): MonthPlan {
       (day <= FIRST_MORNINGS && runningAtStart.some((each) => each.instance === instance));
     const publicBoots = Array.from(
       { length: Math.max(1, shelvesPerNight - running.length - golden.available.length) },
-      (_, index) => create(offered[index % offered.length] ?? 0),
+      (_, index) => create(newestFirst[index % newestFirst.length] ?? 0),
     );
     const goldenBoots = firstBoots.length > 0 ? firstBoots : golden.available.map(createFromGolden);
     const boots = [...goldenBoots, ...publicBoots];

@@ -130,7 +130,7 @@ async function runUnshelves(context: MonthContext, planned: PlannedDay, evening:
       isLeftToNova: instance.base === RETIRED_BASE || (isWithdrawnGolden && !borrowers.has(snapshot.id)),
       borrowedFrom: borrowers.has(snapshot.id) ? (withdrawn ?? 'available') : undefined,
       imageBytes: snapshot.sizeBytes,
-      foretoldBytes: forecast?.storeBytes,
+      forecastBytes: forecast?.storeBytes,
       unready: forecast?.unready?.reason,
       shelveBytes: evening.storeBytes.get(snapshot.id) ?? 0,
       unshelveBytes: (morning.storeBytes.get(snapshot.id) ?? 0) + Math.round(baseBytes / baseUsers),

@@ -1,7 +1,7 @@
 import { cp, mkdir, readdir, rm } from 'node:fs/promises';
 import { dirname, join, relative } from 'node:path';
 import { createLifecycle, createSemaphore, errorCode, messageOf } from '@quarry/runtime';
-import { awaitedUnshelves, bindingPart, shelvedBytesOf } from '@quarry/scenario';
+import { awaitedUnshelves, bottleneckNameOf, shelvedBytesOf } from '@quarry/scenario';
 import type { Storm } from '@quarry/scenario';
 import { expectedToFinish, simulate } from '@quarry/simulator';
 import type { RunStats, DownloadMethod, RunContext } from '../download-method.ts';
@@ -50,7 +50,7 @@ export async function runLoadTest(
     originBytesPerSecond: storm.origin.bytesPerSecond,
     imageBytes: { count: sizes.length, smallest: Math.min(...sizes), largest: Math.max(...sizes) },
     boundSeconds: bound.boundMs / 1000,
-    boundBy: bindingPart(bound),
+    boundBy: bottleneckNameOf(bound),
     simulated: {
       makespanSeconds: outcome.completionMs / 1000,
       p50Seconds: report.p50Seconds,

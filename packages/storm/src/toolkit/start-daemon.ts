@@ -91,7 +91,7 @@ const maliciousDirectory = 'packages/storm/src/quarry/malicious';
 
 /** The Quarry modules that are replaced in a malicious daemon, as `original=replacement` pairs. */
 const replacements: readonly string[] = [
-  `packages/transfer/src/thread/read-record.ts=${maliciousDirectory}/read-record.ts`,
+  `packages/transfer/src/thread/read-block.ts=${maliciousDirectory}/read-block.ts`,
   `packages/transfer/src/thread/send-response.ts=${maliciousDirectory}/send-response.ts`,
   `packages/tracker/src/segments/segment-sets.ts=${maliciousDirectory}/segment-sets.ts`,
 ];

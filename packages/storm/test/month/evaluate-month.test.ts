@@ -12,7 +12,7 @@ const unshelve: UnshelveResult = {
   isLeftToNova: false,
   borrowedFrom: undefined,
   imageBytes: 100,
-  foretoldBytes: 0,
+  forecastBytes: 0,
   unready: undefined,
   shelveBytes: 0,
   unshelveBytes: 0,

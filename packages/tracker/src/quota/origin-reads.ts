@@ -1,5 +1,5 @@
 /** Shares this host's origin read slots among its callers. */
-import type { ImageReads } from '@quarry/content';
+import type { OriginReadLimiter } from '@quarry/content';
 import { abortable, createKeyedSemaphore } from '@quarry/runtime';
 import type { Clock, AbortOptions } from '@quarry/runtime';
 import type { Demand, Read } from './quota-requests.ts';
@@ -23,7 +23,11 @@ interface Requests {
   readonly refresh: () => void;
 }
 
-export function createReadOpener(clock: Clock, demand: Demand, requests: Requests): ImageReads['openOriginRead'] {
+export function createReadOpener(
+  clock: Clock,
+  demand: Demand,
+  requests: Requests,
+): OriginReadLimiter['openOriginRead'] {
   const callers = new WeakMap<Read, string | undefined>();
   // For fairness, each caller can have only one new read and one resuming read in the tracker's queue.
   const newReads = createKeyedSemaphore(1);

@@ -1,4 +1,4 @@
-import type { ImageReads, SendQuota } from '@quarry/content';
+import type { OriginReadLimiter, SendQuota } from '@quarry/content';
 import { SwarmError } from '@quarry/network/messages';
 import { abortable, TurnQueue } from '@quarry/runtime';
 import type { Clock, Logger, AbortOptions, TurnOptions } from '@quarry/runtime';
@@ -13,7 +13,7 @@ import type { OriginLimit } from './quota-messages.ts';
 import type { QuotaStatus } from './quota-state.ts';
 
 /** This host's share of the cluster-wide limit on the Glance store's link. */
-export interface QuotaClient extends Pick<ImageReads, 'openOriginRead'> {
+export interface QuotaClient extends Pick<OriginReadLimiter, 'openOriginRead'> {
   /** The send quota to pass to `createTransfer`. It only limits seeders, never nodes. */
   readonly sendQuota: SendQuota;
   /** The limit currently in effect. If this host is the tracker, it issues grants from this limit. */

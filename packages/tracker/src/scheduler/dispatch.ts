@@ -76,9 +76,9 @@ export function dispatch(table: StreamTable, isSettling: boolean, nowMs: number)
   }
 
   /**
-   * Offers a pool's sources to the blocked hosts in its zone. The cluster-wide pool serves zones that have no source.
+   * Assigns a pool's sources to the blocked hosts in its zone. The cluster-wide pool serves zones that have no source.
    */
-  function offer(pool: Pool): void {
+  function servePool(pool: Pool): void {
     const { segment, open } = pool;
     for (const zonePool of pool === segment.all ? segment.zones.values() : [pool]) {
       if (zonePool !== pool && zonePool.sources.size > 0) continue;
@@ -96,7 +96,7 @@ export function dispatch(table: StreamTable, isSettling: boolean, nowMs: number)
   freedRoots.clear();
   while (broken.size + changed.size + opened.size > 0) {
     for (const { need } of broken) reassign(need);
-    for (const pool of opened) if (opened.delete(pool)) offer(pool);
+    for (const pool of opened) if (opened.delete(pool)) servePool(pool);
     for (const host of changed) if (changed.delete(host)) serve(host);
   }
 }

@@ -86,7 +86,7 @@ export async function signSetting(change: SettingChange, issuedAtMs: number, iss
 }
 
 /** Whether the setting was signed with the cluster key. `cluster` is the public key. */
-export function isGenuine(setting: ClusterSetting, cluster: Uint8Array): boolean {
+export function isSignedByCluster(setting: ClusterSetting, cluster: Uint8Array): boolean {
   return isSignedBy(cluster, Buffer.concat([CONTEXT, encodeStatement(setting)]), setting.signature);
 }
 

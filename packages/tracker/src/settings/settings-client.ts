@@ -5,7 +5,7 @@ import type { Clock, Logger, AbortOptions } from '@quarry/runtime';
 import { isLimit, isSameLimit } from '../quota/quota-messages.ts';
 import type { OriginLimit } from '../quota/quota-messages.ts';
 import type { TrackerClient } from '../service.ts';
-import { encodeSetting, isGenuine, isNewIn, signSetting, subjectOf } from './cluster-setting.ts';
+import { encodeSetting, isSignedByCluster, isNewIn, signSetting, subjectOf } from './cluster-setting.ts';
 import type { ClusterSetting, Issuer, SettingChange } from './cluster-setting.ts';
 import { isLastMessage, messagesOf, settingsChannel, settingsOf } from './settings-messages.ts';
 
@@ -44,9 +44,9 @@ export interface SettingsClientDeps {
 export interface IssueReport {
   readonly setting: ClusterSetting;
   /** The members that confirmed the setting, according to the tracker. */
-  readonly taken: readonly PeerId[];
+  readonly confirmed: readonly PeerId[];
   /** The members that could not apply the setting or did not respond in time. */
-  readonly notTaken: readonly PeerId[];
+  readonly unconfirmed: readonly PeerId[];
 }
 
 type ConfirmListener = (peer: PeerId, setting: ClusterSetting) => void;
@@ -98,7 +98,7 @@ export function createSettingsClient(client: TrackerClient, deps: SettingsClient
   };
   const receive = (setting: ClusterSetting, needsConfirmation: boolean): void => {
     if (!received || !isNewIn(received, setting) || !isNewIn(followed, setting)) return;
-    if (!isGenuine(setting, deps.cluster)) {
+    if (!isSignedByCluster(setting, deps.cluster)) {
       received = undefined;
       return logger.warn('received a forged cluster setting from the tracker', { tracker: client.current()?.peer });
     }
@@ -180,7 +180,7 @@ async function awaitConfirmations(
     cancelTimer();
     listeners.delete(onConfirm);
   }
-  return { setting, taken: peers.filter((peer) => !missing.has(peer)), notTaken: [...missing] };
+  return { setting, confirmed: peers.filter((peer) => !missing.has(peer)), unconfirmed: [...missing] };
 }
 
 /**

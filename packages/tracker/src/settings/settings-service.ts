@@ -1,7 +1,7 @@
 import type { PeerId } from '@quarry/content';
 import { SwarmError } from '@quarry/network/messages';
 import type { Tracker } from '../service.ts';
-import { encodeSetting, isGenuine, isHostChange, isNewIn, subjectOf } from './cluster-setting.ts';
+import { encodeSetting, isSignedByCluster, isHostChange, isNewIn, subjectOf } from './cluster-setting.ts';
 import type { ClusterSetting } from './cluster-setting.ts';
 import { messagesOf, settingsChannel, settingsOf } from './settings-messages.ts';
 
@@ -15,7 +15,7 @@ export function serveSettings(tracker: Tracker, deps: { readonly cluster: Uint8A
   /** Verifies and stores a setting, and returns its encoding. */
   const keep = (setting: ClusterSetting): Uint8Array => {
     // Throwing closes the session, so a host cannot make the tracker verify an endless series of forged signatures.
-    if (!isGenuine(setting, deps.cluster))
+    if (!isSignedByCluster(setting, deps.cluster))
       throw new SwarmError('SWARM_BAD_MESSAGE', 'a cluster setting has an invalid signature');
     const encoded = encodeSetting(setting);
     table.set(subjectOf(setting), { ...setting, encoded });

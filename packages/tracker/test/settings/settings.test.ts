@@ -4,7 +4,13 @@ import { silentLogger } from '@quarry/runtime';
 import { describe, expect, test } from 'vitest';
 import { createSettingsClient, decodeSetting, encodeSetting, serveSettings } from '../../src/index.ts';
 import type { ClusterSetting, SettingChange, SettingsClientDeps } from '../../src/index.ts';
-import { isGenuine, isNewIn, MAX_SETTINGS, signSetting, subjectOf } from '../../src/settings/cluster-setting.ts';
+import {
+  isSignedByCluster,
+  isNewIn,
+  MAX_SETTINGS,
+  signSetting,
+  subjectOf,
+} from '../../src/settings/cluster-setting.ts';
 import { messagesOf, settingsChannel, settingsOf } from '../../src/settings/settings-messages.ts';
 import { createLocalCluster } from '../support/local-cluster.ts';
 import type { LocalHost } from '../support/local-cluster.ts';
@@ -131,7 +137,7 @@ describe('the signed encoding of a setting', () => {
     const bytes = encodeSetting(await signed(ban('x'), 1.75e12));
     const isAccepted = (candidate: Uint8Array): boolean => {
       try {
-        return isGenuine(decodeSetting(candidate), clusterKey.publicKey);
+        return isSignedByCluster(decodeSetting(candidate), clusterKey.publicKey);
       } catch {
         return false;
       }
@@ -167,9 +173,9 @@ describe('distribution of settings', () => {
     const { add, clock, seeder, a, b } = await start();
     const second = add('T');
     await clock.advance(5000);
-    expect(await seeder.issue(budget(3e6), 500)).toMatchObject({ taken: ['a', 'b', 'T'], notTaken: [] });
-    const { taken, notTaken } = await second.issue(ban('a'), 500);
-    expect([taken.toSorted(), notTaken]).toEqual([['S', 'b'], []]);
+    expect(await seeder.issue(budget(3e6), 500)).toMatchObject({ confirmed: ['a', 'b', 'T'], unconfirmed: [] });
+    const { confirmed, unconfirmed } = await second.issue(ban('a'), 500);
+    expect([confirmed.toSorted(), unconfirmed]).toEqual([['S', 'b'], []]);
     for (const { followed } of [seeder, second, a, b]) expect(followed).toEqual([budget(3e6), ban('a')]);
   });
 
@@ -218,7 +224,7 @@ describe('distribution of settings', () => {
       },
     });
     await clock.advance(5000);
-    expect((await seeder.issue(budget(3e6))).notTaken).toEqual(['c']);
+    expect((await seeder.issue(budget(3e6))).unconfirmed).toEqual(['c']);
     isFull = false;
     full.network.hangUp(seeder.peer);
     await clock.advance(10_000);
@@ -396,7 +402,7 @@ describe('malicious hosts and trackers', () => {
       },
     });
     await clock.advance(5000);
-    expect((await seeder.issue(budget(1))).notTaken).toEqual(['c']);
+    expect((await seeder.issue(budget(1))).unconfirmed).toEqual(['c']);
   });
 
   test('prevents a tracker from forging or rolling back a setting, and verifies only one forgery', async () => {

@@ -2,17 +2,17 @@ import { freeBytes } from '@quarry/content/chunk-bytes';
 import type { Clock } from '@quarry/runtime';
 import {
   isWorthCompressing,
-  recordsToSkip,
+  blocksToSkip,
   TYPICAL_COMPRESS_MS_PER_BYTE,
   TYPICAL_SAVED_SHARE,
-  urgentRecordBytes,
+  urgentBlockBytes,
 } from '../compression-choice.ts';
 import { addSample, msPerByte, NO_PACE } from '../pace.ts';
 import type { Pace } from '../pace.ts';
-import { FRAME, HEAD_BYTES, headOf } from '../records.ts';
+import { FRAME, HEAD_BYTES, headOf } from '../blocks.ts';
 import type { SendingHost } from '../thread-protocol.ts';
 import { encodeFrame } from './frames.ts';
-import type { OutgoingRecord } from './read-record.ts';
+import type { OutgoingBlock } from './read-block.ts';
 
 /** Per-connection compression state. */
 export interface Link {
@@ -20,21 +20,21 @@ export interface Link {
   bytesPerSecond: number;
   /** The number of consecutive attempts that saved too little. */
   misses: number;
-  /** The number of records to send uncompressed before the next attempt. */
+  /** The number of blocks to send uncompressed before the next attempt. */
   skips: number;
 }
 
 /**
- * Measures the inputs to `isWorthCompressing` across the thread's connections, and compresses records when it pays off.
+ * Measures the inputs to `isWorthCompressing` across the thread's connections, and compresses blocks when it pays off.
  */
 export interface Compressor {
   /** Records the client's `ChunkRequest.linkBytesPerSecond`. */
   noteSpeed(link: Link, bytesPerSecond: number): void;
-  /** Records how long a record waited for the upload limit and the quota. */
+  /** Records how long a block waited for the upload limit and the quota. */
   noteLimits(sample: Pace): void;
-  urgentRecordBytes(link: Link): number;
-  /** Returns the record unchanged, or compressed into the same buffer. Blocks the thread for about a millisecond. */
-  compress(link: Link, record: OutgoingRecord, sendingResponses: number): OutgoingRecord;
+  urgentBlockBytes(link: Link): number;
+  /** Returns the block unchanged, or compressed into the same buffer. Blocks the thread for about a millisecond. */
+  compress(link: Link, block: OutgoingBlock, sendingResponses: number): OutgoingBlock;
 }
 
 /**
@@ -51,7 +51,7 @@ const TYPICAL_BYTES = 2 ** 20;
  */
 const MAX_SLOWDOWN = 2;
 /**
- * Each record sent uncompressed adds a sample at the typical compression speed, with this weight. This pulls the
+ * Each block sent uncompressed adds a sample at the typical compression speed, with this weight. This pulls the
  * average back, so a slow period does not disable compression permanently.
  */
 const UNMEASURED_WEIGHT = 1 / 8;
@@ -82,19 +82,19 @@ export function createCompressor(clock: Pick<Clock, 'now'>, host: SendingHost): 
     noteLimits(sample) {
       limits = addSample(limits, sample);
     },
-    urgentRecordBytes: (link) => urgentRecordBytes({ waitMsPerByte: waitOf(link, 1) }),
-    compress(link, record, sendingResponses) {
-      const { buffer, plainBytes } = record;
-      if (plainBytes === 0) return record;
+    urgentBlockBytes: (link) => urgentBlockBytes({ waitMsPerByte: waitOf(link, 1) }),
+    compress(link, block, sendingResponses) {
+      const { buffer, plainBytes } = block;
+      if (plainBytes === 0) return block;
       const compressMsPerByte = msPerByte(compression);
       const conditions = { waitMsPerByte: waitOf(link, sendingResponses), compressMsPerByte, sendingResponses };
       if (!isWorthCompressing(conditions, TYPICAL_SAVED_SHARE)) {
         compression = addSample(compression, typicalPace(UNMEASURED_WEIGHT * plainBytes));
-        return record;
+        return block;
       }
       if (link.skips > 0) {
         link.skips -= 1;
-        return record;
+        return block;
       }
       const startMs = clock.now();
       const frame = encodeFrame(buffer.subarray(HEAD_BYTES, HEAD_BYTES + plainBytes));
@@ -108,8 +108,8 @@ export function createCompressor(clock: Pick<Clock, 'now'>, host: SendingHost): 
       }
       freeBytes(frame);
       link.misses = isWorthCompressing(conditions, 1 - frameBytes / plainBytes) ? 0 : link.misses + 1;
-      link.skips = recordsToSkip(link.misses);
-      return isSmaller ? { ...record, wireBytes: HEAD_BYTES + frameBytes, isFrame: true } : record;
+      link.skips = blocksToSkip(link.misses);
+      return isSmaller ? { ...block, wireBytes: HEAD_BYTES + frameBytes, isFrame: true } : block;
     },
   };
 }

@@ -1,9 +1,9 @@
 /**
- * Encodes and decodes the zstd frames (RFC 8878) in `FRAME` records. The caller must free each result with `freeBytes`.
+ * Encodes and decodes the zstd frames (RFC 8878) in `FRAME` blocks. The caller must free each result with `freeBytes`.
  */
 import { constants, zstdCompressSync, zstdDecompressSync } from 'node:zlib';
 import { freeBytes } from '@quarry/content/chunk-bytes';
-import { BLOCK_BYTES } from '../records.ts';
+import { BLOCK_BYTES } from '../blocks.ts';
 
 /** Level 1 compresses disk image blocks by 2.7x. Level -3 is at most a third faster and reaches only 2.2x. */
 const LEVEL = 1;

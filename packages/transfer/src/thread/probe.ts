@@ -1,4 +1,4 @@
-import { PROBE_UNITS, probeResponseBytes, withLength } from '../records.ts';
+import { PROBE_UNITS, probeResponseBytes, withLength } from '../blocks.ts';
 import type { JobResult, ProbeJob } from '../thread-protocol.ts';
 import { connectPort } from './connection.ts';
 import type { ReceiverDeps } from './receiver.ts';

@@ -1,7 +1,7 @@
 import { errorCode, messageOf } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
 import { increase, LIMIT_MS } from '../counters.ts';
-import { BLOCK_BYTES, PRIORITIZE, withLength } from '../records.ts';
+import { BLOCK_BYTES, PRIORITIZE, withLength } from '../blocks.ts';
 import type { FromThread, JobResult, ReceiveJob } from '../thread-protocol.ts';
 import { createResponseReader } from './response-reader.ts';
 import type { ResponseEnd } from './response-reader.ts';
@@ -116,11 +116,11 @@ function runJob(deps: ReceiverDeps, job: ReceiveJob, onEnd: (result: JobResult) 
       if (responseEnd || !isOpen) return void used.stream.destroy();
       firstByteMs ??= clock.now() - startedMs;
       used.receivedBytes += length;
-      noteRead(length, reader.isWithinRecord());
+      noteRead(length, reader.isWithinBlock());
       responseEnd = writing(() => reader.read(bytes, length));
       if (isCharging || download.bytesPerSecond < Infinity) owedBytes += length;
       if (isCharging) return;
-      // Charge the limit in batches of up to one record. On an additional thread, each charge can be a message to the
+      // Charge the limit in batches of up to one block. On an additional thread, each charge can be a message to the
       // first thread, which is too expensive for every read.
       if (owedBytes >= download.slice(BLOCK_BYTES) || (responseEnd && owedBytes > 0)) void chargeLimit(used);
       else if (responseEnd) finish(responseEnd);

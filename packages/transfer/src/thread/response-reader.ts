@@ -1,7 +1,7 @@
 import { freeBytes } from '@quarry/content/chunk-bytes';
 import type { Clock } from '@quarry/runtime';
 import { increase, WIRE_PLAIN, WIRE_ZSTD } from '../counters.ts';
-import { ABSENT, BLOCK_BYTES, FRAME, HEAD_BYTES, PLAIN } from '../records.ts';
+import { ABSENT, BLOCK_BYTES, FRAME, HEAD_BYTES, PLAIN } from '../blocks.ts';
 import { bytesOf } from '../segment-layout.ts';
 import type { ReceiveJob } from '../thread-protocol.ts';
 import { returnBuffer, takeBuffer } from './buffers.ts';
@@ -10,19 +10,19 @@ import type { TargetWriter } from './target-writer.ts';
 export type ResponseEnd = 'complete' | 'absent' | 'mismatch' | 'broken';
 
 /**
- * Parses the records of a response and passes their chunks to the target writer. `read` and `close` throw on file
+ * Parses the blocks of a response and passes their chunks to the target writer. `read` and `close` throw on file
  * errors.
  */
 export interface ResponseReader {
   /** Consumes the next bytes from the connection. Returns the outcome once the response has ended. */
   read(bytes: Uint8Array, length: number): ResponseEnd | undefined;
-  /** Whether a record has been partially received. */
-  isWithinRecord(): boolean;
-  /** Writes the verified chunks of an incomplete record. Call this once, at the end. */
+  /** Whether a block has been partially received. */
+  isWithinBlock(): boolean;
+  /** Writes the verified chunks of an incomplete block. Call this once, at the end. */
   close(): void;
 }
 
-/** If a record takes longer than this to arrive, its verified chunks are written without waiting for the rest. */
+/** If a block takes longer than this to arrive, its verified chunks are written without waiting for the rest. */
 const MAX_DELAY_MS = 10;
 
 export function createResponseReader(
@@ -33,12 +33,12 @@ export function createResponseReader(
   const chunks = [...target.isWanted.keys()].filter((chunk) => target.isWanted[chunk]);
   /**
    * Indexes into `chunks`: the first unwritten chunk, the first unverified chunk, and the first chunk after the current
-   * record.
+   * block.
    */
   let written = 0;
   let verified = 0;
-  let recordEnd = 0;
-  /** The body of the current record, and the number of its bytes that are written, verified, received and expected. */
+  let blockEnd = 0;
+  /** The body of the current block, and the number of its bytes that are written, verified, received and expected. */
   let body: Buffer | undefined;
   let writtenBytes = 0;
   let verifiedBytes = 0;
@@ -58,30 +58,30 @@ export function createResponseReader(
     writtenAtMs = clock.now();
     if (body && from < verified) writer.write(chunks.slice(from, verified), body, offset);
   };
-  const endRecord = (): ResponseEnd | undefined => {
+  const endBlock = (): ResponseEnd | undefined => {
     if (body) returnBuffer(body);
     body = undefined;
-    written = recordEnd;
-    verified = recordEnd;
+    written = blockEnd;
+    verified = blockEnd;
     head = 0;
     headBytes = 0;
     writtenBytes = 0;
     verifiedBytes = 0;
     filled = 0;
     bodyBytes = 0;
-    if (recordEnd < chunks.length) return undefined;
+    if (blockEnd < chunks.length) return undefined;
     return hasAbsent ? 'absent' : 'complete';
   };
-  const beginRecord = (kind: number, number: number): ResponseEnd | undefined => {
+  const beginBlock = (kind: number, number: number): ResponseEnd | undefined => {
     isFrame = kind === FRAME;
     increase(counters, isFrame ? WIRE_ZSTD : WIRE_PLAIN, HEAD_BYTES);
-    recordEnd = verified + (isFrame ? 0 : number);
-    if (number === 0 || recordEnd > chunks.length) return 'broken';
+    blockEnd = verified + (isFrame ? 0 : number);
+    if (number === 0 || blockEnd > chunks.length) return 'broken';
     if (kind === ABSENT) {
       hasAbsent = true;
-      return endRecord();
+      return endBlock();
     }
-    if (kind === PLAIN) for (let i = verified; i < recordEnd; i += 1) bodyBytes += bytesOf(layout, chunks[i] ?? 0);
+    if (kind === PLAIN) for (let i = verified; i < blockEnd; i += 1) bodyBytes += bytesOf(layout, chunks[i] ?? 0);
     else if (isFrame) bodyBytes = number;
     else return 'broken';
     if (bodyBytes > BLOCK_BYTES) return 'broken';
@@ -95,23 +95,23 @@ export function createResponseReader(
     bytes.set(plain);
     filled = plain.length;
     freeBytes(plain);
-    for (bodyBytes = 0; bodyBytes < filled && recordEnd < chunks.length; recordEnd += 1)
-      bodyBytes += bytesOf(layout, chunks[recordEnd] ?? 0);
+    for (bodyBytes = 0; bodyBytes < filled && blockEnd < chunks.length; blockEnd += 1)
+      bodyBytes += bytesOf(layout, chunks[blockEnd] ?? 0);
     return filled > 0 && bodyBytes === filled;
   };
   const readBody = (bytes: Buffer): ResponseEnd | undefined => {
     if (isFrame && filled < bodyBytes) return undefined;
     if (isFrame && !unpackFrame(bytes)) return 'broken';
     const before = verified;
-    for (; verified < recordEnd; verified += 1) {
+    for (; verified < blockEnd; verified += 1) {
       const chunk = chunks[verified] ?? 0;
       if (filled < verifiedBytes + bytesOf(layout, chunk)) break;
       if (!writer.verify(chunk, bytes, verifiedBytes)) return 'mismatch';
       verifiedBytes += bytesOf(layout, chunk);
     }
     if (verified === before) return undefined;
-    if (verified === recordEnd || clock.now() - writtenAtMs > MAX_DELAY_MS) flush();
-    return verified === recordEnd ? endRecord() : undefined;
+    if (verified === blockEnd || clock.now() - writtenAtMs > MAX_DELAY_MS) flush();
+    return verified === blockEnd ? endBlock() : undefined;
   };
 
   return {
@@ -129,16 +129,16 @@ export function createResponseReader(
           head = (head << 8) | (bytes[at] ?? 0);
           at += 1;
           headBytes += 1;
-          if (headBytes === HEAD_BYTES) end = beginRecord(head >>> 24, head & 0xffffff);
+          if (headBytes === HEAD_BYTES) end = beginBlock(head >>> 24, head & 0xffffff);
         }
         if (end) return at < length && end !== 'mismatch' ? 'broken' : end;
       }
       return undefined;
     },
-    isWithinRecord: () => headBytes > 0,
+    isWithinBlock: () => headBytes > 0,
     close() {
       flush();
-      endRecord();
+      endBlock();
     },
   };
 }

@@ -3,18 +3,18 @@ import type { PeerId } from '@quarry/content';
 import type { Clock } from '@quarry/runtime';
 import { countOf, increase, IS_QUOTA_LIMITED, PLAIN_BYTES, SENDING, WIRE_PLAIN, WIRE_ZSTD } from '../counters.ts';
 import type { Counters } from '../counters.ts';
-import { BLOCK_BYTES } from '../records.ts';
+import { BLOCK_BYTES } from '../blocks.ts';
 import type { FromThread, Grant, GrantRequest } from '../thread-protocol.ts';
 import { returnBuffer } from './buffers.ts';
 import type { Compressor, Link } from './compressor.ts';
 import type { HostLimits } from './host-limits.ts';
-import { absentRecord, isWritten, readRecord } from './read-record.ts';
-import type { OutgoingRecord } from './read-record.ts';
+import { absentBlock, isWritten, readBlock } from './read-block.ts';
+import type { OutgoingBlock } from './read-block.ts';
 
 export interface ResponseDeps {
   readonly limits: Pick<HostLimits, 'upload' | 'admitsProbe'>;
   readonly compressor: Compressor;
-  /** Returns the number of responses that are currently sending a record, across all threads. */
+  /** Returns the number of responses that are currently sending a block, across all threads. */
   readonly sendingResponses: () => number;
   readonly clock: Clock;
   /** This thread's counters. */
@@ -49,7 +49,7 @@ export async function sendResponse(deps: ResponseDeps, response: SegmentResponse
     const writes = grant?.segment?.arriving?.writes;
     // Read the counter before checking the chunks, so that a write in between is not missed.
     const seenWrites = writes ? Atomics.load(writes, 0) : 0;
-    const next = grant ? nextRecord(deps, response, grant, servedChunks) : 'needsGrant';
+    const next = grant ? nextBlock(deps, response, grant, servedChunks) : 'needsGrant';
     if (next === 'needsChunk' && writes) {
       await wokenOrWritten(response, writes, seenWrites);
       continue;
@@ -68,7 +68,7 @@ export async function sendResponse(deps: ResponseDeps, response: SegmentResponse
         chunks: grant.chunks.slice(servedChunks, servedChunks + next.chunkCount),
       });
     increase(deps.counters, SENDING, 1);
-    await sendRecord(
+    await sendBlock(
       deps,
       response,
       deps.compressor.compress(response.link, next, deps.sendingResponses()),
@@ -80,24 +80,24 @@ export async function sendResponse(deps: ResponseDeps, response: SegmentResponse
   }
 }
 
-/** Returns the record that follows the grant's first `servedChunks` chunks, or what the response must wait for. */
-function nextRecord(
+/** Returns the block that follows the grant's first `servedChunks` chunks, or what the response must wait for. */
+function nextBlock(
   { compressor }: ResponseDeps,
   response: SegmentResponse,
   { chunks, segment }: Grant,
   servedChunks: number,
-): OutgoingRecord | 'needsChunk' | 'needsGrant' {
-  if (!segment) return absentRecord(chunks.length - servedChunks);
+): OutgoingBlock | 'needsChunk' | 'needsGrant' {
+  if (!segment) return absentBlock(chunks.length - servedChunks);
   const chunk = chunks[servedChunks] ?? 0;
   const { file } = segment;
   const target = segment.arriving?.target;
-  const maxBytes = response.isUrgent ? compressor.urgentRecordBytes(response.link) : BLOCK_BYTES;
+  const maxBytes = response.isUrgent ? compressor.urgentBlockBytes(response.link) : BLOCK_BYTES;
   const wanted = { chunks, at: servedChunks, maxBytes };
-  if (file?.isWritten[chunk]) return readRecord(segment, file, wanted);
-  if (target?.isWanted[chunk]) return isWritten(target, chunk) ? readRecord(segment, target, wanted) : 'needsChunk';
+  if (file?.isWritten[chunk]) return readBlock(segment, file, wanted);
+  if (target?.isWanted[chunk]) return isWritten(target, chunk) ? readBlock(segment, target, wanted) : 'needsChunk';
   if (!segment.isFinal) return 'needsGrant';
   const end = chunks.findIndex((each, i) => i > servedChunks && (file?.isWritten[each] || target?.isWanted[each]));
-  return absentRecord((end < 0 ? chunks.length : end) - servedChunks);
+  return absentBlock((end < 0 ? chunks.length : end) - servedChunks);
 }
 
 /** Like `woken`, but also resolves when `ArrivingFile.writes` changes from `seen`. */
@@ -113,11 +113,11 @@ function woken(response: SegmentResponse): Promise<void> {
   return new Promise((resolve) => (response.wake = resolve));
 }
 
-/** Sends a record in slices, as the quota and the upload limit allow. */
-async function sendRecord(
+/** Sends a block in slices, as the quota and the upload limit allow. */
+async function sendBlock(
   deps: ResponseDeps,
   response: SegmentResponse,
-  record: OutgoingRecord,
+  block: OutgoingBlock,
   counters: Counters,
 ): Promise<void> {
   const { clock } = deps;
@@ -133,9 +133,9 @@ async function sendRecord(
   let at = 0;
   /** The offset up to which the upload limit has admitted bytes. */
   let admitted = 0;
-  while (at < record.wireBytes) {
+  while (at < block.wireBytes) {
     if (at === admitted) {
-      admitted += upload.slice(record.wireBytes - at);
+      admitted += upload.slice(block.wireBytes - at);
       const limited = upload.take(admitted - at, { signal, isUrgent: response.isUrgent, owner: response.peer });
       if (limited) await timed(limited.catch(() => {})); // the stream has closed
     }
@@ -143,14 +143,14 @@ async function sendRecord(
     const bytes = hasQuota ? await timed(takeQuota(deps, response, admitted - at)) : admitted - at;
     // Do not return the buffer to the pool if the stream has closed, because a pending write may still reference it.
     if (stream.destroyed) return;
-    increase(counters, record.isFrame ? WIRE_ZSTD : WIRE_PLAIN, bytes);
-    if (at + bytes === record.wireBytes) increase(counters, PLAIN_BYTES, record.plainBytes);
-    await write(response, record.buffer.subarray(at, at + bytes));
+    increase(counters, block.isFrame ? WIRE_ZSTD : WIRE_PLAIN, bytes);
+    if (at + bytes === block.wireBytes) increase(counters, PLAIN_BYTES, block.plainBytes);
+    await write(response, block.buffer.subarray(at, at + bytes));
     if (stream.destroyed) return;
     at += bytes;
   }
-  deps.compressor.noteLimits({ ms: limitMs, bytes: record.wireBytes });
-  returnBuffer(record.buffer);
+  deps.compressor.noteLimits({ ms: limitMs, bytes: block.wireBytes });
+  returnBuffer(block.buffer);
 }
 
 /** Resolves when the stream has accepted the bytes or has closed. */

@@ -1,6 +1,6 @@
 import type { Duplex } from 'node:stream';
 import type { PeerId } from '@quarry/content';
-import { LENGTH_BYTES, MAX_REQUEST_BYTES, probeResponseBytes } from '../records.ts';
+import { LENGTH_BYTES, MAX_REQUEST_BYTES, probeResponseBytes } from '../blocks.ts';
 import { MAX_THREADS } from '../thread-choice.ts';
 import type { ToThread } from '../thread-protocol.ts';
 import { createLink } from './compressor.ts';

@@ -10,7 +10,7 @@ import type { PackId, PeerId, SegmentSource } from '@quarry/content';
 import { headOfCertificate, publicKeyOfPeer } from '@quarry/network';
 import type { Credentials } from '@quarry/network';
 import { MAX_LINK_BYTES_PER_SECOND } from '../../src/pace.ts';
-import { ABSENT, FRAME, headOf, PLAIN, withLength } from '../../src/records.ts';
+import { ABSENT, FRAME, headOf, PLAIN, withLength } from '../../src/blocks.ts';
 import { chunkRequest } from '../../src/segment-messages.ts';
 import type { ChunkRequest } from '../../src/segment-messages.ts';
 
@@ -28,14 +28,14 @@ function pairKey({ identity, cluster }: Credentials, other: PeerId, client: Peer
   return Buffer.from(hkdfSync('sha256', secret, cluster, `quarry data key v2 ${client} ${server}`, 32));
 }
 
-export function record(kind: number, number: number, ...body: readonly Uint8Array[]): Buffer {
+export function block(kind: number, number: number, ...body: readonly Uint8Array[]): Buffer {
   const head = Buffer.alloc(4);
   head.writeUInt32BE(headOf(kind, number) >>> 0);
   return Buffer.concat([head, ...body]);
 }
-export const plainRecord = (...chunks: readonly Uint8Array[]): Buffer => record(PLAIN, chunks.length, ...chunks);
-export const frameRecord = (frame: Uint8Array): Buffer => record(FRAME, frame.length, frame);
-export const absentRecord = (count: number): Buffer => record(ABSENT, count);
+export const plainBlock = (...chunks: readonly Uint8Array[]): Buffer => block(PLAIN, chunks.length, ...chunks);
+export const frameBlock = (frame: Uint8Array): Buffer => block(FRAME, frame.length, frame);
+export const absentBlock = (count: number): Buffer => block(ABSENT, count);
 
 /** Defaults to a request for the first eight chunks of a public pack, over a fast link. */
 export function encodeRequest(request: Partial<ChunkRequest> & { readonly pack: PackId }): Uint8Array {

@@ -3,7 +3,7 @@
  * seeders request summaries from it.
  */
 import type { DownloadSummary, Overview, RunningSummary } from '@quarry/summaries';
-import { notableDownloads } from '@quarry/download/records';
+import { notableDownloads } from '@quarry/download/history';
 import { within } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import { tryParse } from '@quarry/runtime/schema';

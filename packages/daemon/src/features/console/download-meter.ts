@@ -1,7 +1,7 @@
 /** Aggregates this host's downloads for the console's overview page. */
 import { isSuccess, receivedOf, sumSources, totalOf, type BytesBySource } from '@quarry/content';
-import { isDelivery, isFailure } from '@quarry/download/records';
-import type { DayTotals, DownloadRecord, DownloadTable } from '@quarry/download/records';
+import { isDelivery, isFailure } from '@quarry/download/history';
+import type { DayTotals, HistoryEntry, DownloadTable } from '@quarry/download/history';
 import { coveredMs, mergePeriods, type Clock, type Period } from '@quarry/runtime';
 import type { RunningSummary } from '@quarry/summaries';
 import { STORM_GAP_MS } from './report-messages.ts';
@@ -29,7 +29,7 @@ export interface DownloadMeter {
 }
 
 /** A finished download. `endedMs` is a `Clock.now` timestamp. */
-type Ended = DownloadRecord & Pick<Progress, 'cause' | 'bottleneck'> & { readonly endedMs: number };
+type Ended = HistoryEntry & Pick<Progress, 'cause' | 'bottleneck'> & { readonly endedMs: number };
 
 /** The downloads since the last long idle period. */
 interface Burst extends Pick<Progress, 'running' | 'done' | 'failed' | 'cause' | 'bottleneck'> {
@@ -59,8 +59,8 @@ export function createDownloadMeter({ clock, downloads, originBytes, onOriginByt
   let bytesPerMs = 0;
   let explainedAtMs = -Infinity;
   const unsampled: Ended[] = [];
-  downloads.onEnded((record, { summary: { cause, bottleneck } }) =>
-    unsampled.push({ ...record, cause, bottleneck, endedMs: clock.now() }),
+  downloads.onEnded((entry, { summary: { cause, bottleneck } }) =>
+    unsampled.push({ ...entry, cause, bottleneck, endedMs: clock.now() }),
   );
 
   const bytesOf = ({ endedBytes }: Burst): BytesBySource =>

@@ -22,7 +22,7 @@ async function open(node: Node): Promise<void> {
   const { clock } = base;
   const { self } = disk;
   const { swarm } = cluster;
-  const { summaryWithHosts } = await import('@quarry/download/records');
+  const { summaryWithHosts } = await import('@quarry/download/history');
   const { openReports } = await import('./open-reports.ts');
   const { createClusterSummaries } = await import('./cluster-summaries.ts');
   const { createClusterSummary, loadPage, pageRoutes, permissionsOf } = await import('./summaries.ts');

@@ -1,6 +1,6 @@
 /** Builds the console's overview page from the host reports. Has no side effects. */
 import type { Finding, HostProgress, Overview, Savings } from '@quarry/summaries';
-import { dayOf, sumDays, WEEK_DAYS, withHostNames } from '@quarry/download/records';
+import { dayOf, sumDays, WEEK_DAYS, withHostNames } from '@quarry/download/history';
 import { counted } from '@quarry/runtime';
 import { outageFindings } from '../../cluster/host-outages.ts';
 import type { HostOutage } from '../../common/call-types.ts';

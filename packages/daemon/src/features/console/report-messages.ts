@@ -1,7 +1,7 @@
 /** The status reports that each host sends to the tracker. They are used only by the console. */
 import type { BytesBySource, DownloadSummary, HostProgress, MemberStats, RunningSummary } from '@quarry/summaries';
-import { WEEK_DAYS } from '@quarry/download/records';
-import type { DayTotals } from '@quarry/download/records';
+import { WEEK_DAYS } from '@quarry/download/history';
+import type { DayTotals } from '@quarry/download/history';
 import { pb } from '@quarry/network/messages';
 import type { FieldType } from '@quarry/network/messages';
 import { channelNumbers } from '@quarry/tracker';
@@ -83,7 +83,7 @@ const sources = pb.message<BytesBySource>('BytesBySource', {
   origin: [4, amount],
 });
 
-const stats = pb.message<Stats>('HostFigures', {
+const stats = pb.message<Stats>('HostStats', {
   state: [1, pb.oneOf(['ok', 'paused', 'draining'])],
   presentBytes: [2, amount],
   maxBytes: [3, amount],

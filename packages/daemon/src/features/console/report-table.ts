@@ -4,8 +4,8 @@
  * forged.
  */
 import type { MemberSummary, OriginTraffic } from '@quarry/summaries';
-import { dayOf, daySchema, WEEK_DAYS } from '@quarry/download/records';
-import type { DayTotals } from '@quarry/download/records';
+import { dayOf, daySchema, WEEK_DAYS } from '@quarry/download/history';
+import type { DayTotals } from '@quarry/download/history';
 import type { Clock } from '@quarry/runtime';
 import { fromJson } from '@quarry/runtime/schema';
 import * as v from 'valibot';

@@ -1,5 +1,5 @@
 /** Sends this host's status to the tracker, at most once per second and only when something has changed. */
-import type { DayTotals } from '@quarry/download/records';
+import type { DayTotals } from '@quarry/download/history';
 import type { Clock, Logger } from '@quarry/runtime';
 import type { Member, TrackerClient } from '@quarry/tracker';
 import type { DownloadMeter } from './download-meter.ts';

@@ -1,5 +1,5 @@
 import type { PeerId } from '@quarry/content';
-import type { DayTotals } from '@quarry/download/records';
+import type { DayTotals } from '@quarry/download/history';
 import type { Session, Tracker } from '@quarry/tracker';
 import { reportChannel } from './report-messages.ts';
 import type { ReportTable } from './report-table.ts';

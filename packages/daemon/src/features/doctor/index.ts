@@ -59,7 +59,7 @@ export const doctor: Feature = {
       // `quarry status` and the console show the findings next to live state. Discard the cached findings when that
       // state changes, so that the two never disagree.
       const unshelve = cluster.downloads
-        .records()
+        .history()
         .findLast(({ via, slowUnshelve }) => via === 'unshelve' || slowUnshelve);
       const state = JSON.stringify([
         unshelve?.slowUnshelve?.cause,

@@ -23,13 +23,13 @@ const NO_RECORD = 'no record';
 
 export const explain: Feature = { name: 'explain', addCommands, open };
 
-/** Serves this node's download records, and relays those of other nodes that trust this one. */
+/** Serves this node's download history, and relays that of other nodes that trust this one. */
 async function open(node: Node): Promise<void> {
   const { disk, cluster, images } = node;
   const { self } = disk;
   const { downloads, memberReports, swarm, network, hostNames } = cluster;
   const { labels } = images;
-  const { explanationWithHosts, notableDownloads, summaryWithHosts } = await import('@quarry/download/records');
+  const { explanationWithHosts, notableDownloads, summaryWithHosts } = await import('@quarry/download/history');
   const { parseRemoteDownload, parseRemoteDownloads } = await import('./remote-downloads.ts');
   const { matchImages } = await import('../../images/image-names.ts');
   const { nameDownloads } = await import('../../images/name-downloads.ts');

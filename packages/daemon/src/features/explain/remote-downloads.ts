@@ -1,4 +1,4 @@
-import { sourcesSchema } from '@quarry/download/records';
+import { sourcesSchema } from '@quarry/download/history';
 import { tryParse } from '@quarry/runtime/schema';
 import type { DownloadExplanation, DownloadSummary } from '@quarry/summaries';
 import * as v from 'valibot';

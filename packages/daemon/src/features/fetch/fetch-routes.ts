@@ -1,6 +1,6 @@
 /** The control routes behind `quarry fetch`. See `startFetch`. */
 import type { ImageRef } from '@quarry/content';
-import type { Downloads } from '@quarry/download/records';
+import type { Downloads } from '@quarry/download/history';
 import { codesOf, messageOf, type Abortable } from '@quarry/runtime';
 import type { ServedImage } from '../../common/call-types.ts';
 import { DaemonError } from '../../common/daemon-error.ts';
@@ -80,14 +80,14 @@ async function runRecorded(
   const foundMs = clock.now();
   const download = downloads.begin({ image, via: 'file', beganMs });
   try {
-    const { readerMs, rivals, ...result } = await fetch.run(image, download, options);
+    const { readerMs, nameConflicts, ...result } = await fetch.run(image, download, options);
     const { bytesBySource } = download.end({ result: 'ok', readerMs });
     // Data from the origin is never compressed.
     const wireBytesBySource = { ...result.wireBytesBySource, origin: bytesBySource.origin };
     const counts = { bytesBySource, wireBytesBySource, fetchMs: clock.now() - foundMs };
     const served = { image, name: deps.nameOf(image), ...result, ...counts };
     deps.logger.info('image downloaded', served);
-    return rivals > 0 ? { ...served, rivals } : served;
+    return nameConflicts > 0 ? { ...served, nameConflicts } : served;
   } catch (cause) {
     const error: unknown = signal.aborted ? signal.reason : withMissingPeers(deps, image, cause);
     const result = signal.aborted ? 'cancelled' : 'failed';

@@ -49,9 +49,9 @@ function addCommands(cli: Cli): void {
       { image, destination, overwrite, checkHash, expectedHash: expectHash },
       { signal, onProgress: (progress) => terminal.progress(progress) },
     ).catch(suggestListing);
-    if (report.rivals !== undefined)
+    if (report.nameConflicts !== undefined)
       terminal.note(
-        `Warning: ${report.rivals + 1} seeders have different images named ${image}. The most recent one was used. Rename one of them, or use --expect-hash`,
+        `Warning: ${report.nameConflicts + 1} seeders have different images named ${image}. The most recent one was used. Rename one of them, or use --expect-hash`,
       );
     if (!isStandardOutput) return terminal.result(report, fetchSummary);
     terminal.note(...fetchSummary(printableData(report)).split('\n'));

@@ -34,7 +34,7 @@ export interface OpenedFetch {
   /** Undefined if the data is read from the origin and is not verified. */
   readonly manifest: Manifest | undefined;
   /** Number of other images that the seeders hold under the same name. The most recent image is used. */
-  readonly rivals: number;
+  readonly nameConflicts: number;
   readonly download: OpenedImage;
   /** Reopens the same version of the image from its first byte. */
   readonly reopen: () => Promise<OpenedImage>;
@@ -64,12 +64,12 @@ export async function openFetch(deps: OpenFetchDeps, ref: ImageRef, options: Ope
   const swarm = isPartitioned ? withoutPeers(deps.swarm) : deps.swarm;
   const usable = { ...deps, swarm, origin: isRawImage(ref) ? undefined : deps.origin };
   const search = { signal: options.signal, searchMs: isIsolated ? 0 : SEARCH_MS };
-  const { found, described, reason, rivals } = await findImage(usable, ref, search);
+  const { found, described, reason, nameConflicts } = await findImage(usable, ref, search);
   const open = async (version: FoundManifest | undefined): Promise<OpenedFetch> => {
     const image = described ?? (version && imageOf(version));
     if (!image) throw reason;
     const parts = { ...usable, origin: described && usable.origin };
-    return { ...(await openVersion(parts, image, version, { ...options, ...search })), image, rivals };
+    return { ...(await openVersion(parts, image, version, { ...options, ...search })), image, nameConflicts };
   };
   try {
     return await open(found);
@@ -87,7 +87,7 @@ async function openVersion(
   image: OriginImage,
   known: FoundManifest | undefined,
   { signal, searchMs, follow, onCounts, onFound }: OpenFetchOptions & { readonly searchMs: number },
-): Promise<Omit<OpenedFetch, 'image' | 'rivals'>> {
+): Promise<Omit<OpenedFetch, 'image' | 'nameConflicts'>> {
   const { origin, cacheLoss } = deps;
   const { imageBytes, dedupScope } = image;
   const key = imageKeyOf(image);

@@ -1,7 +1,7 @@
 /** The daemon's state for one `quarry fetch`: the download, and the virtual file from which the CLI reads ranges. */
 import { NO_BYTES, type BytesBySource, type ImageRef, type OpenedImage } from '@quarry/content';
-import type { ChunkCounts } from '@quarry/download';
-import type { RunningDownload } from '@quarry/download/records';
+import type { FetchByteCounts } from '@quarry/download';
+import type { RunningDownload } from '@quarry/download/history';
 import { serveRanges, type RangeExchange, type RangeFile } from '@quarry/gateway/ranges';
 import { createSemaphore, unlessAborted, type Abortable } from '@quarry/runtime';
 import type { ImageReceiver, ImageSize, Progressing } from '../../common/call-types.ts';
@@ -15,7 +15,7 @@ export interface FetchResult {
   readonly wireBytesBySource: BytesBySource;
   readonly imageBytes: number;
   readonly isSigned: boolean;
-  readonly rivals: number;
+  readonly nameConflicts: number;
   /** Time during which the CLI was not waiting for the download. */
   readonly readerMs: number;
 }
@@ -45,7 +45,7 @@ export class RunningFetch {
     const signal = AbortSignal.any([options.signal, this.#stop.signal]);
     const progress = createFetchProgress(clock, { image: ref, bytes: counted }, options);
     let wireBytesBySource = NO_BYTES;
-    const onCounts = (counts: ChunkCounts): void => {
+    const onCounts = (counts: FetchByteCounts): void => {
       wireBytesBySource = counts.wireBytesBySource;
       progress.onArrived();
     };
@@ -54,7 +54,7 @@ export class RunningFetch {
       void options.onFound?.(size);
     };
     const opening = { signal, follow, onCounts, onFound };
-    const { image, manifest, rivals, download, reopen } = await openFetch(this.#deps, ref, opening);
+    const { image, manifest, nameConflicts, download, reopen } = await openFetch(this.#deps, ref, opening);
     const { imageBytes } = image;
     const isSigned = manifest !== undefined;
     const ranges = manifest ? dataRangesOf(manifest) : [{ offset: 0, length: imageBytes }];
@@ -81,7 +81,7 @@ export class RunningFetch {
       options.onReady?.({ image: ref, imageBytes, dataRanges, hash, isSigned });
       await unlessAborted(this.#finished.promise, { signal });
       const readerMs = Math.max(0, clock.now() - readyMs - this.#waitedMs);
-      return { wireBytesBySource, imageBytes, isSigned, rivals, readerMs };
+      return { wireBytesBySource, imageBytes, isSigned, nameConflicts, readerMs };
     } finally {
       this.stop(new ControlError('CONTROL_LOST', 'the download has ended'));
       await reader.close();

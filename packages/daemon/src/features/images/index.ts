@@ -76,7 +76,7 @@ function addPurge(cli: Cli): void {
     if (!(await confirm(session, flags, preview, (list) => `To be deleted ${where} ${list}`))) return;
     terminal.result(
       await send(api.purgeImages, { what, isClusterWide }),
-      ({ images, bytes, told: notified, borrowers }) =>
+      ({ images, bytes, clusterWideCount: notified, borrowers }) =>
         [
           `Deleted ${counted(images.length, 'image')} from this host and freed ${formatBytes(bytes)}.`,
           ...(isClusterWide ? [`The other hosts were instructed to delete ${counted(notified, 'image')}.`] : []),

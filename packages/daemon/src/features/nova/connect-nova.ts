@@ -77,8 +77,10 @@ async function openPreparer(
   if (nova) node.addCheck('unshelve', (options) => checkDisks({ writer, nova }, options));
   const directories = { cacheDirectory: disk.cacheDirectory, novaDirectory: novaLazyDirectory(instancesPath) };
   if (nova)
-    node.addCheck('clones', (options) => checkClones({ fileNames: disk.fileNames, writer }, directories, options));
-  const findCauses = () => findPersistentCauses(cluster.downloads.records(), base.clock.wallMs());
+    node.addCheck('clones', (options) =>
+      checkClones({ directoryOperations: disk.directoryOperations, writer }, directories, options),
+    );
+  const findCauses = () => findPersistentCauses(cluster.downloads.history(), base.clock.wallMs());
   if (nova) {
     const warning = warnOfLastingCauses({ ...base, downloads: cluster.downloads }, (options) =>
       checkPersistentCauses({ writer, nova }, findCauses(), options),
@@ -91,7 +93,7 @@ async function openPreparer(
     ...cluster.fileDeps,
     ...unlessPartitioned(cluster.downloadSwarm),
     writer,
-    fileNames: disk.fileNames,
+    directoryOperations: disk.directoryOperations,
     baseDigests: disk.baseDigests,
     downloads: cluster.downloads,
     lazyFiles,

@@ -1,5 +1,5 @@
-/** Reports the causes of slow unshelves in the download records, a metric and the log. */
-import type { DownloadTable, SlowUnshelve } from '@quarry/download/records';
+/** Reports the causes of slow unshelves in the download history, a metric and the log. */
+import type { DownloadTable, SlowUnshelve } from '@quarry/download/history';
 import type { PreparedDisks } from '@quarry/gateway';
 import { hasShelvedName, FIXES, slowBecause, type UnshelveNotes } from '@quarry/nova';
 import type { Logger } from '@quarry/runtime';

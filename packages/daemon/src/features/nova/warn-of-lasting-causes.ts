@@ -1,4 +1,4 @@
-import type { DownloadTable } from '@quarry/download/records';
+import type { DownloadTable } from '@quarry/download/history';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
 import type { Finding } from '@quarry/summaries';
 import { SLOW_UNSHELVES_TOPIC, type Warnings } from '../../common/warnings.ts';

@@ -157,9 +157,9 @@ function bansText(bans: readonly BannedPeer[], names: Names): string {
   return textTable(['host', 'peer ID', 'since', 'reason'], rows);
 }
 
-function clusterLine({ taken, notTaken }: ClusterReport, names: Names): string {
-  const all = taken.length + notTaken.length;
-  const refused = notTaken.map((peer) => names.host(peer)).join(', ');
-  const hint = notTaken.length === 0 ? '' : ` Not confirmed by ${refused}: check their logs.`;
-  return `Applied by ${taken.length} of ${all} other hosts. Offline hosts will apply it when they connect.${hint}`;
+function clusterLine({ confirmed, unconfirmed }: ClusterReport, names: Names): string {
+  const all = confirmed.length + unconfirmed.length;
+  const refused = unconfirmed.map((peer) => names.host(peer)).join(', ');
+  const hint = unconfirmed.length === 0 ? '' : ` Not confirmed by ${refused}: check their logs.`;
+  return `Applied by ${confirmed.length} of ${all} other hosts. Offline hosts will apply it when they connect.${hint}`;
 }

@@ -68,8 +68,8 @@ export function liveRoutes(deps: LiveRoutesDeps): readonly ControlRoute[] {
   };
   const issue = async (change: SettingChange, options: AbortOptions): Promise<ClusterReport> => {
     if (!deps.isSeeder) throw new ControlError('CONTROL_BAD_REQUEST', '--cluster can only be used on a seeder');
-    const { taken, notTaken } = await swarm.issueSetting(change, options);
-    return { taken, notTaken };
+    const { confirmed, unconfirmed } = await swarm.issueSetting(change, options);
+    return { confirmed, unconfirmed };
   };
   const peerOf = (args: { readonly peer?: unknown }, purpose: 'ban' | 'unban'): string => {
     const host = textOf(args, 'peer');

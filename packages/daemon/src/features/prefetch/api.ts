@@ -68,7 +68,7 @@ export interface PopularImage {
 /** Each list is sorted by demand, highest first, and has at most the requested number of entries. */
 export interface PopularImages {
   /** The public images to prefetch. */
-  readonly taken: readonly PopularImage[];
+  readonly selected: readonly PopularImage[];
   /** Public images that would have been selected if a seeder had signed them as public. */
   readonly unsigned: readonly PopularImage[];
   /** Private, shared and community images. Whether to prefetch them is left to the operator. */

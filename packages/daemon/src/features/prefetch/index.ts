@@ -9,7 +9,7 @@ import { CliError, countOption, durationOption, percentOption } from '../../cli/
 import { examples } from '../../cli/command-help.ts';
 import type { Cli, Names, Session } from '../../cli/feature-cli.ts';
 import { textTable } from '../../cli/terminal.ts';
-import { listShelved, showStatus } from '../../control/control-api.ts';
+import { listShelvedIds, showStatus } from '../../control/control-api.ts';
 import { durationOf, limitOf, percentOf, textsOf } from '../../control/control-call.ts';
 import type { CallRequest } from '../../control/control-call.ts';
 import { ControlError } from '../../control/control-error.ts';
@@ -58,7 +58,7 @@ export const prefetch: Feature<{}, typeof metrics> = {
     });
     const { findShelved } = await import('./find-shelved.ts');
     const shelvedDeps = { catalog: disk.catalog, glance, labels: images.labels, shelved };
-    node.serve(listShelved, ({ signal }) => findShelved(shelvedDeps, { signal }));
+    node.serve(listShelvedIds, ({ signal }) => findShelved(shelvedDeps, { signal }));
     const { findPopular } = await import('./find-popular.ts');
     const popularDeps = { ...cluster.fileDeps, self: disk.self, origin: images.origin, demand: images.demand };
     node.serve(listPopular, ({ args, signal }) => findPopular(popularDeps, countOf(args), { signal }));
@@ -160,7 +160,7 @@ async function prefetchPopular({ send, print, terminal }: Session, flags: Prefet
   // The downloads can take a long time, so show the selection first. With --json, a single object is printed at the
   // end.
   if (!terminal.isJson) await print(popular, popularText);
-  const images = popular.taken.map(({ image }) => image);
+  const images = popular.selected.map(({ image }) => image);
   if (images.length === 0) return terminal.result({ ...EMPTY_REPORT, popular }, () => '');
   const report = await send(startPrefetch, { ...targets, images, watch: flags.detach !== true });
   await print({ ...report, popular }, (shown, names) => `\n${prefetchText(shown, names)}`);

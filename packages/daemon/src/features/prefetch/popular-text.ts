@@ -16,12 +16,12 @@ const HEADINGS = ['name', 'id', 'size', 'requests per day'];
 const MAX_NAME_LENGTH = 40;
 
 export function popularText(
-  { taken, unsigned, ofProjects, unreachable, absent }: ShownPopular,
+  { selected, unsigned, ofProjects, unreachable, absent }: ShownPopular,
   names: Pick<Names, 'host'>,
 ): string {
   const parts = [
-    taken.length > 0
-      ? `Most requested public images:\n${textTable(HEADINGS, taken.map(rowOf))}`
+    selected.length > 0
+      ? `Most requested public images:\n${textTable(HEADINGS, selected.map(rowOf))}`
       : 'No public images are popular yet, so there is nothing to prefetch. To choose one, run "quarry prefetch IMAGE".\nOnly requests on approved hosts count. To list the hosts, run "quarry hosts".',
   ];
   if (unsigned.length > 0) parts.push(unsignedText(unsigned));

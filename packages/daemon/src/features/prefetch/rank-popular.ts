@@ -20,15 +20,15 @@ export interface RequestedImage extends Pick<OriginImage, 'ref' | 'name' | 'imag
  */
 export function rankPopular(images: readonly RequestedImage[], count: number): PopularImages {
   const ranked = images.filter(({ perDay }) => perDay > 0).sort(byDemand);
-  const taken: PopularImage[] = [];
+  const selected: PopularImage[] = [];
   const unsigned: PopularImage[] = [];
   for (const image of ranked.filter(({ isOfUser }) => !isOfUser)) {
-    if (taken.length === count) break;
-    if (image.isSignedAsPublic) taken.push(popularOf(image));
+    if (selected.length === count) break;
+    if (image.isSignedAsPublic) selected.push(popularOf(image));
     else if (unsigned.length < count) unsigned.push(popularOf(image));
   }
   const ofProjects = ranked.filter(({ isOfUser }) => isOfUser).slice(0, count);
-  return { taken, unsigned, ofProjects: ofProjects.map(popularOf) };
+  return { selected, unsigned, ofProjects: ofProjects.map(popularOf) };
 }
 
 function byDemand(a: RequestedImage, b: RequestedImage): number {

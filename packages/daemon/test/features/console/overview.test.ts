@@ -1,7 +1,7 @@
 // Runs real meters, reporters, trackers and report tables on a virtual clock. Only the downloads are simulated.
 import type { Overview } from '@quarry/summaries';
 import type { DownloadEnd } from '@quarry/content';
-import { createDailyTotals, createDownloadTable, dayOf, sumDays, type DownloadVia } from '@quarry/download/records';
+import { createDailyTotals, createDownloadTable, dayOf, sumDays, type DownloadVia } from '@quarry/download/history';
 import { createVirtualClock, silentLogger } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
 import type { Member } from '@quarry/tracker';
@@ -32,7 +32,7 @@ function overviewOf(clock: Clock, table: ReportTable, absent: readonly Member[] 
 
 function addHost({ clock, add }: LocalCluster, name: string, options: HostOptions = {}) {
   const downloads = createDownloadTable({ clock });
-  const totals = createDailyTotals({ clock, records: () => downloads.records(), onChange() {} });
+  const totals = createDailyTotals({ clock, history: () => downloads.history(), onChange() {} });
   downloads.onEnded(totals.addDownload);
   const host = add(name, options);
   const table = createReportTable(clock, []);
@@ -56,7 +56,7 @@ function addHost({ clock, add }: LocalCluster, name: string, options: HostOption
       stats: { ...quiet.stats, rssBytes: clock.now() },
     }),
     ended: () => downloads.recent().slice(0, 12),
-    endedCount: () => downloads.records().length,
+    endedCount: () => downloads.history().length,
   });
   host.start();
   /** Simulates a download in ten steps, each with 100 kB from the cache, 200 kB from a peer and 300 kB from Glance. */

@@ -1,9 +1,9 @@
-import { createDownloadTable } from '@quarry/download/records';
+import { createDownloadTable } from '@quarry/download/history';
 import { createVirtualClock } from '@quarry/runtime';
 import { expect, test } from 'vitest';
 import { parseRemoteDownload, parseRemoteDownloads } from '../../../src/features/explain/remote-downloads.ts';
 
-test('validates download records from other nodes and strips control characters from them', () => {
+test('validates history entries from other nodes and strips control characters from them', () => {
   const downloads = createDownloadTable({ clock: createVirtualClock() });
   downloads.begin({ image: 'one', via: 'file', totalBytes: 1000 }).end({ result: 'ok', durationMs: 900 });
   const answer = downloads.explain('one');

@@ -1,7 +1,7 @@
 import { imageRef, publicScope } from '@quarry/content';
 import type { PackId } from '@quarry/content';
 import { createMemoryImageCatalog, createMemoryPackCache } from '@quarry/content/memory';
-import { createDownloadTable } from '@quarry/download/records';
+import { createDownloadTable } from '@quarry/download/history';
 import { ingestImage } from '@quarry/image';
 import { createSeededRandom, createVirtualClock, silentLogger } from '@quarry/runtime';
 import { expect, test } from 'vitest';
@@ -35,9 +35,9 @@ async function fetchMissing(facts: {
     .then(
       () => expect.fail('the fetch should have failed'),
       (error: unknown) => {
-        // The download record must have the same error and duration as the command.
+        // The history entry must have the same error and duration as the command.
         const { message } = error as Error;
-        expect(downloads.records()).toMatchObject([{ result: 'failed', durationMs: clock.now(), message }]);
+        expect(downloads.history()).toMatchObject([{ result: 'failed', durationMs: clock.now(), message }]);
         return { exitCode: exitCodeFor(error), tookMs: clock.now() };
       },
     );

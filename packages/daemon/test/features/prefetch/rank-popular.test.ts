@@ -18,7 +18,7 @@ const imageLists = fc
   .map((all) => all.map((one, i): RequestedImage => ({ ...one, ref: imageRef(`id-${i}`), name: 'x', imageBytes: 1 })));
 const counts = fc.integer({ min: 1, max: 8 });
 
-const mayBeTaken = (image: RequestedImage): boolean => !image.isOfUser && image.isSignedAsPublic;
+const mayBeSelected = (image: RequestedImage): boolean => !image.isOfUser && image.isSignedAsPublic;
 
 /** Asserts that `chosen` contains the `count` most requested of `candidates`, in descending order. */
 function expectTop(chosen: readonly PopularImage[], candidates: readonly RequestedImage[], count: number): void {
@@ -32,8 +32,8 @@ function expectTop(chosen: readonly PopularImage[], candidates: readonly Request
 test('selects the most requested signed public images, and lists project images without selecting them', () => {
   fc.assert(
     fc.property(imageLists, counts, (images, count) => {
-      const { taken, ofProjects } = rankPopular(images, count);
-      expectTop(taken, images.filter(mayBeTaken), count);
+      const { selected, ofProjects } = rankPopular(images, count);
+      expectTop(selected, images.filter(mayBeSelected), count);
       const notPublic = images.filter(({ isOfUser }) => isOfUser);
       expectTop(ofProjects, notPublic, count);
     }),
@@ -51,8 +51,8 @@ test('the popularity ranking does not depend on the input order', () => {
 test('demand for ineligible images never displaces a signed public image from the selection', () => {
   fc.assert(
     fc.property(imageLists, counts, demands, (images, count, perDay) => {
-      const invented = images.map((image) => (mayBeTaken(image) ? image : { ...image, perDay }));
-      expect(rankPopular(invented, count).taken).toEqual(rankPopular(images, count).taken);
+      const invented = images.map((image) => (mayBeSelected(image) ? image : { ...image, perDay }));
+      expect(rankPopular(invented, count).selected).toEqual(rankPopular(images, count).selected);
     }),
   );
 });

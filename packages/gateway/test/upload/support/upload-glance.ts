@@ -4,7 +4,7 @@ import http, { type IncomingMessage, type ServerResponse } from 'node:http';
 import type { AddressInfo } from 'node:net';
 
 /** Image metadata as the fake Glance returns it, with Glance's field names. */
-export interface UploadRecord {
+export interface UploadMetadata {
   id: string;
   status: string;
   visibility: string;
@@ -20,7 +20,7 @@ export interface UploadRecord {
 export interface PutScene {
   readonly request: IncomingMessage;
   readonly response: ServerResponse;
-  readonly record: UploadRecord;
+  readonly metadata: UploadMetadata;
   /**
    * Sends `100 Continue` if the client expects it, then reads at least `maxBytes` of the body, or all of it. Rejects if
    * the body is truncated.
@@ -39,7 +39,7 @@ export type PutScript = (scene: PutScene) => void | Promise<void>;
 /** A minimal fake Glance whose handling of uploads is scripted by the test. */
 export interface UploadGlance {
   readonly url: string;
-  readonly records: Map<string, UploadRecord>;
+  readonly metadataById: Map<string, UploadMetadata>;
   readonly data: Map<string, Buffer>;
   /** The method, path and headers of each request, in order of arrival. */
   readonly requests: { readonly line: string; readonly headers: http.IncomingHttpHeaders }[];
@@ -47,7 +47,7 @@ export interface UploadGlance {
   puts: PutScript[];
   onShow: ((response: ServerResponse) => boolean) | undefined;
   deleteStatus: number;
-  add(fields?: Partial<UploadRecord>): UploadRecord;
+  add(fields?: Partial<UploadMetadata>): UploadMetadata;
   start(): Promise<void>;
   stop(): Promise<void>;
 }
@@ -56,19 +56,19 @@ export const takes: PutScript = (scene) => scene.take();
 
 export async function startUploadGlance(): Promise<UploadGlance> {
   let port = 0;
-  const records = new Map<string, UploadRecord>();
+  const metadataById = new Map<string, UploadMetadata>();
   const data = new Map<string, Buffer>();
   const requests: UploadGlance['requests'] = [];
   let server: http.Server;
 
-  const onPut = async (request: IncomingMessage, response: ServerResponse, record: UploadRecord): Promise<void> => {
+  const onPut = async (request: IncomingMessage, response: ServerResponse, metadata: UploadMetadata): Promise<void> => {
     const scene: PutScene = {
       request,
       response,
-      record,
+      metadata,
       async read(maxBytes = Infinity) {
         if (request.headers.expect === '100-continue') response.writeContinue();
-        record.status = 'saving';
+        metadata.status = 'saving';
         const blocks: Buffer[] = [];
         let bytes = 0;
         for await (const block of request.iterator({ destroyOnReturn: false }) as AsyncIterable<Buffer>) {
@@ -80,14 +80,14 @@ export async function startUploadGlance(): Promise<UploadGlance> {
       },
       async take(then = () => scene.answer(204)) {
         const body = await scene.read().catch((error: unknown) => {
-          record.status = 'queued'; // as Glance does when a client disconnects
+          metadata.status = 'queued'; // as Glance does when a client disconnects
           throw error;
         });
-        data.set(record.id, body);
-        record.status = 'active';
-        record.size = body.length;
-        record.os_hash_algo = 'sha512';
-        record.os_hash_value = createHash('sha512').update(body).digest('hex');
+        data.set(metadata.id, body);
+        metadata.status = 'active';
+        metadata.size = body.length;
+        metadata.os_hash_algo = 'sha512';
+        metadata.os_hash_value = createHash('sha512').update(body).digest('hex');
         then();
       },
       answer(status, headers = {}) {
@@ -100,7 +100,7 @@ export async function startUploadGlance(): Promise<UploadGlance> {
         response.end(body);
       },
       reset() {
-        record.status = 'queued';
+        metadata.status = 'queued';
         request.socket.resetAndDestroy();
       },
     };
@@ -111,32 +111,32 @@ export async function startUploadGlance(): Promise<UploadGlance> {
   const onRequest = (request: IncomingMessage, response: ServerResponse): void => {
     const { method = '', url = '' } = request;
     requests.push({ line: `${method} ${url}`, headers: request.headers });
-    const record = records.get(url.split('/')[3] ?? '');
+    const metadata = metadataById.get(url.split('/')[3] ?? '');
     request.on('error', () => {});
     if (method === 'GET' && glance.onShow?.(response)) return;
-    if (!record) return void response.writeHead(404, { 'Content-Type': 'text/html' }).end('<html>404</html>');
+    if (!metadata) return void response.writeHead(404, { 'Content-Type': 'text/html' }).end('<html>404</html>');
     if (method === 'GET') {
-      return void response.writeHead(200, { 'Content-Type': 'application/json' }).end(JSON.stringify(record));
+      return void response.writeHead(200, { 'Content-Type': 'application/json' }).end(JSON.stringify(metadata));
     }
     if (method === 'DELETE') {
-      if (glance.deleteStatus === 204) records.delete(record.id);
+      if (glance.deleteStatus === 204) metadataById.delete(metadata.id);
       return void response.writeHead(glance.deleteStatus, { 'Content-Type': 'text/html' }).end();
     }
-    void onPut(request, response, record).catch(() => {});
+    void onPut(request, response, metadata).catch(() => {});
   };
 
   const glance: UploadGlance = {
     get url() {
       return `http://127.0.0.1:${port}`;
     },
-    records,
+    metadataById,
     data,
     requests,
     puts: [],
     onShow: undefined,
     deleteStatus: 204,
     add(fields = {}) {
-      const record: UploadRecord = {
+      const metadata: UploadMetadata = {
         id: randomUUID(),
         status: 'queued',
         visibility: 'private',
@@ -146,8 +146,8 @@ export async function startUploadGlance(): Promise<UploadGlance> {
         os_hash_value: null,
         ...fields,
       };
-      records.set(record.id, record);
-      return record;
+      metadataById.set(metadata.id, metadata);
+      return metadata;
     },
     async start() {
       server = http.createServer({ requestTimeout: 0 });

@@ -1,12 +1,12 @@
 /** Type declarations for the replaced modules. tools/bundle.ts resolves these module names. */
-declare module 'replaced:packages/transfer/src/thread/read-record.ts' {
-  interface OutgoingRecord {
+declare module 'replaced:packages/transfer/src/thread/read-block.ts' {
+  interface OutgoingBlock {
     readonly buffer: Uint8Array;
     readonly wireBytes: number;
     readonly plainBytes: number;
   }
-  export const absentRecord: (chunkCount: number) => OutgoingRecord;
-  export const readRecord: (...given: readonly unknown[]) => OutgoingRecord;
+  export const absentBlock: (chunkCount: number) => OutgoingBlock;
+  export const readBlock: (...given: readonly unknown[]) => OutgoingBlock;
 }
 
 declare module 'replaced:packages/transfer/src/thread/send-response.ts' {

@@ -1,20 +1,20 @@
 /**
- * Persists the recent downloads in a file. If the file cannot be read or written, the records are lost and a warning is
+ * Persists the recent downloads in a file. If the file cannot be read or written, the entries are lost and a warning is
  * logged.
  */
 import { appendFile, readFile } from 'node:fs/promises';
 import { errorCode, printable, replaceFile, type Logger } from '@quarry/runtime';
 import { anyTable, tryJson, type Schema } from '@quarry/runtime/schema';
 import * as v from 'valibot';
-import { MAX_RECORDS, sourcesSchema, type DownloadRecord } from './download-record.ts';
+import { MAX_ENTRIES, sourcesSchema, type HistoryEntry } from './history-entry.ts';
 
-/** Number of lines at which the file is rewritten without the old records. */
-const MAX_LINES = 2 * MAX_RECORDS;
-/** Maximum number of records queued for writing. Further records are only kept in memory. */
+/** Number of lines at which the file is rewritten without the old entries. */
+const MAX_LINES = 2 * MAX_ENTRIES;
+/** Maximum number of entries queued for writing. Further entries are only kept in memory. */
 const MAX_WAITING = 64;
 
 /** Fields that are not listed here are displayed without validation. */
-const recordSchema = v.looseObject({
+const entrySchema = v.looseObject({
   fetch: v.string(),
   image: v.string(),
   result: v.string(),
@@ -25,25 +25,25 @@ const recordSchema = v.looseObject({
   peers: v.array(anyTable),
   streams: v.number(),
   slowUnshelve: v.optional(v.looseObject(v.entriesFromList(['cause', 'reason', 'fix'], v.string()))),
-}) as Schema<unknown> as Schema<DownloadRecord>;
+}) as Schema<unknown> as Schema<HistoryEntry>;
 
-/** Reads the saved records, oldest first. Never rejects. */
-export async function readRecords(path: string, logger: Logger): Promise<readonly DownloadRecord[]> {
+/** Reads the saved entries, oldest first. Never rejects. */
+export async function readHistory(path: string, logger: Logger): Promise<readonly HistoryEntry[]> {
   const text = await readFile(path, 'utf8').catch((error: unknown) => {
     if (errorCode(error) !== 'ENOENT') logger.warn('cannot read the list of recent downloads', { path, error });
     return '';
   });
   return text
     .split('\n')
-    .flatMap((line) => tryJson(recordSchema, line) ?? []) // a crash can leave an incomplete line
-    .slice(-MAX_RECORDS);
+    .flatMap((line) => tryJson(entrySchema, line) ?? []) // a crash can leave an incomplete line
+    .slice(-MAX_ENTRIES);
 }
 
-/** `recent` must return all records that the file should contain, including those that are still queued for writing. */
-export function createRecordWriter(path: string, recent: () => readonly DownloadRecord[], logger: Logger) {
+/** `recent` must return all entries that the file should contain, including those that are still queued for writing. */
+export function createHistoryWriter(path: string, recent: () => readonly HistoryEntry[], logger: Logger) {
   // Make the first write replace the file, because its last line may be incomplete.
   let lineCount = MAX_LINES;
-  let waiting: DownloadRecord[] = [];
+  let waiting: HistoryEntry[] = [];
   let isFailing = false;
   let writing = Promise.resolve();
   const write = async (): Promise<void> => {
@@ -67,9 +67,9 @@ export function createRecordWriter(path: string, recent: () => readonly Download
     }
   };
   return {
-    add: (record: DownloadRecord): void => {
+    add: (entry: HistoryEntry): void => {
       if (waiting.length >= MAX_WAITING) return;
-      waiting.push(record);
+      waiting.push(entry);
       writing = writing.then(write);
     },
     /** Resolves when all pending writes have succeeded or failed. */
@@ -77,6 +77,6 @@ export function createRecordWriter(path: string, recent: () => readonly Download
   };
 }
 
-function textOf(records: readonly DownloadRecord[]): string {
-  return records.map((record) => `${printable(JSON.stringify(record))}\n`).join('');
+function textOf(entries: readonly HistoryEntry[]): string {
+  return entries.map((entry) => `${printable(JSON.stringify(entry))}\n`).join('');
 }

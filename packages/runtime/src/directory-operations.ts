@@ -6,7 +6,7 @@ import { replaceFile } from './replace-file.ts';
  * them, and the caller only reads and writes file contents. Each method rejects with the system error, or with the
  * error that the other process reports.
  */
-export interface FileNames {
+export interface DirectoryOperations {
   /** Creates an empty private file that the caller can write to. Rejects if the path exists. */
   create(path: string): Promise<void>;
   /** Atomically replaces a small private file, like `replaceFile`. */
@@ -23,7 +23,7 @@ const READABLE_FILE = 0o644;
 const OWNER_WRITES = 0o200;
 
 /** Performs the operations in this process. `privateMode` is the mode for new files. */
-export function createFileNames(privateMode = 0o600): FileNames {
+export function createDirectoryOperations(privateMode = 0o600): DirectoryOperations {
   return {
     create: (path) => writeFile(path, '', { flag: 'wx', mode: privateMode }),
     replace: (path, content) => replaceFile(path, content, { mode: privateMode }),

@@ -5,7 +5,7 @@ import { errorCode, messageOf, type Clock } from '@quarry/runtime';
 import type { DownloadExplanation, DownloadSummary, RunningSummary } from '@quarry/summaries';
 import type { StreamEvent } from '@quarry/tracker';
 import type { Downloads, DownloadVia } from './download-port.ts';
-import { isDelivery, MAX_RECORDS, type DownloadRecord, type SlowUnshelve } from './download-record.ts';
+import { isDelivery, MAX_ENTRIES, type HistoryEntry, type SlowUnshelve } from './history-entry.ts';
 import { createRateMeter, type RateMeter } from './rate-meter.ts';
 import {
   explainDownload,
@@ -14,7 +14,7 @@ import {
   type DownloadPlace,
   type MainCause,
 } from './explain-download.ts';
-import { createRecordMaker, type HostFacts } from './make-record.ts';
+import { createEntryMaker, type HostFacts } from './make-entry.ts';
 import { createSeederWaits, totalMsOf, type SeederWait } from './seeder-waits.ts';
 
 export interface DownloadTable extends Downloads {
@@ -23,15 +23,15 @@ export interface DownloadTable extends Downloads {
   /**
    * Shows the image's download as waiting for a seeder for as long as `work` lasts, and attributes that time to the
    * seeder. An unshelve can wait before its download has started. It is then listed as running, but the wait alone
-   * leaves no record.
+   * leaves no entry.
    */
   awaitSeeder<T>(image: { readonly ref: string; readonly imageBytes: number }, work: () => Promise<T>): Promise<T>;
   /** Returns the running downloads, oldest first, followed by the unshelves that are only waiting for a seeder. */
   running(): readonly RunningSummary[];
   /** Returns the finished downloads, newest first. */
   recent(): readonly DownloadSummary[];
-  /** Returns the records underlying `recent`, oldest first. */
-  records(): readonly DownloadRecord[];
+  /** Returns the entries underlying `recent`, oldest first. */
+  history(): readonly HistoryEntry[];
   /** Explains a recent download given its ID, or the most recent download of the given image. */
   explain(idOrImage: string): DownloadExplanation | undefined;
   /**
@@ -54,29 +54,26 @@ export interface DownloadTable extends Downloads {
 export interface UnshelveExplainer {
   /**
    * Returns the request that led to the download, if it may be an unshelve. `beganMs` is the `Clock.now` timestamp of
-   * its first metadata request. The record includes any wait for a seeder since then, for the image or its base image.
+   * its first metadata request. The entry includes any wait for a seeder since then, for the image or its base image.
    */
   requestOf(
-    download: Pick<DownloadRecord, 'image' | 'via'>,
+    download: Pick<HistoryEntry, 'image' | 'via'>,
   ): { readonly beganMs: number; readonly baseImage: string | undefined } | undefined;
   /**
-   * Returns why the unshelve was slow, if it was. If the result is a promise, the record is listed at once, but receives
+   * Returns why the unshelve was slow, if it was. If the result is a promise, the entry is listed at once, but receives
    * its cause and reaches the listeners only later.
    */
-  explain(record: DownloadRecord): SlowUnshelve | undefined | Promise<SlowUnshelve | undefined>;
+  explain(entry: HistoryEntry): SlowUnshelve | undefined | Promise<SlowUnshelve | undefined>;
 }
 
-type EndListener = (
-  record: DownloadRecord,
-  more: { summary: DownloadSummary; traceparent?: string | undefined },
-) => void;
+type EndListener = (entry: HistoryEntry, more: { summary: DownloadSummary; traceparent?: string | undefined }) => void;
 
 interface DownloadTableDeps extends HostFacts {
   readonly clock: Clock;
   readonly place?: DownloadPlace;
 }
 
-interface Running extends Pick<DownloadRecord, 'fetch' | 'image' | 'via' | 'beganAtMs'> {
+interface Running extends Pick<HistoryEntry, 'fetch' | 'image' | 'via' | 'beganAtMs'> {
   readonly bytes: () => DownloadBytes;
   readonly rateMeter: RateMeter;
 }
@@ -85,15 +82,15 @@ const ID_RADIX = 36;
 /** Number of ID digits that distinguish downloads started in the same millisecond. */
 const COUNT_DIGITS = 2;
 
-/** `saved` contains the records from a previous run of the daemon, oldest first. */
-export function createDownloadTable(deps: DownloadTableDeps, saved: readonly DownloadRecord[] = []): DownloadTable {
+/** `saved` contains the entries from a previous run of the daemon, oldest first. */
+export function createDownloadTable(deps: DownloadTableDeps, saved: readonly HistoryEntry[] = []): DownloadTable {
   const { clock, place = { node: '', zone: '' } } = deps;
-  const maker = createRecordMaker(clock, deps);
+  const maker = createEntryMaker(clock, deps);
   const running = new Set<Running>();
   const seederWaits = createSeederWaits(clock);
   const endedBytes = new Map<DownloadVia, BytesBySource>();
   const listeners: EndListener[] = [];
-  let records = saved;
+  let history = saved;
   let begunCount = 0;
   let unshelves: UnshelveExplainer | undefined;
 
@@ -105,17 +102,17 @@ export function createDownloadTable(deps: DownloadTableDeps, saved: readonly Dow
       via === 'unshelve' ? isRequested(other) : other === image && isDelivery({ via });
     const before = seederWaits.within({ fromMs: request?.beganMs ?? beganMs, toMs: beganMs }, isRequested);
     const during = seederWaits.within({ fromMs: beganMs, toMs: clock.now() }, isAwaited);
-    const transfer = maker.recordOf({ ...end, fetch, image, via, bytesBySource: bytes().bytesBySource }, during);
+    const transfer = maker.entryOf({ ...end, fetch, image, via, bytesBySource: bytes().bytesBySource }, during);
     return withSeederWait(transfer, totalMsOf(before));
   };
-  const record = (download: Running, end: DownloadEnd & { durationMs: number }) => {
+  const addEntry = (download: Running, end: DownloadEnd & { durationMs: number }) => {
     const measured = measure(download, end);
     maker.noteEnd();
     addBytes(endedBytes, measured.via, measured.bytesBySource);
-    records = [...records, measured].slice(-MAX_RECORDS);
+    history = [...history, measured].slice(-MAX_ENTRIES);
     const complete = (slowUnshelve: SlowUnshelve | undefined): DownloadSummary => {
       const completed = slowUnshelve ? { ...measured, slowUnshelve } : measured;
-      if (slowUnshelve) records = records.map((each) => (each === measured ? completed : each));
+      if (slowUnshelve) history = history.map((each) => (each === measured ? completed : each));
       const summary = summarizeDownload(completed, place);
       for (const listener of listeners) listener(completed, { summary, traceparent: end.traceparent });
       return summary;
@@ -136,7 +133,7 @@ export function createDownloadTable(deps: DownloadTableDeps, saved: readonly Dow
     let summary: DownloadSummary | undefined;
     return (end) => {
       running.delete(download);
-      summary ??= record(download, { ...end, durationMs: end.durationMs ?? clock.now() - beganMs });
+      summary ??= addEntry(download, { ...end, durationMs: end.durationMs ?? clock.now() - beganMs });
       return summary;
     };
   };
@@ -146,17 +143,17 @@ export function createDownloadTable(deps: DownloadTableDeps, saved: readonly Dow
     awaitSeeder: ({ ref, imageBytes }, work) =>
       seederWaits.run({ ...identify(clock.now()), image: ref, imageBytes }, work),
     running: () => summarizeRunning([...running], seederWaits.current(), place),
-    recent: () => records.map((one) => summarizeDownload(one, place)).toReversed(),
-    records: () => records,
+    recent: () => history.map((one) => summarizeDownload(one, place)).toReversed(),
+    history: () => history,
     explain(what) {
-      const ofImage = records.filter(({ image }) => image === what);
-      // Replication of a snapshot can finish after its unshelve, and must not hide the record that explains the slow
+      const ofImage = history.filter(({ image }) => image === what);
+      // Replication of a snapshot can finish after its unshelve, and must not hide the entry that explains the slow
       // unshelve.
       const awaited = ofImage.findLast(({ via }) => via === 'gateway' || via === 'unshelve');
-      // Likewise, it must not hide the record that explains how the snapshot was deduplicated.
+      // Likewise, it must not hide the entry that explains how the snapshot was deduplicated.
       const shelve = ofImage.findLast(({ via }) => via === 'shelve');
       const latest = awaited ? ofImage.at(-1) : (shelve ?? ofImage.at(-1));
-      const found = records.find(({ fetch }) => fetch === what) ?? (awaited?.slowUnshelve ? awaited : latest);
+      const found = history.find(({ fetch }) => fetch === what) ?? (awaited?.slowUnshelve ? awaited : latest);
       return found && explainDownload(found, place);
     },
     bytesByVia() {
@@ -167,7 +164,7 @@ export function createDownloadTable(deps: DownloadTableDeps, saved: readonly Dow
     causeSince(beganMs, bytesBySource) {
       const anyDownload = { fetch: '', image: '', via: 'gateway', result: 'ok' } as const;
       const waits = seederWaits.within({ fromMs: beganMs, toMs: clock.now() }, () => true);
-      return runningCause(maker.recordOf({ ...anyDownload, durationMs: clock.now() - beganMs, bytesBySource }, waits));
+      return runningCause(maker.entryOf({ ...anyDownload, durationMs: clock.now() - beganMs, bytesBySource }, waits));
     },
     onEnded: (listener) => void listeners.push(listener),
     explainUnshelves: (explainer) => void (unshelves = explainer),
@@ -223,16 +220,16 @@ function downloadsOf(watch: Downloads['watch']): Downloads {
   };
 }
 
-/** Extends a record backward by a period in which the download only waited for a seeder. */
-function withSeederWait(record: DownloadRecord, seederWaitMs: number): DownloadRecord {
+/** Extends an entry backward by a period in which the download only waited for a seeder. */
+function withSeederWait(entry: HistoryEntry, seederWaitMs: number): HistoryEntry {
   const waitMs = Math.round(seederWaitMs);
-  if (waitMs === 0) return record;
-  const later = record.parts.map((part) => ({ ...part, fromMs: part.fromMs + waitMs, toMs: part.toMs + waitMs }));
+  if (waitMs === 0) return entry;
+  const later = entry.parts.map((part) => ({ ...part, fromMs: part.fromMs + waitMs, toMs: part.toMs + waitMs }));
   return {
-    ...record,
-    beganAtMs: record.beganAtMs - waitMs,
-    durationMs: record.durationMs + waitMs,
-    waits: { ...record.waits, seeder: (record.waits.seeder ?? 0) + waitMs },
+    ...entry,
+    beganAtMs: entry.beganAtMs - waitMs,
+    durationMs: entry.durationMs + waitMs,
+    waits: { ...entry.waits, seeder: (entry.waits.seeder ?? 0) + waitMs },
     parts: [{ fromMs: 0, toMs: waitMs, cause: 'seeder', bytes: 0 }, ...later],
   };
 }

@@ -5,9 +5,9 @@ import { NO_BYTES, type PeerId } from '@quarry/content';
 import { createVirtualClock, silentLogger } from '@quarry/runtime';
 import type { StreamEvent } from '@quarry/tracker';
 import { afterEach, beforeEach, expect, test } from 'vitest';
-import { explainDownload } from '../../src/records/explain-download.ts';
-import { createDailyTotals, createDownloadTable, createRecordWriter, readRecords } from '../../src/records/index.ts';
-import { parseSavedTotals, sumDays, type DownloadRecord } from '../../src/records/index.ts';
+import { explainDownload } from '../../src/history/explain-download.ts';
+import { createDailyTotals, createDownloadTable, createHistoryWriter, readHistory } from '../../src/history/index.ts';
+import { parseSavedTotals, sumDays, type HistoryEntry } from '../../src/history/index.ts';
 import { streamEvent } from './stream-event.ts';
 
 const MIB = 2 ** 20;
@@ -15,7 +15,7 @@ const DAY_MS = 86_400_000;
 const NOTHING = { peer: 0, seeder: 0, origin: 0, missingBytes: 0 };
 let directory: string;
 beforeEach(async () => {
-  directory = await mkdtemp(join(tmpdir(), 'quarry-records-'));
+  directory = await mkdtemp(join(tmpdir(), 'quarry-history-'));
 });
 afterEach(() => rm(directory, { recursive: true, force: true }));
 
@@ -23,11 +23,11 @@ const place = { node: '12D3KooWme', zone: 'z' };
 const received = (from: string, beganAtMs: number, endedAtMs: number, more: Partial<StreamEvent> = {}): StreamEvent =>
   streamEvent(beganAtMs, endedAtMs, { from: from as PeerId, ...more });
 
-async function recordOf(
+async function entryOf(
   events: readonly StreamEvent[],
   durationMs: number,
   failure?: { readonly reason: string; readonly message?: string },
-): Promise<DownloadRecord> {
+): Promise<HistoryEntry> {
   const clock = createVirtualClock();
   const downloads = createDownloadTable({ clock });
   downloads.observe(received('earlier', 0, 0));
@@ -36,15 +36,15 @@ async function recordOf(
   await clock.advance(durationMs);
   for (const event of events) downloads.observe(event);
   download.end(failure ? { result: 'failed', ...failure } : { result: 'ok' });
-  const [record] = downloads.records();
-  if (!record) throw new TypeError('the finished download has no record');
-  return record;
+  const [entry] = downloads.history();
+  if (!entry) throw new TypeError('the finished download has no entry');
+  return entry;
 }
 
 test('identifies the slow peer among several peers', async () => {
   const slow = Array.from({ length: 9 }, (_, i) => received('12D3slow', i * 1000, i * 1000 + 1000));
   const quick = Array.from({ length: 90 }, (_, i) => received('12D3quick', i * 100, i * 100 + 2));
-  const notified = explainDownload(await recordOf([...slow, ...quick], 9000), place);
+  const notified = explainDownload(await entryOf([...slow, ...quick], 9000), place);
   expect(notified.cause).toBe('slow host 12D3slow');
   expect(notified.waits.reduce((sum, { ms }) => sum + ms, 0)).toBeCloseTo(9000, 0);
   expect(notified.timeline.at(-1)?.toMs).toBe(9000);
@@ -115,7 +115,7 @@ test('separates a failed wait for a seeder from the read from Glance that follow
 });
 
 test.for([false, true])(
-  'lists a wait for a seeder before its download has started, and keeps no record of it (isRefused: %s)',
+  'lists a wait for a seeder before its download has started, and keeps no entry of it (isRefused: %s)',
   async (isRefused) => {
     const { clock, downloads, awaitSeeder } = tableWithSeeder();
     downloads.begin({ image: 'image', via: 'prefetch' });
@@ -126,12 +126,12 @@ test.for([false, true])(
       { via: 'unshelve', isAwaitingSeeder: true, image: 'image', doneBytes: 0, totalBytes: MIB },
     ]);
     await clock.advance(2000);
-    expect([downloads.running().length, downloads.records()]).toEqual([1, []]);
+    expect([downloads.running().length, downloads.history()]).toEqual([1, []]);
   },
 );
 
 test.each([0, 1, 499, 500, 9000])('names a main cause for a %i ms download only if it was slow', async (ms) => {
-  const [headline, ...rest] = explainDownload(await recordOf([received('12D3peer', 0, ms)], ms), place).words;
+  const [headline, ...rest] = explainDownload(await entryOf([received('12D3peer', 0, ms)], ms), place).words;
   expect(headline).toMatch(ms < 500 ? /ms\. There was no bottleneck\.$/ : /Main cause of the duration: slow host/);
   expect(rest.join(' ')).not.toMatch(/\b0%|NaN/);
 });
@@ -151,14 +151,14 @@ test('reports a cause for a running download before any of its streams has finis
 
 test('reports a peer that sent corrupt data even if it cost little time', async () => {
   const corruptStream = received('12D3corrupt', 10, 30, { outcome: 'corrupt' });
-  const notified = explainDownload(await recordOf([corruptStream, received('12D3good', 40, 4900)], 5000), place);
+  const notified = explainDownload(await entryOf([corruptStream, received('12D3good', 40, 4900)], 5000), place);
   expect(notified.cause).toBe('corrupt data from 12D3corrupt');
   expect(notified.words.join(' ')).toContain('12D3corrupt sent corrupt data');
 });
 
 test('explains a failed download with its error message instead of a bottleneck', async () => {
   const message = 'no host has image image. "quarry images" lists the images';
-  const notified = explainDownload(await recordOf([], 5000, { reason: 'IMAGE_NOT_FOUND', message }), place);
+  const notified = explainDownload(await entryOf([], 5000, { reason: 'IMAGE_NOT_FOUND', message }), place);
   expect(notified).toMatchObject({ error: 'IMAGE_NOT_FOUND', cause: 'no host has image image' });
   expect(notified.words.slice(0, 2)).toEqual([
     `The download of image to ${place.node} failed after 5.00 s: ${message}.`,
@@ -166,21 +166,21 @@ test('explains a failed download with its error message instead of a bottleneck'
   ]);
   expect(notified.words.join(' ')).not.toContain('already had');
   const lost = { reason: 'CONTROL_LOST', message: 'the client closed the connection' };
-  expect(explainDownload(await recordOf([], 5000, lost), place).cause).toBe('the command was interrupted');
-  expect(explainDownload(await recordOf([], 5000, { reason: 'GATEWAY_STALLED' }), place).cause).toContain(
+  expect(explainDownload(await entryOf([], 5000, lost), place).cause).toBe('the command was interrupted');
+  expect(explainDownload(await entryOf([], 5000, { reason: 'GATEWAY_STALLED' }), place).cause).toContain(
     'GATEWAY_STALLED',
   );
 });
 
 async function openSaved(path: string) {
-  const downloads = createDownloadTable({ clock: createVirtualClock() }, await readRecords(path, silentLogger));
-  const writer = createRecordWriter(path, () => downloads.records(), silentLogger);
+  const downloads = createDownloadTable({ clock: createVirtualClock() }, await readHistory(path, silentLogger));
+  const writer = createHistoryWriter(path, () => downloads.history(), silentLogger);
   downloads.onEnded(writer.add);
   const download = (image: string) => downloads.begin({ image, via: 'file' }).end({ result: 'ok' });
   return { downloads, download, close: writer.close };
 }
 
-test('download records survive a restart and a partial line, and the file size stays bounded', async () => {
+test('history entries survive a restart and a partial line, and the file size stays bounded', async () => {
   const path = join(directory, 'fetches.jsonl');
   const first = await openSaved(path);
   const summary = first.download('first');
@@ -200,7 +200,7 @@ test('download records survive a restart and a partial line, and the file size s
   expect((await openSaved(path)).downloads.recent()).toEqual(second.downloads.recent());
 });
 
-test('keeps download records in memory if they cannot be written to disk', async () => {
+test('keeps history entries in memory if they cannot be written to disk', async () => {
   const { downloads, download, close } = await openSaved(join(directory, 'missing', 'fetches.jsonl'));
   const summary = download('one');
   await close();
@@ -213,7 +213,7 @@ test('does not attribute corrupt data from before a download started to that dow
   downloads.observe(received('corrupt', 0, 10, { outcome: 'corrupt' }));
   await clock.advance(62_000);
   downloads.begin({ image: 'image', via: 'gateway', beganMs: 60_000 }).end({ result: 'ok' });
-  expect(downloads.records()).toMatchObject([{ peers: [], durationMs: 2000 }]);
+  expect(downloads.history()).toMatchObject([{ peers: [], durationMs: 2000 }]);
 });
 
 test("reports a running download's recent throughput, and keeps its ID when it finishes", async () => {
@@ -237,7 +237,7 @@ test("reports a running download's recent throughput, and keeps its ID when it f
 test('a failed or canceled download counts the bytes it received, but no local bytes', async () => {
   const clock = createVirtualClock();
   const downloads = createDownloadTable({ clock });
-  const totals = createDailyTotals({ clock, records: () => downloads.records(), onChange() {} });
+  const totals = createDailyTotals({ clock, history: () => downloads.history(), onChange() {} });
   downloads.onEnded(totals.addDownload);
   for (const signal of [undefined, AbortSignal.abort()]) {
     const running = downloads.run({ image: 'image', via: 'lazy', totalBytes: 1000, signal }, async (download) => {
@@ -246,7 +246,7 @@ test('a failed or canceled download counts the bytes it received, but no local b
     });
     await expect(running).rejects.toThrow('no space');
   }
-  expect(downloads.records()).toMatchObject([{ result: 'failed', message: 'no space' }, { result: 'cancelled' }]);
+  expect(downloads.history()).toMatchObject([{ result: 'failed', message: 'no space' }, { result: 'cancelled' }]);
   expect(downloads.recent()).toMatchObject([{ isOk: true, cause: 'canceled: no space' }, { isOk: false }]);
   expect(totals.today()).toMatchObject({ images: 0, failed: 1, bytesBySource: { ...NO_BYTES, seeder: 600 } });
   expect(downloads.bytesByVia().get('lazy')).toEqual(totals.today().bytesBySource);
@@ -260,14 +260,14 @@ test("a host's daily totals survive a crash and cover seven days", async () => {
   let saved: string | undefined;
   const restart = () =>
     createDailyTotals(
-      { clock, records: () => downloads.records(), onChange() {} },
+      { clock, history: () => downloads.history(), onChange() {} },
       saved === undefined ? undefined : parseSavedTotals(saved),
     );
   for (let day = 1; day <= 9; day += 1) {
     await clock.advance(DAY_MS + 1);
     const totals = restart();
     download(day);
-    for (const record of downloads.records().slice(-1)) totals.addDownload(record);
+    for (const entry of downloads.history().slice(-1)) totals.addDownload(entry);
     saved = JSON.stringify(totals.saved());
   }
   await clock.advance(1);

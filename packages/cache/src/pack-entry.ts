@@ -11,8 +11,8 @@ import {
 import type { DedupScope } from '@quarry/content';
 import type { PackSource } from './pack-source.ts';
 
-/** The persistent state of a pack. A chunk is added to the record only after its data is on disk. */
-export interface PackRecord {
+/** The persistent state of a pack. A chunk is added to the entry only after its data is on disk. */
+export interface PackEntry {
   /** Identifies the pack in the chunk index with 4 bytes instead of 32. Never reused while the cache is open. */
   readonly number: number;
   readonly dedupScope: DedupScope;
@@ -29,7 +29,7 @@ export interface PackRecord {
   readonly source?: PackSource | undefined;
 }
 
-/** Values of a record's first byte, which gives the type of the pack's source file. */
+/** Values of an entry's first byte, which gives the type of the pack's source file. */
 const NO_SOURCE = 0;
 const IMAGE_FILE = 2;
 const MAX_PATH_BYTES = 4096;
@@ -38,40 +38,40 @@ const NO_PLACE = Number.MAX_SAFE_INTEGER;
 const CHECK_BYTES = 8;
 
 /**
- * Encodes a record as specified in FORMAT.md, "The pack record".
+ * Encodes an entry as specified in FORMAT.md, "The pack entry".
  * @throws TypeError if a private pack has no secret or a public pack has one, because the decoder would misread the
  *   remaining fields
  */
-export function encodePackRecord(record: PackRecord): Uint8Array {
-  const { secret, source } = record;
-  if ((secret === undefined) !== (record.dedupScope === publicScope))
+export function encodePackEntry(entry: PackEntry): Uint8Array {
+  const { secret, source } = entry;
+  if ((secret === undefined) !== (entry.dedupScope === publicScope))
     throw new TypeError('a pack must have a secret if and only if it is private');
-  const writer = new ByteWriter(128 + record.bits.length);
+  const writer = new ByteWriter(128 + entry.bits.length);
   writer.u8(source ? IMAGE_FILE : NO_SOURCE);
-  writer.varint(record.number);
-  writer.text(record.dedupScope);
+  writer.varint(entry.number);
+  writer.text(entry.dedupScope);
   if (secret) writer.raw(secret);
-  writer.u16(record.chunkCount);
-  writer.varint(record.presentBytes);
-  writer.varint(record.dataEnd);
-  writer.raw(record.bits);
+  writer.u16(entry.chunkCount);
+  writer.varint(entry.presentBytes);
+  writer.varint(entry.dataEnd);
+  writer.raw(entry.bits);
   if (source) writeSource(writer, source);
   const body = writer.finish();
   return Buffer.concat([body, digestOf(body).subarray(0, CHECK_BYTES)]);
 }
 
 /**
- * Decodes a record and verifies its trailing digest. The digest is needed because LevelDB does not verify what it
+ * Decodes an entry and verifies its trailing digest. The digest is needed because LevelDB does not verify what it
  * reads, and a single flipped bit could mark an absent chunk as present.
  * @throws ContentError CONTENT_MALFORMED
  */
-export function decodePackRecord(bytes: Uint8Array): PackRecord {
-  const reader = new ByteReader(bytes, 'pack record');
+export function decodePackEntry(bytes: Uint8Array): PackEntry {
+  const reader = new ByteReader(bytes, 'pack entry');
   const body = reader.view(Math.max(0, bytes.length - CHECK_BYTES));
   if (!digestEquals(digestOf(body).subarray(0, CHECK_BYTES), reader.view(CHECK_BYTES))) {
     throw reader.malformed('does not match its digest');
   }
-  const fields = new ByteReader(body, 'pack record');
+  const fields = new ByteReader(body, 'pack entry');
   const kind = fields.u8();
   if (kind !== NO_SOURCE && kind !== IMAGE_FILE) throw fields.malformed(`has unknown source type ${kind}`);
   const number = fields.varint();

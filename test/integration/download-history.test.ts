@@ -1,4 +1,4 @@
-// Tests the records of each kind of download with real daemons, both individually and concurrently.
+// Tests the history entries of each kind of download with real daemons, both individually and concurrently.
 import { join } from 'node:path';
 import { summaryPaths, type Overview } from '@quarry/summaries';
 import { receivedOf, totalOf } from '@quarry/content';
@@ -89,7 +89,7 @@ async function awaitRecords(node: GatewayNode, { id }: GlanceImage, vias: readon
   return (await expectSameBytesEverywhere(node)).filter(({ image }) => image === id);
 }
 
-describeIf(missingForFuse, 'download records', () => {
+describeIf(missingForFuse, 'download history', () => {
   beforeAll(startHosts);
   afterAll(stopHosts);
 

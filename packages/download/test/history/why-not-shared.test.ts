@@ -1,6 +1,6 @@
 import { createVirtualClock } from '@quarry/runtime';
 import { expect, test } from 'vitest';
-import { createDownloadTable } from '../../src/records/index.ts';
+import { createDownloadTable } from '../../src/history/index.ts';
 
 test.each([
   ['origin', 'unknown-image', undefined, 'no seeder had signed the image'],
@@ -15,7 +15,7 @@ test.each([
   ['seeder', undefined, 'reaches-no-node', 'could not connect to other nodes'],
   ['peer', 'IMAGE_STALLED', undefined, undefined],
 ])('explains why a download was not shared (source: %s, reason: %s, host state: %s)', (source, reason, state, text) => {
-  const downloads = createDownloadTable({ clock: createVirtualClock(), trouble: () => state });
+  const downloads = createDownloadTable({ clock: createVirtualClock(), swarmProblem: () => state });
   const download = downloads.begin({ image: 'one', via: 'gateway' });
   download.follow({ progress: () => ({ peer: 0, seeder: 0, origin: 0, missingBytes: 0, [source]: 1000 }) });
   expect(download.end({ result: 'ok', reason }).whyNotShared).toEqual(text && expect.stringContaining(text));

@@ -1,7 +1,7 @@
 /**
  * The wire format of a data connection. The client sends a request, prefixed with its length (2 bytes, big-endian). The
- * response is a sequence of records that covers the requested chunks in order, after which the client can send the next
- * request. Each record starts with its kind (1 byte) and a count (3 bytes, big-endian).
+ * response is a sequence of blocks that covers the requested chunks in order, after which the client can send the next
+ * request. Each block starts with its kind (1 byte) and a count (3 bytes, big-endian).
  */
 export const LENGTH_BYTES = 2;
 export const MAX_REQUEST_BYTES = 1024;
@@ -17,7 +17,7 @@ export const FRAME = 2;
 /** The count is the number of chunks that the source is not sending. */
 export const ABSENT = 3;
 
-/** Maximum total size of the chunks in a record. It fits in a CPU core's cache, and no chunk is larger. */
+/** Maximum total size of the chunks in a block. It fits in a CPU core's cache, and no chunk is larger. */
 export const BLOCK_BYTES: number = 256 * 1024;
 
 /** An empty request raises the current response to urgent priority. It has no response of its own. */
@@ -32,7 +32,7 @@ const MAX_PROBE_UNITS = 47;
  */
 export const PROBE_UNITS: readonly number[] = [1, 6, MAX_PROBE_UNITS];
 
-/** The size of the response to a probe, which consists of zeros rather than records. */
+/** The size of the response to a probe, which consists of zeros rather than blocks. */
 export function probeResponseBytes(units: number): number {
   return 1 + PROBE_UNIT_BYTES * Math.min(units, MAX_PROBE_UNITS);
 }
@@ -41,7 +41,7 @@ export function withLength(request: Uint8Array): Uint8Array {
   return Uint8Array.of(request.length >> 8, request.length & 0xff, ...request);
 }
 
-/** Encodes a record header as a 32-bit number. */
+/** Encodes a block header as a 32-bit number. */
 export function headOf(kind: number, count: number): number {
   return (kind << 24) | count;
 }

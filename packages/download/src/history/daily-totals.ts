@@ -4,7 +4,7 @@ import type { Clock } from '@quarry/runtime';
 import { fromJson } from '@quarry/runtime/schema';
 import type { Schema } from '@quarry/runtime/schema';
 import * as v from 'valibot';
-import { endOf, isDelivery, isFailure, sourcesSchema, type DownloadRecord } from './download-record.ts';
+import { endOf, isDelivery, isFailure, sourcesSchema, type HistoryEntry } from './history-entry.ts';
 import { whyNotShared } from './explain-download.ts';
 
 export interface DayTotals {
@@ -65,7 +65,7 @@ export interface DailyTotals {
   readonly days: () => readonly DayTotals[];
   /** Adds to today's totals. */
   readonly addSent: (bytes: Pick<DayTotals, 'sentBytes' | 'plainSentBytes'>) => void;
-  readonly addDownload: (record: DownloadRecord) => void;
+  readonly addDownload: (entry: HistoryEntry) => void;
   readonly today: () => TotalsOfToday;
   readonly saved: () => SavedTotals;
 }
@@ -73,12 +73,12 @@ export interface DailyTotals {
 interface DailyTotalsDeps {
   readonly clock: Clock;
   /** Returns this host's recent downloads, oldest first. */
-  readonly records: () => readonly DownloadRecord[];
+  readonly history: () => readonly HistoryEntry[];
   readonly onChange: () => void;
 }
 
-/** Restores the totals from `saved`, and adds any download records that are missing from it because of a crash. */
-export function createDailyTotals({ clock, records, onChange }: DailyTotalsDeps, saved?: SavedTotals): DailyTotals {
+/** Restores the totals from `saved`, and adds any history entries that are missing from it because of a crash. */
+export function createDailyTotals({ clock, history, onChange }: DailyTotalsDeps, saved?: SavedTotals): DailyTotals {
   const midnightMs = (): number => new Date(clock.wallMs()).setHours(0, 0, 0, 0);
   let days = saved?.days ?? [];
   let untilMs = saved?.untilMs ?? midnightMs();
@@ -87,13 +87,13 @@ export function createDailyTotals({ clock, records, onChange }: DailyTotalsDeps,
     days = [...others, { day, ...sumDays([...days.filter((one) => one.day === day), more]) }].slice(-WEEK_DAYS);
     onChange();
   };
-  const addDownload = (record: DownloadRecord): void => {
-    const delivered = { images: Number(isSuccess(record)), bytesBySource: record.bytesBySource };
-    untilMs = endOf(record);
-    add({ failed: Number(isFailure(record)), ...(isDelivery(record) && delivered) }, dayOf(untilMs));
+  const addDownload = (entry: HistoryEntry): void => {
+    const delivered = { images: Number(isSuccess(entry)), bytesBySource: entry.bytesBySource };
+    untilMs = endOf(entry);
+    add({ failed: Number(isFailure(entry)), ...(isDelivery(entry) && delivered) }, dayOf(untilMs));
   };
-  const uncounted = records().filter((record) => endOf(record) > untilMs);
-  for (const record of uncounted) addDownload(record);
+  const uncounted = history().filter((entry) => endOf(entry) > untilMs);
+  for (const entry of uncounted) addDownload(entry);
   return {
     days: () => days,
     addSent: (bytes) => add(bytes, dayOf(clock.wallMs())),
@@ -101,8 +101,8 @@ export function createDailyTotals({ clock, records, onChange }: DailyTotalsDeps,
     today() {
       const sinceMs = midnightMs();
       const { images, failed, bytesBySource } = sumDays(days.filter(({ day }) => day === dayOf(sinceMs)));
-      const reasons = records()
-        .filter((record) => endOf(record) >= sinceMs)
+      const reasons = history()
+        .filter((entry) => endOf(entry) >= sinceMs)
         .map(whyNotShared);
       return { sinceMs, images, failed, bytesBySource, whyNotShared: reasons.findLast(Boolean) };
     },

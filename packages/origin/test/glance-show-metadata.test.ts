@@ -20,11 +20,11 @@ afterEach(async () => {
  * Starts a fake Glance with one image and returns an origin for it. If `token` is given, only that token can read the
  * image.
  */
-async function glance(record: object, token?: string): Promise<GlanceOrigin> {
+async function glance(metadata: object, token?: string): Promise<GlanceOrigin> {
   const server = await startHttpServer((request, response) => {
     if (token !== undefined && request.headers['x-auth-token'] !== token) return void response.writeHead(404).end();
     if (request.url?.endsWith('/file')) return serveBytes(request, response, BYTES, {});
-    response.end(JSON.stringify({ ...glanceMetadata(ID, BYTES), ...record }));
+    response.end(JSON.stringify({ ...glanceMetadata(ID, BYTES), ...metadata }));
   });
   const origin = createGlanceOrigin({ clock: systemClock, token: async () => 'own-token' }, { url: server.url });
   closers.push(
@@ -41,8 +41,8 @@ test.for([
   [{ visibility: 'private', owner: 'a1b2' }, 'project:a1b2'],
   [{ visibility: 'shared', owner: null }, 'project:unowned'],
   [{ owner: 'a1b2' }, 'project:a1b2'],
-] as const)('maps an image with %j to dedup scope %s', async ([record, dedupScope]) => {
-  const origin = await glance(record);
+] as const)('maps an image with %j to dedup scope %s', async ([metadata, dedupScope]) => {
+  const origin = await glance(metadata);
   expect((await origin.describe(REF)).dedupScope).toBe(dedupScope);
 });
 
@@ -55,8 +55,8 @@ test.for(['active', 'queued', 'saving', 'deactivated', 'pending_delete'])(
   'returns the metadata of an image in status %s, and includes the image only if it is readable',
   async (status) => {
     const origin = await glance({ status }, 'own-token');
-    const { record, image } = await origin.showMetadata(REF);
-    expect(record).toMatchObject({ ref: REF, status, imageBytes: BYTES.length });
+    const { metadata, image } = await origin.showMetadata(REF);
+    expect(metadata).toMatchObject({ ref: REF, status, imageBytes: BYTES.length });
     expect(image).toEqual(status === 'active' ? await origin.describe(REF) : undefined);
   },
 );

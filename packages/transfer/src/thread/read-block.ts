@@ -1,12 +1,12 @@
 import { readSync } from 'node:fs';
 import type { ChunkFile } from '@quarry/content';
-import { ABSENT, HEAD_BYTES, headOf, PLAIN } from '../records.ts';
+import { ABSENT, HEAD_BYTES, headOf, PLAIN } from '../blocks.ts';
 import { bytesOf, matchesDigest } from '../segment-layout.ts';
 import type { GrantedSegment } from '../thread-protocol.ts';
 import { takeBuffer } from './buffers.ts';
 
-/** A record, including its header, in a buffer from `takeBuffer`. */
-export interface OutgoingRecord {
+/** A block, including its header, in a buffer from `takeBuffer`. */
+export interface OutgoingBlock {
   readonly buffer: Buffer;
   readonly wireBytes: number;
   readonly plainBytes: number;
@@ -19,7 +19,7 @@ export interface OutgoingRecord {
 type Segment = Pick<GrantedSegment, 'layout' | 'isChecked'>;
 
 /**
- * The requested chunks, starting at index `at`. A record contains at least one chunk, and as many as fit in `maxBytes`.
+ * The requested chunks, starting at index `at`. A block contains at least one chunk, and as many as fit in `maxBytes`.
  */
 interface Wanted {
   readonly chunks: readonly number[];
@@ -28,8 +28,8 @@ interface Wanted {
   readonly maxBytes: number;
 }
 
-export function absentRecord(chunkCount: number): OutgoingRecord {
-  return recordIn(takeBuffer(), ABSENT, chunkCount, 0);
+export function absentBlock(chunkCount: number): OutgoingBlock {
+  return blockIn(takeBuffer(), ABSENT, chunkCount, 0);
 }
 
 /** Safe to call while another thread is writing the chunk. If this returns true, the data is already in the file. */
@@ -37,12 +37,12 @@ export function isWritten(file: ChunkFile, chunk: number): boolean {
   return chunk < file.isWritten.length && Atomics.load(file.isWritten, chunk) === 1;
 }
 
-/** Reads the record that starts with `chunks[at]`, which must already be written to the file. */
-export function readRecord(
+/** Reads the block that starts with `chunks[at]`, which must already be written to the file. */
+export function readBlock(
   { layout, isChecked }: Segment,
   file: ChunkFile,
   { chunks, at, maxBytes }: Wanted,
-): OutgoingRecord {
+): OutgoingBlock {
   const first = chunks[at] ?? 0;
   const position = file.positions[first] ?? 0;
   let count = 1;
@@ -59,8 +59,8 @@ export function readRecord(
     (!isChecked || matchesDigest(layout, first + i, buffer, HEAD_BYTES + bytesOf(layout, first, i)));
   let good = 0;
   while (good < count && isGood(good)) good += 1;
-  if (good === 0) return { ...recordIn(buffer, ABSENT, 1, 0), isDamaged: true };
-  return recordIn(buffer, PLAIN, good, bytesOf(layout, first, good));
+  if (good === 0) return { ...blockIn(buffer, ABSENT, 1, 0), isDamaged: true };
+  return blockIn(buffer, PLAIN, good, bytesOf(layout, first, good));
 }
 
 /** Returns the number of bytes read. */
@@ -77,7 +77,7 @@ function readBody({ fds, positions }: ChunkFile, buffer: Buffer, length: number,
   }
 }
 
-function recordIn(buffer: Buffer, kind: number, chunkCount: number, plainBytes: number): OutgoingRecord {
+function blockIn(buffer: Buffer, kind: number, chunkCount: number, plainBytes: number): OutgoingBlock {
   buffer.writeUInt32BE(headOf(kind, chunkCount));
   return { buffer, wireBytes: HEAD_BYTES + plainBytes, plainBytes, chunkCount, isFrame: false };
 }

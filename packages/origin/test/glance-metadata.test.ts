@@ -3,7 +3,7 @@ import { describe, expect, test } from 'vitest';
 import { originDefaults } from '../src/index.ts';
 import type { GlanceListing } from '../src/index.ts';
 import { glanceId, glanceMetadata } from './support/glance-like.ts';
-import { BYTES, ID, REF, SECRET, failureOf, originAt, withRecord } from './support/glance-subject.ts';
+import { BYTES, ID, REF, SECRET, failureOf, originAt, withMetadata } from './support/glance-subject.ts';
 import { startHttpServer } from './support/http-server.ts';
 
 describe('Glance image metadata', () => {
@@ -16,7 +16,7 @@ describe('Glance image metadata', () => {
     ['deleted', 'ORIGIN_GONE'],
     ['pending_delete', 'ORIGIN_GONE'],
   ] as const)('rejects an image in status %s with %s', async ([status, code]) => {
-    const { origin } = await withRecord({ ...glanceMetadata(ID, BYTES), status, size: null });
+    const { origin } = await withMetadata({ ...glanceMetadata(ID, BYTES), status, size: null });
     expect(await failureOf(origin.describe(REF))).toMatchObject({ code });
   });
 
@@ -26,7 +26,7 @@ describe('Glance image metadata', () => {
     ['sha256', 64, 'sha256'],
     ['blake2b', 128, 'blake2b512'],
   ] as const)('includes a %s hash in the image and its version', async ([os_hash_algo, digits, algorithm]) => {
-    const { origin } = await withRecord({
+    const { origin } = await withMetadata({
       ...glanceMetadata(ID, BYTES),
       os_hash_algo,
       os_hash_value: 'AB'.repeat(digits / 2),
@@ -45,17 +45,17 @@ describe('Glance image metadata', () => {
   ])(
     'treats an unsupported or malformed hash (%s) as missing, and derives the version from the creation time',
     async ([algorithm, value]) => {
-      const record = { ...glanceMetadata(ID, BYTES), os_hash_algo: algorithm, os_hash_value: value };
-      const { origin } = await withRecord(record);
+      const metadata = { ...glanceMetadata(ID, BYTES), os_hash_algo: algorithm, os_hash_value: value };
+      const { origin } = await withMetadata(metadata);
       const image = await origin.describe(REF);
       expect(image).toMatchObject({ hash: undefined, imageBytes: BYTES.length, format: 'qcow2', name: 'vm-shelved' });
-      const later = await withRecord({ ...record, created_at: '2026-12-01T00:00:00Z' });
+      const later = await withMetadata({ ...metadata, created_at: '2026-12-01T00:00:00Z' });
       expect((await later.origin.describe(REF)).version).not.toBe(image.version);
     },
   );
 
   test('uses the ID as the name of an image that has no name', async () => {
-    const { origin } = await withRecord({ ...glanceMetadata(ID, BYTES), name: null });
+    const { origin } = await withMetadata({ ...glanceMetadata(ID, BYTES), name: null });
     expect((await origin.describe(REF)).name).toBe(ID);
   });
 
@@ -68,8 +68,8 @@ describe('Glance image metadata', () => {
     ['with a negative size', { id: ID, status: 'active', size: -1 }],
     ['that is an array', []],
     ['that is null', null],
-  ] as const)('rejects metadata %s', async ([, record]) => {
-    const { origin } = await withRecord(record as object);
+  ] as const)('rejects metadata %s', async ([, metadata]) => {
+    const { origin } = await withMetadata(metadata as object);
     expect(await failureOf(origin.describe(REF))).toMatchObject({ code: 'ORIGIN_BAD_RESPONSE' });
   });
 
@@ -128,8 +128,8 @@ describe('Glance image list', () => {
     expect(skipped[0]).toBe('no-size: its status is active, but its size is null');
     expect(skipped[1]).toContain('odd-owner: its owner "team@example.org" is not a project ID');
     const listed: GlanceListing[] = [];
-    for await (const entry of origin.listRecords({ changedSinceMs: 0 })) listed.push(entry);
-    expect(listed.map(({ record }) => record.ref)).toEqual([1, 3, 4, 2].map(glanceId));
+    for await (const entry of origin.listMetadata({ changedSinceMs: 0 })) listed.push(entry);
+    expect(listed.map(({ metadata }) => metadata.ref)).toEqual([1, 3, 4, 2].map(glanceId));
     expect(listed.map(({ image }) => image?.ref)).toEqual([glanceId(1), undefined, undefined, glanceId(2)]);
   });
 

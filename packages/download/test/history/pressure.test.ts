@@ -5,8 +5,8 @@ import { join } from 'node:path';
 import { createVirtualClock } from '@quarry/runtime';
 import fc from 'fast-check';
 import { expect, onTestFinished, test } from 'vitest';
-import { createPressureLog, createThreadReader, pressureBetween } from '../../src/records/pressure.ts';
-import type { PressureSample, ThreadTime } from '../../src/records/pressure.ts';
+import { createPressureLog, createThreadTimeReader, pressureBetween } from '../../src/history/pressure.ts';
+import type { PressureSample, ThreadTime } from '../../src/history/pressure.ts';
 
 const idle: ThreadTime = { role: 'transfer', runMs: 0, queuedMs: 0, sleeps: 0 };
 const sampleOf = (...threads: Partial<ThreadTime>[]): PressureSample => ({
@@ -68,7 +68,7 @@ test('identifies threads by name, even if the name is set after the thread start
     for (const [file, text] of Object.entries({ comm: `${name}\n`, schedstat: '2000000 5000000 10\n', status }))
       await writeFile(join(directory, id, file), text);
   };
-  const [main, read] = [String(process.pid), createThreadReader(directory)];
+  const [main, read] = [String(process.pid), createThreadTimeReader(directory)];
   await Promise.all([write(main, 'node'), write('a', 'node'), write('b', 'compute-worker'), write('c', 'V8Worker')]);
   expect([...read().keys()].toSorted()).toEqual([main, 'b']);
   await write('a', 'transfer-2');
@@ -77,11 +77,11 @@ test('identifies threads by name, even if the name is set after the thread start
 });
 
 test.runIf(existsSync('/proc/self/schedstat'))("reads the main thread's scheduler statistics on Linux", () => {
-  const main = createThreadReader()().get(String(process.pid));
+  const main = createThreadTimeReader()().get(String(process.pid));
   expect(main?.runMs).toBeGreaterThan(0);
   expect(main?.sleeps).toBeGreaterThan(0);
 });
 
 test("falls back to the current thread's run time without /proc", () => {
-  expect([...createThreadReader('/no/such/directory')().values()].map(({ runMs }) => runMs > 0)).toEqual([true]);
+  expect([...createThreadTimeReader('/no/such/directory')().values()].map(({ runMs }) => runMs > 0)).toEqual([true]);
 });

@@ -4,7 +4,7 @@ import type { DownloadSummary, DownloadVia } from '@quarry/summaries';
 
 export type { DownloadVia };
 
-/** Creates a record for each download. A download counts as running from its start until it is first ended. */
+/** Creates an entry for each download. A download counts as running from its start until it is first ended. */
 export interface Downloads {
   /**
    * Records a download that lasts as long as `work`. If `work` fails after the signal was aborted, the download counts

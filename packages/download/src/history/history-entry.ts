@@ -6,15 +6,15 @@ import * as v from 'valibot';
 import type { Part, TimeByCause } from './attribute-time.ts';
 import type { DownloadVia } from './download-port.ts';
 
-/** The record of a finished download, about 2 KB as JSON. */
-export interface DownloadRecord
+/** The entry of a finished download, about 2 KB as JSON. */
+export interface HistoryEntry
   extends Pick<DownloadSummary, 'fetch' | 'image' | 'beganAtMs' | 'durationMs' | 'error' | 'bytesBySource'> {
   readonly via: DownloadVia;
   readonly result: DownloadResult;
   /** The error message, if known. For `shelve`, a clause that says whether the snapshot was deduplicated. */
   readonly message?: string | undefined;
   /** Why the download could not use other hosts, if known: an error code or a keyword such as `no-hash`. */
-  readonly trouble?: string | undefined;
+  readonly swarmProblem?: string | undefined;
   /** Time per cause, which sums to the duration. Causes that took no time are omitted. */
   readonly waits: Readonly<Partial<TimeByCause>>;
   /** The download's timeline, with the main cause of each period. Adjacent periods with the same cause are merged. */
@@ -26,7 +26,7 @@ export interface DownloadRecord
   /**
    * Number of other downloads that finished during this one. Their wait times cannot be separated from this download's.
    */
-  readonly beside: number;
+  readonly overlappingDownloads: number;
   /** See `DownloadEnd`. */
   readonly isCloned?: boolean | undefined;
   readonly slowUnshelve?: SlowUnshelve | undefined;
@@ -54,7 +54,7 @@ export interface PeerUse {
 }
 
 /** Number of finished downloads that a host retains. */
-export const MAX_RECORDS = 256;
+export const MAX_ENTRIES = 256;
 
 export const sourcesSchema: Schema<BytesBySource> = v.looseObject(
   v.entriesFromList(['local', 'peer', 'seeder', 'origin'], v.number()),
@@ -72,13 +72,13 @@ export function isDelivery({ via }: { readonly via: string }): boolean {
  * Whether to report the result to operators as a failure. Cancellation counts only for client downloads, because Quarry
  * routinely cancels its own work.
  */
-export function isFailure(record: Pick<DownloadRecord, 'via' | 'result'>): boolean {
-  if (record.result === 'cancelled') return record.via === 'gateway' || record.via === 'file';
-  return !isSuccess(record);
+export function isFailure(entry: Pick<HistoryEntry, 'via' | 'result'>): boolean {
+  if (entry.result === 'cancelled') return entry.via === 'gateway' || entry.via === 'file';
+  return !isSuccess(entry);
 }
 
 /** Returns the download's end time in Unix milliseconds. */
-export function endOf({ beganAtMs, durationMs }: Pick<DownloadRecord, 'beganAtMs' | 'durationMs'>): number {
+export function endOf({ beganAtMs, durationMs }: Pick<HistoryEntry, 'beganAtMs' | 'durationMs'>): number {
   return beganAtMs + durationMs;
 }
 

@@ -122,7 +122,7 @@ const ROLES = new Map<string, ThreadTime['role']>([
  * Returns a function that reads scheduler statistics for this process's threads that run Quarry code, from the Linux
  * `schedstat` and `status` files under `directory`. Without these files, it reports only the main thread's run time.
  */
-export function createThreadReader(directory = '/proc/self/task'): () => ReadonlyMap<string, ThreadTime> {
+export function createThreadTimeReader(directory = '/proc/self/task'): () => ReadonlyMap<string, ThreadTime> {
   const main = String(process.pid);
   let names = new Map<string, string>();
   const textOf = (id: string, file: string): string => {

@@ -1,9 +1,9 @@
 import type { StreamEvent } from '@quarry/tracker';
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
-import { attributeTime, causes } from '../../src/records/attribute-time.ts';
-import type { AttributionInputs, Cause } from '../../src/records/attribute-time.ts';
-import type { Pressure } from '../../src/records/pressure.ts';
+import { attributeTime, causes } from '../../src/history/attribute-time.ts';
+import type { AttributionInputs, Cause } from '../../src/history/attribute-time.ts';
+import type { Pressure } from '../../src/history/pressure.ts';
 import { streamEvent } from './stream-event.ts';
 
 const DURATION_MS = 10_000;

@@ -1,8 +1,8 @@
 import { ContentError, digestOf, dedupScope, publicScope } from '@quarry/content';
 import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
-import { decodePackRecord, encodePackRecord } from '../src/pack-record.ts';
-import type { PackRecord } from '../src/pack-record.ts';
+import { decodePackEntry, encodePackEntry } from '../src/pack-entry.ts';
+import type { PackEntry } from '../src/pack-entry.ts';
 import type { PackSource } from '../src/pack-source.ts';
 
 const source = (chunkCount: number): fc.Arbitrary<PackSource> =>
@@ -18,7 +18,7 @@ const source = (chunkCount: number): fc.Arbitrary<PackSource> =>
       .map((runs) => [{ chunk: 0, position: 9 }, ...runs.filter(({ chunk }) => chunk > 0)])
       .map((runs) => runs.toSorted((a, b) => a.chunk - b.chunk)),
   });
-const record = fc.integer({ min: 1, max: 4096 }).chain((chunkCount) =>
+const entry = fc.integer({ min: 1, max: 4096 }).chain((chunkCount) =>
   fc
     .record({
       number: fc.nat(0xffff_ffff),
@@ -29,24 +29,24 @@ const record = fc.integer({ min: 1, max: 4096 }).chain((chunkCount) =>
       bits: fc.uint8Array({ minLength: (chunkCount + 7) >> 3, maxLength: (chunkCount + 7) >> 3 }),
       source: fc.option(source(chunkCount), { nil: undefined }),
     })
-    .map((fields): PackRecord => ({ ...fields, dedupScope: fields.secret ? dedupScope('project:red') : publicScope })),
+    .map((fields): PackEntry => ({ ...fields, dedupScope: fields.secret ? dedupScope('project:red') : publicScope })),
 );
 
-test('round-trips a pack record through encoding and decoding', () => {
+test('round-trips a pack entry through encoding and decoding', () => {
   fc.assert(
-    fc.property(record, (written) => {
-      expect(decodePackRecord(encodePackRecord(written))).toEqual(written);
+    fc.property(entry, (written) => {
+      expect(decodePackEntry(encodePackEntry(written))).toEqual(written);
     }),
   );
 });
 
-test('rejects a pack record that is truncated or has any bit flipped', () => {
+test('rejects a pack entry that is truncated or has any bit flipped', () => {
   fc.assert(
-    fc.property(record, fc.nat(), fc.nat(7), (written, at, bit) => {
-      const bytes = new Uint8Array(encodePackRecord(written));
-      expect(() => decodePackRecord(bytes.subarray(0, at % bytes.length))).toThrow(ContentError);
+    fc.property(entry, fc.nat(), fc.nat(7), (written, at, bit) => {
+      const bytes = new Uint8Array(encodePackEntry(written));
+      expect(() => decodePackEntry(bytes.subarray(0, at % bytes.length))).toThrow(ContentError);
       bytes[at % bytes.length] = (bytes[at % bytes.length] ?? 0) ^ (1 << bit);
-      expect(() => decodePackRecord(bytes)).toThrow(ContentError);
+      expect(() => decodePackEntry(bytes)).toThrow(ContentError);
     }),
   );
 });
@@ -59,8 +59,8 @@ test.for([
     new Uint8Array(32).fill(0xee),
     `00 01 0970726f6a6563743a70 ${'ee'.repeat(32)}`,
   ],
-] as const)('encodes the record of %s as specified in FORMAT.md', ([, owner, secret, head]) => {
-  const bytes = encodePackRecord({
+] as const)('encodes the entry of %s as specified in FORMAT.md', ([, owner, secret, head]) => {
+  const bytes = encodePackEntry({
     number: 1,
     dedupScope: owner,
     secret,
@@ -80,9 +80,9 @@ test.for([
 
 test('refuses to encode a private pack without a secret or a public pack with one', () => {
   fc.assert(
-    fc.property(record, (written) => {
+    fc.property(entry, (written) => {
       const secret = written.secret ? undefined : new Uint8Array(32);
-      expect(() => encodePackRecord({ ...written, secret })).toThrow(/if and only if it is private/);
+      expect(() => encodePackEntry({ ...written, secret })).toThrow(/if and only if it is private/);
     }),
   );
 });

@@ -7,17 +7,17 @@ import type { Clock } from '@quarry/runtime';
 import type { StreamEvent } from '@quarry/tracker';
 import { attributeTime, causes } from './attribute-time.ts';
 import type { Cause } from './attribute-time.ts';
-import type { DownloadRecord, PeerUse } from './download-record.ts';
+import type { HistoryEntry, PeerUse } from './history-entry.ts';
 import type { PressureLog } from './pressure.ts';
 import type { Period } from './seeder-waits.ts';
 
-type EndedDownload = DownloadEnd & Pick<DownloadRecord, 'fetch' | 'image' | 'via' | 'durationMs' | 'bytesBySource'>;
+type EndedDownload = DownloadEnd & Pick<HistoryEntry, 'fetch' | 'image' | 'via' | 'durationMs' | 'bytesBySource'>;
 
-interface RecordMaker {
+interface EntryMaker {
   readonly observe: (stream: StreamEvent) => void;
-  /** Builds the record of a download that is finishing now. */
-  readonly recordOf: (ended: EndedDownload, seederWaits: readonly Period[]) => DownloadRecord;
-  /** Counts a finished download for `DownloadRecord.beside`. */
+  /** Builds the entry of a download that is finishing now. */
+  readonly entryOf: (ended: EndedDownload, seederWaits: readonly Period[]) => HistoryEntry;
+  /** Counts a finished download for `HistoryEntry.overlappingDownloads`. */
   readonly noteEnd: () => void;
 }
 
@@ -25,7 +25,7 @@ interface RecordMaker {
 export interface HostFacts {
   readonly linkBytesPerSecond?: number | undefined;
   /** Returns the reason why this host currently cannot use other hosts, if any. */
-  readonly trouble?: (() => string | undefined) | undefined;
+  readonly swarmProblem?: (() => string | undefined) | undefined;
   readonly runningStreams?: (() => readonly StreamEvent[]) | undefined;
   readonly pressure?: Pick<PressureLog, 'since'> | undefined;
 }
@@ -37,13 +37,13 @@ const KEPT_PEERS = 6;
 /** Reasons that only describe a symptom. For these, the host's state may reveal the root cause. */
 const VAGUE = new Set([undefined, 'unknown-image', 'IMAGE_STALLED', 'IMAGE_UNKNOWN_LAYOUT', 'SWARM_PARTITIONED']);
 
-export function createRecordMaker(clock: Clock, { linkBytesPerSecond, trouble, ...host }: HostFacts): RecordMaker {
+export function createEntryMaker(clock: Clock, { linkBytesPerSecond, swarmProblem, ...host }: HostFacts): EntryMaker {
   const recent: StreamEvent[] = [];
   const endTimes: number[] = [];
-  const recordOf: RecordMaker['recordOf'] = (end, seederWaits) => {
+  const entryOf: EntryMaker['entryOf'] = (end, seederWaits) => {
     const endedMs = clock.now();
     const beganMs = endedMs - end.durationMs;
-    const beside = endTimes.filter((atMs) => atMs > beganMs).length;
+    const overlappingDownloads = endTimes.filter((atMs) => atMs > beganMs).length;
     const beganAtMs = clock.wallMs() - end.durationMs;
     const streams = [...recent.filter(({ endedAtMs }) => endedAtMs > beganMs), ...(host.runningStreams?.() ?? [])];
     const streamedBytes = streams.reduce((sum, one) => sum + (one.source === 'origin' ? one.plainBytes : 0), 0);
@@ -63,17 +63,17 @@ export function createRecordMaker(clock: Clock, { linkBytesPerSecond, trouble, .
       error: isSuccess(end) ? null : (end.reason ?? 'failed'),
       ...(end.message !== undefined && { message: end.message }),
       ...(end.isCloned !== undefined && { isCloned: end.isCloned }),
-      trouble: VAGUE.has(end.reason) ? (trouble?.() ?? end.reason) : end.reason,
+      swarmProblem: VAGUE.has(end.reason) ? (swarmProblem?.() ?? end.reason) : end.reason,
       bytesBySource: end.bytesBySource,
       waits,
       parts,
       peers: peerUses(streams),
       streams: streams.length,
-      beside,
+      overlappingDownloads,
     };
   };
   return {
-    recordOf,
+    entryOf,
     observe(stream) {
       if (recent.push(stream) > MAX_STREAMS) recent.shift();
     },

@@ -1,10 +1,10 @@
-/** Pure functions that turn a download record into a human-readable explanation. */
+/** Pure functions that turn a history entry into a human-readable explanation. */
 import { isSuccess, receivedOf, totalOf } from '@quarry/content';
 import { counted, formatBytes } from '@quarry/runtime';
 import { NO_BOTTLENECK } from '@quarry/summaries';
 import type { Bottleneck, DownloadExplanation, DownloadSummary } from '@quarry/summaries';
 import type { Cause } from './attribute-time.ts';
-import { isFailure, type DownloadRecord, type PeerUse } from './download-record.ts';
+import { isFailure, type HistoryEntry, type PeerUse } from './history-entry.ts';
 
 export interface DownloadPlace {
   readonly node: string;
@@ -28,28 +28,28 @@ const SLOW_PEER_FRACTION = 0.6;
 /** Causes that account for less than this fraction of the time are omitted from the explanation. */
 const MIN_LISTED_FRACTION = 0.05;
 
-export function summarizeDownload(record: DownloadRecord, place: DownloadPlace): DownloadSummary {
-  const { slowUnshelve: slow } = record;
-  const changes = changesOf(record);
+export function summarizeDownload(entry: HistoryEntry, place: DownloadPlace): DownloadSummary {
+  const { slowUnshelve: slow } = entry;
+  const changes = changesOf(entry);
   return {
-    fetch: record.fetch,
-    image: record.image,
+    fetch: entry.fetch,
+    image: entry.image,
     ...place,
-    via: record.via,
-    beganAtMs: record.beganAtMs,
-    durationMs: record.durationMs,
-    isOk: !isFailure(record),
-    error: record.error,
-    imageBytes: bytesOf(record),
-    bytesBySource: record.bytesBySource,
-    ...causeOf(record),
-    whyNotShared: whyNotShared(record),
+    via: entry.via,
+    beganAtMs: entry.beganAtMs,
+    durationMs: entry.durationMs,
+    isOk: !isFailure(entry),
+    error: entry.error,
+    imageBytes: bytesOf(entry),
+    bytesBySource: entry.bytesBySource,
+    ...causeOf(entry),
+    whyNotShared: whyNotShared(entry),
     ...(changes && { changes }),
     ...(slow && { slowUnshelve: { cause: slow.cause, reason: slow.reason, fix: slow.fix } }),
   };
 }
 
-function changesOf({ isCloned, bytesBySource }: DownloadRecord): DownloadSummary['changes'] {
+function changesOf({ isCloned, bytesBySource }: HistoryEntry): DownloadSummary['changes'] {
   if (isCloned === undefined) return undefined;
   if (receivedOf(bytesBySource) > 0) return 'fetched';
   return isCloned ? 'cloned' : 'copied';
@@ -67,19 +67,19 @@ const CHANGES_TEXTS = {
  * Returns the reason for a slow unshelve. Returns undefined if fast unshelves are turned off on this host, because the
  * operator then wants to know what the regular download waited for, provided that it waited for anything.
  */
-function slowUnshelveReason(record: DownloadRecord): string | undefined {
-  const { slowUnshelve: slow } = record;
-  return slow?.cause === 'turned-off' && mainCause(record).cause !== NO_BOTTLENECK ? undefined : slow?.reason;
+function slowUnshelveReason(entry: HistoryEntry): string | undefined {
+  const { slowUnshelve: slow } = entry;
+  return slow?.cause === 'turned-off' && mainCause(entry).cause !== NO_BOTTLENECK ? undefined : slow?.reason;
 }
 
-function causeOf(record: DownloadRecord): MainCause {
-  if (record.via === 'shelve') return { cause: record.message ?? '', bottleneck: 'other' };
-  if (isSuccess(record)) {
-    const slowReason = slowUnshelveReason(record);
-    return slowReason === undefined ? mainCause(record) : { cause: slowReason, bottleneck: 'other' };
+function causeOf(entry: HistoryEntry): MainCause {
+  if (entry.via === 'shelve') return { cause: entry.message ?? '', bottleneck: 'other' };
+  if (isSuccess(entry)) {
+    const slowReason = slowUnshelveReason(entry);
+    return slowReason === undefined ? mainCause(entry) : { cause: slowReason, bottleneck: 'other' };
   }
-  const [reason = ''] = failureText(record).split('. ');
-  return { cause: isFailure(record) ? reason : `canceled: ${reason}`, bottleneck: 'other' };
+  const [reason = ''] = failureText(entry).split('. ');
+  return { cause: isFailure(entry) ? reason : `canceled: ${reason}`, bottleneck: 'other' };
 }
 
 const LOST_PACKETS = 'this host received no data from other hosts: large packets were dropped';
@@ -97,30 +97,30 @@ const PROBLEM_TEXTS: ReadonlyMap<string, string> = new Map([
 ]);
 
 /** Explains why all data came from the origin or a seeder. Returns undefined if it did not. */
-export function whyNotShared(record: DownloadRecord): string | undefined {
-  const { bytesBySource, trouble, peers } = record;
+export function whyNotShared(entry: HistoryEntry): string | undefined {
+  const { bytesBySource, swarmProblem, peers } = entry;
   const { local, peer, seeder, origin } = bytesBySource;
-  if (!isSuccess(record) || local + peer > 0 || seeder + origin === 0) return undefined;
+  if (!isSuccess(entry) || local + peer > 0 || seeder + origin === 0) return undefined;
   // Ignore `unknown-image` if the origin was not read, because a seeder can finish signing the image while this host
   // waits.
-  if (trouble !== undefined && (trouble !== 'unknown-image' || origin > 0))
-    return PROBLEM_TEXTS.get(trouble) ?? `Quarry could not use its cache or other hosts (${trouble})`;
+  if (swarmProblem !== undefined && (swarmProblem !== 'unknown-image' || origin > 0))
+    return PROBLEM_TEXTS.get(swarmProblem) ?? `Quarry could not use its cache or other hosts (${swarmProblem})`;
   if (peers.some(({ bytes }) => bytes === 0)) return 'the hosts that were contacted sent no data';
   return origin > 0 ? 'no other host had the image' : 'no other node had the image';
 }
 
-export function explainDownload(record: DownloadRecord, place: DownloadPlace): DownloadExplanation {
-  const waits = Object.entries(record.waits)
-    .map(([cause, ms]) => ({ cause: phaseText(record, cause as Cause), ms }))
+export function explainDownload(entry: HistoryEntry, place: DownloadPlace): DownloadExplanation {
+  const waits = Object.entries(entry.waits)
+    .map(([cause, ms]) => ({ cause: phaseText(entry, cause as Cause), ms }))
     .sort((a, b) => b.ms - a.ms);
   return {
-    ...summarizeDownload(record, place),
-    words: explanationLines(record, place),
+    ...summarizeDownload(entry, place),
+    words: explanationLines(entry, place),
     waits,
-    timeline: record.parts.map(({ fromMs, toMs, cause, bytes }) => ({
+    timeline: entry.parts.map(({ fromMs, toMs, cause, bytes }) => ({
       fromMs,
       toMs,
-      what: phaseText(record, cause),
+      what: phaseText(entry, cause),
       from: null,
       bytes,
     })),
@@ -148,12 +148,12 @@ export function explanationWithHosts(
   };
 }
 
-function bytesOf({ bytesBySource }: DownloadRecord): number {
+function bytesOf({ bytesBySource }: HistoryEntry): number {
   return totalOf(bytesBySource);
 }
 
 /** Returns the user-facing reason why a download failed. */
-function failureText({ error, message, via }: DownloadRecord): string {
+function failureText({ error, message, via }: HistoryEntry): string {
   if (error === 'CONTROL_LOST' && via === 'file') return 'the command was interrupted';
   if (error === 'GATEWAY_CLIENT_GONE') return 'Nova closed the connection';
   return message ?? `error ${error ?? 'unknown'}`;
@@ -163,36 +163,36 @@ function failureText({ error, message, via }: DownloadRecord): string {
  * Returns what accounted for most of the time. A peer that sent corrupt data is reported even if it cost little time,
  * because it is likely to do so again. The exception is when an unrelated cause took more than half of the time.
  */
-function mainCause(record: DownloadRecord): MainCause {
-  const [most] = Object.entries(record.waits).sort((a, b) => b[1] - a[1]);
-  const corruptPeer = corruptPeerOf(record);
+function mainCause(entry: HistoryEntry): MainCause {
+  const [most] = Object.entries(entry.waits).sort((a, b) => b[1] - a[1]);
+  const corruptPeer = corruptPeerOf(entry);
   const isOther =
     most !== undefined &&
-    most[1] > record.durationMs / 2 &&
+    most[1] > entry.durationMs / 2 &&
     !['peer', 'seeder', 'origin', 'connecting', 'assembling', 'nobody', 'bad'].includes(most[0]);
-  if (corruptPeer && !isOther) return { cause: causeText(record, 'bad'), bottleneck: 'other' };
-  const rate = (1000 * bytesOf(record)) / Math.max(1, record.durationMs);
+  if (corruptPeer && !isOther) return { cause: causeText(entry, 'bad'), bottleneck: 'other' };
+  const rate = (1000 * bytesOf(entry)) / Math.max(1, entry.durationMs);
   // On a fast link, even a fast download can be CPU-bound, which is worth reporting.
   const isFast = rate >= FAST_BYTES_PER_SECOND && !(isOther && most[0] === 'cpu');
-  if (!most || record.durationMs < FAST_MS || isFast) return { cause: NO_BOTTLENECK, bottleneck: 'other' };
+  if (!most || entry.durationMs < FAST_MS || isFast) return { cause: NO_BOTTLENECK, bottleneck: 'other' };
   const cause = most[0] as Cause;
-  return { cause: causeText(record, cause), bottleneck: STORE_CAUSES.has(cause) ? 'store' : 'other' };
+  return { cause: causeText(entry, cause), bottleneck: STORE_CAUSES.has(cause) ? 'store' : 'other' };
 }
 
 /** Returns the main cause for a download that is still running, or undefined if it has only just started. */
-export function runningCause(record: DownloadRecord): MainCause | undefined {
-  if (record.durationMs < FAST_MS) return undefined;
+export function runningCause(entry: HistoryEntry): MainCause | undefined {
+  if (entry.durationMs < FAST_MS) return undefined;
   // A running download is not writing its file yet, so time without a stream is time spent waiting for a source.
-  const { assembling = 0, nobody = 0, ...waits } = record.waits;
-  return mainCause({ ...record, waits: { ...waits, nobody: nobody + assembling } });
+  const { assembling = 0, nobody = 0, ...waits } = entry.waits;
+  return mainCause({ ...entry, waits: { ...waits, nobody: nobody + assembling } });
 }
 
-function corruptPeerOf({ peers }: DownloadRecord): PeerUse | undefined {
+function corruptPeerOf({ peers }: HistoryEntry): PeerUse | undefined {
   return peers.find(({ isCorrupt }) => isCorrupt);
 }
 
 /** Returns the peer that accounted for most of the wait time, if there is one. */
-function slowPeerOf({ peers }: DownloadRecord): PeerUse | undefined {
+function slowPeerOf({ peers }: HistoryEntry): PeerUse | undefined {
   const total = peers.reduce((sum, { ms }) => sum + ms, 0);
   return peers.find(({ ms }) => ms > SLOW_PEER_FRACTION * total);
 }
@@ -206,16 +206,16 @@ const NEUTRAL_TEXTS: Readonly<Partial<Record<Cause, string>>> = {
 };
 
 /** Describes a part of the download's time. If the download had no bottleneck, no part of it is called slow. */
-function phaseText(record: DownloadRecord, cause: Cause): string {
-  const hasBottleneck = !isSuccess(record) || mainCause(record).cause !== NO_BOTTLENECK;
-  return (hasBottleneck ? undefined : NEUTRAL_TEXTS[cause]) ?? causeText(record, cause);
+function phaseText(entry: HistoryEntry, cause: Cause): string {
+  const hasBottleneck = !isSuccess(entry) || mainCause(entry).cause !== NO_BOTTLENECK;
+  return (hasBottleneck ? undefined : NEUTRAL_TEXTS[cause]) ?? causeText(entry, cause);
 }
 
-function causeText(record: DownloadRecord, cause: Cause): string {
-  const seconds = (record.waits.assembling ?? 0) / 1000;
+function causeText(entry: HistoryEntry, cause: Cause): string {
+  const seconds = (entry.waits.assembling ?? 0) / 1000;
   switch (cause) {
     case 'connecting':
-      return isSuccess(record) || record.streams > 0 ? 'connecting and locating the image' : 'no data received';
+      return isSuccess(entry) || entry.streams > 0 ? 'connecting and locating the image' : 'no data received';
     case 'seeder':
       return 'waiting for the seeder';
     case 'budget':
@@ -225,71 +225,71 @@ function causeText(record: DownloadRecord, cause: Cause): string {
     case 'link':
       return 'slow network link on this host';
     case 'peer': {
-      const slow = slowPeerOf(record);
+      const slow = slowPeerOf(entry);
       return slow ? `slow host ${slow.peer}` : 'slow peers';
     }
     case 'disk':
       return 'slow disk on this host';
     case 'bad':
-      return `corrupt data from ${corruptPeerOf(record)?.peer ?? 'another host'}`;
+      return `corrupt data from ${corruptPeerOf(entry)?.peer ?? 'another host'}`;
     case 'nobody':
       return 'waiting for a host that can send the data';
     case 'reader':
-      return record.via === 'file' ? 'slow destination disk' : 'Nova read slowly (it verifies and writes the image)';
+      return entry.via === 'file' ? 'slow destination disk' : 'Nova read slowly (it verifies and writes the image)';
     case 'cpu':
       return 'busy CPUs on this host';
     case 'assembling':
-      if (!isSuccess(record)) return 'no data received';
-      return seconds > 1 && bytesOf(record) / seconds < SLOW_DISK_BYTES_PER_SECOND
+      if (!isSuccess(entry)) return 'no data received';
+      return seconds > 1 && bytesOf(entry) / seconds < SLOW_DISK_BYTES_PER_SECOND
         ? 'slow disk on this host while writing the image file'
         : 'writing the image file';
   }
 }
 
-function explanationLines(record: DownloadRecord, place: DownloadPlace): string[] {
-  const { durationMs, streams, beside, waits, slowUnshelve: slow } = record;
-  const { local, peer, seeder, origin } = record.bytesBySource;
-  if (record.via === 'shelve') return [`Snapshot ${record.image} was ${record.message}.`];
-  const words = [headline(record, place)];
+function explanationLines(entry: HistoryEntry, place: DownloadPlace): string[] {
+  const { durationMs, streams, overlappingDownloads, waits, slowUnshelve: slow } = entry;
+  const { local, peer, seeder, origin } = entry.bytesBySource;
+  if (entry.via === 'shelve') return [`Snapshot ${entry.image} was ${entry.message}.`];
+  const words = [headline(entry, place)];
   if (slow) words.push(`This unshelve was slow (${slow.cause}): ${slow.reason}.`, `Fix: ${slow.fix}`);
-  const changes = changesOf(record);
+  const changes = changesOf(entry);
   if (changes) words.push(CHANGES_TEXTS[changes]);
-  if (isSuccess(record) || bytesOf(record) > 0)
+  if (isSuccess(entry) || bytesOf(entry) > 0)
     words.push(
       `Sources: ${formatBytes(local)} from the local disk, ${formatBytes(peer)} from other hosts, ${formatBytes(seeder)} from seeders, ${formatBytes(origin)} from Glance.`,
     );
   const longest = Object.entries(waits)
     .sort((a, b) => b[1] - a[1])
     .filter(([, ms]) => ms > 0 && ms >= MIN_LISTED_FRACTION * durationMs)
-    .map(([name, ms]) => `${Math.round((100 * ms) / Math.max(1, durationMs))}% ${phaseText(record, name as Cause)}`);
+    .map(([name, ms]) => `${Math.round((100 * ms) / Math.max(1, durationMs))}% ${phaseText(entry, name as Cause)}`);
   if (longest.length > 0) words.push(`Time: ${longest.join('; ')}.`);
-  const corruptPeer = corruptPeerOf(record);
+  const corruptPeer = corruptPeerOf(entry);
   if (corruptPeer)
     words.push(
       `${corruptPeer.peer} sent corrupt data, which was downloaded again from other hosts. Check that host's disk and memory.`,
     );
-  if (isSuccess(record) && streams === 0 && peer + seeder === 0)
+  if (isSuccess(entry) && streams === 0 && peer + seeder === 0)
     words.push(origin > 0 ? 'The entire image was read from Glance.' : 'This host already had the entire image.');
-  const why = whyNotShared(record);
+  const why = whyNotShared(entry);
   if (why) words.push(`No data came from the local cache or other nodes, because ${why}.`);
-  if (beside > 0)
+  if (overlappingDownloads > 0)
     words.push(
-      `${counted(beside, 'other download')} finished on this host during this download. The time breakdown includes their activity.`,
+      `${counted(overlappingDownloads, 'other download')} finished on this host during this download. The time breakdown includes their activity.`,
     );
   return words;
 }
 
-function headline(record: DownloadRecord, { node }: DownloadPlace): string {
-  const { image } = record;
-  const time = timeText(record.durationMs);
-  if (!isSuccess(record)) {
-    const ended = isFailure(record) ? 'failed' : 'was canceled';
-    return `The download of ${image} to ${node} ${ended} after ${time}: ${failureText(record).replace(/\.$/, '')}.`;
+function headline(entry: HistoryEntry, { node }: DownloadPlace): string {
+  const { image } = entry;
+  const time = timeText(entry.durationMs);
+  if (!isSuccess(entry)) {
+    const ended = isFailure(entry) ? 'failed' : 'was canceled';
+    return `The download of ${image} to ${node} ${ended} after ${time}: ${failureText(entry).replace(/\.$/, '')}.`;
   }
-  const size = formatBytes(bytesOf(record));
+  const size = formatBytes(bytesOf(entry));
   const downloaded = `${image} (${size}) was downloaded to ${node} in ${time}.`;
-  if (slowUnshelveReason(record)) return downloaded;
-  const { cause } = mainCause(record);
+  if (slowUnshelveReason(entry)) return downloaded;
+  const { cause } = mainCause(entry);
   return cause === NO_BOTTLENECK
     ? `${downloaded} There was no bottleneck.`
     : `${downloaded} Main cause of the duration: ${cause}.`;

@@ -1,0 +1,19 @@
+/**
+ * The download history, which `status`, `explain`, the metrics and the console all read.
+ *   download-port      the interface through which callers record a download
+ *   download-table     this host's running and recent downloads
+ *   make-entry        builds an entry from the concurrent streams (`attribute-time`, `pressure`)
+ *   explain-download   turns an entry into a human-readable explanation
+ *   history-file        persists the recent entries across restarts
+ *   daily-totals       sums the entries per day for the last seven days
+ */
+export { createDailyTotals, dayOf, daySchema, parseSavedTotals, sumDays, WEEK_DAYS } from './daily-totals.ts';
+export type { DailyTotals, DayTotals, TotalsOfToday } from './daily-totals.ts';
+export type * from './download-port.ts';
+export { isDelivery, isFailure, notableDownloads, sourcesSchema } from './history-entry.ts';
+export type { HistoryEntry, SlowUnshelve } from './history-entry.ts';
+export { createDownloadTable, type DownloadTable, type UnshelveExplainer } from './download-table.ts';
+export { explanationWithHosts, summaryWithHosts, withHostNames } from './explain-download.ts';
+export type { HostFacts } from './make-entry.ts';
+export { createPressureLog, createThreadTimeReader } from './pressure.ts';
+export { createHistoryWriter, readHistory } from './history-file.ts';
