@@ -62,7 +62,7 @@ export function saveIdentity(path: string, { privateKey }: Identity): Promise<bo
   return createSecretFile(path, privateKeyToProtobuf(privateKey), WHAT);
 }
 
-async function decodeIdentity(path: string, bytes: Uint8Array): Promise<Identity> {
+function decodeIdentity(path: string, bytes: Uint8Array): Identity {
   let privateKey: ReturnType<typeof privateKeyFromProtobuf>;
   try {
     privateKey = privateKeyFromProtobuf(bytes);
@@ -73,11 +73,9 @@ async function decodeIdentity(path: string, bytes: Uint8Array): Promise<Identity
     throw badIdentity(path, `the key type is ${privateKey.type}, not Ed25519`, undefined);
   // The file stores both the private and the public key. If either is corrupt, other nodes would reject this host's
   // signatures.
-  const probe = new TextEncoder().encode('quarry identity check');
-  if (!(await privateKey.publicKey.verify(probe, await privateKey.sign(probe)))) {
-    throw badIdentity(path, 'the key is corrupt', undefined);
-  }
-  return identityOf(privateKey);
+  const identity = identityFromSeed(privateKey.raw.subarray(0, SEED_BYTES));
+  if (!identity.privateKey.equals(privateKey)) throw badIdentity(path, 'the key is corrupt', undefined);
+  return identity;
 }
 
 function identityOf(privateKey: Ed25519PrivateKey): Identity {
