@@ -2,6 +2,12 @@ import type { ClientRequest } from 'node:http';
 import { Readable } from 'node:stream';
 
 /**
+ * Node.js combines all writes of one tick into a single HTTP chunk, and Glance fails an upload if a chunk exceeds uWSGI's
+ * `chunked-input-limit`, which is 1 MiB by default.
+ */
+const MAX_BYTES_PER_TICK = 256 * 1024;
+
+/**
  * Sends a body and ends the request. Resolves when the entire body has been sent or the server has stopped reading. If
  * the server stops early, the rest of the client's body is read and discarded, as Glance would do, because the client
  * reads the response only after it has finished sending. Rejects if reading the body fails. `onDone` is called
@@ -14,10 +20,15 @@ export async function sendBody(
 ): Promise<void> {
   // Do not destroy the client's request stream, because the response still needs its connection.
   const bytes = body instanceof Readable ? body.iterator({ destroyOnReturn: false }) : body;
+  let tickBytes = 0;
   for await (const chunk of bytes as AsyncIterable<Uint8Array>) {
     if (isDisconnected(request)) break;
     const whenOut = onDone && ((error?: Error | null) => error ?? onDone(chunk));
     if (!request.write(chunk, whenOut)) await drained(request);
+    tickBytes += chunk.length;
+    if (tickBytes < MAX_BYTES_PER_TICK) continue;
+    await new Promise((resolve) => process.nextTick(resolve));
+    tickBytes = 0;
   }
   if (isDisconnected(request)) {
     if (body instanceof Readable) body.resume();
