@@ -20,7 +20,9 @@ function chunkSizesOf(message: Buffer): number[] {
   return sizes;
 }
 
-test.for([1024, 65_536])('keeps HTTP chunks well below the limit of uWSGI with buffers of %i bytes', async (bytes) => {
+const BUFFER_SIZES = [1024, 65_536, 2 * UWSGI_LIMIT_BYTES];
+
+test.for(BUFFER_SIZES)('keeps HTTP chunks well below the limit of uWSGI with buffers of %i bytes', async (bytes) => {
   await using server = createServer().listen(0, '127.0.0.1');
   await once(server, 'listening');
   const received = once(server, 'connection').then(([socket]) => buffer(socket as Socket));

@@ -24,17 +24,29 @@ export async function sendBody(
   for await (const chunk of bytes as AsyncIterable<Uint8Array>) {
     if (isDisconnected(request)) break;
     const whenOut = onDone && ((error?: Error | null) => error ?? onDone(chunk));
-    if (!request.write(chunk, whenOut)) await drained(request);
-    tickBytes += chunk.length;
-    if (tickBytes < MAX_BYTES_PER_TICK) continue;
-    await new Promise((resolve) => process.nextTick(resolve));
-    tickBytes = 0;
+    const pieces = split(chunk);
+    for (const piece of pieces) {
+      if (isDisconnected(request)) break;
+      if (!request.write(piece, piece === pieces.at(-1) ? whenOut : undefined)) await drained(request);
+      tickBytes += piece.length;
+      if (tickBytes < MAX_BYTES_PER_TICK) continue;
+      await new Promise((resolve) => process.nextTick(resolve));
+      tickBytes = 0;
+    }
   }
   if (isDisconnected(request)) {
     if (body instanceof Readable) body.resume();
     return;
   }
   request.end();
+}
+
+/** A `Readable` yields all of its buffered data at once, which can exceed the limit in a single write. */
+function split(bytes: Uint8Array): readonly Uint8Array[] {
+  if (bytes.length <= MAX_BYTES_PER_TICK) return [bytes];
+  return Array.from({ length: Math.ceil(bytes.length / MAX_BYTES_PER_TICK) }, (_, index) =>
+    bytes.subarray(index * MAX_BYTES_PER_TICK, (index + 1) * MAX_BYTES_PER_TICK),
+  );
 }
 
 function isDisconnected(request: ClientRequest): boolean {
