@@ -87,7 +87,7 @@ const UNSIGNED = 'no seeder had signed the image';
 const PROBLEM_TEXTS: ReadonlyMap<string, string> = new Map([
   ['unknown-image', UNSIGNED],
   ['SWARM_NOT_SIGNED', UNSIGNED],
-  ['SWARM_CACHE_MISS', 'the image was not cached, and waiting for a seeder would not have helped'],
+  ['SWARM_CACHE_MISS', 'the image was not cached, and waiting for a seeder to read it would not have helped'],
   ['isolated', 'no other host was connected'],
   ['receives-nothing', LOST_PACKETS],
   ['SWARM_PARTITIONED', LOST_PACKETS],
