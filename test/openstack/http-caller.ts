@@ -1,4 +1,4 @@
-import { Agent, request, type IncomingHttpHeaders } from 'node:http';
+import { Agent, request, type ClientRequest, type IncomingHttpHeaders } from 'node:http';
 import { chunksOf } from '../glance/glance-client.ts';
 
 /** A raw HTTP client that does not retry, follow redirects, decompress responses or reject error statuses. */
@@ -22,6 +22,13 @@ export interface HttpResponse {
 /** uWSGI never sends `100 Continue`, so the client sends the body anyway after this delay. */
 const CONTINUE_MS = 200;
 
+/** Writes one chunk per tick, because Node.js would merge them into a single chunk above uWSGI's limit of 1 MiB. */
+function writeChunks(outgoing: ClientRequest, [chunk, ...rest]: readonly Uint8Array[]): void {
+  if (chunk) outgoing.write(chunk);
+  if (rest.length === 0) outgoing.end();
+  else process.nextTick(writeChunks, outgoing, rest);
+}
+
 /** Requests without a body share one connection for as long as the server keeps it open. */
 export function createHttpCaller(url: string): HttpCaller {
   const agent = new Agent({ keepAlive: true, maxSockets: 1 });
@@ -42,10 +49,11 @@ export function createHttpCaller(url: string): HttpCaller {
         });
         outgoing.on('error', reject);
         const send = (): void => {
-          if (Array.isArray(body)) {
-            for (const part of body as readonly Buffer[]) for (const chunk of chunksOf(part)) outgoing.write(chunk);
-            outgoing.end();
-          } else outgoing.end(body);
+          if (!Array.isArray(body)) return void outgoing.end(body);
+          writeChunks(
+            outgoing,
+            (body as readonly Buffer[]).flatMap((part) => [...chunksOf(part)]),
+          );
         };
         if (headers.expect === undefined) return send();
         const timer = setTimeout(() => outgoing.emit('continue'), CONTINUE_MS);
