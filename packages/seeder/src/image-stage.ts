@@ -28,7 +28,7 @@ const OUTAGE_RETRY_MS = 60_000;
  */
 const POSTPONED_MS = 600_000;
 
-/** The requests that end when an image leaves the queue. */
+/** The requests that end when an image is signed, or when the seeder gives up on it. */
 export const UNQUEUED = { isAwaited: false, needsBackgroundRead: false } as const;
 
 export interface ReadFailure {
@@ -142,7 +142,7 @@ export function afterPostponement(image: WatchedImage, why: Postponement): Watch
   const isNeeded = image.isAwaited === true || shareOwnerOf(image) === undefined;
   const problem = isNeeded && missingBytes !== undefined ? 'no-capacity' : undefined;
   const notBeforeMs = isPrivate(image) ? wallMs + POSTPONED_MS : 0;
-  return { ...image, stage: 'skipped', reason, problem, minSpaceBytes, notBeforeMs, attempts: 0, ...UNQUEUED };
+  return { ...image, stage: 'skipped', reason, problem, minSpaceBytes, notBeforeMs, attempts: 0, isAwaited: false };
 }
 
 /** Whether a private image is skipped only because it does not fit or is not needed at the moment. */
@@ -213,7 +213,8 @@ export function evaluated(
   // Do not requeue unchanged data, because the read would fail again.
   if (isSame && known.attempts >= MAX_ATTEMPTS)
     return { ...base, reason: known.reason, problem: problemAfterGivingUp(base) };
-  return queuedWith(base, reason, wallMs);
+  const needsBackgroundRead = isSame && isPostponed(known) && known.needsBackgroundRead;
+  return queuedWith({ ...base, needsBackgroundRead }, reason, wallMs);
 }
 
 export function queuedWith(image: WatchedImage, reason: string, wallMs: number): WatchedImage {

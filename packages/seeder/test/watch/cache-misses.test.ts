@@ -234,6 +234,26 @@ describe('the unsigned base image of a shelved instance', () => {
     expect(glance.use.opened).toEqual([key.ref]);
   });
 
+  test.for([1, 2, 20])('is read once there is space, after %i requests found the cache full', async (requests) => {
+    const { glance, watcher, delivered, add, ask, wait } = await start(() => ({ cacheMaxBytes: 1.5 * IMAGE_BYTES }));
+    const [undelivered, key] = [add(), add()];
+    await ask({ kind: 'await', key: undelivered });
+    await idle(watcher);
+    for (let request = 0; request < requests; request += 1) {
+      await ask({ kind: 'base', key });
+      await idle(watcher);
+      await wait(20_000);
+    }
+    expect(glance.use.opened).toEqual([undelivered.ref]);
+
+    delivered.add(undelivered.ref);
+    for (const pauseMs of [11 * MINUTE_MS, HOUR_MS, 25 * HOUR_MS]) {
+      await wait(pauseMs);
+      expect(glance.use.opened).toEqual([undelivered.ref, key.ref]);
+    }
+    expect(await ask({ kind: 'follow', key })).toMatchObject({ state: 'signed' });
+  });
+
   test('does not occupy a read slot that offers and downloads need', async () => {
     const { glance, watcher, add, ask } = await start();
     const store = Promise.withResolvers<void>();
@@ -258,6 +278,13 @@ describe('the unsigned base image of a shelved instance', () => {
       expect(glance.use.opened).toHaveLength(round < 4 ? 1 : 2);
       for (const change of changesOf(round)) await Promise.resolve(glance.change(key.ref, change)).then(() => wait(0));
     }
+  });
+
+  test('is never read if it does not fit in the cache', async () => {
+    const { glance, add, ask, wait } = await start(() => ({ cacheMaxBytes: IMAGE_BYTES / 2 }));
+    await ask({ kind: 'base', key: add() });
+    for (let listing = 0; listing < 5; listing += 1) await wait(HOUR_MS);
+    expect(glance.use.opened).toEqual([]);
   });
 
   test.for([
