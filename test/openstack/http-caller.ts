@@ -22,7 +22,7 @@ export interface HttpResponse {
 /** uWSGI never sends `100 Continue`, so the client sends the body anyway after this delay. */
 const CONTINUE_MS = 200;
 
-/** Writes one chunk per tick, because Node.js would merge them into a single chunk above uWSGI's limit of 1 MiB. */
+/** Writes one chunk per tick. Node.js merges writes from the same tick, and uWSGI rejects chunks larger than 1 MiB. */
 function writeChunks(outgoing: ClientRequest, [chunk, ...rest]: readonly Uint8Array[]): void {
   if (chunk) outgoing.write(chunk);
   if (rest.length === 0) outgoing.end();

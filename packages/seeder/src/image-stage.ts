@@ -28,8 +28,8 @@ const OUTAGE_RETRY_MS = 60_000;
  */
 const POSTPONED_MS = 600_000;
 
-/** The requests that end when an image is signed, or when the seeder gives up on it. */
-export const UNQUEUED = { isAwaited: false, needsBackgroundRead: false } as const;
+/** Clears an image's pending requests once the seeder has signed it or given up on it. */
+export const FINISHED = { isAwaited: false, needsBackgroundRead: false } as const;
 
 export interface ReadFailure {
   readonly message: string;
@@ -89,7 +89,7 @@ export function afterFailure(known: WatchedImage, read: WatchedImage, failure: R
       stage: 'skipped',
       reason: `gave up after repeated read failures: ${message}`,
       problem: problemAfterGivingUp(image),
-      ...UNQUEUED,
+      ...FINISHED,
       notBeforeMs: 0,
       retryAtMs: mayRetryNow ? wallMs : wallMs + retryMs,
     };

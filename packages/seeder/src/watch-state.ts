@@ -100,8 +100,8 @@ export interface WatchedImage {
   readonly isAwaited?: boolean | undefined;
   /**
    * Whether hosts will need this private image, so that it is read in the background even if it does not fit in the
-   * free space. It survives a postponement, because the request cannot be repeated for a day. Cleared when the image
-   * changes, or leaves the queue for any other reason.
+   * free space. Cleared when the image changes or leaves the queue. A postponed image keeps the flag, because the
+   * seeder ignores repeated requests for 24 hours.
    */
   readonly needsBackgroundRead?: boolean | undefined;
   /** Number of failed reads since the image was queued, or since a download started waiting for it. */

@@ -9,7 +9,7 @@ import { findAbsent, type SuspendedDeletion } from './absent-images.ts';
 import { evictedFor, followsBase, shareOwnerOf } from './fair-share.ts';
 import { createImageIndex, type ImageIndex } from './image-index.ts';
 import { afterFailure, afterOfferTimeout, afterPostponement, evaluated, isOutdated } from './image-stage.ts';
-import { isPostponed, MAX_ATTEMPTS, queuedWith, UNQUEUED } from './image-stage.ts';
+import { isPostponed, MAX_ATTEMPTS, queuedWith, FINISHED } from './image-stage.ts';
 import type { Postponement, ReadFailure } from './image-stage.ts';
 import { selectNextImage, startable, type ReadSlots } from './next-image.ts';
 import { createSettling } from './settling.ts';
@@ -207,7 +207,7 @@ export function createWatchTable(initial: WatchState, policy: WatchPolicy): Watc
         waste: undefined,
         retryAtMs: undefined,
         isRequested: known.isRequested === true || isPrivate(read),
-        ...(isLatest && known.stage === 'queued' ? { stage: 'seeded', attempts: 0, notBeforeMs: 0, ...UNQUEUED } : {}),
+        ...(isLatest && known.stage === 'queued' ? { stage: 'seeded', attempts: 0, notBeforeMs: 0, ...FINISHED } : {}),
       });
     },
     failed(read, why) {
