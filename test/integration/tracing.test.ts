@@ -11,6 +11,7 @@ import { createCluster } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
 import { causes } from '../../packages/download/src/history/attribute-time.ts';
 import { fetchImage } from '../../packages/daemon/src/features/fetch/fetch-image.ts';
+import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
 import { showMetrics } from '../../packages/daemon/src/control/control-api.ts';
 
 interface Span {
@@ -168,10 +169,7 @@ describe('tracing', () => {
     });
     glance.listen(0, '127.0.0.1');
     await once(glance, 'listening');
-    const free = createServer().listen(0, '127.0.0.1');
-    await once(free, 'listening');
-    const { port } = free.address() as AddressInfo;
-    await new Promise((resolve) => free.close(resolve));
+    const port = await findFreePort();
     await start(
       'gateway',
       '--trace-endpoint',

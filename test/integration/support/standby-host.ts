@@ -16,6 +16,8 @@ export type StandbyHost = Awaited<ReturnType<typeof createStandbyHost>>;
 
 const AF_INET = 2;
 const SOCK_STREAM_CLOEXEC = 0o2000001;
+const SOL_SOCKET = 1;
+const SO_REUSEADDR = 2;
 const AS_SYSTEMD = ['sh', '-c', 'LISTEN_PID=$$ LISTEN_FDS=1 LISTEN_FDNAMES=gateway exec "$@"', 'sh'];
 
 /**
@@ -77,6 +79,9 @@ function listenWithoutAccepting(port: number): number {
   address.writeUInt16BE(port, 2);
   address.set([127, 0, 0, 1], 4);
   const fd = callLibc('int socket(int, int, int)', AF_INET, SOCK_STREAM_CLOEXEC, 0);
+  // systemd sets this option too. Without it, an earlier server's connections in TIME_WAIT make `bind` fail.
+  const enabled = Int32Array.of(1);
+  callLibc('int setsockopt(int, int, int, void *, int)', fd, SOL_SOCKET, SO_REUSEADDR, enabled, enabled.byteLength);
   callLibc('int bind(int, void *, int)', fd, address, address.length);
   callLibc('int listen(int, int)', fd, 4096);
   return fd;

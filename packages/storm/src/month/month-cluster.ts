@@ -182,9 +182,8 @@ export interface MonthCluster {
  */
 export async function createMonthCluster(site: ClusterSite, plan: MonthPlan): Promise<MonthCluster> {
   const PORTS_PER_MACHINE = 3;
-  const found = new Set<number>();
-  while (found.size < PORTS_PER_MACHINE * (plan.hosts + plan.seeders)) found.add(await findFreePort());
-  const ports = [...found];
+  const length = PORTS_PER_MACHINE * (plan.hosts + plan.seeders);
+  const ports = await Promise.all(Array.from({ length }, findFreePort));
   const create = (role: MachineFault['role'], number: number, cacheBytes: number): Machine =>
     new Machine(site, role, number, cacheBytes, ports.splice(0, PORTS_PER_MACHINE));
   const first = create('seeder', 0, plan.seederCacheBytes);

@@ -1,4 +1,5 @@
 import { randomInt } from 'node:crypto';
+import { createSocket } from 'node:dgram';
 import { once } from 'node:events';
 import { readFile } from 'node:fs/promises';
 import { createServer } from 'node:net';
@@ -8,18 +9,22 @@ const FIRST_PORT = 12_000;
 const END_PORT = 32_000;
 
 /**
- * Returns a port on 127.0.0.1 that is currently free, for programs that require an explicit port number. Another
- * program can still take it before the caller does.
+ * Returns a free TCP port on 127.0.0.1, for programs that require an explicit port number. Until this process exits,
+ * no other call in any process returns the same port, so a program can start late or restart without losing it. A
+ * program that does not use this function can still take the port.
  */
 export async function findFreePort(): Promise<number> {
   for (let attempt = 0; attempt < 50; attempt += 1) {
     const port = randomInt(FIRST_PORT, END_PORT);
+    // The UDP port with the same number serves as a lock, which the kernel releases when this process exits.
+    const lock = createSocket('udp4').unref();
     const server = createServer();
     try {
-      server.listen({ port, host: '127.0.0.1', exclusive: true });
-      await once(server, 'listening');
+      await once(lock.bind({ port, address: '127.0.0.1', exclusive: true }), 'listening');
+      await once(server.listen({ port, host: '127.0.0.1', exclusive: true }), 'listening');
       return port;
     } catch (error) {
+      lock.close();
       if (!(error instanceof Error && 'code' in error && error.code === 'EADDRINUSE')) throw error;
     } finally {
       server.close();
