@@ -7,6 +7,7 @@ import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest';
 import type { AuditEntry } from '@quarry/summaries';
 import { createCluster } from './support/cluster.ts';
 import type { Cluster, Member, Outcome } from './support/cluster.ts';
+import { until } from './support/until.ts';
 import { fetchImage } from '../../packages/daemon/src/features/fetch/fetch-image.ts';
 import { listBans, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 
@@ -49,6 +50,9 @@ describe('operator commands', () => {
     one = await started('one');
     two = await started('two');
     for (const member of [seeder, one, two]) await connected(member, 2);
+    // The seeder records joins in the background. A late one would displace the audit entry that a test expects last.
+    const audit = async () => JSON.parse((await quarry(seeder, 'audit')).out) as AuditEntry[];
+    await until(async () => (await audit()).filter(({ action }) => action === 'join').length === 2);
   });
   afterAll(() => cluster.stop());
 
