@@ -50,7 +50,7 @@ describe('operator commands', () => {
     one = await started('one');
     two = await started('two');
     for (const member of [seeder, one, two]) await connected(member, 2);
-    // The seeder records joins in the background. A late one would displace the audit entry that a test expects last.
+    // The seeder logs joins asynchronously. Wait for both, because some tests check the last audit entry.
     const audit = async () => JSON.parse((await quarry(seeder, 'audit')).out) as AuditEntry[];
     await until(async () => (await audit()).filter(({ action }) => action === 'join').length === 2);
   });

@@ -108,7 +108,7 @@ describeWithGlance('an upload through the gateway', () => {
     const nobody = '1c6b6b63-6f37-4d4a-9d6e-2f0f8b2f6a10';
     const responses = async (to: string): Promise<unknown[]> => {
       const id = await createQueued();
-      // Glance rejects a wrong Content-Type without reading the body, so sending a body directly can fail with EPIPE.
+      // Glance rejects an invalid Content-Type without reading the body. Omit the body to avoid EPIPE.
       const wrongTypeBytes = to === glance.url ? 0 : MIB;
       const all = [
         await put(to, id, wrongTypeBytes, { 'Content-Type': 'text/plain' }),

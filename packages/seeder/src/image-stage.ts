@@ -28,7 +28,7 @@ const OUTAGE_RETRY_MS = 60_000;
  */
 const POSTPONED_MS = 600_000;
 
-/** Clears an image's pending requests once the seeder has signed it or given up on it. */
+/** State update that clears an image's request flags after it has been signed or skipped. */
 export const FINISHED = { isAwaited: false, needsBackgroundRead: false } as const;
 
 export interface ReadFailure {

@@ -9,9 +9,8 @@ const FIRST_PORT = 12_000;
 const END_PORT = 32_000;
 
 /**
- * Returns a free TCP port on 127.0.0.1, for programs that require an explicit port number. Until this process exits,
- * no other call in any process returns the same port, so a program can start late or restart without losing it. A
- * program that does not use this function can still take the port.
+ * Returns a free TCP port on 127.0.0.1 and reserves it until this process exits. The reservation is advisory: it
+ * applies to callers of this function in all processes, but other programs can still bind the port.
  */
 export async function findFreePort(): Promise<number> {
   for (let attempt = 0; attempt < 50; attempt += 1) {

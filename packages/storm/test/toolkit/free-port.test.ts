@@ -3,7 +3,7 @@ import { createServer } from 'node:net';
 import { expect, test } from 'vitest';
 import { findFreePort } from '../../src/toolkit/free-port.ts';
 
-test('does not return a port again, even if nothing listens on it yet', async () => {
+test('never returns the same port twice', async () => {
   // Without a reservation, 500 random ports out of 20,000 contain a duplicate with a probability of 99.8%.
   const ports: number[] = [];
   for (let count = 0; count < 500; count += 1) ports.push(await findFreePort());
