@@ -71,23 +71,23 @@ export interface Shares {
   readonly lastTurn: ReadonlyMap<string | undefined, number>;
 }
 
-/**
- * Defines the queue order. Projects are served round-robin, and among images from the same listing, smaller ones come
- * first.
- */
-export function isBefore(a: WatchedImage, b: WatchedImage, { running, lastTurn }: Shares): boolean {
+/** Defines the queue order, in which projects are served round-robin. `compareArrivals` breaks ties. */
+export function compareTurns(a: WatchedImage, b: WatchedImage, { running, lastTurn }: Shares): number {
   const ranksOf = (image: WatchedImage): readonly number[] => [
     Number(image.attempts > 1),
     -urgencyOf(image),
     running.get(shareOwnerOf(image)) ?? 0,
     -image.priority,
     lastTurn.get(shareOwnerOf(image)) ?? 0,
-    image.queuedAtMs,
-    image.imageBytes,
   ];
   const ofB = ranksOf(b);
   const differences = ranksOf(a).map((rank, at) => rank - (ofB[at] ?? 0));
-  return (differences.find((difference) => difference !== 0) ?? 0) < 0;
+  return differences.find((difference) => difference !== 0) ?? 0;
+}
+
+/** Among images from the same listing, smaller ones come first. */
+export function compareArrivals(a: WatchedImage, b: WatchedImage): number {
+  return a.queuedAtMs - b.queuedAtMs || a.imageBytes - b.imageBytes;
 }
 
 /**
@@ -100,8 +100,9 @@ export function isBefore(a: WatchedImage, b: WatchedImage, { running, lastTurn }
 export function evictedFor(
   wanted: Pick<WatchedImage, 'visibility' | 'owner' | 'imageBytes'>,
   missingBytes: number,
-  images: readonly WatchedImage[],
+  images: Iterable<WatchedImage>,
 ): readonly WatchedImage[] {
+  if (missingBytes <= 0) return [];
   const shares = new Map<string | undefined, { bytes: number; readonly images: WatchedImage[] }>();
   for (const image of images) {
     const project = shareOwnerOf(image);

@@ -1,5 +1,6 @@
 /** Stage transitions of an image after a listing of the origin or a failed read. */
 import { shareOwnerOf } from './fair-share.ts';
+import type { ReadAllowances } from './read-allowances.ts';
 import type { Settling } from './settling.ts';
 import { evaluateImage, type WatchPolicy } from './watch-policy.ts';
 import { isPrivate, type ListedImage, type WatchedImage, type WatchProblem } from './watch-state.ts';
@@ -23,7 +24,7 @@ const MAX_BACK_OFF_MS = 3_600_000;
 /** The first delay before a waiting host can request an image that was given up because of an outage. */
 const OUTAGE_RETRY_MS = 60_000;
 /**
- * How long a postponed private image stays out of the queue before a listing can requeue it. A seeder with a full cache
+ * How long a postponed image stays out of the queue before a listing can requeue it. A seeder with a full cache
  * has thousands of such images.
  */
 const POSTPONED_MS = 600_000;
@@ -141,11 +142,11 @@ export function afterPostponement(image: WatchedImage, why: Postponement): Watch
   const { reason, missingBytes, minSpaceBytes = image.minSpaceBytes, wallMs } = why;
   const isNeeded = image.isAwaited === true || shareOwnerOf(image) === undefined;
   const problem = isNeeded && missingBytes !== undefined ? 'no-capacity' : undefined;
-  const notBeforeMs = isPrivate(image) ? wallMs + POSTPONED_MS : 0;
+  const notBeforeMs = isPrivate(image) || missingBytes === undefined ? wallMs + POSTPONED_MS : 0;
   return { ...image, stage: 'skipped', reason, problem, minSpaceBytes, notBeforeMs, attempts: 0, isAwaited: false };
 }
 
-/** Whether a private image is skipped only because it does not fit or is not needed at the moment. */
+/** Whether an image is skipped only because it is not needed at the moment, or is private and does not fit. */
 export function isPostponed({ stage, notBeforeMs }: WatchedImage): boolean {
   return stage === 'skipped' && notBeforeMs > 0;
 }
@@ -162,6 +163,7 @@ export function isOutdated(listed: ListedImage, known: WatchedImage | undefined)
 interface EvaluationFacts {
   readonly policy: WatchPolicy;
   readonly settling: Settling;
+  readonly allowances: Pick<ReadAllowances, 'findSpent'>;
   readonly wallMs: number;
   readonly isRequested: boolean;
 }
@@ -170,7 +172,7 @@ interface EvaluationFacts {
 export function evaluated(
   listed: ListedImage,
   known: WatchedImage | undefined,
-  { policy, settling, wallMs, ...asked }: EvaluationFacts,
+  { policy, settling, allowances, wallMs, ...asked }: EvaluationFacts,
 ): WatchedImage {
   const isRequested = asked.isRequested || (known?.isRequested === true && known.content === listed.content);
   const { isSelected, isTaken, rule, priority, reason } = evaluateImage(policy, listed, wallMs, isRequested);
@@ -190,7 +192,7 @@ export function evaluated(
     isRequested,
     isTaken,
     shelvedOn: known?.shelvedOn,
-    backgroundBytes: known?.content === content ? known.backgroundBytes : undefined,
+    backgroundBytes: allowances.findSpent(listed, wallMs).includes('private') ? imageBytes : undefined,
     seeded: known?.seeded,
     queuedAtMs: known?.queuedAtMs ?? wallMs,
     attempts: known?.attempts ?? 0,

@@ -4,6 +4,7 @@ import { messageOf } from '@quarry/runtime';
 import { finite, fromJson, textAs } from '@quarry/runtime/schema';
 import type { Schema } from '@quarry/runtime/schema';
 import * as v from 'valibot';
+import { encodeImageList } from './encode-image-list.ts';
 import { SeederError } from './seeder-error.ts';
 
 /** An entry in the origin's image list. */
@@ -86,10 +87,7 @@ export interface WatchedImage {
   readonly isRequested?: boolean | undefined;
   /** See `PolicyDecision`. */
   readonly isTaken?: boolean | undefined;
-  /**
-   * Bytes of this content that seeders have read from the Glance store in the background, with no download waiting.
-   * Tracked only for private images.
-   */
+  /** Equals `imageBytes` once this content has spent its `private` allowance. See `read-allowances.ts`. */
   readonly backgroundBytes?: number | undefined;
   /**
    * Where this snapshot's instance was shelved. The seeder keeps this even after all pins are gone, so that a new
@@ -99,11 +97,12 @@ export interface WatchedImage {
   /** Whether a download is waiting for the image. Cleared when the image leaves the queue. */
   readonly isAwaited?: boolean | undefined;
   /**
-   * Whether hosts will need this private image, so that it is read in the background even if it does not fit in the
-   * free space. Cleared when the image changes or leaves the queue. A postponed image keeps the flag, because the
-   * seeder ignores repeated requests for 24 hours.
+   * Whether hosts will need this image, so that it is read in the background even if it does not fit in the free
+   * space. Cleared when the image changes or leaves the queue, unless it is only postponed.
    */
   readonly needsBackgroundRead?: boolean | undefined;
+  /** Whether the next read is exempt from `read-allowances.ts`. Cleared when that attempt starts. */
+  readonly isRetriedByOperator?: boolean | undefined;
   /** Number of failed reads since the image was queued, or since a download started waiting for it. */
   readonly attempts: number;
   /** How many of the failed `attempts` were caused by the image itself. */
@@ -132,10 +131,7 @@ export function isPrivate({ dedupScope = publicScope }: { readonly dedupScope?: 
   return dedupScope !== publicScope;
 }
 
-/**
- * Whether an image has used up its single background read. An interrupted read can be retried until the Glance store
- * has sent a total of the image's size.
- */
+/** Whether a private image has used up its single background read. */
 export function wasReadInBackground({ backgroundBytes = 0, imageBytes }: WatchedImage): boolean {
   return backgroundBytes > 0 && backgroundBytes >= imageBytes;
 }
@@ -158,8 +154,8 @@ export const emptyState: WatchState = Object.freeze({ markMs: undefined, listedA
 
 const VERSION = 1;
 
-export function encodeWatchState(state: WatchState): string {
-  return `${JSON.stringify({ version: VERSION, ...state })}\n`;
+export function encodeWatchState({ images, ...header }: WatchState): Iterable<Uint8Array> {
+  return encodeImageList({ version: VERSION, ...header }, images);
 }
 
 /** @throws SeederError SEEDER_STATE_UNUSABLE if the state is invalid or was written by a later version of Quarry */
@@ -169,6 +165,28 @@ export function decodeWatchState(text: string): WatchState {
     return { markMs, listedAtMs, images };
   } catch (error) {
     throw new SeederError('SEEDER_STATE_UNUSABLE', `cannot read the saved image list: ${messageOf(error)}`);
+  }
+}
+
+/** Matches between two images. No string can contain this text, because its quotes would be escaped. */
+const NEXT_IMAGE = /\},\{"(?:ref|name)":/g;
+const PART_LENGTH = 2 ** 20;
+
+/**
+ * Like `decodeWatchState`, but gives the event loop a turn after each part of a long list. Also throws for valid JSON
+ * whose last field is not `images`.
+ */
+export async function decodeWatchStateInParts(text: string): Promise<WatchState> {
+  const header = text.slice(0, text.indexOf('[') + 1);
+  const parts: WatchState['images'][] = [];
+  for (let from = header.length; ; ) {
+    NEXT_IMAGE.lastIndex = from + PART_LENGTH;
+    const end = NEXT_IMAGE.exec(text)?.index;
+    const state = decodeWatchState(header + (end === undefined ? text.slice(from) : `${text.slice(from, end)}}]}`));
+    parts.push(state.images);
+    if (end === undefined) return { ...state, images: parts.flat() };
+    from = end + '},'.length;
+    await new Promise(setImmediate);
   }
 }
 

@@ -6,15 +6,16 @@
 import { publicScope } from '@quarry/content';
 import type { ImageRef } from '@quarry/content';
 import { findAbsent, type SuspendedDeletion } from './absent-images.ts';
-import { evictedFor, followsBase, shareOwnerOf } from './fair-share.ts';
+import { evictedFor, followsBase } from './fair-share.ts';
 import { createImageIndex, type ImageIndex } from './image-index.ts';
 import { afterFailure, afterOfferTimeout, afterPostponement, evaluated, isOutdated } from './image-stage.ts';
 import { isPostponed, MAX_ATTEMPTS, queuedWith, FINISHED } from './image-stage.ts';
 import type { Postponement, ReadFailure } from './image-stage.ts';
-import { selectNextImage, startable, type ReadSlots } from './next-image.ts';
+import { createReadAllowances, type ReadAllowances } from './read-allowances.ts';
+import type { ReadSlots } from './read-order.ts';
 import { createSettling } from './settling.ts';
 import type { WatchPolicy } from './watch-policy.ts';
-import { isPrivate } from './watch-state.ts';
+import { isPrivate, wasReadInBackground } from './watch-state.ts';
 import type { ListedImage, WatchedImage, WatchStage, WatchState } from './watch-state.ts';
 
 const OF_OPERATOR = { visibility: 'public', owner: undefined, imageBytes: 0 } as const;
@@ -40,15 +41,18 @@ export interface ListOutcome {
   readonly suspended: SuspendedDeletion | undefined;
 }
 
+interface ListFacts {
+  /** Whether this call completes a full listing, so that missing images count as deleted. */
+  readonly isWhole: boolean;
+  readonly wallMs: number;
+  readonly areDeletionsConfirmed?: boolean;
+  /** For a listing that is processed in several calls: the IDs seen so far, to which each call adds its own. */
+  readonly refs?: Set<ImageRef>;
+}
+
 export interface WatchTable {
-  /**
-   * Processes a listing. With `isWhole` it is a full listing, so missing images count as deleted. Otherwise it is
-   * incremental and contains only changes.
-   */
-  list(
-    images: readonly ListedImage[],
-    facts: { readonly isWhole: boolean; readonly wallMs: number; readonly areDeletionsConfirmed?: boolean },
-  ): ListOutcome;
+  /** Processes a listing, or a part of one. */
+  list(images: readonly ListedImage[], facts: ListFacts): ListOutcome;
   /**
    * Updates the table with the metadata of a single image that a host has mentioned. For `isRequested`, see
    * `evaluateImage`.
@@ -63,12 +67,12 @@ export interface WatchTable {
   request(ref: ImageRef, demand: 'await' | 'offer'): boolean;
   /** Requeues a postponed image because a host has capacity for a replica. */
   resume(ref: ImageRef, wallMs: number): void;
-  /** Sets `WatchedImage.needsBackgroundRead` on a queued or postponed private image, or else returns false. */
+  /** Sets `WatchedImage.needsBackgroundRead` on a queued or postponed image, or else returns false. */
   requestBackgroundRead(ref: ImageRef, wallMs: number): boolean;
   /** Requeues an image that is skipped because of failed reads, if `WatchedImage.retryAtMs` has passed. */
   retryForHost(ref: ImageRef, wallMs: number): void;
-  /** Adds to `WatchedImage.backgroundBytes`. */
-  readInBackground(ref: ImageRef, bytes: number): void;
+  /** Spending an allowance also updates `WatchedImage.backgroundBytes`. */
+  readonly allowances: ReadAllowances;
   noteShelvedOn(ref: ImageRef, shelvedOn: WatchedImage['shelvedOn']): void;
   /** Reports that no host is waiting for the image anymore. A private image is then not read speculatively either. */
   left(ref: ImageRef): void;
@@ -83,8 +87,8 @@ export interface WatchTable {
    * then.
    */
   listAgainAtMs(): number | undefined;
-  /** Unix time at which the next queued image becomes eligible to be read. */
-  dueAtMs(slots: ReadSlots): number | undefined;
+  /** Unix time at which the delay of a queued image ends, so that `next` may return it. */
+  dueAtMs(): number | undefined;
   /** Reports that an image was read. If it changed during the read, it stays in the queue. */
   seeded(read: WatchedImage, wallMs: number): void;
   /**
@@ -106,11 +110,15 @@ export interface WatchTable {
    */
   evict(missingBytes: number, reason: string): readonly ImageRef[];
   dropped(ref: ImageRef): void;
-  /** Requeues failed and postponed images, and returns how many there were. */
+  /** Requeues failed and postponed images, and returns their number. The failed ones get one more background read. */
   retryFailed(wallMs: number): number;
   find(ref: ImageRef): WatchedImage | undefined;
   images(): readonly WatchedImage[];
   readonly queued: ReadonlyMap<ImageRef, WatchedImage>;
+  /** The queued images that a host is waiting for. */
+  readonly awaited: ReadonlyMap<ImageRef, WatchedImage>;
+  /** See `WatchState`. */
+  markMs(): number | undefined;
   size(): number;
   counts(): Readonly<Record<WatchStage, number>>;
   state(): WatchState;
@@ -122,30 +130,31 @@ export interface WatchTable {
 const MIN_DEFER_MS = 500;
 const MAX_DEFER_MS = 60_000;
 
-export function createWatchTable(initial: WatchState, policy: WatchPolicy): WatchTable {
+export function createWatchTable(
+  initial: WatchState,
+  policy: WatchPolicy,
+  allowances: ReadAllowances = createReadAllowances(),
+): WatchTable {
   const index = createImageIndex(initial.images);
   const { all: images, queued, put } = index;
   const settling = createSettling();
-  const lastTurn = new Map<string | undefined, number>();
-  let turns = 0;
   let { markMs, listedAtMs } = initial;
   const change = (known: WatchedImage | undefined, fields: Partial<WatchedImage>): void => {
     if (known) put({ ...known, ...fields });
   };
 
   return {
-    list(listed, { isWhole, wallMs, areDeletionsConfirmed = false }) {
+    list(listed, { isWhole, wallMs, areDeletionsConfirmed = false, refs = new Set() }) {
       let added = 0;
       let changed = 0;
-      const refs = new Set<ImageRef>();
       const deactivated: WatchedImage[] = [];
-      settling.beginList();
+      if (refs.size === 0) settling.beginList();
       for (const image of listed) {
         refs.add(image.ref);
         if (image.updatedAtMs !== undefined) markMs = Math.max(markMs ?? 0, image.updatedAtMs);
         const known = images.get(image.ref);
         if (isOutdated(image, known)) continue;
-        const now = evaluated(image, known, { policy, settling, wallMs, isRequested: false });
+        const now = evaluated(image, known, { policy, settling, allowances, wallMs, isRequested: false });
         if (known?.seeded && image.status === 'deactivated' && image.dedupScope !== publicScope)
           deactivated.push(known);
         if (!known) added += 1;
@@ -156,10 +165,11 @@ export function createWatchTable(initial: WatchState, policy: WatchPolicy): Watc
       if (!isWhole) return { listed: refs.size, added, changed, absent: [], deactivated, suspended: undefined };
       listedAtMs = wallMs;
       settling.endList(refs);
+      allowances.prune((ref) => refs.has(ref), wallMs);
       const { absent, suspended } = findAbsent(index, refs, { wallMs, areDeletionsConfirmed });
       return { listed: refs.size, added, changed, absent, deactivated, suspended };
     },
-    show: (image, facts) => put(evaluated(image, images.get(image.ref), { policy, settling, ...facts })),
+    show: (image, facts) => put(evaluated(image, images.get(image.ref), { policy, settling, allowances, ...facts })),
 
     request: (ref, demand) => request(index, ref, demand),
     resume(ref, wallMs) {
@@ -168,10 +178,7 @@ export function createWatchTable(initial: WatchState, policy: WatchPolicy): Watc
     },
     requestBackgroundRead: (ref, wallMs) => requestBackgroundRead(index, ref, wallMs),
     retryForHost: (ref, wallMs) => retryForHost(index, ref, wallMs),
-    readInBackground(ref, bytes) {
-      const known = images.get(ref);
-      if (known) put({ ...known, backgroundBytes: Math.min(known.imageBytes, (known.backgroundBytes ?? 0) + bytes) });
-    },
+    allowances: linkAllowances(index, allowances, listedAtMs ?? 0),
     noteShelvedOn: (ref, shelvedOn) => change(images.get(ref), { shelvedOn }),
     offerTimedOut(ref, wallMs) {
       const known = queued.get(ref);
@@ -183,19 +190,15 @@ export function createWatchTable(initial: WatchState, policy: WatchPolicy): Watc
     },
 
     next(wallMs, slots) {
-      const best = selectNextImage(queued, slots, { wallMs, lastTurn });
-      turns += 1;
-      if (best) lastTurn.set(shareOwnerOf(best), turns);
-      return best;
+      const image = index.order.next(wallMs, slots);
+      if (image?.isRetriedByOperator) change(image, { isRetriedByOperator: undefined });
+      return image;
     },
 
     deferred: (ref, wallMs) => defer(index, ref, wallMs),
 
     listAgainAtMs: () => settling.dueAtMs,
-    dueAtMs(slots) {
-      const atMs = startable(queued, slots).reduce((ms, image) => Math.min(ms, image.notBeforeMs), Infinity);
-      return atMs === Infinity ? undefined : atMs;
-    },
+    dueAtMs: () => index.order.dueAtMs,
     seeded(read, wallMs) {
       const known = images.get(read.ref);
       if (!known) return;
@@ -228,7 +231,8 @@ export function createWatchTable(initial: WatchState, policy: WatchPolicy): Watc
       let count = 0;
       for (const image of images.values()) {
         if (image.stage !== 'skipped' || (image.attempts < MAX_ATTEMPTS && image.notBeforeMs === 0)) continue;
-        put(queuedWith(image, 'retry requested by an operator', wallMs));
+        const isRetriedByOperator = image.attempts >= MAX_ATTEMPTS || !isPrivate(image);
+        put(queuedWith({ ...image, isRetriedByOperator }, 'retry requested by an operator', wallMs));
         count += 1;
       }
       return count;
@@ -236,8 +240,10 @@ export function createWatchTable(initial: WatchState, policy: WatchPolicy): Watc
     find: (ref) => images.get(ref),
     images: () => [...images.values()],
     queued,
+    awaited: index.awaited,
+    markMs: () => markMs,
     size: () => images.size,
-    counts: () => countStages(index),
+    counts: () => ({ ...index.counts }),
     state: () => ({ markMs, listedAtMs, images: [...images.values()] }),
   };
 }
@@ -260,15 +266,28 @@ function request(index: ImageIndex, ref: ImageRef, demand: 'await' | 'offer'): b
 function requestBackgroundRead(index: ImageIndex, ref: ImageRef, wallMs: number): boolean {
   const known = index.all.get(ref);
   const queued = known && isPostponed(known) ? queuedWith(known, 'hosts will need the image', wallMs) : known;
-  if (queued?.stage !== 'queued' || !isPrivate(queued)) return false;
+  if (queued?.stage !== 'queued') return false;
   index.put({ ...queued, isRequested: true, needsBackgroundRead: true });
   return true;
 }
 
-function countStages(index: ImageIndex): Record<WatchStage, number> {
-  const counts = { queued: 0, seeded: 0, skipped: 0 };
-  for (const { stage } of index.all.values()) counts[stage] += 1;
-  return counts;
+/** Keeps `WatchedImage.backgroundBytes` in step with the allowances, starting with the values in the saved table. */
+function linkAllowances(index: ImageIndex, allowances: ReadAllowances, savedAtMs: number): ReadAllowances {
+  const update = (ref: ImageRef, wallMs: number): void => {
+    const known = index.all.get(ref);
+    if (known && !wasReadInBackground(known) && allowances.findSpent(known, wallMs).includes('private'))
+      index.put({ ...known, backgroundBytes: known.imageBytes });
+  };
+  for (const image of index.all.values())
+    if (wasReadInBackground(image) && !allowances.findSpent(image, savedAtMs).includes('private'))
+      allowances.spend(image, 'private', savedAtMs);
+  const linked =
+    (change: ReadAllowances['spend']): ReadAllowances['spend'] =>
+    (image, allowance, wallMs) => {
+      change(image, allowance, wallMs);
+      update(image.ref, wallMs);
+    };
+  return { ...allowances, noteStart: linked(allowances.noteStart), spend: linked(allowances.spend) };
 }
 
 function retryForHost(index: ImageIndex, ref: ImageRef, wallMs: number): void {
@@ -299,7 +318,7 @@ function postpone(index: ImageIndex, ref: ImageRef, why: Postponement): readonly
 }
 
 function evict(index: ImageIndex, wanted: Parameters<typeof evictedFor>[0], bytes: number, reason: string) {
-  const evicted = evictedFor(wanted, bytes, [...index.all.values()]);
+  const evicted = evictedFor(wanted, bytes, index.retained.values());
   for (const image of evicted) index.put({ ...image, stage: 'skipped', reason, attempts: 0 });
   return evicted.map(({ ref }) => ref);
 }

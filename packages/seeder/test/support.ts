@@ -1,6 +1,6 @@
 import { imageRef, publicScope } from '@quarry/content';
 import type { ListedImage } from '../src/index.ts';
-import type { ReadSlots } from '../src/next-image.ts';
+import type { ReadSlots } from '../src/read-order.ts';
 
 /** Read slots with no read in progress. */
 export const IDLE: ReadSlots = { busy: new Set() };

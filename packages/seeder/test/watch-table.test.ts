@@ -3,6 +3,7 @@ import { describe, expect, test } from 'vitest';
 import {
   createWatchTable,
   decodeWatchState,
+  decodeWatchStateInParts,
   defaultPolicy,
   emptyState,
   encodeWatchState,
@@ -12,6 +13,7 @@ import type { ListedImage, WatchTable, WatchState } from '../src/index.ts';
 import { IDLE, listedImage } from './support.ts';
 
 const tableOf = (state: WatchState = emptyState): WatchTable => createWatchTable(state, selectAll);
+const textOf = (table: WatchTable): string => Buffer.concat([...encodeWatchState(table.state())]).toString();
 const many = (count: number): ListedImage[] => Array.from({ length: count }, (_, i) => listedImage(`image-${i}`));
 
 /** Marks every eligible image as read, and returns their IDs in order. */
@@ -93,7 +95,7 @@ describe('watch table', () => {
     });
     const outcome = table.list([], { isWhole: true, wallMs: 1 });
     expect(outcome.absent).toMatchObject([{ ref: 'last', hash }]);
-    expect(decodeWatchState(encodeWatchState(table.state())).images).toMatchObject([{ ref: 'last', hash }]);
+    expect(decodeWatchState(textOf(table)).images).toMatchObject([{ ref: 'last', hash }]);
   });
 
   test('suspects lost permissions if all private images disappear while the public ones remain', () => {
@@ -131,7 +133,7 @@ describe('watch table', () => {
     const waits: number[] = [];
     for (let image = table.next(wallMs, IDLE); image; image = table.next(wallMs, IDLE)) {
       table.failed(image, { message: 'hash mismatch', isCausedByImage: true, wallMs });
-      const dueAtMs = table.dueAtMs(IDLE);
+      const dueAtMs = table.dueAtMs();
       if (dueAtMs === undefined) break;
       expect(table.next(dueAtMs - 1, IDLE)).toBeUndefined();
       waits.push(dueAtMs - wallMs);
@@ -175,9 +177,20 @@ describe('watch table', () => {
       const image = table.next(0, IDLE);
       if (image) table.seeded(image, 1);
     }
-    const again = tableOf(decodeWatchState(encodeWatchState(table.state())));
+    const again = tableOf(decodeWatchState(textOf(table)));
     expect(again.state()).toEqual(table.state());
     expect(readAll(again)).toHaveLength(6);
+  });
+
+  test('reloads a long list in parts, whatever text the names contain', async () => {
+    const table = tableOf();
+    const images = many(5000).map((image, i) => ({
+      ...image,
+      name: ['},{', '},{"ref":', '},{"name":"[', '\\'][i % 4] ?? '',
+    }));
+    table.list(images, { isWhole: true, wallMs: 0 });
+    expect(textOf(table).length).toBeGreaterThan(2 ** 20);
+    expect(await decodeWatchStateInParts(textOf(table))).toEqual(table.state());
   });
 
   test.each(['', '{}', '{"version":2,"images":[]}', '{"version":1,"images":[{"ref":"a"}]}'])(

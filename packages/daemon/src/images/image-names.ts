@@ -45,13 +45,18 @@ const MAX_IMAGES = 65_536;
 export function createImageLabels(earlier: readonly ImageLabel[] = [], onChange: () => void = () => {}): ImageLabels {
   const operatorLabels = new Map<string, Labels>();
   const userLabels = new Map<string, Labels>();
+  /** Consecutive evictions share an iterator, because a new one would first have to skip all the deleted keys. */
+  const evictions = new Map<object, Iterator<string, undefined>>();
   const find = (ref: string): Labels | undefined => operatorLabels.get(ref) ?? userLabels.get(ref);
   const put = (ref: string, { name, isOfUser }: Labels): void => {
     operatorLabels.delete(ref);
     userLabels.delete(ref);
     const known = isOfUser ? userLabels : operatorLabels;
     known.set(ref, isOfUser ? { name, isOfUser } : { name });
-    if (known.size > MAX_IMAGES) for (const oldest of known.keys().take(1)) known.delete(oldest);
+    if (known.size <= MAX_IMAGES) return void evictions.delete(known);
+    const oldest = evictions.get(known) ?? known.keys();
+    evictions.set(known, oldest);
+    known.delete(oldest.next().value as string);
   };
   for (const [image, name, isOfUser] of earlier) put(image, { name, isOfUser });
   return {

@@ -33,7 +33,7 @@ interface ShelvedParts {
 
 export interface Shelved {
   /** Starts replication and readiness tracking. `watcher` provides the origin's image list. */
-  start(watcher: Pick<Watcher, 'table' | 'summary' | 'backgroundReads'>): void;
+  start(watcher: Pick<Watcher, 'table' | 'lastPass' | 'backgroundReads'>): void;
   /** See `ShelvedReplicas.pinOffered`. */
   pinOffered(host: PeerId, key: ImageKey, options: Abortable): Promise<void>;
   /** See `findGroupViolation`. Any host is allowed to store a public image. */
@@ -103,7 +103,7 @@ export async function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle):
           explain: (image) => replicas?.explain(image) ?? { reason: 'replication-off' },
           backgroundReads: watcher.backgroundReads,
           listedAtMs() {
-            const { lastPass } = watcher.summary();
+            const lastPass = watcher.lastPass();
             return lastPass?.error === undefined ? lastPass?.atMs : undefined;
           },
         },

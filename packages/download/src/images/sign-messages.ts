@@ -56,6 +56,8 @@ export interface SignRequest {
    * signed within this time.
    */
   readonly prepareWithinMs?: number | undefined;
+  /** In a `follow` request: another seeder is about to read the image, and asks only for `spentAllowances`. */
+  readonly asksForAllowances?: boolean | undefined;
 }
 
 export interface SignAnswer {
@@ -89,6 +91,8 @@ export interface SignAnswer {
    * ahead of it in the queue.
    */
   readonly awaitsStore?: boolean | undefined;
+  /** The allowances for background reads of the image that this seeder has spent: `private`, `public` or `daily`. */
+  readonly spentAllowances?: readonly string[] | undefined;
   /** The image's secret. Sent only to a host that offered the manifest that the seeder signed. */
   readonly secret?: Uint8Array | undefined;
 }
@@ -116,11 +120,14 @@ const signRequest = pb.message<SignRequest>('SignRequest', {
   isPrefetch: [6, pb.optional(pb.bool)],
   canReadOrigin: [7, pb.optional(pb.bool)],
   prepareWithinMs: [8, pb.optional(pb.uint())],
+  asksForAllowances: [9, pb.optional(pb.bool)],
 });
 
 const token = pb.optional(pb.text(MAX_TOKEN_BYTES, /^[ -~]*$/));
 const glanceTokens = pb.message<GlanceTokens>('GlanceTokens', { authToken: [1, token], serviceToken: [2, token] });
 const secretRequest = pb.message<SecretRequest>('SecretRequest', { key: [1, key], tokens: [2, glanceTokens] });
+
+const names = pb.mapped<readonly string[], string>(pb.text(64), { encode: (all) => all.join(' '), decode: (text) => text.match(/\S+/g) ?? [] });
 
 export const signAnswer: Message<SignAnswer> = pb.message<SignAnswer>('SignAnswer', {
   state: [1, pb.oneOf(['signed', 'working', 'refused', 'gone'])],
@@ -132,6 +139,7 @@ export const signAnswer: Message<SignAnswer> = pb.message<SignAnswer>('SignAnswe
   awaitsStore: [7, pb.optional(pb.bool)],
   obstacle: [9, pb.optional(pb.text(32))],
   isQueued: [10, pb.optional(pb.bool)],
+  spentAllowances: [11, pb.optional(names)],
 });
 
 /**

@@ -9,8 +9,6 @@ export interface DemandFacts {
   readonly hasStarted: boolean;
   /** Whether `watch.hours` allows a read now. */
   readonly isWithinHours: boolean;
-  /** Whether a seeder had already read the image in the background when this attempt started. */
-  readonly wasRead: boolean;
   /** Whether the image has offers, and the current attempt will try all of them before reading the Glance store. */
   readonly triesAllOffers: boolean;
   /** Whether the image is read in the background only once a host has capacity for a replica. */
@@ -22,14 +20,14 @@ export interface DemandFacts {
  * whether it can evict other chunks. A private image is read either for a waiting host or in the background.
  */
 export function decideDemand(facts: DemandFacts): Demand {
-  const { image, wait, hasStarted, isWithinHours, wasRead, triesAllOffers, needsReplicaHost } = facts;
+  const { image, wait, hasStarted, isWithinHours, triesAllOffers, needsReplicaHost } = facts;
   if (!isPrivate(image) || wait === 'chunks') return 'kept';
   // Finish a started read even if the waiting host has disappeared without sending `leave`. Such a host has not fallen
   // back to the Glance store, so its user will retry and need the image.
   if (wait === 'signature' || (hasStarted && image.isAwaited)) return 'awaited';
   if (!isWithinHours && !hasStarted) return 'none';
-  if (image.needsBackgroundRead) return 'awaited';
-  if (wait === 'ended' || (wasRead && !hasStarted)) return 'none';
+  if (image.needsBackgroundRead) return 'expected';
+  if (wait === 'ended') return 'none';
   if (wait === 'replica') return 'kept';
   return needsReplicaHost || (image.isRequested && !triesAllOffers) ? 'none' : 'speculative';
 }

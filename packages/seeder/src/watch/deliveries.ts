@@ -22,9 +22,8 @@ export interface Deliveries {
   end(ref: ImageRef): void;
   /** Asks the tracker which images have reached the hosts, and releases those. Never rejects. */
   endFinished(): Promise<void>;
-  endAll(): void;
-  /** Total size, as reported by Glance, of the images awaiting delivery. */
-  bytes(): number;
+  /** Cancels the deliveries, or those of replicas, unless their sizes in Glance add up to less than `bytes`. */
+  cancel(bytes: number, options: { readonly isOnlyReplicas: boolean }): void;
 }
 
 /**
@@ -66,7 +65,10 @@ export function createDeliveries({ signing, rawImageBuilder, isOnHosts, clock, l
       within(clock, TRACKER_TIMEOUT_MS, undefined, endFinished).catch((error: unknown) =>
         logger.debug('failed to check which images the hosts have received', { error }),
       ),
-    endAll: () => running.keys().forEach(end),
-    bytes: () => running.values().reduce((sum, { imageBytes }) => sum + imageBytes, 0),
+    cancel(bytes, { isOnlyReplicas }) {
+      const candidates = [...running].filter(([, { isReplica }]) => isReplica || !isOnlyReplicas);
+      if (candidates.reduce((sum, [, { imageBytes }]) => sum + imageBytes, 0) < bytes) return;
+      for (const [ref] of candidates) end(ref);
+    },
   };
 }

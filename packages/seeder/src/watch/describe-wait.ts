@@ -7,7 +7,7 @@ import type { WatchTable } from '../watch-table.ts';
 import type { SeedQueue } from './seed-queue.ts';
 
 export interface WaitDeps {
-  readonly table: Pick<WatchTable, 'queued'>;
+  readonly table: Pick<WatchTable, 'queued' | 'awaited'>;
   readonly queue: Pick<SeedQueue, 'isReading' | 'offers' | 'waiters'>;
   readonly signing: Pick<Signing, 'running' | 'workedBytes'>;
   readonly clock: Pick<Clock, 'now'>;
@@ -21,7 +21,7 @@ const STORE_SILENCE_MS = 2000;
  * throughput equally. There is no estimate while the image waits for an offer or for another seeder.
  */
 export function describeWait(
-  { table: { queued }, queue, signing: { running }, clock }: WaitDeps,
+  { table: { queued, awaited }, queue, signing: { running }, clock }: WaitDeps,
   image: WatchedImage,
 ): Pick<SignAnswer, 'isQueued' | 'aheadBytes' | 'storeBytes' | 'awaitsStore'> {
   const awaitsOtherSeeder = followsBase(image, image.baseImage && queued.get(image.baseImage)) && running.size === 0;
@@ -37,9 +37,9 @@ export function describeWait(
   const hasFailed = image.awaitsStore === true && storeBytes === 0;
   if (own) return { aheadBytes: runningBytes(own.leftBytes), storeBytes, awaitsStore: hasFailed || isSilent(own) };
 
-  const isAhead = ({ ref, isAwaited, queuedAtMs }: WatchedImage): boolean =>
-    ref !== image.ref && isAwaited === true && queuedAtMs <= image.queuedAtMs && !running.has(ref);
-  const ahead = queued.values().filter(isAhead);
+  const isAhead = ({ ref, queuedAtMs }: WatchedImage): boolean =>
+    ref !== image.ref && queuedAtMs <= image.queuedAtMs && !running.has(ref);
+  const ahead = awaited.values().filter(isAhead);
   const queuedBytes = ahead.reduce((sum, { imageBytes }) => sum + imageBytes, image.imageBytes);
   const awaitsStore = hasFailed || (running.size > 0 && running.values().every(isSilent));
   return { aheadBytes: queuedBytes + runningBytes(queuedBytes), storeBytes, awaitsStore };

@@ -24,7 +24,7 @@ interface LeaseHandlerDeps extends Pick<PresenceDeps, 'glance'> {
 }
 
 export function createLeaseHandler(watch: Watch, { glance, onHidden }: LeaseHandlerDeps): LeaseHandler {
-  const { table, file, seedService, clock, logger } = watch.deps;
+  const { table, seedService, clock, logger } = watch.deps;
   const isInTable = (key: ImageKey): boolean => {
     const known = table.find(key.ref);
     return known !== undefined && isOfImage(key)(known);
@@ -34,7 +34,7 @@ export function createLeaseHandler(watch: Watch, { glance, onHidden }: LeaseHand
     if (!isInTable(key) && !(await seedService.hasSigned(key))) return;
     await seedService.drop(key);
     table.dropped(key.ref);
-    await file.save(() => table.state());
+    await watch.noteChanges(1);
   };
   const onDeleted = (key: ImageKey): void => background(watch, drop(key));
   const presences = new PresenceCache({ glance, onDeleted, clock, logger }, watch.closing);

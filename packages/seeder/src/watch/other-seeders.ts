@@ -37,6 +37,19 @@ export async function isSignedEarlier(
   return false;
 }
 
+/** Returns the allowances for background reads of an image that the other seeders have spent, as far as they respond. */
+export async function findSpentElsewhere(
+  { swarm, self }: SeedersDeps,
+  key: ImageKey,
+  options: Abortable,
+): Promise<readonly string[]> {
+  const others = swarm.seedersFor(key.ref).filter((seeder) => seeder !== self.peer);
+  const request = { kind: 'follow', key, asksForAllowances: true } as const;
+  const answers = await Promise.allSettled(others.map((seeder) => swarm.askSeeder(seeder, request, options)));
+  options.signal.throwIfAborted();
+  return answers.flatMap((answer) => (answer.status === 'fulfilled' ? (answer.value.spentAllowances ?? []) : []));
+}
+
 /** Asks the other seeders to adopt an image instead of reading it in the background. Never rejects. */
 export async function requestAdoption(
   { swarm, self, logger }: SeedersDeps,

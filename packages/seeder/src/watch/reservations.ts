@@ -23,11 +23,11 @@ const SNAPSHOT_FRACTION = 1 / 4;
 export function createReservations(
   deps: SpaceDeps,
   deliveries: Deliveries,
-): (image: OriginImage) => Reservation & Disposable {
+): (image: OriginImage, hasDownload?: () => boolean) => Reservation & Disposable {
   const reservations = new Set<{ bytes: number }>();
   const lock = createSemaphore(1);
   const reservedBytes = (): number => reservations.values().reduce((sum, { bytes }) => sum + bytes, 0);
-  return (image) => {
+  return (image, hasDownload) => {
     const reservation = { bytes: 0 };
     reservations.add(reservation);
     return {
@@ -36,7 +36,9 @@ export function createReservations(
           reservation.bytes = 0;
           if (bytes === 0) return;
           const neededBytes = reservedBytes() + bytes;
-          await (mayEvict ? makeSpace(deps, deliveries, image, neededBytes) : requireFreeSpace(deps, neededBytes));
+          await (mayEvict
+            ? makeSpace(deps, deliveries, image, { neededBytes, hasDownload: hasDownload?.() === true })
+            : requireFreeSpace(deps, neededBytes));
           reservation.bytes = bytes;
         }),
       shrink: (bytes) => void (reservation.bytes = Math.max(0, Math.min(reservation.bytes, bytes))),
@@ -56,7 +58,7 @@ async function makeSpace(
   deps: SpaceDeps,
   deliveries: Deliveries,
   image: OriginImage,
-  neededBytes: number,
+  { neededBytes, hasDownload }: { readonly neededBytes: number; readonly hasDownload: boolean },
 ): Promise<void> {
   const isKept = !isPrivate(image);
   const reservedFraction = isKept && image.isOfUser ? SNAPSHOT_FRACTION : 0;
@@ -66,9 +68,10 @@ async function makeSpace(
   const rawImageBytes = isKept ? ((await deps.rawImageBuilder?.makeSpace(neededBytes, image)) ?? 0) : 0;
   if (await evictFor(deps, neededBytes, reservedFraction)) return;
   const { missingBytes } = await measure(deps, neededBytes, reservedFraction);
-  // Tenant data must never keep an operator image out of the cache, so cancel pending deliveries. The affected hosts
-  // read the rest of their images from the Glance store.
-  if (isKept && !image.isOfUser && missingBytes <= deliveries.bytes()) deliveries.endAll();
+  // Tenant data must never keep an operator image out of the cache, nor a background read an image that a download is
+  // waiting for. The hosts whose deliveries are canceled read the rest of their images from the Glance store.
+  const isOfOperator = isKept && !image.isOfUser;
+  if (isOfOperator || hasDownload) deliveries.cancel(missingBytes, { isOnlyReplicas: !isOfOperator });
   if (await evictFor(deps, neededBytes, reservedFraction)) return;
   const message = 'the cache is too full or too small for the image. Raise cache.maxBytes, or free disk space';
   throw new SeederError('SEEDER_NO_SPACE', message, { details: { missingBytes: missingBytes - rawImageBytes } });

@@ -36,8 +36,7 @@ export interface SeedAttempt extends Omit<SeedOptions, 'minSpaceBytes' | 'mayRet
   readonly awaitsStore: () => boolean;
   /** Bytes that this attempt has read from the origin. */
   readonly readBytes: () => number;
-  /** Whether this attempt has read from the Glance store with no download waiting. */
-  readonly hasReadInBackground: () => boolean;
+  readonly onSigned: () => Promise<void>;
   readonly isForReplica: () => boolean;
 }
 
@@ -101,7 +100,7 @@ export function createSeedAttempts(deps: AttemptDeps): (attempt: SeedAttempt) =>
 
 /** Resolves to false if the image was deferred to another seeder. */
 async function seed(deps: AttemptDeps, attempt: SeedAttempt): Promise<boolean> {
-  const { image, signal, demand, offers, onRead, isForReplica, hasDownload } = attempt;
+  const { image, signal, demand, offers, onRead, isForReplica, hasDownload, gate } = attempt;
   const { table, seedService, findListed, isSigningElsewhere, onHandled, metrics, clock, logger } = deps;
   const { ref, name, reason, imageBytes, minSpaceBytes } = image;
   const described = findListed(ref) ?? (await seedService.describe(ref, { signal }));
@@ -114,10 +113,9 @@ async function seed(deps: AttemptDeps, attempt: SeedAttempt): Promise<boolean> {
     }
     const isAwaited = (): boolean => table.find(ref)?.isAwaited === true;
     const earlier = { minSpaceBytes, mayRetryOffers: (image.lateOffers ?? 0) < MAX_OFFER_TIMEOUTS };
-    const reading = { onRead, isAwaited, hasDownload, demand };
+    const reading = { onRead, isAwaited, hasDownload, gate, demand };
     const method = await seedService.seed(described, { signal, offers, ...reading, ...earlier });
-    // Holes are skipped, so a complete read can transfer less than the image size. Record the full size.
-    if (attempt.hasReadInBackground()) table.readInBackground(ref, imageBytes);
+    await attempt.onSigned();
     metrics.count('quarry_watch_signed_images_total', 1, { method });
     logger.info('image seeded', { image: ref, name, reason, method, bytes: imageBytes });
     if (key && (isPrivate(image) || image.retryAtMs !== undefined) && method !== 'adopted') onHandled(key);

@@ -26,12 +26,14 @@ export interface SeedServiceDeps extends ServedDeps, SpaceDeps, DeliveriesDeps {
   readonly rate: RateLimit;
 }
 
-export interface SeedOptions extends Abortable, Pick<SignOptions, 'minSpaceBytes' | 'mayRetryOffers' | 'hasDownload'> {
+export interface SeedOptions
+  extends Abortable,
+    Pick<SignOptions, 'minSpaceBytes' | 'mayRetryOffers' | 'hasDownload' | 'gate'> {
   readonly demand: () => Demand;
   readonly offers: readonly Offer[];
   readonly isAwaited: () => boolean;
-  /** Called with the number of additional bytes read from the origin. */
-  readonly onRead: (bytes: number) => void;
+  /** Called with the number of additional bytes read from the origin. The read waits for the result. */
+  readonly onRead: (bytes: number) => Promise<void>;
 }
 
 export interface SeedService extends Pick<ServedImages, 'keep' | 'releaseImage' | 'close'> {
@@ -99,14 +101,14 @@ export function createSeedService(deps: SeedServiceDeps): SeedService {
       const confirm = (): Promise<void> => confirmStillExists(deps, image, options);
       await confirm();
       await dropOther(image);
-      using space = openReservation(image);
+      using space = openReservation(image, options.hasDownload);
       const { manifest, method } = await signing.signImage(origin, image, {
         ...options,
         space,
         confirm,
         async pace(bytes) {
           if (!options.isAwaited()) await rate.take(bytes, options);
-          onRead(bytes);
+          await onRead(bytes);
         },
       });
       await served.add(image, manifest, needAfter(method, options.demand()));
@@ -133,7 +135,7 @@ export function createSeedService(deps: SeedServiceDeps): SeedService {
 /** Returns what the seeder must retain of a private image that it has just signed by this method. */
 function needAfter(method: SignedImage['method'], demand: Demand): Need {
   if (demand === 'kept' || (demand === 'awaited' && method === 'chunked')) return 'chunks';
-  return method === 'adopted' && demand !== 'awaited' ? 'descriptors' : 'rawImage';
+  return method === 'adopted' && demand !== 'awaited' && demand !== 'expected' ? 'descriptors' : 'rawImage';
 }
 
 async function isDeleted(

@@ -4,12 +4,13 @@
  * receives the same response as for an unknown ID. There are two exceptions, which are refused for any key: an image
  * that Glance hides from the seeder, and an offer for an image that has no hash.
  */
-import { isGlanceId, isOfImage, type ImageRef } from '@quarry/content';
+import { isGlanceId, isOfImage, type ImageKey, type ImageRef } from '@quarry/content';
 import type { SignAnswer, SignRequest } from '@quarry/download';
 import { createExpiringMap, type Abortable } from '@quarry/runtime';
 import { createMissHistory } from '../misses/miss-history.ts';
 import type { RawImageBuilder, RawImageObstacle } from '../raw-images/raw-image-port.ts';
 import type { Signing } from '../signing/signing-port.ts';
+import type { BackgroundReadDeps } from './background-read.ts';
 import { createReplicaRequests } from './replica-requests.ts';
 import type { Need } from './served-images.ts';
 import { createImageLookup, NOT_IN_GLANCE, type Sender, type ShowDeps, type Verdict } from './show-image.ts';
@@ -17,6 +18,7 @@ import { answerUnsigned, type UnsignedDeps } from './unsigned-requests.ts';
 
 export interface SignRequestsDeps
   extends ShowDeps,
+    Pick<BackgroundReadDeps, 'allowanceFile'>,
     Pick<UnsignedDeps, 'queue' | 'listed' | 'originLimit' | 'onHandled'> {
   readonly signing: Pick<Signing, 'workedBytes' | 'running' | 'lastStoreBytes'>;
   readonly rawImageBuilder?:
@@ -66,10 +68,18 @@ export function createSignRequests(deps: SignRequestsDeps, { signal }: Abortable
     table.lost(ref, clock.wallMs());
   };
 
+  const noteReadElsewhere = async (key: ImageKey): Promise<void> => {
+    if (table.allowances.findSpent(key, clock.wallMs()).includes('private')) return;
+    table.allowances.spend(key, 'private', clock.wallMs());
+    await deps.allowanceFile.save(() => table.allowances.state());
+  };
+
   const decide = async (request: SignRequest, from: Sender): Promise<Verdict> => {
     const { kind, key } = request;
     const { ref } = key;
     if (!isGlanceId(ref)) return NOT_IN_GLANCE;
+    if (request.asksForAllowances)
+      return { ...WORKING, spentAllowances: table.allowances.findSpent(key, clock.wallMs()) };
     const before = table.find(ref);
     // Refuse an offer that was already tried, because the host would otherwise keep resending it every few seconds.
     if (kind === 'offer' && before?.stage === 'skipped' && queue.offers.wasTried(ref, from.peer))
@@ -79,7 +89,7 @@ export function createSignRequests(deps: SignRequestsDeps, { signal }: Abortable
     const wasQueued = before?.stage === 'queued' && isOfImage(key)(before) && kind !== 'deleted';
     const refusal = wasQueued ? undefined : await lookUp(request, from);
     if (refusal) return refusal;
-    if (request.wasReadInBackground) table.readInBackground(ref, key.imageBytes);
+    if (request.wasReadInBackground) await noteReadElsewhere(key);
     if (kind === 'replica') return await answerReplica(key);
 
     // 2. Requeue the image if the seeder has lost what this request needs, or is due to retry a failed read.

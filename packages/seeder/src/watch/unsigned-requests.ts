@@ -2,6 +2,7 @@
 import { asImage } from '@quarry/content';
 import type { ImageRef, OriginImage, PeerId } from '@quarry/content';
 import type { SignRequest } from '@quarry/download';
+import { shareOwnerOf } from '../fair-share.ts';
 import { AWAITED_ATTEMPTS, hasWastedImageSize, isPostponed } from '../image-stage.ts';
 import { decideMiss } from '../misses/decide-miss.ts';
 import { isConvertible } from '../raw-images/inspect-image.ts';
@@ -70,7 +71,7 @@ function noteRequest(deps: UnsignedDeps, request: UnsignedRequest): void {
       if (isPrivate(image) && image.attempts === 0 && table.request(ref, 'offer')) queue.start();
       return;
     case 'base':
-      if (canBeBorrowedFrom(deps, image)) queue.readInBackground(ref);
+      if (isPrivate(image) && canBeBorrowedFrom(deps, image)) queue.readInBackground(ref);
       return;
     default:
       return;
@@ -78,6 +79,9 @@ function noteRequest(deps: UnsignedDeps, request: UnsignedRequest): void {
 }
 
 function noteWait({ table, queue }: UnsignedDeps, { kind, isPrefetch = false, image, peer }: UnsignedRequest): void {
+  // Any replica's pin can report that it lacks a community image, so tenants could otherwise cause unlimited reads.
+  const isCommunity = !isPrivate(image) && shareOwnerOf(image) !== undefined;
+  if (kind === 'refill' && isPrefetch && isCommunity) return queue.readInBackground(image.ref);
   const isNew = table.request(image.ref, 'await');
   const needsChunks = kind === 'refill' && isPrivate(image);
   if (table.queued.has(image.ref)) queue.waiters.poll(image.ref, peer, { needsChunks, isPrefetch });

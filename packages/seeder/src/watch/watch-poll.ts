@@ -4,8 +4,8 @@ import { messageOf } from '@quarry/runtime';
 import type { Clock, Logger } from '@quarry/runtime';
 import type { SuspendedDeletion } from '../absent-images.ts';
 import { isOutdated } from '../image-stage.ts';
-import type { ListedImage, WatchedImage, WatchState } from '../watch-state.ts';
-import type { WatchTable } from '../watch-table.ts';
+import type { ListedImage, WatchedImage } from '../watch-state.ts';
+import type { ListOutcome, WatchTable } from '../watch-table.ts';
 import type { ImageLister, ListedEntry } from './image-lister.ts';
 import type { SeedQueue } from './seed-queue.ts';
 import type { SeedService } from './seed-service.ts';
@@ -13,8 +13,6 @@ import type { PollSummary, WatchMetrics } from './watch-summary.ts';
 
 export interface PollDeps {
   readonly table: WatchTable;
-  /** `save` resolves once this state or a later one is durable, and never rejects. */
-  readonly file: { save(state: () => WatchState): Promise<void> };
   readonly lister: ImageLister;
   readonly seedService: SeedService;
   readonly labels: { note(ref: ImageRef, image: ListedImage): void };
@@ -35,6 +33,8 @@ const MIN_FULL_LISTING_MS = 30_000;
 const MAX_FULL_LISTING_MS = 600_000;
 /** Minimum interval between full listings, as a multiple of the last one's duration. */
 const FULL_LISTING_PAUSE_FACTOR = 20;
+/** The event loop gets a turn after this many images, because the seeder is also the cluster's tracker. */
+const IMAGES_PER_TURN = 500;
 
 /** The watcher's polling state and background tasks. */
 export interface Watch {
@@ -42,6 +42,8 @@ export interface Watch {
   /** Interval between listings. 0 disables periodic polling. */
   readonly everyMs: number;
   readonly queue: SeedQueue;
+  /** Counts changes to the table, and saves it if there are enough. With Infinity, it always does. Never rejects. */
+  readonly noteChanges: (count: number) => Promise<void>;
   readonly closing: AbortController;
   readonly running: Set<Promise<void>>;
   readonly listed: Map<ImageRef, OriginImage>;
@@ -92,7 +94,7 @@ export function poll(watch: Watch, isForced: boolean, areDeletionsConfirmed = fa
 }
 
 async function pollOnce(watch: Watch, isForced: boolean, areDeletionsConfirmed: boolean): Promise<void> {
-  const { table, file, lister, metrics, clock, logger } = watch.deps;
+  const { table, lister, metrics, clock, logger } = watch.deps;
   const { signal } = watch.closing;
   const startedMs = clock.now();
   const atMs = clock.wallMs();
@@ -102,19 +104,18 @@ async function pollOnce(watch: Watch, isForced: boolean, areDeletionsConfirmed: 
     Math.max(MIN_FULL_LISTING_MS, watch.fullListingTookMs * FULL_LISTING_PAUSE_FACTOR),
   );
   const isDue = isForced || !lister.supportsIncremental || startedMs - watch.fullListingAtMs >= fullListingEveryMs;
-  const { markMs } = table.state();
+  const markMs = table.markMs();
   const changedSinceMs = isDue || markMs === undefined ? undefined : markMs - OVERLAP_MS;
   const isWhole = changedSinceMs === undefined;
   const finish = (counts: Pick<PollSummary, 'listed' | 'added' | 'changed' | 'dropped'>, error?: string): void => {
     watch.lastPass = { isWhole, atMs, tookMs: clock.now() - startedMs, ...counts, error };
     metrics.count('quarry_watch_polls_total', 1, { result: error === undefined ? 'ok' : 'failed' });
   };
-  let entries: readonly ListedEntry[];
-  const shown = new Map<ImageRef, ListedEntry>();
-  watch.shown = shown;
+  let outcome: ListOutcome;
+  watch.shown = new Map();
   try {
-    const pages = await Array.fromAsync(lister.list({ signal, changedSinceMs }));
-    entries = pages.map((entry) => shown.get(entry.listed.ref) ?? entry);
+    const entries = await Array.fromAsync(lister.list({ signal, changedSinceMs }));
+    outcome = await applyListing(watch, entries, { isWhole, wallMs: atMs, areDeletionsConfirmed });
   } catch (error) {
     if (signal.aborted) return;
     finish({ listed: 0, added: 0, changed: 0, dropped: 0 }, messageOf(error));
@@ -123,25 +124,12 @@ async function pollOnce(watch: Watch, isForced: boolean, areDeletionsConfirmed: 
   } finally {
     watch.shown = undefined;
   }
-  const outdated = new Set(
-    entries.flatMap(({ listed }) => (isOutdated(listed, table.find(listed.ref)) ? listed.ref : [])),
-  );
   if (isWhole) {
-    for (const ref of watch.listed.keys()) if (!outdated.has(ref)) watch.listed.delete(ref);
     watch.fullListingAtMs = startedMs;
     watch.fullListingTookMs = clock.now() - startedMs;
   }
-  for (const entry of entries) if (!outdated.has(entry.listed.ref)) noteListed(watch, entry);
-  const all = entries.map(({ listed }) => listed);
-  const {
-    absent,
-    deactivated,
-    suspended: suspicion,
-    listed,
-    added,
-    changed,
-  } = table.list(all, { isWhole, wallMs: atMs, areDeletionsConfirmed });
-  if (isWhole || added + changed > 0) await file.save(() => table.state());
+  const { absent, deactivated, suspended: suspicion, listed, added, changed } = outcome;
+  await watch.noteChanges(isWhole ? Infinity : added + changed);
   const before = watch.suspended;
   if (isWhole) watch.suspended = suspicion;
   const dropped = (await drop(watch, deactivated, false)) + (await drop(watch, absent, watch.suspended !== undefined));
@@ -155,9 +143,39 @@ async function pollOnce(watch: Watch, isForced: boolean, areDeletionsConfirmed: 
     watch.suspended = suspended;
   }
   await retainSelected(watch);
-  if (dropped > 0) await file.save(() => table.state());
+  await watch.noteChanges(dropped);
   finish({ listed, added, changed, dropped });
   watch.queue.start();
+}
+
+/** Adds a listing to the table and to `watch.listed`, a part at a time. */
+async function applyListing(
+  watch: Watch,
+  entries: readonly ListedEntry[],
+  { isWhole, ...facts }: Parameters<WatchTable['list']>[1],
+): Promise<ListOutcome> {
+  const { deps, shown, closing } = watch;
+  const refs = new Set<ImageRef>();
+  const deactivated: WatchedImage[] = [];
+  let added = 0;
+  let changed = 0;
+  for (let at = 0; ; at += IMAGES_PER_TURN) {
+    const part = entries.slice(at, at + IMAGES_PER_TURN).map((entry) => shown?.get(entry.listed.ref) ?? entry);
+    const isLast = at + IMAGES_PER_TURN >= entries.length;
+    for (const entry of part)
+      if (!isOutdated(entry.listed, deps.table.find(entry.listed.ref))) noteListed(watch, entry);
+    const images = part.map(({ listed }) => listed);
+    const outcome = deps.table.list(images, { ...facts, refs, isWhole: isWhole && isLast });
+    added += outcome.added;
+    changed += outcome.changed;
+    deactivated.push(...outcome.deactivated);
+    if (isLast) {
+      if (isWhole) for (const ref of watch.listed.keys()) if (!refs.has(ref)) watch.listed.delete(ref);
+      return { ...outcome, added, changed, deactivated };
+    }
+    await new Promise(setImmediate);
+    closing.signal.throwIfAborted();
+  }
 }
 
 /**
@@ -182,8 +200,10 @@ export function noteListed({ listed, deps }: Watch, { listed: entry, image }: Li
  * become evictable.
  */
 export async function retainSelected({ deps: { table, seedService, clock }, closing, listed }: Watch): Promise<void> {
-  for (const { ref, stage } of table.images()) {
+  for (const [index, { ref }] of table.images().entries()) {
+    if (index > 0 && index % IMAGES_PER_TURN === 0) await new Promise(setImmediate);
     closing.signal.throwIfAborted();
+    const stage = table.find(ref)?.stage;
     if (stage === 'skipped') seedService.releaseImage(ref);
     else if (stage === 'seeded' && !(await seedService.keep(ref, listed.get(ref)))) table.lost(ref, clock.wallMs());
   }

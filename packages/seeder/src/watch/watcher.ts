@@ -1,18 +1,18 @@
 /**
  * Lists the origin's images, feeds the result to the watch table, and carries out the table's decisions.
  *
- * The process can be killed at any time. The table is saved after each action, and the next listing recovers any
- * unsaved action without reading an image twice.
+ * The process can be killed at any time. The next listing recovers any unsaved change to the table without reading an
+ * image twice.
  */
 import type { ImageKey, ImageRef, OriginImage } from '@quarry/content';
 import { unlessAborted } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import type { HourSpan } from '../reading-hours.ts';
-import { wasReadInBackground, type WatchedImage, type WatchStage } from '../watch-state.ts';
+import { wasReadInBackground, type WatchedImage, type WatchStage, type WatchState } from '../watch-state.ts';
 import type { WatchTable } from '../watch-table.ts';
 import type { ListedEntry } from './image-lister.ts';
 import { createLeaseHandler, type LeaseHandler } from './lease-handler.ts';
-import { isSignedEarlier, requestAdoption, type SeedersDeps } from './other-seeders.ts';
+import { findSpentElsewhere, isSignedEarlier, requestAdoption, type SeedersDeps } from './other-seeders.ts';
 import type { PresenceDeps } from './presence-cache.ts';
 import { createSeedQueue, type SeedQueue } from './seed-queue.ts';
 import { createSignRequests, type SignRequestHandler, type SignRequestsDeps } from './sign-requests.ts';
@@ -22,9 +22,11 @@ import type { WatchSummary } from './watch-summary.ts';
 export interface WatcherDeps
   extends PollDeps,
     SeedersDeps,
-    Pick<SignRequestsDeps, 'signing' | 'rawImageBuilder' | 'onHidden' | 'originLimit'> {
+    Pick<SignRequestsDeps, 'signing' | 'rawImageBuilder' | 'onHidden' | 'originLimit' | 'allowanceFile'> {
   /** Undefined if the origin is not Glance, in which case hosts cannot request its images. */
   readonly glance: (SignRequestsDeps['glance'] & PresenceDeps['glance']) | undefined;
+  /** `save` resolves once this state or a later one is durable, and never rejects. */
+  readonly file: { save(state: () => WatchState): Promise<void> };
   /** See `AdoptDeps`. */
   readonly hasPeers: (abortOptions: Abortable) => Promise<boolean>;
   /** Whether `quarry pause` is in effect. */
@@ -58,6 +60,8 @@ export interface Watcher {
   readonly handleLease: LeaseHandler | undefined;
   /** Reports that a host is chunking this image, so that the seeder waits for its offer. See `mayAwaitOffer`. */
   readonly noteUpload: (ref: ImageRef) => void;
+  /** The result of the latest listing, which is much cheaper to get than a `summary`. */
+  lastPass(): WatchSummary['lastPass'];
   readonly backgroundReads: SeedQueue['backgroundReads'];
   /** All images from the latest listing, plus those that hosts have mentioned since. */
   readonly table: Pick<WatchTable, 'images' | 'find' | 'noteShelvedOn'>;
@@ -67,12 +71,20 @@ export interface Watcher {
 
 /** Maximum number of skip reasons in the status, since every skipped image could have a different one. */
 const MAX_REASONS = 20;
+/** The table is saved once there is one unsaved change per this many images, because a large one takes long to write. */
+const IMAGES_PER_UNSAVED_CHANGE = 200;
 
 export function createWatcher(deps: WatcherDeps, options: WatcherOptions): Watcher {
   const { table, file, seedService, glance, rawImageBuilder, metrics, clock, logger } = deps;
   const closing = new AbortController();
   const { signal } = closing;
-  const save = (): Promise<void> => file.save(() => table.state());
+  let unsaved = 0;
+  const noteChanges: Watch['noteChanges'] = async (count) => {
+    unsaved += count;
+    if (unsaved === 0 || unsaved * IMAGES_PER_UNSAVED_CHANGE < table.size()) return;
+    unsaved = 0;
+    await file.save(() => table.state());
+  };
   const listed = new Map<ImageRef, OriginImage>();
   const running = new Set<Promise<void>>();
   const retained = Promise.withResolvers<void>();
@@ -85,7 +97,12 @@ export function createWatcher(deps: WatcherDeps, options: WatcherOptions): Watch
     await requestAdoption(deps, { key, wasReadInBackground: image && wasReadInBackground(image) }, { signal });
   };
   const onHandled = (key: ImageKey): void => background(watch, handOver(key));
-  const queue = createSeedQueue({ ...deps, save, findListed, isSigningElsewhere, onHandled }, { ...options, signal });
+  const findSpent = async (key: ImageKey, abortOptions: Abortable): Promise<readonly string[]> =>
+    (await deps.hasPeers(abortOptions)) ? await findSpentElsewhere(deps, key, abortOptions) : [];
+  const queue = createSeedQueue(
+    { ...deps, noteChanges, findListed, isSigningElsewhere, findSpentElsewhere: findSpent, onHandled },
+    { ...options, signal },
+  );
   const onShown = (entry: ListedEntry): void => {
     watch.shown?.set(entry.listed.ref, entry);
     noteListed(watch, entry);
@@ -97,6 +114,7 @@ export function createWatcher(deps: WatcherDeps, options: WatcherOptions): Watch
     deps,
     everyMs: options.everyMs,
     queue,
+    noteChanges,
     closing,
     running,
     listed,
@@ -135,6 +153,7 @@ export function createWatcher(deps: WatcherDeps, options: WatcherOptions): Watch
     answer: answer && ((request, from) => unlessAborted(retained.promise, from).then(() => answer(request, from))),
     handleLease: glance && createLeaseHandler(watch, { glance, onHidden: deps.onHidden }),
     noteUpload: queue.offers.noteUpload,
+    lastPass: () => watch.lastPass,
     backgroundReads: () => queue.backgroundReads(),
     table,
     summary: (what) => ({ store: options.store, isPaused: deps.isPaused(), ...summaryOf(watch, what) }),
@@ -142,7 +161,7 @@ export function createWatcher(deps: WatcherDeps, options: WatcherOptions): Watch
       closing.abort(new Error('the daemon is stopping'));
       watch.cancelPoll();
       await Promise.all([...running, watch.queue.close()]);
-      await save();
+      await noteChanges(Infinity);
       seedService.close();
     },
   };

@@ -221,6 +221,16 @@ describe('the unsigned base image of a shelved instance', () => {
     expect([glance.use.opened, watcher.backgroundReads().bytes]).toEqual([[key.ref], IMAGE_BYTES]);
   });
 
+  test('does not keep an image that a download is waiting for out of the cache', async () => {
+    const { glance, watcher, add, ask } = await start(() => ({ cacheMaxBytes: 1.5 * IMAGE_BYTES }));
+    const keys = [add(), add(), add()];
+    for (const [index, key] of keys.entries()) {
+      await ask({ kind: index < 2 ? 'base' : 'await', key });
+      await idle(watcher);
+    }
+    expect(glance.use.opened).toEqual(keys.map(({ ref }) => ref));
+  });
+
   test('is read once watch.hours allows it, even if it has changed owner in the meantime', async () => {
     const hoursOf = (minute: number) => [{ from: (minute + 120) % 1440, to: (minute + 180) % 1440 }];
     const { glance, add, ask, wait } = await start((clock) => ({ hours: hoursOf(minuteOfDay(clock)) }));

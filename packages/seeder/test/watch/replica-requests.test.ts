@@ -64,6 +64,15 @@ test("does not count a read for a waiting host as the snapshot's one background 
   expect([glance.link.sentBytes, watcher.backgroundReads().bytes]).toEqual([2 * IMAGE_BYTES, IMAGE_BYTES]);
 });
 
+test('gives up a replica that no host has fetched to make space for a waiting download', async () => {
+  const { glance, watcher, ask, shelve, replicate } = await start(() => ({ cacheMaxBytes: 1.5 * IMAGE_BYTES }));
+  const [replica, awaited] = [await shelve(1), await shelve(2)];
+  await replicate(replica);
+  await ask({ kind: 'await', key: awaited });
+  await idle(watcher);
+  expect(glance.use.opened).toEqual([replica.ref, awaited.ref]);
+});
+
 test('evicts from a full cache for a replica, but retains snapshots that their hosts have not received yet', async () => {
   const { glance, delivered, shelve, replicate } = await start(() => ({ cacheMaxBytes: 1.5 * IMAGE_BYTES }));
   const [first, second] = [await shelve(1), await shelve(2)];

@@ -8,7 +8,7 @@ import { onTestFinished } from 'vitest';
 import { metadataOf } from '../../../origin/src/glance-image.ts';
 import { glanceId, glanceMetadata } from '../../../origin/test/support/glance-like.ts';
 import { createWatchTable, defaultPolicy, emptyState, type HourSpan, type WatchPolicy } from '../../src/index.ts';
-import type { WatchState } from '../../src/index.ts';
+import { createReadAllowances, decodeAllowances, encodeAllowances, type WatchState } from '../../src/index.ts';
 import { createSeedService, createWatcher, listGlance } from '../../src/watch/index.ts';
 import type { SeedServiceDeps, Watcher, WatcherDeps } from '../../src/watch/index.ts';
 import { createTestSeeder, type TestSeeder } from '../test-seeder.ts';
@@ -18,6 +18,8 @@ interface WatchSettings {
   readonly hours?: readonly HourSpan[];
   /** The state saved by a previous process. */
   readonly saved?: WatchState;
+  /** Stands in for the file of read allowances. Pass the same object to simulate a restart. */
+  readonly allowanceFile?: { text?: string };
   readonly cacheMaxBytes?: number;
   readonly everyMs?: number;
   readonly needsReplicaHost?: boolean;
@@ -59,6 +61,7 @@ export function watcherOf(
     policy = defaultPolicy(30 * 86_400_000),
     hours = [],
     saved = emptyState,
+    allowanceFile = {},
     everyMs = 0,
     needsReplicaHost = false,
     swarm,
@@ -70,8 +73,17 @@ export function watcherOf(
       onHidden() {},
       needsReplicaHost: () => needsReplicaHost,
       ...deps,
-      table: createWatchTable(saved, policy),
+      table: createWatchTable(
+        saved,
+        policy,
+        createReadAllowances(allowanceFile.text ? decodeAllowances(allowanceFile.text) : []),
+      ),
       file: { async save() {} },
+      allowanceFile: {
+        async save(state) {
+          allowanceFile.text = Buffer.concat([...encodeAllowances(state())]).toString();
+        },
+      },
       self: { peer },
       swarm: swarm ?? {
         seedersFor: () => [peer],

@@ -1,4 +1,4 @@
-import { mkdir } from 'node:fs/promises';
+import { mkdir, readFile } from 'node:fs/promises';
 import { availableParallelism } from 'node:os';
 import { dirname, join } from 'node:path';
 import type { GlanceOrigin } from '@quarry/origin';
@@ -6,8 +6,12 @@ import { isShelvedSnapshot } from '@quarry/pins';
 import { createRateLimit, readSaved, replaceFile } from '@quarry/runtime';
 import type { Logger } from '@quarry/runtime';
 import {
+  createReadAllowances,
   createWatchTable,
+  decodeAllowances,
   decodeWatchState,
+  decodeWatchStateInParts,
+  encodeAllowances,
   defaultPolicy,
   emptyState,
   encodeWatchState,
@@ -34,7 +38,7 @@ const MAX_CONCURRENT = Math.max(2, availableParallelism());
  */
 export async function openWatcher(
   deps: Omit<SeedServiceDeps, 'rate'> &
-    Omit<WatcherDeps, 'table' | 'file' | 'lister' | 'seedService' | 'needsReplicaHost'> & {
+    Omit<WatcherDeps, 'table' | 'file' | 'allowanceFile' | 'lister' | 'seedService' | 'needsReplicaHost'> & {
       readonly pinLimits: PinLimits;
       /** Undefined if the origin is not Glance. */
       readonly glance: GlanceOrigin | undefined;
@@ -46,7 +50,12 @@ export async function openWatcher(
   const { origin, glance, pinLimits, clock } = deps;
   const { policy = glance ? defaultPolicy(pinLimits.recentMs) : selectAll, hours } = readWatchRules(watch);
   const file = createWatchFile(deps, join(node.dataDirectory, 'watch', 'state.json'));
-  const table = createWatchTable(await file.load(), policy);
+  const allowancePath = join(node.dataDirectory, 'watch', 'background-reads.json');
+  const allowanceFile = { save: createSave(deps, allowancePath, encodeAllowances) };
+  const allowanceUses = await readSaved(allowancePath, decodeAllowances, (details) =>
+    deps.logger.warn('the saved list of background reads is corrupt, so images may be read once more', details),
+  );
+  const table = createWatchTable(await file.load(), policy, createReadAllowances(allowanceUses));
   const rate = createRateLimit(clock, watch.bytesPerSecond);
   const seedService = createSeedService({ ...deps, rate });
   deps.rawImageBuilder?.onNoSpace((bytes) => evictImages({ cache: deps.cache, table, seedService }, bytes));
@@ -56,7 +65,7 @@ export async function openWatcher(
   const needsReplicaHost: WatcherDeps['needsReplicaHost'] = (image) =>
     isShelvedSnapshot(image) && pinLimits.shelvedReplicas > 1;
   const watcher = createWatcher(
-    { ...deps, table, file, lister, seedService, needsReplicaHost },
+    { ...deps, table, file, allowanceFile, lister, seedService, needsReplicaHost },
     { store: kind, everyMs: watch.everyMs, maxConcurrent: MAX_CONCURRENT, hours },
   );
   if (watcher.handleLease) serveLeases(deps, watcher.handleLease);
@@ -64,43 +73,52 @@ export async function openWatcher(
 }
 
 export function createWatchFile({ logger }: { readonly logger: Logger }, path: string) {
+  const salvage = async (): Promise<WatchState> =>
+    (await readSaved(path, decodeWatchState, (details) =>
+      logger.warn('the saved image list is corrupt; rebuilding it', details),
+    )) ?? emptyState;
+  return {
+    /**
+     * Loads the saved state. If the file is unreadable, it is set aside and the store is listed again. Images that are
+     * already seeded are not read again.
+     */
+    load: (): Promise<WatchState> => readFile(path, 'utf8').then(decodeWatchStateInParts).catch(salvage),
+    save: createSave({ logger }, path, encodeWatchState),
+  };
+}
+
+/**
+ * The returned function resolves when its state or a later one is durable. It never rejects, because losing the file
+ * only costs another listing or read after a restart.
+ */
+function createSave<T>(
+  { logger }: { readonly logger: Logger },
+  path: string,
+  encode: (state: T) => Iterable<Uint8Array>,
+): (state: () => T) => Promise<void> {
   let writing: Promise<void> | undefined;
   let next: Promise<void> | undefined;
-  const write = async (state: WatchState): Promise<void> => {
+  const write = async (state: T): Promise<void> => {
     try {
       await mkdir(dirname(path), { recursive: true, mode: 0o700 });
-      await replaceFile(path, encodeWatchState(state));
+      await replaceFile(path, encode(state));
     } catch (error) {
       logger.warn('cannot save the image list; it will be rebuilt after a restart', { path, error });
     }
   };
-  const begin = (state: () => WatchState): Promise<void> => {
+  const begin = (state: () => T): Promise<void> => {
     const done = write(state()).finally(() => {
       if (writing === done) writing = undefined;
     });
     writing = done;
     return done;
   };
-  return {
-    /**
-     * Loads the saved state. If the file is unreadable, it is renamed and the store is listed again. Images that are
-     * already seeded are not read again.
-     */
-    load: async (): Promise<WatchState> =>
-      (await readSaved(path, decodeWatchState, (details) =>
-        logger.warn('the saved image list is corrupt; rebuilding it', details),
-      )) ?? emptyState,
-    /**
-     * Resolves when this state or a later one is durable. Never rejects, because losing the file only costs one extra
-     * listing of the origin after a restart.
-     */
-    save(state: () => WatchState): Promise<void> {
-      if (!writing) return begin(state);
-      next ??= writing.then(() => {
-        next = undefined;
-        return begin(state);
-      });
-      return next;
-    },
+  return (state) => {
+    if (!writing) return begin(state);
+    next ??= writing.then(() => {
+      next = undefined;
+      return begin(state);
+    });
+    return next;
   };
 }
