@@ -10,3 +10,4 @@ export { isDirectoryOfNova } from './writer/running-nova.ts';
 export { parseNovaSettings, readFilesOfProcess, readNovaFiles, type NovaFiles } from './nova-settings.ts';
 export { createDiskGuard } from './prepare/disk-guard.ts';
 export { isOnOtherHost } from './unshelve-obstacle.ts';
+export { fingerprintOfRawImage, type DiskFingerprint } from './prepare/disk-fingerprint.ts';

@@ -13,7 +13,7 @@ import {
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { dedupScope, rawImageRef, imageRef } from '@quarry/content';
-import type { Manifest, PackId } from '@quarry/content';
+import type { Manifest, PackDescriptor, PackId } from '@quarry/content';
 import type { FoundManifest } from '@quarry/download';
 import { lazyMountPath, lazyRawPath } from '@quarry/files/protocol';
 import type { GlanceImage } from '@quarry/gateway';
@@ -27,6 +27,7 @@ import { noise } from '../../image/test/support/any-image.ts';
 import { connect } from '../../image/test/support/fetch-node.ts';
 import { streamOf } from '../../image/test/support/streams.ts';
 import { createTestNode, type TestNode } from '../../image/test/support/test-node.ts';
+import { fingerprintOfRawImage, type DiskFingerprint } from '../src/prepare/disk-fingerprint.ts';
 import { openDiskWriter, type WriterProcess } from '../src/writer/open-disk-writer.ts';
 import { WriterError } from '../src/writer/disk-writer.ts';
 import type { BaseDigests } from '../src/prepare/base-digests.ts';
@@ -152,6 +153,12 @@ describeWith(['qemu-utils', 'python3'], 'disk preparation', () => {
     return ingestImage(seeder, { ref: rawImageRef(ref), dedupScope: project, bytes: streamOf(bytes), rawImageOf });
   }
 
+  async function fingerprint(bytes: Buffer): Promise<DiskFingerprint> {
+    const { manifest } = await publish(instance, bytes);
+    const descriptors = await Promise.all(manifest.packs.map((pack) => seeder.cache.findPack(pack)));
+    return fingerprintOfRawImage(manifest, (pack) => descriptors[manifest.packs.indexOf(pack)] as PackDescriptor);
+  }
+
   /**
    * Prepares the disk on a host with an empty cache, and resolves to the number of bytes fetched for the snapshot. With
    * `isLazy`, plain files stand in for the files that the FUSE server would expose.
@@ -180,7 +187,8 @@ describeWith(['qemu-utils', 'python3'], 'disk preparation', () => {
       return await usual.baseDigests.read(path, options);
     };
     const space = hasSpace ? usual.space : { ...usual.space, reserveInCache: async () => undefined };
-    const wasPublic = async (): Promise<boolean> => retired === 'public';
+    const wasPublic = async () =>
+      retired === 'public' ? await fingerprint(conditions.publicImage ?? disk) : undefined;
     const deps = { ...usual, space, wasPublic, baseDigests: { ...usual.baseDigests, read } };
     const image = { ...imageOf(snapshot), baseImage: retired === 'unlisted' ? undefined : imageRef(baseImageId) };
     const inGlance = { ...imageOf(baseImageId), diskFormat: conditions.baseFormat ?? 'qcow2' };
@@ -312,7 +320,7 @@ describeWith(['qemu-utils', 'python3'], 'disk preparation', () => {
     expectAsNova(baseImage);
   });
 
-  test.for([undefined, 'public'] as const)(
+  test.for([undefined, 'borrowed'] as const)(
     'does not take corrupt clusters from the complete file behind a lazy file link (retired: %s)',
     async (retired) => {
       const baseImage = baseImageOf(3 * MIB, 14);
@@ -341,7 +349,7 @@ describeWith(['qemu-utils', 'python3'], 'disk preparation', () => {
       const baseImage = baseImageOf(3 * MIB, 25);
       const disk = usedDisk(baseImage, 4 * MIB, 25);
       writeFileSync(host.base(baseImageId), baseImage);
-      const fetchedBytes = await prepare(disk, { retired, isLazy });
+      const fetchedBytes = await prepare(disk, { retired, isLazy, publicImage: baseImage });
       expect(Math.max(fetchedBytes, statSync(host.disk).size)).toBeLessThanOrEqual(expectAsNova(disk) + CLUSTER);
     },
   );
@@ -366,6 +374,18 @@ describeWith(['qemu-utils', 'python3'], 'disk preparation', () => {
       expectOnlyBaseFile(disk);
     },
   );
+
+  test.for([
+    ['other contents', () => baseImageOf(3 * MIB, 30)],
+    ['one other byte', (image: Buffer) => Buffer.from(image).fill(~(image[MIB] ?? 0), MIB, MIB + 1)],
+    ['more zeros', (image: Buffer) => Buffer.concat([image, Buffer.alloc(CLUSTER)])],
+  ] as const)('leaves the disk to Nova if the file of a formerly public ID has %s', async ([, privateImageOf]) => {
+    const publicImage = baseImageOf(3 * MIB, 29);
+    writeFileSync(host.base(baseImageId), privateImageOf(publicImage));
+    const disk = usedDisk(publicImage, 4 * MIB, 29);
+    await prepare(disk, { retired: 'public', publicImage });
+    expectOnlyBaseFile(disk);
+  });
 
   test('leaves the disk to Nova if the lazy file of a retired base image is incomplete', async () => {
     const disk = noise(MIB, 27);
@@ -478,6 +498,8 @@ interface Conditions {
   readonly isLazy?: boolean;
   /** Set if Glance does not provide the base image, to what is known about it. */
   readonly retired?: 'public' | 'borrowed' | 'borrowed-from-another' | 'unknown' | 'unlisted' | undefined;
+  /** The contents that were public under the base image's ID. Default: those of the disk. */
+  readonly publicImage?: Buffer;
   readonly hasSpace?: boolean;
   /** Whether `error` occurs after the response to Nova has started. */
   readonly hasBegun?: boolean;

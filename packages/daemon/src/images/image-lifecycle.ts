@@ -27,7 +27,7 @@ export interface ImageLifecycleDeps {
   /** Set only on a seeder. See `createRetiredPacks`. */
   readonly findObsolete?: ((packs: readonly PackId[], options: Abortable) => Promise<readonly PackId[]>) | undefined;
   /** Set only on a seeder. Receives the records that are about to be deleted, except in a purge. */
-  readonly onRetired?: ((image: ImageRef, records: readonly ImageRecord[]) => void) | undefined;
+  readonly onRetired?: ((image: ImageRef, records: readonly ImageRecord[]) => Promise<void>) | undefined;
   readonly clock: Clock;
   readonly logger: Logger;
   readonly metrics: Metrics;
@@ -82,7 +82,7 @@ export function createImageLifecycle(deps: ImageLifecycleDeps): ImageLifecycle {
     const shouldDelete = (record: ImageRecord): boolean => (ref === image || record.ref === ref) && which(record);
     const deleted = records.filter(shouldDelete);
     if (deleted.length === 0) return { packs: 0, bytes: 0 };
-    if (why !== 'purged') deps.onRetired?.(image, deleted);
+    if (why !== 'purged') await deps.onRetired?.(image, deleted);
     const isWholeImage = deleted.length === records.length;
     await pins.endWith(deleted, { isWholeImage });
     const keepsPublic = why !== 'purged' || deleted.every(({ dedupScope }) => dedupScope !== publicScope);

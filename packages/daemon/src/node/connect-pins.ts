@@ -67,7 +67,7 @@ export async function connectPins(parts: PinParts, lifecycle: Lifecycle) {
       openBaseFile: (image) => openBaseFile(nova.instancesPath, image),
       findVerification: async (file) => (await baseDigests.recall(file))?.verification,
       wasPublic: (image, options) =>
-        askWasPublic({ network: cluster.network, swarm, logger: base.logger }, image, options),
+        askWasPublic({ network: cluster.network, swarm, logger: base.logger }, image, options).then(Boolean),
       async readBaseFile(image, options) {
         if (nova.url !== '') await baseDigests.readAhead(basePathOf(nova.instancesPath, image), options);
       },

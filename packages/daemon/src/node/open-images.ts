@@ -14,6 +14,7 @@ import type { ImageRecord, ImageRef, Origin } from '@quarry/content';
 import { limitedOrigin, type FoundManifest } from '@quarry/download';
 import { groupByPeer } from '@quarry/network';
 import type { Lifecycle, AbortOptions } from '@quarry/runtime';
+import type { GlanceOrigin } from '@quarry/origin';
 import type { RunningOriginReads } from '@quarry/seeder/signing';
 import { explainConnection } from '../cluster/explain-connection.ts';
 import { createTokenCheck } from '../images/check-tokens.ts';
@@ -158,13 +159,22 @@ export async function openImages({ base, disk, operator, cluster }: ImageParts, 
 
 async function openImageLifecycle(
   { base, disk, cluster }: Omit<ImageParts, 'operator'>,
-  { pins, glance }: Pick<ImageLifecycleDeps, 'pins' | 'glance'>,
+  { pins, glance }: Pick<ImageLifecycleDeps, 'pins'> & { readonly glance: GlanceOrigin | undefined },
   lifecycle: Lifecycle,
 ): Promise<ImageLifecycle> {
   const { config, clock, logger } = base;
   const { cache, catalog, hasLostRecords } = disk;
   const { swarm, network, trust, metrics } = cluster;
-  const historyDeps = { clock, logger, network, trust, catalog, dataDirectory: config.node.dataDirectory };
+  const historyDeps = {
+    clock,
+    logger,
+    network,
+    trust,
+    catalog,
+    cache,
+    glance,
+    dataDirectory: config.node.dataDirectory,
+  };
   const isSeeder = disk.self.role === 'seeder';
   const imageLifecycle = createImageLifecycle({
     clock,

@@ -127,7 +127,10 @@ const token = pb.optional(pb.text(MAX_TOKEN_BYTES, /^[ -~]*$/));
 const glanceTokens = pb.message<GlanceTokens>('GlanceTokens', { authToken: [1, token], serviceToken: [2, token] });
 const secretRequest = pb.message<SecretRequest>('SecretRequest', { key: [1, key], tokens: [2, glanceTokens] });
 
-const names = pb.mapped<readonly string[], string>(pb.text(64), { encode: (all) => all.join(' '), decode: (text) => text.match(/\S+/g) ?? [] });
+const names = pb.mapped<readonly string[], string>(pb.text(64), {
+  encode: (all) => all.join(' '),
+  decode: (text) => text.match(/\S+/g) ?? [],
+});
 
 export const signAnswer: Message<SignAnswer> = pb.message<SignAnswer>('SignAnswer', {
   state: [1, pb.oneOf(['signed', 'working', 'refused', 'gone'])],

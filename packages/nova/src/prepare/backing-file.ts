@@ -8,6 +8,7 @@ import type { BaseInspection } from '../writer/disk-writer.ts';
 import type { BackingFile, BaseImages } from './base-images.ts';
 import type { DiskDigests } from './compare-disks.ts';
 import { downloadOf } from './decide.ts';
+import { fingerprintOf, type DiskFingerprint } from './disk-fingerprint.ts';
 import { fetchEarly, type EarlyFetch } from './fetch-early.ts';
 import type { DiskPlan } from './plan-disk.ts';
 import type { PreparerDeps } from './preparer-deps.ts';
@@ -27,7 +28,9 @@ interface BackingResult {
   readonly cause?: SlowUnshelve;
 }
 
-type BackingDeps = Pick<PreparerDeps, 'hasSeeder' | 'wasPublic' | 'logger'> & { readonly baseImages: BaseImages };
+type BackingDeps = Pick<PreparerDeps, 'hasSeeder' | 'wasPublic' | 'baseDigests' | 'logger'> & {
+  readonly baseImages: BaseImages;
+};
 
 interface BackingScan {
   /** The digests of the backing file's clusters. Empty if there is no backing file. */
@@ -79,27 +82,50 @@ export async function ensureBackingFile(
 
 /**
  * Nova rebases a disk onto a file in `_base` without asking Glance, so a retired base image can still give a thin disk.
- * However, users can list any image as the base image. Its file is therefore used only if the image was public, or if the
- * snapshot's signed manifest borrows from it. Otherwise this function does not even check whether the file exists,
- * because the duration of the unshelve would reveal that.
+ * However, users can list any image as the base image. Its file is therefore used only if it has the contents
+ * that were public under this ID, or if the snapshot's signed manifest borrows from the image, which proves that Nova
+ * will open the file anyway. Otherwise this function does not even check whether the file exists, because the duration
+ * of the unshelve would reveal that.
  */
 async function findRetiredBacking(
-  { baseImages, wasPublic }: BackingDeps,
+  { baseImages, baseDigests, wasPublic }: BackingDeps,
   { image, rawImage: { manifest } }: DiskPlan,
   { signal }: Abortable,
 ): Promise<BackingResult> {
   const named = downloadOf(image).baseImage;
   if (named === undefined) return {};
   const ref = imageRef(named);
-  if (manifest.privateBase?.key.ref !== ref && !(await wasPublic(ref, { signal })))
+  const isBorrowed = manifest.privateBase?.key.ref === ref;
+  const expected = isBorrowed ? undefined : await wasPublic(ref, { signal });
+  if (!isBorrowed && !expected)
     return leaveToNova('no seeder confirmed that it was public, and the snapshot does not borrow from it');
   try {
     const file = await baseImages.findExisting(ref, { snapshot: image.ref, maxBytes: manifest.imageBytes, signal });
-    return file ? { backing: { ...file, ref, image: undefined } } : { cause: BASE_GONE };
+    if (!file) return { cause: BASE_GONE };
+    const content = expected ? await readPublicFile(baseDigests, file, expected, { signal }) : file.content;
+    return { backing: { ...file, content, ref, image: undefined } };
   } catch (error) {
     signal.throwIfAborted();
     return leaveToNova(messageOf(error));
   }
+}
+
+/**
+ * Scans a base file before anything depends on its contents, because another project's image may have reused the ID.
+ * @throws Error unless the file has the expected contents; the errors of `BaseDigests.read`
+ */
+async function readPublicFile(
+  baseDigests: BackingDeps['baseDigests'],
+  { rawBytes, content }: BackingFile,
+  expected: DiskFingerprint,
+  options: Abortable,
+): Promise<{ readonly digests: DiskDigests }> {
+  if (rawBytes === expected.rawBytes) {
+    const file = 'digests' in content ? { ...content, rawBytes } : await baseDigests.read(content.unread, options);
+    const { digest } = fingerprintOf(rawBytes, file.digests);
+    if (file.rawBytes === rawBytes && digest === expected.digest) return { digests: file.digests };
+  }
+  throw new Error('its file in _base is damaged, or belongs to another image with the same ID');
 }
 
 function leaveToNova(detail: string): BackingResult {

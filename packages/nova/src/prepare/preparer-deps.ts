@@ -9,14 +9,15 @@ import type { Abortable, DirectoryOperations } from '@quarry/runtime';
 import type { NovaApi } from '../nova-api.ts';
 import type { DiskWriter } from '../writer/disk-writer.ts';
 import type { BaseDigests } from './base-digests.ts';
+import type { DiskFingerprint } from './disk-fingerprint.ts';
 
 export type PreparerDeps = ImageFileDeps &
   ManifestDeps & {
     readonly swarm: Pick<Swarm, 'awaitSignature'>;
     /** Whether this host can currently request the image from a seeder. */
     readonly hasSeeder: (image: ImageRef) => boolean;
-    /** Whether a seeder confirms that the image is or was public. Rejects only with the signal's reason. */
-    readonly wasPublic: (image: ImageRef, options: Abortable) => Promise<boolean>;
+    /** The contents that a seeder confirms as public for this ID, if any. Rejects only with the signal's reason. */
+    readonly wasPublic: (image: ImageRef, options: Abortable) => Promise<DiskFingerprint | undefined>;
     readonly compute: Pick<Compute, 'blocks' | 'digests' | 'digestRanges'>;
     readonly baseDigests: BaseDigests;
     readonly downloads: Downloads;

@@ -26,7 +26,7 @@ export function preparerDepsOf(
     directoryOperations: createDirectoryOperations(),
     nova: undefined,
     hasSeeder: () => true,
-    wasPublic: async () => false,
+    wasPublic: async () => undefined,
     space: {
       isShared: async () => true,
       reserveInCache: async () => ({ [Symbol.dispose]() {} }),
