@@ -6,7 +6,8 @@ import { connectToServer, type ConnectOptions, type HttpServer } from './connect
 
 export interface HttpRequestOptions extends Pick<HttpServer, 'caFile'> {
   /** Default: GET. */
-  readonly method?: 'GET' | 'OPTIONS';
+  readonly method?: 'GET' | 'OPTIONS' | 'POST' | 'PATCH';
+  readonly body?: string;
   /** An object keyed by header name, or an array of alternating names and values. */
   readonly headers?: Record<string, string> | string[];
   readonly maxHeaderBytes?: number;
@@ -49,7 +50,7 @@ export function undiciConnector(server: HttpServer, options: ConnectOptions): Un
  * @throws undici and socket errors, or the signal's reason
  */
 export async function requestOverHttp(url: URL | string, options: HttpRequestOptions): Promise<HttpResponse> {
-  const { method = 'GET', headers = {}, caFile, maxHeaderBytes, signal, onConnect } = options;
+  const { method = 'GET', headers = {}, body = null, caFile, maxHeaderBytes, signal, onConnect } = options;
   const server = { url: new URL(url), caFile };
   const { origin, pathname, search } = server.url;
   const { Client } = await loadUndici();
@@ -65,7 +66,7 @@ export async function requestOverHttp(url: URL | string, options: HttpRequestOpt
   if (onConnect) client.once('connect', onConnect);
   const close = (): void => void client.destroy().catch(() => {}); // the request is already finished
   try {
-    const response = await client.request({ method, path: pathname + search, headers, signal: signal ?? null });
+    const response = await client.request({ method, path: pathname + search, headers, body, signal: signal ?? null });
     response.body.on('error', () => {}).once('close', close); // the body's consumer also receives the error
     return {
       status: response.statusCode,

@@ -34,6 +34,13 @@ const thoroughChecks: Readonly<Record<string, Check>> = {
   reachability: checkReachability,
 };
 
+export interface ExamineOptions {
+  readonly signal?: AbortSignal | undefined;
+  readonly isThorough: boolean;
+  /** Set for `quarry status` and the console, which must not fill Glance's log with refused writes. */
+  readonly isPolled?: boolean;
+}
+
 const WITHIN_MS = 10_000;
 
 /**
@@ -42,7 +49,7 @@ const WITHIN_MS = 10_000;
  */
 export async function examine(
   host: ExaminedHost,
-  { signal, isThorough }: { readonly signal?: AbortSignal | undefined; readonly isThorough: boolean },
+  { signal, isThorough, isPolled = false }: ExamineOptions,
 ): Promise<HealthSummary> {
   signal?.throwIfAborted();
   const timeout = new AbortController();
@@ -65,7 +72,7 @@ export async function examine(
   };
   try {
     // The clock and Glance checks share a single probe of Glance.
-    const glance = describeGlance(host, { signal: ending });
+    const glance = describeGlance(host, { signal: ending, probesWrites: !isPolled });
     const all: Readonly<Record<string, Check>> = { ...quickChecks, ...(isThorough && thoroughChecks) };
     const found = await Promise.all([
       run('clock', async () => checkClock(await glance)),

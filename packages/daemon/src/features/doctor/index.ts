@@ -22,6 +22,7 @@ import type { DaemonFacts } from './host.ts';
 export const examineHost = work<HealthSummary, { isThorough: boolean }>('/v1/doctor', { isRecorded: false });
 /** Verifies Nova's base files against their signed images. */
 export const verifyBases = work<readonly BaseFileVerdict[]>('/v1/verify-base-files', { isRecorded: false });
+import type { ExamineOptions } from './examine.ts';
 
 /** How long health results are cached, so that polling by open consoles does not send a request to Glance each time. */
 const MAX_AGE_MS = 15_000;
@@ -34,12 +35,12 @@ export const doctor: Feature = {
     const { config, clock, random } = base;
     const { self } = disk;
     const startedMs = clock.now();
-    const examine = async (isThorough: boolean, signal?: AbortSignal): Promise<HealthSummary> => {
+    const examine = async (options: ExamineOptions): Promise<HealthSummary> => {
       const checks = await import('./examine.ts');
       const daemon = { ...factsOf(node), uptimeMs: clock.now() - startedMs, checks: node.checks };
       return await checks.examine(
         { config, role: self.role, clock, random, keys: checks.keyReader, root: '/', daemon },
-        { signal, isThorough },
+        options,
       );
     };
     let last: { readonly atMs: number; readonly state: string; readonly health: Promise<HealthSummary> } | undefined;
@@ -48,7 +49,7 @@ export const doctor: Feature = {
     node.addCheck('lazy files', async (options) =>
       lazyFindings(await lazyFiles.list(options), await lazyFiles.findReaders()),
     );
-    node.serve(examineHost, ({ args, signal }) => examine(args.isThorough === true, signal));
+    node.serve(examineHost, ({ args, signal }) => examine({ signal, isThorough: args.isThorough === true }));
     node.serve(verifyBases, async (request) =>
       (await import('./compare-base-files.ts')).compareBaseFiles(
         { ...images.offersDeps, config, labels: images.labels },
@@ -69,7 +70,7 @@ export const doctor: Feature = {
         self.role === 'seeder' ? cluster.outages() : passthroughReasonOf(base.warnings),
       ]);
       if (last?.state !== state || clock.now() - last.atMs > MAX_AGE_MS)
-        last = { atMs: clock.now(), state, health: examine(false) };
+        last = { atMs: clock.now(), state, health: examine({ isThorough: false, isPolled: true }) };
       return last.health;
     });
   },

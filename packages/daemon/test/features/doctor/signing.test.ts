@@ -9,35 +9,16 @@ import { createDoctorFixture, findingsFor, healthyDaemon } from './doctor-fixtur
 const fixture = await createDoctorFixture();
 afterAll(() => fixture.close());
 
-/**
- * Starts a fake Glance and returns the origin settings for it. It responds to task list requests with `tasksStatus`,
- * and lists one private image for each of `owners`.
- */
-async function glanceWith(tasksStatus: number, owners: readonly (string | null)[] = []) {
+/** Starts a fake Glance without images, and returns the origin settings for it. */
+async function fakeGlance() {
   const url = await fixture.serve((request, response) => {
     if (request.headers['x-auth-token'] !== 'token') return void response.writeHead(401).end();
-    if (request.url?.startsWith('/v2/tasks')) return void response.writeHead(tasksStatus).end('{"tasks":[]}');
-    const shown = request.url?.includes('visibility=private') ? owners : ['public', 'community'];
-    response.end(JSON.stringify({ images: shown.map((owner) => ({ owner })) }));
+    response.end('{"images":[]}');
   });
   const tokenFile = join(fixture.directory, 'token');
   await writeFile(tokenFile, 'token', { mode: 0o600 });
   return { 'origin.kind': 'glance', 'origin.url': url, 'origin.tokenFile': tokenFile };
 }
-
-test.for([
-  ['an administrator in an empty cloud', 200, [], ['ok']],
-  ['a member in an empty cloud', 403, [], ['warning']],
-  ['a member that sees only its own images', 403, ['service', 'service', null], ['warning']],
-  ['an account that the policy allows to see all images', 403, ['red', 'blue'], ['ok']],
-  ['any account if Glance has no tasks API', 404, [], []],
-] as const)(
-  "checks the seeder's Glance permissions before any image is requested, for %s",
-  async ([, status, owners, levels]) => {
-    const seeder = fixture.examinedHost(await glanceWith(status, owners), { role: 'seeder' });
-    expect((await findingsFor(seeder, 'account')).map(({ level }) => level)).toEqual(levels);
-  },
-);
 
 test.for([
   ['a token that Glance accepts', async (): Promise<string> => 'token', 'ok', ''],
@@ -49,7 +30,7 @@ test.for([
     'origin.credentialsFile',
   ],
 ] as const)('checks the credentials of a seeder that obtains %s', async ([, readToken, level, advice]) => {
-  const settings = { ...(await glanceWith(200)), 'origin.tokenFile': '' };
+  const settings = { ...(await fakeGlance()), 'origin.tokenFile': '' };
   const seeder = fixture.examinedHost(settings, { role: 'seeder', daemon: healthyDaemon({ readToken }) });
   expect(await findingsFor(seeder, 'glance-token')).toMatchObject([{ level, advice: expect.stringContaining(advice) }]);
 });
@@ -57,19 +38,19 @@ test.for([
 test("reports a rate limit on the seeder's account without sending another request with its token", async () => {
   const readToken = (): Promise<string> => Promise.reject(new Error('the token must not be used'));
   const daemon = healthyDaemon({ readToken, isGlanceThrottled: () => true });
-  const seeder = fixture.examinedHost(await glanceWith(200), { role: 'seeder', daemon });
+  const seeder = fixture.examinedHost(await fakeGlance(), { role: 'seeder', daemon });
   expect(await findingsFor(seeder, 'glance-token')).toMatchObject([
     { level: 'warning', message: expect.stringContaining('rate-limiting') },
   ]);
 });
 
 test('skips the Glance account and polling checks on a node', async () => {
-  const node = fixture.examinedHost(await glanceWith(403), { role: 'node' });
-  for (const check of ['account', 'deletions']) expect(await findingsFor(node, check)).toEqual([]);
+  const node = fixture.examinedHost(await fakeGlance(), { role: 'node' });
+  for (const check of ['account', 'read-only', 'deletions']) expect(await findingsFor(node, check)).toEqual([]);
 });
 
 test('warns if a seeder does not poll its Glance origin, because deleted images would stay cached', async () => {
-  const glance = await glanceWith(200);
+  const glance = await fakeGlance();
   const found = (flags: object) => findingsFor(fixture.examinedHost(flags, { role: 'seeder' }), 'deletions');
   expect(await found(glance)).toMatchObject([{ level: 'warning', advice: expect.stringContaining('watch.everyMs') }]);
   expect(await found({ ...glance, 'watch.everyMs': '1m' })).toEqual([]);

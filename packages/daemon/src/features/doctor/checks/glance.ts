@@ -17,7 +17,7 @@ import { parseHostAndPort } from '../../../config/value-kind.ts';
 import { tokenFrom, withCaCertificates } from '../../../node/image-sources.ts';
 import { findingsOf } from '../host.ts';
 import type { ExaminedHost } from '../host.ts';
-import { checkAccount, seesOtherProjects, type RequestGlance } from './signing.ts';
+import { checkAccount, probeAccount, type AccountProbe, type RequestGlance } from './account.ts';
 
 /** Shorter than the overall check timeout, so that a busy Glance is reported with a specific finding. */
 const RESPONSE_TIMEOUT_MS = 9000;
@@ -49,26 +49,41 @@ export type GlanceProbe =
       readonly listStatus: number | undefined;
       /** The reason that the token could not be read or obtained. */
       readonly tokenError: string | undefined;
-      /** The result of `seesOtherProjects`, which is checked only on a seeder. */
-      readonly seesOthers?: boolean | undefined;
+      /** Checked only on a seeder. */
+      readonly account?: AccountProbe;
     };
+
+interface ProbeOptions extends Abortable {
+  /** See `probeAccount`. */
+  readonly probesWrites?: boolean;
+}
 
 /**
  * Requests Glance's root URL the way Nova does, which is through the gateway if one is listening on this host. If the
  * host has its own token, also lists one image.
  */
-export async function describeGlance(host: ExaminedHost, { signal }: Abortable): Promise<GlanceProbe> {
+export async function describeGlance(
+  host: ExaminedHost,
+  { signal, probesWrites = false }: ProbeOptions,
+): Promise<GlanceProbe> {
   const url = host.config.gateway.glance || host.config.origin.url;
   if (url === '') return { kind: 'none' };
   try {
-    return await within(host.clock, RESPONSE_TIMEOUT_MS, signal, (options) => probeGlance(host, url, options));
+    return await within(host.clock, RESPONSE_TIMEOUT_MS, signal, (options) =>
+      probeGlance(host, url, probesWrites, options),
+    );
   } catch (error) {
     if (signal.aborted || !isTimeout(error)) throw error;
     return { kind: 'slow', url };
   }
 }
 
-async function probeGlance(host: ExaminedHost, url: string, { signal }: Abortable): Promise<GlanceProbe> {
+async function probeGlance(
+  host: ExaminedHost,
+  url: string,
+  probesWrites: boolean,
+  { signal }: Abortable,
+): Promise<GlanceProbe> {
   const { config, clock } = host;
   try {
     const { caFile } = withCaCertificates(config).origin;
@@ -81,7 +96,7 @@ async function probeGlance(host: ExaminedHost, url: string, { signal }: Abortabl
     const atMs = date === undefined ? Number.NaN : Date.parse(date);
     // The `Date` header is truncated to whole seconds, so add the average error of half a second.
     const clockAheadMs = Number.isNaN(atMs) ? undefined : clock.wallMs() - tookMs / 2 - (atMs + 500);
-    return { kind: 'answered', url, status, tookMs, clockAheadMs, ...(await list(host, caFile, signal)) };
+    return { kind: 'answered', url, status, tookMs, clockAheadMs, ...(await list(host, caFile, probesWrites, signal)) };
   } catch (error) {
     signal.throwIfAborted();
     return { kind: 'silent', url, why: errorCode(error) ?? messageOf(error) };
@@ -160,14 +175,15 @@ export function checkGlance(seen: GlanceProbe): readonly Finding[] {
       ),
     );
   else if (listStatus === 200) findings.push(token.ok("Glance accepts this host's token"));
-  return [...findings, ...checkAccount(seen.seesOthers)];
+  return [...findings, ...(seen.account ? checkAccount(seen.account) : [])];
 }
 
 async function list(
   { config: { origin }, role, daemon }: ExaminedHost,
   caFile: string,
+  probesWrites: boolean,
   signal: AbortSignal,
-): Promise<Pick<Extract<GlanceProbe, { kind: 'answered' }>, 'listStatus' | 'tokenError' | 'seesOthers'>> {
+): Promise<Pick<Extract<GlanceProbe, { kind: 'answered' }>, 'listStatus' | 'tokenError' | 'account'>> {
   const none = { listStatus: undefined, tokenError: undefined };
   const readToken = daemon?.readToken ?? tokenFrom(origin);
   if (!readToken || origin.kind !== 'glance') return none;
@@ -179,15 +195,14 @@ async function list(
     return { ...none, tokenError: messageOf(error) };
   }
   const base = origin.url.replace(/\/$/, '');
-  const headers = { 'x-auth-token': token };
-  const { status } = await query(`${base}/v2/images?limit=1`, headers, caFile, signal);
+  const { status } = await query(`${base}/v2/images?limit=1`, { 'x-auth-token': token }, caFile, signal);
   if (role !== 'seeder' || status !== 200) return { ...none, listStatus: status };
-  const request: RequestGlance = async (path) => {
-    const answer = await requestOverHttp(`${base}${path}`, { headers, caFile, signal });
+  const request: RequestGlance = async (path, options) => {
+    const answer = await requestOverHttp(`${base}${path}`, { ...options, caFile, signal });
     const body = answer.status === 200 ? await json(answer.body) : void answer.body.destroy();
     return { status: answer.status, body };
   };
-  return { ...none, listStatus: status, seesOthers: await seesOtherProjects(request) };
+  return { ...none, listStatus: status, account: await probeAccount(request, token, probesWrites) };
 }
 
 /** Returns undefined if no gateway is listening. For a running node, the `ports` check reports that problem. */
