@@ -41,6 +41,8 @@ export async function writeKeystoneConfig(dir: string, port: number): Promise<Ke
     ...Object.entries(options).map(([name, value]) => `${name} = ${value}`),
   ]);
   const catalog = ['public', 'internal', 'admin'].map((kind) => `catalog.RegionOne.identity.${kind}URL = ${url}/v3`);
+  // Glance accepts a credential with access rules only if the catalog lists its service type.
+  catalog.push('catalog.RegionOne.image.name = glance');
   await writeFile(
     at('etc', 'catalog.templates'),
     `${[...catalog, 'catalog.RegionOne.identity.name = keystone'].join('\n')}\n`,

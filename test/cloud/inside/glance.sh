@@ -11,7 +11,7 @@ $(database glance)
 [paste_deploy]
 flavor = keystone
 $BEHIND_PROXY
-$(authtoken)
+$(authtoken | grep -v service_token_roles_required)
 service_type = image
 INI
 cat > /etc/glance/glance-api-uwsgi.ini <<INI

@@ -1,9 +1,9 @@
 # Tests the permissions of the seeder's account, and trust in the CA of the OpenStack APIs.
 
-# login IDENTITY: prints a token, or nothing if Keystone rejects the request. IDENTITY is a jq expression.
+# login IDENTITY [SCOPE]: prints a token, or nothing if Keystone rejects the request. Both are jq expressions.
 login() {
-  https --max-time 120 -o /dev/null -w '%header{x-subject-token}' --json "$(jq -n "{auth: {identity: $1}}")" \
-    "$KEYSTONE/auth/tokens"
+  https --max-time 120 -o /dev/null -w '%header{x-subject-token}' \
+    --json "$(jq -n "{auth: {identity: $1, ${2:+scope: $2}}}")" "$KEYSTONE/auth/tokens"
 }
 
 seeder_token() (
@@ -13,35 +13,75 @@ seeder_token() (
     {id: \"$OS_APPLICATION_CREDENTIAL_ID\", secret: \"$OS_APPLICATION_CREDENTIAL_SECRET\"}}"
 )
 
-# expect_status PATTERN TOKEN METHOD URL [BODY]: fails unless the HTTP status matches the pattern.
+# expect_status PATTERN TOKEN METHOD URL [BODY [TYPE]]: fails unless the HTTP status matches the pattern.
+# Also sends SERVICE_TOKEN, if it is set.
 expect_status() {
   local status
   status=$(https --max-time 120 -o /dev/null -w '%{http_code}' -H "X-Auth-Token: $2" -X "$3" \
-    ${5:+--json "$(jq -nc "$5")"} "$4")
+    ${SERVICE_TOKEN:+-H "X-Service-Token: $SERVICE_TOKEN"} \
+    ${5:+-d "$(jq -nc "$5")" -H "Content-Type: application/${6:-json}"} "$4")
   echo "$3 $4: $status"
   [[ $status =~ ^($1)$ ]] || fail "$3 $4 returned $status, expected $1"
 }
 
-# An attacker who has stolen the seeder's openrc file can only read images, even after trying to exchange the token for
-# one without access rules.
+# expect_no_writes TOKEN ACTIVE QUEUED STAGED: expects Glance to refuse every kind of write to these three images.
+expect_no_writes() {
+  local refused='401|403|404' active=$GLANCE/images/$2 queued=$GLANCE/images/$3 staged=$GLANCE/images/$4
+  local patch='openstack-images-v2.1-json-patch'
+  expect_status "$refused" "$1" POST "$GLANCE/images" '{name: "planted"}'
+  expect_status "$refused" "$1" PATCH "$active" '[{op: "replace", path: "/name", value: "changed"}]' "$patch"
+  expect_status "$refused" "$1" PATCH "$active" '[{op: "replace", path: "/visibility", value: "public"}]' "$patch"
+  expect_status "$refused" "$1" PUT "$active/tags/planted"
+  expect_status "$refused" "$1" POST "$active/actions/deactivate"
+  expect_status "$refused" "$1" POST "$active/actions/reactivate"
+  expect_status "$refused" "$1" PUT "$GLANCE/cache/$2"
+  expect_status "$refused" "$1" POST "$queued/members" '{member: "planted"}'
+  expect_status "$refused" "$1" PUT "$queued/file" '"data"' octet-stream
+  expect_status "$refused" "$1" PUT "$queued/stage" '"data"' octet-stream
+  expect_status "$refused" "$1" POST "$queued/locations" '{url: "http://controller/planted"}'
+  expect_status "$refused|409" "$1" PUT "$staged/file" '"data"' octet-stream
+  expect_status "$refused" "$1" POST "$staged/import" '{method: {name: "glance-direct"}}'
+  expect_status "$refused" "$1" POST "$GLANCE/tasks" '{type: "import", input: {}}'
+  expect_status "$refused" "$1" POST "$GLANCE/metadefs/namespaces" '{namespace: "planted"}'
+  expect_status "$refused" "$1" DELETE "$active"
+}
+
+all_images() { WHO=admin api GET "$GLANCE/images?visibility=all&limit=500" | jq -S .images; }
+
+# With Glance's default middleware settings, neither the seeder's credential nor its user's password can write, with or
+# without a service token. The image owner's properties imitate the context that context_is_admin is evaluated with.
 scenario seeder-can-only-read
 seeder_can_only_read() {
-  local image token exchanged user refused='401|403'
-  image=$(upload private tiny.qcow2 qcow2 private)
+  local image queued staged before credential exchanged scoped unscoped token service user identity
+  local formats='disk_format: "raw", container_format: "bare"' refused='401|403'
   user=$(sql 'select user_id from keystone.local_user where name = "quarry"')
-  token=$(seeder_token)
-  expect_status 200 "$token" GET "$GLANCE/images/$image/file"
-  exchanged=$(login "{methods: [\"token\"], token: {id: \"$token\"}}")
-  for token in "$token" $exchanged; do
-    expect_status "$refused" "$token" DELETE "$GLANCE/images/$image"
-    expect_status "$refused" "$token" POST "$GLANCE/images" '{name: "planted"}'
+  image=$(upload private tiny.qcow2 qcow2 private)
+  queued=$(api POST "$GLANCE/images" "{$formats, user: \"$user\"}" | jq -er .id)
+  staged=$(api POST "$GLANCE/images" "{$formats}" | jq -er .id)
+  expect_status 204 "$(token)" PUT "$GLANCE/images/$staged/stage" '"data"' octet-stream
+  before=$(all_images)
+
+  identity="{methods: [\"password\"], password: {user: {id: \"$user\", password: \"secret\"}}}"
+  credential=$(seeder_token)
+  exchanged=$(login "{methods: [\"token\"], token: {id: \"$credential\"}}")
+  scoped=$(login "$identity" '{project: {name: "quarry", domain: {id: "default"}}}')
+  unscoped=$(login "$identity")
+  [ -n "$unscoped" ] || fail "Keystone rejected the seeder's password"
+  for token in "$credential" "$scoped"; do expect_status 200 "$token" GET "$GLANCE/images/$image/file"; done
+  for token in "$credential" $exchanged "$scoped" "$unscoped"; do
+    for service in '' "$token" invalid; do
+      SERVICE_TOKEN=$service expect_no_writes "$token" "$image" "$queued" "$staged"
+    done
     expect_status "$refused" "$token" POST "$KEYSTONE/users" '{user: {name: "thief"}}'
+  done
+  for token in "$credential" $exchanged; do
     expect_status "$refused" "$token" POST "$KEYSTONE/users/$user/application_credentials" \
       '{application_credential: {name: "wider"}}'
     expect_status "$refused" "$token" GET "$NOVA/servers"
   done
-  is_active_image "$image" || fail "the image is no longer active"
   doctor_reports controller 'sees the images of all projects'
+  doctor_reports controller 'Glance refuses writes'
+  diff <(echo "$before") <(all_images) || fail "the images have changed"
 }
 
 gateway_works() { on "$1" curl -fsS --max-time 60 -o /dev/null "$GATEWAY/versions"; }
