@@ -159,6 +159,32 @@ def file_calls(names):
 COMMANDS = {f.__name__: f for f in (show, download, unshelve, shelve, delete, unshelve_disk, spawn_disk)}
 
 
+def require_glance_size():
+    """Emulates a future Nova that rejects a download whose size differs from the one in Glance."""
+    service, original = glance.GlanceImageServiceV2, glance.GlanceImageServiceV2.download
+
+    def checked(self, context, image_id, data=None, dst_path=None, trusted_certs=None):
+        original(self, context, image_id, data, dst_path, trusted_certs)
+        if os.path.getsize(dst_path) != self.show(context, image_id)['size']:
+            raise exception.ImageUnacceptable(image_id=image_id, reason='wrong size')
+
+    service.download = checked
+
+
+def delete_after_download():
+    """Emulates a user who deletes each image just as Nova has downloaded it."""
+    original = images.fetch
+
+    def fetch(context, image_href, *args):
+        original(context, image_href, *args)
+        IMAGE_API.delete(context, image_href)
+
+    images.fetch = fetch
+
+
+CHANGES = {f.__name__: f for f in (require_glance_size, delete_after_download)}
+
+
 def plain(value):
     return json.loads(json.dumps(value, default=str))
 
@@ -197,6 +223,8 @@ def serve(line):
 
 def main():
     logging.disable(logging.CRITICAL)  # Nova logs a traceback for every retry; the responses report errors anyway
+    if 'NOVA_CHANGE' in os.environ:
+        CHANGES[os.environ['NOVA_CHANGE']]()
     monitors.MonitorHandler(None)  # loads plugins, as nova-compute does at startup
     os.write(1, b'{"ready": true}\n')
     for line in sys.stdin:

@@ -1,4 +1,5 @@
 import { spawn } from 'node:child_process';
+import { resolve as resolvePath } from 'node:path';
 import { createInterface } from 'node:readline';
 import { fileURLToPath } from 'node:url';
 import { serviceEnvironment } from '../glance/glance-config.ts';
@@ -80,16 +81,28 @@ interface Reply {
 const script = fileURLToPath(new URL('nova-client.py', import.meta.url));
 
 /**
+ * Returns the Python that has Nova, and its environment. QUARRY_NOVA selects a directory from build-sid-nova.sh instead
+ * of this machine's Nova and qemu-img.
+ */
+export function findNova(dir: string): { readonly python: string; readonly usual: Record<string, string> } {
+  const usual = serviceEnvironment(dir);
+  const tree = process.env.QUARRY_NOVA;
+  if (!tree) return { python: '/usr/bin/python3', usual };
+  const launchers = resolvePath(tree, 'usr/launchers');
+  return { python: `${launchers}/python3`, usual: { ...usual, PATH: `${launchers}:${usual.PATH}` } };
+}
+
+/**
  * Starts the client. Importing Nova takes two seconds, so use one client per test file. `dir` is Nova's home directory,
- * `environment` can add plugins, and `prefix` is a wrapper command such as `nsenter`.
+ * `environment` can add plugins or set NOVA_CHANGE (see the script), and `prefix` is a wrapper command such as `nsenter`.
  */
 export async function startNovaClient(
   dir: string,
   environment: Readonly<Record<string, string>> = {},
   prefix: readonly string[] = [],
 ): Promise<NovaClient> {
-  const usual = serviceEnvironment(dir);
-  const child = spawn('/usr/bin/setpriv', ['--pdeathsig', 'KILL', ...prefix, '/usr/bin/python3', script], {
+  const { python, usual } = findNova(dir);
+  const child = spawn('/usr/bin/setpriv', ['--pdeathsig', 'KILL', ...prefix, python, script], {
     env: { ...usual, ...environment, PYTHONPATH: [usual.PYTHONPATH, environment.PYTHONPATH ?? []].flat().join(':') },
     cwd: dir,
     stdio: ['pipe', 'pipe', 'pipe'],

@@ -30,7 +30,7 @@ from oslo_concurrency import processutils
 from oslo_utils import units
 
 objects.register_all()
-from nova.image import format_inspector, glance
+from nova.image import glance
 from nova.virt.disk import api as disk_api
 from nova.virt.libvirt import driver, imagebackend, imagecache, utils as libvirt_utils
 
@@ -162,8 +162,11 @@ def main():
     CONF.set_override('num_retries', 0, 'glance')  # Nova sleeps between retries, and a killed daemon stays down
     nova.privsep.sys_admin_pctxt.set_client_mode(False)  # this process already has the required privileges
     driver.units = types.SimpleNamespace(**{**vars(units), 'Gi': units.Mi})  # test flavors are sized in MiB
-    # The format inspector returns the same result for any read size, but is slow with the default of 512 bytes.
-    format_inspector.chunked_reader = functools.partial(format_inspector.chunked_reader, chunk_size=64 * units.Ki)
+    # Nova's own format inspector returns the same result for any read size, but is slow with the default of 512 bytes.
+    # Since 2024.2, Nova uses the one in oslo.utils instead.
+    inspector = sys.modules.get('nova.image.format_inspector')
+    if inspector:
+        inspector.chunked_reader = functools.partial(inspector.chunked_reader, chunk_size=64 * units.Ki)
     processutils.execute = execute
     libvirt_utils.copy_image = copy_image
     prctl(PR_SET_CHILD_SUBREAPER, 1)

@@ -2,8 +2,8 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { createInterface } from 'node:readline';
 import { fileURLToPath } from 'node:url';
-import { serviceEnvironment } from '../glance/glance-config.ts';
 import type { Identity } from '../openstack/keystone-client.ts';
+import { findNova } from '../openstack/nova-client.ts';
 import type { Mounts } from './disk-files.ts';
 import type { Server } from './start-servers-api.ts';
 
@@ -50,10 +50,8 @@ const script = fileURLToPath(new URL('nova-compute.py', import.meta.url));
 
 /** Starts nova-compute.py with `dir` as Nova's home directory. */
 export function startNovaCompute(dir: string, { prefix }: Mounts): NovaCompute {
-  const child = spawn('/usr/bin/setpriv', ['--pdeathsig', 'KILL', ...prefix, '/usr/bin/python3', script], {
-    env: serviceEnvironment(dir),
-    cwd: dir,
-  });
+  const { python, usual } = findNova(dir);
+  const child = spawn('/usr/bin/setpriv', ['--pdeathsig', 'KILL', ...prefix, python, script], { env: usual, cwd: dir });
   const closed = once(child, 'close');
   const lines = createInterface({ input: child.stdout })[Symbol.asyncIterator]();
   let lastOutput = '';
