@@ -1,13 +1,12 @@
 // Measures the work of one unshelve on a host that has the base image. None of the counts depends on machine speed.
 // Each count also has a lower bound, which proves that the counter works and ensures that the expected value is updated
 // after an optimization.
-import { createHash, randomUUID } from 'node:crypto';
-import { copyFile, readFile, stat } from 'node:fs/promises';
+import { randomUUID } from 'node:crypto';
+import { copyFile, readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { runToEnd, usageOfThreads } from '@quarry/storm';
 import type { RunningProcess } from '@quarry/storm';
 import { expect, test } from 'vitest';
-import { missingForCtime } from '../../packages/nova/test/support/nova-host.ts';
 import { showMetrics } from '../../packages/daemon/src/control/control-api.ts';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
 import { describeIf } from '../setup/describe-with.ts';
@@ -19,20 +18,10 @@ import { until } from './support/until.ts';
 const MIB = 2 ** 20;
 /** Allowance for tables, manifests, messages and logs. */
 const OVERHEAD_MIB = 3;
-/** The digests of a base file are cached only once the file has been unchanged for this long. */
-const SETTLED_MS = 2000;
 const CASES = [
-  {
-    baseImageMiB: 16,
-    diskGiB: 1,
-    unshelves: [
-      { changedMiB: 8, isTouched: false, hasScan: true },
-      // The overhead allowance is less than 2% of this size.
-      { changedMiB: 160, isTouched: false, hasScan: false },
-      { changedMiB: 8, isTouched: true, hasScan: true },
-    ],
-  },
-  { baseImageMiB: 96, diskGiB: 20, unshelves: [{ changedMiB: 8, isTouched: false, hasScan: true }] },
+  // The overhead allowance is less than 2% of the second size.
+  { baseImageMiB: 16, diskGiB: 1, changesMiB: [8, 160, 8] },
+  { baseImageMiB: 96, diskGiB: 20, changesMiB: [8] },
 ];
 
 async function hashedBytesOf(process: RunningProcess, report: number): Promise<number> {
@@ -66,8 +55,8 @@ function expectAbout(what: string, countedMiB: number, expectedMiB: number, opti
 }
 
 describeWithOpenStack('an unshelve', () => {
-  describeIf([...missingForFuse, ...missingForCtime], 'with a lazy base file', () => {
-    test('reads nothing from the store, writes changed blocks twice, and scans an unchanged base file only once', async () => {
+  describeIf(missingForFuse, 'with a lazy base file', () => {
+    test('reads nothing from the store, writes changed blocks twice, and scans the base file once', async () => {
       const hook = join(import.meta.dirname, 'support/count-hashes.ts');
       const site = await startUnshelveSite({ nodeFlags: [`--import=${hook}`], hasFuse: true });
       const processes = [site.node.process, site.writer];
@@ -86,21 +75,18 @@ describeWithOpenStack('an unshelve', () => {
         };
       };
       let isWarm = false;
-      for (const { baseImageMiB, diskGiB, unshelves } of CASES) {
+      for (const { baseImageMiB, diskGiB, changesMiB } of CASES) {
         const baseImage = join(site.root, randomUUID());
         await runToEnd(['qemu-img', 'create', '-f', 'qcow2', baseImage, `${diskGiB}G`]);
         await writeRandom(baseImage, 1, baseImageMiB);
         const base = await site.publish(baseImage);
         await site.compute.spawnDisk({ instance: randomUUID(), image: base });
-        const baseFile = join(site.root, 'instances/_base', createHash('sha1').update(base).digest('hex'));
-        for (const { changedMiB, isTouched, hasScan } of unshelves) {
-          if (isTouched) await runToEnd(['touch', baseFile]);
+        for (const changedMiB of changesMiB) {
           const disk = `${baseImage}.changed`;
           await copyFile(baseImage, disk);
           await writeRandom(disk, 1 + baseImageMiB, changedMiB);
           const shelved = await site.shelve(disk, base);
           await until(() => site.seeder.hasRawImage(shelved.snapshot));
-          await until(async () => Date.now() - (await stat(baseFile)).ctimeMs > SETTLED_MS);
 
           const before = await count();
           await site.unshelve(shelved, diskGiB * 1024 * MIB);
@@ -112,8 +98,7 @@ describeWithOpenStack('an unshelve', () => {
           expectAbout(`MiB written ${sizes}`, after.written - before.written, 2 * changedMiB);
           // Changed blocks that arrive during the scan of the base file are hashed again before the disk writer copies
           // them.
-          const [scanMiB, earlyMiB] = hasScan ? [baseImageMiB, changedMiB] : [0, 0];
-          expectAbout(`MiB hashed ${sizes}`, after.hashed - before.hashed, scanMiB + changedMiB, earlyMiB);
+          expectAbout(`MiB hashed ${sizes}`, after.hashed - before.hashed, baseImageMiB + changedMiB, changedMiB);
           // Skip the first unshelve, in which the main threads also load code.
           if (isWarm) expectAbout(`MiB through the main threads ${sizes}`, after.main - before.main, 0);
           isWarm = true;

@@ -1,7 +1,6 @@
 import type { PackId } from '@quarry/content';
 import type { DirectoryOperations } from '@quarry/runtime';
 import type { ChunkIndex } from './chunk-index.ts';
-import type { ComparedChunks } from './compared-chunks.ts';
 import type { DescriptorFiles } from './descriptor-files.ts';
 import type { FreeSpace } from './free-space.ts';
 import type { HandlePool } from './handle-pool.ts';
@@ -30,7 +29,6 @@ export interface PackCacheParts {
   readonly known: PackTable;
   readonly protections: PinsAndReferences;
   readonly files: HandlePool;
-  readonly compared: ComparedChunks;
   readonly sources: SourceFiles;
   readonly descriptors: DescriptorFiles;
   readonly freeSpace: FreeSpace;

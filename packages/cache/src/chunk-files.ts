@@ -1,7 +1,7 @@
 import { chunkOffset, hasChunk, maskedBytes } from '@quarry/content';
 import type { ChunkFile, ChunkFiles, ChunkSet, PackDescriptor, PieceRun } from '@quarry/content';
 import { errorCode } from '@quarry/runtime';
-import type { Abortable, Verification } from '@quarry/runtime';
+import type { Abortable } from '@quarry/runtime';
 import type { Calls } from './calls.ts';
 import { ioError, CacheError } from './errors.ts';
 import type { PackCacheParts } from './cache-parts.ts';
@@ -9,7 +9,7 @@ import { asWriter } from './known-pack.ts';
 import { unknownPackError } from './pack-table.ts';
 import type { KnownPack, ThreadHandle } from './known-pack.ts';
 import { openChunks } from './open-chunks.ts';
-import { addPresent, maskRuns } from './present-chunks.ts';
+import { addPresent } from './present-chunks.ts';
 import { chunksOfRun, isFilling, placesOf } from './pack-source.ts';
 import type { Place } from './pack-source.ts';
 import { createReports, onAnnouncement, writtenOf } from './write-reports.ts';
@@ -18,17 +18,7 @@ import { withWritableFiles, type WritableFiles } from './writable-files.ts';
 
 type Parts = Pick<
   PackCacheParts,
-  | 'known'
-  | 'lifecycle'
-  | 'files'
-  | 'compared'
-  | 'sources'
-  | 'directory'
-  | 'marks'
-  | 'batcher'
-  | 'freeSpace'
-  | 'writer'
-  | 'onPresent'
+  'known' | 'lifecycle' | 'files' | 'sources' | 'directory' | 'marks' | 'batcher' | 'freeSpace' | 'writer' | 'onPresent'
 >;
 
 /** Placeholder file descriptor for chunks that the transfer thread neither reads nor writes. */
@@ -67,14 +57,13 @@ export function createChunkFiles(parts: Parts, calls: Calls): ChunkFiles {
           return await openChunks(parts, pack, descriptor, runs);
         });
       }),
-    fill: (id, wanted, write, { signal, verification } = {}) =>
+    fill: (id, wanted, write, { signal } = {}) =>
       calls.run(signal, () =>
         using(known.get(id), wanted, async (target) => {
           await parts.batcher.awaitSpace(signal);
-          await fill(parts, target, { chunks: wanted.chunks, verification }, write);
+          await fill(parts, target, wanted.chunks, write);
         }),
       ),
-    oldestVerification: (ids) => parts.compared.oldest(ids.flatMap((id) => known.findAny(id) ?? [])),
   };
 }
 
@@ -136,7 +125,7 @@ function readChunks(parts: Parts, target: Target, read: Parameters<ChunkFiles['r
 async function fill(
   parts: Parts,
   target: Target,
-  { chunks, verification }: { readonly chunks: ChunkSet; readonly verification: Verification | undefined },
+  chunks: ChunkSet,
   write: Parameters<ChunkFiles['fill']>[2],
 ): Promise<void> {
   const { marks, writer } = parts;
@@ -178,8 +167,6 @@ async function fill(
       if (mask === 0 || !isIntact()) return;
       collected[at] = written;
       open.markWritten();
-      for (const run of maskRuns(piece * descriptor.chunksPerPiece, mask))
-        for (const place of placesOf(source, descriptor, run)) open.noteVerified(place);
       addWritten(parts, target, piece, mask);
     };
     try {
@@ -189,7 +176,6 @@ async function fill(
         };
         const layout = layoutOf(target, places, (place) => open.handleOf(place).fd);
         marks.noteWritten(pack);
-        if (verification && places.some((place) => !place.source)) parts.compared.backdate(pack, verification);
         const stopListening = onAnnouncement(reports, collectAll);
         try {
           await write({ ...layout, isWanted, ...reports }, recall);

@@ -1,15 +1,14 @@
 // Completes an image file by copying in the chunks that are stored elsewhere, and verifies a file against its image.
 import { open } from 'node:fs/promises';
 import type { FileHandle } from 'node:fs/promises';
-import { addChunk, createChunkSet, digestRangesSync, isEmpty, isZero, limits } from '@quarry/content';
-import type { ImageRun, PackId, CachedImage } from '@quarry/content';
-import { allocateBlock, errorCode, type FileRange } from '@quarry/runtime';
+import { addChunk, chunkLength, createChunkSet, digestRangesSync, findDiffering } from '@quarry/content';
+import { isEmpty, isZero, limits } from '@quarry/content';
+import type { DigestRanges, ImageRun, PackId, CachedImage } from '@quarry/content';
+import { allFinished, errorCode, type FileRange } from '@quarry/runtime';
 import { createRangeCopier, type RangeCopy } from '@quarry/runtime/linux';
 import { CacheError } from './errors.ts';
-import { readFully } from './handle-pool.ts';
 import { openChunks, type OpenParts } from './open-chunks.ts';
-import { findDamaged } from './pack-reader.ts';
-import { bytesBetween, bytesOfRun, placesOf, splitAtPieces } from './pack-source.ts';
+import { bytesBetween, bytesOfRun, chunksOfRun, placesOf, splitAtPieces } from './pack-source.ts';
 import type { Place } from './pack-source.ts';
 import type { KnownPack } from './known-pack.ts';
 import { firstAbsent } from './present-chunks.ts';
@@ -75,17 +74,20 @@ export function lostChunksError({ image: { name } }: ImageJob): CacheError {
 }
 
 /**
- * Verifies the chunks that are stored outside the image file, then copies or clones them into it. Unless `isVerified`
- * is set, also verifies the chunks that were downloaded directly into the file. Continues after a corrupt chunk, so
- * that a single call finds all of them.
+ * Verifies the image's chunks, and copies or clones those that are stored elsewhere into the image file. If this process
+ * created the file (`isOwnFile`), the chunks that have just arrived in it are not read again. Continues after a corrupt
+ * chunk, so that a single call finds all of them.
  * @throws CacheError CACHE_CHUNK_ABSENT if a chunk to be read is absent or corrupt. Corrupt chunks are marked absent
  */
 export async function completeImage(
   parts: OpenParts,
   job: ImageJob,
-  { path, file, isVerified }: { readonly path: string; readonly file: FileHandle; readonly isVerified: boolean },
+  { path, file, isOwnFile }: { readonly path: string; readonly file: FileHandle; readonly isOwnFile: boolean },
 ): Promise<void> {
-  const { digestRanges = async (ranges) => digestRangesSync(ranges) } = job.image;
+  const digestRanges = digestRangesOf(job);
+  const { isOld = () => true } = job.image;
+  const isVerified = (step: Step): boolean =>
+    isOwnFile && isPlaced(step, path) && !chunksOfRun(step).some((chunk) => isOld(step.pack.id, chunk));
   const copier = createRangeCopier();
   let hasLostChunks = false;
   /**
@@ -98,11 +100,12 @@ export async function completeImage(
     if (!opened) return false;
     const damaged = createChunkSet(descriptor.chunkCount);
     for (const chunk of await opened.findDamaged(digestRanges)) addChunk(damaged, chunk);
-    if (!isEmpty(damaged)) await parts.marks.drop(pack, descriptor, damaged);
+    if (!isEmpty(damaged)) await parts.marks.dropDamaged(pack, descriptor, damaged);
     else if (!hasLostChunks) await copier.copy(file.fd, copiesOf(steps, opened.ranges, path));
     return isEmpty(damaged) && opened.isIntact();
   };
-  for (const steps of batchesOf(stepsOf(job).filter((step) => !isVerified || !isPlaced(step, path)))) {
+  const unverified = stepsOf(job).filter((step) => !isVerified(step));
+  for (const steps of batchesOf(unverified, ({ count }) => count)) {
     job.check();
     for (const ofPack of Map.groupBy(steps, ({ pack }) => pack).values())
       if (!(await take(ofPack))) hasLostChunks = true;
@@ -110,17 +113,21 @@ export async function completeImage(
   if (hasLostChunks) throw lostChunksError(job);
 }
 
+function digestRangesOf({ image }: ImageJob): DigestRanges {
+  return image.digestRanges ?? (async (ranges) => digestRangesSync(ranges));
+}
+
 function ignoreAbsent(error: unknown): undefined {
   if (errorCode(error) !== 'CACHE_CHUNK_ABSENT') throw error;
   return undefined;
 }
 
-function* batchesOf(steps: Iterable<Step>): Generator<Step[]> {
-  let batch: Step[] = [];
+function* batchesOf<T>(items: Iterable<T>, countChunks: (item: T) => number): Generator<T[]> {
+  let batch: T[] = [];
   let chunkCount = 0;
-  for (const step of steps) {
-    batch.push(step);
-    chunkCount += step.count;
+  for (const item of items) {
+    batch.push(item);
+    chunkCount += countChunks(item);
     if (chunkCount < BATCH_CHUNKS) continue;
     yield batch;
     batch = [];
@@ -146,22 +153,34 @@ function copiesOf(steps: readonly Step[], ranges: readonly (readonly FileRange[]
  */
 export async function hasImageBytes(job: ImageJob, path: string): Promise<boolean> {
   await using file = await open(path);
-  const buffer = allocateBlock(limits.maxPieceBytes);
-  let end = 0;
-  const readNext = async (length: number): Promise<Uint8Array> => {
+  const digestRanges = digestRangesOf(job);
+  const { fd } = file;
+  const matches = async ({ descriptor, first, count, offset }: Step): Promise<boolean> => {
+    const chunks = chunksOfRun({ first, count });
+    const ranges = chunks.map((chunk) => {
+      const position = offset + bytesBetween(descriptor, first, chunk);
+      return { fd, position, length: chunkLength(descriptor, chunk) };
+    });
+    return findDiffering(descriptor, chunks, await digestRanges(ranges)).length === 0;
+  };
+  for (const steps of batchesOf(stepsOf(job), ({ count }) => count)) {
     job.check();
-    const bytes = buffer.subarray(0, await readFully(file, buffer.subarray(0, length), end));
-    end += length;
-    return bytes;
-  };
-  const hasZerosUntil = async (offset: number): Promise<boolean> => {
-    while (end < offset) if (!isZero(await readNext(Math.min(buffer.length, offset - end)))) return false;
-    return true;
-  };
-  for (const step of stepsOf(job)) {
-    if (!(await hasZerosUntil(step.offset))) return false;
-    const bytes = await readNext(bytesOfRun(step.descriptor, step));
-    if (findDamaged(step.descriptor, step, bytes).length > 0) return false;
+    if ((await allFinished(steps.map(matches))).includes(false)) return false;
   }
-  return await hasZerosUntil(job.image.imageBytes);
+  for (const ranges of batchesOf(zeroRangesOf(job.image, fd), () => 1)) {
+    job.check();
+    if (!isZero(await digestRanges(ranges))) return false;
+  }
+  return true;
+}
+
+/** Yields the ranges between the image's chunks, each at most as large as a chunk. */
+function* zeroRangesOf({ runs, imageBytes }: CachedImage, fd: number): Generator<FileRange> {
+  let from = 0;
+  for (const run of [...runs, undefined]) {
+    const to = run?.offset ?? imageBytes;
+    for (let position = from; position < to; position += limits.maxChunkBytes)
+      yield { fd, position, length: Math.min(limits.maxChunkBytes, to - position) };
+    if (run) from = to + bytesOfRun(run.descriptor, run);
+  }
 }

@@ -2,7 +2,7 @@ import { rm, stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { ImageCatalog, PackCache } from '@quarry/content';
 import { createLifecycle } from '@quarry/runtime';
-import type { Clock, VerificationCache, DirectoryOperations, Logger } from '@quarry/runtime';
+import type { Clock, DirectoryOperations, Logger } from '@quarry/runtime';
 import { openDatabase, openFailure } from './database.ts';
 import type { Database, IndexDamage } from './database.ts';
 import { createDiskImageCatalog } from './disk-image-catalog.ts';
@@ -41,10 +41,8 @@ export interface DiskCacheDeps {
   readonly logger: Logger;
   /** Creates, links and deletes the directory entries of image files. By default this process does so itself. */
   readonly directoryOperations?: DirectoryOperations | undefined;
-  /**
-   * Lets the cache remember which chunks it has verified. Without it, `OpenChunks.findDamaged` rereads them every time.
-   */
-  readonly verifications?: VerificationCache | undefined;
+  /** Called with the path of each file in which corrupt or unreadable chunks were found. Must not throw. */
+  readonly onDamaged?: ((path: string) => void) | undefined;
   /**
    * Called when a cache with an older format is emptied, so that the caller can delete state that refers to it. Runs
    * under the cache lock, and runs again at the next startup if a crash interrupts the cleanup.
@@ -58,7 +56,7 @@ export interface DiskCacheDeps {
  */
 export async function createDiskCache(deps: DiskCacheDeps, options: CacheOptions): Promise<DiskCache> {
   const settings = cacheSettings(options);
-  const { clock, directoryOperations, verifications } = deps;
+  const { clock, directoryOperations, onDamaged } = deps;
   const logger = deps.logger.child({ cache: settings.directory });
   const directory = await openCacheDirectory(settings.directory, settings.fallbackIndex);
   if (directory.index === settings.fallbackIndex) {
@@ -76,7 +74,7 @@ export async function createDiskCache(deps: DiskCacheDeps, options: CacheOptions
     await emptyOlderCache(directory, database, { logger, onEmptied: deps.onOlderCacheEmptied });
     await clearStages(directory);
     const packs = await openDiskPackCache(
-      { clock, logger, database, directory, directoryOperations, verifications },
+      { clock, logger, database, directory, directoryOperations, onDamaged },
       settings,
     );
     lifecycle.onClose('the pack cache', () => packs.close());

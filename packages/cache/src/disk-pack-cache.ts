@@ -128,7 +128,7 @@ export async function openDiskPackCache(deps: PackCachePartsDeps, settings: Cach
         if (!pack) return;
         await lifecycle.using(pack, async () => {
           const descriptor = await lifecycle.descriptorOf(pack);
-          if (descriptor) await marks.drop(pack, descriptor, chunks);
+          if (descriptor) await marks.dropDamaged(pack, descriptor, chunks);
         });
       }),
     onPresent(listener) {

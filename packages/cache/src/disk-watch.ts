@@ -24,7 +24,6 @@ interface DiskWatchDeps {
   readonly clock: Clock;
   /** Called when `fault` or `isHanging` may have changed. */
   readonly onChange: () => void;
-  readonly onFailure?: ((error: unknown) => void) | undefined;
   /** Called after each successful disk probe. If it rejects, the fault is not cleared. */
   readonly recover: () => Promise<void>;
 }
@@ -39,7 +38,7 @@ const TICKS_PER_TEST = 5;
 const LARGE_FILE_BYTES = 2 ** 28;
 
 export function createDiskWatch(
-  { clock, onChange, onFailure, recover }: DiskWatchDeps,
+  { clock, onChange, recover }: DiskWatchDeps,
   { directory, hangMs }: { readonly directory: string; readonly hangMs: number },
 ): DiskWatch {
   const calls = new Set<{ ageMs: number; readonly giveUp: () => void }>();
@@ -51,7 +50,6 @@ export function createDiskWatch(
 
   const note = (error: unknown): void => {
     failure = { text: messageOf(error), isRecent: true };
-    onFailure?.(error);
     onChange();
   };
   const observe: DiskWatch['observe'] = (call) => {

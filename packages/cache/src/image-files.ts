@@ -36,10 +36,7 @@ export function createImageFiles(
   calls: Calls,
 ): Required<Pick<PackCache, 'beginImage' | 'linkImage'>> {
   const { lifecycle, sweeper } = parts;
-  /**
-   * Maps the path of each unfinished file that this process created to its inode. Every chunk in these files has
-   * already been verified by this process.
-   */
+  /** Maps the path of each unfinished file that this process created to its inode. */
   const ownFiles = new Map<string, string>();
 
   /** Runs `work` under the image's lock, with all of the image's packs added to the cache and marked as in use. */
@@ -237,11 +234,11 @@ async function finishFile(
   // Use a separate handle, because the kernel reports a writeback error only once per handle and the next flush must
   // see the error too.
   await using file = await open(path, 'r+');
-  const isVerified = ownInode === (await inodeOf(file));
+  const isOwnFile = ownInode === (await inodeOf(file));
   // An operator may have moved the directory to a new disk. Close the pooled handle, because it then still refers to
   // the old file, which contains chunks that the new file lacks.
-  if (!isVerified) await batcher.sync().then(() => files.forget(path));
-  await completeImage(parts, job, { path, file, isVerified });
+  if (!isOwnFile) await batcher.sync().then(() => files.forget(path));
+  await completeImage(parts, job, { path, file, isOwnFile });
   const resumes: (() => void)[] = [];
   try {
     for (const pack of packs) resumes.push(await stopWriters(pack));

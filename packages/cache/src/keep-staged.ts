@@ -48,8 +48,6 @@ async function moveStaged(parts: PackCacheParts, pack: KnownPack, staged: Staged
     await rename(file.path, path);
     parts.files.adopt(path, file.handle);
     parts.files.markWritten(path);
-    using ownWrite = parts.compared.beginWrite(pack, file.handle);
-    ownWrite.add({ first: 0, count: pack.chunkCount });
     pack.isMetadataSynced = false; // the new directory entry must be synced
     markStaged(parts, pack, staged);
   };

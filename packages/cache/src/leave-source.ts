@@ -47,7 +47,7 @@ export async function loseSource(
 
 type MoveParts = Pick<
   PackCacheParts,
-  'batcher' | 'compared' | 'directory' | 'files' | 'freeSpace' | 'lifecycle' | 'marks' | 'onAbsent' | 'reader'
+  'batcher' | 'directory' | 'files' | 'freeSpace' | 'lifecycle' | 'marks' | 'onAbsent' | 'reader'
 >;
 
 /**
@@ -120,7 +120,6 @@ async function copyToOwnFile(parts: MoveParts, pack: KnownPack, descriptor: Pack
       const bad = await readChecked(parts.reader, pack, descriptor, place, bytes);
       for (const chunk of bad) addChunk(damaged, chunk);
       if (bad.length < place.count) await writeFully(file, bytes, chunkOffset(descriptor, place.first));
-      if (bad.length === 0) open.noteVerified({ ...place, source: undefined });
     }
     await file.datasync();
   });

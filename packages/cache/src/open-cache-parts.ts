@@ -1,8 +1,7 @@
 import type { PackId } from '@quarry/content';
-import { createDirectoryOperations, createSemaphore, hasReliableCtime } from '@quarry/runtime';
-import type { Clock, VerificationCache, DirectoryOperations, Logger } from '@quarry/runtime';
+import { createDirectoryOperations, createSemaphore } from '@quarry/runtime';
+import type { Clock, DirectoryOperations, Logger } from '@quarry/runtime';
 import { createChunkIndex } from './chunk-index.ts';
-import { createComparedChunks, NOTHING_COMPARED } from './compared-chunks.ts';
 import { packOfKey, unindexedPrefix } from './database-keys.ts';
 import type { Database } from './database.ts';
 import { createDescriptorFiles } from './descriptor-files.ts';
@@ -33,11 +32,11 @@ export interface PackCachePartsDeps {
   readonly database: Database;
   readonly directory: CacheDirectory;
   readonly directoryOperations?: DirectoryOperations | undefined;
-  readonly verifications?: VerificationCache | undefined;
+  readonly onDamaged?: ((path: string) => void) | undefined;
 }
 
 export async function openPackCacheParts(deps: PackCachePartsDeps, settings: CacheSettings): Promise<PackCacheParts> {
-  const { clock, logger, database, directory, verifications, directoryOperations = createDirectoryOperations() } = deps;
+  const { clock, logger, database, directory, onDamaged, directoryOperations = createDirectoryOperations() } = deps;
   const { packs } = directory;
   const { keepsDescriptors } = settings;
   const onPresent = createListeners<[PackId, number, number]>();
@@ -49,8 +48,6 @@ export async function openPackCacheParts(deps: PackCachePartsDeps, settings: Cac
   const emitAbsent = (pack: PackId): void => onAbsent.emit(pack);
 
   const files = createHandlePool(settings);
-  const compared =
-    verifications && (await hasReliableCtime(packs)) ? createComparedChunks(verifications) : NOTHING_COMPARED;
   const sources = createSourceFiles({ clock });
   const freeSpace = createFreeSpace({
     directory: directory.path,
@@ -82,14 +79,14 @@ export async function openPackCacheParts(deps: PackCachePartsDeps, settings: Cac
     images: directory.images,
     database,
     files,
-    compared,
     descriptors,
     exclusively,
     onAbsent: emitAbsent,
+    onDamaged,
   });
   const onWritten = (bytes: number, isAwaited?: boolean): void => batcher.noteWritten(bytes, isAwaited);
   const reader = createPackReader({ packs, files, sources, marks, logger });
-  const writer = createPieceWriter({ packs, files, compared, freeSpace, marks, reader, onWritten });
+  const writer = createPieceWriter({ packs, files, freeSpace, marks, reader, onWritten });
 
   const indexing = createSemaphore(1);
   const index = createChunkIndex({
@@ -121,7 +118,7 @@ export async function openPackCacheParts(deps: PackCachePartsDeps, settings: Cac
     logger.warn('found truncated pack files and dropped their incomplete chunks', { chunks: report.badChunks.length });
   }
   await indexPendingPacks(opened, database);
-  return { ...opened, compared, reader, writer, recency, sweeper, onPresent, onUnused, unknown, keepsDescriptors };
+  return { ...opened, reader, writer, recency, sweeper, onPresent, onUnused, unknown, keepsDescriptors };
 }
 
 /** Indexes the chunks of packs that the previous process did not finish indexing. */

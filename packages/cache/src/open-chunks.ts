@@ -1,20 +1,17 @@
 import { open, type FileHandle } from 'node:fs/promises';
-import { addChunk, chunkLength, createChunkSet, endOfRun, findDiffering } from '@quarry/content';
-import type { ChunkRun, DigestRanges, OpenChunks, PackDescriptor } from '@quarry/content';
+import { addChunk, chunkLength, createChunkSet, findDiffering } from '@quarry/content';
+import type { ChunkRun, OpenChunks, PackDescriptor } from '@quarry/content';
 import { errorCode, type FileRange } from '@quarry/runtime';
 import { ioError } from './errors.ts';
 import type { KnownPack } from './known-pack.ts';
 import { absentError } from './pack-reader.ts';
-import { bytesBetween, bytesOfRun, isFilling, isInSource, placesOf } from './pack-source.ts';
+import { bytesBetween, bytesOfRun, chunksOfRun, isFilling, isInSource, placesOf } from './pack-source.ts';
 import type { PackSource, Place } from './pack-source.ts';
 import { firstAbsent } from './present-chunks.ts';
 import { packFile } from './cache-directory.ts';
 import type { PackCacheParts } from './cache-parts.ts';
 
-export type OpenParts = Pick<PackCacheParts, 'directory' | 'files' | 'compared' | 'sources' | 'marks'>;
-
-/** Number of chunks per hashing batch. Each batch is divided among the hashing threads. */
-const HASH_BATCH_CHUNKS = 256;
+export type OpenParts = Pick<PackCacheParts, 'directory' | 'files' | 'sources' | 'marks'>;
 
 /**
  * Implements `ChunkFiles.open`. The caller must have marked the pack as in use (see `PackLifecycle.using`). If a file
@@ -57,59 +54,19 @@ export async function openChunks(
         })),
       ),
       async findDamaged(digestRanges, needsVerification = () => true) {
-        const damaged: number[] = [];
-        for (const [file, inFile] of Map.groupBy(places, (place) => place.source)) {
-          const part = { pack, descriptor, places: inFile, file: fileOf({ source: file }), isOwnFile: !file };
-          damaged.push(...(await findDamagedIn(parts, part, digestRanges, needsVerification)));
-        }
-        return damaged;
+        // A map, so that a chunk is hashed only once however often an image repeats it.
+        const wanted = new Map<number, FileRange>();
+        for (const place of places)
+          for (const chunk of chunksOfRun(place).filter(needsVerification)) {
+            const position = place.position + bytesBetween(descriptor, place.first, chunk);
+            wanted.set(chunk, { fd: fileOf(place).fd, position, length: chunkLength(descriptor, chunk) });
+          }
+        return findDiffering(descriptor, [...wanted.keys()], await digestRanges([...wanted.values()]));
       },
       isIntact: () => pack.failures === failures && findAbsent() === undefined,
       [Symbol.asyncDispose]: () => kept.disposeAsync(),
     };
   }
-}
-
-/** The chunk ranges of a pack that are stored in one open file. */
-interface FilePart {
-  readonly pack: KnownPack;
-  readonly descriptor: PackDescriptor;
-  readonly places: readonly Place[];
-  readonly file: FileHandle;
-  readonly isOwnFile: boolean;
-}
-
-async function findDamagedIn(
-  { compared }: OpenParts,
-  { pack, descriptor, places, file, isOwnFile }: FilePart,
-  digestRanges: DigestRanges,
-  needsVerification: (chunk: number) => boolean,
-): Promise<readonly number[]> {
-  const known = isOwnFile ? compared.select(pack, file) : undefined;
-  const chunks: number[] = [];
-  const ranges: FileRange[] = [];
-  /** Prevents hashing a chunk once for each of its repetitions in an image. */
-  const listed = new Set<number>();
-  for (const { first, count, position } of places)
-    for (let chunk = first; chunk < first + count; chunk += 1) {
-      if (known) chunk = endOfRun(known, chunk, first + count);
-      if (chunk === first + count || listed.has(chunk) || !needsVerification(chunk)) continue;
-      listed.add(chunk);
-      chunks.push(chunk);
-      const length = chunkLength(descriptor, chunk);
-      ranges.push({ fd: file.fd, position: position + bytesBetween(descriptor, first, chunk), length });
-    }
-  const remember = isOwnFile && chunks.length > 0 ? await compared.beginVerification(pack, file) : undefined;
-  const damaged: number[] = [];
-  for (let at = 0; at < chunks.length; at += HASH_BATCH_CHUNKS) {
-    const digests = await digestRanges(ranges.slice(at, at + HASH_BATCH_CHUNKS)).catch((error: unknown) => {
-      compared.noteError(error);
-      throw error;
-    });
-    damaged.push(...findDiffering(descriptor, chunks.slice(at, at + HASH_BATCH_CHUNKS), digests));
-  }
-  if (damaged.length === 0) remember?.(chunks);
-  return damaged;
 }
 
 /** Opens `source` if given, and otherwise the pack file. Returns undefined if the file is missing or has changed. */

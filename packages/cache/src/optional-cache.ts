@@ -75,8 +75,7 @@ export async function openOptionalCache(
   const recover = async (): Promise<void> => {
     if (!slot.cache && !isClosed) await (opening ??= open().finally(() => (opening = undefined)));
   };
-  const onFailure = (error: unknown): void => deps.verifications?.noteError(error);
-  const watch = createDiskWatch({ clock, onChange, onFailure, recover }, { directory, hangMs });
+  const watch = createDiskWatch({ clock, onChange, recover }, { directory, hangMs });
   try {
     await watch.limit(recover());
   } catch (error) {
@@ -174,7 +173,6 @@ function optionalPacks(slot: Slot, opened: () => DiskCache, { observe, limit }: 
       read: async (...args) => observe(packs().chunkFiles.read(...args)),
       open: async (...args) => observe(packs().chunkFiles.open(...args)),
       fill: async (...args) => observe(packs().chunkFiles.fill(...args)),
-      oldestVerification: (ids) => slot.cache?.packs.chunkFiles.oldestVerification(ids),
     },
     sync: async () => observe(packs().sync()),
     pin: async (...args) => observe(packs().pin(...args)),

@@ -1,7 +1,6 @@
 import { basename, dirname, join } from 'node:path';
-import type { ChunkSet, PackDescriptor, PackId } from '@quarry/content';
+import { chunksOf, type ChunkSet, type PackDescriptor, type PackId } from '@quarry/content';
 import { createSemaphore, syncDirectory } from '@quarry/runtime';
-import type { ComparedChunks } from './compared-chunks.ts';
 import { packKey } from './database-keys.ts';
 import type { Database } from './database.ts';
 import type { DescriptorFiles } from './descriptor-files.ts';
@@ -11,7 +10,7 @@ import { encodePackEntry } from './pack-entry.ts';
 import type { KnownPack } from './known-pack.ts';
 import { confirmMark, dropPresent, durableMark, markOf, rollBack } from './present-chunks.ts';
 import type { PresenceMark } from './present-chunks.ts';
-import type { PackSource } from './pack-source.ts';
+import { isInSource, type PackSource } from './pack-source.ts';
 import { packDirectory, packFile } from './cache-directory.ts';
 
 /**
@@ -33,6 +32,8 @@ export interface PackMarks {
   flush(): Promise<Error | undefined>;
   /** Marks chunks absent, both in memory and in the pack entry. Returns how many of them were present. */
   drop(pack: KnownPack, descriptor: PackDescriptor, chunks: ChunkSet): Promise<number>;
+  /** Like `drop`, for chunks that are corrupt or unreadable. Also reports the files that contain them. */
+  dropDamaged(pack: KnownPack, descriptor: PackDescriptor, chunks: ChunkSet): Promise<number>;
   /** Rewrites the pack entry if it still lists dropped chunks. */
   settle(pack: KnownPack): Promise<void>;
   entry(pack: KnownPack, mark: PresenceMark): { readonly key: Uint8Array; readonly value: Uint8Array };
@@ -43,18 +44,18 @@ export interface PackMarksDeps {
   readonly images: string;
   readonly database: Database;
   readonly files: HandlePool;
-  readonly compared: ComparedChunks;
   readonly descriptors: DescriptorFiles;
   /** Runs `work` with no flush in progress. */
   readonly exclusively: <T>(work: () => Promise<T>) => Promise<T>;
   readonly onAbsent: (pack: PackId) => void;
+  readonly onDamaged?: ((path: string) => void) | undefined;
 }
 
 /** libuv's thread pool has four threads, so this leaves two for reads and writes. */
 const MAX_CONCURRENT_SYNCS = 2;
 
 export function createPackMarks(deps: PackMarksDeps): PackMarks {
-  const { packs, images, database, files, compared, descriptors } = deps;
+  const { packs, images, database, files, descriptors } = deps;
   const syncing = createSemaphore(MAX_CONCURRENT_SYNCS);
   const unmarked = new Set<KnownPack>();
 
@@ -87,6 +88,14 @@ export function createPackMarks(deps: PackMarksDeps): PackMarks {
     await database.write([entry(pack, mark)], { isDurable: true });
     confirmMark(pack.presence, mark);
   };
+  const drop: PackMarks['drop'] = (pack, descriptor, chunks) =>
+    deps.exclusively(async () => {
+      if (pack.isRemoved) return 0;
+      const dropped = dropPresent(pack.presence, descriptor, chunks);
+      if (dropped > 0) deps.onAbsent(pack.id);
+      await settleNow(pack);
+      return dropped;
+    });
 
   return {
     noteWritten: (pack) => void unmarked.add(pack),
@@ -105,9 +114,7 @@ export function createPackMarks(deps: PackMarksDeps): PackMarks {
           await syncFiles(path, together);
           for (const pack of together) marks.set(pack, taken.get(pack) as PresenceMark);
         } catch (error) {
-          compared.noteError(error);
           for (const pack of together) {
-            compared.forget(pack);
             pack.failures += 1;
             lost = ioError(error, `saving pack ${pack.id}`, { pack: pack.id });
             if (rollBack(pack.presence)) deps.onAbsent(pack.id);
@@ -126,15 +133,13 @@ export function createPackMarks(deps: PackMarksDeps): PackMarks {
       for (const [pack, mark] of marks) confirmMark(pack.presence, mark);
       return lost;
     },
-    drop: (pack, descriptor, chunks) =>
-      deps.exclusively(async () => {
-        if (pack.isRemoved) return 0;
-        compared.forget(pack);
-        const dropped = dropPresent(pack.presence, descriptor, chunks);
-        if (dropped > 0) deps.onAbsent(pack.id);
-        await settleNow(pack);
-        return dropped;
-      }),
+    drop,
+    dropDamaged(pack, descriptor, chunks) {
+      const { source } = pack.presence;
+      const pathOf = (chunk: number): string => (isInSource(source, chunk) ? fileOf(pack) : packFile(packs, pack.id));
+      for (const path of new Set(Array.from(chunksOf(chunks), pathOf))) deps.onDamaged?.(path);
+      return drop(pack, descriptor, chunks);
+    },
     settle: (pack) => deps.exclusively(() => settleNow(pack)),
     entry,
   };

@@ -1,7 +1,6 @@
 import { fullPieceMask, limits, maskedBytes, pieceChunks } from '@quarry/content';
 import type { PackDescriptor, VerifiedPiece } from '@quarry/content';
 import { createKeyedLock } from './calls.ts';
-import type { ComparedChunks } from './compared-chunks.ts';
 import { CacheError, ioError } from './errors.ts';
 import type { FreeSpace } from './free-space.ts';
 import type { HandlePool } from './handle-pool.ts';
@@ -44,7 +43,6 @@ export interface PieceWriter {
 export interface PieceWriterDeps {
   readonly packs: string;
   readonly files: HandlePool;
-  readonly compared: ComparedChunks;
   readonly freeSpace: FreeSpace;
   readonly marks: PackMarks;
   readonly reader: PackReader;
@@ -84,7 +82,6 @@ export function createPieceWriter(deps: PieceWriterDeps): PieceWriter {
         const start = maskedBytes(descriptor, piece, mask & ((1 << (place.first - first)) - 1));
         const bytes = verified.bytes.subarray(start, start + bytesOfRun(descriptor, place));
         await writeFully(open.handleOf(place), bytes, place.position);
-        open.noteVerified(place);
       }
       open.markWritten(); // again, because a flush may have run during the write
     };

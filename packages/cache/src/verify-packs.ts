@@ -119,7 +119,7 @@ export async function verifyPacks(
     }
     if (isEmpty(bad)) return;
     for (const chunk of chunksOf(bad)) badChunks.push({ pack: pack.id, chunk });
-    await deps.marks.drop(pack, descriptor, bad);
+    await deps.marks.dropDamaged(pack, descriptor, bad);
   };
 
   for (const pack of packs) {

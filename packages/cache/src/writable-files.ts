@@ -1,5 +1,4 @@
 import type { FileHandle } from 'node:fs/promises';
-import type { ComparedChunks } from './compared-chunks.ts';
 import type { HandlePool } from './handle-pool.ts';
 import { isFilling } from './pack-source.ts';
 import type { Place } from './pack-source.ts';
@@ -11,8 +10,6 @@ export interface WritableFiles {
   handleOf(place: Place): FileHandle;
   /** Marks the files dirty so that the next flush syncs them. */
   markWritten(): void;
-  /** Reports that verified chunks have been written to this range. */
-  noteVerified(place: Place): void;
 }
 
 /**
@@ -21,7 +18,7 @@ export interface WritableFiles {
  * @throws TypeError if a range is in a finished image file, which the cache must not write to
  */
 export async function withWritableFiles<T>(
-  { packs, files, compared }: { readonly packs: string; readonly files: HandlePool; readonly compared: ComparedChunks },
+  { packs, files }: { readonly packs: string; readonly files: HandlePool },
   pack: KnownPack,
   places: readonly Place[],
   work: (open: WritableFiles) => Promise<T>,
@@ -40,19 +37,13 @@ export async function withWritableFiles<T>(
       if (isNew && path === ownPath) pack.isMetadataSynced = false; // the new directory entry must be synced
       return next();
     });
-  const start = async (): Promise<T> => {
-    const ownFile = handles.get(ownPath);
-    using ownWrite = ownFile && compared.beginWrite(pack, ownFile);
-    return await work({
+  const start = (): Promise<T> =>
+    work({
       handleOf: (place) => handles.get(place.source?.path ?? ownPath) as FileHandle,
       markWritten() {
         for (const path of handles.keys()) files.markWritten(path);
       },
-      noteVerified(place) {
-        if (!place.source) ownWrite?.add(place);
-      },
     });
-  };
   const withSource = source ? (): Promise<T> => withFile(source.path, start) : start;
   return await (needsOwnFile ? withFile(ownPath, withSource) : withSource());
 }

@@ -1,38 +1,68 @@
-import { readSync } from 'node:fs';
 import type { FileRange } from '@quarry/runtime';
+import { errorCode } from '@quarry/runtime/coded-error';
+import { openDeviceReader, type DeviceReader } from '@quarry/runtime/direct-io';
 import { digestOf, isZero } from './chunk-bytes.ts';
 
 /**
- * Reads ranges of open files and resolves to their concatenated digests. A range that contains only zeros, or extends
- * past the end of its file, yields 32 zero bytes instead of a digest. The file descriptors are not used after the
- * promise has settled.
- * @throws the system error if a read fails
+ * Reads ranges of open files from the device, bypassing the page cache, and resolves to their concatenated digests. A
+ * range that contains only zeros yields 32 zero bytes. One that the device cannot read, or that extends past the end of
+ * its file, yields `UNREADABLE_DIGEST`. The file descriptors are not used after the promise has settled.
+ * @throws system errors that say nothing about the data, such as EMFILE
  */
 export type DigestRanges = (ranges: readonly FileRange[]) => Promise<Uint8Array>;
 
 const DIGEST_BYTES = 32;
-
-let scratch = new Uint8Array();
+/** Stands for data that exists but is unknown, so it matches neither a chunk nor zeros. */
+export const UNREADABLE_DIGEST: Uint8Array = new Uint8Array(DIGEST_BYTES).fill(0xff);
+/** Adjacent ranges share a read of up to this size. */
+const READ_BYTES = 2 ** 20;
+/** How Linux reports a bad sector, a failed integrity check or corrupt file system metadata. */
+const BAD_BLOCK_CODES = new Set(['EIO', 'ENODATA', 'EILSEQ', 'EBADMSG', 'EUCLEAN']);
 
 /** Synchronous version of `DigestRanges`. Blocks the calling thread on disk I/O. */
 export function digestRangesSync(ranges: readonly FileRange[]): Uint8Array {
   const digests = new Uint8Array(ranges.length * DIGEST_BYTES);
-  for (const [i, range] of ranges.entries()) {
-    const bytes = readRange(range);
-    if (bytes && !isZero(bytes)) digests.set(digestOf(bytes), i * DIGEST_BYTES);
+  using opened = new DisposableStack();
+  const readers = new Map<number, DeviceReader>();
+  let at = 0;
+  for (const run of adjacentRuns(ranges)) {
+    const { fd } = run[0] as FileRange;
+    const reader = readers.get(fd) ?? opened.use(openDeviceReader(fd));
+    readers.set(fd, reader);
+    for (const digest of digestRun(reader, run)) {
+      if (digest) digests.set(digest, at);
+      at += DIGEST_BYTES;
+    }
   }
   return digests;
 }
 
-/**
- * Reads a range into a scratch buffer that is valid until the next call. Returns undefined if the file is too short.
- */
-function readRange({ fd, position, length }: FileRange): Uint8Array | undefined {
-  if (scratch.length < length) scratch = new Uint8Array(length);
-  for (let done = 0; done < length; ) {
-    const bytesRead = readSync(fd, scratch, done, length - done, position + done);
-    if (bytesRead === 0) return undefined;
-    done += bytesRead;
+function* adjacentRuns(ranges: readonly FileRange[]): Generator<readonly FileRange[]> {
+  let first = 0;
+  for (const [i, { fd, position, length }] of ranges.entries()) {
+    const next = ranges[i + 1];
+    const start = (ranges[first] as FileRange).position;
+    const isAdjacent = next?.fd === fd && next.position === position + length;
+    if (isAdjacent && next.position + next.length - start <= READ_BYTES) continue;
+    yield ranges.slice(first, i + 1);
+    first = i + 1;
   }
-  return scratch.subarray(0, length);
+}
+
+/** Returns undefined for a range of zeros. After a bad block, rereads each range, so that the others stay usable. */
+function digestRun(reader: DeviceReader, run: readonly FileRange[]): (Uint8Array | undefined)[] {
+  const start = (run[0] as FileRange).position;
+  const last = run.at(-1) as FileRange;
+  let bytes: Uint8Array;
+  try {
+    bytes = reader.read(start, last.position + last.length - start);
+  } catch (error) {
+    if (!BAD_BLOCK_CODES.has(errorCode(error) ?? '')) throw error;
+    return run.length === 1 ? [UNREADABLE_DIGEST] : run.flatMap((range) => digestRun(reader, [range]));
+  }
+  return run.map(({ position, length }) => {
+    const part = bytes.subarray(position - start, position - start + length);
+    if (part.length < length) return UNREADABLE_DIGEST;
+    return isZero(part) ? undefined : digestOf(part);
+  });
 }

@@ -1,4 +1,5 @@
 import { isZero } from './chunk-bytes.ts';
+import { UNREADABLE_DIGEST } from './digest-ranges.ts';
 import { digestEquals } from './digest.ts';
 import { limits } from './limits.ts';
 import { chunkDigest, type PackDescriptor } from './pack-descriptor.ts';
@@ -10,8 +11,8 @@ import { chunkDigest, type PackDescriptor } from './pack-descriptor.ts';
 export function findDiffering(descriptor: PackDescriptor, chunks: readonly number[], digests: Uint8Array): number[] {
   return chunks.filter((chunk, i) => {
     const digest = digests.subarray(i * limits.digestBytes, (i + 1) * limits.digestBytes);
-    // An all-zero digest means that none was computed. It must never match, even if a forged descriptor contains the
-    // same value.
-    return isZero(digest) || !digestEquals(digest, chunkDigest(descriptor, chunk));
+    // These two values mean that no digest was computed. They must never match, even in a forged descriptor.
+    if (isZero(digest) || digestEquals(digest, UNREADABLE_DIGEST)) return true;
+    return !digestEquals(digest, chunkDigest(descriptor, chunk));
   });
 }

@@ -34,7 +34,7 @@ export type { ProofPeers } from './pack-secret.ts';
 export * from './segment.ts';
 export { receivedPiece, hashedPiece, verifyPiece } from './verified-piece.ts';
 export { isZero } from './chunk-bytes.ts';
-export { digestRangesSync, type DigestRanges } from './digest-ranges.ts';
+export { digestRangesSync, UNREADABLE_DIGEST, type DigestRanges } from './digest-ranges.ts';
 export { findDiffering } from './find-differing.ts';
 export type { VerifiedPiece } from './verified-piece.ts';
 export type * from './ports/chunk-file.ts';

@@ -1,22 +1,22 @@
 // The file ranges that `readFiles` yields must contain the image's data. Otherwise the read must fail.
 import { execSync } from 'node:child_process';
 import { existsSync, readdirSync, readlinkSync, writeSync } from 'node:fs';
-import { mkdtemp, open, readdir, rm, truncate, writeFile } from 'node:fs/promises';
+import { mkdtemp, open, readdir, readFile, rm, truncate, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { digestRangesSync, fullChunkSet, type DigestRanges, type PackId } from '@quarry/content';
 import { createCompute, type ImageRange } from '@quarry/image';
-import { createVerificationCache, hasReliableCtime, systemClock } from '@quarry/runtime';
+import { systemClock } from '@quarry/runtime';
 import { createDiskCache } from '@quarry/cache';
 import fc from 'fast-check';
-import { expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 import { propertyRuns } from '../../../test/setup/property-runs.ts';
-import { describeIf } from '../../../test/setup/describe-with.ts';
 import { anyImage, noise } from '../../image/test/support/any-image.ts';
 import { connect } from '../../image/test/support/fetch-node.ts';
 import { readRanges } from '../../image/test/support/read-batches.ts';
 import { createTestNode, ingestBytes } from '../../image/test/support/test-node.ts';
 import { fillFromLocalFile, openImageFile, type ImageFile } from '../src/index.ts';
+import type { ImageFileOptions } from '../src/file/file-port.ts';
 
 const CHUNK = 65_536;
 const { signal } = new AbortController();
@@ -26,10 +26,9 @@ async function start(image: Uint8Array) {
   const seeder = createTestNode();
   const found = await ingestBytes(seeder, image);
   const root = await mkdtemp(join(tmpdir(), 'quarry-read-files-'));
-  const state = { nowMs: 0, hashedBytes: 0 };
-  // Run the wall clock ahead, because the verification cache does not remember files that were modified very recently.
-  const verifications = createVerificationCache({ now: () => state.nowMs, wallMs: () => Date.now() + 3000 });
-  const deps = { ...seeder, clock: systemClock, verifications };
+  const state = { hashedBytes: 0 };
+  const damaged: string[] = [];
+  const deps = { ...seeder, clock: systemClock, onDamaged: (path: string) => void damaged.push(path) };
   const cache = await createDiskCache(deps, { directory: root, reserveBytes: 0 });
   const digestRanges: DigestRanges = async (ranges) => {
     for (const { length } of ranges) state.hashedBytes += length;
@@ -43,7 +42,8 @@ async function start(image: Uint8Array) {
     state,
     node,
     file,
-    verifications,
+    damaged,
+    open: (options: ImageFileOptions) => openImageFile({ ...node, compute, clock: systemClock }, found, options),
     async packFiles(): Promise<string[]> {
       const entries = await readdir(join(root, 'packs'), { recursive: true, withFileTypes: true });
       return entries.filter(({ name }) => name.endsWith('.pack')).map((each) => join(each.parentPath, each.name));
@@ -67,12 +67,6 @@ async function readAll(file: ImageFile, wanted: readonly ImageRange[]): Promise<
     parts.push(ranges.length > 0 ? readRanges(ranges) : Buffer.alloc(length));
   return Buffer.concat(parts);
 }
-
-/**
- * Waits for a kernel clock tick, which takes at most 10 ms. A write in the same tick as the cache's own write would not
- * change the ctime.
- */
-const awaitTick = (): Promise<void> => systemClock.sleep(15);
 
 const DAMAGES: Readonly<Record<string, (path: string, share: number) => Promise<void>>> = {
   async none() {},
@@ -101,7 +95,6 @@ test('readFiles yields correct data even if the cache files are corrupted or tru
         const expected = Buffer.concat(wanted.map(({ from, to }) => image.subarray(from, to)));
         expect((await readAll(host.file, wanted)).equals(expected)).toBe(true);
         await host.node.cache.sync();
-        await awaitTick();
         for (const path of await host.packFiles()) await DAMAGES[damage]?.(path, at);
       }
     },
@@ -109,9 +102,8 @@ test('readFiles yields correct data even if the cache files are corrupted or tru
   await fc.assert(property, { numRuns: propertyRuns(25) });
 });
 
-describeIf((await hasReliableCtime(tmpdir())) ? [] : ['TMPDIR on ext4 or XFS'], 'verification of cached chunks', () => {
+describe('verification of cached chunks', () => {
   const image = noise(40 * CHUNK, 4);
-  const WEEK_MS = 7 * 24 * 3_600_000;
   async function startWithHalf() {
     const host = await start(image);
     await host.file.fill([{ from: 0, to: image.length / 2 }]);
@@ -127,44 +119,32 @@ describeIf((await hasReliableCtime(tmpdir())) ? [] : ['TMPDIR on ext4 or XFS'], 
     return { ...host, path, read };
   }
 
-  test('trusts cached chunks for seven days after they arrive, and then rehashes them once', async () => {
+  test('hashes every cached chunk in every read', async () => {
     await using host = await startWithHalf();
-    expect(await host.read()).toBe(0);
-    host.state.nowMs = WEEK_MS - 1;
-    expect(await host.read()).toBe(0);
-    host.state.nowMs = WEEK_MS;
-    expect([await host.read(), await host.read()]).toEqual([1, 0]);
+    expect([await host.read(), await host.read()]).toEqual([1, 1]);
+    expect(host.damaged).toEqual([]);
   });
 
-  test('reports the age of cached chunks until their verification expires', async () => {
-    await using host = await startWithHalf();
-    const oldestAt = (nowMs: number): number | undefined => {
-      host.state.nowMs = nowMs;
-      return host.node.cache.chunkFiles?.oldestVerification(host.file.manifest.packs)?.beganMs;
-    };
-    expect([oldestAt(WEEK_MS - 1), oldestAt(WEEK_MS)]).toEqual([0, undefined]);
-  });
-
-  test('trusts chunks from a local file only for as long as the earlier scan of that file', async () => {
+  test('does not hash the chunks again that arrive while a whole file is linked', async () => {
     await using host = await start(image);
-    await writeFile(join(host.root, 'base'), image);
-    await using base = await open(join(host.root, 'base'));
-    const verification = host.verifications.ofOwnFile(await base.stat({ bigint: true }));
-    const ranges = [{ from: 0, to: image.length }];
-    host.state.nowMs = WEEK_MS - 1;
-    await fillFromLocalFile(host.node, host.file, { fd: base.fd, ranges, verification }, { signal });
-    await host.node.cache.sync();
-    await readAll(host.file, ranges);
+    await using file = host.open({ cacheFile: { directory: undefined } });
+    expect((await readFile(await file.link())).equals(image)).toBe(true);
     expect(host.state.hashedBytes).toBe(0);
-    host.state.nowMs = WEEK_MS;
-    await readAll(host.file, ranges);
-    expect(host.state.hashedBytes).toBe(image.length);
+  });
+
+  test.for(['unfinished', 'finished'])('repairs an %s image file before linking it', async (state) => {
+    await using host = await start(image);
+    await using file = host.open({ cacheFile: { directory: undefined } });
+    await (state === 'finished' ? file.link().then(rm) : file.fill());
+    const [name = ''] = await readdir(join(host.root, 'images'));
+    await DAMAGES.flipped?.(join(host.root, 'images', name), 0.5);
+    expect((await readFile(await file.link())).equals(image)).toBe(true);
+    if (state === 'unfinished') expect(host.damaged).toEqual([join(host.root, 'images', name)]);
   });
 
   test('hashes a repeated chunk once', async () => {
     await using host = await start(Buffer.alloc(200 * CHUNK, 0xff));
     await host.file.fill();
-    host.state.nowMs = WEEK_MS;
     await readAll(host.file, [{ from: 0, to: 200 * CHUNK }]);
     expect(host.state.hashedBytes).toBeGreaterThan(0);
     expect(host.state.hashedBytes).toBeLessThanOrEqual(8 * CHUNK);
@@ -185,7 +165,6 @@ describeIf((await hasReliableCtime(tmpdir())) ? [] : ['TMPDIR on ext4 or XFS'], 
     async ([, command]) => {
       await using host = await startWithHalf();
       for (let round = 0; round < 2; round += 1) {
-        await awaitTick();
         execSync(command.replaceAll('$0', host.path), { cwd: host.root, stdio: 'pipe' });
         expect(await host.read()).toBeGreaterThan(0);
       }

@@ -2,7 +2,7 @@
 // returns file ranges instead.
 import { addChunk, chunkOffset, createChunkSet, digestOf, findDiffering, hasChunk } from '@quarry/content';
 import type { ChunkSet, Manifest, PackDescriptor, PackId, PackCache } from '@quarry/content';
-import { errorCode, type AbortOptions, type Logger } from '@quarry/runtime';
+import { allFinished, errorCode, type AbortOptions, type Logger } from '@quarry/runtime';
 import { ImageError, cacheFailure } from './image-error.ts';
 import { packsIn } from './image-layout.ts';
 import { imageSteps, type ImageRange, type StepPart, type VerifiedBlock } from './image-steps.ts';
@@ -64,8 +64,7 @@ export function openBlockReader(deps: BlockReaderDeps, manifest: Manifest, optio
     if (!last) return undefined;
     const bytes = allocate(last.at + last.length);
     // Wait for all reads before throwing, so that none of them writes into a buffer that has been reused.
-    for (const result of await Promise.allSettled(parts.map((part) => readPart(part, bytes))))
-      if (result.status === 'rejected') throw result.reason;
+    await allFinished(parts.map((part) => readPart(part, bytes)));
     return clipTo(range, { offset: step.offset, length: bytes.length, bytes });
   };
 }

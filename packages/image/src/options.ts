@@ -12,9 +12,7 @@ export const imageDefaults = {
   maxReadAheadBytes: (4 * MIB) as number,
   /** Maximum amount of data that an ingest can have queued for writing to the cache. */
   maxUnwrittenBytes: (12 * MIB) as number,
-  /**
-   * Maximum number of threads for hashing and writing, regardless of the core count. Four can keep up with any disk.
-   */
+  /** Maximum number of threads that hash and write data in memory, regardless of the core count. */
   maxThreads: 4,
   /**
    * Amount of data that the calling thread processes itself before starting a worker thread. Starting a thread takes as

@@ -1,8 +1,8 @@
 // Resolves ranges of a cached image to verified ranges of the cache's files. No image data passes through the calling
 // thread.
-import { endOfRun, limits } from '@quarry/content';
-import type { ChunkSet, Manifest, OpenChunks, PackDescriptor, PackId } from '@quarry/content';
-import { errorCode, type AbortOptions, type FileRange } from '@quarry/runtime';
+import { endOfGap, endOfRun, limits } from '@quarry/content';
+import type { ChunkRun, ChunkSet, Manifest, OpenChunks, PackDescriptor, PackId } from '@quarry/content';
+import { allFinished, errorCode, type AbortOptions, type FileRange } from '@quarry/runtime';
 import { dropDamaged, type BlockReaderDeps } from './block-reader.ts';
 import { cacheFailure } from './image-error.ts';
 import { digestRangesOf, imageRuns, offsetInImage, type WantedRun } from './image-runs.ts';
@@ -45,25 +45,57 @@ export async function openBatch(
 ): Promise<OpenBatch | undefined> {
   const runs = await presentStart(deps, imageRuns(manifest, options.descriptorOf, ranges));
   await using files = new AsyncDisposableStack();
-  const opened: OpenChunks[] = [];
+  const opened = new Map<PackDescriptor, OpenChunks>();
   const places = new Map<WantedRun, readonly FileRange[]>();
-  let isDamaged = false;
   for (const [descriptor, ofPack] of Map.groupBy(runs, (run) => run.descriptor)) {
     if (!descriptor) continue;
     const open = files.use(await openPack(deps, descriptor, ofPack, options));
     if (!open) return undefined;
-    opened.push(open);
-    if (!(await verify(deps, descriptor, open, options))) isDamaged = true;
+    opened.set(descriptor, open);
     for (const [i, run] of ofPack.entries()) places.set(run, clipTo(run, open.ranges[i] ?? []));
   }
-  if (isDamaged || runs.length === 0) return undefined;
+  const verified = await allFinished([...opened].map(([descriptor, open]) => verify(deps, descriptor, open, options)));
+  if (verified.includes(false) || runs.length === 0) return undefined;
   const kept = files.move();
   return {
     length: runs.reduce((sum, { wanted }) => sum + wanted.to - wanted.from, 0),
     ranges: runs.flatMap((run) => places.get(run) ?? []),
-    isIntact: () => opened.every((open) => open.isIntact()),
+    isIntact: () => opened.values().every((open) => open.isIntact()),
     [Symbol.asyncDispose]: () => kept.disposeAsync(),
   };
+}
+
+/**
+ * Verifies the cached chunks of an image that `isOld` selects, and marks corrupt ones as absent. Fetches nothing. The
+ * caller must hold a reference to the packs.
+ * @throws the same errors as `openBatch`
+ */
+export async function verifyCached(
+  deps: BlockReaderDeps,
+  { packs }: Manifest,
+  options: RangeReaderOptions,
+): Promise<void> {
+  for (const pack of packs) {
+    const descriptor = await options.descriptorOf(pack);
+    for (;;) {
+      const runs = runsIn(deps.cache.readable(pack));
+      if (runs.length === 0) break;
+      await using open = await openPack(deps, descriptor, runs, options);
+      if (!open) continue; // the pack has just lost chunks
+      await verify(deps, descriptor, open, options);
+      break;
+    }
+  }
+}
+
+function runsIn(set: ChunkSet | undefined): ChunkRun[] {
+  const runs: ChunkRun[] = [];
+  for (let end = 0; set && end < set.chunkCount; ) {
+    const first = endOfGap(set, end, set.chunkCount);
+    end = endOfRun(set, first, set.chunkCount);
+    if (end > first) runs.push({ first, count: end - first });
+  }
+  return runs;
 }
 
 /**
@@ -93,7 +125,7 @@ async function presentStart({ cache }: BlockReaderDeps, runs: AsyncIterable<Want
 async function openPack(
   { cache }: BlockReaderDeps,
   { id }: PackDescriptor,
-  runs: readonly WantedRun[],
+  runs: readonly ChunkRun[],
   { signal }: AbortOptions,
 ): Promise<OpenChunks | undefined> {
   if (!cache.chunkFiles) throw new TypeError('this cache is not file-backed');

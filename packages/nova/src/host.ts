@@ -3,7 +3,7 @@ export { provideBaseDirectory } from './base-directory.ts';
 export { baseFileFindings, type BaseFileVerdict } from './doctor/base-file-findings.ts';
 export { createNovaApi, findNovaUrl, type NovaApi } from './nova-api.ts';
 export { findNovaProcesses, type NovaProcess } from './nova-process.ts';
-export { basePathOf, openBaseFile } from './open-base-file.ts';
+export { openBaseFile } from './open-base-file.ts';
 export { findUnsupportedFileSystem, parseNovaConfig } from './writer/nova-config.ts';
 export { createWriterClient } from './writer/writer-client.ts';
 export { isDirectoryOfNova } from './writer/running-nova.ts';

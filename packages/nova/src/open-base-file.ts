@@ -10,14 +10,10 @@ import { baseFilesOf } from './writer/instance-files.ts';
 export async function openBaseFile(instancesPath: string, image: string): Promise<FileHandle | undefined> {
   try {
     return await open(
-      basePathOf(instancesPath, image),
+      baseFilesOf({ baseDirectory: join(instancesPath, '_base') }, image).base,
       constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK,
     );
   } catch {
     return undefined; // the caller falls back to other sources
   }
-}
-
-export function basePathOf(instancesPath: string, image: string): string {
-  return baseFilesOf({ baseDirectory: join(instancesPath, '_base') }, image).base;
 }

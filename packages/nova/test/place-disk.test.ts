@@ -14,7 +14,7 @@ import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { dedupScope, rawImageRef, imageRef } from '@quarry/content';
 import type { Manifest, PackDescriptor, PackId } from '@quarry/content';
-import type { FoundManifest } from '@quarry/download';
+import { openImageFile, type FoundManifest } from '@quarry/download';
 import { lazyMountPath, lazyRawPath } from '@quarry/files/protocol';
 import type { GlanceImage } from '@quarry/gateway';
 import { findAbsentRanges, ingestImage } from '@quarry/image';
@@ -333,6 +333,20 @@ describeWith(['qemu-utils', 'python3'], 'disk preparation', () => {
       expectAsNova(baseImage);
     },
   );
+
+  test('does not rely on a lazy base file for a chunk whose cached copy is corrupt', async () => {
+    const baseImage = noise(MIB, 28);
+    const node = connect({ ...createTestNode(), cache: cache.packs, catalog: cache.images }, [seeder], [seeder]);
+    await using file = openImageFile({ ...node, clock: systemClock }, await publish(baseImageId, baseImage));
+    await file.fill();
+    const names = readdirSync(pathOf('cache'), { recursive: true, encoding: 'utf8' });
+    const path = join(pathOf('cache'), names.find((name) => name.endsWith('.pack')) ?? '');
+    writeFileSync(path, readFileSync(path).fill(7, 3 * CLUSTER, 3 * CLUSTER + 4));
+    await prepare(baseImage, { baseImage, isLazy: true });
+    const map = JSON.parse(qemuImg('map', '--output=json', host.disk)) as { depth: number }[];
+    expect(map.filter(({ depth }) => depth === 0)).toMatchObject([{ start: 3 * CLUSTER, length: CLUSTER }]);
+    expectAsNova(baseImage);
+  });
 
   test('builds a flat disk if a retired base image is not in _base', async () => {
     const disk = baseImageOf(3 * MIB + 512, 9);

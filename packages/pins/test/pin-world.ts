@@ -248,8 +248,6 @@ export function createWorld() {
         for (const ref of [image, rawImageRef(image)]) await removeImage({ cache, catalog }, ref);
       },
       openBaseFile: async () => undefined,
-      wasPublic: async () => true,
-      readBaseFile: async () => {},
       recordKey: async () => {},
       isSigned: isValid,
       hasTombstone: ({ ref }) => tombstones.has(ref),

@@ -109,36 +109,19 @@ test('retains only the changed blocks and reports why if the base image would us
   await expectCompleteReplica();
 });
 
-test('scans the base file in advance for a new replica, and retains the base image after the snapshot is deleted', async () => {
+test('retains the base image after the snapshot is deleted', async () => {
   const { add, clock, signing } = createWorld();
   const baseRawImage = await rawImageOf(await imageOf('linux', [0, 1]), [0, 1]);
   signing.rawImages.push(rawImage.record, baseRawImage.record);
-  const read: string[] = [];
   const seeder = await add('seeder');
-  const host = await add('host', { readBaseFile: async (image) => void read.push(image) });
+  const host = await add('host');
   await seeder.request(host, { add: [{ ...wanted('shelve', file), baseImage: imageRef('linux') }] });
   await clock.advance(1000);
   await host.stop();
   await host.start();
   await clock.advance(1000);
-  expect(read).toEqual(['linux']);
 
   await host.pins().endWith([file.record, rawImage.record], { isWholeImage: true });
   for (const { record } of [file, rawImage]) await removeImage(host, record.ref, { keepsPublic: true });
   expect(Object.keys(host.content())).toEqual(['0']);
-});
-
-test('does not scan the base file of a private image that a snapshot merely lists as its base image', async () => {
-  const { add, clock, signing } = createWorld();
-  signing.rawImages.push(rawImage.record);
-  const read: string[] = [];
-  const seeder = await add('seeder');
-  const host = await add('host', {
-    wasPublic: async () => false,
-    readBaseFile: async (image) => void read.push(image),
-  });
-  await seeder.request(host, { add: [{ ...wanted('shelve', file), baseImage: imageRef('secret') }] });
-  await clock.advance(1000);
-  expect(host.pins().list()).toMatchObject([{ state: 'complete' }]);
-  expect(read).toEqual([]);
 });

@@ -162,6 +162,12 @@ export function createSingleFlight<T>(): SingleFlight<T> {
   };
 }
 
+/** Like `Promise.all`, but rejects only after all of the work has ended, so that the caller can then close its files. */
+export async function allFinished<T>(work: readonly Promise<T>[]): Promise<T[]> {
+  await Promise.allSettled(work);
+  return await Promise.all(work);
+}
+
 /** Returns a function that runs at most `limit` functions concurrently per key. */
 export function createKeyedSemaphore(
   limit: number,

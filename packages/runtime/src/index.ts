@@ -6,8 +6,6 @@ export { createClientConnections } from './client-connections.ts';
 export type { ClientConnections } from './client-connections.ts';
 export { CodedError, codesOf, errorCode, isCodedError, messageOf } from './coded-error.ts';
 export type { CodedErrorOptions } from './coded-error.ts';
-export { createVerificationCache, hasReliableCtime, stampOf } from './verification-cache.ts';
-export type { Verification, VerificationCache } from './verification-cache.ts';
 export { createExpiringMap, setRecent } from './expiring-map.ts';
 export type { ExpiringMap } from './expiring-map.ts';
 export {
@@ -32,6 +30,7 @@ export type { Clock } from './clock.ts';
 export {
   createSingleFlight,
   abortable,
+  allFinished,
   createKeyedSemaphore,
   createSemaphore,
   unlessAborted,

@@ -80,6 +80,8 @@ export async function startUnshelveSite({ nodeFlags, hasFuse = false, hostFlags 
   const { node, writer, compute } = await startCompute('unshelving', root, hostFlags);
   return {
     root,
+    /** Command prefix for the mount namespace of Nova and the disk writers. */
+    prefix,
     glance,
     seeder,
     shelving,

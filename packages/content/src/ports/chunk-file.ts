@@ -1,4 +1,4 @@
-import type { Abortable, AbortOptions, FileRange, Verification } from '@quarry/runtime';
+import type { Abortable, AbortOptions, FileRange } from '@quarry/runtime';
 import type { ChunkSet } from '../chunk-set.ts';
 import type { DigestRanges } from '../digest-ranges.ts';
 import type { PackId } from '../ids.ts';
@@ -47,8 +47,8 @@ export interface OpenChunks extends AsyncDisposable {
   /** For each run, the file ranges that hold its data, in order. The data has not been verified. */
   readonly ranges: readonly (readonly FileRange[])[];
   /**
-   * Resolves to the chunks that do not match their digests. Skips chunks whose last verification is still valid, and
-   * chunks for which `needsVerification` returns false. Rejects with any error from `digestRanges`.
+   * Resolves to the chunks that are unreadable or do not match their digests. Skips chunks for which
+   * `needsVerification` returns false. Rejects with any error from `digestRanges`.
    */
   findDamaged(digestRanges: DigestRanges, needsVerification?: (chunk: number) => boolean): Promise<readonly number[]>;
   /**
@@ -78,18 +78,12 @@ export interface ChunkFiles {
    * Calls `write` with a target for the run's chunks that are absent and listed in `chunks`. Does nothing if there are
    * none. Written chunks are marked present each time the writer increments `announcements`, and when `write` settles.
    * A concurrent `writePiece` does not wait for `write` to finish. An error from `write` is reported as CACHE_DISK_FULL
-   * or CACHE_IO, depending on its `code`. Pass `verification` if the chunks were not hashed just now, so that the cache
-   * trusts them only until it expires.
+   * or CACHE_IO, depending on its `code`.
    */
   fill(
     pack: PackId,
     wanted: PieceRun & { readonly chunks: ChunkSet },
     write: (target: WriteTarget, recall: Abortable) => Promise<void>,
-    options?: AbortOptions & { readonly verification?: Verification | undefined },
+    options?: AbortOptions,
   ): Promise<void>;
-  /**
-   * Returns the oldest verification that still exempts chunks of these packs from hashing. A clone of the chunks must
-   * not be trusted for longer than it.
-   */
-  oldestVerification(packs: readonly PackId[]): Verification | undefined;
 }

@@ -190,10 +190,13 @@ export interface CachedImage {
   readonly runs: readonly ImageRun[];
   /** An absolute path, which can be on any file system. Default: a directory inside the cache. */
   readonly directory?: string | undefined;
-  /**
-   * Hashes the chunks that are copied into the file, to verify them. By default they are hashed on the calling thread.
-   */
+  /** Verifies the image's chunks. By default they are read and hashed on the calling thread. */
   readonly digestRanges?: DigestRanges | undefined;
+  /**
+   * Selects the chunks that were cached before the caller's operation began. The others were verified when they
+   * arrived, and are not read again if they arrived in the image file. Default: all chunks.
+   */
+  readonly isOld?: ((pack: PackId, chunk: number) => boolean) | undefined;
 }
 
 /** Consecutive chunks of a pack, located at byte `offset` of an image. */

@@ -3,12 +3,11 @@ import { imageOfRawImage, verifyImageRecord } from '@quarry/content';
 import type { ImageRecord, ImageRef, PeerId } from '@quarry/content';
 import { isTrusted } from '@quarry/download';
 import type { FoundManifest } from '@quarry/download';
-import { basePathOf, openBaseFile } from '@quarry/nova/host';
+import { openBaseFile } from '@quarry/nova/host';
 import { createLazyPins, openPins, pinOwners } from '@quarry/pins';
 import type { Lifecycle } from '@quarry/runtime';
 import { novaSectionOf } from '../config/nova-section.ts';
 import { MAX_PINNED_FRACTION, pinLimitsOf } from '../config/pins-section.ts';
-import { askWasPublic } from '../images/public-history.ts';
 import type { RecordKey } from '../operator/host-events.ts';
 import type { OperatorState } from '../operator/operator-state.ts';
 import type { Cluster } from './open-cluster.ts';
@@ -32,7 +31,7 @@ const MAX_NAMES = 5;
 export async function connectPins(parts: PinParts, lifecycle: Lifecycle) {
   const { base, disk, operator, cluster } = parts;
   const { warnings } = base;
-  const { self, cache, baseDigests } = disk;
+  const { self, cache } = disk;
   const nova = novaSectionOf(base.config);
   const { swarm, metrics } = cluster;
   const isSeeder = self.role === 'seeder';
@@ -42,9 +41,6 @@ export async function connectPins(parts: PinParts, lifecycle: Lifecycle) {
   const { pins, requestPins } = await openPins(
     {
       ...cluster.fileDeps,
-      // Reuse the base file's known digests, so that it is not read a second time when its chunks are added to the
-      // cache.
-      compute: { ...disk.compute, digestRanges: baseDigests.digestRanges },
       linkBytesPerSecond: cluster.linkBytesPerSecond,
       hasLostRecords: disk.hasLostRecords,
       downloads: cluster.downloads,
@@ -65,12 +61,6 @@ export async function connectPins(parts: PinParts, lifecycle: Lifecycle) {
         return { maxWithBasesBytes, maxPinnedBytes: Math.min(pinLimits.maxBytes, maxWithBasesBytes) };
       },
       openBaseFile: (image) => openBaseFile(nova.instancesPath, image),
-      findVerification: async (file) => (await baseDigests.recall(file))?.verification,
-      wasPublic: (image, options) =>
-        askWasPublic({ network: cluster.network, swarm, logger: base.logger }, image, options).then(Boolean),
-      async readBaseFile(image, options) {
-        if (nova.url !== '') await baseDigests.readAhead(basePathOf(nova.instancesPath, image), options);
-      },
       async deleteImage(image) {
         if (!cluster.downloads.running().some((download) => download.image === image)) await parts.forget(image);
       },

@@ -1,15 +1,8 @@
 import { readdir, realpath } from 'node:fs/promises';
 import { join, resolve } from 'node:path';
 import { createCompute } from '@quarry/image';
-import { createBaseDigests, createNovaDirectoryOperations, createWriterClient, type DiskWriter } from '@quarry/nova';
-import {
-  createVerificationCache,
-  errorCode,
-  isTimeout,
-  makeDirectory,
-  messageOf,
-  openFileLimit,
-} from '@quarry/runtime';
+import { createNovaDirectoryOperations, createWriterClient, type DiskWriter } from '@quarry/nova';
+import { errorCode, isTimeout, makeDirectory, messageOf, openFileLimit } from '@quarry/runtime';
 import { unlessAborted, within } from '@quarry/runtime';
 import type { Clock, Lifecycle } from '@quarry/runtime';
 import { createDiskCache, findNewerFormat, openOptionalCache, cacheDefaults, CacheError } from '@quarry/cache';
@@ -17,8 +10,9 @@ import type { DiskCache } from '@quarry/cache';
 import { DaemonError } from '../common/daemon-error.ts';
 import { fallbackPath } from '../common/fallback-path.ts';
 import { CACHE_TOPIC, DAMAGE_WARNING_MS } from '../common/warnings.ts';
-import { novaSectionOf, writesNovaFiles } from '../config/nova-section.ts';
+import { novaSectionOf } from '../config/nova-section.ts';
 import type { Base } from './base.ts';
+import { createDamagedFiles } from './damaged-files.ts';
 import { explainNewerData, removeCacheDependentState, saveVersion } from './data-version.ts';
 import { openCredentials } from './open-credentials.ts';
 
@@ -70,10 +64,11 @@ export async function openDisk(base: Base, { isCacheOptional = false }, lifecycl
   const nova = novaSectionOf(config);
   const writer: DiskWriter = createWriterClient({ socketPath: nova.writer });
   const directoryOperations = createNovaDirectoryOperations({ writer, clock }, resolve(nova.instancesPath));
-  const verifications = createVerificationCache(clock);
+  const damagedFiles = createDamagedFiles({ clock, warnings });
+  lifecycle.onClose('the damaged file warnings', () => damagedFiles.close());
   const cacheDeps = {
     directoryOperations,
-    verifications: writesNovaFiles(nova) ? verifications : undefined,
+    onDamaged: damagedFiles.noteCacheFile,
     clock,
     logger: base.logger,
     onFault,
@@ -87,8 +82,6 @@ export async function openDisk(base: Base, { isCacheOptional = false }, lifecycl
     warnings.set(cacheDirectory, damageText(cache.indexDamage, cacheDirectory), { forMs: DAMAGE_WARNING_MS });
   const compute = createCompute({ clock });
   lifecycle.onClose('compute threads', () => compute.close());
-  const baseDigests = createBaseDigests({ clock, compute, verifications }, cacheDirectory);
-  lifecycle.onClose('the base file clones', () => baseDigests.close());
   return {
     credentials,
     self: { peer: identity.peerId, zone: certificate.zone, role, host: certificate.name },
@@ -109,7 +102,7 @@ export async function openDisk(base: Base, { isCacheOptional = false }, lifecycl
     cacheLoss: optional?.loss,
     isCacheFailing: (): boolean => optional?.isFailing() === true,
     compute,
-    baseDigests,
+    damagedFiles,
     maxDescriptors: (process.constrainedMemory() || Infinity) / LIMIT_BYTES_PER_DESCRIPTOR,
   };
 }

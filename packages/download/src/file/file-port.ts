@@ -41,8 +41,8 @@ export interface ImageFile extends FoundManifest {
   /** Resolves once every chunk of the ranges has been in the cache at some point. Default: the entire file. */
   fill(ranges?: readonly ImageRange[], options?: FillOptions): Promise<FetchByteCounts>;
   /**
-   * Fills and syncs the file, and resolves to the path of a new hard link to it, with mode 0644. The caller must rename
-   * or remove that path within a minute, and must never write to the file. Requires the `cacheFile` option.
+   * Fills, verifies and syncs the file, and resolves to the path of a new hard link to it, with mode 0644. The caller
+   * must rename or remove that path within a minute, and must never write to the file. Requires the `cacheFile` option.
    */
   link(options?: AbortOptions): Promise<string>;
   /**

@@ -4,7 +4,7 @@ import { addChunk, chunkLength, createChunkSet, findDiffering, hasChunk } from '
 import type { ChunkFiles, PackDescriptor, WriteTarget } from '@quarry/content';
 import { digestRangesOf, imageDefaults, ImageError, imageRuns, offsetInImage } from '@quarry/image';
 import type { ImageRange } from '@quarry/image';
-import { stampOf, type Abortable, type FileRange, type Verification } from '@quarry/runtime';
+import type { Abortable, FileRange } from '@quarry/runtime';
 import { createRangeCopier, type RangeCopier } from '@quarry/runtime/linux';
 import type { ImageFile, ImageFileDeps } from './file-port.ts';
 
@@ -21,8 +21,6 @@ interface PlacedChunk {
 interface LocalFile {
   readonly fd: number;
   readonly ranges: readonly ImageRange[];
-  /** The earlier scan of the file, if `compute.digestRanges` reuses its digests instead of reading the file. */
-  readonly verification?: Verification | undefined;
 }
 
 /**
@@ -34,14 +32,14 @@ interface LocalFile {
 export async function fillFromLocalFile(
   { cache, compute }: Pick<ImageFileDeps, 'cache' | 'compute'>,
   file: Pick<ImageFile, 'manifest' | 'describe'>,
-  { fd, ranges, verification }: LocalFile,
+  { fd, ranges }: LocalFile,
   { signal }: Abortable,
 ): Promise<void> {
   const { chunkFiles } = cache;
   if (!chunkFiles) throw new TypeError('this cache is not file-backed');
   const descriptorOf = await file.describe(ranges, { signal });
   const copier = createRangeCopier();
-  const readStamp = async (): Promise<string> => stampOf(await promisify(fstat)(fd, { bigint: true }));
+  const readStamp = async (): Promise<bigint> => (await promisify(fstat)(fd, { bigint: true })).ctimeNs;
   for await (const batch of inBatches(imageRuns(file.manifest, descriptorOf, ranges)))
     for (const [descriptor, chunks] of Map.groupBy(batch, (chunk) => chunk.descriptor)) {
       const present = cache.present(descriptor.id);
@@ -56,13 +54,13 @@ export async function fillFromLocalFile(
       };
       const stamp = await readStamp();
       let differing = await compare();
-      // The cache will trust these chunks, so verify them again if the local file has changed since the first check.
+      // A running read does not verify the chunks that arrive, so check again if the local file has changed meanwhile.
       const isStillValid = async (): Promise<boolean> => {
         if (stamp !== (await readStamp())) differing = await compare();
         return differing === undefined;
       };
       if (differing === undefined)
-        await cacheChunks({ chunkFiles, copier, isStillValid }, descriptor, sources, { signal, verification });
+        await cacheChunks({ chunkFiles, copier, isStillValid }, descriptor, sources, { signal });
       if (differing === undefined) continue;
       const message = `the local file differs from the image at byte ${sources.get(differing)?.position}`;
       throw new ImageError('IMAGE_ORIGIN_MISMATCH', message);
@@ -94,7 +92,7 @@ async function cacheChunks(
   { chunkFiles, copier, isStillValid }: CopyDeps,
   { id, chunkCount, chunksPerPiece }: PackDescriptor,
   sources: Sources,
-  options: Abortable & Pick<LocalFile, 'verification'>,
+  options: Abortable,
 ): Promise<void> {
   const chunks = createChunkSet(chunkCount);
   for (const chunk of sources.keys()) addChunk(chunks, chunk);

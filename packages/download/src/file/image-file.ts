@@ -105,7 +105,10 @@ class OpenFile implements ImageFile {
   async link(options: AbortOptions = {}): Promise<string> {
     const { cacheFile } = this.#options;
     if (!cacheFile) throw new TypeError('linking an image file requires the cacheFile option');
-    const linking = { ...cacheFile, digestRanges: this.#deps.compute?.digestRanges, ...this.#untilClosed(options) };
+    await this.describe(this.#all(), options);
+    const isOld = selectOldChunks(this.#deps.cache, this.manifest.packs);
+    const digestRanges = this.#deps.compute?.digestRanges;
+    const linking = { ...cacheFile, digestRanges, isOld, ...this.#untilClosed(options) };
     for (let attempt = 1; ; attempt += 1) {
       await this.fill(this.#all(), options);
       try {

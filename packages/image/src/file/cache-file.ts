@@ -5,7 +5,7 @@ import { errorCode, messageOf, type AbortOptions } from '@quarry/runtime';
 import { ImageError, cacheFailure } from '../image-error.ts';
 import { checkExtent, checkUse } from '../image-steps.ts';
 
-export interface CacheFileOptions extends AbortOptions, Pick<CachedImage, 'directory' | 'digestRanges'> {}
+export interface CacheFileOptions extends AbortOptions, Pick<CachedImage, 'directory' | 'digestRanges' | 'isOld'> {}
 
 interface CacheFileDeps {
   readonly cache: Pick<PackCache, 'beginImage' | 'linkImage'>;
@@ -66,5 +66,6 @@ function describeImage(manifest: Manifest, descriptorOf: DescriptorOf, options: 
     checkExtent(manifest, descriptor, { index, first, count, length });
     runs.push({ descriptor, first, count, offset });
   }
-  return { name: manifest.id, imageBytes, runs, directory: options.directory, digestRanges: options.digestRanges };
+  const { directory, digestRanges, isOld } = options;
+  return { name: manifest.id, imageBytes, runs, directory, digestRanges, isOld };
 }

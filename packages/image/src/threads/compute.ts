@@ -2,6 +2,7 @@ import { availableParallelism } from 'node:os';
 import { Worker } from 'node:worker_threads';
 import { digestRangesSync, type DigestRanges } from '@quarry/content';
 import {
+  allFinished,
   createBufferAllocator,
   createThreadPool,
   messageOf,
@@ -25,7 +26,7 @@ export interface Compute {
   readonly blocks: BufferAllocator;
   /** Returns the concatenated 32-byte digests of the chunks. An all-zero chunk has an all-zero digest. */
   digests(chunks: readonly Uint8Array[]): Promise<Uint8Array>;
-  /** Always runs on worker threads, which read the ranges themselves, unless `maxThreads` is 0. */
+  /** Runs on threads of its own, so that a slow disk delays no other work, unless `maxThreads` is 0. */
   readonly digestRanges: DigestRanges;
   /** Whether a worker thread is running. */
   readonly isThreaded: boolean;
@@ -57,15 +58,18 @@ export function threadsForIngest(): number {
 
 export function createCompute({ maxThreads = defaultThreads(), clock }: ComputeOptions = {}): Compute {
   const recentBytes = createRecentBytes(clock);
-  const pool: ThreadPool | undefined =
+  const openPool = (threads: number): ThreadPool | undefined =>
     maxThreads === 0
       ? undefined
       : createThreadPool({
           start: () => startThread('compute-worker'),
-          maxThreads,
+          maxThreads: threads,
           diedError,
           idle: clock && { clock, timeoutMs: imageDefaults.threadIdleMs },
         });
+  const pool = openPool(maxThreads);
+  // A direct read has no readahead, so each core needs a second thread that hashes while the first waits for the disk.
+  const readers = openPool(2 * maxThreads);
 
   async function run<Kind extends ComputeTask['kind']>(
     task: ComputeTask & { readonly kind: Kind },
@@ -88,7 +92,7 @@ export function createCompute({ maxThreads = defaultThreads(), clock }: ComputeO
       }
       return digests;
     },
-    digestRanges: async (ranges) => (pool ? await digestOnThreads(pool, ranges) : digestRangesSync(ranges)),
+    digestRanges: async (ranges) => (readers ? await digestOnThreads(readers, ranges) : digestRangesSync(ranges)),
     get isThreaded() {
       return pool?.isReady ?? false;
     },
@@ -98,11 +102,10 @@ export function createCompute({ maxThreads = defaultThreads(), clock }: ComputeO
       if (failure) throw Object.assign(new Error(failure.message), { code: failure.code });
     },
     warmUp: async () => pool?.warmUp(),
-    close: async () => pool?.close(),
+    close: async () => void (await Promise.all([pool?.close(), readers?.close()])),
   };
 }
 
-/** Waits for all tasks before throwing, because the caller closes the files after an error. */
 async function digestOnThreads(pool: ThreadPool, ranges: Parameters<DigestRanges>[0]): Promise<Uint8Array> {
   const { rangesPerTask } = imageDefaults;
   const digests = new Uint8Array(ranges.length * DIGEST_BYTES);
@@ -113,8 +116,7 @@ async function digestOnThreads(pool: ThreadPool, ranges: Parameters<DigestRanges
     if (!(reply instanceof Uint8Array)) throw Object.assign(new Error(reply.message), { code: reply.code });
     digests.set(reply, first * DIGEST_BYTES);
   };
-  const parts = Array.from({ length: Math.ceil(ranges.length / rangesPerTask) }, digestPart);
-  for (const result of await Promise.allSettled(parts)) if (result.status === 'rejected') throw result.reason;
+  await allFinished(Array.from({ length: Math.ceil(ranges.length / rangesPerTask) }, digestPart));
   return digests;
 }
 

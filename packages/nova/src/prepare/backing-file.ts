@@ -12,6 +12,7 @@ import { fingerprintOf, type DiskFingerprint } from './disk-fingerprint.ts';
 import { fetchEarly, type EarlyFetch } from './fetch-early.ts';
 import type { DiskPlan } from './plan-disk.ts';
 import type { PreparerDeps } from './preparer-deps.ts';
+import { reportDamage } from './report-damage.ts';
 
 export interface Backing extends BackingFile {
   readonly ref: ImageRef;
@@ -134,7 +135,7 @@ function leaveToNova(detail: string): BackingResult {
 }
 
 /**
- * Returns the digests of the backing file, and reads the whole file if they are not known. During that read, it
+ * Returns the digests of the backing file, and reads the whole file unless it was just verified. Meanwhile, it
  * prefetches the chunks that are expected to differ. The prefetch is speculative and never affects the digests.
  */
 export async function scanBackingFile(
@@ -154,6 +155,7 @@ export async function scanBackingFile(
   try {
     const file = await reading;
     if (file.rawBytes !== backing.rawBytes) throw new Error('the size of its base file in _base has changed');
+    void reportDamage(deps, { backing, path, file, snapshot: snapshot.rawImage });
     return { digests: file.digests, hasCacheSpace: await prefetching };
   } catch (error) {
     throw signal.aborted ? error : asErrorOfBaseImage(error);

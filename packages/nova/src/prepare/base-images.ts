@@ -1,14 +1,15 @@
 /** Provides the base images that serve as backing files for the disks of unshelved instances. */
-import { join } from 'node:path';
-import type { ImageRef } from '@quarry/content';
+import type { ImageRef, Manifest } from '@quarry/content';
 import { openImageFile, type FoundManifest } from '@quarry/download';
 import { lazyRawPath, novaLazyDirectory } from '@quarry/files/protocol';
 import type { GlanceImage } from '@quarry/gateway';
+import { chunksInImage, chunksInSets, findAbsentRanges, selectRanges, verifyCached } from '@quarry/image';
+import type { ImageRange } from '@quarry/image';
 import { createSingleFlight, exists, type Abortable } from '@quarry/runtime';
 import type { BaseDownload, BaseFile, BaseImageState } from '../writer/disk-writer.ts';
 import { openBase } from './base-digests.ts';
 import { checkPartitionTable } from './check-partition-table.ts';
-import { digestsOfRawImage, type DiskDigests } from './compare-disks.ts';
+import { digestsOfRawImage, withUnreadable, type DiskDigests } from './compare-disks.ts';
 import { findFormatObstacle } from './decide.ts';
 import { awaitRawImage } from './plan-disk.ts';
 import type { PreparerDeps } from './preparer-deps.ts';
@@ -18,9 +19,8 @@ import { provideBaseFile } from './provide-base-file.ts';
 export interface BackingFile {
   readonly rawBytes: number;
   /**
-   * The cluster digests, or the path of the file if it must be scanned first. The digests of a complete file are
-   * computed from its actual content, so a corrupt cluster is never mistaken for a cluster of the snapshot. An
-   * incomplete lazy file verifies each read itself.
+   * The digests of clusters that this unshelve has already verified, or the path of the file if it must be scanned.
+   * Either way, a corrupt cluster is never mistaken for a cluster of the snapshot.
    */
   readonly content: { readonly digests: DiskDigests } | { readonly unread: string };
   /** The path in `_base`, or undefined for a lazy file. */
@@ -124,81 +124,92 @@ async function inspect(
 async function findExisting(deps: PreparerDeps, image: ImageRef, options: Abortable): Promise<BackingFile | undefined> {
   const state = await inspect(deps, { image }, options);
   if (state.kind === 'missing') return undefined;
-  if (state.kind === 'file') return await describeFile(deps, state.path);
+  if (state.kind === 'file') return await describeFile(state.path);
   const complete = await describeCompleteLazyFile(deps, state.name);
   if (!complete) throw new Error('its lazy file is still downloading');
   return complete;
 }
 
 async function provide(deps: PreparerDeps, image: GlanceImage, options: FileOptions): Promise<BackingFile> {
-  for (let hasAdded = false; ; hasAdded = true) {
-    const state = await inspect(deps, { image: image.ref, diskFormat: image.diskFormat }, options);
-    if (state.kind === 'file') return await describeFile(deps, state.path);
-    if (state.kind === 'lazy') return await describeLazyFile(deps, image, state.name, options);
-    if (hasAdded) throw new Error('the base image is still missing from _base after it was added');
-    await add(deps, image, options);
-  }
+  const wanted = { image: image.ref, diskFormat: image.diskFormat };
+  const before = await inspect(deps, wanted, options);
+  const added = before.kind === 'missing' ? await add(deps, image, options) : undefined;
+  const state = added ? await inspect(deps, wanted, options) : before;
+  if (state.kind === 'missing') throw new Error('the base image is still missing from _base after it was added');
+  if (state.kind === 'lazy') return await describeLazyFile(deps, image, { ...state, cached: added?.cached }, options);
+  if (!added?.isWritten) return await describeFile(state.path);
+  await using file = openImageFile(deps, added.rawImage);
+  const digests = digestsOfRawImage(file.manifest, await file.describe(undefined, options));
+  return { path: state.path, rawBytes: file.manifest.imageBytes, content: { digests } };
 }
 
-async function add(deps: PreparerDeps, image: GlanceImage, options: FileOptions) {
+interface AddedFile {
+  readonly rawImage: FoundManifest;
+  /** Whether the file in `_base` is the whole file that this call wrote, and therefore verified. */
+  readonly isWritten: boolean;
+  /** The ranges that were cached beforehand. A lazy file may since have found some of them corrupt and dropped them. */
+  readonly cached: readonly ImageRange[];
+}
+
+async function add(deps: PreparerDeps, image: GlanceImage, options: FileOptions): Promise<AddedFile> {
   const { writer, clock, observer } = deps;
   const startedAtMs = clock.now();
-  const beganWallMs = clock.wallMs();
   const obstacle = findFormatObstacle(image);
   if (obstacle !== undefined) throw new Error(`Nova must download the base image itself, because ${obstacle}`);
   const { lazyObstacle, snapshotRawImage } = options;
   let isChecked = false;
-  const wanted = {
-    image,
-    rawImage: await rawImageOf(deps, image, options),
-    lazyObstacle,
-    mayBeLinked: () => isChecked,
-  };
-  const verification = deps.cache.chunkFiles?.oldestVerification(wanted.rawImage.manifest.packs);
+  const rawImage = await rawImageOf(deps, image, options);
+  const cached = findCachedRanges(deps, rawImage.manifest);
+  const wanted = { image, rawImage, lazyObstacle, mayBeLinked: () => isChecked };
   const place = async (file: BaseFile): Promise<boolean> => {
-    await checkPartitionTable(deps, { baseImage: image, baseRawImage: wanted.rawImage, snapshotRawImage }, options);
+    await checkPartitionTable(deps, { baseImage: image, baseRawImage: rawImage, snapshotRawImage }, options);
     isChecked = true;
-    const path = join(novaLazyDirectory(deps.settings.instancesPath), file.name);
-    const findDigests = () => describeRawImage(deps, wanted.rawImage, options);
-    if (!file.isLazy) await deps.baseDigests.learn(path, { beganWallMs, verification }, findDigests);
     return await writer.addBase(file, options);
   };
   const { placed: isAdded, isLazy, fetchedBytes } = await provideBaseFile(deps, wanted, place, options);
   if (isAdded) observer.placedBase(image, { isLazy, fetchedBytes, durationMs: clock.now() - startedAtMs });
+  return { rawImage, isWritten: isAdded && !isLazy, cached };
 }
 
-async function describeFile({ baseDigests }: PreparerDeps, path: string): Promise<BackingFile> {
+function findCachedRanges({ cache }: PreparerDeps, manifest: Manifest): ImageRange[] {
+  return selectRanges(manifest, chunksInSets(new Map(manifest.packs.map((pack) => [pack, cache.present(pack)]))));
+}
+
+async function describeFile(path: string): Promise<BackingFile> {
   // Open the file instead of calling stat on its path, because an NFS client would return cached attributes.
   await using file = await openBase(path);
-  const known = await baseDigests.recall(file);
-  return { path, rawBytes: known?.rawBytes ?? (await file.stat()).size, content: known ?? { unread: path } };
+  return { path, rawBytes: (await file.stat()).size, content: { unread: path } };
 }
 
 /** As soon as the complete file exists, reads through the symlink are served from it. */
 async function describeCompleteLazyFile(deps: PreparerDeps, name: string): Promise<BackingFile | undefined> {
   const path = lazyRawPath(novaLazyDirectory(deps.settings.instancesPath), name);
-  return (await exists(path)) ? { ...(await describeFile(deps, path)), path: undefined } : undefined;
+  return (await exists(path)) ? { ...(await describeFile(path)), path: undefined } : undefined;
 }
 
+/**
+ * An incomplete lazy file verifies each read, but that is too late if this host's cache has the last copy of a chunk. The
+ * cached chunks are therefore verified now, while the snapshot can still supply the clusters of a corrupt one.
+ */
 async function describeLazyFile(
   deps: PreparerDeps,
   image: GlanceImage,
-  name: string,
+  lazy: { readonly name: string; readonly cached: AddedFile['cached'] | undefined },
   options: FileOptions,
 ): Promise<BackingFile> {
-  const complete = await describeCompleteLazyFile(deps, name);
+  const complete = await describeCompleteLazyFile(deps, lazy.name);
   if (complete) return complete;
   const rawImage = await rawImageOf(deps, image, options);
-  if (rawImage.manifest.id !== name) throw new Error('the lazy file of the base image has a different manifest');
-  const content = await describeRawImage(deps, rawImage, options);
-  return { path: undefined, rawBytes: content.rawBytes, content };
-}
-
-async function describeRawImage(deps: PreparerDeps, rawImage: FoundManifest, { signal }: Abortable) {
   const { manifest } = rawImage;
+  if (manifest.id !== lazy.name) throw new Error('the lazy file of the base image has a different manifest');
+  const { signal } = options;
+  const cached = lazy.cached ?? findCachedRanges(deps, manifest);
   await using file = openImageFile(deps, rawImage);
-  const digests = digestsOfRawImage(manifest, await file.describe(undefined, { signal }));
-  return { rawBytes: manifest.imageBytes, digests };
+  const descriptorOf = await file.describe(undefined, { signal });
+  await verifyCached(deps, manifest, { descriptorOf, isOld: chunksInImage(manifest, cached), signal });
+  const lost = findAbsentRanges(deps.cache, manifest, cached);
+  const digests = withUnreadable(digestsOfRawImage(manifest, descriptorOf), lost);
+  return { path: undefined, rawBytes: manifest.imageBytes, content: { digests } };
 }
 
 async function rawImageOf(deps: PreparerDeps, image: GlanceImage, options: FileOptions): Promise<FoundManifest> {

@@ -2,7 +2,7 @@
  * Compares two disks by their cluster digests. Cluster `i` starts at byte `i * 65536`, and the last cluster may be
  * shorter.
  */
-import { limits } from '@quarry/content';
+import { limits, UNREADABLE_DIGEST } from '@quarry/content';
 import type { Manifest, PackDescriptor, PackId } from '@quarry/content';
 import type { ImageRange } from '@quarry/image';
 import { CLUSTER_BYTES } from '@quarry/qcow2';
@@ -104,6 +104,20 @@ export function digestAt(disk: DiskDigests, cluster: number): Uint8Array | undef
   if (!run || run.first > cluster) return undefined;
   const at = (cluster - run.first) * digestBytes;
   return at < run.digests.length ? run.digests.subarray(at, at + digestBytes) : undefined;
+}
+
+export function* eachDigest(disk: DiskDigests): Generator<Uint8Array> {
+  for (const { digests } of disk)
+    for (let at = 0; at < digests.length; at += digestBytes) yield digests.subarray(at, at + digestBytes);
+}
+
+/** Returns the digests with the clusters of the ranges marked as unreadable, so that no other disk shares them. */
+export function withUnreadable(disk: DiskDigests, ranges: readonly ImageRange[]): DiskDigests {
+  if (ranges.length === 0) return disk;
+  const marked = disk.map(({ first, digests }) => ({ first, digests: Uint8Array.from(digests) }));
+  for (const { from, to } of ranges)
+    for (let at = from; at < to; at += CLUSTER_BYTES) digestAt(marked, at / CLUSTER_BYTES)?.set(UNREADABLE_DIGEST);
+  return marked;
 }
 
 /** Merges consecutive clusters into byte ranges. */

@@ -2,27 +2,25 @@ import type { FileHandle } from 'node:fs/promises';
 import { isZero, limits } from '@quarry/content';
 import type { Compute } from '@quarry/image';
 import { CLUSTER_BYTES } from '@quarry/qcow2';
-import { findHoles, type Abortable, type FileHole } from '@quarry/runtime';
+import { allFinished, findHoles, type Abortable, type FileHole } from '@quarry/runtime';
 import type { DigestRun, DiskDigests } from './compare-disks.ts';
 
 /** Holes smaller than this are read instead of skipped. */
 const MIN_HOLE_BYTES = 2 ** 20;
 /** Each block is divided among the worker threads. */
-const BLOCK_BYTES = 16 * 2 ** 20;
+const BLOCK_BYTES = 32 * 2 ** 20;
 /** With a second block in flight, the other threads do not sit idle while the slowest one finishes. */
 const BLOCKS_IN_FLIGHT = 2;
 
-/** Throttles a scan. Called with the size of each block, and the next block waits until the promise resolves. */
-export type Pace = (bytes: number, options: Abortable) => Promise<void>;
-
 /**
- * Returns the cluster digests of a raw disk file, which is read and hashed on worker threads.
+ * Returns the cluster digests of a raw disk file, which worker threads read from the device. An unreadable cluster has
+ * `UNREADABLE_DIGEST`.
  * @throws Error if the file shrinks during the scan; system errors; the signal's reason
  */
 export async function digestFile(
   compute: Pick<Compute, 'digestRanges'>,
   file: FileHandle,
-  { signal, onPosition, pace }: Abortable & { readonly onPosition?: (offset: number) => void; readonly pace?: Pace },
+  { signal, onPosition }: Abortable & { readonly onPosition?: (offset: number) => void },
 ): Promise<DiskDigests> {
   const { size } = await file.stat();
   const blocks = blocksBetween(await findLargeHoles(file, { signal }), size, BLOCK_BYTES);
@@ -37,12 +35,9 @@ export async function digestFile(
         length: Math.min(CLUSTER_BYTES, length - i * CLUSTER_BYTES),
       }));
       runs.push(...withoutZeros({ first: offset / CLUSTER_BYTES, digests: await compute.digestRanges(clusters) }));
-      await pace?.(length, { signal });
     }
   };
-  // Wait for all reads even if one fails, because the caller closes the file afterwards.
-  for (const result of await Promise.allSettled(Array.from({ length: BLOCKS_IN_FLIGHT }, digestBlocks)))
-    if (result.status === 'rejected') throw result.reason;
+  await allFinished(Array.from({ length: BLOCKS_IN_FLIGHT }, digestBlocks));
   if ((await file.stat()).size < size) throw new Error('the base file in _base was truncated while it was being read');
   return runs.sort((a, b) => a.first - b.first);
 }

@@ -104,7 +104,7 @@ async function runSteps(
     const isOnDemand = findAvailableFromBase(snapshot, delta);
     await using fallback = openGlanceFallback(deps, { image, origin, isOnDemand }, { signal });
     download.follow(fallback);
-    const sources = withSources(deps, fallback.swarm);
+    const sources = { ...deps, swarm: fallback.swarm };
 
     // 4. Have the disk writer build both files and move them into place. The changed clusters are fetched as the disk
     //    writer requests them.
@@ -149,14 +149,6 @@ async function diffAgainstBacking(
 function findAvailableFromBase({ manifest }: ImageFile, { backing, base, unchanged }: Delta): ChunkTest | undefined {
   if (backing?.path !== undefined) return chunksInImage(manifest, unchanged);
   return base && chunksInImage(base.manifest);
-}
-
-/**
- * Returns dependencies that fetch from `swarm` and reuse the known digests of base files, so that copied chunks are not
- * hashed twice.
- */
-function withSources(deps: PreparerDeps, swarm: PreparerDeps['swarm']): PreparerDeps {
-  return { ...deps, swarm, compute: { ...deps.compute, digestRanges: deps.baseDigests.digestRanges } };
 }
 
 /**
@@ -241,6 +233,5 @@ async function cacheFromBacking(
 ): Promise<void> {
   if (backing?.path === undefined) return;
   await using opened = await openBase(backing.path);
-  const verification = (await deps.baseDigests.recall(opened))?.verification;
-  await fillFromLocalFile(deps, file, { fd: opened.fd, ranges, verification }, options);
+  await fillFromLocalFile(deps, file, { fd: opened.fd, ranges }, options);
 }

@@ -79,6 +79,8 @@ export interface Placed {
 export interface PreparerObserver {
   placedBase(image: GlanceImage, placed: Placed & { readonly isLazy: boolean }): void;
   preparedDisk(snapshot: GlanceImage, placed: Placed): void;
+  /** Called when the file of a base image has blocks that are unreadable or differ from the signed image. */
+  foundDamagedBase(image: ImageRef, path: string): void;
   /** Called when Nova falls back to the ordinary download. */
   declined(what: 'base' | 'disk'): void;
 }

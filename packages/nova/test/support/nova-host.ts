@@ -5,7 +5,7 @@ import { chmod, mkdir, mkdtemp, open, readdir, rm, writeFile } from 'node:fs/pro
 import { hostname, tmpdir } from 'node:os';
 import { basename, dirname, join } from 'node:path';
 import { encodeDisk } from '@quarry/qcow2';
-import { hasReliableCtime, silentLogger, systemClock, type FileRange } from '@quarry/runtime';
+import { silentLogger, systemClock, type FileRange } from '@quarry/runtime';
 import type { NovaInstance } from '../../src/nova-api.ts';
 import type { WriterDeps } from '../../src/writer/open-disk-writer.ts';
 import type { NewDisk, Placement } from '../../src/writer/disk-writer.ts';
@@ -16,12 +16,6 @@ export const snapshot = '11111111-2222-4333-8444-555555555555';
 export const baseImage = '66666666-7777-4888-9999-aaaaaaaaaaaa';
 export const instance = 'bbbbbbbb-cccc-4ddd-8eee-ffffffffffff';
 export const request = 'req-nova';
-
-/**
- * The missing prerequisite, if any, for `describeIf`. Base file digests are remembered only on file systems with a
- * reliable ctime.
- */
-export const missingForCtime: readonly string[] = (await hasReliableCtime(tmpdir())) ? [] : ['TMPDIR on ext4 or XFS'];
 
 export const unshelving: NovaInstance = {
   vmState: 'shelved_offloaded',

@@ -1,7 +1,6 @@
 import { createDownloadTable } from '@quarry/download/history';
 import { createCompute } from '@quarry/image';
-import { createVerificationCache, createDirectoryOperations, systemClock } from '@quarry/runtime';
-import { onTestFinished } from 'vitest';
+import { createDirectoryOperations, systemClock } from '@quarry/runtime';
 import type { FetchNode } from '../../../image/test/support/fetch-node.ts';
 import { createBaseDigests } from '../../src/prepare/base-digests.ts';
 import type { PreparerDeps } from '../../src/prepare/preparer-deps.ts';
@@ -13,16 +12,13 @@ export function preparerDepsOf(
   node: FetchNode,
   own: Pick<PreparerDeps, 'writer' | 'lazyFiles' | 'settings'>,
 ): PreparerDeps {
-  const baseDeps = { clock: systemClock, compute, verifications: createVerificationCache(systemClock) };
-  const baseDigests = createBaseDigests(baseDeps, own.settings.instancesPath);
-  onTestFinished(() => baseDigests.close());
   return {
     ...node,
     ...own,
     clock: systemClock,
     downloads: createDownloadTable({ clock: systemClock }),
     compute,
-    baseDigests,
+    baseDigests: createBaseDigests(compute),
     directoryOperations: createDirectoryOperations(),
     nova: undefined,
     hasSeeder: () => true,
@@ -34,7 +30,7 @@ export function preparerDepsOf(
       evictFor: async () => {},
     },
     isPrefetchedWithoutRawImage: async () => false,
-    observer: { placedBase() {}, preparedDisk() {}, declined() {} },
+    observer: { placedBase() {}, preparedDisk() {}, foundDamagedBase() {}, declined() {} },
     planMs: 100_000,
   };
 }

@@ -1,10 +1,10 @@
 /** Caches the chunks that a shelved snapshot shares with its base images on the host that holds the replica. */
 import { intersect, ownPacksOf, receivedOf } from '@quarry/content';
-import type { ImageRef, Manifest, PackId, PackWant, PrivateBaseKey } from '@quarry/content';
+import type { ImageRef, PackId, PackWant, PrivateBaseKey } from '@quarry/content';
 import { fillFromLocalFile, findPrivateBase, findPublicRawImage, addToCatalog, openImageFile } from '@quarry/download';
 import type { FoundManifest, ManifestDeps } from '@quarry/download';
 import { bytesInRanges, dataBytesOf } from '@quarry/image';
-import { errorCode, unlessAborted, within, type Abortable, type Verification } from '@quarry/runtime';
+import type { Abortable } from '@quarry/runtime';
 import { missingChunksOf, segmentsOf, totalBytesOf, unionOf, wholeSegmentsOf, type PinNeeds } from './decide-space.ts';
 import { findNeeds } from './describe-pinned.ts';
 import { sliceRanges, type FillDeps, type FillPolicy } from './fill-work.ts';
@@ -14,15 +14,6 @@ export type BaseDeps = FillDeps &
   ManifestDeps & {
     /** Opens Nova's base file for an image. Resolves to undefined if this host has no complete, readable base file. */
     readonly openBaseFile: (image: ImageRef) => Promise<({ readonly fd: number } & AsyncDisposable) | undefined>;
-    /** Returns the earlier scan of an open base file, if `compute.digestRanges` reuses its digests. */
-    readonly findVerification?: (file: { readonly fd: number }) => Promise<Verification | undefined>;
-    /** Whether a seeder confirms that the image is or was public. Rejects only with the signal's reason. */
-    readonly wasPublic: (image: ImageRef, options: Abortable) => Promise<boolean>;
-    /**
-     * Runs the verification scan of the base file that an unshelve would otherwise need. Rejects with ENOENT or ELOOP
-     * if there is no base file.
-     */
-    readonly readBaseFile: (image: ImageRef, options: Abortable & { readonly pace: Pace }) => Promise<void>;
   };
 
 /** A rate limiter. Call it with the size of each step, and await the result before starting the next step. */
@@ -51,27 +42,6 @@ export interface BasePolicy extends Pick<FillPolicy, 'downloading'> {
 }
 
 const COPIED_TOGETHER_BYTES = 16 * 2 ** 20;
-
-/**
- * Scans the base file when a replica is created, so that a later unshelve can skip the scan. Waits for at most
- * `waitMs`, after which the scan continues in the background until the signal aborts. Users can list any image as the
- * base image, so the file is opened only if the image was public or the snapshot borrows from it. Rejects only with the
- * signal's reason.
- */
-export async function readBaseAhead(
-  { readBaseFile, wasPublic, clock, logger }: BaseDeps,
-  { image, snapshot }: { readonly image: ImageRef; readonly snapshot: Manifest },
-  { pace, waitMs, signal }: Abortable & { readonly pace: Pace; readonly waitMs: number },
-): Promise<void> {
-  if (snapshot.privateBase?.key.ref !== image && !(await wasPublic(image, { signal }))) return;
-  const reading = readBaseFile(image, { pace, signal }).catch((error: unknown) => {
-    if (signal.aborted || ['ENOENT', 'ELOOP'].includes(errorCode(error) ?? '')) return;
-    logger.info('cannot scan a Nova base file in advance', { image, error });
-  });
-  await within(clock, waitMs, signal, (options) => unlessAborted(reading, options)).catch(() =>
-    signal.throwIfAborted(),
-  );
-}
 
 /**
  * Caches the required chunks from Nova's base file where possible and fetches the rest from other hosts, or rejects
@@ -198,11 +168,10 @@ async function takeFromBaseFile(deps: BaseDeps, wanted: WantedPacks, { diskPace 
   if (!baseFile) return;
   try {
     await using file = openImageFile(deps, rawImage);
-    const verification = await deps.findVerification?.(baseFile);
     for (const slice of sliceRanges(rangesInPacks(rawImage.manifest, packs), COPIED_TOGETHER_BYTES)) {
       const ranges = slice.filter((range) => !file.has(range));
       if (ranges.length === 0) continue;
-      await fillFromLocalFile(deps, file, { fd: baseFile.fd, ranges, verification }, options);
+      await fillFromLocalFile(deps, file, { fd: baseFile.fd, ranges }, options);
       await diskPace(bytesInRanges(ranges), options);
     }
   } catch (error) {

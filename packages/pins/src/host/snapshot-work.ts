@@ -13,14 +13,7 @@ import { keepsBase } from '../pin.ts';
 import { createReplicaPolicy, createPace } from './replica-policy.ts';
 import { packSizesOf, progressOf, sumOf, unionOf } from './decide-space.ts';
 import { findNeeds, findPinned, type NeededImage } from './describe-pinned.ts';
-import {
-  fillBase,
-  listPrivateBase,
-  listPublicBase,
-  readBaseAhead,
-  type BaseDeps,
-  type BasePolicy,
-} from './fill-base.ts';
+import { fillBase, listPrivateBase, listPublicBase, type BaseDeps, type BasePolicy } from './fill-base.ts';
 import { fetchMissing, MAX_DESCRIBED, type FillPolicy } from './fill-work.ts';
 import { keyOfPin, type SavedPin } from './pin-table.ts';
 import type { PinJob, PinWork } from './pin-work.ts';
@@ -35,10 +28,7 @@ export type SnapshotDeps = BaseDeps &
 
 /** Rate limit for reading Nova's base files and unpacking compressed snapshots, because guests use the same disk. */
 const DISK_BYTES_PER_SECOND = 128 * 2 ** 20;
-/**
- * Maximum time that a pin stays `filling` while it waits for its raw image or for a base file scan. The second replica
- * cannot start during this wait.
- */
+/** Maximum time that a pin stays `filling` while it waits for its raw image. The second replica cannot start meanwhile. */
 const MAX_WAIT_MS = 30_000;
 
 /**
@@ -71,11 +61,9 @@ export class SnapshotWork implements PinWork {
 
   async complete(job: PinJob): Promise<string | undefined> {
     const { signal } = job;
-    // Only a new pin scans its base file. Otherwise, rechecking all pins after a restart would start all scans at once.
-    const isNew = job.savedPacks().length === 0;
     const file = await this.#describe(() => findPinned(this.#deps, job), { signal });
     const borrowed = await this.#protectBorrowed(job, file);
-    return await this.#fill(job, file, isNew).finally(() => borrowed?.release());
+    return await this.#fill(job, file).finally(() => borrowed?.release());
   }
 
   /**
@@ -93,7 +81,7 @@ export class SnapshotWork implements PinWork {
       : undefined;
   }
 
-  async #fill(job: PinJob, file: NeededImage, isNew: boolean): Promise<string | undefined> {
+  async #fill(job: PinJob, file: NeededImage): Promise<string | undefined> {
     const { signal } = job;
     if (!job.isComplete) await this.#pin(job, file, []);
     await fetchMissing(this.#deps, file, this.#policy, { signal });
@@ -106,9 +94,6 @@ export class SnapshotWork implements PinWork {
     const rawImage = await this.#copyRawImage(job, file).catch(
       noteMissing('the raw image, so a fast unshelve needs a seeder'),
     );
-    const { baseImage } = job.pin;
-    const ahead = { pace: this.#basePolicy.diskPace, waitMs: MAX_WAIT_MS, signal };
-    if (baseImage && isNew) await readBaseAhead(this.#deps, { image: baseImage, snapshot: file.found.manifest }, ahead);
     await this.#copyBase(job, rawImage ? [file, rawImage] : [file]).catch(noteMissing('blocks of its base image'));
     await this.#deps.cache.sync();
     return partialReason;

@@ -4,9 +4,10 @@
  */
 import { fstat, read, write } from 'node:fs';
 import { promisify } from 'node:util';
-import type { AbortOptions } from '../concurrency.ts';
+import { allFinished, type AbortOptions } from '../concurrency.ts';
+import { allocateAligned, PAGE_BYTES } from '../direct-io.ts';
 import type { FileRange } from '../files.ts';
-import { native, tryIoctl } from './libc.ts';
+import { tryIoctl } from './libc.ts';
 import { RangeSet } from './range-set.ts';
 
 /** A source range and its offset in the target file. */
@@ -45,8 +46,6 @@ interface Block {
 }
 
 const FICLONERANGE = 0x4020940d;
-/** The alignment required for clones and direct writes. */
-const PAGE_BYTES = 4096;
 /**
  * Size of a write to the page cache. At 512 KiB and above, the kernel allocates such large pages that writes become
  * slower.
@@ -79,8 +78,7 @@ export function createRangeCopier({ isDirect = false, mayClone = true }: CopierO
           await copyBlock(targetFd, block, buffers[lane]);
         }
       };
-      for (const result of await Promise.allSettled(Array.from({ length: BLOCKS_IN_FLIGHT }, copyBlocks)))
-        if (result.status === 'rejected') throw result.reason;
+      await allFinished(Array.from({ length: BLOCKS_IN_FLIGHT }, copyBlocks));
       return isCloned;
     },
   };
@@ -189,10 +187,4 @@ async function readRange({ fd, position, length }: FileRange, buffer: Uint8Array
       throw Object.assign(new Error('unexpected end of file within the range being copied'), { code: 'ENODATA' });
     done += bytesRead;
   }
-}
-
-function allocateAligned(bytes: number): Uint8Array {
-  const memory = Buffer.allocUnsafeSlow(bytes + PAGE_BYTES);
-  const skipped = PAGE_BYTES - Number(native().koffi.address(memory) % BigInt(PAGE_BYTES));
-  return memory.subarray(skipped, skipped + bytes);
 }

@@ -19,8 +19,6 @@ const MAP = { position: 0, length: 8, flags: 16, count: 20, maxCount: 24, end: 3
 const EXTENT = { position: 0, address: 8, length: 16, flags: 40, end: 56 };
 const FIEMAP_FLAG_SYNC = 1;
 const FIEMAP_EXTENT_LAST = 1;
-/** The blocks are allocated, but read as zeros. */
-const FIEMAP_EXTENT_UNWRITTEN = 0x800;
 const FIEMAP_EXTENT_SHARED = 0x2000;
 const MIN_EXTENT_BYTES = 1024;
 const EXTENTS_PER_CALL = 1024;
@@ -42,26 +40,6 @@ export function listExtents({ fd, position, length }: FileRange): DiskExtent[] {
     ...extent,
     isShared: (flags & FIEMAP_EXTENT_SHARED) !== 0,
   }));
-}
-
-/**
- * Flushes a file and returns the offset, disk address and length of each run of contiguous data extents. Unwritten
- * (preallocated) extents are skipped. Resolves to undefined if any data extent is not shared or has special flags (such
- * as inline data), or if the kernel cannot provide the map. Runs on the Node.js thread pool.
- */
-export async function listSharedRuns(fd: number): Promise<readonly number[] | undefined> {
-  const extents = await listAllExtents(fd);
-  if (!extents) return undefined;
-  const runs: number[] = [];
-  for (const { position, address, length, flags } of extents) {
-    if ((flags & FIEMAP_EXTENT_UNWRITTEN) !== 0) continue;
-    if (!isPlainShared(flags)) return undefined;
-    const [lastPosition = -1, lastAddress = -1, lastLength = 0] = runs.slice(-3);
-    if (position === lastPosition + lastLength && address === lastAddress + lastLength)
-      runs[runs.length - 1] = lastLength + length;
-    else runs.push(position, address, length);
-  }
-  return runs;
 }
 
 /**

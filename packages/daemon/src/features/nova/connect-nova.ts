@@ -6,7 +6,7 @@ import { createBaseDirectory, novaLazyDirectory } from '@quarry/files/protocol';
 import type { PreparedDisks } from '@quarry/gateway';
 import { isAllPresent } from '@quarry/image';
 import { checkBaseFiles, checkClones, checkDisks, createLinkService, createPreparer } from '@quarry/nova';
-import { planMsFor, watchNovaUse, type NovaUse, type PreparerObserver } from '@quarry/nova';
+import { createBaseDigests, planMsFor, watchNovaUse, type NovaUse, type PreparerObserver } from '@quarry/nova';
 import { checkPersistentCauses, createUnshelveNotes, findPersistentCauses, type UnshelveNotes } from '@quarry/nova';
 import { createDiskGuard, createNovaApi } from '@quarry/nova/host';
 import type { Abortable } from '@quarry/runtime';
@@ -94,7 +94,7 @@ async function openPreparer(
     ...unlessPartitioned(cluster.downloadSwarm),
     writer,
     directoryOperations: disk.directoryOperations,
-    baseDigests: disk.baseDigests,
+    baseDigests: createBaseDigests(disk.compute),
     downloads: cluster.downloads,
     lazyFiles,
     nova,
@@ -128,7 +128,7 @@ async function isPrefetchedWithoutRawImage(node: NovaNode, ref: ImageRef, rawIma
   return pins.imagesOf('operator', 'prefetch').has(ref);
 }
 
-function observerOf({ base, images, metrics }: NovaNode, use: NovaUse): PreparerObserver {
+function observerOf({ base, disk, images, metrics }: NovaNode, use: NovaUse): PreparerObserver {
   const { logger } = base;
   const { labels, noteRequested } = images;
   return {
@@ -149,6 +149,7 @@ function observerOf({ base, images, metrics }: NovaNode, use: NovaUse): Preparer
       metrics.count('quarry_unshelve_disks_total', 1, { result: 'prepared' });
       metrics.observe('quarry_unshelve_seconds', durationMs / 1000);
     },
+    foundDamagedBase: disk.damagedFiles.noteBaseFile,
     declined(what) {
       const metric = what === 'disk' ? 'quarry_unshelve_disks_total' : 'quarry_base_files_total';
       metrics.count(metric, 1, { result: 'downloaded' });

@@ -1,0 +1,56 @@
+/** Reads and buffers for direct I/O, which bypasses the page cache. See O_DIRECT in open(2). */
+import { closeSync, constants, openSync, readSync } from 'node:fs';
+import { errorCode } from './coded-error.ts';
+
+/** The alignment of offsets, lengths and buffers that is valid on every device. */
+export const PAGE_BYTES = 4096;
+
+/** Allocates a page-aligned buffer. V8 maps a resizable buffer as whole pages, whereas others come from malloc. */
+export function allocateAligned(bytes: number): Uint8Array {
+  return new Uint8Array(new ArrayBuffer(bytes, { maxByteLength: bytes }), 0, bytes);
+}
+
+/** Reads what is on the device, which a page in the kernel's cache can hide. Its calls block the calling thread. */
+export interface DeviceReader extends Disposable {
+  /**
+   * Returns the bytes of a range at any offset, or fewer at the end of the file. They are valid until this thread's next
+   * read. The kernel first writes any dirty pages of the range to the device.
+   * @throws system errors
+   */
+  read(position: number, length: number): Uint8Array;
+}
+
+let buffer: Uint8Array = new Uint8Array();
+
+/** @throws system errors */
+export function openDeviceReader(fd: number): DeviceReader {
+  const direct = reopenDirect(fd);
+  return {
+    read(position, length) {
+      const skipped = position % PAGE_BYTES;
+      const alignedBytes = Math.ceil((skipped + length) / PAGE_BYTES) * PAGE_BYTES;
+      if (buffer.length < alignedBytes) buffer = allocateAligned(alignedBytes);
+      let done = 0;
+      // A direct read can continue only at a page boundary, and it ends elsewhere only at the end of the file.
+      while (done < alignedBytes && done % PAGE_BYTES === 0) {
+        const bytesRead = readSync(direct ?? fd, buffer, done, alignedBytes - done, position - skipped + done);
+        if (bytesRead === 0) break;
+        done += bytesRead;
+      }
+      return buffer.subarray(skipped, Math.min(done, skipped + length));
+    },
+    [Symbol.dispose]() {
+      if (direct !== undefined) closeSync(direct);
+    },
+  };
+}
+
+/** Returns undefined on a file system without direct I/O, such as tmpfs, where QEMU also reads the page cache. */
+function reopenDirect(fd: number): number | undefined {
+  try {
+    return openSync(`/proc/self/fd/${fd}`, constants.O_RDONLY | constants.O_DIRECT);
+  } catch (error) {
+    if (errorCode(error) !== 'EINVAL') throw error;
+    return undefined;
+  }
+}
