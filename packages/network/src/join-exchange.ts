@@ -12,6 +12,7 @@ import { yamux } from '@libp2p/yamux';
 import { createLibp2p } from 'libp2p';
 import type { Clock, AbortOptions } from '@quarry/runtime';
 import { parseAddress, peerIdOf } from './addresses.ts';
+import type { Role } from './certificate.ts';
 import { closed, remoteHost } from './cluster-noise.ts';
 import { withDeadline } from './deadlines.ts';
 import { dialError } from './dialer.ts';
@@ -19,6 +20,7 @@ import { openHandshakeFrames } from './handshake-frames.ts';
 import type { Identity } from './identity.ts';
 import { joinAnswer, joinRequest } from './join-messages.ts';
 import type { JoinAnswer, JoinHandler, JoinRefusal, JoinRequest } from './join-messages.ts';
+import { roleOfTicket } from './join-tickets.ts';
 import type { JoinToken } from './join-token.ts';
 import { SwarmError } from './swarm-error.ts';
 
@@ -27,10 +29,13 @@ type Encrypter = (components: NoiseComponents) => ConnectionEncrypter;
 const PROTOCOL = '/quarry/join/2';
 const joinNoise = noise({ prologueBytes: Buffer.from(PROTOCOL) });
 const fail = (): Promise<never> => Promise.reject(new Error('this connection can only be used to join the cluster'));
-const NEW_TOKEN = 'Run "quarry join --show" on the seeder to get a new one';
-const refusals: Readonly<Record<JoinRefusal, (name: string) => string>> = {
-  expired: () => `the join token has expired. ${NEW_TOKEN}`,
-  revoked: () => `the join token was revoked by an operator or by a later ban. ${NEW_TOKEN}`,
+const newToken = (role: Role): string =>
+  `Run "quarry join --show${role === 'seeder' ? ' --seeder' : ''}" on the seeder to get a new one`;
+const refusals: Readonly<Record<JoinRefusal, (name: string, role: Role) => string>> = {
+  expired: (_name, role) => `the join token has expired. ${newToken(role)}`,
+  revoked: (_name, role) => `the join token was revoked by an operator or by a later ban. ${newToken(role)}`,
+  used: (_name, role) =>
+    `the join token has already been used. Check in "quarry audit" on the seeder which host received the cluster key. ${newToken(role)}`,
   banned: () =>
     'this host is banned. Run "quarry ban" on the seeder to see why. Lift the ban there, or add --force to join with a new identity',
   removed: () =>
@@ -87,7 +92,7 @@ export async function redeemTicket(
     .finally(() => done.abort());
   const { verdict } = answer;
   if (verdict === 'accepted') return answer;
-  throw new SwarmError('SWARM_BAD_IDENTITY', refusals[verdict](name), { details: { verdict } });
+  throw new SwarmError('SWARM_BAD_IDENTITY', refusals[verdict](name, roleOfTicket(ticket)), { details: { verdict } });
 }
 
 async function requestAt(

@@ -12,7 +12,7 @@ export interface JoinRequest {
 }
 
 /** Do not reorder: verdicts are sent by index. */
-const verdicts = ['revoked', 'expired', 'accepted', 'banned', 'removed', 'name-taken', 'too-many'] as const;
+const verdicts = ['revoked', 'expired', 'accepted', 'banned', 'removed', 'name-taken', 'too-many', 'used'] as const;
 export type JoinRefusal = Exclude<(typeof verdicts)[number], 'accepted'>;
 
 export interface JoinAnswer {

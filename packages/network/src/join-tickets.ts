@@ -8,12 +8,13 @@ import type { Role } from './certificate.ts';
 import type { ClusterKey } from './cluster-key.ts';
 import type { JoinHandler } from './join-messages.ts';
 import { createSecretFile, readSecretFile } from './secret-file.ts';
+import { createSeederTickets } from './seeder-tickets.ts';
 
 /** Issues and redeems tickets, the secret part of a join token. Only the issuing seeder can verify a ticket. */
 export interface JoinTickets {
   /** `expiresMs` is a Unix timestamp in milliseconds. */
   issue(role: Role, expiresMs: number): Promise<Uint8Array>;
-  /** Verifies a ticket. A joining node receives a certificate, and a joining seeder receives the cluster key. */
+  /** Verifies a ticket. A node ticket yields any number of certificates, and a seeder ticket the cluster key, once. */
   readonly redeem: JoinHandler;
   /** Invalidates all tickets issued so far. */
   revoke(): Promise<void>;
@@ -43,32 +44,44 @@ export function roleOfTicket(ticket: Uint8Array): Role {
 }
 
 /**
- * Creates the ticket issuer. A ticket consists of a role, an expiry time and an HMAC keyed with the contents of
- * `keyFile`. The HMAC also covers the cluster's public key and the bans. The seeder therefore needs no list of tickets,
- * and all tickets become invalid if that file is lost or the cluster key changes.
+ * Creates the ticket issuer. A node ticket consists of its terms and their HMAC, so the seeder needs no list of them. A
+ * seeder ticket has random bytes instead, and its HMAC is listed in the directory `keyFile.tickets`.
+ *
+ * The HMAC is keyed with the contents of `keyFile`, and also covers the cluster's public key and the bans. All tickets
+ * therefore become invalid if that file is lost or the cluster key changes.
  */
 export function createJoinTickets({ clusterKey, bans, clock, random }: JoinTicketDeps, keyFile: string): JoinTickets {
   const cluster = clusterKey.publicKey;
-  const ticketFor = (terms: Uint8Array, key: Uint8Array): Uint8Array => {
-    const covered = Buffer.concat([terms, cluster, ...bans().toSorted((a, b) => Buffer.compare(a, b))]);
-    return Buffer.concat([terms, createHmac('sha256', key).update(covered).digest()], ticketBytes);
+  const seederTickets = createSeederTickets(`${keyFile}.tickets`, clock);
+  const macOf = (bytes: Uint8Array, key: Uint8Array): Buffer => {
+    const covered = Buffer.concat([bytes, cluster, ...bans().toSorted((a, b) => Buffer.compare(a, b))]);
+    return createHmac('sha256', key).update(covered).digest().subarray(0, MAC_BYTES);
   };
   const issue: JoinTickets['issue'] = async (role, expiresMs) => {
     const key = await readSecretFile(keyFile, RULES);
     if (!key) return await createSecretFile(keyFile, random.bytes(32), RULES.what).then(() => issue(role, expiresMs));
     const terms = Buffer.alloc(TERMS_BYTES, roles.indexOf(role));
     terms.writeUIntBE(Math.floor(expiresMs), 1, TIME_BYTES);
-    return ticketFor(terms, key);
+    if (role === 'node') return Buffer.concat([terms, macOf(terms, key)]);
+    const ticket = Buffer.concat([terms, random.bytes(MAC_BYTES)]);
+    await seederTickets.add({ digest: macOf(ticket, key), expiresMs: Math.floor(expiresMs) });
+    return ticket;
   };
   return {
     issue,
     async redeem({ ticket, peer, name, zone }) {
       const key = await readSecretFile(keyFile, RULES);
+      if (!key || ticket.length !== ticketBytes) return { verdict: 'revoked' };
       const terms = Buffer.from(ticket.subarray(0, TERMS_BYTES));
-      const isGenuine = key && ticket.length === ticketBytes && timingSafeEqual(ticket, ticketFor(terms, key));
-      if (!isGenuine) return { verdict: 'revoked' };
-      if (clock.wallMs() >= terms.readUIntBE(1, TIME_BYTES)) return { verdict: 'expired' };
-      if (roleOfTicket(ticket) === 'seeder') return { verdict: 'accepted', cluster, clusterKey: clusterKey.reveal() };
+      const expiresMs = terms.readUIntBE(1, TIME_BYTES);
+      const isExpired = clock.wallMs() >= expiresMs;
+      if (roleOfTicket(ticket) === 'seeder') {
+        const listed = { digest: macOf(ticket, key), expiresMs };
+        const verdict = isExpired ? 'expired' : await seederTickets.claim(listed, peer);
+        return verdict === 'accepted' ? { verdict, cluster, clusterKey: clusterKey.reveal() } : { verdict };
+      }
+      if (!timingSafeEqual(ticket.subarray(TERMS_BYTES), macOf(terms, key))) return { verdict: 'revoked' };
+      if (isExpired) return { verdict: 'expired' };
       const { encoded } = await signCertificate({ peer, role: 'node', name, zone, isFromToken: true }, clusterKey);
       return { verdict: 'accepted', cluster, certificate: encoded };
     },

@@ -1,5 +1,5 @@
 import { once } from 'node:events';
-import { mkdtemp, rm } from 'node:fs/promises';
+import { mkdtemp, readdir, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { noise } from '@chainsafe/libp2p-noise';
@@ -11,7 +11,7 @@ import { createVirtualClock, systemClock, systemRandom } from '@quarry/runtime';
 import { createLibp2p } from 'libp2p';
 import { expect, onTestFinished, test } from 'vitest';
 import { CALL_PROTOCOL } from '../src/call-messages.ts';
-import { openCertificate } from '../src/certificate.ts';
+import { openCertificate, roles } from '../src/certificate.ts';
 import type { Role } from '../src/certificate.ts';
 import { openHandshakeFrames } from '../src/handshake-frames.ts';
 import { createIdentity } from '../src/identity.ts';
@@ -40,9 +40,9 @@ async function startSeeder() {
   });
   const [address = ''] = network.addresses();
   const issue = (role: Role = 'node') => openTickets().issue(role, clock.wallMs() + 1000);
-  const verdictOf = async (ticket: Uint8Array) =>
-    (await openTickets().redeem({ ...newHost, ticket, peer: newHost.identity.peerId, address })).verdict;
-  return { cluster, clock, network, address, seen, issue, verdictOf, revoke: () => openTickets().revoke() };
+  const verdictOf = async (ticket: Uint8Array, peer = newHost.identity.peerId) =>
+    (await openTickets().redeem({ ...newHost, ticket, peer, address })).verdict;
+  return { directory, cluster, clock, network, address, seen, issue, verdictOf, revoke: () => openTickets().revoke() };
 }
 
 const redeem = (address: string, ticket: Uint8Array) =>
@@ -68,30 +68,65 @@ test('exchanges a seeder ticket for the cluster key', async () => {
   expect((await redeem(address, await issue('seeder'))).clusterKey).toBe(cluster.clusterKey.reveal());
 });
 
-test('keeps a revoked ticket invalid after the seeder issues new tickets', async () => {
-  const { address, revoke, issue, verdictOf } = await startSeeder();
-  const old = await issue();
-  await revoke();
-  await expect(redeem(address, old)).rejects.toThrow('the join token was revoked');
-  expect([await verdictOf(await issue()), await verdictOf(old)]).toEqual(['accepted', 'revoked']);
+test('gives the cluster key to exactly one of many hosts that present a seeder ticket concurrently', async () => {
+  const { issue, verdictOf } = await startSeeder();
+  const [ticket, other] = [await issue('seeder'), await issue('seeder')];
+  const hosts = await Promise.all(Array.from({ length: 20 }, () => createIdentity(systemRandom)));
+  const verdicts = await Promise.all(hosts.map(({ peerId }) => verdictOf(ticket, peerId)));
+  expect(verdicts.filter((verdict) => verdict === 'accepted')).toHaveLength(1);
+  expect([await verdictOf(ticket), await verdictOf(other)]).toEqual(['used', 'accepted']);
 });
 
-test('invalidates tickets when a ban is added or the cluster key changes', async () => {
+test('lets a joining seeder try several addresses at once, and retry after a lost response', async () => {
+  const { issue, verdictOf } = await startSeeder();
+  const ticket = await issue('seeder');
+  const verdicts = await Promise.all([verdictOf(ticket), verdictOf(ticket)]);
+  expect([...verdicts, await verdictOf(ticket)]).toEqual(['accepted', 'accepted', 'accepted']);
+});
+
+test('rejects a seeder ticket at another seeder of the same cluster', async () => {
+  const [first, second] = [await startSeeder(), await startSeeder()];
+  second.cluster.clusterKey = first.cluster.clusterKey;
+  await second.issue('seeder');
+  expect(await second.verdictOf(await first.issue('seeder'))).toBe('revoked');
+});
+
+test('forgets expired seeder tickets, and rejects a ticket whose record is lost', async () => {
+  const { directory, clock, issue, verdictOf } = await startSeeder();
+  const list = join(directory, 'join.key.tickets');
+  const expired = await issue('seeder');
+  await clock.advance(1000);
+  const used = await issue('seeder');
+  expect([await verdictOf(expired), await verdictOf(used)]).toEqual(['expired', 'accepted']);
+  expect(await readdir(list)).toHaveLength(1);
+  await rm(list, { recursive: true });
+  expect(await verdictOf(used)).toBe('revoked');
+});
+
+test.each(roles)('keeps a revoked %s ticket invalid after the seeder issues new tickets', async (role) => {
+  const { address, revoke, issue, verdictOf } = await startSeeder();
+  const old = await issue(role);
+  await revoke();
+  await expect(redeem(address, old)).rejects.toThrow('the join token was revoked');
+  expect([await verdictOf(await issue(role)), await verdictOf(old)]).toEqual(['accepted', 'revoked']);
+});
+
+test.each(roles)('invalidates %s tickets when a ban is added or the cluster key changes', async (role) => {
   const { cluster, issue, verdictOf } = await startSeeder();
   for (const change of [() => cluster.bans.push(Uint8Array.of(1)), () => (cluster.clusterKey = newClusterKey())]) {
-    const ticket = await issue();
+    const ticket = await issue(role);
     expect(await verdictOf(ticket)).toBe('accepted');
     change();
     expect(await verdictOf(ticket)).toBe('revoked');
   }
 });
 
-test('rejects a ticket with any modified byte or length, so its expiry and role cannot be changed', async () => {
+test.each(roles)('rejects a %s ticket with any modified byte or length, including its terms', async (role) => {
   const { verdictOf, issue } = await startSeeder();
-  const ticket = Uint8Array.from(await issue());
+  const ticket = Uint8Array.from(await issue(role));
   for (const [at, byte] of ticket.entries())
     for (const forged of [ticket.with(at, byte ^ 1), ticket.subarray(0, at), Uint8Array.of(...ticket, byte)])
-      expect(await verdictOf(forged)).toBe('revoked');
+      expect(await verdictOf(forged)).toMatch(role === 'node' ? 'revoked' : /revoked|expired/);
 });
 
 test("does not reveal the ticket to a different host at the seeder's address", async () => {

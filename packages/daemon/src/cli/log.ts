@@ -5,6 +5,7 @@ import type { Logger as PinoLogger } from 'pino';
 import { unblockOutput } from '../common/daemon-output.ts';
 import { isLoggingToJournal, withPriority } from '../common/systemd.ts';
 import type { Config } from '../config/config.ts';
+import { redact, withoutSecrets } from './without-secrets.ts';
 
 type Level = Config['log']['level'];
 
@@ -63,7 +64,7 @@ function wrap(log: PinoLogger, isOn: (level: Level) => boolean): Logger {
   const write =
     (level: Level) =>
     (message: string, fields?: LogFields): void =>
-      isOn(level) ? log[level](fieldsOf(fields), message) : undefined;
+      isOn(level) ? log[level](fieldsOf(fields), redact(message)) : undefined;
   return {
     debug: write('debug'),
     info: write('info'),
@@ -94,40 +95,4 @@ function asText(line: string): string {
     ([key, value]) => `${key}=${typeof value === 'string' ? value : JSON.stringify(value)}`,
   );
   return `${String(time).slice(11, 23)} ${String(level).padEnd(5)} ${[msg, ...rest].join(' ')}`;
-}
-
-/** Matches the names of log fields that contain secrets. */
-const SECRET =
-  /(^|[-_.])(token|authorization|password|secret|cookie|clusterkey|privatekey|cluster[-_]key|private[-_]key|api[-_]?key)$|(Token|Password|Secret)$/i;
-/**
- * Patterns for secrets embedded in text, such as credentials in a URL or a bearer token in a header. Some logged text
- * is client-controlled, so every pattern must match in linear time.
- */
-const IN_TEXT: readonly (readonly [RegExp, string])[] = [
-  [/:\/\/[^\s/@:]+:[^\s/@]+@/g, '://[redacted]@'],
-  [/\b(Bearer|Basic) [\w.~+/=-]{8,}/gi, '$1 [redacted]'],
-  [/\b(quarry-(?:cluster|host)-key-v1:)[\w-]+/g, '$1[redacted]'],
-  [/\bqjoin1_[\w-]+/g, 'qjoin1_[redacted]'],
-  // Keystone Fernet tokens
-  [/\bgAAAA[\w=-]{8,}/g, '[redacted]'],
-];
-const MAX_DEPTH = 6;
-
-/** Redacts secrets in a log value, based on field names and known secret formats. Numbers and booleans are kept. */
-export function withoutSecrets(value: unknown, depth = 0): unknown {
-  if (typeof value === 'string') return IN_TEXT.reduce((text, [pattern, by]) => text.replace(pattern, by), value);
-  if (typeof value !== 'object' || value === null) return value;
-  if (ArrayBuffer.isView(value)) return `${value.byteLength} bytes`;
-  if (depth >= MAX_DEPTH) return '[deeper]';
-  if (Array.isArray(value)) return value.map((item) => withoutSecrets(item, depth + 1));
-  if (typeof (value as { toJSON?: unknown }).toJSON === 'function')
-    return withoutSecrets((value as { toJSON(): unknown }).toJSON(), depth + 1);
-  return Object.fromEntries(
-    Object.entries(value).map(([name, field]) => [
-      name,
-      SECRET.test(name) && typeof field !== 'number' && typeof field !== 'boolean' && field !== undefined
-        ? '[redacted]'
-        : withoutSecrets(field, depth + 1),
-    ]),
-  );
 }

@@ -2,7 +2,7 @@
  * Error handling for standard output and standard error. A command either delivers all of its output or fails with an
  * explanation. A failed write does not abort the command, because that would leave its work half done.
  */
-import { writeFileSync } from 'node:fs';
+import { fchmodSync, fstatSync, writeFileSync } from 'node:fs';
 import { Socket } from 'node:net';
 import type { Writable } from 'node:stream';
 import { codesOf, messageOf } from '@quarry/runtime';
@@ -36,6 +36,17 @@ function patchFileStream(stream: Writable & { readonly fd: number }): void {
     }
     done();
   };
+}
+
+/** Call this before printing a secret. If standard output is redirected to a file, makes that file private. */
+export function makeOutputPrivate(): void {
+  const output = fstatSync(process.stdout.fd);
+  if (!output.isFile()) return;
+  try {
+    fchmodSync(process.stdout.fd, output.mode & 0o700);
+  } catch {
+    // Another user owns the file, or its file system has no modes. That is no reason to withhold the output.
+  }
 }
 
 /** Disables `checkOutput`. Used by daemons, whose output is only a log, and by commands that check their own writes. */

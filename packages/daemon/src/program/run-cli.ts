@@ -5,6 +5,7 @@ import { allCommands, groupCommands, helpFormat } from '../cli/command-help.ts';
 import { exitCodeFor, exitCodes, Interrupted } from '../cli/exit-codes.ts';
 import type { Cli, CliContext, Names, Session } from '../cli/feature-cli.ts';
 import { createTerminal, printableLines } from '../cli/terminal.ts';
+import { redact } from '../cli/without-secrets.ts';
 import type { Progress } from '../common/call-types.ts';
 import { isLoggingToJournal, withPriority } from '../common/systemd.ts';
 import { showNames } from '../control/control-api.ts';
@@ -60,7 +61,14 @@ export function createProgram(context: CliContext): Command {
     .addHelpText('after', '\nRun "quarry COMMAND --help" for options and examples.')
     .configureHelp(helpFormat)
     .configureOutput({
-      outputError: (text, write) => write(printableLines(text.trimEnd().split(/\n(?=\(Did you mean)/))),
+      outputError: (text, write) =>
+        write(
+          printableLines(
+            redact(text)
+              .trimEnd()
+              .split(/\n(?=\(Did you mean)/),
+          ),
+        ),
     })
     .helpCommand(false)
     .exitOverride();
@@ -89,11 +97,15 @@ export function reportError(error: unknown, { isJson }: { readonly isJson: boole
   const more = Array.isArray(details.lines) ? details.lines.map((line) => `  ${String(line)}`) : [];
   const text = printableLines(
     isJson
-      ? [JSON.stringify({ error: { code, message, details } })]
-      : [`quarry: ${message} [${code}]`, ...more, ...stack],
+      ? [JSON.stringify({ error: { code, message, details } }, redactStrings)]
+      : [`quarry: ${message} [${code}]`, ...more, ...stack].map(redact),
   );
   process.stderr.write(isLoggingToJournal() ? withPriority('error', text) : text);
   return exitCodeFor(error);
+}
+
+function redactStrings(_key: string, value: unknown): unknown {
+  return typeof value === 'string' ? redact(value) : value;
 }
 
 export function createCli(program: Command, context: CliContext): Cli {

@@ -3,7 +3,7 @@ import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { describe, expect, test } from 'vitest';
-import { withoutSecrets } from '../../src/cli/log.ts';
+import { withoutSecrets } from '../../src/cli/without-secrets.ts';
 
 const root = join(import.meta.dirname, '..', '..', '..', '..');
 const TOKEN = 'gAAAAABmZ-a_token-that-nobody-may-see';

@@ -6,6 +6,7 @@ import { createLifecycle } from '@quarry/runtime';
 import { Option } from 'commander';
 import { examples } from '../../cli/command-help.ts';
 import type { Cli } from '../../cli/feature-cli.ts';
+import { makeOutputPrivate } from '../../cli/standard-streams.ts';
 import { limitsOf } from '../../common/call-types.ts';
 import { summarizeReadiness } from '../../common/unready-reasons.ts';
 import { SESSION_HOURS } from '../../control/console-sessions.ts';
@@ -99,6 +100,7 @@ function addCommands(cli: Cli): void {
     const address = `${url}#token=${token}`;
     const tunnel = `ssh -L ${port}:127.0.0.1:${port} -N ${hostname()}`;
     const permissions = role === 'read' ? 'view the console' : 'view the console and change settings';
+    makeOutputPrivate();
     terminal.result({ url, name, role, address, tunnel, expiresAtMs }, () =>
       [
         address,

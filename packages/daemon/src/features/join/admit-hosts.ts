@@ -41,6 +41,7 @@ export function admitHosts(
     if (operator.hosts.removed.has(peer)) return { verdict: 'removed' };
     if (operator.banned.has(peer)) return { verdict: 'banned' };
     const answer = await redeem(request);
+    if (answer.verdict === 'used') logger.warn('refused a seeder token that has already been used', { name, address });
     if (answer.clusterKey) {
       logger.warn('sent the cluster key to a new seeder that presented a join token', { name, address });
       const what = { host: name, peer, role: 'seeder', zone, address, hasClusterKey: true };

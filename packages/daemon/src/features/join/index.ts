@@ -6,6 +6,7 @@ import { Option } from 'commander';
 import { examples } from '../../cli/command-help.ts';
 import type { Cli } from '../../cli/feature-cli.ts';
 import { joinAdvice } from '../../cli/join-advice.ts';
+import { makeOutputPrivate } from '../../cli/standard-streams.ts';
 import { novaKeyOf } from '../../config/nova-section.ts';
 import { showJoinToken } from '../../control/control-api.ts';
 import { work } from '../../control/control-call.ts';
@@ -15,7 +16,8 @@ import type { JoinOptions } from './join-cluster.ts';
 
 const revokeJoinTokens = work<{ readonly isRevoked: true }>('/v1/join/revoke');
 
-const DEFAULT_LIFETIME = '24h';
+/** A seeder token yields the cluster key without any approval, so it must not outlive the join for long. */
+const DEFAULT_LIFETIME: Readonly<Record<Role, string>> = { node: '24h', seeder: '10m' };
 const MAX_LIFETIME_MS = 365 * 86_400_000;
 
 export const join: Feature = { name: 'join', addCommands, open };
@@ -43,9 +45,9 @@ async function open(node: Node): Promise<void> {
   const tickets = createJoinTickets({ clusterKey, bans, clock, random }, keyFile);
   const admitDeps = { ...base, self: disk.self, operator, swarm: cluster.swarm, hostList: cluster.hostList };
   node.onStart(() => network.handleJoins(admitHosts(admitDeps, tickets.redeem)));
-  node.serve(showJoinToken, async ({ args: { expires = DEFAULT_LIFETIME, role: wanted } }) => {
+  node.serve(showJoinToken, async ({ args: { expires, role: wanted } }) => {
     const role: Role = wanted === 'seeder' ? 'seeder' : 'node';
-    const lifeMs = parseDuration(String(expires)) ?? 0;
+    const lifeMs = parseDuration(String(expires ?? DEFAULT_LIFETIME[role])) ?? 0;
     if (!(lifeMs > 0 && lifeMs <= MAX_LIFETIME_MS))
       throw new ControlError('CONTROL_BAD_REQUEST', '--expires must be a duration such as 10m or 7d, up to 365d');
     const expiresMs = Math.floor(clock.wallMs() + lifeMs);
@@ -74,13 +76,16 @@ function addCommands(cli: Cli): void {
     .option('--token-file <file>', 'Read the token from a file, or from standard input with "-"')
     .option('--show', 'On a seeder: print a join token for other hosts')
     .addOption(
-      new Option('--expires <time>', `With --show: how long the token is valid (default: ${DEFAULT_LIFETIME})`).implies(
-        {
-          show: true,
-        },
-      ),
+      new Option(
+        '--expires <time>',
+        `With --show: how long the token is valid (default: ${DEFAULT_LIFETIME.node}, or ${DEFAULT_LIFETIME.seeder} with --seeder)`,
+      ).implies({
+        show: true,
+      }),
     )
-    .addOption(new Option('--seeder', 'With --show: issue a token for an additional seeder').implies({ show: true }))
+    .addOption(
+      new Option('--seeder', 'With --show: issue a single-use token for an additional seeder').implies({ show: true }),
+    )
     .addOption(
       new Option('--revoke', 'On a seeder: revoke all of its tokens; joined hosts are unaffected').conflicts([
         'show',
@@ -109,16 +114,19 @@ function addCommands(cli: Cli): void {
     command,
     async (session, options: JoinOptions & SeederOptions, [token]) => {
       const { terminal, send } = session;
-      const { show, expires = DEFAULT_LIFETIME, seeder, revoke } = options;
+      const role = options.seeder ? 'seeder' : 'node';
+      const { show, expires = DEFAULT_LIFETIME[role], revoke } = options;
       if (revoke === true)
         return terminal.result(
           await send(revokeJoinTokens),
           () => 'Revoked all join tokens issued by this seeder. Hosts that have already joined are unaffected.',
         );
-      if (show === true)
-        return terminal.result(await send(showJoinToken, { expires, role: seeder ? 'seeder' : 'node' }), (displayed) =>
+      if (show === true) {
+        makeOutputPrivate();
+        return terminal.result(await send(showJoinToken, { expires, role }), (displayed) =>
           process.stdout.isTTY ? joinAdvice(displayed) : displayed.command,
         );
+      }
       const { joinCluster } = await import('./join-cluster.ts');
       await joinCluster(session, token, options);
     },

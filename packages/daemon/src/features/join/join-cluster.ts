@@ -2,14 +2,11 @@ import { execFile } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import { chmod, readFile, stat } from 'node:fs/promises';
 import { dirname, join, resolve } from 'node:path';
-import { createInterface } from 'node:readline';
-import { text } from 'node:stream/consumers';
 import { promisify } from 'node:util';
 import { groupByPeer } from '@quarry/network';
 import { createWriterClient, findNovaUrl } from '@quarry/nova/host';
 import {
   codesOf,
-  errorCode,
   isCertificateError,
   isCodedError,
   makeDirectory,
@@ -21,7 +18,7 @@ import { parse, stringify } from 'smol-toml';
 import { CliError } from '../../cli/cli-error.ts';
 import type { GivenSettings, Session } from '../../cli/feature-cli.ts';
 import { hostOfAddress } from '../../cluster/member-names.ts';
-import { parseJoinToken, roleOfTicket } from '../../cluster/open-network.ts';
+import { roleOfTicket } from '../../cluster/open-network.ts';
 import type { JoinToken } from '../../cluster/open-network.ts';
 import type { DaemonStatus } from '../../common/call-types.ts';
 import { dropInsOf, packagedConfig } from '../../config/config-files.ts';
@@ -33,6 +30,7 @@ import { validateConfig } from '../../node/validate-config.ts';
 import { cannotWrite, checkListenAddresses, checkSocketDirectory, checkWritable } from './check-host.ts';
 import { obtainKey } from './obtain-key.ts';
 import type { ObtainedKey } from './obtain-key.ts';
+import { readToken } from './read-token.ts';
 
 export interface JoinOptions {
   readonly config?: string;
@@ -53,7 +51,7 @@ export async function joinCluster(
   options: JoinOptions,
 ): Promise<void> {
   const { terminal, signal } = session;
-  const token = parseJoinToken(withoutCommand(await readToken(tokenArgument, options.tokenFile, signal)));
+  const token = await readToken(tokenArgument, options.tokenFile, signal);
   if (roleOfTicket(token.ticket) === 'seeder') return await joinAsSeeder(session, token, options);
   const file = options.config ?? packagedConfig.node;
   const before = session.configIn(file);
@@ -131,6 +129,7 @@ async function redeem(session: Session, token: JoinToken, request: JoinRequest):
   refuseOldNova(earlier, chosen);
   // Check before contacting the seeder, which records every host that it admits.
   await checkSettings(session, request, joinedSettings(token, [], chosen, earlier));
+  if (roleOfTicket(token.ticket) === 'seeder') checkSeederFiles(file, before);
   terminal.note(`Connecting to ${token.addresses.map(hostOfAddress).join(', ')} ...`);
   const key = await obtainKey(token, before, { isForced, clock, signal });
   signal.throwIfAborted();
@@ -141,6 +140,11 @@ async function redeem(session: Session, token: JoinToken, request: JoinRequest):
   terminal.note(isChanged ? `Wrote the configuration to ${written}.` : `${written} is already up to date.`);
   if (key.notice !== undefined) terminal.note(key.notice);
   return isChanged;
+}
+
+/** A seeder token works only once, so it must not be spent by a host that cannot save the cluster key. */
+function checkSeederFiles(file: string, { network }: Config): void {
+  for (const path of [network.clusterKeyFile, joinFileOf(file)]) if (!existsSync(path)) checkWritable(path);
 }
 
 /** Rejects with CLI_BAD_ARGUMENT unless a daemon would start, and use the chosen values, once `settings` are saved. */
@@ -278,44 +282,6 @@ async function findStatus({ send }: Session): Promise<DaemonStatus | undefined> 
     if (codesOf(error).includes('CONTROL_NO_DAEMON')) return undefined;
     throw error;
   });
-}
-
-async function readToken(
-  tokenArgument: string | undefined,
-  file: string | undefined,
-  signal: AbortSignal,
-): Promise<string> {
-  if (file === '-') return await text(process.stdin);
-  if (file !== undefined)
-    return await readFile(file, 'utf8').catch((cause: unknown) => {
-      throw new CliError(
-        'CLI_BAD_ARGUMENT',
-        `cannot read --token-file ${file} (${errorCode(cause) ?? messageOf(cause)}). Check the path, or create the file with "quarry join --show > FILE" on a seeder`,
-        { cause },
-      );
-    });
-  if (tokenArgument !== undefined && existsSync(tokenArgument))
-    throw new CliError('CLI_BAD_ARGUMENT', `${tokenArgument} is a file. To read the token from it, use --token-file`);
-  const token = tokenArgument ?? process.env.QUARRY_JOIN_TOKEN;
-  if (token !== undefined) return token;
-  if (process.stdin.isTTY) {
-    process.stderr.write('Paste the token printed by "quarry join --show" on the seeder: ');
-    using lines = createInterface({ input: process.stdin, signal });
-    for await (const line of lines) return line;
-    signal.throwIfAborted();
-  }
-  throw new CliError(
-    'CLI_BAD_ARGUMENT',
-    'no join token was given. Run "quarry join --show" on a seeder, and pass the token with --token-file',
-  );
-}
-
-/**
- * Removes the text before the token in the redirected output of `quarry join --show`: the command, and under `npm run`
- * also npm's banner.
- */
-function withoutCommand(output: string): string {
-  return output.replace(/^.*^\s*quarry join /ms, '');
 }
 
 const run = promisify(execFile);

@@ -81,7 +81,7 @@ export async function obtainKey(
 /** Whether the seeder rejected the host itself, rather than just its token. */
 function isHostRejected(error: unknown): boolean {
   const verdict = isCodedError(error) ? error.details.verdict : undefined;
-  return verdict !== undefined && verdict !== 'expired' && verdict !== 'revoked';
+  return verdict !== undefined && verdict !== 'expired' && verdict !== 'revoked' && verdict !== 'used';
 }
 
 /**
