@@ -89,6 +89,7 @@ export class SimClient implements Client {
     const { world, endpoint } = this.#host;
     this.session = undefined;
     this.#outbox = undefined;
+    this.#host.quota.onDisconnect();
     if (session) world.wire.send(endpoint, session.tracker.host.endpoint, 0, () => session.tracker.leave(session));
   }
 

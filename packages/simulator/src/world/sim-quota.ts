@@ -26,6 +26,8 @@ export class SimQuota implements Quota {
   readonly #limit: Host['world']['limit'];
   readonly #credit: ByteCredit = createByteCredit();
   readonly #reads = new Map<ReadSlot, number>();
+  /** The reads that have ever held a slot. */
+  readonly #started = new WeakSet<ReadSlot>();
   #lastId = 0;
   #takenBytes = 0;
   #waitingBytes = 0;
@@ -56,11 +58,15 @@ export class SimQuota implements Quota {
   }
 
   onConnect(): void {
-    if (!this.link && this.#reads.size === 0) return;
+    if (!this.link && this.#limit.reads === Infinity) return;
     this.#credit.restart();
     this.#totalBytes = 0;
     this.#reported = '';
     this.#request();
+  }
+
+  onDisconnect(): void {
+    for (const read of this.#reads.keys()) read.hasSlot = false;
   }
 
   onNotice({ bytes, slots }: QuotaNotice): void {
@@ -68,6 +74,7 @@ export class SimQuota implements Quota {
     this.#advance();
     if (this.link) this.#credit.add(bytes, true);
     for (const [read, id] of this.#reads) read.hasSlot = slots.some((slot) => slot.id === id);
+    for (const read of this.#reads.keys()) if (read.hasSlot) this.#started.add(read);
   }
 
   #advance(): void {
@@ -104,7 +111,7 @@ export class SimQuota implements Quota {
     const state = `${this.#totalBytes} ${this.#lastId} ${this.#reads.size}`;
     if (state === this.#reported) return;
     this.#reported = state;
-    const reads = Array.from(this.#reads, ([{ hasSlot }, id]) => ({ id, hasSlot }));
+    const reads = Array.from(this.#reads, ([read, id]) => ({ id, hasSlot: this.#started.has(read) }));
     const update = { totalBytes: this.#totalBytes, reads };
     client.send(quotaChannel.update.encode(update).length, (session) => session.tracker.updateQuota(session, update));
   }

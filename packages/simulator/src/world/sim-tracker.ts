@@ -67,7 +67,7 @@ export class SimTracker implements Tracker {
     if (this.sessions.get(session.host) !== session) return;
     this.sessions.delete(session.host);
     this.scheduler.leave(session.host.peer, this.host.world.queue.nowMs);
-    this.#quota.leave(session.host.peer);
+    this.#quota.leave(session.host.peer, this.host.world.queue.nowMs);
     this.#decideIn(DECIDE_AFTER_MS);
   }
 
@@ -115,7 +115,7 @@ export class SimTracker implements Tracker {
       .values()
       .reduce((sum, { reachedAtMs }) => sum + Number(nowMs - reachedAtMs <= SHARING_MS), 0);
     const share = heard / hosts.length;
-    const { notices, wakeAtMs } = this.#quota.decide({ nowMs, limit, share, isSettling, isAlone: sessions.size === 1 });
+    const { notices, wakeAtMs } = this.#quota.decide({ nowMs, limit, share, connectedHosts: sessions.size });
     for (const [peer, notice] of notices)
       this.#notify(peer, quotaChannel.notice.encode(notice).length, (host) => host.quota.onNotice(notice));
     if (wakeAtMs !== undefined) this.#decideIn(Math.max(1, wakeAtMs - nowMs));

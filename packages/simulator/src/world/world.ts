@@ -167,5 +167,6 @@ export interface Quota {
   openRead(): ReadSlot;
   release(read: ReadSlot): void;
   onConnect(): void;
+  onDisconnect(): void;
   onNotice(notice: QuotaNotice): void;
 }

@@ -21,7 +21,10 @@ export const MAX_READS = 256;
 export interface QuotaUpdate {
   /** All bytes that this tracker has granted to the host so far, plus the bytes that the host is requesting now. */
   readonly totalBytes: number;
-  /** The reads that hold a slot or are waiting for one. A host never reuses an ID. */
+  /**
+   * The reads that hold a slot or are waiting for one. `hasSlot` is true once any tracker has given the read a slot. A
+   * host never reuses an ID.
+   */
   readonly reads: readonly { readonly id: number; readonly hasSlot: boolean }[];
 }
 

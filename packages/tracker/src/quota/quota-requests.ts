@@ -6,7 +6,6 @@ import { createByteCredit } from './byte-credit.ts';
 import type { LimitChoice } from './limit-choice.ts';
 import type { QuotaStatus } from './quota-state.ts';
 import { isLimit, MAX_READS, quotaChannel } from './quota-messages.ts';
-import { NO_SLOT_MS } from './read-slots.ts';
 
 export interface Read {
   readonly id: number;
@@ -54,6 +53,8 @@ export function createQuotaRequests(
   const { clock } = deps;
   const credit = createByteCredit();
   const alarm = createAlarm(clock, () => refresh());
+  /** The reads that have ever held a slot, and are therefore open at the origin. */
+  const started = new WeakSet<Read>();
   let atMs = clock.now();
   let sentAtMs = -Infinity;
   let fallbackUntilMs = -Infinity;
@@ -112,24 +113,27 @@ export function createQuotaRequests(
     const limit = limits.current();
     const isPaced = limit.bytesPerSecond < Infinity;
     const all = [...demand.reads];
-    const needsSlots = limit.reads < Infinity && !isFallback();
-    if (!needsSlots) for (const [at, read] of all.entries()) read.hasSlot = at < Math.max(1, ownSlots());
+    // With fewer slots than members, no slot is this host's own. If every host in a long queue took one, the limit would
+    // be void.
+    const needsSlots = limit.reads < Infinity && !(isFallback() && ownSlots() > 0);
+    if (!needsSlots) for (const [at, read] of all.entries()) read.hasSlot = at < ownSlots();
+    for (const read of all) if (read.hasSlot) started.add(read);
     if (isPaced && isFallback()) credit.add(Infinity, false);
     const waitingBytes = serveTakers(isPaced);
     const slots = all.filter((read) => read.hasSlot).length;
     const isStopped = demand.isPaused && waitingBytes === 0;
     const isActive = isPaced && !isFallback() && !isStopped && (slots > 0 || isSending() || waitingBytes > 0);
-    const reads = needsSlots ? all.filter((read) => read.hasSlot || !demand.isPaused).slice(0, MAX_READS) : [];
+    // Reads on this host's own share are reported too, so that a tracker that does work counts them.
+    const isReported = (read: Read): boolean => read.hasSlot || (needsSlots && !demand.isPaused);
+    const reads = limit.reads < Infinity ? all.filter(isReported).slice(0, MAX_READS) : [];
     totalBytes = credit.request(waitingBytes, isActive) ?? totalBytes;
     const state = `${totalBytes} ${reads.map((read) => read.id).join()}`;
     if (state !== reported && (isLimit(limit) || reported !== '')) {
       reported = state;
-      send({ totalBytes, reads: reads.map((read) => ({ ...read })) });
+      send({ totalBytes, reads: reads.map((read) => ({ id: read.id, hasSlot: started.has(read) })) });
     }
-    lacksSlot = slots < Math.min(reads.length, Math.max(1, ownSlots()));
-    // With fewer slots than members, even a well-behaved tracker can have a long queue, so allow it more time.
-    if (lacksSlot) starving = ownSlots() > 0 ? 1 : STARVED_MS / NO_SLOT_MS;
-    else starving = isActive && waitingBytes > 0 ? 1 : -1;
+    lacksSlot = slots < Math.min(reads.length, ownSlots());
+    starving = lacksSlot || (isActive && waitingBytes > 0) ? 1 : -1;
     const isBusy = isLimit(limit) && !isStopped && (demand.takers.size > 0 || isSending());
     const pollAtMs = (Math.floor(atMs / POLL_MS) + 1) * POLL_MS;
     alarm.set(isBusy ? Math.min(pollAtMs, isPaced ? credit.evenAtMs() : Infinity) : undefined);
@@ -141,6 +145,11 @@ export function createQuotaRequests(
       credit.restart();
       totalBytes = 0;
       reported = '';
+      refresh();
+    },
+    onDisconnect() {
+      // Other trackers can now reassign this host's slots, so its reads wait until the next tracker confirms them.
+      for (const read of demand.reads) read.hasSlot = false;
       refresh();
     },
     onNotice({ bytes, slots }) {

@@ -19,14 +19,14 @@ export function serveQuota(tracker: Tracker, options: { readonly limit: () => Or
     const table = createQuotaTable();
     const alarm = createAlarm(clock, () => tick(clock.now()));
     const tick = (nowMs: number): void => {
-      const state = { nowMs, limit: options.limit(), share: context.share(), isSettling: context.isSettling() };
-      const { notices, wakeAtMs } = table.decide({ ...state, isAlone: sessions.size === 1 });
+      const state = { nowMs, limit: options.limit(), share: context.share(), connectedHosts: sessions.size };
+      const { notices, wakeAtMs } = table.decide(state);
       for (const [peer, notice] of notices) context.send(peer, notice);
       alarm.set(wakeAtMs);
     };
     return {
       update: (session, update) => table.update(session, update, clock.now()),
-      leave: ({ peer }) => table.leave(peer),
+      leave: ({ peer }) => table.leave(peer, clock.now()),
       tick,
       status: () => ({ ...table.counts(), share: context.share() }),
     };

@@ -6,9 +6,7 @@ export interface QuotaState {
   readonly limit: OriginLimit;
   /** See `TrackerContext`. */
   readonly share: number;
-  readonly isSettling: boolean;
-  /** Whether only one host is connected. */
-  readonly isAlone: boolean;
+  readonly connectedHosts: number;
 }
 
 export interface QuotaStatus {

@@ -7,7 +7,7 @@ import { createReadSlots } from './read-slots.ts';
 
 export interface QuotaTable {
   update(host: Pick<Session, 'peer' | 'role'>, update: QuotaUpdate, nowMs: number): void;
-  leave(peer: PeerId): void;
+  leave(peer: PeerId, nowMs: number): void;
   /** Call this after updates, every 250 ms, and at `wakeAtMs`. */
   decide(state: QuotaState): { readonly notices: Map<PeerId, QuotaNotice>; readonly wakeAtMs: number | undefined };
   /** The number of hosts that are waiting for quota or have reads, and the number of slots in use. */
@@ -96,15 +96,16 @@ export function createQuotaTable(): QuotaTable {
       else waiting.delete(host);
       if (slots.update(peer, reads, nowMs)) due.set(peer, 0);
     },
-    leave(peer) {
+    leave(peer, nowMs) {
       waiting.delete(hosts.get(peer) as Host);
       hosts.delete(peer);
       due.delete(peer);
-      slots.update(peer, [], 0);
+      slots.leave(peer, nowMs);
     },
     decide(state) {
       const { limit } = state;
-      for (const peer of slots.decide(state)) due.set(peer, 0);
+      const isComplete = state.share >= 1 && hosts.size >= state.connectedHosts;
+      for (const peer of slots.decide(state, isComplete)) due.set(peer, 0);
       const wakeAtMs = grantBytes(state.nowMs, (limit.bytesPerSecond * Math.max(1e-9, state.share)) / 1000);
       if (turns.size > 2 * hosts.size + 16) for (const [group, at] of turns) if (at <= virtualTime) turns.delete(group);
       const notices = new Map([...due].map(([peer, bytes]) => [peer, { bytes, slots: slots.of(peer) }]));

@@ -235,7 +235,7 @@ describe('the concurrent read limit', () => {
       await clock.advance(200);
     }
     await clock.advance(4000);
-    expect(sum(running) - before).toBeGreaterThanOrEqual(98);
+    expect(sum(running) - before).toBeGreaterThanOrEqual(88); // they pause for about half a second
     expect(waiting.map(({ isOpen }) => isOpen)).toEqual([false, false]);
   });
 
