@@ -13,6 +13,7 @@ import type { Storm, StormRun, StormUnshelve } from '@quarry/scenario';
  * - Another honest host that has the chunk cached from the start or shelves it in time. That host must stay up, or
  *   return from a short outage with all its data.
  *
+ * An unsigned image has only the first source, because no host can use its chunks until a seeder has read it from Glance.
  * Chunks that other hosts fetch during the run do not count as sources. An outage is short if it lasts at most
  * MAX_OUTAGE_MS without interruption. That limit leaves time to retry a suspended source before the fetch fails after a
  * minute without progress.
@@ -115,7 +116,11 @@ function mustFinish(storm: Storm, facts: Facts, unshelve: StormUnshelve): boolea
   const canReach = (outages: readonly Interval[]): boolean => areShort([...self.outages, ...outages], atMs);
   const mayRead = storm.origin.isReadable && hasReadLeft(storm, facts, host);
   if (mayRead && canReach([...toStore, ...facts.originOutages])) return true;
-  if (storm.origin.seeders > 0 && seedersStayFor(storm, facts, atMs) && canReach(toStore)) return true;
+  if (storm.images[unshelve.image]?.isUnread) return false;
+  // A seeder that shuts down gracefully waits only for the unshelves that it has heard of.
+  const leavesAtMs = facts.seedersLeave?.atMs ?? Infinity;
+  const isUnheard = [...self.outages, ...toStore].some((one) => one.fromMs <= atMs && one.untilMs > leavesAtMs);
+  if (storm.origin.seeders > 0 && seedersStayFor(storm, facts, atMs) && !isUnheard && canReach(toStore)) return true;
 
   const holders = storm.hosts.flatMap((_, other) => {
     const holder = facts.hosts[other];

@@ -13,6 +13,9 @@ const SLOW_HOP_MS = 1000;
  */
 const seeds: readonly (readonly [seed: number, found: string])[] = [
   [889, 'a stream from an unresponsive malicious peer was never replaced if other hosts had only part of the segment'],
+  [72, 'an unsigned image was expected to come from a peer while Glance was unreachable'],
+  [1351, 'a simulated download retried forever if Glance kept truncating its last chunk'],
+  [2833, 'a seeder was expected to delay its shutdown for an unshelve behind a partition'],
 ];
 
 describe('regression seeds', () => {

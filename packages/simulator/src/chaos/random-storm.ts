@@ -64,7 +64,20 @@ export function randomStorm(seed: number): Storm {
     'untilMs' in event ? [event.atMs, event.untilMs] : [event.atMs],
   );
   const lastMs = Math.max(...times.filter((ms) => ms < Infinity));
-  return { ...faultFree, faults, limitMs: lastMs + LEAST_TIMEOUT_MS + TIMEOUT_FACTOR * estimateMs };
+  const limitMs = lastMs + LEAST_TIMEOUT_MS + TIMEOUT_FACTOR * estimateMs;
+  return { ...faultFree, images: withCacheMisses(sampler, faultFree), faults, limitMs };
+}
+
+/**
+ * In half of the scenarios in which hosts can read from Glance, leaves most images unsigned, so that their downloads are
+ * cache misses. Some become snapshots of the first image, for which a seeder decides differently.
+ */
+function withCacheMisses(sampler: Sampler, { images, origin }: Storm): readonly StormImage[] {
+  if (!origin.isReadable || sampler.chance(0.5)) return images;
+  return images.map((image, index) => {
+    if (sampler.chance(0.25)) return image;
+    return { ...image, isUnread: true, ...(index > 0 && sampler.chance(0.5) && { base: 0 }) };
+  });
 }
 
 function randomZones(sampler: Sampler): StormZone[] {

@@ -121,7 +121,8 @@ export function createInvariants(storm: Storm, topology: Topology, now: () => nu
         );
       // If there are fewer read slots than members, an unshelve may be queued rather than hung: on the minority side of
       // a partition, a read waits five minutes for each read ahead of it.
-      const mayWaitForSlot = storm.origin.isReadable && budgetReads < storm.hosts.length + storm.origin.seeders;
+      const hasFewSlots = storm.origin.isReadable && budgetReads < storm.hosts.length + storm.origin.seeders;
+      const mayWaitForSlot = hasFewSlots && hasLastingOutage(storm);
       for (const [unshelve, { host, atMs }] of storm.unshelves.entries()) {
         if (endedWith.has(unshelve) || atMs >= storm.limitMs) continue;
         if (demanded.has(unshelve)) fail('unfinished', `${nameOf(unshelve)}, was expected to finish but did not`);
@@ -188,6 +189,14 @@ function staysRunning(storm: Storm, host: number, sinceMs: number): boolean {
   if (own.some((fault) => fault.kind === 'kill' && fault.atMs >= sinceMs)) return false;
   const deaths = own.filter((fault) => fault.kind === 'kill' || fault.kind === 'restart');
   return deaths.toSorted((a, b) => a.atMs - b.atMs).findLast((fault) => fault.atMs <= sinceMs)?.kind !== 'kill';
+}
+
+/** Whether any member may still be dead, stalled or partitioned at the end of the run. */
+function hasLastingOutage({ faults, limitMs }: Storm): boolean {
+  const count = (kind: string): number => faults.filter((fault) => fault.kind === kind).length;
+  const isLasting = (fault: Storm['faults'][number]): boolean =>
+    (fault.kind === 'partition' || fault.kind === 'stall') && fault.untilMs >= limitMs;
+  return count('seedersLeave') > 0 || count('kill') > count('restart') || faults.some(isLasting);
 }
 
 function seconds(ms: number): string {

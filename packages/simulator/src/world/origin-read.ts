@@ -48,9 +48,12 @@ export class OriginRead implements Flow {
 
   sendableBytes(atMs: number): number {
     const { reader } = this.#request;
-    const { wire, topology } = reader.world;
+    const { wire, topology, limit, hosts } = reader.world;
     const isBlocked = wire.isBlocked(topology.glance, reader.endpoint);
-    this.#count(this.#slot.hasSlot && !isBlocked);
+    // A partitioned host cannot tell whether it reaches Glance, so its reads count too. The exception is a partition
+    // whose share can be less than one slot, which runs a read regardless.
+    const isExempt = wire.isStalled(reader.endpoint) || (isBlocked && limit.reads < hosts.length);
+    this.#count(this.#slot.hasSlot && !isExempt);
     if (!this.#slot.hasSlot || wire.isStalled(reader.endpoint)) {
       this.#heardAtMs = atMs;
       return 0;

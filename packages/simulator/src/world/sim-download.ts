@@ -215,7 +215,8 @@ export class SimDownload implements Download {
     const onEnd = (isComplete: boolean): void => {
       this.#closeDirect();
       if (isComplete) return this.#readDirectly();
-      this.#failsSinceMs = Math.min(read.receivedBytes > 0 ? Infinity : this.#failsSinceMs, queue.nowMs);
+      // As in the daemon, only delivered data counts as progress, and part of a chunk is not delivered.
+      this.#failsSinceMs = Math.min(read.receivedBytes >= chunkBytes ? Infinity : this.#failsSinceMs, queue.nowMs);
       this.#retryAtMs = queue.nowMs - this.#failsSinceMs < ORIGIN_FAILS_MS ? queue.nowMs + RETRY_MS : Infinity;
     };
     const span = trace?.begin(queue.nowMs, reader.endpoint, 'originRead', 'direct', { bytes });

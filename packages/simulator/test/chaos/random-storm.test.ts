@@ -66,6 +66,16 @@ describe('randomStorm', () => {
     }
   });
 
+  test('combines cache misses of images and of snapshots with every kind of fault', () => {
+    const kindsIn = (storms: typeof many) => new Set(storms.flatMap(({ faults }) => faults.map(({ kind }) => kind)));
+    for (const base of [undefined, 0]) {
+      const missing = many.filter(({ images, unshelves }) =>
+        unshelves.some(({ image }) => images[image]?.isUnread && images[image].base === base),
+      );
+      expect(kindsIn(missing)).toEqual(kindsIn(many));
+    }
+  });
+
   test('generates every kind of fault, while leaving most unshelves able to finish', () => {
     const kinds = new Set(many.flatMap((storm) => storm.faults.map(({ kind }) => kind)));
     expect([...kinds].toSorted()).toEqual(
