@@ -152,6 +152,14 @@ export function isPostponed({ stage, notBeforeMs }: WatchedImage): boolean {
 }
 
 /**
+ * Whether a queued image can be left to a seeder that precedes this one. An image that was requested while it was
+ * private keeps `isRequested` when it becomes public, and all seeders would otherwise read it at the same time.
+ */
+export function mayDefer(image: WatchedImage): boolean {
+  return !image.isRequested || (!isPrivate(image) && !image.isAwaited);
+}
+
+/**
  * Whether the listed metadata is older than what the seeder has already seen, which happens when a replica of Glance's
  * database lags.
  */

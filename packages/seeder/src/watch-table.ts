@@ -9,7 +9,7 @@ import { findAbsent, type SuspendedDeletion } from './absent-images.ts';
 import { evictedFor, followsBase } from './fair-share.ts';
 import { createImageIndex, type ImageIndex } from './image-index.ts';
 import { afterFailure, afterOfferTimeout, afterPostponement, evaluated, isOutdated } from './image-stage.ts';
-import { isPostponed, MAX_ATTEMPTS, queuedWith, FINISHED } from './image-stage.ts';
+import { isPostponed, MAX_ATTEMPTS, mayDefer, queuedWith, FINISHED } from './image-stage.ts';
 import type { Postponement, ReadFailure } from './image-stage.ts';
 import { createReadAllowances, type ReadAllowances } from './read-allowances.ts';
 import type { ReadSlots } from './read-order.ts';
@@ -110,7 +110,7 @@ export interface WatchTable {
    */
   evict(missingBytes: number, reason: string): readonly ImageRef[];
   dropped(ref: ImageRef): void;
-  /** Requeues failed and postponed images, and returns their number. The failed ones get one more background read. */
+  /** Requeues failed and postponed images, and returns their number. Failed and public ones get one more read. */
   retryFailed(wallMs: number): number;
   find(ref: ImageRef): WatchedImage | undefined;
   images(): readonly WatchedImage[];
@@ -231,7 +231,7 @@ export function createWatchTable(
       let count = 0;
       for (const image of images.values()) {
         if (image.stage !== 'skipped' || (image.attempts < MAX_ATTEMPTS && image.notBeforeMs === 0)) continue;
-        const isRetriedByOperator = image.attempts >= MAX_ATTEMPTS || !isPrivate(image);
+        const isRetriedByOperator = image.attempts >= MAX_ATTEMPTS || image.visibility === 'public';
         put(queuedWith({ ...image, isRetriedByOperator }, 'retry requested by an operator', wallMs));
         count += 1;
       }
@@ -298,7 +298,7 @@ function retryForHost(index: ImageIndex, ref: ImageRef, wallMs: number): void {
 
 function defer(index: ImageIndex, ref: ImageRef, wallMs: number): void {
   const known = index.queued.get(ref);
-  if (!known || known.isRequested) return;
+  if (!known || !mayDefer(known)) return;
   const pauseMs = Math.min(
     known.isAwaited ? MIN_DEFER_MS : MAX_DEFER_MS,
     Math.max(MIN_DEFER_MS, (wallMs - known.queuedAtMs) / 4),

@@ -3,7 +3,7 @@ import { imageKeyOf } from '@quarry/content';
 import type { ImageKey, ImageRef, OriginImage } from '@quarry/content';
 import { codesOf, errorCode, isCodedError, messageOf } from '@quarry/runtime';
 import type { Abortable, Clock, CodedError, Logger } from '@quarry/runtime';
-import { MAX_OFFER_TIMEOUTS } from '../image-stage.ts';
+import { MAX_OFFER_TIMEOUTS, mayDefer } from '../image-stage.ts';
 import { isPrivate, type WatchedImage } from '../watch-state.ts';
 import type { WatchTable } from '../watch-table.ts';
 import type { SeedOptions, SeedService } from './seed-service.ts';
@@ -106,8 +106,8 @@ async function seed(deps: AttemptDeps, attempt: SeedAttempt): Promise<boolean> {
   const described = findListed(ref) ?? (await seedService.describe(ref, { signal }));
   if (!(await seedService.keepSame(described, demand() === 'kept' ? 'chunks' : 'descriptors'))) {
     const key = imageKeyOf(described);
-    const mayDefer = !image.isRequested && !isForReplica();
-    if (key && mayDefer && (await isSigningElsewhere(key, { signal, isAwaited: image.isAwaited === true }))) {
+    const isFree = mayDefer(image) && offers.length === 0 && !isForReplica();
+    if (key && isFree && (await isSigningElsewhere(key, { signal, isAwaited: image.isAwaited === true }))) {
       table.deferred(ref, clock.wallMs());
       return false;
     }

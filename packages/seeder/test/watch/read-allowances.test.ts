@@ -152,3 +152,13 @@ test.for([PRIVATE, COMMUNITY])(
     expect([other.reads(), reads()]).toEqual([1, 0]);
   },
 );
+
+test('leaves a signed private image that becomes a community image to the seeder that precedes it', async () => {
+  const askSeeder = async () => ({ state: 'working', reason: '', workedBytes: 0 }) as const;
+  const seeders = ['seeder'] as PeerId[];
+  const { change, reads } = await start(PRIVATE, { swarm: { seedersFor: () => seeders, askSeeder } });
+  await change();
+  seeders.unshift('other' as PeerId);
+  await change(COMMUNITY);
+  expect(reads()).toBe(1);
+});
