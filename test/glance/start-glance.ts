@@ -41,6 +41,8 @@ const UWSGI_OPTIONS = [
   ['--plugins', 'python3', '--wsgi-file', join(import.meta.dirname, 'glance-wsgi.py'), '--need-app'],
   ['--master', '--die-on-term', '--exit-on-reload', '--no-orphans', '--thunder-lock', '--enable-threads'],
   ['--add-header', 'Connection: close', '--buffer-size', '65535'],
+  // A current glanceclient uploads chunks of 1 MiB, which exceed uWSGI's default limit.
+  process.env.QUARRY_NOVA ? ['--chunked-input-limit', '4194304'] : [],
 ].flat();
 
 export function isGlanceInstalled(): boolean {
