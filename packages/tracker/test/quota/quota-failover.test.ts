@@ -48,15 +48,15 @@ async function startCluster(limit: OriginLimit, names = NAMES) {
     clock,
     seen,
     /** Starts one read on each of the hosts. A read fails if its host is killed. */
-    read(on: string, ms: number): void {
+    read: (on: string, ms: number): void => {
       for (const name of on.split(' ')) read(name, ms / STEP_MS).catch(() => {});
     },
-    kill(name: string): void {
+    kill: (name: string): void => {
       hosts.get(name)?.host.kill();
       hosts.get(name)?.quota.close();
     },
     restart: (name: string): void => void hosts.set(name, start(name)),
-    isolate(side: readonly string[]): void {
+    isolate: (side: readonly string[]): void => {
       networks.isPartitioned = (a, b) => side.includes(a) !== side.includes(b);
     },
   };

@@ -45,9 +45,10 @@ async function open(node: Node): Promise<void> {
   const tickets = createJoinTickets({ clusterKey, bans, clock, random }, keyFile);
   const admitDeps = { ...base, self: disk.self, operator, swarm: cluster.swarm, hostList: cluster.hostList };
   node.onStart(() => network.handleJoins(admitHosts(admitDeps, tickets.redeem)));
-  node.serve(showJoinToken, async ({ args: { expires, role: wanted } }) => {
-    const role: Role = wanted === 'seeder' ? 'seeder' : 'node';
-    const lifeMs = parseDuration(String(expires ?? DEFAULT_LIFETIME[role])) ?? 0;
+  node.serve(showJoinToken, async ({ args }) => {
+    const role: Role = args.role === 'seeder' ? 'seeder' : 'node';
+    const { expires = DEFAULT_LIFETIME[role] } = args;
+    const lifeMs = parseDuration(String(expires)) ?? 0;
     if (!(lifeMs > 0 && lifeMs <= MAX_LIFETIME_MS))
       throw new ControlError('CONTROL_BAD_REQUEST', '--expires must be a duration such as 10m or 7d, up to 365d');
     const expiresMs = Math.floor(clock.wallMs() + lifeMs);
