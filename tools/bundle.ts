@@ -26,6 +26,8 @@ const ENTRIES: Readonly<Record<string, string>> = {
   // Started by packages/image/src/threads/compute.ts, which expects these workers in its own directory.
   'compute-worker': 'packages/image/src/threads/compute-worker.ts',
   'hash-worker': 'packages/image/src/threads/hash-worker.ts',
+  // Started by packages/cache/src/level-thread.ts.
+  'level-worker': 'packages/cache/src/level-worker.ts',
   // Started by packages/transfer/src/transfer-thread.ts.
   'transfer-worker': 'packages/transfer/src/transfer-worker.ts',
   // Started by packages/dedup/src/compact/sandboxed-files.ts.

@@ -27,7 +27,7 @@ export interface CacheDirectory {
 }
 
 const FORMAT = /^quarry-cache (\d{1,9})\n$/;
-/** The on-disk format version. A cache with an older version is emptied, and one with a newer version is rejected. */
+/** The on-disk format version. A cache with any other version is rejected, and no release wrote an older one. */
 const VERSION = 5;
 const OWN_NAMES = new Set(
   'FORMAT FORMAT.new holder probe index index.damaged packs images directories stages lost+found'.split(' '),
@@ -87,38 +87,29 @@ async function checkFormat(path: string): Promise<void> {
       details: { directory: path },
     });
   }
-  if (Number(version) > VERSION) {
+  if (Number(version) !== VERSION) {
     throw new CacheError(
       'CACHE_VERSION',
-      `the cache in ${path} has format version ${version}, but this release of Quarry supports only version ${VERSION}. Run the newer release, or choose another directory with --data`,
+      `the cache in ${path} has format version ${version}, but this release of Quarry supports only version ${VERSION}. Run the release that wrote it, or choose another directory with --data`,
       { details: { directory: path, found: Number(version), known: VERSION } },
     );
   }
 }
 
-interface OtherFormat {
+export interface OtherFormat {
   readonly path: string;
   readonly found: number;
   readonly known: number;
 }
 
 /**
- * Returns the format versions if a newer release wrote the cache in this directory, and undefined otherwise. Does not
+ * Returns the format versions if the cache in this directory has another format, and undefined otherwise. Does not
  * modify anything and never rejects.
  */
-export async function findNewerFormat(directory: string): Promise<OtherFormat | undefined> {
+export async function findOtherFormat(directory: string): Promise<OtherFormat | undefined> {
   // An unreadable FORMAT file is reported later, when the cache is opened.
-  const found = Number(FORMAT.exec(await readFile(join(directory, 'FORMAT'), 'utf8').catch(() => ''))?.[1]);
-  return found > VERSION ? { path: directory, found, known: VERSION } : undefined;
-}
-
-/**
- * Returns the format versions if the cache in this directory has an older format, and undefined otherwise. Rejects if
- * the FORMAT file cannot be read.
- */
-export async function findOlderFormat(directory: string): Promise<OtherFormat | undefined> {
-  const found = Number(FORMAT.exec(await readFile(join(directory, 'FORMAT'), 'utf8'))?.[1]);
-  return found < VERSION ? { path: directory, found, known: VERSION } : undefined;
+  const found = Number(FORMAT.exec(await readFile(join(directory, 'FORMAT'), 'utf8').catch(() => ''))?.[1] ?? VERSION);
+  return found === VERSION ? undefined : { path: directory, found, known: VERSION };
 }
 
 async function writeFormat(path: string, file: string): Promise<void> {
@@ -130,16 +121,6 @@ async function writeFormat(path: string, file: string): Promise<void> {
       { details: { directory: path } },
     );
   }
-  await replaceFormat(file);
-}
-
-/** Writes the current format version to the FORMAT file. The caller must hold the cache lock. */
-export async function markFormat({ path }: CacheDirectory): Promise<void> {
-  await replaceFormat(join(path, 'FORMAT'));
-  await syncDirectory(path);
-}
-
-async function replaceFormat(file: string): Promise<void> {
   await writeFile(`${file}.new`, `quarry-cache ${VERSION}\n`, { mode: PRIVATE_FILE, flush: true });
   await rename(`${file}.new`, file);
 }

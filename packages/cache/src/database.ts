@@ -2,15 +2,13 @@ import { readdir, rename, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { errorCode } from '@quarry/runtime';
 import type { Logger } from '@quarry/runtime';
-import { Level } from 'level';
 import { packPrefix, usesPrefix } from './database-keys.ts';
 import { closedError, ioError, isDiskFull } from './errors.ts';
+import { createThreadedLevel, isNotOpen } from './level-thread.ts';
+import type { DatabaseWrite, ThreadedLevel } from './level-thread.ts';
+import type { KeyRange, LevelOptions } from './level-worker.ts';
 
-export interface DatabaseWrite {
-  readonly key: Uint8Array;
-  /** An undefined value deletes the entry. */
-  readonly value: Uint8Array | undefined;
-}
+export type { DatabaseWrite };
 
 export interface DatabaseEntry {
   readonly key: Uint8Array;
@@ -28,8 +26,6 @@ export interface Database {
   write(writes: readonly DatabaseWrite[], options: { readonly isDurable: boolean }): Promise<void>;
   /** Returns the entries whose key starts with `prefix`, in key order. Concurrent changes may or may not be visible. */
   scan(prefix: Uint8Array): AsyncIterable<DatabaseEntry>;
-  /** Deletes all entries. The deletion is durable only after `reopen`, which writes LevelDB's log to a synced table. */
-  clear(): Promise<void>;
   /**
    * Closes and reopens the database to free memory, because LevelDB keeps every file that it has read in memory. Other
    * calls block until the database is open again.
@@ -48,16 +44,12 @@ export interface Database {
  */
 export type IndexDamage = 'repaired' | 'replaced' | 'lost';
 
-type Index = Level<Uint8Array, Uint8Array>;
-
-interface Range {
-  readonly gte?: Uint8Array;
-  readonly gt?: Uint8Array;
-  readonly lt: Uint8Array;
+interface Index {
+  readonly level: ThreadedLevel;
+  readonly location: string;
+  readonly levelOptions: LevelOptions;
+  readonly logger: Logger;
 }
-
-/** In Node.js, `Level` is ClassicLevel, which has a `repair` function that the type declarations omit. */
-const { repair } = Level as unknown as { readonly repair: (location: string) => Promise<void> };
 
 /**
  * The batch sizes of a scan. An iterator reserves 64 bytes of native memory for each requested entry, which V8 does not
@@ -78,15 +70,11 @@ export async function openDatabase(
   location: string,
   options: { readonly cacheBytes: number; readonly writeBufferBytes: number; readonly logger: Logger },
 ): Promise<Database> {
-  const level = new Level<Uint8Array, Uint8Array>(location, {
-    keyEncoding: 'view',
-    valueEncoding: 'view',
-    cacheSize: options.cacheBytes,
-    writeBufferSize: options.writeBufferBytes,
-    compression: false, // most of the data is incompressible digests
-    // If the CURRENT file is missing, LevelDB would otherwise treat a corrupt index as new and delete its data.
-    createIfMissing: !(await hasData(location)),
-  });
+  const level = createThreadedLevel(location);
+  const sizes = { cacheSize: options.cacheBytes, writeBufferSize: options.writeBufferBytes };
+  // If the CURRENT file is missing, LevelDB would otherwise treat a corrupt index as new and delete its data.
+  const levelOptions = { ...sizes, createIfMissing: !(await hasData(location)) };
+  const index = { level, location, levelOptions, logger: options.logger };
   let damage: IndexDamage | undefined;
   let needsReopen = false;
   let isDamaged = false;
@@ -98,14 +86,14 @@ export async function openDatabase(
   const open = async (): Promise<void> => {
     if (!isDamaged) {
       try {
-        return await level.open();
+        return await level.open(levelOptions);
       } catch (error) {
         if (!openFailure(error).isDamaged) throw error;
       }
     }
     // A process repairs the index only once. If the index becomes corrupt again, it is replaced.
-    const isRepaired = damage !== 'repaired' && (await openRepaired(level, location, options.logger));
-    if (!isRepaired) await openReplacement(level, location, options.logger);
+    const isRepaired = damage !== 'repaired' && (await openRepaired(index));
+    if (!isRepaired) await openReplacement(index);
     damage = isRepaired ? 'repaired' : 'replaced';
     isDamaged = false;
   };
@@ -134,6 +122,7 @@ export async function openDatabase(
       try {
         return await work();
       } catch (error) {
+        needsReopen ||= isNotOpen(error);
         if (attempt > MAX_RECOVERY_ATTEMPTS || !openFailure(error).isDamaged)
           throw ioError(error, `${doing} the index ${location}`, { location });
         isDamaged = true;
@@ -146,19 +135,12 @@ export async function openDatabase(
   };
 
   return {
-    find: (key) => use('reading', async () => await level.get(key)),
-    findMany: (keys) => use('reading', () => level.getMany([...keys])),
+    find: (key) => use('reading', async () => (await level.getMany([key]))[0]),
+    findMany: (keys) => use('reading', () => level.getMany(keys)),
     async write(writes, { isDurable }) {
       await use('writing', async () => {
         try {
-          // A chained batch is faster than an array of operations, for which `level` creates one object per entry. That
-          // matters because an image has tens of thousands of chunks.
-          const batch = level.batch();
-          for (const { key, value } of writes) {
-            if (value === undefined) batch.del(key);
-            else batch.put(key, value);
-          }
-          await batch.write({ sync: isDurable });
+          await level.write(writes, { isDurable });
         } catch (error) {
           needsReopen = true;
           throw error;
@@ -167,17 +149,16 @@ export async function openDatabase(
     },
     async *scan(prefix) {
       const end = afterPrefix(prefix);
-      let from: Omit<Range, 'lt'> = { gte: prefix };
+      let from: Omit<KeyRange, 'lt'> = { gte: prefix };
       // Read in batches so that a slow consumer does not hold an iterator open.
       for (let limit: number = SCAN_ENTRIES.first; ; limit = SCAN_ENTRIES.later) {
-        const entries = await use('reading', () => level.iterator({ ...from, lt: end, limit }).all());
+        const entries = await use('reading', () => level.read({ ...from, lt: end, limit }));
         for (const [key, value] of entries) yield { key, value };
         const last = entries.at(-1);
         if (!last || entries.length < limit) return;
         from = { gt: last[0] };
       }
     },
-    clear: () => use('clearing', () => level.clear()),
     async reopen() {
       if (isClosed) throw closedError(location);
       await reopen();
@@ -197,11 +178,11 @@ export async function openDatabase(
  * Repairs and opens the index. Returns false if it cannot be repaired. Rejects if the disk is full, so that the caller
  * can free space first.
  */
-async function openRepaired(level: Index, location: string, logger: Logger): Promise<boolean> {
+async function openRepaired({ level, location, levelOptions, logger }: Index): Promise<boolean> {
   try {
-    await repair(location);
+    await level.repair();
     await rm(join(location, 'lost'), { recursive: true, force: true }); // files that the repair has already salvaged
-    await level.open();
+    await level.open(levelOptions);
     for (const prefix of [packPrefix, usesPrefix]) await level.clear({ gte: prefix, lt: afterPrefix(prefix) });
     logger.warn('repaired the corrupt cache index', { location });
     return true;
@@ -214,11 +195,11 @@ async function openRepaired(level: Index, location: string, logger: Logger): Pro
 }
 
 /** Moves the corrupt index aside and creates an empty one. */
-async function openReplacement(level: Index, location: string, logger: Logger): Promise<void> {
+async function openReplacement({ level, location, levelOptions, logger }: Index): Promise<void> {
   const aside = `${location}.damaged`;
   await rm(aside, { recursive: true, force: true });
   await rename(location, aside);
-  await level.open({ createIfMissing: true });
+  await level.open({ ...levelOptions, createIfMissing: true });
   logger.warn('replaced the corrupt cache index with an empty one', { location, aside });
 }
 

@@ -7,7 +7,6 @@ import { openDatabase, openFailure } from './database.ts';
 import type { Database, IndexDamage } from './database.ts';
 import { createDiskImageCatalog } from './disk-image-catalog.ts';
 import { openDiskPackCache } from './disk-pack-cache.ts';
-import { emptyOlderCache } from './empty-older-cache.ts';
 import { ioError, isDiskFull } from './errors.ts';
 import {
   BLOCK_BYTES,
@@ -43,15 +42,10 @@ export interface DiskCacheDeps {
   readonly directoryOperations?: DirectoryOperations | undefined;
   /** Called with the path of each file in which corrupt or unreadable chunks were found. Must not throw. */
   readonly onDamaged?: ((path: string) => void) | undefined;
-  /**
-   * Called when a cache with an older format is emptied, so that the caller can delete state that refers to it. Runs
-   * under the cache lock, and runs again at the next startup if a crash interrupts the cleanup.
-   */
-  readonly onOlderCacheEmptied?: () => Promise<void>;
 }
 
 /**
- * Opens or creates the cache in `options.directory`. A cache with an older format is emptied.
+ * Opens or creates the cache in `options.directory`.
  * @throws CacheError CACHE_LOCKED, CACHE_VERSION, CACHE_UNUSABLE, CACHE_DISK_FULL or CACHE_IO
  */
 export async function createDiskCache(deps: DiskCacheDeps, options: CacheOptions): Promise<DiskCache> {
@@ -71,7 +65,6 @@ export async function createDiskCache(deps: DiskCacheDeps, options: CacheOptions
     // Opening the index acquired the cache lock.
     await writeLockHolder(directory, logger);
     lifecycle.onClose('the holder file', () => removeLockHolder(directory));
-    await emptyOlderCache(directory, database, { logger, onEmptied: deps.onOlderCacheEmptied });
     await clearStages(directory);
     const packs = await openDiskPackCache(
       { clock, logger, database, directory, directoryOperations, onDamaged },

@@ -16,7 +16,7 @@ export type CacheErrorCode =
   | 'CACHE_IO'
   /** Another process is using the cache directory. */
   | 'CACHE_LOCKED'
-  /** The cache directory was written by a newer release of Quarry. */
+  /** The data directory has a format that this release of Quarry cannot read. Nothing was changed. */
   | 'CACHE_VERSION'
   /** The path cannot be used as a cache directory: it is a file, is not writable, or contains unrelated files. */
   | 'CACHE_UNUSABLE';

@@ -10,4 +10,4 @@ export { CacheError } from './errors.ts';
 export type { CacheErrorCode } from './errors.ts';
 export { readImageDirectories } from './image-directories.ts';
 export { readPinReasons } from './read-pin-reasons.ts';
-export { findNewerFormat } from './cache-directory.ts';
+export { findOtherFormat, type OtherFormat } from './cache-directory.ts';

@@ -1,7 +1,7 @@
 import { join } from 'node:path';
-import { Level } from 'level';
 import { pinPrefix, reasonOfKey } from './database-keys.ts';
 import { afterPrefix } from './database.ts';
+import { createThreadedLevel } from './level-thread.ts';
 
 /**
  * Returns the reason of every pin in a cache that no process has open. Must run as the cache's owner, because LevelDB
@@ -9,11 +9,10 @@ import { afterPrefix } from './database.ts';
  * @throws errors from `level`, including when the index does not exist
  */
 export async function readPinReasons(cachePath: string): Promise<string[]> {
-  const options = { keyEncoding: 'view', createIfMissing: false };
-  const level = new Level<Uint8Array, Uint8Array>(join(cachePath, 'index'), options);
+  const level = createThreadedLevel(join(cachePath, 'index'));
   try {
-    await level.open();
-    return (await level.keys({ gte: pinPrefix, lt: afterPrefix(pinPrefix) }).all()).map(reasonOfKey);
+    await level.open({ createIfMissing: false });
+    return (await level.read({ gte: pinPrefix, lt: afterPrefix(pinPrefix) })).map(([key]) => reasonOfKey(key));
   } finally {
     await level.close();
   }

@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { samplePack } from '@quarry/content/conformance';
 import { createDiskCache } from '@quarry/cache';
-import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
+import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { startChild } from './processes/child.ts';
 import { deps } from './temporary-cache.ts';
 
@@ -70,52 +70,24 @@ describe('cache directory', () => {
     await cache.close();
   });
 
-  test('rejects a cache with a newer format without modifying it', async () => {
-    await (await createDiskCache(deps, { directory })).close();
-    await writeFile(join(directory, 'FORMAT'), 'quarry-cache 7\n');
+  test.for([4, 7])('rejects a cache in format %d without modifying it', async (found) => {
+    const pack = samplePack({ seed: 1 });
+    const cache = await createDiskCache(deps, { directory });
+    await cache.packs.addPack(pack.descriptor);
+    await cache.packs.writePiece(pack.piece(0));
+    await cache.packs.pin([pack.descriptor.id], 'operator');
+    await cache.close();
+    await writeFile(join(directory, 'FORMAT'), `quarry-cache ${found}\n`);
     await expect(createDiskCache(deps, { directory })).rejects.toMatchObject({
       code: 'CACHE_VERSION',
-      details: { directory, found: 7, known: 5 },
+      details: { directory, found, known: 5 },
     });
-    expect(await readFile(join(directory, 'FORMAT'), 'utf8')).toBe('quarry-cache 7\n');
-  });
+    expect(await readFile(join(directory, 'FORMAT'), 'utf8')).toBe(`quarry-cache ${found}\n`);
 
-  test('empties a cache with an older format only once, and retries if the first attempt fails', async () => {
-    const pack = samplePack({ seed: 1 });
-    const fill = async (): Promise<void> => {
-      const cache = await createDiskCache(deps, { directory });
-      await cache.packs.addPack(pack.descriptor);
-      await cache.packs.writePiece(pack.piece(0));
-      await cache.packs.pin([pack.descriptor.id], 'operator');
-      await cache.close();
-    };
-    await fill();
-    await writeFile(join(directory, 'images', 'old.image'), 'data');
-    await writeFile(join(directory, 'FORMAT'), 'quarry-cache 2\n');
-    const failing = { ...deps, onOlderCacheEmptied: () => Promise.reject(new Error('killed')) };
-    await expect(createDiskCache(failing, { directory })).rejects.toThrow('killed');
-
-    const onOlderCacheEmptied = vi.fn(async () => {});
-    const emptied = await createDiskCache({ ...deps, onOlderCacheEmptied }, { directory });
-    expect(onOlderCacheEmptied).toHaveBeenCalledOnce();
-    expect(emptied.indexDamage).toBeUndefined();
-    expect(emptied.packs.usage().packs).toBe(0);
-    expect([...(await emptied.packs.pins())]).toEqual([]);
-    await emptied.close();
-    for (const folder of ['packs', 'images']) expect(await readdir(join(directory, folder))).toEqual([]);
-
-    await fill();
-    const again = await createDiskCache(failing, { directory });
-    expect(again.packs.usage().packs).toBe(1);
+    await writeFile(join(directory, 'FORMAT'), 'quarry-cache 5\n');
+    const again = await createDiskCache(deps, { directory });
+    expect(again.packs.usage()).toMatchObject({ packs: 1, pinnedPacks: 1 });
     await again.close();
-  });
-
-  test('does not empty an older-format cache that is already locked', async () => {
-    const cache = await createDiskCache(deps, { directory });
-    await writeFile(join(directory, 'FORMAT'), 'quarry-cache 1\n');
-    await expect(createDiskCache(deps, { directory })).rejects.toMatchObject({ code: 'CACHE_LOCKED' });
-    expect(await readFile(join(directory, 'FORMAT'), 'utf8')).toBe('quarry-cache 1\n');
-    await cache.close();
   });
 
   test.for([

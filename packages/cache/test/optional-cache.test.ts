@@ -1,9 +1,9 @@
 import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { Worker } from 'node:worker_threads';
 import { sampleManifest } from '@quarry/content/conformance';
 import { createVirtualClock, isDiskFault, silentLogger } from '@quarry/runtime';
-import { Level } from 'level';
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { addWhole } from '../../content/test/conformance/pack-cache/subject.ts';
 import { openOptionalCache } from '../src/index.ts';
@@ -55,8 +55,10 @@ test('a reference acquired before the cache opens protects its pack afterwards',
 });
 
 test('treats a file system without lock support as a disk fault', async () => {
-  const error = Object.assign(new Error('IO error: lock /index/LOCK: No locks available'), { code: 'LEVEL_LOCKED' });
-  const spy = vi.spyOn(Level.prototype, 'open').mockRejectedValue(error);
+  const failure = { message: 'IO error: lock /index/LOCK: No locks available', code: 'LEVEL_LOCKED' };
+  const spy = vi.spyOn(Worker.prototype, 'postMessage').mockImplementation(function (this: Worker, { id }) {
+    queueMicrotask(() => this.emit('message', { id, reply: { failure } }));
+  });
   onTestFinished(() => spy.mockRestore());
   const { cache } = await openCache();
   expect(isDiskFault(cache.loss().reason)).toBe(true);
@@ -65,8 +67,11 @@ test('treats a file system without lock support as a disk fault', async () => {
 test('a slow sync neither fails putManifest nor marks the cache as failing', async () => {
   const { cache, clock } = await openCache();
   const synced = Promise.withResolvers<void>();
-  const batch = { put() {}, write: () => synced.promise };
-  const spy = vi.spyOn(Level.prototype, 'batch').mockReturnValueOnce(batch as never);
+  const post = Reflect.get(Worker.prototype, 'postMessage');
+  const spy = vi.spyOn(Worker.prototype, 'postMessage').mockImplementation(function (this: Worker, message) {
+    if (message.task[0] === 'write') void synced.promise.then(() => post.call(this, message));
+    else post.call(this, message);
+  });
   onTestFinished(() => spy.mockRestore());
   const putting = cache.images.putManifest(sampleManifest(1));
   await clock.advance(4000);

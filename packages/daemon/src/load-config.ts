@@ -145,13 +145,20 @@ function finish(config: Config): Config {
   };
 }
 
+/** Measured once per process, so that a reload cannot block the event loop on a hung disk. */
+const diskQuarters = new Map<string, number>();
+
 /**
  * Returns a quarter of the file system's size, in bytes. Uses the nearest parent if the directory does not exist yet.
  */
 function quarterOfDisk(directory: string): number {
+  const known = diskQuarters.get(directory);
+  if (known !== undefined) return known;
   try {
     const { blocks, bsize } = statfsSync(directory);
-    return Math.floor((blocks * bsize) / 4);
+    const quarter = Math.floor((blocks * bsize) / 4);
+    diskQuarters.set(directory, quarter);
+    return quarter;
   } catch (error) {
     if (dirname(directory) === directory) throw error;
     return quarterOfDisk(dirname(directory));

@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { generateClusterKey } from '@quarry/network';
 import { silentLogger, systemRandom } from '@quarry/runtime';
-import { expect, onTestFinished, test, vi } from 'vitest';
+import { expect, onTestFinished, test } from 'vitest';
 import { startDaemon } from '../src/compose.ts';
 import { loadConfig } from '../src/load-config.ts';
 import { version } from '../src/version.ts';
@@ -21,7 +21,7 @@ async function createData(files: Readonly<Record<string, string>>) {
     const names = ['.', ...(await readdir(data, { recursive: true }))].sort();
     return await Promise.all(names.map(async (name) => [name, (await stat(join(data, name))).ctimeMs]));
   };
-  return { data, list, start: (logger = silentLogger) => startDaemon(config, { role: 'node', logger }) };
+  return { data, list, start: () => startDaemon(config, { role: 'node', logger: silentLogger }) };
 }
 
 test.for([
@@ -54,24 +54,17 @@ test("opens a newer version's data directory if the formats are unchanged, and r
   expect(await readFile(join(data, 'new-feature.json'), 'utf8')).toBe('{"version":1}');
 });
 
-test('deletes an older-format cache and its dependent state, logs a warning, and keeps the host identity', async () => {
-  const { data, start } = await createData({});
-  await (await start()).close();
-  const identity = await readFile(join(data, 'identity.key'));
-  const stale = ['cache/packs/ab/old', 'watch/state.json'];
-  for (const name of stale) {
-    await mkdir(dirname(join(data, name)), { recursive: true });
-    await writeFile(join(data, name), '{"version":1}');
-  }
-  await writeFile(join(data, 'cache/FORMAT'), 'quarry-cache 2\n');
-  const warn = vi.fn();
-  const logger: typeof silentLogger = { ...silentLogger, warn, child: () => logger };
-  await (await start(logger)).close();
-  expect(warn.mock.calls).toContainEqual([
-    expect.stringContaining('older format'),
-    expect.objectContaining({ found: 2 }),
-  ]);
-  const names = await readdir(data, { recursive: true });
-  expect(names.filter((name) => stale.includes(name) || name.endsWith('.damaged'))).toEqual([]);
-  expect(await readFile(join(data, 'identity.key'))).toEqual(identity);
+test('refuses to start with a cache in an older format, and changes no files', async () => {
+  const files = {
+    'cache/FORMAT': 'quarry-cache 4\n',
+    'cache/packs/ab/old': 'data',
+    'watch/state.json': '{"version":1}',
+  };
+  const { list, start } = await createData(files);
+  const before = await list();
+  await expect(start()).rejects.toMatchObject({
+    code: 'CACHE_VERSION',
+    message: expect.stringMatching(/^an older version of Quarry wrote .* in format 4, .* Nothing was changed/),
+  });
+  expect(await list()).toEqual(before);
 });

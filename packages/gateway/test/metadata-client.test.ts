@@ -11,6 +11,7 @@ import { createUpstream } from '../src/index.ts';
 const head = (status: string, ...lines: string[]): string => [`HTTP/1.1 ${status}`, ...lines, '', ''].join('\r\n');
 const LONG = 'x'.repeat(300_000);
 const ZIPPED = gzipSync('ok').toString('latin1');
+const COMPRESSED_JSON = head('200 OK', 'Content-Encoding: gzip', 'Content-Type: application/json');
 const CHUNKED = head('200 OK', 'Transfer-Encoding: chunked');
 
 describe.for(['request', 'get'] as const)('Upstream.%s', (send) => {
@@ -44,6 +45,8 @@ describe.for(['request', 'get'] as const)('Upstream.%s', (send) => {
     ['a redirect', head('302 Found', 'Location: http://127.0.0.1:1/', 'Content-Length: 0'), '302 '],
     ['a long body that ends when the connection closes', head('200 OK') + LONG, `200 ${LONG}`],
     ['a compressed body', head('200 OK', 'Content-Encoding: gzip') + ZIPPED, '200 ok'],
+    ['compressed JSON', COMPRESSED_JSON + ZIPPED, '200 ok'],
+    ['truncated compressed JSON', COMPRESSED_JSON + ZIPPED.slice(0, -4), 'GATEWAY_GLANCE_TRUNCATED'],
     ['a chunked body', `${CHUNKED}2\r\nok\r\n0\r\n\r\n`, '200 ok'],
     ['a truncated body', head('200 OK', `Content-Length: ${2 * LONG.length}`) + LONG, 'GATEWAY_GLANCE_TRUNCATED'],
     [

@@ -21,7 +21,7 @@ export type { FileHole, FileRange } from './files.ts';
 export { inForeignDirectory } from './foreign-directory.ts';
 export { inspectCaCertificates, readCaCertificates, secureContextOf } from './ca-certificates.ts';
 export { isCertificateError } from './is-certificate-error.ts';
-export { decompressed, isCompression } from './decompressed.ts';
+export { decompressed, decompressedSmall, isCompression } from './decompressed.ts';
 export { coveredMs, mergePeriods, type Period } from './periods.ts';
 export { moveToFront } from './move-to-front.ts';
 export { withShortStrings } from './short-strings.ts';

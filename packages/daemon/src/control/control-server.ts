@@ -24,7 +24,15 @@ import { routeOf, textOf } from './control-call.ts';
 import type { ControlResponse, ControlRoute } from './control-call.ts';
 import { ControlError } from './control-error.ts';
 import { createLoopbackConsole } from './loopback-console.ts';
-import { removeStaleSocket, closeServer, http, listenAddress, listenOn, refuseCrossSiteRequest } from './sockets.ts';
+import {
+  removeStaleSocket,
+  closeServer,
+  http,
+  listenAddress,
+  listenOn,
+  refuseCrossSiteRequest,
+  unlinkSocket,
+} from './sockets.ts';
 
 interface ControlDeps {
   readonly routes: readonly ControlRoute[];
@@ -106,7 +114,10 @@ export async function serveControl(routes: RouteTable, socketPath: string, lifec
   const deps = { routes, access: socketAccess, closing: lifecycle.signal };
   const server = http.createServer((request, response) => void handleControlRequest(deps, request, response));
   await listenOn(server, socketPath);
-  lifecycle.onClose('the control socket', () => closeServer(server));
+  lifecycle.onClose('the control socket', async () => {
+    await unlinkSocket(socketPath).catch(() => {}); // the next daemon removes a stale socket
+    await closeServer(server);
+  });
   await chmod(socketPath, 0o600);
 }
 

@@ -1,12 +1,12 @@
 /** Helpers for opening and closing HTTP server sockets. */
 import { statSync } from 'node:fs';
-import { rm } from 'node:fs/promises';
+import { unlink } from 'node:fs/promises';
 import type { IncomingMessage, Server } from 'node:http';
 import type * as NodeHttp from 'node:http';
 import { connect } from 'node:net';
 import { dirname } from 'node:path';
 import process from 'node:process';
-import type { ClientConnections } from '@quarry/runtime';
+import { errorCode, type ClientConnections } from '@quarry/runtime';
 import { parseHostAndPort } from '../config/value-kind.ts';
 import { ControlError } from './control-error.ts';
 
@@ -44,7 +44,15 @@ export async function removeStaleSocket(path: string): Promise<void> {
       'CONTROL_BAD_SOCKET',
       `another daemon is using ${path}. Stop it, or choose another path with --socket`,
     );
-  await rm(path, { force: true });
+  await unlinkSocket(path);
+}
+
+/**
+ * Call this before listening on a Unix socket and before closing its server, which both change the directory on the main
+ * thread. Even if the file is missing, this waits for a frozen file system, but without blocking Nova's transfers.
+ */
+export async function unlinkSocket(path: string): Promise<void> {
+  await unlink(path).catch((error: unknown) => errorCode(error) === 'ENOENT' || Promise.reject(error));
 }
 
 function isListening(path: string): Promise<boolean> {

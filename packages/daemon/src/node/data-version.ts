@@ -1,12 +1,12 @@
 /**
- * Prevents this version from using a data directory that a newer version has modified. Any release that writes
- * something an older release would misread must increment the cache format or that file's `version` field.
+ * Prevents this version from modifying a data directory whose format it does not know. Any release that writes something
+ * an older release would misread must increment the cache format or that file's `version` field, and migrate old data.
  */
-import { readdir, readFile, rm } from 'node:fs/promises';
+import { readdir, readFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { printable, replaceFile, syncDirectory } from '@quarry/runtime';
+import { printable, replaceFile } from '@quarry/runtime';
 import { tryJson } from '@quarry/runtime/schema';
-import type { findNewerFormat } from '@quarry/cache';
+import type { OtherFormat } from '@quarry/cache';
 import * as v from 'valibot';
 import { version } from '../version.ts';
 
@@ -15,37 +15,26 @@ const VERSION_FILE = 'last-version';
 /** The directories that contain state files with a `version` field. */
 const STATE_FOLDERS = ['.', 'watch'];
 const STATE_VERSION = 1;
-/**
- * Data directory entries that refer to packs or images in the cache, and are deleted along with it. Lazy files are not
- * included, because guests still read them and each has its own copy of the record and manifest.
- */
-const CACHE_DEPENDENT_STATE = ['watch'];
-
-type NewerFormat = Awaited<ReturnType<typeof findNewerFormat>>;
 
 /**
- * Returns an error message for the operator if the cache or a state file has a newer format than this version supports.
+ * Returns an error message for the operator if the cache or a state file has a format that this version does not support.
  * Modifies nothing, and leaves disk errors to the components that use the files.
  */
-export async function explainNewerData(directory: string, newerCache: NewerFormat): Promise<string | undefined> {
-  const newer = newerCache ?? (await findNewerState(directory));
-  if (!newer) return undefined;
+export async function explainOtherFormat(
+  directory: string,
+  cache: OtherFormat | undefined,
+): Promise<string | undefined> {
+  const other = cache ?? (await findOtherState(directory));
+  if (!other) return undefined;
   const last = printable((await readOrEmpty(join(directory, VERSION_FILE))).trim().slice(0, 64));
-  const writer = last === '' || last === version ? 'a newer version of Quarry' : `Quarry ${last}`;
+  const age = other.found > other.known ? 'newer' : 'older';
+  const writer =
+    last === '' || last === version ? `${age === 'newer' ? 'a' : 'an'} ${age} version of Quarry` : `Quarry ${last}`;
   return (
-    `${writer} wrote ${newer.path} in format ${newer.found}, but Quarry ${version} can only read format ` +
-    `${newer.known}. Nothing was changed. Reinstall the newer version, or use an empty data directory with the ` +
+    `${writer} wrote ${other.path} in format ${other.found}, but Quarry ${version} can only read format ` +
+    `${other.known}. Nothing was changed. Reinstall the ${age} version, or use an empty data directory with the ` +
     'same *.key files'
   );
-}
-
-/**
- * Deletes the state that refers to the cache. Call this while holding the cache lock, after a cache in an older format
- * has been emptied.
- */
-export async function removeCacheDependentState(directory: string): Promise<void> {
-  for (const name of CACHE_DEPENDENT_STATE) await rm(join(directory, name), { recursive: true, force: true });
-  await syncDirectory(directory);
 }
 
 /**
@@ -58,14 +47,14 @@ export async function saveVersion(directory: string): Promise<void> {
   if ((await readOrEmpty(path)) !== text) await replaceFile(path, text).catch(() => {}); // retried on the next start
 }
 
-async function findNewerState(directory: string): Promise<NewerFormat> {
+async function findOtherState(directory: string): Promise<OtherFormat | undefined> {
   for (const folder of STATE_FOLDERS) {
     // The directory may not exist. Other errors are reported by the component that owns it.
     const names = await readdir(join(directory, folder)).catch(() => []);
     for (const path of names.filter((name) => name.endsWith('.json')).map((name) => join(directory, folder, name))) {
       // A corrupt file is reported by the component that owns it.
-      const found = tryJson(v.object({ version: v.number() }), await readOrEmpty(path))?.version ?? 0;
-      if (found > STATE_VERSION) return { path, found, known: STATE_VERSION };
+      const found = tryJson(v.object({ version: v.number() }), await readOrEmpty(path))?.version ?? STATE_VERSION;
+      if (found !== STATE_VERSION) return { path, found, known: STATE_VERSION };
     }
   }
   return undefined;

@@ -5,7 +5,7 @@ import { createNovaDirectoryOperations, createWriterClient, type DiskWriter } fr
 import { errorCode, isTimeout, makeDirectory, messageOf, openFileLimit } from '@quarry/runtime';
 import { unlessAborted, within } from '@quarry/runtime';
 import type { Clock, Lifecycle } from '@quarry/runtime';
-import { createDiskCache, findNewerFormat, openOptionalCache, cacheDefaults, CacheError } from '@quarry/cache';
+import { createDiskCache, findOtherFormat, openOptionalCache, cacheDefaults, CacheError } from '@quarry/cache';
 import type { DiskCache } from '@quarry/cache';
 import { DaemonError } from '../common/daemon-error.ts';
 import { fallbackPath } from '../common/fallback-path.ts';
@@ -13,7 +13,7 @@ import { CACHE_TOPIC, DAMAGE_WARNING_MS } from '../common/warnings.ts';
 import { novaSectionOf } from '../config/nova-section.ts';
 import type { Base } from './base.ts';
 import { createDamagedFiles } from './damaged-files.ts';
-import { explainNewerData, removeCacheDependentState, saveVersion } from './data-version.ts';
+import { explainOtherFormat, saveVersion } from './data-version.ts';
 import { openCredentials } from './open-credentials.ts';
 
 // Re-exported for uninstallation, which reads the cache while no daemon has it open.
@@ -38,7 +38,7 @@ export async function openDisk(base: Base, { isCacheOptional = false }, lifecycl
   const { dataDirectory } = config.node;
   // The cache is considered hung after the same time that a download waits for the swarm.
   const hangMs = Math.max(MIN_HANG_MS, config.gateway.stallMs / 3);
-  await refuseNewerData(clock, dataDirectory, hangMs);
+  await refuseOtherFormat(clock, dataDirectory, hangMs);
   const keyOptions = { openDirectory: () => openDirectory(dataDirectory), mayBeUnsaved: isCacheOptional };
   const credentials = await openCredentials(base, keyOptions, lifecycle);
   const { identity, certificate } = credentials;
@@ -72,7 +72,6 @@ export async function openDisk(base: Base, { isCacheOptional = false }, lifecycl
     clock,
     logger: base.logger,
     onFault,
-    onOlderCacheEmptied: () => removeCacheDependentState(dataDirectory),
   };
   const optional = isCacheOptional ? await openOptionalCache(cacheDeps, { ...options, hangMs }) : undefined;
   const cache = optional ?? (await createDiskCache(cacheDeps, options));
@@ -108,11 +107,11 @@ export async function openDisk(base: Base, { isCacheOptional = false }, lifecycl
 }
 
 /**
- * Rejects if a newer version wrote the data. A hung cache must not block startup, so the check times out; the cache
+ * Rejects if the data has an unknown format. A hung cache must not block startup, so the check times out; the cache
  * checks its format again when it opens.
  */
-async function refuseNewerData(clock: Clock, directory: string, hangMs: number): Promise<void> {
-  const checking = findNewerFormat(join(directory, 'cache')).then((newer) => explainNewerData(directory, newer));
+async function refuseOtherFormat(clock: Clock, directory: string, hangMs: number): Promise<void> {
+  const checking = findOtherFormat(join(directory, 'cache')).then((cache) => explainOtherFormat(directory, cache));
   const message = await within(clock, hangMs, undefined, (options) => unlessAborted(checking, options)).catch(
     (error: unknown) => (isTimeout(error) ? undefined : Promise.reject(error)),
   );

@@ -82,7 +82,8 @@ async function startService(
   const { logger } = options;
   const { clock, signal } = context;
   let daemon: RunningDaemon | undefined;
-  const isAlive = async (): Promise<unknown> => await daemon?.call(api.showStatus);
+  // The status would not do: it reads files, so it waits for the thread pool, which a hung disk can exhaust.
+  const isAlive = async (): Promise<unknown> => await daemon?.call(api.showNames);
   const service = createServiceManager({ clock, logger, environment: process.env, isAlive });
   const warnings = createWarnings({ logger });
   skipOutputCheck();

@@ -1,6 +1,7 @@
 import {
   createStallWatch,
   decompressed,
+  decompressedSmall,
   isCompression,
   loadUndici,
   poolPerTrustStore,
@@ -84,12 +85,12 @@ export function createUpstream({ clock }: { readonly clock: Clock }, options: Up
           if (!(error instanceof StaleConnection)) throw error;
           return sendRequest(glance, request, fresh);
         }));
-      return asRequested(request, answer);
+      return asRequested(request, answer, limits);
     },
     async get(given) {
       await loadUndici(); // load time must not count toward the response timeout
       const request = { ...given, method: 'GET' };
-      return asRequested(request, await readMetadata(glance, request));
+      return asRequested(request, await readMetadata(glance, request), limits);
     },
     readResponse: (answer, filter) => readSmall(answer, clock, limits, filter),
     discardResponse(answer) {
@@ -115,14 +116,21 @@ export function createUpstream({ clock }: { readonly clock: Clock }, options: Up
   };
 }
 
-function asRequested({ method, rawHeaders: requested }: UpstreamRequest, answer: UpstreamResponse): UpstreamResponse {
+function asRequested(
+  { method, rawHeaders: requested }: UpstreamRequest,
+  answer: UpstreamResponse,
+  { maxMetadataBytes }: GatewayTuning,
+): UpstreamResponse {
   const { status, statusMessage, body } = answer;
   const encoding = answer.header('content-encoding');
   const hasData = method === 'GET' && (status === 200 || status === 206);
   if (!hasData || !isCompression(encoding) || findHeader(requested, 'accept-encoding') !== 'identity') return answer;
   const rawHeaders = endToEndHeaders(answer.rawHeaders, ['content-encoding', 'content-length']);
   const header = (name: string): string | undefined => findHeader(rawHeaders, name);
-  return { status, statusMessage, rawHeaders, header, body: decompressed(body, encoding) };
+  // A shelve reads the image's metadata, which must not depend on the cache disk.
+  const isMetadata = header('content-type')?.startsWith('application/json') === true;
+  const plain = isMetadata ? decompressedSmall(body, encoding, maxMetadataBytes) : decompressed(body, encoding);
+  return { status, statusMessage, rawHeaders, header, body: plain };
 }
 
 /** The dependencies needed to send a request to Glance. */

@@ -4,14 +4,13 @@ import process from 'node:process';
 import { findLazyReaders, novaLazyDirectory } from '@quarry/files/protocol';
 import { findLazyInstances, removeOwnFiles } from '@quarry/nova';
 import { pinOfReason } from '@quarry/pins';
-import { errorCode, exists, within } from '@quarry/runtime';
+import { errorCode, exists, syncDirectory, within } from '@quarry/runtime';
 import { readMounts } from '@quarry/runtime/linux';
 import { CliError } from '../../cli/cli-error.ts';
 import type { Session } from '../../cli/feature-cli.ts';
 import type { DaemonStatus } from '../../common/call-types.ts';
 import { novaSectionOf } from '../../config/nova-section.ts';
 import { showStatus } from '../../control/control-api.ts';
-import { removeCacheDependentState } from '../../node/data-version.ts';
 import { readImageDirectories, readPinReasons } from '../../node/open-disk.ts';
 import { findNovaUse } from './find-nova-use.ts';
 
@@ -70,7 +69,9 @@ export async function removeImages(session: Session): Promise<void> {
   }
   if (await exists(join(cache, 'FORMAT')))
     await asOwnerOf(dataDirectory, async () => {
-      await removeCacheDependentState(dataDirectory);
+      // A seeder's image list refers to the cache, so it must be gone first.
+      await rm(join(dataDirectory, 'watch'), { recursive: true, force: true });
+      await syncDirectory(dataDirectory);
       // The cache directory may be a mount point, so delete only its contents. Keep FORMAT so that the command can be
       // rerun after a crash.
       const names = (await readdir(cache)).filter((name) => name !== 'FORMAT' && name !== 'lost+found');

@@ -1,0 +1,135 @@
+// Freezes the file system of a node's data directory, and thaws it only after the test has passed or failed. Anything
+// that waits for the disk therefore waits forever.
+import { execFileSync, spawnSync } from 'node:child_process';
+import { createHash, randomBytes } from 'node:crypto';
+import { once } from 'node:events';
+import { readdir, readFile, writeFile } from 'node:fs/promises';
+import { createServer } from 'node:http';
+import type { IncomingMessage, ServerResponse } from 'node:http';
+import type { AddressInfo } from 'node:net';
+import { join } from 'node:path';
+import { buffer } from 'node:stream/consumers';
+import { fileURLToPath } from 'node:url';
+import { gzipSync } from 'node:zlib';
+import { expect, onTestFinished, test } from 'vitest';
+import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
+import { describeIf } from '../setup/describe-with.ts';
+import { createCluster, daemonScript, flagArgs } from './support/cluster.ts';
+import { awaitListed } from './support/gateway-node.ts';
+import { startSmallGlance } from './support/small-glance.ts';
+import { until } from './support/until.ts';
+
+const FULL_WRITE_BUFFER = fileURLToPath(new URL('support/full-write-buffer.ts', import.meta.url));
+/** More than the gateway buffers in memory. */
+const LARGE_BYTES = 40 * 2 ** 20;
+const GIVE_UP_MS = 90_000;
+
+/**
+ * A proxy that makes the node use everything that could need the thread pool: it has a host name, closes each
+ * connection, and compresses image metadata.
+ */
+async function startProxy(glanceUrl: string): Promise<string> {
+  const forward = async (request: IncomingMessage, response: ServerResponse): Promise<void> => {
+    const { method = 'GET', url } = request;
+    response.setHeader('connection', 'close');
+    if (method === 'DELETE') return void response.writeHead(204).end();
+    const body = method === 'PUT' ? await buffer(request) : null;
+    const answer = await fetch(`${glanceUrl}${url}`, { method, body });
+    const bytes = Buffer.from(await answer.arrayBuffer());
+    if (answer.headers.get('content-type') !== 'application/json')
+      return void response.writeHead(answer.status).end(bytes);
+    response.writeHead(answer.status, { 'content-type': 'application/json', 'content-encoding': 'gzip' });
+    response.end(gzipSync(bytes));
+  };
+  const server = createServer((request, response) => void forward(request, response).catch(() => response.destroy()));
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  onTestFinished(() => server.close().closeAllConnections());
+  return `http://localhost:${(server.address() as AddressInfo).port}`;
+}
+
+async function startHost({ poolThreads }: { readonly poolThreads: number }) {
+  const cluster = await createCluster();
+  onTestFinished(() => cluster.stop());
+  const shell = (script: string): void => void execFileSync('sh', ['-ec', script], { cwd: cluster.root });
+  shell('mkdir host; truncate -s 2G disk; mkfs.ext4 -q disk; mount -o loop disk host');
+  onTestFinished(() => shell('fsfreeze --unfreeze host 2> /dev/null || true; umount --lazy host'));
+  const glance = await startSmallGlance([]);
+  onTestFinished(() => glance.stop());
+
+  const notifications = join(cluster.root, 'notifications');
+  await writeFile(join(cluster.root, 'systemd-notify'), `#!/bin/sh\necho "$@" >> ${notifications}\n`, { mode: 0o755 });
+  const systemd = { PATH: `${cluster.root}:${process.env.PATH}`, NOTIFY_SOCKET: 'unused', WATCHDOG_USEC: '2000000' };
+  const env = { ...process.env, ...systemd, UV_THREADPOOL_SIZE: `${poolThreads}` };
+  const gateway = `127.0.0.1:${await findFreePort()}`;
+  // With this stall timeout, the node keeps using the cache although its disk hangs.
+  const flags = flagArgs({ gateway, glance: await startProxy(glance.url), 'gateway-stall': '30m', 'min-free': '0' });
+  // A node that prepares disks reads more files.
+  flags.push('--unshelve-base-files', 'whole', '--unshelve-instances', join(cluster.root, 'instances'));
+  const node = await cluster.startNode('host', flags, ['--import', FULL_WRITE_BUFFER, daemonScript], { env });
+
+  const send = (method: string, path: string, body: Buffer | null = null): Promise<Response> =>
+    fetch(`http://${gateway}/v2/images/${path}`, {
+      method,
+      body,
+      headers: { 'content-type': 'application/octet-stream', 'x-auth-token': 'tenant' },
+      signal: AbortSignal.timeout(GIVE_UP_MS),
+    });
+  const tasks = `/proc/${node.process.pid}/task`;
+  return {
+    node,
+    freeze: () => shell('fsfreeze --freeze host'),
+    /** Sends a request that is not expected to finish while the disk is frozen. */
+    begin: (method: string, path: string): void => void send(method, path).catch(() => {}),
+    /** Sends the requests of Nova's upload, and checks that Glance has the data. */
+    async shelve(bytes: number): Promise<string> {
+      const id = glance.queueSnapshot();
+      const data = randomBytes(bytes);
+      expect(await (await send('GET', id)).json()).toMatchObject({ status: 'queued' });
+      expect((await send('PUT', `${id}/file`, data)).status).toBe(204);
+      const hash = createHash('sha512').update(data).digest('hex');
+      expect(await (await send('GET', id)).json()).toMatchObject({ status: 'active', os_hash_value: hash });
+      return id;
+    },
+    async hasBlockedThread(): Promise<boolean> {
+      const read = (id: string) => readFile(join(tasks, id, 'stat'), 'utf8').catch(() => ''); // the thread has exited
+      return (await Promise.all((await readdir(tasks)).map(read))).some((stat) => stat.includes(') D '));
+    },
+    countWatchdogPings: async (): Promise<number> => (await readFile(notifications, 'utf8')).split('WATCHDOG=1').length,
+    hasNotified: async (text: string): Promise<boolean> => (await readFile(notifications, 'utf8')).includes(text),
+  };
+}
+
+const hasLoopDevice = process.getuid?.() === 0 && spawnSync('losetup', ['--find']).status === 0;
+
+describeIf(hasLoopDevice ? [] : ['permission to attach a loop device'], 'a frozen cache disk', () => {
+  test('does not fail a shelve while LevelDB waits for the disk with its mutex held', async () => {
+    const host = await startHost({ poolThreads: 64 });
+    const [deleted, other] = [await host.shelve(2 ** 21), await host.shelve(2 ** 21)];
+    await awaitListed(host.node, [deleted, other]);
+    host.freeze();
+    host.begin('DELETE', deleted);
+    await until(host.hasBlockedThread);
+    // The first shelve stalls for seconds, by which time the deletion has reached the index.
+    await host.shelve(LARGE_BYTES);
+    host.begin('GET', `${other}/file`);
+    await host.shelve(2 ** 21);
+  });
+
+  test('does not fail a shelve or stop the watchdog pings after it has exhausted the thread pool', async () => {
+    const host = await startHost({ poolThreads: 1 });
+    await host.shelve(2 ** 21);
+    host.freeze();
+    await until(host.hasBlockedThread);
+    await host.shelve(LARGE_BYTES);
+    const pings = await host.countWatchdogPings();
+    await until(async () => (await host.countWatchdogPings()) > pings + 1);
+  });
+
+  test('does not block a node that is asked to stop, although its control socket is on that disk', async () => {
+    const host = await startHost({ poolThreads: 64 });
+    host.freeze();
+    host.node.process.signal('SIGTERM');
+    await until(() => host.hasNotified('STOPPING=1'));
+    await host.shelve(2 ** 21);
+  });
+});
