@@ -1,8 +1,9 @@
 /** Crash-safe storage for small files. */
-import { access, open, readFile, rename, rm, writeFile } from 'node:fs/promises';
+import { access, copyFile, open, readFile, rename, rm, writeFile } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { errorCode } from './coded-error.ts';
 import { syncDirectory } from './files.ts';
+import { salvageJson } from './salvage-json.ts';
 
 /**
  * Atomically replaces a file, so that a crash leaves either the old or the new content. Resolves once the new content
@@ -27,23 +28,36 @@ export async function replaceFile(
   await syncDirectory(dirname(path));
 }
 
+type Damage = {
+  readonly path: string;
+  /** Where the original file is kept. */
+  readonly aside: string;
+  readonly error: unknown;
+  /** Whether only some entries were unreadable, and the others are still in use. */
+  readonly isPartial: boolean;
+};
+
 /**
- * Reads a nonessential state file. Resolves to undefined if it is missing or corrupt. A corrupt file is moved aside and
- * reported to `onDamaged`.
+ * Reads a nonessential state file. Resolves to undefined if it is missing or corrupt. If only some entries are
+ * unreadable, it resolves to the others. In both cases, the original is kept aside and reported to `onDamaged`.
  */
 export async function readSaved<T>(
   path: string,
   parse: (text: string) => T,
-  onDamaged: (details: { readonly path: string; readonly aside: string; readonly error: unknown }) => void,
+  onDamaged: (details: Damage) => void,
 ): Promise<T | undefined> {
+  let text = '';
   try {
-    return parse(await readFile(path, 'utf8'));
+    text = await readFile(path, 'utf8');
+    return parse(text);
   } catch (error) {
     if (errorCode(error) === 'ENOENT') return undefined;
     const aside = `${path}.damaged`;
-    await rename(path, aside).catch(() => {}); // if this fails, the next write replaces the file
-    onDamaged({ path, aside, error });
-    return undefined;
+    const salvaged = salvageJson(text, parse);
+    const isPartial = salvaged !== undefined;
+    await (isPartial ? copyFile : rename)(path, aside).catch(() => {}); // the next write replaces the file anyway
+    onDamaged({ path, aside, error, isPartial });
+    return salvaged;
   }
 }
 

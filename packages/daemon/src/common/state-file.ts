@@ -1,8 +1,9 @@
 import { readFile, rename } from 'node:fs/promises';
-import { createSemaphore, errorCode, messageOf, replaceFile } from '@quarry/runtime';
+import { counted, createSemaphore, errorCode, messageOf, replaceFile } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger } from '@quarry/runtime';
-import { fromJson } from '@quarry/runtime/schema';
+import { fromJson, tryParse } from '@quarry/runtime/schema';
 import type { Schema } from '@quarry/runtime/schema';
+import * as v from 'valibot';
 import { DaemonError } from './daemon-error.ts';
 import { DAMAGE_WARNING_MS, type Warnings } from './warnings.ts';
 
@@ -15,6 +16,13 @@ export interface StateFile<T> {
    * Resolves once the new value is on disk. Updates are serialized, and each one sees the result of the previous one.
    */
   update(change: (current: T) => T): Promise<void>;
+}
+
+export interface ListFile<T> {
+  /** The entries that were loaded at startup. */
+  readonly saved: readonly T[];
+  /** Replaces the entries. `entries` is called once earlier writes have finished, and returns them in their JSON form. */
+  write(entries: () => readonly unknown[]): Promise<void>;
 }
 
 interface StateFileOptions<T> {
@@ -43,6 +51,27 @@ export async function openStateFile<T>(path: string, options: StateFileOptions<T
         await write(path, JSON.stringify(next, null, 2));
         value = next;
       }),
+  };
+}
+
+/**
+ * Like `openStateFile`, for a list of independent entries. Entries that do not match `entry`, for example because a newer
+ * version wrote them, raise a warning and stay in the file, while the others apply.
+ */
+export async function openListFile<T>(
+  path: string,
+  { entry, loss, warnings }: Pick<StateFileOptions<T>, 'loss' | 'warnings'> & { readonly entry: Schema<T> },
+): Promise<ListFile<T>> {
+  const file = await openStateFile(path, { absent: [], schema: v.array(v.unknown()), loss, warnings });
+  const parsed = file.value.map((each) => tryParse(entry, each));
+  const unknown = file.value.filter((_, i) => parsed[i] === undefined);
+  if (unknown.length > 0) {
+    const message = `this version of Quarry ignores ${counted(unknown.length, 'item')} in ${path} with an unknown format. Nothing was deleted, and the other items apply. If you have downgraded, reinstall the newer version`;
+    warnings.set(path, message, { forMs: DAMAGE_WARNING_MS });
+  }
+  return {
+    saved: parsed.filter((each) => each !== undefined),
+    write: (entries) => file.update(() => [...unknown, ...entries()]),
   };
 }
 

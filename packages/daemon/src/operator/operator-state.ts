@@ -6,7 +6,7 @@ import type { ClusterSetting, OriginLimit } from '@quarry/tracker';
 import * as v from 'valibot';
 import { finiteOrNull, limitsOf } from '../common/call-types.ts';
 import type { BannedPeer, ControlSummary } from '../common/call-types.ts';
-import { openStateFile } from '../common/state-file.ts';
+import { openListFile, openStateFile } from '../common/state-file.ts';
 import type { Warnings } from '../common/warnings.ts';
 import type { Config } from '../config/config.ts';
 import { createAuditLog } from '../control/audit-log.ts';
@@ -96,16 +96,15 @@ async function loadBannedPeers(
   path: string,
   deps: { readonly clock: Clock; readonly logger: Logger; readonly warnings: Warnings },
 ) {
-  const file = await openStateFile<readonly BannedPeer[]>(path, {
-    absent: [],
+  const file = await openListFile<BannedPeer>(path, {
     // An operator may have added a peer by hand, without a timestamp.
-    schema: v.array(v.looseObject({ peer: v.string(), reason: v.string(), sinceMs: v.fallback(v.number(), 0) })),
+    entry: v.looseObject({ peer: v.string(), reason: v.string(), sinceMs: v.fallback(v.number(), 0) }),
     loss: 'no hosts are banned now. Quarry automatically bans hosts again if they send corrupt data. To restore other bans, run "quarry ban" again',
     warnings: deps.warnings,
   });
-  const all = [...file.value];
+  const all = [...file.saved];
   let lastWrite: Promise<void> = Promise.resolve();
-  const save = (): Promise<void> => (lastWrite = file.update(() => [...all]));
+  const save = (): Promise<void> => (lastWrite = file.write(() => all));
   return {
     all: all as readonly BannedPeer[],
     has: (peer: string): boolean => all.some((banned) => banned.peer === peer),

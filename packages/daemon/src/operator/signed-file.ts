@@ -1,7 +1,7 @@
 import { decodeSetting, encodeSetting, isSignedByCluster } from '@quarry/tracker';
 import type { ClusterSetting } from '@quarry/tracker';
 import * as v from 'valibot';
-import { openStateFile } from '../common/state-file.ts';
+import { openListFile } from '../common/state-file.ts';
 import type { Warnings } from '../common/warnings.ts';
 
 /** A file that stores signed cluster settings. */
@@ -12,18 +12,17 @@ export interface SignedFile {
   write(settings: () => Iterable<ClusterSetting>): Promise<void>;
 }
 
-/** `cluster` is the cluster's public key. See `openStateFile` for the other options and the errors. */
+/** `cluster` is the cluster's public key. See `openListFile` for the other options and the errors. */
 export async function openSignedFile(
   path: string,
   { cluster, loss, warnings }: { readonly cluster: Uint8Array; readonly loss: string; readonly warnings: Warnings },
 ): Promise<SignedFile> {
-  const isSetting = v.check((signed: string) => readSetting(signed) !== undefined, 'a signed setting');
-  const options = { absent: [], schema: v.array(v.pipe(v.string(), isSetting)), loss, warnings };
-  const file = await openStateFile<readonly string[]>(path, options);
+  const entry = v.pipe(v.string(), v.transform(readSetting), v.custom<ClusterSetting>(Boolean));
+  const file = await openListFile(path, { entry, loss, warnings });
   const toText = (setting: ClusterSetting): string => Buffer.from(encodeSetting(setting)).toString('base64');
   return {
-    saved: file.value.flatMap((signed) => readSetting(signed) ?? []).filter((one) => isSignedByCluster(one, cluster)),
-    write: (settings) => file.update(() => Array.from(settings(), toText)),
+    saved: file.saved.filter((one) => isSignedByCluster(one, cluster)),
+    write: (settings) => file.write(() => Array.from(settings(), toText)),
   };
 }
 
@@ -32,6 +31,6 @@ function readSetting(signed: string): ClusterSetting | undefined {
   try {
     return decodeSetting(Buffer.from(signed, 'base64'));
   } catch {
-    return undefined; // the file is corrupt or was written by a newer version
+    return undefined; // the entry is corrupt or was written by a newer version
   }
 }

@@ -4,7 +4,7 @@
  */
 import { appendFile, readFile } from 'node:fs/promises';
 import { errorCode, printable, replaceFile, type Logger } from '@quarry/runtime';
-import { anyTable, tryJson, type Schema } from '@quarry/runtime/schema';
+import { anyTable, tryJson, tryParse, type Schema } from '@quarry/runtime/schema';
 import * as v from 'valibot';
 import { MAX_ENTRIES, sourcesSchema, type HistoryEntry } from './history-entry.ts';
 
@@ -29,14 +29,34 @@ const entrySchema = v.looseObject({
 
 /** Reads the saved entries, oldest first. Never rejects. */
 export async function readHistory(path: string, logger: Logger): Promise<readonly HistoryEntry[]> {
-  const text = await readFile(path, 'utf8').catch((error: unknown) => {
-    if (errorCode(error) !== 'ENOENT') logger.warn('cannot read the list of recent downloads', { path, error });
-    return '';
+  const lines = await readLines(path).catch((error: unknown) => {
+    logger.warn('cannot read the list of recent downloads', { path, error });
+    return [];
   });
-  return text
-    .split('\n')
-    .flatMap((line) => tryJson(entrySchema, line) ?? []) // a crash can leave an incomplete line
-    .slice(-MAX_ENTRIES);
+  return lines.flatMap((line) => tryParse(entrySchema, migrate(line)) ?? []).slice(-MAX_ENTRIES);
+}
+
+async function readLines(path: string): Promise<readonly Record<string, unknown>[]> {
+  const text = await readFile(path, 'utf8').catch((error: unknown) => {
+    if (errorCode(error) === 'ENOENT') return '';
+    throw error;
+  });
+  const lines = text.split('\n').map((line) => tryJson(anyTable, line));
+  return lines.filter((line) => line !== undefined); // a crash can leave an incomplete line
+}
+
+/** Converts an entry of the first format, in which two fields had other names. */
+function migrate({ trouble, beside, ...entry }: Record<string, unknown>): Record<string, unknown> {
+  return {
+    ...(trouble !== undefined && { swarmProblem: trouble }),
+    ...(beside !== undefined && { overlappingDownloads: beside }),
+    ...entry,
+  };
+}
+
+/** Returns the entries that this version cannot read. They stay in the file for the version that wrote them. */
+async function readUnknown(path: string): Promise<readonly object[]> {
+  return (await readLines(path)).filter((line) => !v.is(entrySchema, line)).slice(-MAX_ENTRIES);
 }
 
 /** `recent` must return all entries that the file should contain, including those that are still queued for writing. */
@@ -53,7 +73,7 @@ export function createHistoryWriter(path: string, recent: () => readonly History
     try {
       if (lineCount + batch.length > MAX_LINES) {
         const all = recent();
-        await replaceFile(path, textOf(all));
+        await replaceFile(path, textOf([...(await readUnknown(path)), ...all]));
         lineCount = all.length;
       } else {
         // Start on a new line after a failed write, which may have left a partial line.
@@ -77,6 +97,6 @@ export function createHistoryWriter(path: string, recent: () => readonly History
   };
 }
 
-function textOf(entries: readonly HistoryEntry[]): string {
+function textOf(entries: readonly object[]): string {
   return entries.map((entry) => `${printable(JSON.stringify(entry))}\n`).join('');
 }
