@@ -22,31 +22,37 @@ export function hasPreviousCommit(): Promise<boolean> {
   );
 }
 
-/** Bundles the previous build and returns the path of its quarry.mjs, which uses this checkout's native add-ons. */
-export async function bundlePrevious(): Promise<string> {
-  return join(await build('bundle', 'tools/bundle.ts'), 'quarry.mjs');
+/** Bundles an earlier build and returns the path of its quarry.mjs, which uses this checkout's native add-ons. */
+export async function bundlePrevious(commit: string = previousCommit): Promise<string> {
+  return join(await build(commit, 'bundle', 'tools/bundle.ts'), 'quarry.mjs');
 }
 
 async function packagePrevious(): Promise<string> {
-  const directory = await build('deb', 'tools/package/main.ts', ['deb'], ['--fast']);
+  const directory = await build(previousCommit, 'deb', 'tools/package/main.ts', ['deb'], ['--fast']);
   return join(directory, (await readdir(directory))[0] ?? '');
 }
 
 /** Runs one of the previous release's build scripts and returns its output directory, which is cached. */
-async function build(kind: string, script: string, before: string[] = [], after: string[] = []): Promise<string> {
-  const cached = join(root, 'node_modules/.cache/quarry-previous', `${previousCommit}-${kind}`);
+async function build(
+  commit: string,
+  kind: string,
+  script: string,
+  before: string[] = [],
+  after: string[] = [],
+): Promise<string> {
+  const cached = join(root, 'node_modules/.cache/quarry-previous', `${commit}-${kind}`);
   if (existsSync(cached)) return cached;
   await mkdir(dirname(cached), { recursive: true });
   // Export the sources outside node_modules, because Node.js does not strip types from files under it.
   const [source, output] = [await mkdtemp(join(tmpdir(), 'quarry-previous-')), await mkdtemp(`${cached}-`)];
   try {
-    await exportSources(source);
+    await exportSources(commit, source);
     await addLibraries(source);
     for (const directory of [source, join(source, 'packages/daemon')]) {
       const manifest = { ...manifestIn(directory), version: PREVIOUS_VERSION };
       await writeFile(join(directory, 'package.json'), JSON.stringify(manifest));
     }
-    const env = { ...process.env, SOURCE_DATE_EPOCH: await git('log', '-1', '--format=%ct', previousCommit) };
+    const env = { ...process.env, SOURCE_DATE_EPOCH: await git('log', '-1', '--format=%ct', commit) };
     await run(process.execPath, ['--conditions=source', script, ...before, output, ...after], { cwd: source, env });
     await rename(output, cached).catch((error: unknown) => existsSync(cached) || Promise.reject(error));
     return cached;
@@ -55,9 +61,9 @@ async function build(kind: string, script: string, before: string[] = [], after:
   }
 }
 
-async function exportSources(source: string): Promise<void> {
+async function exportSources(commit: string, source: string): Promise<void> {
   const archive = join(source, 'source.tar');
-  await git('archive', '--format=tar', `--output=${archive}`, previousCommit);
+  await git('archive', '--format=tar', `--output=${archive}`, commit);
   await run('tar', ['-xf', archive, '-C', source]);
 }
 

@@ -80,6 +80,11 @@ describe('npm run simulate', () => {
       hosts: 5,
       finished: 5,
     });
+    // The fields that the manual promises to keep.
+    const [number, string] = [expect.any(Number), expect.any(String)];
+    const outcome = { completionSeconds: number, storeBytes: number, bottleneck: string };
+    const traffic = { seederBytes: number, peerBytes: number };
+    expect(report).toMatchObject({ ...outcome, ...traffic, unshelves: number, withoutQuarry: outcome });
     expect(report.ratio).toBeCloseTo(Number(report.makespanSeconds) / Number(report.boundSeconds), 9);
   });
 

@@ -1,0 +1,54 @@
+// Opens the frozen data directories of earlier releases. See test/stored-data/README.md.
+import { execFileSync } from 'node:child_process';
+import { globSync } from 'node:fs';
+import { mkdtemp, readFile, rm } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { dirname, join } from 'node:path';
+import { expect, expectTypeOf, onTestFinished, test } from 'vitest';
+import type { ServedImage, PurgeReport } from '../../packages/daemon/src/common/call-types.ts';
+import { listFields } from '../stored-data/json-fields.ts';
+import { readBack } from '../stored-data/read-back.ts';
+import { runScenario } from '../stored-data/scenario.ts';
+import { createSite, WRITTEN_AT_MS } from '../stored-data/site.ts';
+import { daemonScript } from './support/cluster.ts';
+
+const FROZEN = join(import.meta.dirname, '../stored-data');
+const commits = globSync('*/data.tar.gz', { cwd: FROZEN }).map(dirname);
+
+async function createRoot(): Promise<string> {
+  const root = await mkdtemp(join(tmpdir(), 'quarry-stored-'));
+  onTestFinished(() => rm(root, { recursive: true, force: true }));
+  return root;
+}
+
+test('the first release of each format has frozen data', () => {
+  expect(commits).toEqual(expect.arrayContaining(['8abc4b677', '3d7fe269a']));
+});
+
+test.for(commits)('a seeder and a node open the data directories of commit %s whole', async (commit) => {
+  const root = await createRoot();
+  execFileSync('tar', ['--no-same-owner', '-xzf', join(FROZEN, commit, 'data.tar.gz'), '-C', root]);
+  const contents = JSON.parse(await readFile(join(FROZEN, commit, 'contents.json'), 'utf8'));
+  // Objects can gain fields, but lists must have exactly the same items.
+  expect(await readBack(daemonScript, root)).toMatchObject(contents);
+});
+
+test('no field in the --json output of a release has been removed, renamed or retyped', async () => {
+  await using site = createSite(daemonScript, await createRoot(), WRITTEN_AT_MS);
+  const current = new Set(listFields(await runScenario(site)));
+  const lists = await Promise.all(globSync(`${FROZEN}/*/fields.txt`).map((path) => readFile(path, 'utf8')));
+  const released = lists.flatMap((text) => text.trimEnd().split('\n'));
+  expect(released).toEqual(
+    expect.arrayContaining([
+      'an error: .error.code string',
+      'scan: .images[].isTruncated boolean',
+      'shelved: .snapshots[].image string',
+      'shelved: .snapshots[].unready.reason string',
+      'status: .nodeId string',
+    ]),
+  );
+  expect(released.filter((field) => !current.has(field))).toEqual([]);
+  // The scenario does not produce these fields, so the type check guards them.
+  expectTypeOf<PurgeReport['clusterWideCount']>().toEqualTypeOf<number>();
+  expectTypeOf<ServedImage['nameConflicts']>().toEqualTypeOf<number | undefined>();
+});
