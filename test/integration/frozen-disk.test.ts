@@ -19,7 +19,9 @@ import { awaitListed } from './support/gateway-node.ts';
 import { startSmallGlance } from './support/small-glance.ts';
 import { until } from './support/until.ts';
 
-const FULL_WRITE_BUFFER = fileURLToPath(new URL('support/full-write-buffer.ts', import.meta.url));
+const FULL_WRITE_BUFFER = fileURLToPath(
+  new URL('../../packages/cache/test/processes/full-write-buffer.ts', import.meta.url),
+);
 /** More than the gateway buffers in memory. */
 const LARGE_BYTES = 40 * 2 ** 20;
 const GIVE_UP_MS = 90_000;
