@@ -110,7 +110,7 @@ describeIf(hasLoopDevice ? [] : ['permission to attach a loop device'], 'a froze
     await awaitListed(host.node, [deleted, other]);
     host.freeze();
     host.begin('DELETE', deleted);
-    await until(host.hasBlockedThread);
+    await until(() => host.hasBlockedThread());
     // The first shelve stalls for seconds, by which time the deletion has reached the index.
     await host.shelve(LARGE_BYTES);
     host.begin('GET', `${other}/file`);
@@ -121,7 +121,7 @@ describeIf(hasLoopDevice ? [] : ['permission to attach a loop device'], 'a froze
     const host = await startHost({ poolThreads: 1 });
     await host.shelve(2 ** 21);
     host.freeze();
-    await until(host.hasBlockedThread);
+    await until(() => host.hasBlockedThread());
     await host.shelve(LARGE_BYTES);
     const pings = await host.countWatchdogPings();
     await until(async () => (await host.countWatchdogPings()) > pings + 1);

@@ -27,7 +27,11 @@ test('unknown entries raise a warning and survive later changes, while the other
   const read = async (name: string): Promise<unknown[]> => JSON.parse(await readFile(join(data, name), 'utf8'));
   const whileRunning = async <T>(work: (seeder: RunningDaemon) => Promise<T>): Promise<T> => {
     const seeder = await startDaemon(config, { role: 'seeder', logger: silentLogger });
-    return await work(seeder).finally(() => seeder.close());
+    try {
+      return await work(seeder);
+    } finally {
+      await seeder.close();
+    }
   };
   const banAnother = async (seeder: RunningDaemon) => {
     const { peerId } = await createIdentity(systemRandom);
