@@ -43,6 +43,8 @@ export interface StormHost {
 export interface StormHostCosts {
   /** How many bytes per second a host's CPUs can send and receive, in total. */
   readonly cpuBytesPerSecond: number;
+  /** How fast a host's disk can be read for verification. If undefined, unshelves verify nothing. */
+  readonly diskReadBytesPerSecond?: number | undefined;
   /** Whether disks are reflink clones of the cached data. Otherwise, they are copies. */
   readonly cloneDisks: boolean;
   /** Nova's own time per unshelve, which does not depend on the image size. */

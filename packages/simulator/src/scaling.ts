@@ -94,6 +94,7 @@ export function speedUp(storm: Storm, factor: number): Storm {
       hostCosts: {
         ...hostCosts,
         cpuBytesPerSecond: hostCosts.cpuBytesPerSecond * factor,
+        diskReadBytesPerSecond: hostCosts.diskReadBytesPerSecond && hostCosts.diskReadBytesPerSecond * factor,
         novaMs: hostCosts.novaMs / factor,
       },
     }),

@@ -32,6 +32,7 @@ export type Resource =
   | 'seederCpu'
   | 'hostCpu'
   | 'hostDisk'
+  | 'hostDiskRead'
   | 'hostLink'
   | 'zoneLink'
   | 'nova'

@@ -78,11 +78,11 @@ test("without Quarry, the time is the snapshots' size divided by the slower link
 });
 
 describe('with Quarry', () => {
-  test("an unshelve that clones a local replica takes only Nova's time", async () => {
-    const cloud = { hosts: 'cloneDisks = true\nnovaTime = "7s"', unshelves: 'onReplicaHost = "100%"', baseMB: 10_000 };
-    const summary = await summaryOf(cloud);
-    expect(summary).toMatchObject({ storeBytes: 0, seederBytes: 0, peerBytes: 0, bottleneck: 'nova' });
-    expectWithin(0.01, summary.completionSeconds, 7);
+  test('a host that clones two local replicas reads both deltas, and their base file once', async () => {
+    const hosts = 'cloneDisks = true\nnovaTime = "7s"\ndiskRead = "500MB/s"';
+    const summary = await summaryOf({ hosts, unshelves: 'onReplicaHost = "100%"', baseMB: 10_000 });
+    expect(summary).toMatchObject({ storeBytes: 0, seederBytes: 0, peerBytes: 0, bottleneck: 'hostDiskRead' });
+    expectWithin(0.01, summary.completionSeconds, (3 * 10_000) / 500 + 7);
   });
 
   test('without cloning, each host copies two deltas and the base image', async () => {

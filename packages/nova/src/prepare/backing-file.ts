@@ -29,7 +29,7 @@ interface BackingResult {
   readonly cause?: SlowUnshelve;
 }
 
-type BackingDeps = Pick<PreparerDeps, 'hasSeeder' | 'wasPublic' | 'baseDigests' | 'logger'> & {
+type BackingDeps = Pick<PreparerDeps, 'hasSeeder' | 'wasPublic' | 'baseDigests' | 'observer' | 'logger'> & {
   readonly baseImages: BaseImages;
 };
 
@@ -89,10 +89,11 @@ export async function ensureBackingFile(
  * of the unshelve would reveal that.
  */
 async function findRetiredBacking(
-  { baseImages, baseDigests, wasPublic }: BackingDeps,
+  deps: BackingDeps,
   { image, rawImage: { manifest } }: DiskPlan,
   { signal }: Abortable,
 ): Promise<BackingResult> {
+  const { baseImages, wasPublic } = deps;
   const named = downloadOf(image).baseImage;
   if (named === undefined) return {};
   const ref = imageRef(named);
@@ -103,7 +104,7 @@ async function findRetiredBacking(
   try {
     const file = await baseImages.findExisting(ref, { snapshot: image.ref, maxBytes: manifest.imageBytes, signal });
     if (!file) return { cause: BASE_GONE };
-    const content = expected ? await readPublicFile(baseDigests, file, expected, { signal }) : file.content;
+    const content = expected ? await readPublicFile(deps, { ...file, ref }, expected, { signal }) : file.content;
     return { backing: { ...file, content, ref, image: undefined } };
   } catch (error) {
     signal.throwIfAborted();
@@ -116,8 +117,8 @@ async function findRetiredBacking(
  * @throws Error unless the file has the expected contents; the errors of `BaseDigests.read`
  */
 async function readPublicFile(
-  baseDigests: BackingDeps['baseDigests'],
-  { rawBytes, content }: BackingFile,
+  { baseDigests, observer }: BackingDeps,
+  { ref, rawBytes, content }: Omit<Backing, 'image'>,
   expected: DiskFingerprint,
   options: Abortable,
 ): Promise<{ readonly digests: DiskDigests }> {
@@ -125,6 +126,7 @@ async function readPublicFile(
     const file = 'digests' in content ? { ...content, rawBytes } : await baseDigests.read(content.unread, options);
     const { digest } = fingerprintOf(rawBytes, file.digests);
     if (file.rawBytes === rawBytes && digest === expected.digest) return { digests: file.digests };
+    if ('unread' in content) observer.foundDamagedBase(ref, content.unread);
   }
   throw new Error('its file in _base is damaged, or belongs to another image with the same ID');
 }

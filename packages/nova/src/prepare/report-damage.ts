@@ -1,6 +1,6 @@
 /** Tells a damaged base file from one that merely differs from a snapshot, so that the operator learns of a bad disk. */
 import { digestEquals, UNREADABLE_DIGEST, type ImageRef, type PackDescriptor } from '@quarry/content';
-import { findPublicRawImage, findRawImage, getDescriptors, type FoundManifest } from '@quarry/download';
+import { findRawImage, getDescriptors, type FoundManifest } from '@quarry/download';
 import type { GlanceImage } from '@quarry/gateway';
 import { within, type Abortable } from '@quarry/runtime';
 import type { FileDigests } from './base-digests.ts';
@@ -12,7 +12,7 @@ interface Scan {
   readonly backing: { readonly ref: ImageRef; readonly image: GlanceImage | undefined };
   readonly path: string;
   readonly file: FileDigests;
-  /** The raw image of the snapshot, whose manifest has the key of a private base image. */
+  /** The raw image of the snapshot, whose manifest has the key of a retired private base image. */
   readonly snapshot: FoundManifest;
 }
 
@@ -51,13 +51,12 @@ async function differsFromSigned(deps: PreparerDeps, scan: Scan, { signal }: Abo
   return data.length + zeroed.length > 0;
 }
 
-function findSigned(
+async function findSigned(
   deps: PreparerDeps,
   { backing, snapshot: { manifest } }: Scan,
   { signal }: Abortable,
 ): Promise<FoundManifest | undefined> {
-  if (backing.image) return findRawImage(deps, backing.image, { searchMs: 0, signal });
+  if (backing.image) return await findRawImage(deps, backing.image, { searchMs: 0, signal });
   const key = manifest.privateBase?.key;
-  if (key?.ref !== backing.ref) return findPublicRawImage(deps, backing.ref, { signal });
-  return findRawImage(deps, key, { searchMs: 0, secret: key.secret, signal });
+  return key && (await findRawImage(deps, key, { searchMs: 0, secret: key.secret, signal }));
 }

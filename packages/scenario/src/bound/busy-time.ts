@@ -48,7 +48,8 @@ export function estimateBusyMs(storm: Storm): number {
     const copies = hostCosts?.cloneDisks === false ? 1 : 0;
     const cpuSeconds = (2 * bytes) / (hostCosts?.cpuBytesPerSecond ?? Infinity);
     const diskSeconds = ((1 + copies) * bytes) / diskWriteBytesPerSecond;
-    seconds = Math.max(seconds, bytes / downBytesPerSecond, cpuSeconds, diskSeconds);
+    const readSeconds = bytes / (hostCosts?.diskReadBytesPerSecond ?? Infinity);
+    seconds = Math.max(seconds, bytes / downBytesPerSecond, cpuSeconds, diskSeconds, readSeconds);
   }
   return 1000 * seconds;
 }

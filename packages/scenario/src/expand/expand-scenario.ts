@@ -73,7 +73,7 @@ export function expandScenario(scenario: Scenario, options: ExpandOptions): Stor
     seed,
     content: scenario.content,
     hosts: expandHosts(scenario, count, scales, seed),
-    hostCosts: expandHostCosts(scenario.hosts, shrink),
+    hostCosts: expandHostCosts(scenario.hosts, scales),
     zones: expandZones(scenario, count, scales),
     origin: expandOrigin(scenario, scales),
     control: MESSAGES,
@@ -143,8 +143,13 @@ function expandHosts(scenario: Scenario, count: number, scales: Scales, seed: nu
   }));
 }
 
-function expandHostCosts({ cores, cpuPerGB, cloneDisks, novaTime }: HostsTable, shrink: number): StormHostCosts {
-  return { cpuBytesPerSecond: (shrink * cores * 1e9) / (cpuPerGB / 1000), cloneDisks, novaMs: novaTime };
+function expandHostCosts(hosts: HostsTable, scales: Scales): StormHostCosts {
+  return {
+    cpuBytesPerSecond: (scales.shrink * hosts.cores * 1e9) / (hosts.cpuPerGB / 1000),
+    diskReadBytesPerSecond: plainRateOf(hosts.diskRead, scales),
+    cloneDisks: hosts.cloneDisks,
+    novaMs: hosts.novaTime,
+  };
 }
 
 function expandZones(scenario: Scenario, hostCount: number, scales: Scales): StormZone[] {

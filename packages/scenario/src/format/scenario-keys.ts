@@ -47,6 +47,11 @@ export const topKeys: Keys<s.ScenarioTop> = {
 const hosts: Keys<s.HostsTable> = {
   count: { schema: integer(1, 100_000), doc: 'Number of hosts. `--hosts` overrides it.' },
   link: { schema: linkRate, default: '1Gbit/s', doc: "Bandwidth of each host's link, in each direction." },
+  diskRead: {
+    schema: rate,
+    default: '3GB/s',
+    doc: 'Disk read throughput of each host. Every unshelve verifies the base file, and the delta if the host holds a replica. The load test ignores this key.',
+  },
   diskWrite: {
     schema: rate,
     default: 'unlimited',
@@ -55,7 +60,7 @@ const hosts: Keys<s.HostsTable> = {
   cloneDisks: {
     schema: flag,
     default: false,
-    doc: "Whether the cache and Nova's instances share an XFS file system, so that disks are cloned from the cache. Otherwise, each unshelve copies its delta, and each host copies or verifies each base image once.",
+    doc: "Whether the cache and Nova's instances share an XFS file system, so that disks are cloned from the cache. Otherwise, each unshelve copies its delta, and each host copies each base image once.",
   },
   cores: {
     schema: positive,
@@ -65,7 +70,7 @@ const hosts: Keys<s.HostsTable> = {
   cpuPerGB: {
     schema: duration,
     default: '2.2s',
-    doc: 'CPU time for each GB that a host sends or receives. Copying a GB costs a third of this. The load test ignores this key.',
+    doc: 'CPU time for each GB that a host sends or receives. Copying a GB costs a third of this, and verifying it a sixth. The load test ignores this key.',
   },
   novaTime: {
     schema: duration,

@@ -31,6 +31,7 @@ export interface HostsTable {
   readonly count: number;
   /** Bytes per second. */
   readonly link: number;
+  readonly diskRead: Rate;
   readonly diskWrite: Rate;
   readonly cloneDisks: boolean;
   readonly cores: number;

@@ -50,6 +50,7 @@ const resources: Readonly<Record<Resource, { readonly name: string; readonly key
   seederCpu: { name: 'the main thread of the busiest seeder', key: 'origin.seeders' },
   hostCpu: { name: 'the CPU of the busiest host', key: 'hosts.cores' },
   hostDisk: { name: 'the disk of the busiest host', key: 'hosts.diskWrite' },
+  hostDiskRead: { name: 'verification on the disk of the busiest host', key: 'hosts.diskRead' },
   hostLink: { name: 'the link of the busiest host', key: 'hosts.link' },
   zoneLink: { name: 'the uplink of the busiest zone', key: 'zones.oversubscription' },
   nova: { name: "Nova's own time per unshelve", key: 'hosts.novaTime' },

@@ -17,6 +17,7 @@ export function findBottleneck(storm: Storm, topology: Topology, completionMs: n
     ['hostLink', busyMsOf([...topology.up, ...topology.down])],
     ['hostCpu', busyMsOf(topology.cpus)],
     ['hostDisk', busyMsOf(topology.disks)],
+    ['hostDiskRead', busyMsOf(topology.diskReads)],
     ['zoneLink', busyMsOf([...topology.zoneUp, ...topology.zoneDown])],
     ['nova', storm.hostCosts?.novaMs ?? 0],
     ['arrivals', storm.unshelves.reduce((last, { atMs }) => Math.max(last, atMs), 0)],

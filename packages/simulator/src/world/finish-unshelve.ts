@@ -1,41 +1,88 @@
 import { deltaBytesOf } from '@quarry/scenario';
+import type { Link } from '../engine/flow-network.ts';
 import { Transfer } from '../engine/transfer.ts';
 import type { Host } from './world.ts';
 
 /**
- * The CPU time for copying a byte, relative to that for sending or receiving it. `npm run bench -- night` measured 0.7 s
- * per GB for a copy on ext4.
+ * The CPU time for copying and for verifying a byte, relative to that for sending or receiving it. `npm run bench --
+ * night` measured 0.7 s per GB for a copy on ext4, and 0.4 s for verification.
  */
 const COPY_CPU_FACTOR = 1 / 3;
+const VERIFY_CPU_FACTOR = 1 / 6;
+
+/** Work on a host's disk and CPUs, which run in parallel. */
+interface Job {
+  readonly generation: number;
+  isDone: boolean;
+  /** The unshelves that wait for the job. Each receives undefined if the host dies first. */
+  readonly waiters: ((atMs: number | undefined) => void)[];
+}
+
+/** The latest scan of each base image on each host, which unshelves share while it runs. */
+const baseScans = new WeakMap<Host, Map<number, Job>>();
 
 /**
- * Models the rest of an unshelve after its download: the host writes the disk, and Nova starts the guest. Sets the
- * unshelve's `runningMs`, unless the host dies while it writes the disk. A streamed image is already on the disk, and
- * Nova's conversion is omitted, as it is without Quarry.
+ * Models the rest of an unshelve after its download: the host verifies and writes the disk, and Nova starts the guest.
+ * Sets the unshelve's `runningMs`, unless the host dies first. A real host verifies while it downloads, so this errs on
+ * the slow side. A streamed image is already on the disk, and Nova's conversion is omitted, as it is without Quarry.
  */
 export function finishUnshelve(host: Host, unshelve: number, { isStreamed }: { readonly isStreamed: boolean }): void {
-  const { storm, unshelves, copying, net, topology, queue } = host.world;
-  const { cloneDisks = true, novaMs = 0 } = storm.hostCosts ?? {};
+  const { storm, unshelves, copying, queue } = host.world;
+  const jobs = isStreamed ? [] : startJobs(host, storm.unshelves[unshelve]?.image ?? 0);
   const startGuest = (atMs: number): void => {
-    copying.delete(unshelve);
-    Object.assign(unshelves[unshelve] ?? {}, { runningMs: atMs + novaMs });
+    Object.assign(unshelves[unshelve] ?? {}, { runningMs: atMs + (storm.hostCosts?.novaMs ?? 0) });
   };
-  const bytes = cloneDisks || isStreamed ? 0 : takeBytesToCopy(host, storm.unshelves[unshelve]?.image ?? 0);
-  if (bytes === 0) return startGuest(queue.nowMs);
-  const { generation, endpoint } = host;
+  if (jobs.length === 0) return startGuest(queue.nowMs);
   copying.add(unshelve);
-  const isAborted = (): boolean => {
-    if (host.generation !== generation) copying.delete(unshelve);
-    return host.generation !== generation;
+  let running = jobs.length;
+  for (const { waiters } of jobs)
+    waiters.push((atMs) => {
+      running -= 1;
+      if (running > 0 && atMs !== undefined) return;
+      if (copying.delete(unshelve) && atMs !== undefined) startGuest(atMs);
+    });
+}
+
+function startJobs(host: Host, image: number): Job[] {
+  const { storm, topology } = host.world;
+  const { endpoint, generation } = host;
+  const { cloneDisks = true, diskReadBytesPerSecond } = storm.hostCosts ?? {};
+  const { base, replicaHosts } = storm.images[image] ?? {};
+  const verify = (part: number): Job =>
+    startJob(host, deltaBytesOf(storm, part), topology.diskReads[endpoint], VERIFY_CPU_FACTOR);
+  const jobs: Job[] = [];
+  if (!cloneDisks) jobs.push(startJob(host, takeBytesToCopy(host, image), topology.disks[endpoint], COPY_CPU_FACTOR));
+  if (diskReadBytesPerSecond !== undefined && replicaHosts?.includes(endpoint)) jobs.push(verify(image));
+  if (diskReadBytesPerSecond !== undefined && base !== undefined) {
+    const scans = baseScans.get(host) ?? new Map<number, Job>();
+    const last = scans.get(base);
+    const scan = last?.generation === generation && !last.isDone ? last : verify(base);
+    baseScans.set(host, scans.set(base, scan));
+    jobs.push(scan);
+  }
+  return jobs.filter(({ isDone }) => !isDone);
+}
+
+function startJob(host: Host, bytes: number, disk: Link | undefined, cpuFactor: number): Job {
+  const { net, topology } = host.world;
+  const job: Job = { generation: host.generation, isDone: bytes === 0, waiters: [] };
+  if (job.isDone) return job;
+  const end = (atMs: number | undefined): void => {
+    job.isDone = true;
+    for (const onEnd of job.waiters.splice(0)) onEnd(atMs);
   };
-  // The CPU and the disk work in parallel, and the copy ends when both are done.
+  const isAborted = (): boolean => {
+    if (host.generation !== job.generation) end(undefined);
+    return job.isDone;
+  };
   let running = 2;
   const onDone = (atMs: number): void => {
     running -= 1;
-    if (running === 0) startGuest(atMs);
+    if (running === 0) end(atMs);
   };
-  void new Transfer(net, { bytes: COPY_CPU_FACTOR * bytes, links: [topology.cpus[endpoint]], isAborted, onDone });
-  void new Transfer(net, { bytes, links: [topology.disks[endpoint]], isAborted, onDone });
+  void new Transfer(net, { bytes: cpuFactor * bytes, links: [topology.cpus[host.endpoint]], isAborted, onDone });
+  void new Transfer(net, { bytes, links: [disk], isAborted, onDone });
+  return job;
 }
 
 /** Returns the size of the image's delta and of its base image, omitting what the host has copied before. */

@@ -14,6 +14,8 @@ export interface Topology {
   readonly down: readonly Link[];
   /** An entry is undefined if that host's disk has unlimited throughput. */
   readonly disks: readonly (Link | undefined)[];
+  /** The same disks, as links that carry the reads for verification. */
+  readonly diskReads: readonly (Link | undefined)[];
   /** A host's CPUs, as a link that carries every byte that the host processes. Undefined if they are unlimited. */
   readonly cpus: readonly (Link | undefined)[];
   /** Each seeder's main thread, as a link that carries its reads from Glance. Empty if CPUs are unlimited. */
@@ -45,6 +47,8 @@ export function createTopology(storm: Storm): Topology {
   const disks = hosts.map(({ name, diskWriteBytesPerSecond: rate }) =>
     rate < Infinity ? link(`the disk of ${name}`, rate) : undefined,
   );
+  const readRate = storm.hostCosts?.diskReadBytesPerSecond ?? Infinity;
+  const diskReads = hosts.map(({ name }) => (readRate < Infinity ? link(`the reads of ${name}`, readRate) : undefined));
   const cpuRate = storm.hostCosts?.cpuBytesPerSecond ?? Infinity;
   const cpus = hosts.map(({ name }) => (cpuRate < Infinity ? link(`the CPUs of ${name}`, cpuRate) : undefined));
   const seederCpus = Array.from({ length: storm.hostCosts ? storm.origin.seeders : 0 }, (_, index) =>
@@ -59,6 +63,7 @@ export function createTopology(storm: Storm): Topology {
     up,
     down,
     disks,
+    diskReads,
     cpus,
     seederCpus,
     store,

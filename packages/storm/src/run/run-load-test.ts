@@ -62,10 +62,11 @@ export async function runLoadTest(
   };
 }
 
-/** Removes the work that the load test does not do: Nova's own, and writing the disk unless `until` is `disk`. */
+/** Removes the work that the load test does not do: Nova's own, and verifying and writing the disk unless `until` is `disk`. */
 function withoutNova({ hostCosts, ...storm }: Storm, { until }: Pick<Site, 'until'>): Storm {
   if (!hostCosts) return storm;
-  return { ...storm, hostCosts: { ...hostCosts, novaMs: 0, cloneDisks: hostCosts.cloneDisks || until !== 'disk' } };
+  const withoutDisk = until === 'disk' ? {} : { cloneDisks: true, diskReadBytesPerSecond: undefined };
+  return { ...storm, hostCosts: { ...hostCosts, ...withoutDisk, novaMs: 0 } };
 }
 
 /**
