@@ -2,13 +2,13 @@
 // the second replica. The snapshot is then unshelved on both hosts, and on host C, which has no replica. Each resulting
 // disk is compared with the guest's original disk.
 import { existsSync } from 'node:fs';
-import { utimes } from 'node:fs/promises';
 import { createLifecycle, formatBytes, type Abortable } from '@quarry/runtime';
 import { findCommand, nodeEnvironment, runToEnd } from '@quarry/storm';
 import { showMetrics } from '../../packages/daemon/src/control/control-api.ts';
 import type { Bench, BenchOptions } from '../bench.ts';
 import { bundled } from '../processes.ts';
 import { baseDisk, changedDisk, checkDisk, countRuns, type Disk } from './disks.ts';
+import { describeLimits, measureLimits, type Limits } from './limits.ts';
 import { beginStep, tableOf, type Step } from './resource-usage.ts';
 import { destroy, diskPathOf, shelve, unshelve } from './nova.ts';
 import { startSite, waitFor, type Host, type Site } from './site.ts';
@@ -34,19 +34,22 @@ export const night: Bench = {
     const base = baseDisk(BASE_FRACTION * sizeBytes);
     const disk = changedDisk(base, sizeBytes);
     const nights: Record<string, readonly Step[]> = {};
+    const limits: Record<string, Limits> = {};
+    const tables: string[] = [];
     for (const [name, part] of Object.entries(PARTS).filter(([name]) => only.length === 0 || only.includes(name))) {
       const lifecycle = createLifecycle();
       try {
         const site = await startSite(base, { command, directory, ...part, lifecycle, signal });
         nights[name] = await runCycle(site, disk, options);
+        limits[name] = await measureLimits(site.root, disk, options);
+        tables.push(`${tableOf(name, nights[name])}\n${describeLimits(limits[name])}`);
       } finally {
         await lifecycle.close();
       }
     }
     const changedRuns = countRuns(disk);
-    const tables = Object.entries(nights).map(([name, steps]) => tableOf(name, steps));
     const heading = `${formatBytes(sizeBytes)} of changed blocks in ${changedRuns} extents. Sizes are in MiB.`;
-    return { text: [heading, ...tables].join('\n\n'), stats: { runs: 1, changedRuns, nights } };
+    return { text: [heading, ...tables].join('\n\n'), stats: { runs: 1, changedRuns, nights, limits } };
   },
 };
 
@@ -77,8 +80,7 @@ async function runCycle(site: Site, disk: Disk, { signal, notify }: BenchOptions
   for (const end of shelveSteps) await end();
 
   const measureUnshelve = async (title: string, host: Host): Promise<void> => {
-    // Model an overnight pause: Nova's image cache manager touches the base files, and the page cache goes cold.
-    if (existsSync(host.baseFile)) await utimes(host.baseFile, new Date(), new Date());
+    // Model an overnight pause, after which the page cache is cold.
     await emptyPageCache(site.root, { signal });
     const end = await begin(title, host.pids());
     await unshelve(site, host, image, { signal });
@@ -86,11 +88,8 @@ async function runCycle(site: Site, disk: Disk, { signal, notify }: BenchOptions
     await checkDisk([diskPathOf(host, image), host.baseFile], disk, { signal });
     await destroy(host, image, { signal });
   };
-  await measureUnshelve('unshelve on A, after its base file was touched', a);
+  await measureUnshelve('unshelve on A', a);
   await measureUnshelve('unshelve on B, without a base file', b);
-  await a.restart();
-  await waitForReplica(a, { signal });
-  await measureUnshelve('unshelve on A, after a node restart', a);
   await measureUnshelve('unshelve on A again', a);
   await a.remove(); // only to free disk space
   await measureUnshelve('unshelve on C, without a replica', await site.startHost('c', { hasBaseFile: true }));

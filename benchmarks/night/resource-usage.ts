@@ -62,7 +62,7 @@ export function tableOf(heading: string, steps: readonly Step[]): string {
     [heading, 's', 'CPU s', 'main thread s', 'peak MiB', 'read', 'disk read', 'disk write', 'store read'],
     ...steps.map((step) => [
       step.title,
-      ...times.map((name) => step[name].toFixed(1)),
+      ...times.map((name) => step[name].toFixed(2)),
       ...sizes.map((name) => (step[name] / MIB).toFixed(1)),
     ]),
   ]).join('\n');

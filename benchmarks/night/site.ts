@@ -23,7 +23,6 @@ export interface Host {
   /** Nova's `instances_path`, and the base image's base file in it. */
   readonly instances: string;
   readonly baseFile: string;
-  restart(): Promise<void>;
   /** Stops the host's processes and frees its disk space. */
   remove(): Promise<void>;
 }
@@ -129,8 +128,7 @@ export async function startSite(base: Disk, options: SiteOptions): Promise<Site>
     const nova = { ...trusting, 'unshelve-nova': `${url}/v2.1` };
     const writer = startService('writer', { ...nova, listen: socket, 'nova-set': `instances_path=${instances}` });
     const flags = flagArgs({ ...nova, 'unshelve-instances': instances, 'unshelve-writer': socket });
-    const startNode = () => startGatewayNode(cluster, name, url, [...seeder.joining, ...FLAGS, ...flags]);
-    let node = await startNode();
+    const node = await startGatewayNode(cluster, name, url, [...seeder.joining, ...FLAGS, ...flags]);
     const files = startService('fuse', { data: node.directory, 'unshelve-instances': instances });
     const findProblem = async (): Promise<string | undefined> => {
       const mounts = await readFile(`/proc/${namespace.pid}/mounts`, 'utf8');
@@ -144,10 +142,6 @@ export async function startSite(base: Disk, options: SiteOptions): Promise<Site>
       pids: () => [node.process.pid, writer.pid, files.pid],
       instances,
       baseFile,
-      async restart() {
-        await node.kill('SIGTERM');
-        node = await startNode();
-      },
       async remove() {
         await Promise.all([node.kill(), writer.stop(), files.stop()]);
         await rm(node.directory, { recursive: true });

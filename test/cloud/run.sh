@@ -23,8 +23,7 @@ Requires root on Debian 12. Runs all scenarios by default. SCENARIO can be a glo
               compare shelve and unshelve times with and without Quarry. MIB is the amount of data that the guest
               has changed (default: 128,2048). QUARRY_TIMING_VARIANTS selects the rows to measure
               (default: 'prepared lacking'):
-                prepared  the first unshelve on a host that holds a replica
-                again     a subsequent unshelve on that host; must follow "prepared"
+                prepared  an unshelve on a host that holds a replica
                 lacking   an unshelve on a host that has neither a replica nor the base image
                 whole     an unshelve without FUSE
                 at-once   an unshelve immediately after the shelve

@@ -68,7 +68,7 @@ describe('npm run bench', () => {
     'the shelve/unshelve benchmark (night)',
     () => {
       test.for(['xfs', 'xfs-private-base'])(
-        "reads at most 1% of a local replica's changed blocks to unshelve, and all of them once after a restart (%s)",
+        "reads a local replica and its base file from the device once in every unshelve (%s)",
         (part) => {
           const { status, stdout, stderr, left } = run('night', '--size', '128MiB', '--only', part);
           expect({ status, stderr, left }).toEqual({
@@ -78,13 +78,12 @@ describe('npm run bench', () => {
           });
           const { nights } = jsonLine(stdout) as unknown as { nights: Record<string, readonly Step[]> };
           const xfs = nights[part] ?? [];
-          expect(xfs.map(({ storeBytes }) => storeBytes)).toEqual(Array(8).fill(0));
-          const [onA = 0, onB = 0, restarted = 0, again = 0] = xfs.slice(3).map(({ readBytes }) => readBytes / 2 ** 20);
-          // The first unshelve in a process also reads program files. A full read of the base image would add 25 MiB.
-          const [changedMiB, codeMiB] = [128, 8];
-          expect(Math.max(onA, onB)).toBeLessThan(changedMiB / 100 + codeMiB);
-          expect(restarted).toBeGreaterThan(changedMiB);
-          expect(again).toBeLessThan(changedMiB / 100);
+          expect(xfs.map(({ storeBytes }) => storeBytes)).toEqual(Array(7).fill(0));
+          const [onA, onB, again] = xfs.slice(3);
+          // The first unshelve in a process also reads program files.
+          const [dataMiB, codeMiB] = [128 * 1.2, 8];
+          for (const step of [onA, onB, again]) expect(step?.diskReadBytes).toBeGreaterThan(dataMiB * 2 ** 20);
+          for (const step of [onA, again]) expect(step?.readBytes).toBeLessThan((dataMiB + codeMiB) * 2 ** 20);
           expect(commandLines().filter((line) => line.includes(directory))).toEqual([]);
         },
       );

@@ -74,21 +74,6 @@ time_task() {
   echo $(($(now_ms) - start))
 }
 
-# prepare_base_file VARIANT IMAGE: without XFS, a node caches a base file's digests for as long as the file's ctime is
-# unchanged, provided that the ctime was at least two seconds old when the node read the file. Touching the file
-# therefore makes the next unshelve on c2 behave like a first unshelve.
-prepare_base_file() {
-  local file stamp=$CLOUD/base-ctime
-  file=$(base_of "$2")
-  if [ "$1" = prepared ]; then
-    on c2 touch "$file"
-    sleep 3
-  elif [ "$(on c2 stat -c %z "$file")" != "$(cat "$stamp" 2> /dev/null)" ]; then
-    echo "TIMING The base file changed, so one \"again\" run measured a first unshelve"
-  fi
-  on c2 stat -c %z "$file" > "$stamp"
-}
-
 # await_replicas VARIANT SNAPSHOT: waits until replication has finished, so that it does not overlap with the unshelve.
 await_replicas() {
   case $1 in
@@ -99,9 +84,8 @@ await_replicas() {
 }
 
 # measure_variant VARIANT IMAGE CHANGED_MIB RUN: prints the shelve, unshelve and "server start" times in milliseconds.
-# VARIANT is either a mode of use_mode or one of the last three below:
-#   prepared  the first unshelve on a host that holds a replica, which reads the base file
-#   again     a subsequent unshelve on that host; must follow "prepared"
+# VARIANT is either a mode of use_mode or one of the three below:
+#   prepared  an unshelve on a host that holds a replica
 #   lacking   like "prepared", but the host has neither a replica nor the base image
 #   at-once   like "prepared", but the unshelve starts without waiting for the seeder's signature
 # Unshelving with stock Nova ("off") is slow, so only its first run unshelves. Later runs print only the shelve time.
@@ -110,7 +94,6 @@ measure_variant() {
   {
     case $1 in
       lacking) empty_caches c2 ;;
-      again) ;; # Nova would touch the base file.
       *) cache_image c2 "$2" ;;
     esac
     id=$(create "$2" c1 big)
@@ -125,7 +108,6 @@ measure_variant() {
   fi
   {
     await_replicas "$1" "$(shelved_image "$id")"
-    [[ $1 != prepared && $1 != again ]] || prepare_base_file "$1" "$2"
     since=$(log_position)
     unshelve_ms=$(time_task "$id" start_unshelve "$id" c2)
     settle "$id" ACTIVE
@@ -143,7 +125,7 @@ measure_variant() {
 # three runs.
 measure_medians() {
   local runs=1 run times step values medians=() lines=()
-  [[ $3 != 128 || ! $1 =~ ^(off|prepared|again)$ ]] || runs=3
+  [[ $3 != 128 || ! $1 =~ ^(off|prepared)$ ]] || runs=3
   for ((run = 1; run <= runs; run++)); do
     times=$(measure_variant "$@" "$run")
     echo "Run $run of $1 with $3 MiB, in ms: $times" >&2
@@ -187,7 +169,6 @@ timings() {
   for variant in $TIMING_VARIANTS; do
     if [ "$variant" = lacking ]; then configure_seeder 'pins.shelvedReplicas = 1'; else configure_seeder ''; fi
     case $variant in
-      again) ;; # Reuses the running processes from "prepared".
       lacking | at-once) use_warm_mode prepared ;;
       *) use_warm_mode "$variant" ;;
     esac
@@ -227,7 +208,7 @@ preparing_ms() {
 }
 
 # measure_replica NAME IMAGE CHANGED_MIB: samples the unshelve time on a host that holds a replica, and Quarry's share of
-# it. Simulates an overnight gap in which Nova touched the base file, the page cache was dropped, and no unshelve ran.
+# it. The page cache is dropped first, as after a night.
 measure_replica() {
   local id snapshot read_mib ms
   on c1 systemctl restart quarry-node quarry-writer
@@ -242,7 +223,6 @@ measure_replica() {
   await_ready "$snapshot"
   record_size "$1.replicaBytes" $(($(replica_kib "$snapshot") << 10))
   record_size "$1.snapshotBytes" "$(api GET "$GLANCE/images/$snapshot" | jq -e .size)"
-  on c1 touch "$(base_of "$2")"
   sync
   on c1 find /srv/xfs -xdev -type f -size +1M -exec dd if={} iflag=nocache count=0 status=none ';'
 
@@ -253,7 +233,7 @@ measure_replica() {
   ms=$(preparing_ms c1)
   add_sample "$1.prepare" "$ms"
 
-  [ "$read_mib" -le 21 ] || fail "the node read $read_mib MiB, which is more than 1% of the snapshot"
+  [ "$read_mib" -gt "$3" ] || fail "the node verified only $read_mib MiB"
   settle "$id" ACTIVE
   check_guest "$id"
   on c1 quarry explain "$snapshot" | grep 'were cloned' || fail "c1 did not clone the changed blocks"

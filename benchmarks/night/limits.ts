@@ -1,0 +1,31 @@
+// Measures how fast this machine can read and hash a disk's data, which no verified unshelve can beat.
+import { rm, writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import type { Abortable } from '@quarry/runtime';
+import { findCommand, runToEnd } from '@quarry/storm';
+import { dataOf, type Disk } from './disks.ts';
+
+export interface Limits {
+  readonly directReadSeconds: number;
+  /** `b3sum` on all cores, from the page cache. Undefined if it is not installed. */
+  readonly hashSeconds: number | undefined;
+}
+
+export async function measureLimits(directory: string, disk: Disk, options: Abortable): Promise<Limits> {
+  const path = join(directory, 'limits');
+  const time = async (...command: string[]): Promise<number> => {
+    const beganMs = performance.now();
+    await runToEnd(command, options);
+    return (performance.now() - beganMs) / 1000;
+  };
+  await writeFile(path, dataOf(disk), { flush: true });
+  const hashSeconds = findCommand('b3sum') ? await time('b3sum', path) : undefined;
+  const directReadSeconds = await time('dd', `if=${path}`, 'of=/dev/null', 'bs=8M', 'iflag=direct');
+  await rm(path);
+  return { directReadSeconds, hashSeconds };
+}
+
+export function describeLimits({ directReadSeconds, hashSeconds }: Limits): string {
+  const hash = hashSeconds === undefined ? 'b3sum is not installed' : `b3sum takes ${hashSeconds.toFixed(2)} s`;
+  return `For the same data in one file, a direct read takes ${directReadSeconds.toFixed(2)} s, and ${hash}.`;
+}
