@@ -169,6 +169,20 @@ tests:
         eval_time: 13m
         exp_samples: []
 
+  - name: fires for a host whose Nova rejects prepared files, until nova-compute restarts
+    interval: 1m
+    input_series:
+      - { series: 'quarry_nova_rejects_files{job="quarry",instance="a"}', values: "1x5 0x5" }
+      - { series: 'quarry_nova_rejects_files{job="quarry",instance="b"}', values: "0x11" }
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 3m
+        exp_samples:
+          - { labels: '{alertname="QuarryNovaRejectsFiles",instance="a"}', value: 1 }
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 8m
+        exp_samples: []
+
   - name: fires when one of two nodes has no peers
     interval: 1m
     input_series:

@@ -137,6 +137,19 @@ groups:
             2. If quarry_host_passthrough reports the reason `cache`, fix the disk that holds node.dataDirectory.
             3. If the reason is `gateway`, check gateway.glance and search the quarry-node log for crashes.
 
+      - alert: QuarryNovaRejectsFiles
+        expr: quarry_nova_rejects_files > 0
+        for: 1m
+        labels: { severity: ticket }
+        annotations:
+          summary: Nova on {{ $labels.instance }} rejects the files that Quarry prepares
+          description: Two actions have failed. The host now prepares no disks or base files, so its unshelves are slower.
+          runbook_url: docs/reference/openstack.md#if-nova-rejects-quarrys-files
+          runbook: |
+            1. `quarry doctor` on the host lists the images. Search nova-compute's log for them to find the reason.
+            2. If Nova was upgraded, upgrade Quarry too.
+            3. Restart nova-compute, after which Quarry prepares files again.
+
       - alert: QuarryNodeWithoutPeers
         expr: quarry_members == 1 and on (job) (count by (job) (quarry_info) > 1)
         for: 10m

@@ -332,6 +332,57 @@ describeWithOpenStack('disk preparation for an unshelve', () => {
     expect(await count()).toEqual({ ...counted, downloaded: counted.downloaded + 1 });
   });
 
+  const startChangedNova = async (change: string) => {
+    const compute = await startNovaClient(cluster.root, { NOVA_CHANGE: change });
+    onTestFinished(() => compute.stop());
+    const unshelve = (shelved: Awaited<ReturnType<typeof shelve>>) =>
+      compute
+        .at(hosts()[1].url, cloud.alice, { DEFAULT: { instances_path: instances } })
+        .unshelveDisk({ ...shelved, base, diskBytes });
+    return { unshelve, stop: () => compute.stop() };
+  };
+
+  test('keeps preparing disks if a user deletes two snapshots while Nova inspects them', async () => {
+    const changed = await startChangedNova('delete_after_download');
+    for (const shelved of [await shelve(), await shelve()])
+      await expect(changed.unshelve(shelved)).rejects.toThrow('could not be found');
+    expect(await count()).toMatchObject({ prepared: counted.prepared });
+    await shelveAndUnshelve();
+    expect(await count()).toMatchObject({ prepared: counted.prepared + 1 });
+  });
+
+  test('stops preparing disks and warns once Nova has rejected two, until nova-compute restarts', async () => {
+    const changed = await startChangedNova('require_glance_size');
+    const expectStopped = async (isStopped: boolean): Promise<void> => {
+      const metrics = () => hosts()[1].client.call(showMetrics);
+      await expect.poll(metrics).toContain(`quarry_nova_rejects_files ${Number(isStopped)}\n`);
+      const { findings } = await hosts()[1].client.call(examineHost, { isThorough: false });
+      expect(findings.filter(({ message }) => message.includes('Nova rejected'))).toHaveLength(Number(isStopped));
+    };
+    for (const cause of ['earlier-failure', 'nova-rejects']) {
+      const shelved = await shelve();
+      await expect(changed.unshelve(shelved)).rejects.toThrow('wrong size');
+      await expectStopped(cause === 'nova-rejects');
+      await isSame((await changed.unshelve(shelved)).path, disks.snapshot);
+      await expectSlow(shelved.snapshot, cause, "Quarry's");
+    }
+    expect(await count()).toEqual({ ...counted, downloaded: counted.downloaded + 2 });
+
+    await startWriter('qcow2');
+    await startSecond(novaApi.url);
+    await expectStopped(true);
+    const status = await cluster.run('status', '--socket', join(hosts()[1].directory, 'control.sock'));
+    expect(status.out).toContain('Nova rejected');
+    const shelved = await shelve();
+    await isSame((await changed.unshelve(shelved)).path, disks.snapshot);
+    await expectSlow(shelved.snapshot, 'nova-rejects', 'until nova-compute restarts');
+
+    await changed.stop();
+    await shelveAndUnshelve();
+    expect(await count()).toEqual({ prepared: 1, downloaded: 1 });
+    await expectStopped(false);
+  });
+
   test("reports a slow unshelve if Nova's policy hides the instance, and warns until a disk is prepared", async () => {
     apiChanges.status = 403;
     await expectSlow(await shelveAndUnshelve(), 'nova-access', "Nova's policy forbids the request");

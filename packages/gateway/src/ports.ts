@@ -139,6 +139,8 @@ export interface PreparedDisks {
    * Nova then copies the base file from another host. In that case there is no `caller`. Must not throw.
    */
   noteDownload?(image: ImageRef, caller?: GlanceCaller): void;
+  /** Called when a client requests image metadata, before Glance is asked. Must not throw. */
+  noteMetadataRequest?(image: ImageRef, caller: GlanceCaller): void;
   /** Called instead of `plan` for an active image that has no Glance hash that Quarry can verify. Must not throw. */
   noteNoHash?(image: Omit<GlanceImage, 'hash' | 'imageBytes'>, caller: GlanceCaller): void;
   /** Called regularly while the standby also has connections from Nova. Must not throw. */

@@ -4,6 +4,7 @@ export { checkClones } from './doctor/check-clones.ts';
 export { checkDisks } from './doctor/check-disks.ts';
 export { verifyBaseFiles, type SignedForms } from './doctor/verify-base-files.ts';
 export { watchNovaUse, type NovaUse } from './doctor/watch-nova-use.ts';
+export { watchRejections } from './doctor/watch-rejections.ts';
 export { findLazyInstances, removeOwnFiles } from './lazy-instances.ts';
 export { createNovaDirectoryOperations } from './nova-directory-operations.ts';
 export { createWriterClient } from './writer/writer-client.ts';

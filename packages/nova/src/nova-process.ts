@@ -20,8 +20,11 @@ const PROGRAM = 'nova-compute';
 const LIBVIRT_PROGRAMS = /^Name:\s*(?:libvirtd|virtqemud)$/m;
 /** From linux/capability.h. */
 const CAP_DAC_OVERRIDE = 1n << 1n;
-/** Index of the start time in `/proc/PID/stat`, counting from the field after the program name. */
+/** Indexes in the result of `readStat`. */
+const STATE_AT = 0;
+const PARENT_AT = 1;
 const START_TIME_AT = 19;
+const INIT = '1';
 const ROOT = 0;
 
 /**
@@ -51,8 +54,35 @@ export async function describeNovaProcess(pid: string, root = '/'): Promise<Nova
   // Inside a user namespace any user can hold all capabilities, but they apply only to that user's own files.
   const mapsAllUsers = /^\s*0\s+0\s+4294967295$/m.test(await readOfProcess(directory, 'uid_map'));
   const ignoresModes = (uid === ROOT || mapsAllUsers) && (capabilities & CAP_DAC_OVERRIDE) !== 0n;
-  const fields = (await readOfProcess(directory, 'stat')).replace(/^.*\) /s, '').split(' ');
-  return { directory, startTicks: fields[START_TIME_AT] ?? '', uid, args, ignoresModes };
+  return { directory, startTicks: (await readStat(directory))[START_TIME_AT] ?? '', uid, args, ignoresModes };
+}
+
+/**
+ * Identifies the current run of the service that holds one of Nova's locks, or returns undefined if the holder has
+ * exited. The holder is normally nova-compute itself. A worker or helper process stands for its parent.
+ */
+export async function identifyService(holder: string): Promise<string | undefined> {
+  const parent = (await readStat(join('/proc', holder)))[PARENT_AT] ?? INIT;
+  const isNova = async (pid: string): Promise<boolean> => (await describeNovaProcess(pid)) !== undefined;
+  const isChild = (await isNova(parent)) || (parent !== INIT && !(await isNova(holder)));
+  return (isChild ? await identifyProcess(parent) : undefined) ?? (await identifyProcess(holder));
+}
+
+/** Whether the process that `identifyService` identified is still running. */
+export async function isRunning(service: string): Promise<boolean> {
+  return service === (await identifyProcess(service.split(' ')[0] ?? ''));
+}
+
+/** Combines the PID with the start time and the boot ID, because PIDs are reused. */
+async function identifyProcess(pid: string): Promise<string | undefined> {
+  const { [STATE_AT]: state, [START_TIME_AT]: startTicks } = await readStat(join('/proc', pid));
+  if (startTicks === undefined || state === 'Z') return undefined;
+  return [pid, startTicks, (await readOfProcess('/proc', 'sys/kernel/random/boot_id')).trim()].join(' ');
+}
+
+/** Returns the fields of `/proc/PID/stat` that follow the program name. */
+async function readStat(directory: string): Promise<readonly string[]> {
+  return (await readOfProcess(directory, 'stat')).replace(/^.*\) /s, '').split(' ');
 }
 
 /**

@@ -184,6 +184,8 @@ function deferredParts(findParts: (options: AbortOptions) => Promise<Passthrough
     preparedDisks: {
       plan: async (image, options) => (await findParts(options)).preparedDisks?.plan(image, options),
       noteDownload: (...args) => void findParts({}).then(({ preparedDisks }) => preparedDisks?.noteDownload?.(...args)),
+      noteMetadataRequest: (...args) =>
+        void findParts({}).then(({ preparedDisks }) => preparedDisks?.noteMetadataRequest?.(...args)),
       noteNoHash: (...args) => void findParts({}).then(({ preparedDisks }) => preparedDisks?.noteNoHash?.(...args)),
     },
   };

@@ -21,6 +21,7 @@ const MAX_PREPARATIONS = 256;
 
 /** Handles `GET /v2/images/{id}`. Glance's response is modified only if a preparation replaces the download. */
 export async function forwardMetadata(deps: HandlerDeps, exchange: Exchange): Promise<void> {
+  if (exchange.route.image) deps.preparedDisks?.noteMetadataRequest?.(exchange.route.image, exchange.caller);
   const answer = await withLinksToClient(deps, exchange, await requestFromGlance(deps, exchange));
   // Nova follows a failed metadata request by copying the base file from another host, so report it like a download.
   if (answer.status !== 200 && exchange.route.image) deps.preparedDisks?.noteDownload?.(exchange.route.image);

@@ -33,6 +33,8 @@ export async function checkBaseFiles(
       'Run "systemctl enable --now quarry-writer.socket". For the log, run "journalctl -u quarry-writer".',
     );
   });
+  // `watchRejections` reports this problem, which makes the others irrelevant.
+  if (status?.problems.some(({ isRejection }) => isRejection)) return [];
   problems.push(...(status?.problems ?? []));
   if (status && resolve(status.baseDirectory) !== baseDirectory)
     add(

@@ -19,7 +19,7 @@ export async function checkDisks(
     findings.push({ check: 'unshelve', level: 'warning', message, advice });
   };
   const status = await writer.status(options).catch(() => undefined); // `checkBaseFiles` reports the error
-  if (status?.problems.some(({ isPermanent }) => isPermanent)) return [];
+  if (status?.problems.some(({ isPermanent, isRejection }) => isPermanent || isRejection)) return [];
   if (status?.problems.length !== 0)
     warn(
       'the disk writer cannot write base files',

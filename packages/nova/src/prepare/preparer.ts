@@ -8,7 +8,8 @@
  * Nova requests the metadata again after the download, and `planDownload` then returns `placed`.
  *
  * If either phase declines, Nova receives the ordinary download and the log has the reason. Nova's operation fails, and
- * can be retried, in two cases: a stale disk cannot be moved aside, or an error occurs after the response has started.
+ * can be retried, in three cases: a stale disk cannot be moved aside, an error occurs after the response has started,
+ * or Nova rejects the files.
  */
 import { imageRef } from '@quarry/content';
 import type { GlanceImage, Preparation, PreparedDisks } from '@quarry/gateway';
@@ -32,27 +33,46 @@ import type { Requester } from './plan-disk.ts';
 import type { PreparerDeps } from './preparer-deps.ts';
 import { provideBaseFile } from './provide-base-file.ts';
 import { createTimedSteps, runPreparation, type PlacingOptions, type RunOptions } from './run-preparation.ts';
+import { createVerdicts, type Verdicts } from './verdicts.ts';
 
 /** The state that all downloads on this host share. */
 interface Preparer extends Planner {
   readonly notes: UnshelveNotes;
   readonly load: HostLoad;
   readonly baseImages: BaseImages;
+  readonly verdicts: Verdicts;
+  readonly onFailure: () => void;
 }
 
-/** `notes` receives the cause of each unshelve that turns out slow. */
-export function createPreparer(services: PreparerDeps, notes: UnshelveNotes): PreparedDisks {
+export interface HostPreparer extends PreparedDisks {
+  /** Reports every file that Nova has accepted or rejected by now to the observer. Never rejects. */
+  collectVerdicts(): Promise<void>;
+}
+
+/**
+ * `notes` receives the cause of each unshelve that turns out slow. `onFailure` is called after a preparation has made a
+ * Nova action fail.
+ */
+export function createPreparer(services: PreparerDeps, notes: UnshelveNotes, onFailure: () => void): HostPreparer {
   const deps = withStoreReads(services, notes);
+  const verdicts = createVerdicts(deps);
   const preparer: Preparer = {
     deps,
     notes,
+    verdicts,
+    onFailure,
     load: createHostLoad(deps.planMs),
     baseImages: createBaseImages(deps),
     claims: createDownloadClaims(deps.clock),
     declines: createDeclines(deps),
     failures: createRecentFailures(deps.clock),
   };
-  return { plan: (image, { signal, ...requester }) => planDownload(preparer, image, requester, { signal }) };
+  return {
+    plan: (image, { signal, ...requester }) => planDownload(preparer, image, requester, { signal }),
+    noteMetadataRequest: (image, { headers }) =>
+      verdicts.noteMetadata({ image, request: headers['x-openstack-request-id'] ?? '' }, 'requested'),
+    collectVerdicts: () => verdicts.refresh(),
+  };
 }
 
 /** See `PreparedDisks.plan` for the result. */
@@ -62,7 +82,7 @@ async function planDownload(
   requester: Requester,
   { signal }: Abortable,
 ): Promise<Preparation | 'placed' | undefined> {
-  const { deps, notes, load, declines } = preparer;
+  const { deps, notes, load, declines, verdicts } = preparer;
   const { caller } = requester;
   using counted = load.enter();
   const { timeoutMs } = counted;
@@ -79,6 +99,8 @@ async function planDownload(
   // 2. Nova sends a request ID, which links its metadata request to its download.
   const request = caller.headers['x-openstack-request-id'];
   if (request === undefined) return undefined;
+  // This may be the retry of an action that has just failed.
+  await verdicts.refresh((earlier) => earlier.image === image.ref && earlier.request !== request);
 
   // 3. Choose between a disk, only a base file, and the ordinary download.
   const plan = await choosePlan(preparer, attempt, { request, disks }).catch((error: unknown) => {
@@ -86,6 +108,7 @@ async function planDownload(
     trace.error ??= error;
     return disks?.isSpawning ? declines.disk(image, error) : declines.explain(image, error);
   });
+  if (trace.inspection && !signal.aborted) verdicts.noteMetadata({ image: image.ref, request }, 'answered');
 
   // 4. Record the cause in case this unshelve turns out slow. If Nova gave up waiting for a seeder, it retries, and the
   //    wait counts toward that download.
@@ -123,10 +146,18 @@ async function placeFiles(
   const tokens = plan.kind === 'disk' ? tokensIn(caller.headers) : undefined;
   const handover = createHandover(writer, { request: plan.request, tokens, excludeOthers }, { onBuilt, signal });
   const download = { origin, mayBeLinked: hasBegun };
+  const onceAccepted = (report: () => void): void => {
+    signal.throwIfAborted(); // Nova has given up, which is no verdict on the files
+    preparer.verdicts.follow({ image: plan.image.ref, request: plan.request }, (isAccepted) => {
+      if (isAccepted) report();
+      else recordFailure(preparer, plan, new Error("Nova did not accept Quarry's base file"), true);
+    });
+  };
 
   if (plan.kind === 'base-file') {
     const { isLazy, fetchedBytes } = await provideBaseFile(deps, { ...plan, ...download }, handover, { signal });
-    return observer.placedBase(plan.image, { isLazy, fetchedBytes, durationMs: clock.now() - startedAtMs });
+    const placed = { isLazy, fetchedBytes, durationMs: clock.now() - startedAtMs };
+    return onceAccepted(() => observer.placedBase(plan.image, placed));
   }
   // Nova can request the metadata several times, so look up the base image only now: once, and after the request that
   // Nova cannot do without. There is no timeout, because stock Nova would also wait for Glance.
@@ -134,17 +165,20 @@ async function placeFiles(
   const baseImage = named === undefined ? undefined : await options.findAllowed(imageRef(named), { signal });
   const unshelve = { ...plan, ...download, baseImage };
   const { hasDisk, fetchedBytes } = await placeDisk(deps, unshelve, handover, { signal });
-  if (!hasDisk) return observer.declined('disk');
-  observer.preparedDisk(plan.image, { fetchedBytes, durationMs: clock.now() - startedAtMs });
+  const placed = { fetchedBytes, durationMs: clock.now() - startedAtMs };
+  onceAccepted(() => (hasDisk ? observer.preparedDisk(plan.image, placed) : observer.declined('disk')));
 }
 
 function recordFailure(
-  { failures, declines, notes }: Preparer,
+  { failures, declines, notes, onFailure }: Preparer,
   { kind, image }: Plan,
   error: unknown,
   cannotFallBack: boolean,
 ): void {
-  if (cannotFallBack) failures.add(image.ref);
+  if (cannotFallBack) {
+    failures.add(image.ref);
+    onFailure();
+  }
   if (kind === 'base-file') return declines.base(image, error);
   notes.setCause(image.ref, slowByError(error));
   declines.disk(image, error);

@@ -6,7 +6,7 @@ import type { SlowUnshelve } from '@quarry/download/history';
 import { codesOf, isCertificateError, isCodedError, messageOf } from '@quarry/runtime';
 import type { NovaApi } from '../nova-api.ts';
 import { isNovaBusy } from '../nova-error.ts';
-import type { WriterStatus, Unconfirmed } from '../writer/disk-writer.ts';
+import { REJECTION_ADVICE, type WriterStatus, type Unconfirmed } from '../writer/disk-writer.ts';
 
 export const FIXES = {
   'turned-off': 'Run "quarry join --fast-unshelve" on this host, with a token from "quarry join --show" on a seeder.',
@@ -19,6 +19,7 @@ export const FIXES = {
     'Check that nova.url belongs to this region, that Keystone accepts tokens for Nova, and that the os_compute_api:servers:show policy allows every user who can unshelve.',
   'nova-token': 'No action needed. If this happens often, raise [token] expiration in keystone.conf.',
   'nova-settings': 'Remove this setting from nova.conf unless you need it.',
+  'nova-rejects': REJECTION_ADVICE as string,
   'host-name':
     'Start the disk writer with "--nova-set host=NAME", where NAME is this host\'s name in "openstack compute service list".',
   'instances-path':

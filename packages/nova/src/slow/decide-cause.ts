@@ -59,7 +59,11 @@ function findHostCause({ writerError, status, baseDirectory }: CauseFacts): Slow
       `the disk writer stores base files in ${status.baseDirectory}, but nova.instancesPath points to ${baseDirectory}`,
     );
   const problem = status.problems.find(({ isPermanent }) => isPermanent) ?? status.problems[0];
-  return problem && { ...slowBecause('nova-settings', problem.message), fix: problem.advice };
+  if (!problem) return undefined;
+  return {
+    ...slowBecause(problem.isRejection ? 'nova-rejects' : 'nova-settings', problem.message),
+    fix: problem.advice,
+  };
 }
 
 function findApiCause({ novaError, disks }: CauseFacts): SlowUnshelve {

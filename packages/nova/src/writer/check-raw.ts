@@ -2,7 +2,7 @@ import { execFile } from 'node:child_process';
 import { open } from 'node:fs/promises';
 import { promisify } from 'node:util';
 import { createSemaphore, type AbortOptions } from '@quarry/runtime';
-import { findFormats, SIGNATURE_BYTES } from '@quarry/content';
+import { findFormats, hasNonstandardPartitionTable, SIGNATURE_BYTES } from '@quarry/content';
 import { refused } from './disk-writer.ts';
 
 const PROBE_MS = 30_000;
@@ -21,7 +21,7 @@ const probes = createSemaphore(4);
  * @throws WriterError WRITER_REFUSED; the error from qemu-img
  */
 export async function checkRaw(path: string, { signal }: AbortOptions): Promise<void> {
-  const format = (await findSignature(path)) ?? (await probes.run(() => probe(path, { signal }), { signal }));
+  const format = findFormats(await readHead(path))[0] ?? (await probes.run(() => probe(path, { signal }), { signal }));
   if (format !== 'raw') throw refused(`the disk's content is detected as format ${format} instead of raw`);
 }
 
@@ -30,10 +30,14 @@ export async function checkReadable(path: string, { signal }: AbortOptions): Pro
   await promisify(execFile)('head', ['-c', `${INSPECTED_BYTES}`, path], { signal, killSignal: 'SIGKILL' });
 }
 
-async function findSignature(path: string): Promise<string | undefined> {
+export async function isNonstandardDisk(path: string): Promise<boolean> {
+  return hasNonstandardPartitionTable(await readHead(path));
+}
+
+async function readHead(path: string): Promise<Buffer> {
   await using file = await open(path, 'r');
   const { buffer } = await file.read(Buffer.alloc(SIGNATURE_BYTES), 0, SIGNATURE_BYTES, 0);
-  return findFormats(buffer)[0];
+  return buffer;
 }
 
 async function probe(path: string, { signal }: AbortOptions): Promise<string> {

@@ -30,6 +30,13 @@ export interface DiskWriter {
    * disk writer writes only the base file and resolves to the reason, and Nova creates the disk as usual.
    */
   place(placement: Placement, options?: PlaceOptions): Promise<Unconfirmed | undefined>;
+  /** Reports what Nova has done with the base file from `place`. Undefined if this process has no record of it. */
+  findVerdict(download: PlacedDownload): Promise<Verdict | undefined>;
+  /**
+   * Confirms that Nova had no reason to leave this file unused but the file itself. The disk writer then counts the
+   * rejection, unless Nova died or is known to reject such images. See `rejections.ts`.
+   */
+  countRejection(download: PlacedDownload): Promise<void>;
   /** Reports whether an image's base file can serve as a disk's backing file. Rejects if it never can. */
   inspectBaseImage(
     baseImage: Pick<BaseDownload, 'image' | 'diskFormat'>,
@@ -83,6 +90,10 @@ export interface BaseDownload {
   readonly instance?: string | undefined;
   readonly diskFormat?: string | undefined;
 }
+
+export type PlacedDownload = Pick<BaseDownload, 'image' | 'request'>;
+
+export type Verdict = 'pending' | 'accepted' | 'unused';
 
 export interface BaseInspection {
   /**
@@ -202,6 +213,9 @@ export interface PlaceOptions extends AbortOptions {
  */
 export const SILENCE_MS = 60_000;
 
+export const REJECTION_ADVICE =
+  "Find the reason in nova-compute's log. If Nova was upgraded, upgrade Quarry too. Then restart nova-compute, after which Quarry prepares files again.";
+
 export const LIMITED_VMDK = 'Nova must check the image against vmdk_allowed_types';
 
 /** The response line that triggers `onCloned`. */
@@ -233,6 +247,8 @@ export interface HostProblem {
    * warning.
    */
   readonly isPermanent?: boolean;
+  /** Whether the problem is that Nova keeps rejecting Quarry's files. */
+  readonly isRejection?: boolean;
 }
 
 export interface LazyProblem extends HostProblem {

@@ -33,6 +33,8 @@ export interface DownloadLock extends AsyncDisposable {
    * @throws WriterError WRITER_NO_DOWNLOAD
    */
   opened(options: AbortOptions, check?: () => Promise<void>): Promise<void>;
+  /** Whether `opened` failed because Nova never opened the file: Nova deleted it instead, or the wait timed out. */
+  wasIgnored(): Promise<boolean>;
 }
 
 /**
@@ -47,6 +49,7 @@ export async function lockDownload(part: string, clock: Clock): Promise<Download
     await file.close();
     throw error;
   });
+  let hasTimedOut = false;
   return {
     async makeWriteOnly() {
       const { size, nlink } = await file.stat();
@@ -55,13 +58,18 @@ export async function lockDownload(part: string, clock: Clock): Promise<Download
     },
     async opened({ signal }, check) {
       const isUnopened = async (): Promise<boolean> => {
-        if ((await file.stat()).size === 0) return false;
+        const { size, nlink } = await file.stat();
+        if (size === 0 || nlink === 0) return false;
         await check?.();
         return true;
       };
-      if (!(await waitWhile(clock, isUnopened, { minPauseMs: POLL_MS, timeoutMs: OPEN_MS, signal })))
-        throw new WriterError('WRITER_NO_DOWNLOAD', `Nova did not open ${part}`);
+      hasTimedOut = !(await waitWhile(clock, isUnopened, { minPauseMs: POLL_MS, timeoutMs: OPEN_MS, signal }));
+      if (hasTimedOut) throw new WriterError('WRITER_NO_DOWNLOAD', `Nova did not open ${part}`);
       if ((await file.stat()).nlink === 0) throw new WriterError('WRITER_NO_DOWNLOAD', `Nova has deleted ${part}`);
+    },
+    async wasIgnored() {
+      const { size, nlink } = await file.stat();
+      return hasTimedOut || (size > 0 && nlink === 0);
     },
     [Symbol.asyncDispose]: () => file.close(),
   };

@@ -16,7 +16,7 @@ import { findLazyProblems } from './lazy-problems.ts';
 import { findProblems, type NovaConfig } from './nova-config.ts';
 import { findLockHolder } from './nova-locks.ts';
 import { findAdditionObstacle, findDiskObstacle, findDownloadObstacle, placeDownload } from './place-download.ts';
-import type { PlaceDeps } from './place-download.ts';
+import { findHostProblems, type PlaceDeps } from './place-download.ts';
 import { createPlacedBases } from './placed-bases.ts';
 import { LIMITED_VMDK, refused, refusedBySetting } from './disk-writer.ts';
 import type {
@@ -27,6 +27,7 @@ import type {
   BaseImageState,
   DiskWriter,
 } from './disk-writer.ts';
+import { createRejections } from './rejections.ts';
 import { followNova } from './running-nova.ts';
 import { setAside } from './set-aside.ts';
 import { createUnusedDisks } from './unused-disks.ts';
@@ -57,9 +58,10 @@ export interface WriterProcess extends DiskWriter {
 export function openDiskWriter(nova: NovaConfig, { api, ...base }: WriterDeps): WriterProcess {
   const { clock, logger } = base;
   const running = followNova(nova);
-  const placed = createPlacedBases(nova, base);
+  const rejections = createRejections(nova, logger);
+  const placed = createPlacedBases(nova, { ...base, rejections });
   const unused = createUnusedDisks(nova, base);
-  const deps = { nova, running, api, clock, logger, placed, unused };
+  const deps = { nova, running, api, clock, logger, placed, unused, rejections };
   /**
    * Serializes calls per image, because they share a temporary file name, and per instance, because they compete for
    * the new name of a stale disk.
@@ -92,6 +94,17 @@ export function openDiskWriter(nova: NovaConfig, { api, ...base }: WriterDeps): 
       }
     },
 
+    async findVerdict({ image, request }) {
+      const files = baseFilesOf(nova, image);
+      if ((await placed.settle(files)) === request) return 'pending';
+      const outcome = placed.outcomeOf(files, request);
+      return outcome && (outcome.isAccepted ? 'accepted' : 'unused');
+    },
+    async countRejection({ image, request }) {
+      const service = placed.outcomeOf(baseFilesOf(nova, image), request)?.service;
+      if (service !== undefined) await rejections.add(image, service);
+    },
+
     inspectBaseImage: (baseImage, options = {}) => inspectBaseImage(deps, baseImage, options),
     addBase: (file, options = {}) => lock(file.image, () => addBase(nova, clock, file, options), options),
     replaceLink: (link, options) => lock(link.image, () => replaceLink(nova, clock, link), options),
@@ -112,7 +125,7 @@ export function openDiskWriter(nova: NovaConfig, { api, ...base }: WriterDeps): 
       const { instancesPath, baseDirectory } = nova;
       const config = await running.search();
       const lazyProblems = await findLazyProblems(running);
-      const problems = await findProblems(config);
+      const problems = await findHostProblems(deps, config);
       return {
         instancesPath,
         baseDirectory,

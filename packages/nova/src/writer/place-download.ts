@@ -1,20 +1,24 @@
 import { link, rename, rm } from 'node:fs/promises';
 import { syncDirectory } from '@quarry/runtime';
+import { identifyService } from '../nova-process.ts';
 import { buildDisk, type DiskDeps } from './build-disk.ts';
+import { isNonstandardDisk } from './check-raw.ts';
 import { lockDownload, OTHER_DOWNLOAD } from './download-lock.ts';
 import { baseFilesOf, exists, instanceFilesOf, readDiskInfo } from './instance-files.ts';
 import type { BaseFiles, NovaPaths } from './instance-files.ts';
 import { refuseKernel } from './kernels.ts';
-import { findProblems, isInside } from './nova-config.ts';
+import { findProblems, isInside, type NovaConfig } from './nova-config.ts';
 import { findLockHolder } from './nova-locks.ts';
 import type { PlacedBases } from './placed-bases.ts';
-import { refused, type Placement, type PlaceOptions, type Unconfirmed } from './disk-writer.ts';
+import { refused, type HostProblem, type Placement, type PlaceOptions, type Unconfirmed } from './disk-writer.ts';
+import type { Rejections } from './rejections.ts';
 import type { RunningNova } from './running-nova.ts';
 import { takeFile } from './take-file.ts';
 
 export interface PlaceDeps extends DiskDeps {
   readonly running: RunningNova;
   readonly placed: PlacedBases;
+  readonly rejections: Rejections;
 }
 
 /** See `DiskWriter.place`. The caller must serialize calls per image and per instance. */
@@ -23,7 +27,7 @@ export async function placeDownload(
   placement: Placement,
   options: PlaceOptions,
 ): Promise<Unconfirmed | undefined> {
-  const { nova, clock, placed, unused } = deps;
+  const { nova, clock, placed, unused, rejections } = deps;
   const { image, request, disk } = placement;
   const { signal, onBuilt, onCloned } = options;
   const files = baseFilesOf(nova, image);
@@ -40,17 +44,24 @@ export async function placeDownload(
     // 2. Build both files under temporary names. `buildDisk` confirms the unshelve with the Nova API.
     await takeFile(nova, clock, placement, { signal });
     if (disk) unconfirmed = await buildDisk(deps, { ...placement, disk, host, isPreallocated }, { signal, onCloned });
+    // Nova rejects a nonstandard partition table with or without Quarry.
+    const service = (await isNonstandardDisk(files.unfinished)) ? undefined : await identifyService(holder);
     signal?.throwIfAborted();
 
     // 3. Let Nova open and truncate its download file. After `onBuilt`, a failure also fails Nova's operation.
     await using partLock = await lockDownload(files.part, clock);
     await partLock.makeWriteOnly();
     onBuilt?.();
-    await partLock.opened({ signal }, () => refuseKernel(files));
+    await partLock
+      .opened({ signal }, () => refuseKernel(files))
+      .catch(async (error: unknown) => {
+        if (service !== undefined && (await partLock.wasIgnored())) await rejections.add(image, service);
+        throw error;
+      });
 
     // 4. Move the base file into place before the disk. If the disk never follows, Nova creates one with the same
     //    content from the base file.
-    await placed.mark(files, { request, holder }, () => rename(files.unfinished, files.part));
+    await placed.mark(files, { request, holder, service }, () => rename(files.unfinished, files.part));
     // Unlike `rename`, `link` fails instead of overwriting an existing disk.
     if (ofInstance && !unconfirmed) await link(ofInstance.unfinished, ofInstance.disk);
   } finally {
@@ -66,12 +77,16 @@ export async function placeDownload(
   return unconfirmed;
 }
 
+/** Returns the problems that prevent all base files and disks on this host. */
+export async function findHostProblems({ rejections }: PlaceDeps, config: NovaConfig): Promise<readonly HostProblem[]> {
+  return [...(await findProblems(config)), ...(await rejections.findProblems())];
+}
+
 /** Returns a clause that explains why a base file must not be added for this image, or undefined if it can be added. */
 export async function findAdditionObstacle(deps: PlaceDeps, files: BaseFiles): Promise<string | undefined> {
-  const { running, placed } = deps;
-  const [problem] = await findProblems(running.config());
+  const [problem] = await findHostProblems(deps, deps.running.config());
   if (problem) return problem.message;
-  return placed.wasRejected(files) ? 'Nova did not use the base file from an earlier attempt' : undefined;
+  return deps.placed.wasRejected(files) ? 'Nova did not use the base file from an earlier attempt' : undefined;
 }
 
 /** Returns a clause that explains why Nova's download cannot be replaced, or undefined if it can. */

@@ -10,23 +10,40 @@
  */
 import { chmod, lstat, readFile, rm, writeFile } from 'node:fs/promises';
 import process from 'node:process';
-import type { Clock, Logger } from '@quarry/runtime';
+import { setRecent, type Clock, type Logger } from '@quarry/runtime';
 import { fromJson, tryJson } from '@quarry/runtime/schema';
 import * as v from 'valibot';
 import { createRecentFailures } from '../recent-failures.ts';
 import { exists, FILE_MODE, ignoreMissing } from './instance-files.ts';
 import type { BaseFiles, NovaPaths } from './instance-files.ts';
 import { findLockHolder } from './nova-locks.ts';
+import type { Rejections } from './rejections.ts';
 import { waitWhile } from './wait-while.ts';
 
 /**
  * `inode` identifies the placed file or symlink. All fields are optional, because a power failure can leave an empty
  * marker.
  */
-const markSchema = v.partial(v.object({ request: v.string(), holder: v.string(), inode: v.string() }));
+const markSchema = v.partial(
+  v.object({ request: v.string(), holder: v.string(), service: v.string(), inode: v.string() }),
+);
+
+interface Mark {
+  readonly request: string;
+  readonly holder: string;
+  /** The nova-compute process against which a rejection would count. Undefined if it would say nothing about Nova. */
+  readonly service: string | undefined;
+}
+
+/** How the last placement of a base file ended. `service` is set only if Nova deleted the file. */
+interface Outcome extends Partial<Pick<Mark, 'service'>> {
+  readonly request: string | undefined;
+  readonly isAccepted: boolean;
+}
 
 const CHECK_MS = 50;
 const READ_ONLY = 0o444;
+const MAX_OUTCOMES = 1024;
 
 export interface PlacedBases {
   /**
@@ -38,9 +55,11 @@ export interface PlacedBases {
    * Writes the marker for the file under its temporary (`unfinished`) name, makes that file read-only, and calls `put`
    * to rename it.
    */
-  mark(files: BaseFiles, mark: { request: string; holder: string }, put: () => Promise<void>): Promise<void>;
+  mark(files: BaseFiles, mark: Mark, put: () => Promise<void>): Promise<void>;
   /** Deletes the marker once Nova has accepted the file. If Nova exits before that, deletes the file as well. */
   watch(files: BaseFiles): void;
+  /** Returns the outcome of this request's placement, if `settle` has seen it end. */
+  outcomeOf(files: BaseFiles, request: string): Outcome | undefined;
   /** Whether Nova recently left this base file unused. If Nova rejected the file, it would do so again. */
   wasRejected(files: BaseFiles): boolean;
   close(): Promise<void>;
@@ -48,11 +67,12 @@ export interface PlacedBases {
 
 export function createPlacedBases(
   nova: NovaPaths,
-  { clock, logger }: { readonly clock: Clock; readonly logger: Logger },
+  { clock, logger, rejections }: { readonly clock: Clock; readonly logger: Logger; readonly rejections: Rejections },
 ): PlacedBases {
   const closing = new AbortController();
   const watching = new Set<Promise<void>>();
   const rejected = createRecentFailures(clock);
+  const outcomes = new Map<string, Outcome>();
   /** Serializes all reads, writes and deletions of marker files. */
   let last: Promise<unknown> = Promise.resolve();
   const lock = <T>(work: () => Promise<T>): Promise<T> => (last = last.then(work, work)) as Promise<T>;
@@ -61,12 +81,21 @@ export function createPlacedBases(
     lock(async () => {
       const text = await readFile(files.mark, 'utf8').catch(ignoreMissing);
       if (text === undefined) return undefined;
-      const { request, holder, inode } = fromJson(markSchema, files.mark)(text || '{}');
+      const { request, holder, service, inode } = fromJson(markSchema, files.mark)(text || '{}');
       const isPlaced = async (): Promise<boolean> => inode !== undefined && inode === (await inodeOf(files.part));
       if (holder === (await findLockHolder(nova, files.base)) && (await isPlaced())) return request;
-      if (await isPlaced()) await rm(files.part, { force: true });
+      const isAbandoned = await isPlaced();
+      if (isAbandoned) await rm(files.part, { force: true });
       else if (inode !== undefined && inode === (await inodeOf(files.base))) await setMode(files.base, FILE_MODE);
-      if (!(await exists(files.base))) {
+      const isAccepted = await exists(files.base);
+      setRecent(
+        outcomes,
+        files.base,
+        { request, isAccepted, ...(!isAccepted && !isAbandoned && { service }) },
+        MAX_OUTCOMES,
+      );
+      if (isAccepted) await rejections.noteAccepted();
+      else {
         rejected.add(files.base);
         logger.warn('Nova did not accept a base file that Quarry placed', { path: files.base });
       }
@@ -95,6 +124,10 @@ export function createPlacedBases(
         })
         .finally(() => watching.delete(watched));
       watching.add(watched);
+    },
+    outcomeOf({ base }, request) {
+      const outcome = outcomes.get(base);
+      return outcome?.request === request ? outcome : undefined;
     },
     wasRejected: ({ base }) => rejected.has(base),
     async close(): Promise<void> {

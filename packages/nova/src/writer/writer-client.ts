@@ -68,6 +68,8 @@ export function createWriterClient(settings: { readonly socketPath: string; read
         bodyOf(disk, channel, next),
       );
     },
+    findVerdict: (download) => call('/find-verdict', download),
+    countRejection: (download) => call('/count-rejection', download),
     inspectBaseImage: (baseImage, abortOptions) => call('/look-at-base-image', baseImage, abortOptions),
     addBase: (file, abortOptions) => call('/add-base', { ...file }, abortOptions),
     replaceLink: (replacement, abortOptions) => call('/replace-link', { ...replacement }, abortOptions),

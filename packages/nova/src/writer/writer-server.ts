@@ -36,6 +36,8 @@ const calls: Readonly<Record<string, Call>> = {
     const download = { request: fields.request ?? '', tokens: tokensIn(fields) };
     return await writer.place({ ...baseFileOf(fields), ...download, disk: await diskOf(fields, exchange) }, options);
   },
+  '/find-verdict': (writer, { image = '', request = '' }) => writer.findVerdict({ image, request }),
+  '/count-rejection': (writer, { image = '', request = '' }) => writer.countRejection({ image, request }),
   '/look-at-base-image': (writer, { image = '', diskFormat }, _, options) =>
     writer.inspectBaseImage({ image, diskFormat }, options),
   '/add-base': (writer, fields, _, options) => writer.addBase(baseFileOf(fields), options),

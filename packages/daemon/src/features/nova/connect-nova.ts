@@ -5,7 +5,7 @@ import type { ImageRef, Manifest } from '@quarry/content';
 import { createBaseDirectory, novaLazyDirectory } from '@quarry/files/protocol';
 import type { PreparedDisks } from '@quarry/gateway';
 import { isAllPresent } from '@quarry/image';
-import { checkBaseFiles, checkClones, checkDisks, createLinkService, createPreparer } from '@quarry/nova';
+import { checkBaseFiles, checkClones, checkDisks, createLinkService, createPreparer, watchRejections } from '@quarry/nova';
 import { createBaseDigests, planMsFor, watchNovaUse, type NovaUse, type PreparerObserver } from '@quarry/nova';
 import { checkPersistentCauses, createUnshelveNotes, findPersistentCauses, type UnshelveNotes } from '@quarry/nova';
 import { createDiskGuard, createNovaApi } from '@quarry/nova/host';
@@ -44,6 +44,7 @@ export async function connectNova(node: NovaNode): Promise<void> {
       use.noteDownload(image);
       notes.noteDownload(image, caller);
     },
+    noteMetadataRequest: (image, caller) => disks.noteMetadataRequest?.(image, caller),
     noteStandby: () => use.noteStandby(),
     noteNoHash: unplanned.noteNoHash,
     plan(image, options) {
@@ -80,15 +81,7 @@ async function openPreparer(
     node.addCheck('clones', (options) =>
       checkClones({ directoryOperations: disk.directoryOperations, writer }, directories, options),
     );
-  const findCauses = () => findPersistentCauses(cluster.downloads.history(), base.clock.wallMs());
-  if (nova) {
-    const warning = warnOfLastingCauses({ ...base, downloads: cluster.downloads }, (options) =>
-      checkPersistentCauses({ writer, nova }, findCauses(), options),
-    );
-    node.addCheck('slow unshelves', warning.check);
-    node.onStart(warning.refresh);
-    node.onClose(warning.close);
-  }
+  const onFailure = warnOfSlowUnshelves(node, nova);
   const deps = {
     ...cluster.fileDeps,
     ...unlessPartitioned(cluster.downloadSwarm),
@@ -111,7 +104,36 @@ async function openPreparer(
     settings: { instancesPath, isLazy, readTimeoutMs },
     planMs: planMsFor(base.config.gateway),
   };
-  return createPreparer(deps, notes);
+  const preparer = createPreparer(deps, notes, onFailure);
+  node.metrics.onScrape(() => preparer.collectVerdicts());
+  return preparer;
+}
+
+/** Returns a function to call after a preparation has made a Nova action fail. */
+function warnOfSlowUnshelves(node: NovaNode, nova: ReturnType<typeof createNovaApi> | undefined): () => void {
+  const { base, disk, cluster, metrics } = node;
+  const { writer } = disk;
+  const rejections = watchRejections(writer);
+  const findCauses = () => findPersistentCauses(cluster.downloads.history(), base.clock.wallMs());
+  const warning = warnOfLastingCauses({ ...base, downloads: cluster.downloads }, async (options) => [
+    ...(await rejections.check(options)),
+    ...(nova ? await checkPersistentCauses({ writer, nova }, findCauses(), options) : []),
+  ]);
+  const recheck = (): void => {
+    rejections.suspect();
+    warning.refresh();
+  };
+  node.addCheck('slow unshelves', (options) => {
+    rejections.suspect();
+    return warning.check(options);
+  });
+  node.onStart(warning.refresh);
+  node.onClose(warning.close);
+  cluster.downloads.onEnded(({ slowUnshelve }) => {
+    if (slowUnshelve?.cause === 'nova-rejects') recheck();
+  });
+  metrics.onScrape(() => metrics.set('quarry_nova_rejects_files', Number(rejections.isStopped())));
+  return recheck;
 }
 
 /**

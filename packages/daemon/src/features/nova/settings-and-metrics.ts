@@ -1,14 +1,17 @@
 import { choice, nonEmptyText, text, timeout } from '../../config/value-kind.ts';
-import { counter, histogram } from '../../metrics/core-metrics.ts';
+import { counter, gauge, histogram } from '../../metrics/core-metrics.ts';
 
 export const metrics = {
   quarry_unshelve_disks_total: counter(
-    'Disks of unshelved instances, by result: prepared (by Quarry) or downloaded (Nova downloaded the entire snapshot).',
+    'Disks of unshelved instances, by result: prepared (by Quarry, and accepted by Nova) or downloaded (Nova downloaded the entire snapshot).',
     'result',
   ),
   quarry_slow_unshelves_total: counter(
     'Unshelves that had no prepared disk, had a flat one, or read data from the Glance store, by cause. Run `quarry explain` for the fix.',
     'cause',
+  ),
+  quarry_nova_rejects_files: gauge(
+    '1 while this host prepares no disks or base files because Nova has rejected them, and 0 otherwise.',
   ),
   quarry_unshelve_seconds: histogram('Time taken to prepare the disk of an unshelved instance.'),
   quarry_base_files_total: counter(
