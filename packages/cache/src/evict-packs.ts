@@ -111,7 +111,9 @@ export async function evictPacks(
   }
   await sweeper.sweep();
   let protectedBytes = 0;
-  for (const pack of known.cached()) if (protections.isProtected(pack.id)) protectedBytes += known.cachedBytesOf(pack);
+  for (const pack of known.cached())
+    if (protections.isProtected(pack.id) || (options.sparesWeakPins && protections.isWeaklyPinned(pack.id)))
+      protectedBytes += known.cachedBytesOf(pack);
   return { evictedPacks, evictedBytes, keptBytes: known.cachedBytes(), protectedBytes };
 }
 
@@ -170,12 +172,12 @@ async function removeOwnFile(parts: EvictionParts, pack: KnownPack): Promise<boo
 /** Selects the next packs to evict. Unless `only` is set, these are the least recently used packs. */
 function findVictims(parts: PlanParts, maxBytes: number, options: EvictionOptions = {}): readonly KnownPack[] {
   const { known, protections, keepsDescriptors } = parts;
-  const { only } = options;
+  const { only, sparesWeakPins = false } = options;
   if (!only && known.cachedBytes() <= maxBytes) return [];
   // Packs in the same image file are evicted together, because no space is freed until the last one is gone.
   const groupOf = (pack: KnownPack): string =>
     only || known.isLinked(pack) ? pack.id : (pack.presence.source?.path ?? pack.id);
-  const isExcluded = (id: PackId): boolean => only !== undefined && protections.isWeaklyPinned(id);
+  const isExcluded = (id: PackId): boolean => (only !== undefined || sparesWeakPins) && protections.isWeaklyPinned(id);
   const isEvictable = (pack: KnownPack): boolean => {
     if (known.cachedBytesOf(pack) > 0) return true;
     const remains = findRemains(parts, pack, options);

@@ -2,10 +2,11 @@
  * Options for reading an image from the cluster, which requires a manifest. `Driver` switches between the cluster and
  * the origin.
  */
-import { totalOf, type DownloadProgress, type OriginImage, type PackId } from '@quarry/content';
+import { NO_BYTES, receivedOf, totalOf, type DownloadProgress, type OriginImage, type PackId } from '@quarry/content';
 import { createDescriptorCache, type ImageRange, type VerifiedBlock } from '@quarry/image';
 import { unlessAborted, type Abortable } from '@quarry/runtime';
 import type { LimitedOrigin } from './direct/limited-origin.ts';
+import { DOES_NOT_FIT } from './file/file-fetches.ts';
 import { isDiscarded } from './file/file-packs.ts';
 import type { FetchListener, ImageFile, ImageFileDeps } from './file/file-port.ts';
 import { openImageFile } from './file/image-file.ts';
@@ -13,6 +14,7 @@ import { readDirectly } from './file/read-directly.ts';
 import type { DownloadTuning } from './options.ts';
 import type { ClusterSource } from './resolver.ts';
 import type { FoundManifest } from './resolving/find-image.ts';
+import { UncachedRead } from './uncached-read.ts';
 
 export interface ClusterReadOptions extends Abortable, Pick<FetchListener, 'onCounts'> {
   readonly image: OriginImage;
@@ -30,11 +32,13 @@ export interface ClusterReadOptions extends Abortable, Pick<FetchListener, 'onCo
 const MAX_UNFINISHED_BYTES = 64 * 2 ** 20;
 const SKIPPED = new Error('these bytes were already read from Glance');
 
-/** Reads a range of an `ImageFile` while filling it in the background. A failed fill is retried. */
+/**
+ * Reads a range of an `ImageFile` while filling it in the background. A failed fill is retried. A range that does not
+ * fit in the cache bypasses it.
+ */
 export class ClusterRead implements ClusterSource {
   spreads = 0;
   waits = 0;
-  failure: { readonly error: unknown } | undefined;
   readonly origin: ClusterSource['origin'];
   readonly #file: ImageFile;
   readonly #deps: ImageFileDeps;
@@ -43,6 +47,8 @@ export class ClusterRead implements ClusterSource {
   readonly #signal: AbortSignal;
   #reading: { at: number; readonly blocks: AsyncGenerator<Uint8Array, void>; stop(): void } | undefined;
   #filling: Promise<void> = Promise.resolve();
+  #failure: ClusterSource['failure'];
+  #uncached: UncachedRead | undefined;
   #receivedBytes = 0;
   #cachedBytes = 0;
   #hasReadOrigin = false;
@@ -57,7 +63,8 @@ export class ClusterRead implements ClusterSource {
       scan,
       read: (range, reading) => {
         this.#hasReadOrigin = true;
-        return readDirectly({ cache: deps.cache, manifest, descriptorOf, scan }, range, reading);
+        const through = this.#uncached ? { cursor: scan.cursor, write: async () => {} } : scan;
+        return readDirectly({ cache: deps.cache, manifest, descriptorOf, scan: through }, range, reading);
       },
     };
     this.#deps = deps;
@@ -82,7 +89,19 @@ export class ClusterRead implements ClusterSource {
     return opened;
   }
 
+  get failure(): ClusterSource['failure'] {
+    return this.#uncached ? this.#uncached.failure : this.#failure;
+  }
+
   async read(at: number): Promise<VerifiedBlock> {
+    if (this.#uncached) return await this.#uncached.read(at);
+    return await this.#readCached(at).catch((error: unknown) => {
+      if (!this.#uncached || at !== this.#reading?.at) throw error;
+      return this.#uncached.read(at);
+    });
+  }
+
+  async #readCached(at: number): Promise<VerifiedBlock> {
     const { range } = this.#options;
     if (this.origin && at > range.from) this.origin.scan.deliveredTo = at;
     const reading = this.#reading?.at === at ? this.#reading : this.#readFrom(at);
@@ -103,11 +122,15 @@ export class ClusterRead implements ClusterSource {
   }
 
   arrivedBytes(): number {
-    return Math.max(this.#cachedBytes, Math.min(this.#receivedBytes, this.#cachedBytes + MAX_UNFINISHED_BYTES));
+    const unfinishedBytes = Math.min(this.#receivedBytes, this.#cachedBytes + MAX_UNFINISHED_BYTES);
+    return Math.max(this.#cachedBytes, unfinishedBytes) + receivedOf(this.#uncached?.bytesBySource ?? NO_BYTES);
   }
 
   progress(): DownloadProgress {
-    return this.#file.progress();
+    const cached = this.#file.progress();
+    if (!this.#uncached) return cached;
+    const { peer, seeder } = this.#uncached.bytesBySource;
+    return { ...cached, peer: cached.peer + peer, seeder: cached.seeder + seeder, missingBytes: undefined };
   }
 
   async close(): Promise<void> {
@@ -143,7 +166,8 @@ export class ClusterRead implements ClusterSource {
         const loss = new Promise<void>((resolve) => (onLoss = resolve));
         this.#filling = this.#fillOnce();
         await this.#filling;
-        if (this.failure) {
+        if (this.#failure?.error === DOES_NOT_FIT) return this.#bypassCache();
+        if (this.#failure) {
           onChange();
           await clock.sleep(pauseMs, { signal });
           pauseMs = Math.min(2 * pauseMs, tuning.idleTimeoutMs);
@@ -154,16 +178,25 @@ export class ClusterRead implements ClusterSource {
     }
   }
 
-  /** Runs one fill attempt. Never rejects: any error is stored in `failure`. */
+  #bypassCache(): void {
+    const { range, origin, onChange } = this.#options;
+    const options = { range, hasOrigin: origin !== undefined, onChange, signal: this.#signal };
+    this.#deps.logger.info('not caching an image, because it does not fit', { image: this.#file.record.ref });
+    this.#uncached = new UncachedRead(this.#deps, this.#file, options);
+    this.#reading?.stop();
+  }
+
+  /** Runs one fill attempt. Never rejects: any error is stored in `#failure`. */
   async #fillOnce(): Promise<void> {
     const { range: whole, onCounts } = this.#options;
     const scan = this.origin?.scan;
     const range = { from: Math.max(whole.from, scan?.deliveredTo ?? 0), to: whole.to };
-    this.failure = undefined;
+    this.#failure = undefined;
     if (this.#file.has(range)) return;
     const earlierBytes = this.#cachedBytes + (scan?.cachedBytes ?? 0);
     try {
       await this.#file.fill([range], {
+        isOptional: true,
         signal: this.#signal,
         onCounts: (counts) => {
           const swarmBytes = earlierBytes + totalOf(counts.bytesBySource) - (scan?.cachedBytes ?? 0);
@@ -175,7 +208,7 @@ export class ClusterRead implements ClusterSource {
         onQueued: () => void (this.waits += 1),
       });
     } catch (error) {
-      this.failure = { error };
+      this.#failure = { error };
     }
   }
 }

@@ -10,7 +10,7 @@ export {
   findRawImageWhenSigned,
 } from './download.ts';
 export type { DownloadDeps, ManifestDeps, OpenOptions } from './download.ts';
-export type { FetchListener, ImageFile, ImageFileDeps } from './file/file-port.ts';
+export type { CacheReservation, FetchListener, ImageFile, ImageFileDeps, ReserveCache } from './file/file-port.ts';
 export { openImageFile } from './file/image-file.ts';
 export { chunksOfPiece } from './file/read-uncached.ts';
 export type { FetchByteCounts } from './file/run-fetch.ts';

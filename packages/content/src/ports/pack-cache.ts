@@ -220,6 +220,8 @@ export interface PackReference {
 }
 
 export interface EvictionOptions {
+  /** Treats weakly pinned packs as protected, also in the report. */
+  readonly sparesWeakPins?: boolean | undefined;
   /** Evicts exactly these packs, regardless of `maxBytes`. */
   readonly only?: ReadonlySet<PackId> | undefined;
   /** With `only`: in a seeder's on-disk cache, evicts the chunks of public packs but keeps their descriptors. */

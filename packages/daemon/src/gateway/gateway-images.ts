@@ -10,6 +10,7 @@ import { findLocalManifest } from '../images/list-images.ts';
 import { recordDedup, type DedupOutcome } from '../images/record-dedup.ts';
 import { createDownloadSpace, type DownloadSpaceDeps } from './download-space.ts';
 import { findSnapshotBase, type SnapshotBase, type SnapshotBaseDeps } from './find-snapshot-base.ts';
+import { limitUpload } from './limit-upload.ts';
 
 interface GatewayImagesDeps
   extends Pick<SnapshotBaseDeps, 'nova' | 'findNovaHost' | 'readReplicaCapacity' | 'reportUnsignedBase'>,
@@ -118,8 +119,9 @@ export function createGatewayImages(deps: GatewayImagesDeps, { stallMs }: { read
         // record signed by a seeder is trusted immediately, so when the gateway runs on a seeder, compute Glance's
         // default hash here.
         const hash = deps.signer.authority && 'sha512';
+        using space = deps.reserveCache?.(ref, { sparesPins: false, signal });
         const result = await ingestImage(
-          deps,
+          space ? { ...deps, cache: limitUpload(cache, space) } : deps,
           { ref, dedupScope, bytes: read(pool), pool, hash, statedHash: confirm },
           {
             signal,

@@ -4,6 +4,7 @@ import { formatBytes } from '@quarry/runtime';
 import type { Clock, Logger } from '@quarry/runtime';
 import type { Warnings } from '../common/warnings.ts';
 import type { Metrics } from '../metrics/metrics.ts';
+import { createCacheReservations } from './cache-reservations.ts';
 
 /**
  * Caching an image can start if this much space is available, even if the image is larger. Zeros and deduplicated
@@ -65,6 +66,7 @@ export function createCacheBudget(deps: CacheBudgetDeps, limits: CacheLimits) {
   let decidedAtMs = -Infinity;
   let dueAtMs = -Infinity;
   let freeAtLastPoll = 0;
+  let cachedAtLastPoll = 0;
 
   /**
    * Evicts down to `allowed` bytes. After an upload, pinned replicas are kept until the seeder has had time to decide
@@ -118,10 +120,13 @@ export function createCacheBudget(deps: CacheBudgetDeps, limits: CacheLimits) {
     const space = await deps.readCapacity();
     const isFilling = space.freeBytes < Math.min(freeAtLastPoll, reserveOf(space, limits));
     freeAtLastPoll = space.freeBytes;
-    const hasChunks = cache.usage().cachedBytes > 0;
+    const { cachedBytes } = cache.usage();
+    const hasChunks = cachedBytes > 0;
+    const isOutgrowing = cachedBytes > Math.max(cachedAtLastPoll, limits.maxBytes);
+    cachedAtLastPoll = cachedBytes;
     const isDue = clock.now() >= dueAtMs;
     if (isDue) dueAtMs = clock.now() + EVERY_MS;
-    if (isDue || (isFilling && hasChunks)) await keep();
+    if (isDue || isOutgrowing || (isFilling && hasChunks)) await keep();
     if (!hasChunks) return MAX_POLL_MS;
     return Math.min(MAX_POLL_MS, Math.max(MIN_POLL_MS, space.freeBytes / FASTEST_BYTES_PER_MS));
   };
@@ -137,6 +142,14 @@ export function createCacheBudget(deps: CacheBudgetDeps, limits: CacheLimits) {
   };
   return {
     keep,
+    reserve: createCacheReservations(
+      {
+        cache,
+        mayEvictPins: () => clock.now() >= decidedAtMs,
+        onEvicted: (bytes) => metrics.count('quarry_cache_evicted_bytes_total', bytes),
+      },
+      limits.maxBytes,
+    ),
     /**
      * Call this every few seconds while this host is chunking or offering a snapshot. Pins are then retained even if
      * the cache is over its limit, unless guests need the disk space.
@@ -168,8 +181,8 @@ export function createCacheBudget(deps: CacheBudgetDeps, limits: CacheLimits) {
       return !space || allowedBytes(cache.usage().cachedBytes, space, { ...limits, maxBytes }) >= maxBytes;
     },
     /**
-     * Starts periodic checks, which are needed because downloads fill the cache without reserving space and other
-     * programs fill its disk. Call this once the process holds references to the images that must not be evicted.
+     * Starts periodic checks, which are needed because guests' reads and local copies fill the cache without
+     * reserving space, and other programs fill its disk. Call this once the process holds references to the images that must not be evicted.
      * Further calls have no effect.
      */
     start(): void {

@@ -2,7 +2,7 @@
 import { imageOfRawImage, verifyImageRecord } from '@quarry/content';
 import type { ImageRecord, ImageRef, PeerId } from '@quarry/content';
 import { isTrusted } from '@quarry/download';
-import type { FoundManifest } from '@quarry/download';
+import type { FoundManifest, ReserveCache } from '@quarry/download';
 import { openBaseFile } from '@quarry/nova/host';
 import { createLazyPins, openPins, pinOwners } from '@quarry/pins';
 import type { Lifecycle } from '@quarry/runtime';
@@ -23,6 +23,7 @@ interface PinParts {
   readonly forget: (image: ImageRef) => Promise<unknown>;
   readonly recordKey: RecordKey;
   readonly freeBytes: () => Promise<number>;
+  readonly reserveCache: ReserveCache | undefined;
   readonly restored: () => readonly FoundManifest[];
 }
 
@@ -41,6 +42,7 @@ export async function connectPins(parts: PinParts, lifecycle: Lifecycle) {
   const { pins, requestPins } = await openPins(
     {
       ...cluster.fileDeps,
+      reserveCache: parts.reserveCache,
       linkBytesPerSecond: cluster.linkBytesPerSecond,
       hasLostRecords: disk.hasLostRecords,
       downloads: cluster.downloads,

@@ -68,6 +68,8 @@ export async function openImages({ base, disk, operator, cluster }: ImageParts, 
   const stayWithinBudget = (neededBytes?: number): Promise<void> =>
     cacheBudget.keep(neededBytes).catch((error: unknown) => logger.error('eviction failed', { error }));
   const freeBytes = (otherBytes?: number): Promise<number> => cacheBudget.freeBytes(otherBytes);
+  // A seeder reserves space for the images that it signs, and must not evict any before it has restored them.
+  const reserveCache = self.role === 'seeder' ? undefined : cacheBudget.reserve;
   const restored = (): readonly FoundManifest[] => seeder?.restorer.restored() ?? [];
   const labels = await openImageLabels(base, lifecycle);
   const nameOf = (image: ImageRef): string => labels.of(image).name;
@@ -78,7 +80,7 @@ export async function openImages({ base, disk, operator, cluster }: ImageParts, 
   );
   const forget = (image: ImageRef): Promise<unknown> => imageLifecycle.forget(image, 'purged');
   const pinning = await connectPins(
-    { base, disk, operator, cluster, freeBytes, restored, recordKey, forget },
+    { base, disk, operator, cluster, freeBytes, reserveCache, restored, recordKey, forget },
     lifecycle,
   );
   const { pins, requestPins, pinLimits } = pinning;
@@ -114,6 +116,7 @@ export async function openImages({ base, disk, operator, cluster }: ImageParts, 
 
   const downloadDeps = {
     ...cluster.fileDeps,
+    reserveCache,
     reads: swarm,
     originLimit: () => swarm.originLimit(),
     hasSpace: async (imageBytes: number) => !disk.isCacheFailing() && cacheBudget.hasSpace(imageBytes),

@@ -1,7 +1,7 @@
 import type { DownloadProgress, ImageCatalog, OriginImage, PackDescriptor, PackId, PackCache } from '@quarry/content';
 import type { Swarm } from '@quarry/content';
 import type { BlockReaderDeps, FileBatch, ImageRange } from '@quarry/image';
-import type { AbortOptions, Clock, Random } from '@quarry/runtime';
+import type { Abortable, AbortOptions, Clock, Random } from '@quarry/runtime';
 import type { LimitedOrigin } from '../direct/limited-origin.ts';
 import type { DownloadTuning } from '../options.ts';
 import type { FoundManifest } from '../resolving/find-image.ts';
@@ -77,8 +77,23 @@ export interface ImageFileDeps extends BlockReaderDeps {
   readonly maxDescriptors?: number | undefined;
   /** Returns a signal that is aborted while the cache is not open or its disk is unresponsive. */
   readonly cacheLoss?: (() => AbortSignal) | undefined;
+  /** Makes space in the cache before a fetch. Default: the cache has no size limit. */
+  readonly reserveCache?: ReserveCache | undefined;
   readonly clock: Clock;
   readonly random: Random;
+}
+
+/**
+ * Opens an empty reservation. Reservations for the same `content` share their space. With `sparesPins`, the reservation
+ * does not displace replicas or prefetched images.
+ */
+export type ReserveCache = (content: string, options: Abortable & { readonly sparesPins: boolean }) => CacheReservation;
+
+/** Space for data that the cache does not count yet. Sizes are totals. */
+export interface CacheReservation extends Disposable {
+  /** Evicts other images if necessary. Resolves to false, without evicting any, if that would not free enough. */
+  grow(bytes: number): Promise<boolean>;
+  shrink(bytes: number): void;
 }
 
 interface FileOrigin {
@@ -120,6 +135,11 @@ export interface FetchListener extends SwarmListener {
 export interface FillOptions extends AbortOptions, FetchListener {
   /** Indicates that no reader is waiting for the chunks, so all other fetches on this host take priority. */
   readonly isBackground?: boolean | undefined;
+  /**
+   * Indicates that the caller can do without the cache. If the chunks do not fit beside the pinned images, the fill
+   * rejects with IMAGE_NO_SPACE before it fetches any.
+   */
+  readonly isOptional?: boolean | undefined;
 }
 
 export type FileReadOptions = Omit<ReadOptions, 'isUrgent'>;

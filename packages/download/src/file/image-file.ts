@@ -61,7 +61,14 @@ class OpenFile implements ImageFile {
     this.#options = options;
     this.#packs = createFilePacks(deps, this, options, this.#closing);
     this.originScan = options.origin && new OriginScan({ cache, clock, tuning: downloadDefaults, ...options.origin });
-    this.#fetches = createFileFetches(deps, this, { packs: this.#packs, progress: this.#progress }, this.originScan);
+    // A file in another directory does not count toward the cache's size limit.
+    const fetchDeps = options.cacheFile?.directory === undefined ? deps : { ...deps, reserveCache: undefined };
+    this.#fetches = createFileFetches(
+      fetchDeps,
+      this,
+      { packs: this.#packs, progress: this.#progress },
+      this.originScan,
+    );
     this.#reference = cache.reference(manifest.packs, { mayUseReserve: options.cacheFile?.directory !== undefined });
     this.#buffers = createBuffers(deps);
   }

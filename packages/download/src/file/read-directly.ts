@@ -9,7 +9,7 @@ interface DirectDeps {
   readonly cache: Pick<PackCache, 'present'>;
   readonly manifest: Manifest;
   readonly descriptorOf: (pack: PackId) => Promise<PackDescriptor>;
-  readonly scan: OriginScan;
+  readonly scan: Pick<OriginScan, 'cursor' | 'write'>;
 }
 
 /**

@@ -5,7 +5,14 @@ import type { ImageRef, Manifest } from '@quarry/content';
 import { createBaseDirectory, novaLazyDirectory } from '@quarry/files/protocol';
 import type { PreparedDisks } from '@quarry/gateway';
 import { isAllPresent } from '@quarry/image';
-import { checkBaseFiles, checkClones, checkDisks, createLinkService, createPreparer, watchRejections } from '@quarry/nova';
+import {
+  checkBaseFiles,
+  checkClones,
+  checkDisks,
+  createLinkService,
+  createPreparer,
+  watchRejections,
+} from '@quarry/nova';
 import { createBaseDigests, planMsFor, watchNovaUse, type NovaUse, type PreparerObserver } from '@quarry/nova';
 import { checkPersistentCauses, createUnshelveNotes, findPersistentCauses, type UnshelveNotes } from '@quarry/nova';
 import { createDiskGuard, createNovaApi } from '@quarry/nova/host';
@@ -84,6 +91,7 @@ async function openPreparer(
   const onFailure = warnOfSlowUnshelves(node, nova);
   const deps = {
     ...cluster.fileDeps,
+    reserveCache: images.downloadDeps.reserveCache,
     ...unlessPartitioned(cluster.downloadSwarm),
     writer,
     directoryOperations: disk.directoryOperations,
