@@ -68,7 +68,7 @@ describe('npm run bench', () => {
     'the shelve/unshelve benchmark (night)',
     () => {
       test.for(['xfs', 'xfs-private-base'])(
-        "reads a local replica and its base file from the device once in every unshelve (%s)",
+        'reads a local replica and its base file from the device once in every unshelve (%s)',
         (part) => {
           const { status, stdout, stderr, left } = run('night', '--size', '128MiB', '--only', part);
           expect({ status, stderr, left }).toEqual({
