@@ -16,7 +16,7 @@ export { publishRawImage } from './ingest/publish-raw-image.ts';
 export type { IngestDeps, IngestOptions, IngestProgress, IngestResult } from './ingest/ingest-image.ts';
 export type { ImageSource, IngestReport } from './ingest/ingest-port.ts';
 export { imageDefaults } from './options.ts';
-export { openBatch, verifyCached, type FileBatch } from './range-reader.ts';
+export { openBatch, verifyCached, type FileBatch, type OpenBatch } from './range-reader.ts';
 export {
   packsUsedOnlyBy,
   removeImage,

@@ -2,7 +2,8 @@
 import type { FetchProgress } from '@quarry/content';
 import { freeBytes } from '@quarry/content/chunk-bytes';
 import { imageDefaults, ImageError, isAllPresent, linkCacheFile, openBatch, openBlockReader } from '@quarry/image';
-import { packsIn, rangeOf, selectOldChunks, type FileBatch, type ImageRange, type VerifiedBlock } from '@quarry/image';
+import { packsIn, rangeOf, selectOldChunks } from '@quarry/image';
+import type { FileBatch, ImageRange, OpenBatch, VerifiedBlock } from '@quarry/image';
 import { errorCode, type Abortable, type AbortOptions } from '@quarry/runtime';
 import { downloadDefaults } from '../options.ts';
 import type { FoundManifest } from '../resolving/find-image.ts';
@@ -17,6 +18,7 @@ import type {
   ReadOptions,
 } from './file-port.ts';
 import { createFileProgress } from './file-progress.ts';
+import { oneAhead } from './one-ahead.ts';
 import { OriginScan } from './origin-scan.ts';
 import { predictReads, type Run } from './predict-reads.ts';
 import { readRanges, type RangeReadDeps } from './read-ranges.ts';
@@ -86,14 +88,15 @@ class OpenFile implements ImageFile {
     ranges: readonly ImageRange[],
     options: FileReadOptions = {},
   ): AsyncGenerator<FileBatch, void, undefined> {
-    const { signal } = this.#untilClosed(options);
     const { descriptorOf } = this.#packs;
-    const batches = this.#readWith(ranges, { ...options, signal }, () => {
-      const isOld = selectOldChunks(this.#deps.cache, packsIn(this.manifest, ranges));
-      return (range, following) =>
-        openBatch(this.#deps, this.manifest, chain(range, following), { descriptorOf, isOld, signal });
-    });
-    for await (const opened of batches) {
+    const openBatches = ({ signal }: Abortable): AsyncGenerator<OpenBatch, void> =>
+      this.#readWith(ranges, { ...options, signal }, () => {
+        const isOld = selectOldChunks(this.#deps.cache, packsIn(this.manifest, ranges));
+        return (range, following) =>
+          openBatch(this.#deps, this.manifest, chain(range, following), { descriptorOf, isOld, signal });
+      });
+    // The next batch is verified while the caller clones or copies this one.
+    for await (const opened of oneAhead(openBatches, this.#untilClosed(options))) {
       await using batch = opened;
       yield batch;
       if (!batch.isIntact())
