@@ -38,7 +38,7 @@ let receiver: TestHost;
 /** The kernel thread IDs of each host. `others` holds the threads left over from other test files. */
 const threadIds = new Map<TestHost | 'others', number[]>();
 const workers: Worker[] = [];
-const noteWorker = (worker: Worker): void => void workers.push(worker);
+const noteWorker = (worker: Worker): void => void (worker.threadName?.startsWith('transfer-') && workers.push(worker));
 
 async function transferThreads() {
   return (await usageOfThreads(process.pid)).filter(({ name }) => /^transfer-\d$/.test(name));

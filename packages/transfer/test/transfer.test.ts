@@ -52,8 +52,10 @@ const quota: SendQuota = {
 let a: TestHost, b: TestHost, c: TestHost;
 let threadOfB: Worker;
 beforeAll(async () => {
-  process.once('worker', (worker) => (threadOfB = worker));
+  const noteWorker = (worker: Worker) => worker.threadName === 'transfer-1' && (threadOfB = worker);
+  process.on('worker', noteWorker);
   b = await startHost();
+  process.off('worker', noteWorker);
   [a, c] = await Promise.all([startHost({ quota, listen: ['/ip4/0.0.0.0/tcp/0'] }), startHost()]);
 });
 afterAll(() => Promise.all([a, b, c].map((host) => host.close())));
