@@ -383,6 +383,19 @@ describeWithOpenStack('disk preparation for an unshelve', () => {
     await expectStopped(false);
   });
 
+  test('stops preparing disks if Nova accepts the base files but deletes two disks', async () => {
+    const changed = await startChangedNova('refuse_foreign_disk');
+    for (const shelved of [await shelve(), await shelve()])
+      await expect(changed.unshelve(shelved)).rejects.toThrow('foreign disk');
+    const findings = async () => JSON.stringify(await hosts()[1].client.call(examineHost, { isThorough: false }));
+    await expect.poll(findings).toContain('Nova rejected');
+    const shelved = await shelve();
+    await isSame((await changed.unshelve(shelved)).path, disks.snapshot);
+    await expectSlow(shelved.snapshot, 'nova-rejects', 'until nova-compute restarts');
+    await changed.stop();
+    await shelveAndUnshelve();
+  });
+
   test("reports a slow unshelve if Nova's policy hides the instance, and warns until a disk is prepared", async () => {
     apiChanges.status = 403;
     await expectSlow(await shelveAndUnshelve(), 'nova-access', "Nova's policy forbids the request");

@@ -15,6 +15,7 @@ import gc
 import json
 import logging
 import os
+import shutil
 import signal
 import sys
 import tempfile
@@ -182,7 +183,25 @@ def delete_after_download():
     images.fetch = fetch
 
 
-CHANGES = {f.__name__: f for f in (require_glance_size, delete_after_download)}
+def refuse_foreign_disk():
+    """Emulates a future Nova that accepts the base file, but fails and cleans up if a disk appeared meanwhile."""
+    from nova.virt.libvirt import imagebackend
+    original = imagebackend.Qcow2.create_image
+
+    def create_image(self, prepare_template, *args, **kwargs):
+        def prepare(*prepare_args, **prepare_kwargs):
+            existed = os.path.exists(self.path)
+            prepare_template(*prepare_args, **prepare_kwargs)
+            if not existed and os.path.exists(self.path):
+                shutil.rmtree(os.path.dirname(self.path))
+                raise exception.InvalidDiskInfo(reason='foreign disk')
+
+        original(self, prepare, *args, **kwargs)
+
+    imagebackend.Qcow2.create_image = create_image
+
+
+CHANGES = {f.__name__: f for f in (require_glance_size, delete_after_download, refuse_foreign_disk)}
 
 
 def plain(value):

@@ -40,12 +40,13 @@ export async function placeDownload(
   const obstacle = (await findDownloadObstacle(deps, files)) ?? (disk && (await findDiskObstacle(nova, disk.instance)));
   if (obstacle !== undefined) throw refused(obstacle);
   let unconfirmed: Unconfirmed | undefined;
+  let service: string | undefined;
   try {
     // 2. Build both files under temporary names. `buildDisk` confirms the unshelve with the Nova API.
     await takeFile(nova, clock, placement, { signal });
     if (disk) unconfirmed = await buildDisk(deps, { ...placement, disk, host, isPreallocated }, { signal, onCloned });
     // Nova rejects a nonstandard partition table with or without Quarry.
-    const service = (await isNonstandardDisk(files.unfinished)) ? undefined : await identifyService(holder);
+    service = (await isNonstandardDisk(files.unfinished)) ? undefined : await identifyService(holder);
     signal?.throwIfAborted();
 
     // 3. Let Nova open and truncate its download file. After `onBuilt`, a failure also fails Nova's operation.
@@ -68,7 +69,7 @@ export async function placeDownload(
     await rm(files.unfinished, { force: true });
     if (ofInstance) await rm(ofInstance.unfinished, { force: true });
     placed.watch(files);
-    if (disk) unused.watch(disk.instance);
+    if (disk) unused.watch(disk.instance, service);
   }
 
   // 5. Make the new names durable before Nova continues and deletes the snapshot.

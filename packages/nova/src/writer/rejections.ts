@@ -18,14 +18,22 @@ import type { NovaPaths } from './instance-files.ts';
 const MAX_IN_A_ROW = 2;
 
 /** The images that a nova-compute process has rejected since it last accepted a file. See `identifyService`. */
-const streakSchema = v.object({ service: v.string(), images: v.array(v.string()) });
+const streakSchema = v.object({ service: v.string(), images: v.array(v.string()), hasDisk: v.optional(v.boolean()) });
 type Streak = v.InferOutput<typeof streakSchema>;
+
+/** Default: a base file. */
+interface FileKind {
+  readonly isDisk?: boolean;
+}
 
 export interface Rejections {
   /** `service` identifies the nova-compute process that rejected the image. */
-  add(image: string, service: string): Promise<void>;
-  /** Forgets the rejections so far, unless they have already stopped the host. */
-  noteAccepted(): Promise<void>;
+  add(image: string, service: string, file?: FileKind): Promise<void>;
+  /**
+   * Forgets the rejections so far, unless they have already stopped the host. An accepted base file says nothing about
+   * a rejected disk.
+   */
+  noteAccepted(file?: FileKind): Promise<void>;
   /** Returns one problem while the host is stopped, and none otherwise. */
   findProblems(): Promise<readonly HostProblem[]>;
 }
@@ -48,19 +56,19 @@ export function createRejections({ instancesPath }: NovaPaths, logger: Logger): 
   };
 
   return {
-    add: (image, service) =>
+    add: (image, service, { isDisk = false } = {}) =>
       serial.run(async () => {
         const earlier = await current();
         if (isStopped(earlier) || !(await isRunning(service))) return;
-        const images = new Set(earlier?.service === service ? earlier.images : []);
-        const streak = { service, images: [...images.add(image)] };
+        const { images = [], hasDisk = false } = earlier?.service === service ? earlier : {};
+        const streak = { service, images: [...new Set([...images, image])], hasDisk: hasDisk || isDisk };
         await save(streak);
         if (isStopped(streak)) logger.warn(`preparing no more files: ${problemOf(streak).message}`);
       }),
-    noteAccepted: () =>
+    noteAccepted: ({ isDisk = false } = {}) =>
       serial.run(async () => {
         const streak = await current();
-        if (streak && !isStopped(streak)) await save(undefined);
+        if (streak && !isStopped(streak) && (isDisk || !streak.hasDisk)) await save(undefined);
       }),
     async findProblems() {
       const streak = await serial.run(current);

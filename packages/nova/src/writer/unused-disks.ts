@@ -9,14 +9,16 @@
  * 3. A disk that Nova does not rebase is flattened, which removes its backing file. The user controls which base image
  *    a snapshot lists, and only Nova's rebase corrects a wrong choice. Left uncorrected, a migration would fill that
  *    image's base file with a different image.
+ * 4. A disk that Nova deletes before rebasing it counts as rejected.
  */
 import { createHash } from 'node:crypto';
-import { open, readFile, rename, rm, writeFile } from 'node:fs/promises';
+import { open, readFile, rename, rm, writeFile, type FileHandle } from 'node:fs/promises';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
 import { fromJson } from '@quarry/runtime/schema';
 import * as v from 'valibot';
 import { baseFilesOf, exists, ignoreMissing, instanceFilesOf, stateOf } from './instance-files.ts';
 import type { NovaPaths } from './instance-files.ts';
+import type { Rejections } from './rejections.ts';
 import { waitWhile } from './wait-while.ts';
 import { flatten } from './write-disk.ts';
 
@@ -37,6 +39,7 @@ interface WatchDeps extends Abortable {
   readonly nova: NovaPaths;
   readonly clock: Clock;
   readonly logger: Logger;
+  readonly rejections: Rejections;
 }
 
 /**
@@ -54,14 +57,17 @@ const EXTENSIONS = { from: 104, to: 4096 };
 export interface UnusedDisks {
   /** Writes the marker for an instance's disk. Call this when the disk is complete but still has its temporary name. */
   mark(instance: string, images: { readonly snapshot: string; readonly baseImage: string | undefined }): Promise<void>;
-  /** Applies the rules at the top of this file to the instance's disk, and then deletes the markers. */
-  watch(instance: string): void;
+  /**
+   * Applies the rules at the top of this file to the instance's disk, and then deletes the markers. `service` is the
+   * nova-compute process against which a rejection would count.
+   */
+  watch(instance: string, service?: string): void;
   /** Returns the snapshot that the instance's disk was prepared from, or undefined unless the disk is still unused. */
   snapshotOf(instance: string): Promise<string | undefined>;
   close(): Promise<void>;
 }
 
-export function createUnusedDisks(nova: NovaPaths, base: Pick<WatchDeps, 'clock' | 'logger'>): UnusedDisks {
+export function createUnusedDisks(nova: NovaPaths, base: Omit<WatchDeps, 'nova' | 'signal'>): UnusedDisks {
   const closing = new AbortController();
   const deps = { ...base, nova, signal: closing.signal };
   const watching = new Set<Promise<void>>();
@@ -72,9 +78,8 @@ export function createUnusedDisks(nova: NovaPaths, base: Pick<WatchDeps, 'clock'
       const state = await stateOf(unfinished);
       await writeFile(unusedMark, JSON.stringify({ ...images, state, header }), { flush: true });
     },
-    watch(instance) {
-      const watched = followDownload(deps, instance)
-        .then(() => followRebase(deps, instance))
+    watch(instance, service) {
+      const watched = follow(deps, instance, service)
         .catch((error: unknown) => {
           if (!closing.signal.aborted) base.logger.error('cannot clean up an unused disk', { instance, error });
         })
@@ -87,6 +92,21 @@ export function createUnusedDisks(nova: NovaPaths, base: Pick<WatchDeps, 'clock'
       await Promise.all(watching);
     },
   };
+}
+
+async function follow(deps: WatchDeps, instance: string, service: string | undefined): Promise<void> {
+  const { nova, logger, rejections } = deps;
+  const { disk } = instanceFilesOf(nova, instance);
+  const mark = await findUntouched(nova, instance);
+  // The open file shows whether Nova rebased the disk, even if the instance is deleted between two polls.
+  await using file = mark?.header === undefined ? undefined : await open(disk, 'r').catch(ignoreMissing);
+  await followDownload(deps, instance);
+  await followRebase(deps, instance);
+  if (!mark || !file) return;
+  if (mark.header !== (await headerOfFile(file))) return await rejections.noteAccepted({ isDisk: true });
+  if (service === undefined || (await exists(disk)) || (await stageOf(nova, mark.snapshot)) !== 'accepted') return;
+  logger.warn('Nova deleted a prepared disk without using it', { instance, image: mark.snapshot });
+  await rejections.add(mark.snapshot, service, { isDisk: true });
 }
 
 async function followDownload({ nova, clock, logger, signal }: WatchDeps, instance: string): Promise<void> {
@@ -153,7 +173,10 @@ function readMark(path: string): Promise<Mark | undefined> {
  */
 async function headerOf(disk: string): Promise<string | undefined> {
   await using file = await open(disk, 'r').catch(ignoreMissing);
-  if (!file) return undefined;
+  return file && (await headerOfFile(file));
+}
+
+async function headerOfFile(file: FileHandle): Promise<string> {
   const { buffer } = await file.read({
     buffer: Buffer.alloc(EXTENSIONS.to - EXTENSIONS.from),
     position: EXTENSIONS.from,
