@@ -5,7 +5,7 @@ import { copyFile, mkdir, open, readdir, readFile, rm, writeFile } from 'node:fs
 import { dirname, join } from 'node:path';
 import { runToEnd } from '@quarry/storm';
 import { expect, onTestFinished, test } from 'vitest';
-import { evictPacks, showStatus } from '../../packages/daemon/src/control/control-api.ts';
+import { evictPacks, showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { showPins } from '../../packages/daemon/src/features/pins/api.ts';
 import { basePathOf } from '../../packages/storm/src/nova-compute.ts';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
@@ -20,6 +20,7 @@ import { until } from './support/until.ts';
 const MIB = 2 ** 20;
 const DISK_MIB = 64;
 const DEVICE_MIB = 1024;
+const DROP_PAGES = ['dd', 'if={}', 'iflag=nocache', 'count=0', 'status=none'];
 const FILE_SYSTEMS = ['xfs', 'ext4', 'btrfs'];
 const mountable = await Promise.all(FILE_SYSTEMS.map((name) => canMount(onLoopDevice(`mkfs.${name}`))));
 const missing = [...missingForFuse, ...FILE_SYSTEMS.filter((_, i) => !mountable[i])];
@@ -125,6 +126,15 @@ describeWithOpenStack('an unshelve', () => {
       await expect.poll(() => warningsOf(host.node)).toContain(`the base file ${baseFile} of image ${base}`);
       expect(await countPrepared(host.node)).toBe(3);
 
+      if (fileSystem === 'btrfs') {
+        // An ordinary download reads through the page cache, and must not mistake a bad block for a failed disk.
+        await host.damage(healthy.marker);
+        await runToEnd(['find', host.node.directory, '-type', 'f', '-size', '+1M', '-exec', ...DROP_PAGES, ';']);
+        await host.compute.download(healthy.snapshot, join(site.root, 'download'));
+        await runToEnd(['cmp', healthy.path, join(site.root, 'download')]);
+        expect(await warningsOf(host.node)).not.toContain('unavailable');
+        expect(await host.node.client.call(showMetrics)).toContain('quarry_origin_egress_bytes_total 0\n');
+      }
       if (fileSystem !== 'xfs') return;
       await rm(baseFile);
       await expect.poll(() => warningsOf(host.node)).not.toContain(baseFile);

@@ -10,7 +10,7 @@ import type { KnownPack } from './known-pack.ts';
 import { firstAbsent } from './present-chunks.ts';
 import { bytesBetween, chunksOfRun, isInSource } from './pack-source.ts';
 import type { ChunkRun } from './pack-source.ts';
-import { createRawReader } from './raw-reader.ts';
+import { createRawReader, isUnreadable } from './raw-reader.ts';
 import type { RawReader } from './raw-reader.ts';
 import type { SourceFiles } from './source-files.ts';
 
@@ -63,7 +63,28 @@ export function createPackReader({ packs, files, sources, marks, logger }: PackR
     await drop(pack, descriptor, chunksBeyond(pack, descriptor, endOfFile));
   };
   /**
-   * Makes one read attempt. After a short read, drops the missing chunks and returns undefined. Nothing is dropped if
+   * Rereads each chunk of a run, and drops those with a bad block. Returns whether there were any. If the whole disk has
+   * failed, the index cannot record the loss, so this rejects and the chunks return with the disk.
+   */
+  const dropUnreadable = async (
+    pack: KnownPack,
+    descriptor: PackDescriptor,
+    run: ChunkRun,
+    buffer: Uint8Array,
+  ): Promise<boolean> => {
+    const unreadable = createChunkSet(descriptor.chunkCount);
+    let isFound = false;
+    for (const first of chunksOfRun(run))
+      await raw.readRaw(pack, descriptor, { first, count: 1 }, buffer).catch((error: unknown) => {
+        if (!isUnreadable(error)) throw error;
+        addChunk(unreadable, first);
+        isFound = true;
+      });
+    if (isFound) await marks.dropDamaged(pack, descriptor, unreadable);
+    return isFound;
+  };
+  /**
+   * Makes one read attempt. After a short read or a bad block, drops the missing chunks and returns undefined. Nothing is dropped if
    * `lossCount` has changed, because a concurrent drop may have caused the short read.
    */
   const readOnce = async (
@@ -71,7 +92,11 @@ export function createPackReader({ packs, files, sources, marks, logger }: PackR
     run: ChunkRun,
     into: Uint8Array,
   ): Promise<Uint8Array | undefined> => {
-    const bytesRead = await raw.readRaw(pack, descriptor, run, into);
+    const bytesRead = await raw.readRaw(pack, descriptor, run, into).catch(async (error: unknown) => {
+      if (!(await dropUnreadable(pack, descriptor, run, into))) throw error;
+      return undefined;
+    });
+    if (bytesRead === undefined) return undefined;
     if (bytesRead === into.length) return into;
     if (pack.presence.lossCount === lossCount)
       await dropTruncated(pack, descriptor, chunkOffset(descriptor, run.first) + bytesRead);

@@ -8,6 +8,7 @@ import { writeFully } from './handle-pool.ts';
 import type { PackMarks } from './pack-marks.ts';
 import { absentError, findDamaged } from './pack-reader.ts';
 import type { PackReader } from './pack-reader.ts';
+import { isUnreadable } from './raw-reader.ts';
 import { bytesOfRun, placesOf } from './pack-source.ts';
 import { asWriter, writtenPiecesAt } from './known-pack.ts';
 import type { KnownPack } from './known-pack.ts';
@@ -108,8 +109,13 @@ export function createPieceWriter(deps: PieceWriterDeps): PieceWriter {
       return 0;
     const { lossCount } = presence;
     const buffer = new Uint8Array(maskedBytes(descriptor, piece, whole));
-    const bytes = buffer.subarray(0, await reader.readRaw(pack, descriptor, pieceChunks(descriptor, piece), buffer));
-    const mask = findChunks(descriptor, piece, bytes);
+    const bytesRead = await reader
+      .readRaw(pack, descriptor, pieceChunks(descriptor, piece), buffer)
+      .catch((error: unknown) => {
+        if (!isUnreadable(error)) throw error;
+        return 0; // downloading the piece overwrites the bad block
+      });
+    const mask = findChunks(descriptor, piece, buffer.subarray(0, bytesRead));
     if (mask === 0 || pack.isRemoved || presence.source || presence.lossCount !== lossCount) return 0;
     addPresent(presence, descriptor, piece, mask);
     files.markWritten(packFile(packs, pack.id)); // the previous process may not have synced it

@@ -1,5 +1,6 @@
 import type { PackDescriptor } from '@quarry/content';
 import { errorCode } from '@quarry/runtime';
+import { isBadBlock } from '@quarry/runtime/direct-io';
 import { ioError } from './errors.ts';
 import type { HandlePool } from './handle-pool.ts';
 import { readFully } from './handle-pool.ts';
@@ -16,6 +17,11 @@ export interface RawReader {
    * read.
    */
   readRaw(pack: KnownPack, descriptor: PackDescriptor, run: ChunkRun, into: Uint8Array): Promise<number>;
+}
+
+/** Whether `readRaw` failed on a bad block. */
+export function isUnreadable(error: unknown): boolean {
+  return error instanceof Error && isBadBlock(error.cause);
 }
 
 export function createRawReader({

@@ -1,6 +1,5 @@
 import type { FileRange } from '@quarry/runtime';
-import { errorCode } from '@quarry/runtime/coded-error';
-import { openDeviceReader, type DeviceReader } from '@quarry/runtime/direct-io';
+import { isBadBlock, openDeviceReader, type DeviceReader } from '@quarry/runtime/direct-io';
 import { digestOf, isZero } from './chunk-bytes.ts';
 
 /**
@@ -16,8 +15,6 @@ const DIGEST_BYTES = 32;
 export const UNREADABLE_DIGEST: Uint8Array = new Uint8Array(DIGEST_BYTES).fill(0xff);
 /** Adjacent ranges share a read of up to this size. */
 const READ_BYTES = 2 ** 20;
-/** How Linux reports a bad sector, a failed integrity check or corrupt file system metadata. */
-const BAD_BLOCK_CODES = new Set(['EIO', 'ENODATA', 'EILSEQ', 'EBADMSG', 'EUCLEAN']);
 
 /** Synchronous version of `DigestRanges`. Blocks the calling thread on disk I/O. */
 export function digestRangesSync(ranges: readonly FileRange[]): Uint8Array {
@@ -57,7 +54,7 @@ function digestRun(reader: DeviceReader, run: readonly FileRange[]): (Uint8Array
   try {
     bytes = reader.read(start, last.position + last.length - start);
   } catch (error) {
-    if (!BAD_BLOCK_CODES.has(errorCode(error) ?? '')) throw error;
+    if (!isBadBlock(error)) throw error;
     return run.length === 1 ? [UNREADABLE_DIGEST] : run.flatMap((range) => digestRun(reader, [range]));
   }
   return run.map(({ position, length }) => {

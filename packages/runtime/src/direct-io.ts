@@ -20,6 +20,13 @@ export interface DeviceReader extends Disposable {
   read(position: number, length: number): Uint8Array;
 }
 
+/** How Linux reports a bad sector, a failed integrity check or corrupt file system metadata. */
+const BAD_BLOCK_CODES = new Set(['EIO', 'ENODATA', 'EILSEQ', 'EBADMSG', 'EUCLEAN']);
+
+export function isBadBlock(error: unknown): boolean {
+  return BAD_BLOCK_CODES.has(errorCode(error) ?? '');
+}
+
 let buffer: Uint8Array = new Uint8Array();
 
 /** @throws system errors */
