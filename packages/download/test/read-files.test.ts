@@ -26,11 +26,12 @@ async function start(image: Uint8Array) {
   const seeder = createTestNode();
   const found = await ingestBytes(seeder, image);
   const root = await mkdtemp(join(tmpdir(), 'quarry-read-files-'));
-  const state = { hashedBytes: 0 };
+  const state = { hashedBytes: 0, beforeHashing: async () => {} };
   const damaged: string[] = [];
   const deps = { ...seeder, clock: systemClock, onDamaged: (path: string) => void damaged.push(path) };
   const cache = await createDiskCache(deps, { directory: root, reserveBytes: 0 });
   const digestRanges: DigestRanges = async (ranges) => {
+    await state.beforeHashing();
     for (const { length } of ranges) state.hashedBytes += length;
     return digestRangesSync(ranges);
   };
@@ -123,6 +124,16 @@ describe('verification of cached chunks', () => {
     await using host = await startWithHalf();
     expect([await host.read(), await host.read()]).toEqual([1, 1]);
     expect(host.damaged).toEqual([]);
+  });
+
+  test('fails instead of yielding a chunk that arrives on a block that corrupts every write', async () => {
+    await using host = await start(image);
+    host.state.beforeHashing = async () => {
+      for (const path of await host.packFiles()) await DAMAGES.flipped?.(path, 0);
+    };
+    await expect(readAll(host.file, [{ from: 0, to: image.length }])).rejects.toMatchObject({
+      code: 'IMAGE_CHUNK_BAD',
+    });
   });
 
   test('does not hash the chunks again that arrive while a whole file is linked', async () => {

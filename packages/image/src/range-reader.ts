@@ -21,8 +21,11 @@ export interface OpenBatch extends FileBatch, Pick<OpenChunks, 'isIntact'>, Asyn
 
 export interface RangeReaderOptions extends AbortOptions {
   readonly descriptorOf: (pack: PackId) => PackDescriptor | Promise<PackDescriptor>;
-  /** Selects the chunks that were cached before this read started, and so need verification. See `selectOldChunks`. */
-  readonly isOld: ChunkTest;
+  /**
+   * Selects the chunks to verify. Default: all, including those that have just arrived, because a chunk that was dropped
+   * for a bad block returns to the same place on the disk.
+   */
+  readonly isOld?: ChunkTest;
 }
 
 /** A pack's chunks are stored in at most two files, so this limits a batch to 32 files. */
@@ -135,12 +138,12 @@ async function openPack(
   });
 }
 
-/** Verifies the previously cached chunks. If any are corrupt, marks them as absent and resolves to false. */
+/** Verifies the selected chunks. If any are corrupt, marks them as absent and resolves to false. */
 async function verify(
   deps: BlockReaderDeps,
   descriptor: PackDescriptor,
   open: OpenChunks,
-  { isOld, signal }: RangeReaderOptions,
+  { isOld = () => true, signal }: RangeReaderOptions,
 ): Promise<boolean> {
   const damaged = await open
     .findDamaged(digestRangesOf(deps.compute), (chunk) => isOld(descriptor.id, chunk))

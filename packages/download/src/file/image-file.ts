@@ -90,11 +90,12 @@ class OpenFile implements ImageFile {
   ): AsyncGenerator<FileBatch, void, undefined> {
     const { descriptorOf } = this.#packs;
     const openBatches = ({ signal }: Abortable): AsyncGenerator<OpenBatch, void> =>
-      this.#readWith(ranges, { ...options, signal }, () => {
-        const isOld = selectOldChunks(this.#deps.cache, packsIn(this.manifest, ranges));
-        return (range, following) =>
-          openBatch(this.#deps, this.manifest, chain(range, following), { descriptorOf, isOld, signal });
-      });
+      this.#readWith(
+        ranges,
+        { ...options, signal },
+        () => (range, following) =>
+          openBatch(this.#deps, this.manifest, chain(range, following), { descriptorOf, signal }),
+      );
     // The next batch is verified while the caller clones or copies this one.
     for await (const opened of oneAhead(openBatches, this.#untilClosed(options))) {
       await using batch = opened;
