@@ -1,4 +1,4 @@
-import { mkdtemp, readdir, rm, stat, truncate, writeFile } from 'node:fs/promises';
+import { mkdtemp, readdir, readFile, rm, stat, truncate, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join, relative } from 'node:path';
 import { createVirtualClock, silentLogger, systemRandom } from '@quarry/runtime';
@@ -80,6 +80,18 @@ test.for([
   const again = await start('node');
   expect((await again.call(showStatus)).warnings).toEqual([]);
   await again.close();
+});
+
+test('a node reads state files that an editor saved with a byte order mark and CRLF', async () => {
+  for (const name of ['banned.json', 'operator.json', 'orders.json']) {
+    const path = join(data(), name);
+    await writeFile(path, `\uFEFF${(await readFile(path, 'utf8')).replaceAll('\n', '\r\n')}`);
+  }
+  const node = await start('node');
+  const { warnings, offenders } = await node.call(showStatus);
+  await node.close();
+  expect(warnings).toEqual([]);
+  expect(offenders).toHaveLength(1);
 });
 
 test('a seeder replaces a corrupt identity, because hosts recognize it by its certificate', async () => {

@@ -48,7 +48,7 @@ export async function readSaved<T>(
 ): Promise<T | undefined> {
   let text = '';
   try {
-    text = await readFile(path, 'utf8');
+    text = new TextDecoder().decode(await readFile(path));
     return parse(text);
   } catch (error) {
     if (errorCode(error) === 'ENOENT') return undefined;

@@ -78,7 +78,7 @@ export async function openListFile<T>(
 async function read<T>(path: string, { absent, schema, loss, warnings }: StateFileOptions<T>): Promise<T> {
   let text: string;
   try {
-    text = await readFile(path, 'utf8');
+    text = new TextDecoder().decode(await readFile(path));
   } catch (cause) {
     if (errorCode(cause) === 'ENOENT') return absent;
     throw unusable(path, `cannot be read (${errorCode(cause) ?? String(cause)})`, cause);
