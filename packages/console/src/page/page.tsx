@@ -1,7 +1,7 @@
 /** Building blocks shared by all console sections: the session context, polled queries, change requests and tables. */
-import { createContext } from 'preact';
+import { createContext, Fragment } from 'preact';
 import type { ComponentChildren, Provider, VNode } from 'preact';
-import { useContext, useEffect, useMemo, useRef, useState } from 'preact/hooks';
+import { useContext, useEffect, useLayoutEffect, useMemo, useRef, useState } from 'preact/hooks';
 import type { SessionSummary } from '@quarry/summaries';
 import { ApiError } from './api-client.ts';
 import type { ApiClient } from './api-client.ts';
@@ -148,7 +148,19 @@ export interface Column<Row> {
 /** Maximum number of rendered rows. Users can reach the others through the search field. */
 const MAX_ROWS = 100;
 
-/** A searchable table. If `choose` is set, the first cell of each row is a button that selects the row. */
+/**
+ * Returns the class that controls a cell's line breaks, which CSS cannot choose by length. A long word, such as an ID or
+ * a domain name, is split to make room for other columns. A short name or a date is not split at its hyphens.
+ */
+function wrappingOf(text: string): string {
+  if (/\S{16}/.test(text)) return 'long';
+  return text.length < 20 && text.includes('-') ? 'unbroken' : '';
+}
+
+/**
+ * A searchable table. If `choose` is set, the first cell of each row is a button that selects the row, and `details`
+ * is shown directly below the `chosen` row.
+ */
 export function Table<Row>(props: {
   label: string;
   /** The sentence that replaces a table without rows. */
@@ -160,8 +172,9 @@ export function Table<Row>(props: {
   textOf: (row: Row) => string;
   chosen?: string | undefined;
   choose?: (row: Row | undefined) => void;
+  details?: ComponentChildren;
 }): VNode {
-  const { label, rows, columns, keyOf, textOf, chosen, choose } = props;
+  const { label, rows, columns, keyOf, textOf, chosen, choose, details } = props;
   const [find, setFind] = useState('');
   const [sorting, setSorting] = useState<Column<Row>['title']>();
   const found = useMemo(() => {
@@ -170,12 +183,36 @@ export function Table<Row>(props: {
     const matching = wanted === '' ? rows : rows.filter((row) => textOf(row).toLowerCase().includes(wanted));
     return by ? matching.toSorted((a, b) => compare(by(a), by(b))) : matching;
   }, [rows, find, sorting]);
-  if (rows.length === 0) return <p class="notice">{props.empty}</p>;
+  // The chosen row keeps its position until it is closed, even if a poll moves it or removes it from the list.
+  const [opened, setOpened] = useState<{ readonly row: Row; readonly position: number }>();
+  let shown = found.slice(0, MAX_ROWS);
+  if (opened && keyOf(opened.row) === chosen) {
+    const current = rows.find((row) => keyOf(row) === chosen) ?? opened.row;
+    shown = shown.filter((row) => row !== current).toSpliced(opened.position, 0, current);
+  }
+  const open = (row: Row | undefined, position = 0): void => {
+    setOpened(row && { row, position });
+    choose?.(row);
+  };
+  const body = useRef<HTMLTableSectionElement>(null);
+  useLayoutEffect(() => {
+    for (const cell of body.current?.querySelectorAll('tr:not(.opened) > td') ?? [])
+      cell.className = wrappingOf(cell.textContent);
+  });
+  if (rows.length === 0 && shown.length === 0) return <p class="notice">{props.empty}</p>;
   return (
     <>
       <div class="tools">
         <label>
-          Search <input type="search" value={find} onInput={(event) => setFind(event.currentTarget.value)} />
+          Search{' '}
+          <input
+            type="search"
+            value={find}
+            onInput={(event) => {
+              open(undefined);
+              setFind(event.currentTarget.value);
+            }}
+          />
         </label>
         <p class="quiet" role="status">
           {formatCount(found.length)} of {formatCount(rows.length)}
@@ -189,7 +226,14 @@ export function Table<Row>(props: {
               {columns.map(({ title, by }) => (
                 <th key={title} scope="col" aria-sort={by && (title === sorting ? 'other' : 'none')}>
                   {by ? (
-                    <button type="button" class="link" onClick={() => setSorting(title)}>
+                    <button
+                      type="button"
+                      class="link"
+                      onClick={() => {
+                        open(undefined);
+                        setSorting(title);
+                      }}
+                    >
                       {title}
                     </button>
                   ) : (
@@ -199,34 +243,61 @@ export function Table<Row>(props: {
               ))}
             </tr>
           </thead>
-          <tbody>
-            {found.slice(0, MAX_ROWS).map((row) => {
+          <tbody ref={body}>
+            {shown.map((row, position) => {
               const isChosen = chosen === keyOf(row);
               return (
-                <tr key={keyOf(row)} class={isChosen ? 'chosen' : undefined}>
-                  {columns.map(({ title, show }, index) => (
-                    <td key={title}>
-                      {choose && index === 0 ? (
-                        <button
-                          type="button"
-                          class="link"
-                          aria-expanded={isChosen}
-                          onClick={() => choose(isChosen ? undefined : row)}
-                        >
-                          {show(row)}
-                        </button>
-                      ) : (
-                        show(row)
-                      )}
-                    </td>
-                  ))}
-                </tr>
+                <Fragment key={keyOf(row)}>
+                  <tr class={isChosen ? 'chosen' : undefined}>
+                    {columns.map(({ title, show }, index) => (
+                      <td key={title}>
+                        {choose && index === 0 ? (
+                          <button
+                            type="button"
+                            class="link"
+                            aria-expanded={isChosen}
+                            onClick={() => open(isChosen ? undefined : row, position)}
+                          >
+                            {show(row)}
+                          </button>
+                        ) : (
+                          show(row)
+                        )}
+                      </td>
+                    ))}
+                  </tr>
+                  {isChosen && details && <DetailsRow columns={columns.length}>{details}</DetailsRow>}
+                </Fragment>
               );
             })}
           </tbody>
         </table>
       </div>
     </>
+  );
+}
+
+/** Scrolls its content into view when it opens, and when it grows while its top is in view. */
+function DetailsRow({ columns, children }: { columns: number; children: ComponentChildren }): VNode {
+  const content = useRef<HTMLDivElement>(null);
+  useLayoutEffect(() => {
+    const element = content.current;
+    if (!element) return undefined;
+    const reveal = (): void => element.scrollIntoView({ block: 'nearest' });
+    reveal();
+    const observer = new ResizeObserver(() => {
+      const { top } = element.getBoundingClientRect();
+      if (top > 0 && top < innerHeight) reveal();
+    });
+    observer.observe(element);
+    return () => observer.disconnect();
+  }, []);
+  return (
+    <tr class="opened">
+      <td colSpan={columns}>
+        <div ref={content}>{children}</div>
+      </td>
+    </tr>
   );
 }
 
