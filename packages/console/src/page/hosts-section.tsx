@@ -69,7 +69,6 @@ export function HostsSection(): VNode {
         const member = rows.find(({ peer }) => peer === chosen);
         return (
           <>
-            {member && <Host key={member.peer} member={member} isSelf={member.peer === self} refresh={query.refresh} />}
             {hasList && (
               <QueryContent query={list} what="groups and approvals">
                 {() => rows.some(needsApproval) && <ApprovalNotice />}
@@ -84,6 +83,7 @@ export function HostsSection(): VNode {
               textOf={(row) => [row.peer, row.host, row.zone, row.role, groupOf(row), stateText(row)].join(' ')}
               chosen={chosen}
               choose={(row) => setChosen(row?.peer)}
+              details={member && <Host member={member} isSelf={member.peer === self} refresh={query.refresh} />}
             />
           </>
         );
