@@ -105,7 +105,6 @@ export function ImagesSection(): VNode {
               {(value) => <DistributionNotes distribution={value} hasImages={rows.length > 0} />}
             </QueryContent>
           )}
-          {image && <Image key={image.image} row={image} hosts={hosts} refresh={query.refresh} />}
           <Table
             label="Images"
             empty="No images are cached on this host or available for download."
@@ -115,6 +114,7 @@ export function ImagesSection(): VNode {
             textOf={searchTextOf}
             chosen={chosen?.image}
             choose={setChosen}
+            details={image && <Image row={image} hosts={hosts} refresh={query.refresh} />}
           />
         </>
       )}
