@@ -92,7 +92,6 @@ export function DownloadsSection(): VNode {
         )}
       </QueryContent>
       <h3>Recent</h3>
-      {chosen && <Explanation key={keyOf(chosen)} fetch={chosen} />}
       <QueryContent query={ended} what="recent downloads">
         {(rows) => (
           <Table
@@ -104,6 +103,7 @@ export function DownloadsSection(): VNode {
             textOf={textOf}
             chosen={chosen && keyOf(chosen)}
             choose={setChosen}
+            details={chosen && <Explanation fetch={chosen} />}
           />
         )}
       </QueryContent>
