@@ -67,6 +67,11 @@ function describeReasons(missingCacheBytes: number): Readonly<Record<UnreadyReas
       message: 'A host cannot finish downloading its replica.',
       fix: 'Find the host with "quarry pin", then run "quarry doctor" on it.',
     },
+    purged: {
+      isWarning: false,
+      message: 'An operator has purged the snapshot from the cluster.',
+      fix: 'To cache it again, run "quarry prefetch IMAGE --hosts HOST".',
+    },
     old: {
       isWarning: false,
       message: 'No new replicas are created for snapshots older than pins.recentMs.',

@@ -12,6 +12,7 @@ import type { ImageRef } from '@quarry/content';
  * - `already-read`: the seeder has already read it once in the background, and those chunks have been lost.
  * - `seeder-refused`: the seeder refuses to read it. `detail` explains why.
  * - `replication-failed`: the assigned host cannot complete the replica. `detail` explains why.
+ * - `purged`: an operator has purged it from the cluster.
  * - `old`: it is older than `pins.recentMs`, so no new replica is created.
  */
 export const unreadyReasons = [
@@ -24,6 +25,7 @@ export const unreadyReasons = [
   'already-read',
   'seeder-refused',
   'replication-failed',
+  'purged',
   'old',
 ] as const;
 export type UnreadyReason = (typeof unreadyReasons)[number];
