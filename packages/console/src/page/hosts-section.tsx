@@ -103,7 +103,7 @@ function ApprovalNotice(): VNode {
 
 /** Shows the selected host's details, and the actions that an operator can take on it. */
 function Host({ member, isSelf, refresh }: { member: HostRow; isSelf: boolean; refresh: () => void }): VNode {
-  const { peer, role, state, reason, stats, listed } = member;
+  const { peer, state, reason, stats, listed } = member;
   const change = useChange(refresh);
   const name = nameOf(member);
   const node = isSelf ? {} : { node: peer };
@@ -114,7 +114,7 @@ function Host({ member, isSelf, refresh }: { member: HostRow; isSelf: boolean; r
   );
   const ban = (): void => {
     const why = prompt(`All hosts will refuse connections from ${name}. Reason for the ban:`)?.trim();
-    if (why) change.run('/v1/ban', { peer, reason: why, isClusterWide: true }, `${name} is now banned on all hosts.`);
+    if (why) change.run('/v1/ban', { peer, reason: why, isClusterWide: true }, `${name} is banned.`);
   };
   return (
     <section class="card" aria-label="Selected host">
@@ -129,18 +129,18 @@ function Host({ member, isSelf, refresh }: { member: HostRow; isSelf: boolean; r
       <div class="tools">
         {state === 'removed' && <p>This certificate is no longer valid.</p>}
         {state === 'banned' &&
-          button('Unban', '/v1/unban', { peer, isClusterWide: true }, `${name} is no longer banned on any host.`)}
+          button('Unban', '/v1/unban', { peer, isClusterWide: true }, `${name} is no longer banned.`)}
         {state !== 'banned' && state !== 'removed' && (
           <>
             {button(
               'Drain',
               '/v1/drain',
               node,
-              'This host no longer accepts new images. Its replicas will move to other hosts.',
+              `${name} no longer accepts new images. Its replicas will move to other hosts.`,
             )}
-            {button('Undrain', '/v1/undrain', node, 'This host accepts new images again.')}
-            {role === 'seeder' && button('Pause', '/v1/pause', node, 'Paused: this host no longer reads from Glance.')}
-            {role === 'seeder' && button('Resume', '/v1/resume', node, 'Resumed: this host reads from Glance again.')}
+            {button('Undrain', '/v1/undrain', node, `${name} accepts new images again.`)}
+            {button('Pause', '/v1/pause', node, `Paused: ${name} no longer reads from Glance.`)}
+            {button('Resume', '/v1/resume', node, `Resumed: ${name} reads from Glance again.`)}
             {!isSelf && (
               <button type="button" disabled={change.isDisabled} onClick={ban}>
                 Ban …
