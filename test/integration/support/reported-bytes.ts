@@ -17,10 +17,14 @@ type Counted = Pick<DownloadSummary, 'via' | 'bytesBySource'>;
 export const bytesOf = (all: readonly Pick<Counted, 'bytesBySource'>[]): BytesBySource =>
   sumSources(all.map(({ bytesBySource }) => bytesBySource));
 
+/** Omits the purposes without bytes, which the metrics list from startup. */
 const bytesByVia = (all: readonly Counted[]) =>
   new Map(
     Array.from(
-      Map.groupBy(all, ({ via }) => via),
+      Map.groupBy(
+        all.filter(({ bytesBySource }) => Object.values(bytesBySource).some(Boolean)),
+        ({ via }) => via,
+      ),
       ([via, some]) => [via, bytesOf(some)],
     ),
   );

@@ -3,13 +3,29 @@ export interface MetricSpec {
   readonly type: 'counter' | 'gauge' | 'histogram';
   readonly help: string;
   readonly labels: readonly string[];
+  /** For a counter, the values of each label. Every combination of them is exported from startup, with the value 0. */
+  readonly values?: LabelValues;
 }
+
+export type LabelValues = Readonly<Record<string, readonly string[]>>;
 
 export type MetricTable = Readonly<Record<string, MetricSpec>>;
 
 export const gauge = (help: string, ...labels: string[]): MetricSpec => ({ type: 'gauge', help, labels });
-export const counter = (help: string, ...labels: string[]): MetricSpec => ({ type: 'counter', help, labels });
+/** A counter must list its label values, because Prometheus cannot see the increase that creates a series. */
+export const counter = (help: string, values: LabelValues = {}): MetricSpec => ({
+  type: 'counter',
+  help,
+  labels: Object.keys(values),
+  values,
+});
 export const histogram = (help: string, ...labels: string[]): MetricSpec => ({ type: 'histogram', help, labels });
+
+const via = ['gateway', 'file', 'base', 'lazy', 'unshelve', 'prefetch', 'seed'];
+const served = ['quarry', 'passed', 'prepared', 'interrupted'];
+const encoding = ['plain', 'zstd'];
+const carrier = ['bulk', 'libp2p'];
+const SERVER_ERRORS = Array.from({ length: 12 }, (_, index) => String(500 + index));
 
 /** The core metrics. Each feature declares its own metrics separately. */
 export const coreMetrics = {
@@ -97,7 +113,7 @@ export const coreMetrics = {
   quarry_shelved_recent_snapshots: gauge('Number of shelved snapshots that are no older than `pins.recentMs`.'),
   quarry_shelved_ready_recent_snapshots: gauge('Number of shelved snapshots that are both recent and ready.'),
   quarry_shelved_unready_snapshots: gauge(
-    'Number of shelved snapshots that are not ready, by reason: replicating, no-capacity, no-host, no-group, replication-off, hosts-offline, already-read, seeder-refused, replication-failed, or old (any snapshot that is not recent).',
+    'Number of shelved snapshots that are not ready, by reason: replicating, no-capacity, no-host, no-group, replication-off, hosts-offline, already-read, seeder-refused, replication-failed, purged, or old (any snapshot that is not recent).',
     'reason',
   ),
   quarry_shelved_missing_cache_bytes: gauge(
@@ -116,8 +132,7 @@ export const coreMetrics = {
   quarry_audit_failures_total: counter('Failed writes to the audit log. A change is refused if it cannot be recorded.'),
   quarry_fetches_total: counter(
     'Finished downloads, by purpose (gateway, file, base, lazy, unshelve, prefetch, seed) and result: ok, passed (served directly from Glance), failed, failed-early (before the first byte), cancelled.',
-    'via',
-    'result',
+    { via, result: ['ok', 'passed', 'failed', 'failed-early', 'cancelled'] },
   ),
   quarry_fetch_seconds: histogram(
     'Duration of downloads, by purpose (such as gateway, file, base, unshelve) and result (such as ok).',
@@ -126,8 +141,7 @@ export const coreMetrics = {
   ),
   quarry_fetched_bytes_total: counter(
     'Bytes downloaded, by purpose (such as gateway, base, lazy, unshelve) and source (local, peer, seeder, origin). Local bytes are counted when the download finishes.',
-    'via',
-    'source',
+    { via, source: ['local', 'peer', 'seeder', 'origin'] },
   ),
   quarry_fetch_missing_bytes: gauge('Bytes that active downloads have yet to receive.'),
   quarry_bad_pieces_total: counter(
@@ -138,8 +152,7 @@ export const coreMetrics = {
   quarry_streams: gauge('Number of active segment streams, by direction: sending, receiving.', 'direction'),
   quarry_received_streams_total: counter(
     'Finished incoming streams, by source (peer, seeder, origin) and outcome: complete, absent (the source was missing chunks), failed (connection failure), corrupt (incorrect data), aborted (replaced or no longer needed).',
-    'source',
-    'outcome',
+    { source: ['peer', 'seeder', 'origin'], outcome: ['complete', 'absent', 'failed', 'corrupt', 'aborted'] },
   ),
   quarry_cache_write_failures_total: counter(
     'Streams from other hosts whose data this host could not write to its cache.',
@@ -151,9 +164,9 @@ export const coreMetrics = {
   quarry_seeder_drain_pending_segments: gauge(
     'Number of segments that other hosts must fetch before this seeder can stop. 0 if the seeder is not stopping.',
   ),
-  quarry_sent_bytes_total: counter('Chunk bytes sent to other hosts, by encoding: plain, zstd.', 'encoding'),
+  quarry_sent_bytes_total: counter('Chunk bytes sent to other hosts, by encoding: plain, zstd.', { encoding }),
   quarry_sent_uncompressed_bytes_total: counter('Uncompressed size of the chunks sent to other hosts.'),
-  quarry_received_bytes_total: counter('Chunk bytes received from other hosts, by encoding.', 'encoding'),
+  quarry_received_bytes_total: counter('Chunk bytes received from other hosts, by encoding.', { encoding }),
   quarry_received_uncompressed_bytes_total: counter(
     'Uncompressed size of the chunks that were received from other hosts and passed verification.',
   ),
@@ -163,11 +176,11 @@ export const coreMetrics = {
   ),
   quarry_network_sent_bytes_total: counter(
     'Image data sent, excluding encryption overhead, by connection type: bulk (the data port), libp2p (the control port).',
-    'carrier',
+    { carrier },
   ),
   quarry_network_received_bytes_total: counter(
     'Image data received, by connection type: bulk (the data port), libp2p (the control port).',
-    'carrier',
+    { carrier },
   ),
   quarry_data_problem: gauge(
     '1 for the data transfer problem detected by probing other hosts: receives-nothing, sends-nothing, reaches-no-node, reaches-no-port, port-closed.',
@@ -195,34 +208,48 @@ export const coreMetrics = {
   quarry_origin_egress_bytes_total: counter(
     "Bytes that this host has read from Glance or, on a seeder, sent to nodes. The sum over all hosts is the load on the Glance store's link. Seeders count compressed bytes.",
   ),
-  quarry_ingested_images_total: counter('Images that this seeder has attempted to sign, by result.', 'result'),
+  quarry_ingested_images_total: counter('Images that this seeder has attempted to sign, by result.', {
+    result: ['ok', 'failed'],
+  }),
   quarry_ingested_bytes_total: counter('Total size of the images that this seeder has signed.'),
   quarry_gateway_requests_total: counter(
     'Glance API requests received by the gateway, by route (show, file-get, file-put, delete, public, other) and HTTP status.',
-    'route',
-    'status',
+    {
+      route: ['show', 'file-get', 'file-put', 'delete', 'public', 'other'],
+      status: ['200', '204', '500', '502', '503', '504'],
+    },
   ),
   quarry_gateway_request_seconds: histogram('Duration of Glance API requests to the gateway, by route.', 'route'),
   quarry_gateway_served_images_total: counter(
     "Image downloads by Nova, by how they were served: quarry (from chunks), passed (directly from Glance), prepared (no data was sent, because the instance's disk was prepared), interrupted.",
-    'served',
+    { served },
   ),
   quarry_gateway_first_byte_seconds: histogram('Time to first byte for image downloads through the gateway.', 'served'),
   quarry_gateway_read_problems_total: counter(
     'Image downloads that had a problem, by how they were served (quarry, passed, prepared, interrupted) and by the first error code or the reason for falling back to Glance. The reason SWARM_CACHE_MISS is not a fault.',
-    'served',
-    'reason',
+    {
+      served: ['passed', 'interrupted'],
+      reason: [
+        'SWARM_CACHE_MISS',
+        'SWARM_NOT_SIGNED',
+        'SWARM_NO_SOURCE',
+        'SWARM_PARTITIONED',
+        'IMAGE_STALLED',
+        'GATEWAY_GLANCE_UNREACHABLE',
+        'no-hash',
+        'other',
+      ],
+    },
   ),
   quarry_gateway_uploads_total: counter(
     "Image uploads through the gateway, by whether Quarry shares the image (seeded, not-seeded) and by Glance's HTTP status.",
-    'seeded',
-    'status',
+    { seeded: ['seeded', 'not-seeded'], status: ['204', '413', ...SERVER_ERRORS] },
   ),
   quarry_gateway_uploaded_bytes_total: counter('Bytes of image data uploaded through the gateway.'),
   quarry_trace_spans_lost_total: counter('Trace spans that the collector (tracing.endpoint) did not accept.'),
   quarry_images_deleted_total: counter(
     'Images deleted from this host, by reason: deleted (cluster-wide), purged, expired (no seeder renewed the lease), swept (no longer in Glance).',
-    'reason',
+    { reason: ['deleted', 'purged', 'expired', 'swept'] },
   ),
 };
 

@@ -4,11 +4,12 @@ import { counter, gauge, histogram } from '../../metrics/core-metrics.ts';
 export const metrics = {
   quarry_unshelve_disks_total: counter(
     'Disks of unshelved instances, by result: prepared (by Quarry, and accepted by Nova) or downloaded (Nova downloaded the entire snapshot).',
-    'result',
+    { result: ['prepared', 'downloaded'] },
   ),
   quarry_slow_unshelves_total: counter(
-    'Unshelves that had no prepared disk, had a flat one, or read data from the Glance store, by cause. Run `quarry explain` for the fix.',
-    'cause',
+    'Unshelves that had no prepared disk, had a flat one, or read data from the Glance store, by cause. Run `quarry explain` for the fix. These causes are not faults: not-cached, snapshot, base-image, turned-off, nova-settings, nova-token.',
+    // `reportSlowUnshelves` initializes the causes, because importing them here would slow down every command.
+    { cause: [] },
   ),
   quarry_nova_rejects_files: gauge(
     '1 while this host prepares no disks or base files because Nova has rejected them, and 0 otherwise.',
@@ -16,7 +17,7 @@ export const metrics = {
   quarry_unshelve_seconds: histogram('Time taken to prepare the disk of an unshelved instance.'),
   quarry_base_files_total: counter(
     'Base files that Nova was missing, by result: whole or lazy (provided by Quarry), or downloaded (by Nova).',
-    'result',
+    { result: ['whole', 'lazy', 'downloaded'] },
   ),
   quarry_base_file_seconds: histogram('Time that Nova waited for a base file from Quarry, by result.', 'result'),
 };

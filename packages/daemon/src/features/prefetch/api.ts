@@ -4,10 +4,9 @@ import { work } from '../../control/control-call.ts';
 import { counter } from '../../metrics/core-metrics.ts';
 
 export const metrics = {
-  quarry_prefetches_total: counter(
-    'Prefetches whose caller waited for the result, by result: complete, incomplete.',
-    'result',
-  ),
+  quarry_prefetches_total: counter('Prefetches whose caller waited for the result, by result: complete, incomplete.', {
+    result: ['complete', 'incomplete'],
+  }),
 };
 
 /** Resolves when all transfers have finished or, with `watch: false`, as soon as every host has responded. */

@@ -12,10 +12,12 @@ export const metrics = {
   quarry_watch_suspended_deletions: gauge(
     "Seeded images that are missing from the origin's image list but are retained, because too many disappeared at the same time (see `quarry watch confirm`).",
   ),
-  quarry_watch_polls_total: counter("Polls of the origin's image list, by result: ok, failed.", 'result'),
+  quarry_watch_polls_total: counter("Polls of the origin's image list, by result: ok, failed.", {
+    result: ['ok', 'failed'],
+  }),
   quarry_watch_signed_images_total: counter(
     'Images signed by this seeder, by manifest source: offered (by a host), adopted (from a seeder), chunked (locally).',
-    'method',
+    { method: ['offered', 'adopted', 'chunked'] },
   ),
   quarry_watch_read_bytes_total: counter('Bytes of image data that this seeder has read from its origin.'),
   quarry_watch_dropped_images_total: counter('Images deleted because they no longer exist in the origin.'),
