@@ -3,12 +3,14 @@ import { expandScenario, scenarioFrom } from '@quarry/scenario';
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { predict } from '../src/predict.ts';
+import { htmlReport } from '../src/reports/html-report.ts';
 import { summarize } from '../src/reports/summary.ts';
 import type { Summary } from '../src/reports/summary.ts';
 import { expandToModel, speedUp, UNSCALED } from '../src/scaling.ts';
 import type { Scale } from '../src/scaling.ts';
 import { simulateStockNova } from '../src/stock-nova.ts';
 import { simulate } from '../src/world/simulate.ts';
+import { tinyStorm } from './support/tiny-storm.ts';
 
 interface Cloud {
   /** Additional TOML for each table. */
@@ -184,4 +186,17 @@ test.for([
   const { events, report } = await simulate(storm, {});
   expect(report.finished).toBe(cloud.count);
   expect(events).toBeLessThan(5_000_000);
+});
+
+test("a host's time in the HTML report excludes idle time, and counts concurrent unshelves once", async () => {
+  const images = [0, 1, 2].map((pack) => ({ name: `vm${pack}`, runs: [{ pack, firstChunk: 0, chunkCount: 40 }] }));
+  const unshelves = [0, 0, 300_000].map((atMs, image) => ({ host: 0, image, atMs }));
+  const storm = tinyStorm({ packs: images.map(() => ({ chunks: 40 })), images, unshelves });
+  const prediction = await predict(simulate, { storm, scale: UNSCALED }, {});
+  const [first = 0, second = 0, late = 0] = prediction.quarry.unshelves.map(
+    ({ atMs, runningMs = NaN }) => runningMs - atMs,
+  );
+  const elapsedMs = htmlReport(prediction, '').frames[0]?.hosts[0]?.elapsedMs;
+  expect(elapsedMs).toBeCloseTo(Math.max(first, second) + late);
+  expect(elapsedMs).toBeLessThan(60_000);
 });

@@ -1,7 +1,7 @@
 /** Builds the data for `--report`, in the format of the load test's report. */
 import { resample, sampleIntervalMs } from '@quarry/console/build-page';
 import type { LoadTestOutcome, LoadTestReport } from '@quarry/console/build-page';
-import { counted } from '@quarry/runtime';
+import { counted, coveredMs } from '@quarry/runtime';
 import type { HostProgress } from '@quarry/summaries';
 import type { Prediction } from '../predict.ts';
 import type { Outcome } from '../simulation.ts';
@@ -59,15 +59,17 @@ function hostsAtEnd({ cloud, quarry }: Prediction): readonly HostProgress[] {
       const { peer = 0, seeder = 0, origin = 0 } = quarry.receivedBytes[host] ?? {};
       const done = unshelves.filter(({ runningMs }) => runningMs !== undefined);
       const bytesOf = (some: typeof unshelves): number => some.reduce((sum, { bytes }) => sum + bytes, 0);
-      const startMs = Math.min(...unshelves.map(({ atMs }) => atMs));
-      const endMs = Math.max(...unshelves.map(({ runningMs = quarry.outcome.completionMs }) => runningMs));
+      const periods = unshelves.map(({ atMs, runningMs = quarry.outcome.completionMs }) => ({
+        fromMs: atMs,
+        toMs: Math.max(atMs, runningMs),
+      }));
       return {
         host: cloud.hostNames[host] ?? '',
         zone: '',
         downloads: { running: 0, done: done.length, failed: unshelves.length - done.length },
         totalBytes: bytesOf(unshelves),
         bytesBySource: { local: Math.max(0, bytesOf(done) - peer - seeder - origin), peer, seeder, origin },
-        elapsedMs: Math.max(0, endMs - startMs),
+        elapsedMs: coveredMs(periods),
         etaMs: null,
         cause: '',
       };
