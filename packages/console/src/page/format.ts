@@ -72,33 +72,6 @@ export function shortPeer(peer: string): string {
   return peer.length <= 12 ? peer : `…${peer.slice(-8)}`;
 }
 
-const RATE_UNITS: Readonly<Record<string, number>> = {
-  b: 1,
-  kb: 1e3,
-  mb: 1e6,
-  gb: 1e9,
-  kib: 1024,
-  mib: 1024 ** 2,
-  gib: 1024 ** 3,
-  kbit: 125,
-  mbit: 125e3,
-  gbit: 125e6,
-};
-
-/**
- * Parses a rate such as `100 MiB/s` or `800 Mbit/s` into bytes per second. Returns null for `unlimited`, and undefined
- * for invalid input, which includes a number without a unit. `Mb/s` is rejected, because it is commonly used for both bits and bytes.
- */
-export function parseRate(text: string): number | null | undefined {
-  const plain = text.trim();
-  if (plain.toLowerCase() === 'unlimited') return null;
-  const [, amount, unit = ''] = /^(\d+(?:\.\d+)?)\s*([a-z]*)\/s$/i.exec(plain) ?? [];
-  if (amount === undefined || /^([kmgtKMGT]i?)?b$/.test(unit)) return undefined;
-  const factor = RATE_UNITS[unit.toLowerCase()];
-  const rate = factor === undefined ? 0 : Number(amount) * factor;
-  return rate > 0 ? rate : undefined;
-}
-
 export function sentence(text: string): string {
   const beginsWithName = /^[a-z-]+([._]\w|\d)/.test(text); // such as cache.maxBytes or compute-12
   const begun = beginsWithName ? text : text.charAt(0).toUpperCase() + text.slice(1);

@@ -1,7 +1,8 @@
 import type { VNode } from 'preact';
 import { useState } from 'preact/hooks';
+import { count, expectedValue, rate } from '@quarry/runtime/amount-kinds';
 import type { Limits } from '@quarry/summaries';
-import { formatCount, formatRate, parseRate } from './format.ts';
+import { formatCount, formatRate, sentence } from './format.ts';
 import { ReadOnly, useChange, usePage } from './page.tsx';
 
 type LimitName = keyof Limits;
@@ -27,13 +28,6 @@ export function LimitsSection(): VNode {
   );
 }
 
-/** Parses a limit entered by the user. Returns null for no limit, and undefined for invalid input. */
-function amountOf(name: LimitName, text: string): number | null | undefined {
-  if (name !== 'originReads') return parseRate(text);
-  if (text.trim().toLowerCase() === 'unlimited') return null;
-  return /^[1-9]\d{0,8}$/.test(text.trim()) ? Number(text) : undefined;
-}
-
 function valueText(name: LimitName, value: number | null): string {
   if (value === null) return 'no limit';
   return name === 'originReads' ? formatCount(value) : formatRate(value);
@@ -43,7 +37,9 @@ function Limit(props: { name: LimitName; title: string; isOfCluster: boolean; va
   const { name, title, isOfCluster, value } = props;
   const [text, setText] = useState('');
   const change = useChange();
-  const amount = text.trim() === '' ? undefined : amountOf(name, text);
+  const kind = name === 'originReads' ? count : rate;
+  const parsed = kind.parse(text.trim());
+  const amount = parsed === Infinity ? null : parsed;
   const isInvalid = text.trim() !== '' && amount === undefined;
   return (
     <form
@@ -67,12 +63,15 @@ function Limit(props: { name: LimitName; title: string; isOfCluster: boolean; va
           value={text}
           disabled={change.isDisabled}
           aria-invalid={isInvalid}
+          aria-describedby={`${name}-advice`}
           onInput={(event) => setText(event.currentTarget.value)}
         />
         <button type="submit" disabled={change.isDisabled || amount === undefined}>
           Set
         </button>
-        {isInvalid && <span class="failed">Invalid limit.</span>}
+        <span id={`${name}-advice`} class="failed">
+          {isInvalid && sentence(`the limit must be ${expectedValue(kind, text)}`)}
+        </span>
       </div>
       {change.outcome}
     </form>

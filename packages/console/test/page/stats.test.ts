@@ -1,8 +1,8 @@
 import { describe, expect, test } from 'vitest';
 import { createTokenStorage } from '../../src/page/api-client.ts';
-import { formatBytes, formatCount, formatDuration, formatPercent, parseRate } from '../../src/page/format.ts';
+import { formatBytes, formatCount, formatDuration, formatPercent } from '../../src/page/format.ts';
 
-describe('number formatting and parsing', () => {
+describe('number formatting', () => {
   test('formats sizes, durations and counts with units and readable precision', () => {
     expect([0, 999, 1024, 1.5 * 1024 ** 2, 300 * 1024 ** 3].map(formatBytes)).toEqual([
       '0\u00a0B',
@@ -24,23 +24,6 @@ describe('number formatting and parsing', () => {
 
   test('never rounds a percentage to 0% or 100%', () => {
     expect([0, 1e-9, 0.5, 0.9999, 1, 1.2].map(formatPercent)).toEqual(['0%', '0.1%', '50%', '99.9%', '100%', '100%']);
-  });
-
-  test.for([
-    ['100 MiB/s', 104_857_600],
-    ['800Mbit/s', 100e6],
-    ['12 MB/s', 12e6],
-    ['12 MB', undefined],
-    ['12 Mib/s', undefined],
-    ['300', undefined],
-    ['unlimited', null],
-    ['', undefined],
-    ['100 Mb/s', undefined],
-    ['fast', undefined],
-    ['0', undefined],
-    ['-3 MiB/s', undefined],
-  ] as const)('parses the rate %s as %s', ([text, rate]) => {
-    expect(parseRate(text)).toBe(rate);
   });
 });
 
