@@ -3,7 +3,7 @@ export interface ApiClient {
   /** Sends a GET request. Rejects with ApiError. */
   get<T>(path: string, signal?: AbortSignal): Promise<T>;
   /** Sends a change request, and resolves to the result in the last line of the response. Rejects with ApiError. */
-  post<T>(path: string, body: Readonly<Record<string, unknown>>): Promise<T>;
+  post<T>(path: string, body: Readonly<Record<string, unknown>>, signal?: AbortSignal): Promise<T>;
 }
 
 export type ApiErrorKind =
@@ -58,8 +58,8 @@ export function createApiClient(deps: { readonly fetch: typeof fetch; readonly t
       if (answer?.event === 'error') throw new ApiError('refused', errorText(answer.error));
       return answer as T;
     },
-    async post<T>(path: string, body: Readonly<Record<string, unknown>>) {
-      const response = await send(path, { method: 'POST', body: JSON.stringify(body) });
+    async post<T>(path: string, body: Readonly<Record<string, unknown>>, signal?: AbortSignal) {
+      const response = await send(path, { method: 'POST', body: JSON.stringify(body), signal: signal ?? null });
       const text = await response.text().catch(() => ''); // a missing final event is reported below
       const last = parsed(text.trim().split('\n').at(-1) ?? '');
       if (last.event === 'error') throw new ApiError('refused', errorText(last.error));
@@ -98,6 +98,14 @@ export interface TokenStorage {
 const KEY = 'quarry-token';
 
 /**
+ * Finds the token in a token, a URL or the entire output of `quarry console`. The length is bounded, because a text
+ * field can join the pasted lines.
+ */
+export function tokenIn(text: string): string | undefined {
+  return /(?:^|token=)(quarry_[\w-]{1,43})/.exec(text.trim())?.[1];
+}
+
+/**
  * Reads the token from the URL printed by `quarry console`, which ends in `#token=…`. Browsers do not send the fragment
  * to the server, and this function removes it from the address bar.
  */
@@ -107,7 +115,7 @@ export function createTokenStorage(browser: {
   readonly storage: Pick<Storage, 'getItem' | 'setItem' | 'removeItem'>;
 }): TokenStorage {
   const { location, history, storage } = browser;
-  const given = /^#token=([\w-]+)$/.exec(location.hash)?.[1];
+  const given = tokenIn(location.hash);
   if (given !== undefined) {
     storage.setItem(KEY, given);
     history.replaceState(null, '', location.pathname);

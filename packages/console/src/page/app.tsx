@@ -2,7 +2,8 @@ import type { ComponentType, VNode } from 'preact';
 import { useCallback, useEffect, useMemo, useRef, useState } from 'preact/hooks';
 import { summaryPaths } from '@quarry/summaries';
 import type { SessionSummary } from '@quarry/summaries';
-import type { ApiClient, ApiError, TokenStorage } from './api-client.ts';
+import { ApiError, tokenIn } from './api-client.ts';
+import type { ApiClient, TokenStorage } from './api-client.ts';
 import { AuditSection } from './audit-section.tsx';
 import type { PageClock } from './browser-clock.ts';
 import { DownloadsSection } from './downloads-section.tsx';
@@ -32,26 +33,47 @@ const SECTIONS: readonly Section[] = [
 ];
 
 const SESSION_EVERY_MS = 3000;
+const SIGN_OUT_TIMEOUT_MS = 5000;
 
 export function App(props: { client: ApiClient; clock: PageClock; token: TokenStorage }): VNode {
   const { token, client, clock } = props;
   const [refusal, setRefusal] = useState<string | undefined>(undefined);
   const [visit, setVisit] = useState(0);
   const onError = useCallback((error: ApiError): void => {
-    if (error.kind === 'unauthorized') setRefusal(error.message);
+    if (error.kind === 'unauthorized') setRefusal((shown) => shown ?? error.message);
   }, []);
   const context = useMemo<PageContext>(() => ({ client, clock, session: undefined, onError }), [client, clock, visit]);
   const signIn = (given: string): void => {
     token.set(given);
-    setRefusal(given === '' ? '' : undefined);
+    setRefusal(undefined);
     setVisit(visit + 1);
+  };
+  const signOut = async (): Promise<void> => {
+    const warning = await endSession(client, clock);
+    token.set('');
+    setRefusal(warning);
   };
   if (refusal !== undefined) return <SignIn refusal={refusal} onSignIn={signIn} />;
   return (
     <PageProvider value={context}>
-      <SignedIn key={visit} onSignOut={token.get() === '' ? undefined : () => signIn('')} />
+      <SignedIn key={visit} onSignOut={token.get() === '' ? undefined : () => void signOut()} />
     </PageProvider>
   );
+}
+
+/** Revokes the token on the daemon. Resolves to a warning if it may still be valid, and otherwise to an empty string. */
+async function endSession(client: ApiClient, clock: PageClock): Promise<string> {
+  const timeout = new AbortController();
+  const cancel = clock.after(SIGN_OUT_TIMEOUT_MS, () => timeout.abort());
+  try {
+    await client.post('/v1/console/sign-out', {}, timeout.signal);
+    return '';
+  } catch (error) {
+    if (error instanceof ApiError && error.kind === 'unauthorized') return '';
+    return 'This tab is signed out, but the daemon did not confirm it. The URL may work until it expires or the daemon restarts.';
+  } finally {
+    cancel();
+  }
 }
 
 function SignedIn({ onSignOut }: { onSignOut: (() => void) | undefined }): VNode {
@@ -87,6 +109,13 @@ function SignedIn({ onSignOut }: { onSignOut: (() => void) | undefined }): VNode
         <h2 id="section-title" class={section.name === 'overview' ? 'unseen' : undefined}>
           {section.title}
         </h2>
+        {query.error?.kind === 'gone' && (
+          <p class="notice error" role="alert">
+            If the daemon has restarted, this session has ended: run <code>quarry console</code> again on{' '}
+            {query.value?.host ?? 'its host'}, and open the new URL. Otherwise, check that the daemon and your SSH
+            tunnel are running.
+          </p>
+        )}
         <Show key={section.name} />
       </main>
     </PageProvider>
@@ -137,7 +166,9 @@ function sentenceOf({ kind, message }: ApiError): string {
 }
 
 function SignIn({ refusal, onSignIn }: { refusal: string; onSignIn: (token: string) => void }): VNode {
-  const [token, setToken] = useState('');
+  const [text, setText] = useState('');
+  const [mistake, setMistake] = useState<string>();
+  const alert = mistake ?? refusal;
   const field = useRef<HTMLInputElement>(null);
   useEffect(() => field.current?.focus(), []);
   return (
@@ -147,27 +178,30 @@ function SignIn({ refusal, onSignIn }: { refusal: string; onSignIn: (token: stri
         class="card"
         onSubmit={(event) => {
           event.preventDefault();
-          if (token.trim() !== '') onSignIn(token.trim());
+          const token = tokenIn(text);
+          if (token === undefined)
+            setMistake('This text contains no token. Paste the entire URL, including "#token=…".');
+          else onSignIn(token);
         }}
       >
-        {refusal !== '' && (
+        {alert !== '' && (
           <p class="notice error" role="alert">
-            {refusal}
+            {alert}
           </p>
         )}
-        <label for="token">Token</label>
+        <label for="token">Token or URL</label>
         <input
           id="token"
           ref={field}
           type="password"
           autoComplete="off"
-          value={token}
-          onInput={(event) => setToken(event.currentTarget.value)}
+          value={text}
+          onInput={(event) => setText(event.currentTarget.value)}
         />
         <button type="submit">Open the console</button>
         <p class="quiet">
-          Run <code>quarry console</code> on the host and open the URL that it prints. The browser stores the token
-          until this tab is closed.
+          Run <code>quarry console</code> on the host, and open the URL that it prints or paste it here. Run it again
+          after signing out or after the daemon restarts. The browser stores the token until this tab is closed.
         </p>
       </form>
     </main>

@@ -28,6 +28,7 @@ export interface ConsoleSessions {
   begin(user: ConsoleUser): { readonly token: string; readonly expiresAtMs: number };
   /** Returns undefined if the token is invalid or has expired. */
   find(token: string): ConsoleUser | undefined;
+  end(token: string): void;
 }
 
 export function createConsoleSessions({ clock, random }: { clock: Clock; random: Random }): ConsoleSessions {
@@ -48,6 +49,7 @@ export function createConsoleSessions({ clock, random }: { clock: Clock; random:
       const session = sessions.get(hashOf(token));
       return session && clock.now() < session.endsAtMs ? session.user : undefined;
     },
+    end: (token) => void sessions.delete(hashOf(token)),
   };
 }
 

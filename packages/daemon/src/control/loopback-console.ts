@@ -3,7 +3,7 @@
  * Other users on this host can reach the port, so every call requires a token. Only the static files, which contain no
  * data, are served without one.
  */
-import type { IncomingMessage, ServerOptions } from 'node:http';
+import type { IncomingHttpHeaders, IncomingMessage, ServerOptions } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { createClientConnections, createSemaphore } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger, Random } from '@quarry/runtime';
@@ -61,7 +61,13 @@ export interface LoopbackConsole {
 
 export function createLoopbackConsole(deps: ConsoleDeps, lifecycle: Lifecycle): LoopbackConsole {
   const sessions = createConsoleSessions(deps);
-  const routes = createRouteTable(deps.routes.filter(({ isLocalOnly }) => isLocalOnly !== true));
+  const signOut: ControlRoute = {
+    method: 'POST',
+    path: '/v1/console/sign-out',
+    role: 'read',
+    handle: ({ headers }) => ({ kind: 'work', run: async () => sessions.end(tokenOf(headers)) }),
+  };
+  const routes = createRouteTable([signOut, ...deps.routes.filter(({ isLocalOnly }) => isLocalOnly !== true)]);
   const opening = createSemaphore(1);
   let port: number | undefined;
 
@@ -101,10 +107,15 @@ export function createLoopbackConsole(deps: ConsoleDeps, lifecycle: Lifecycle): 
 }
 
 /** @throws ControlError CONTROL_UNAUTHORIZED */
-function userOf({ headers }: IncomingMessage, sessions: ConsoleSessions): ConsoleUser {
-  const token = /^Bearer +(\S+)$/i.exec(headers.authorization ?? '')?.[1];
+function tokenOf({ authorization = '' }: IncomingHttpHeaders): string {
+  const token = /^Bearer +(\S+)$/i.exec(authorization)?.[1];
   if (token === undefined) throw new ControlError('CONTROL_UNAUTHORIZED', 'the console requires a token');
-  const user = sessions.find(token);
+  return token;
+}
+
+/** @throws ControlError CONTROL_UNAUTHORIZED */
+function userOf({ headers }: IncomingMessage, sessions: ConsoleSessions): ConsoleUser {
+  const user = sessions.find(tokenOf(headers));
   if (!user) throw new ControlError('CONTROL_UNAUTHORIZED', 'the token is invalid or has expired');
   return user;
 }

@@ -121,3 +121,10 @@ test('a console token expires after 12 hours, or once 64 newer tokens have been 
   await daemon.clock.advance(1);
   expect(await statusOf(latest)).toBe(401);
 });
+
+test('signing out ends only the token that was used, even if it is read-only', async () => {
+  const daemon = start();
+  const [leaving, staying] = [await daemon.open('a', 'read'), await daemon.open('a', 'read')];
+  expect(await statusOf(leaving, 'POST /v1/console/sign-out')).toBe(200);
+  expect([await statusOf(leaving), await statusOf(staying)]).toEqual([401, 200]);
+});
