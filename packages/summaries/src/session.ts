@@ -12,7 +12,7 @@ export interface SessionSummary {
   readonly zone: string;
   readonly version: string;
   readonly startedAtMs: number;
-  /** Whether reads from Glance are paused. A paused seeder also sends no data. */
+  /** Whether reads from Glance are paused. */
   readonly isPaused: boolean;
   readonly limits: Limits;
 }

@@ -3,6 +3,8 @@ import { createContext, Fragment } from 'preact';
 import type { ComponentChildren, Provider, VNode } from 'preact';
 import { useContext, useEffect, useLayoutEffect, useMemo, useRef, useState } from 'preact/hooks';
 import type { SessionSummary } from '@quarry/summaries';
+import { isComplete, orderLines } from '@quarry/summaries/orders';
+import type { OrderReport } from '@quarry/summaries/orders';
 import { ApiError } from './api-client.ts';
 import type { ApiClient } from './api-client.ts';
 import type { PageClock } from './browser-clock.ts';
@@ -89,7 +91,7 @@ export function QueryContent<T>(props: {
 
 /**
  * Sends a change request, and renders its result in `outcome`. `isDisabled` is true while a request is in flight, or if
- * the caller is not allowed to make changes.
+ * the caller is not allowed to make changes. `done` is shown only if every host has applied the change.
  */
 export interface Change {
   readonly isDisabled: boolean;
@@ -111,9 +113,13 @@ export function useChange(after: () => void = () => {}): Change {
     run(path, body, done) {
       setBusy(true);
       client
-        .post(path, body)
+        .post<OrderReport | undefined>(path, body)
         .then(
-          () => setResult({ isOk: true, text: done }),
+          (answer) => {
+            const hosts = answer?.hosts ?? [];
+            const isOk = isComplete(hosts);
+            setResult({ isOk, text: [...(isOk ? [done] : []), ...orderLines(hosts)].join('\n') });
+          },
           (error: unknown) => {
             setResult({ isOk: false, text: sentence(error instanceof Error ? error.message : String(error)) });
             if (error instanceof ApiError) onError(error);
