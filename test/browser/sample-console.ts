@@ -70,6 +70,7 @@ export async function serveSampleConsole(of: {
       }),
       routeOf(query(summaryPaths.health), () => sampleHealth),
       routeOf(query(summaryPaths.distribution), () => sampleDistribution(cluster, images)),
+      routeOf(query('/v1/names'), () => ({ hosts: {}, images: {} })),
       routeOf(query('/v1/audit'), () => ({ event: 'done', result: sampleAudit })),
       ...['/v1/limits', '/v1/purge', '/v1/pause', '/v1/drain', '/v1/ban'].map(change),
     ],

@@ -183,6 +183,6 @@ test('limits and ban print their changes, and audit lists them', async () => {
   await on(seeder, 'ban', node.id, '--reason', 'broken disk');
   expect(await on(seeder, 'ban')).toMatch(new RegExp(`${node.id} .* broken disk`));
   const audit = await on(seeder, 'audit');
-  expect(audit).toMatch(/limits by .* on this host .*5242880/);
+  expect(audit).toMatch(/limits by .* on this host - upload rate: unlimited → 5.00 MiB\/s$/m);
   expect(audit).toMatch(/ban by .* on this host .*broken disk/);
 });

@@ -1,5 +1,6 @@
 /** The reports that a daemon provides to the CLI and the web console. See ../README.md. */
 export { readyText, unreadyText, type ReadinessCounts } from './readiness-text.ts';
+export * from './audit-text.ts';
 export type * from './audit.ts';
 export * from './downloads.ts';
 export type * from './health.ts';

@@ -1,10 +1,12 @@
 import type { VNode } from 'preact';
-import type { AuditEntry } from '@quarry/summaries';
-import { formatDateTime, shortPeer, withShortPeers } from './format.ts';
+import { auditCaller, auditDetails, auditFailure, auditTime, withoutAnsweredRequests } from '@quarry/summaries';
+import type { AuditEntry, AuditStyle } from '@quarry/summaries';
+import { formatBytes, formatDateTime, formatDuration, withShortPeers } from './format.ts';
 import { ReadOnly, QueryContent, Table, usePage, useQuery } from './page.tsx';
 import type { Column } from './page.tsx';
 
 const EVERY_MS = 10_000;
+const NAMES_EVERY_MS = 60_000;
 const LINES = 2000;
 
 const PHASES: Readonly<Record<AuditEntry['phase'], string>> = {
@@ -13,30 +15,27 @@ const PHASES: Readonly<Record<AuditEntry['phase'], string>> = {
   failed: '✕ failed',
 };
 
-/** The `what` field of the `join`, `approve` and `remove` audit events. */
-type HostEvent = Readonly<Partial<Record<'host' | 'peer' | 'address' | 'group' | 'reason' | 'signedAt', string>>>;
+type Names = Readonly<Record<'hosts' | 'images', Readonly<Record<string, string>>>>;
 
-const EVENT_TEXTS = new Map<string, (event: HostEvent) => string>([
-  ['join', ({ address }) => `joined from ${address || 'an unknown address'}`],
-  ['approve', ({ group }) => `was approved for group "${group}"`],
-  ['remove', ({ reason = '' }) => `was removed: ${withShortPeers(reason)}`],
-]);
-
-const COLUMNS: readonly Column<AuditEntry>[] = [
-  { title: 'When', show: (entry) => formatDateTime(Date.parse(eventOf(entry)?.signedAt ?? entry.at)) },
-  { title: 'Who', show: whoText, by: whoText },
-  { title: 'Change', show: ({ action }) => action, by: ({ action }) => action },
-  { title: 'Details', show: detailsText },
-  {
-    title: 'Result',
-    show: ({ phase, error }) => (
-      <span class={phase === 'failed' ? 'failed' : undefined}>
-        {PHASES[phase]} {error?.message}
-      </span>
-    ),
-    by: ({ phase }) => phase,
-  },
-];
+const columnsFor = (style: AuditStyle): readonly Column<AuditEntry>[] => {
+  const whoText = ({ who }: AuditEntry): string => withShortPeers(auditCaller(who, style));
+  return [
+    { title: 'When', show: (entry) => formatDateTime(Date.parse(auditTime(entry))) },
+    { title: 'Who', show: whoText, by: whoText },
+    { title: 'Change', show: ({ action }) => action, by: ({ action }) => action },
+    { title: 'Details', show: (entry) => withShortPeers(auditDetails(entry, style)) },
+    {
+      title: 'Result',
+      show: (entry) => (
+        <span class={entry.phase === 'failed' ? 'failed' : undefined}>
+          {PHASES[entry.phase]}
+          {entry.error && `: ${withShortPeers(auditFailure(entry, style))}`}
+        </span>
+      ),
+      by: ({ phase }) => phase,
+    },
+  ];
+};
 
 export function AuditSection(): VNode {
   const { session } = usePage();
@@ -45,6 +44,13 @@ export function AuditSection(): VNode {
     session?.mayControl ? `/v1/audit?limit=${LINES}&keys=none` : undefined,
     EVERY_MS,
   );
+  const { value: names } = useQuery<Names>(session?.mayControl ? '/v1/names' : undefined, NAMES_EVERY_MS);
+  const style: AuditStyle = {
+    host: (peer) => names?.hosts[peer] || peer,
+    image: (id) => names?.images[id] ?? id,
+    bytes: formatBytes,
+    duration: formatDuration,
+  };
   if (session && !session.mayControl) return <ReadOnly />;
   return (
     <QueryContent query={query} what="the audit log">
@@ -58,44 +64,20 @@ export function AuditSection(): VNode {
           <Table
             label="Changes"
             empty="No changes have been recorded on this host."
-            rows={latestLines(result)}
-            columns={COLUMNS}
+            rows={withoutAnsweredRequests(result).toSorted((a, b) => b.change - a.change)}
+            columns={columnsFor(style)}
             keyOf={({ change }) => String(change)}
-            textOf={(entry) => `${detailsText(entry)} ${JSON.stringify(entry)}`}
+            textOf={(entry) =>
+              [
+                auditCaller(entry.who, style),
+                auditDetails(entry, style),
+                auditFailure(entry, style),
+                JSON.stringify(entry),
+              ].join(' ')
+            }
           />
         </>
       )}
     </QueryContent>
   );
-}
-
-/**
- * Returns the most recent log line of each change, which holds its result once there is one. The newest change comes
- * first.
- */
-function latestLines(entries: readonly AuditEntry[]): readonly AuditEntry[] {
-  return [...new Map(entries.map((entry) => [entry.change, entry])).values()].sort((a, b) => b.change - a.change);
-}
-
-/** Returns the host event in an audit entry, or undefined if the entry records a command. */
-function eventOf({ action, what }: AuditEntry): HostEvent | undefined {
-  return EVENT_TEXTS.has(action) ? (what as HostEvent | undefined) : undefined;
-}
-
-function detailsText(entry: AuditEntry): string {
-  const event = eventOf(entry);
-  const textOf = EVENT_TEXTS.get(entry.action);
-  if (!event?.peer || !textOf) return JSON.stringify(entry.what);
-  return `${event.host} (${shortPeer(event.peer)}) ${textOf(event)}`;
-}
-
-function whoText({ who, action }: AuditEntry): string {
-  switch (who.via) {
-    case 'console':
-      return `${who.name} in the console`;
-    case 'socket':
-      return `local user ${who.claimedUser ?? `with uid ${who.ownerUid}`}`;
-    case 'swarm':
-      return who.for ?? `${EVENT_TEXTS.has(action) ? 'seeder' : 'host'} ${who.peer.slice(-8)}`;
-  }
 }

@@ -92,8 +92,9 @@ function matches(entry: AuditEntry, { keys, image, host }: AuditQuery): boolean 
   if (!event) return false;
   const isImage =
     image === undefined ||
-    (image.length >= MIN_ID_LENGTH && event.image.startsWith(image)) ||
+    (image.length >= MIN_ID_LENGTH && event.image.toLowerCase().startsWith(image.toLowerCase())) ||
     isSameName(event.imageName, image);
   if (!isImage || host === undefined) return isImage;
-  return (host.length >= MIN_ID_LENGTH && event.peer.endsWith(host)) || isSameHostName(event.host, host);
+  const isPeer = host.length >= MIN_ID_LENGTH && event.peer.toLowerCase().endsWith(host.toLowerCase());
+  return isPeer || isSameHostName(event.host, host);
 }

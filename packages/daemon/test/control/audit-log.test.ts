@@ -109,6 +109,13 @@ test('returns only audit entries from the given time onward', async () => {
   expect((await log.read({ sinceMs, limit: 10 })).map(({ what }) => what)).toEqual(['late', 'late']);
 });
 
+test('finds audit entries by an image or host ID in either letter case', async () => {
+  const log = openLog();
+  await log.note({ action: 'key', who, what: { host: 'c2', peer: '12D3KooWabcDEF', image: '4bc87fbd-1111' } });
+  expect(await log.read({ ...everything, image: '4BC87FBD', host: 'ABCdef' })).toHaveLength(1);
+  expect(await log.read({ ...everything, image: '4BC87FBE' })).toEqual([]);
+});
+
 test('records each concurrent change as its own pair of audit entries', async () => {
   const log = openLog();
   await Promise.all(Array.from({ length: 20 }, (_, i) => change(log, i)));

@@ -1,13 +1,21 @@
 /**
  * `quarry audit`: shows who changed what on this daemon and, on a seeder, which hosts received which private images.
  */
-import type { AuditEntry } from '@quarry/summaries';
-import { parseDuration, printable } from '@quarry/runtime';
+import {
+  auditCaller,
+  auditDetails,
+  auditFailure,
+  auditTime,
+  isAuditEvent,
+  withoutAnsweredRequests,
+} from '@quarry/summaries';
+import type { AuditEntry, AuditStyle } from '@quarry/summaries';
+import { formatBytes, formatDuration, parseDuration, printable } from '@quarry/runtime';
 import { badOption, CliError, countOption } from '../../cli/cli-error.ts';
 import { examples } from '../../cli/command-help.ts';
-import type { Cli, Names } from '../../cli/feature-cli.ts';
+import type { Cli } from '../../cli/feature-cli.ts';
 import { searchAudit } from '../../control/control-api.ts';
-import { eventOf, MAX_AUDIT_ENTRIES, parseAuditQuery } from '../../control/read-audit.ts';
+import { MAX_AUDIT_ENTRIES, parseAuditQuery } from '../../control/read-audit.ts';
 import type { Feature, Node } from '../../node/node.ts';
 import { searchSeeders } from '../../operator/search-seeders.ts';
 
@@ -17,14 +25,6 @@ interface AuditFlags {
   readonly image?: string;
   readonly host?: string;
 }
-
-const KEY_REASONS: Readonly<Record<string, string>> = {
-  token: "for a request with a caller's token",
-  upload: "because it already held all of the image's data",
-  shelve: 'to hold a replica of the shelved snapshot',
-  prefetch: 'for a prefetch',
-  base: 'together with the key for a snapshot that borrows its chunks',
-};
 
 export const audit: Feature = { name: 'audit', addCommands, open };
 
@@ -60,7 +60,8 @@ function addCommands(cli: Cli): void {
     });
     const gap = `keys issued by these seeders are not listed, because they did not respond: ${missingSeeders.join(', ')}`;
     await print(entries, (shown, names) => {
-      const lines = shown.map((entry) => eventLine(entry) ?? line(entry, names));
+      const style = { ...names, bytes: formatBytes, duration: formatDuration };
+      const lines = withoutAnsweredRequests(shown).map((entry) => printable(line(entry, style)));
       if (lines.length === 0) lines.push(isHistory ? 'No matching entries in the audit log.' : 'No changes.');
       if (isTruncated)
         lines.unshift('Older entries may have been omitted. Use --limit, --image or --host to see them.');
@@ -84,35 +85,10 @@ function timeOf(text: string, nowMs: number): number {
   throw badOption('--since', text, 'a duration such as 7d, or a date such as 2026-11-23');
 }
 
-function eventLine(entry: AuditEntry): string | undefined {
-  const event = eventOf(entry);
-  if (!event) return undefined;
-  const { host, peer, image, imageName, reason, group, address, signedAt } = event;
-  const named = imageName === image ? image : `${JSON.stringify(imageName)} (${image})`;
-  const texts: Readonly<Record<string, string>> = {
-    join: `joined from ${address || 'an unknown address'}`,
-    approve: `was approved for group "${group}"`,
-    remove: `was removed: ${reason}`,
-    key: `received the key for ${named}, ${KEY_REASONS[reason] ?? reason}`,
-  };
-  return `${signedAt || entry.at} ${entry.action.padEnd(7)} ${host} (${peer}) ${texts[entry.action]}`;
-}
-
-function line({ at, phase, action, who, what, before, after, error }: AuditEntry, names: Names): string {
-  const fields = [at, phase.padEnd(6), action, whoText(who, names), JSON.stringify(what)];
-  if (before !== undefined) fields.push(JSON.stringify(before));
-  if (after !== undefined) fields.push('→', JSON.stringify(after));
-  if (error) fields.push(`${error.code}: ${error.message}`);
-  return fields.join(' ');
-}
-
-function whoText(who: AuditEntry['who'], names: Names): string {
-  switch (who.via) {
-    case 'socket':
-      return `by ${who.claimedUser || `user ${who.ownerUid}`} on this host`;
-    case 'console':
-      return `by ${who.name} in the console`;
-    case 'swarm':
-      return `by host ${names.host(who.peer)}`;
-  }
+function line(entry: AuditEntry, style: AuditStyle): string {
+  const { at, phase, action, who, error } = entry;
+  const details = auditDetails(entry, style);
+  if (isAuditEvent(entry)) return `${auditTime(entry)} ${action.padEnd(7)} ${details}`;
+  const failure = error ? ` (${error.code}: ${auditFailure(entry, style)})` : '';
+  return `${at} ${phase.padEnd(7)} ${action} by ${auditCaller(who, style)}${details && ` - ${details}`}${failure}`;
 }
