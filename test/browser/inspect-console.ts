@@ -45,3 +45,24 @@ export async function axeViolations(page: Page): Promise<readonly Violation[]> {
     `${axe.source};axe.run({preload:false}).then(({violations})=>violations)`,
   );
 }
+
+/** Lengthens every name in the API's responses, to a length that DNS allows for hosts and Glance for images. */
+export async function lengthenNames(page: Page): Promise<void> {
+  const domain = '.availability_zone_north.production.europe.cloud.example.org';
+  const suffixes = new Map(
+    Object.entries({ host: domain, name: 'w'.repeat(200), imageName: 'w'.repeat(200), zone: '_north_building_seven' }),
+  );
+  const lengthen = (key: string, value: unknown): unknown =>
+    typeof value === 'string' ? value + (suffixes.get(key) ?? '') : value;
+  await page.route('**/v1/**', async (route) => {
+    const response = await route.fetch();
+    await route.fulfill({ response, json: JSON.parse(await response.text(), lengthen) });
+  });
+}
+
+/** Returns the labels of the tables whose columns do not all fit in the window. */
+export function clippedTables(page: Page): Promise<readonly string[]> {
+  return page.evaluate(
+    "[...document.querySelectorAll('.scroll')].filter((each) => each.scrollWidth > each.clientWidth).map((each) => each.ariaLabel)",
+  );
+}

@@ -18,7 +18,15 @@ import { recorded, unshelved } from '../../packages/storm/test/support/recording
 import { methodResult, resultOf } from '../../packages/storm/test/support/storm-results.ts';
 import { CHROMIUM_LAUNCH } from '../browser/chromium-launch.ts';
 import { describeWithChromium } from '../browser/describe-with-chromium.ts';
-import { axeViolations, firstPaintMs, SECTIONS, showSection as show, SCREENS } from '../browser/inspect-console.ts';
+import {
+  axeViolations,
+  clippedTables,
+  firstPaintMs,
+  lengthenNames,
+  SECTIONS,
+  showSection as show,
+  SCREENS,
+} from '../browser/inspect-console.ts';
 import type { Screen } from '../browser/inspect-console.ts';
 import { serveSampleConsole } from '../browser/sample-console.ts';
 import type { SampleConsole } from '../browser/sample-console.ts';
@@ -194,10 +202,25 @@ describeWithChromium('the console', () => {
         const field = page.locator('#originBytesPerSecond');
         await field.fill('fast');
         expect(await field.getAttribute('aria-invalid')).toBe('true');
+        const mistakes = [
+          ['origin-rate', 'originBytesPerSecond', '100 Mb/s', 'Write 100MB/s for bytes or 100Mbit/s for bits'],
+          ['upload-rate', 'uploadBytesPerSecond', '5 kB/s', 'The minimum is 10kB/s'],
+          ['origin-reads', 'originReads', '0', 'a positive integer or "unlimited"'],
+        ] as const;
+        for (const [flag, name, text, advice] of mistakes) {
+          await page.locator(`#${name}`).fill(text);
+          await page.locator(`#${name}-advice`, { hasText: advice }).waitFor();
+          const { err } = await cluster.run('limits', `--${flag}`, text, '--data', join(cluster.root, 'seeder'));
+          expect(err).toContain(advice);
+        }
         await field.fill('80 Mbit/s');
         await field.press('Enter');
         await page.locator('.limit-now', { hasText: '9.54' }).waitFor();
         expect((await seeder.client.call(showStatus)).limits.originBytesPerSecond).toBe(10e6);
+        const change = 'read rate from Glance: 19.1 MiB/s → 9.54 MiB/s';
+        await show(page, 'audit');
+        await page.getByText(change).waitFor();
+        expect((await cluster.run('audit', '--data', join(cluster.root, 'seeder'))).out).toContain(change);
       });
     });
 
@@ -249,6 +272,7 @@ describeWithChromium('the console', () => {
         await expectRows(/waiting, offline.*never/, 'joined from 127.0.0.1');
         await seeder.client.call(approveHosts, { hosts: [peer], group: 'bank' });
         await expectRows(/bank/, 'was approved for group "bank"');
+        await page.locator('td', { hasText: /^hosts: [^…]+; group: bank$/ }).waitFor();
         await seeder.client.call(removeHost, { host: peer });
         await expectRows(/removed/, 'was removed');
       });
@@ -302,6 +326,36 @@ describeWithChromium('the console', () => {
         await page.locator('.tile-value').first().waitFor();
       });
     });
+
+    test('signs in with a pasted URL, whose token stops working after signing out', async () => {
+      const address = String((await runJson('seeder', 'console')).address);
+      await open({ url: new URL('/', address).href, expected: /status of 401/ }, async (page) => {
+        const paste = async (text: string): Promise<void> => {
+          await page.getByLabel('Token').fill(text);
+          await page.getByLabel('Token').press('Enter');
+        };
+        await paste('http://127.0.0.1:9748/…');
+        await page.getByRole('alert').filter({ hasText: 'contains no token' }).waitFor();
+        await paste(address);
+        await page.locator('.tile-value').first().waitFor();
+        await page.getByRole('button', { name: 'Sign out' }).click();
+        await paste(address);
+        await page.getByRole('alert').filter({ hasText: 'the token is invalid' }).waitFor();
+      });
+    });
+
+    test('says to run "quarry console" again after the seeder restarts, and opens the new URL', async () => {
+      await open({ url: urls.read, expected: /ERR_(CONNECTION|EMPTY|INCOMPLETE)|status of 401/ }, async (page) => {
+        await page.locator('header', { hasText: 'live' }).waitFor();
+        await seeder.kill();
+        seeder = await cluster.startSeeder([join(cluster.root, 'images')]);
+        await page.getByRole('alert').filter({ hasText: 'run quarry console again' }).waitFor();
+        await page.getByRole('button', { name: 'Sign out' }).click();
+        await page.getByRole('alert').filter({ hasText: 'the daemon did not confirm it' }).waitFor();
+        await page.goto(String((await runJson('seeder', 'console')).address));
+        await page.locator('header', { hasText: 'live' }).waitFor();
+      });
+    });
   });
 
   describe('a cluster with 1,000 members and 5,000 images', () => {
@@ -325,6 +379,56 @@ describeWithChromium('the console', () => {
             section,
           ).toEqual([]);
         }
+      });
+    });
+
+    test.for(SCREENS)("opens a row's details in view, below the row: $widthPx px", async (screen) => {
+      await open({ url: sample.url, ...screen }, async (page) => {
+        for (const section of ['hosts', 'images', 'downloads'] as const) {
+          await show(page, section);
+          const button = page.locator('tbody button').nth(60);
+          await button.evaluate((element) => element.scrollIntoView({ block: 'end' }));
+          await button.click();
+          await page.locator('.notice.loading').waitFor({ state: 'detached' });
+          const isInView = async (): Promise<boolean> => {
+            const box = await page.locator('tr.chosen + tr .card').boundingBox();
+            return (
+              box !== null &&
+              box.y >= 0 &&
+              box.y + Math.min(box.height, 700) <= 800 &&
+              box.x + box.width <= screen.widthPx
+            );
+          };
+          await expect.poll(isInView, { timeout: 30_000, message: section }).toBe(true);
+        }
+      });
+    });
+
+    test("keeps a download's details open after it has dropped out of the list", async () => {
+      await open({ url: sample.url }, async (page) => {
+        await show(page, 'downloads');
+        await page.locator('tbody button').first().click();
+        await page.route('**/cluster-fetches', (route) => route.fulfill({ json: [] }));
+        await page.getByText('0 of 0').waitFor();
+        await page.locator('tr.chosen + tr meter').first().waitFor();
+      });
+    });
+
+    test('shows every column on a laptop, and fits the page on a phone, when names are long', async () => {
+      await open({ url: sample.url }, async (page) => {
+        await lengthenNames(page);
+        await page.reload();
+        await page.locator('header', { hasText: 'example.org' }).waitFor();
+        for (const section of SECTIONS) {
+          await page.setViewportSize({ width: 1280, height: 800 });
+          await show(page, section);
+          expect(await clippedTables(page), section).toEqual([]);
+          await page.setViewportSize({ width: 360, height: 800 });
+          // Charts shrink only after the next frame.
+          const excessPx = (): Promise<number> => page.evaluate('document.documentElement.scrollWidth - innerWidth');
+          await expect.poll(excessPx, { timeout: 30_000, message: section }).toBeLessThanOrEqual(0);
+        }
+        await page.unrouteAll({ behavior: 'ignoreErrors' });
       });
     });
 
