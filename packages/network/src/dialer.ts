@@ -95,7 +95,10 @@ export function createDialer(deps: DialerDeps, options: NetworkOptions): Dialer 
     await connect([address].flat().join(', '), [address].flat().map(parseAddress), abortOptions);
   const dialBootstrap: Dialer['dialBootstrap'] = (group, abortOptions) =>
     dialAddress(group, abortOptions).catch(async (error: unknown) => {
-      for (const address of errorCode(error) === 'SWARM_BAD_ADDRESS' ? group : []) {
+      // A new seeder may have taken over the address of a lost one, whether or not that one has been removed yet. A host
+      // that has left the cluster bans all peers, including itself.
+      const isRemoved = errorCode(error) === 'SWARM_BANNED' && !deps.isBanned(peerIdOf(node.peerId));
+      for (const address of isRemoved || errorCode(error) === 'SWARM_BAD_ADDRESS' ? group : []) {
         // Ignore errors from individual addresses, because the original error describes the problem better.
         const peer = await dialAddress(address.replace(/\/p2p\/.*/, ''), abortOptions).catch(() => undefined);
         if (peer && deps.certificateOf(peer)?.role === 'seeder') return peer;

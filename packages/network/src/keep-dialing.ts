@@ -1,5 +1,5 @@
 import type { PeerId } from '@quarry/content';
-import { isCodedError } from '@quarry/runtime';
+import { errorCode, isCodedError } from '@quarry/runtime';
 import type { Clock, Logger, Random } from '@quarry/runtime';
 import { SwarmError } from './swarm-error.ts';
 
@@ -44,10 +44,13 @@ export async function keepDialing(deps: KeepDialingDeps, address: string, option
     } catch (error) {
       if (signal.aborted) return;
       failures += 1;
-      if (error instanceof SwarmError) unreachable.set(address, error);
+      // Being unable to connect to a banned or removed seeder is the intended state.
+      const isIntended = errorCode(error) === 'SWARM_BANNED';
+      if (isIntended) unreachable.delete(address);
+      else if (error instanceof SwarmError) unreachable.set(address, error);
       // Warn only about the first failure, because the retries would repeat the same message.
       const fields = { address, error: isCodedError(error) ? error.toJSON() : String(error) };
-      if (failures === 1) deps.logger.warn('cannot connect to a bootstrap address', fields);
+      if (failures === 1 && !isIntended) deps.logger.warn('cannot connect to a bootstrap address', fields);
       else deps.logger.debug('cannot connect to a bootstrap address', fields);
     }
     const pauseMs = Math.min(redialMaxMs, redialFirstMs * 2 ** Math.max(0, failures - 1));

@@ -24,6 +24,16 @@ describe('bootstrap addresses', () => {
     }
   });
 
+  test('does not report a banned bootstrap peer as unreachable', async () => {
+    const [lost, other] = [await startNode(), await startNode()];
+    const bootstrap = [...lost.addresses(), ...other.addresses()];
+    await lost.close();
+    const node = await startNode({ bootstrap, redialFirstMs: 10, redialMaxMs: 20 });
+    await expect.poll(() => node.unreachable().size).toBe(1);
+    node.ban(lost.peerId, 'removed');
+    await expect.poll(() => node.unreachable().size).toBe(0);
+  });
+
   test('skips bootstrap addresses that belong to the node itself', async () => {
     const identity = await createIdentity(systemRandom);
     const other = await startNode();
