@@ -127,7 +127,7 @@ test('a connected host deletes its private images when it is removed', async () 
   const own = await site.shelve(shared);
   expect(await holdersOf(own)).toEqual(['shared']);
 
-  expect(await run('hosts', 'remove', 'shared')).toContain('The host deleted 2 private images');
+  expect(await run('hosts', 'remove', 'shared')).toContain('shared: done, deleted 2 private images');
   expect([await holdersOf(own), await holdersOf(disk)]).toEqual([[], ['bank-1', 'bank-2']]);
   await expect.poll(usableShare).toBe(1);
   expect(await statusText()).not.toContain('shared');
@@ -162,7 +162,7 @@ test('join reports each reason for rejection on a host that has already joined',
 test('banning a host releases its share of the read limit, and removing it clears the warning', async () => {
   await expect.poll(usableShare).toBe(1);
   expect(await statusText()).toContain('banned');
-  await run('hosts', 'remove', 'renamed');
+  expect(await attempt('hosts', 'remove', 'renamed')).toMatchObject({ code: 4 });
   expect(await statusText()).not.toMatch(/banned|absent|\d \w+ (is|are) offline|renamed|unvetted/);
 });
 
@@ -192,22 +192,25 @@ test('audit and the removal of an offline host report the keys that another seed
     .toMatch(/bank-1 .*bank-2 .*to hold a replica of the shelved snapshot.*shared .*for a prefetch/s);
   await bank2.kill();
   await until(async () => (await site.list(second)).some(({ peer, isConnected }) => peer === bank2.id && !isConnected));
-  expect(await runOn(second, 'hosts', 'remove', 'bank-2')).toMatch(
-    new RegExp(`not connected.*may remain.*${disk}`, 's'),
-  );
+  expect(await runQuarry(['hosts', 'remove', 'bank-2', '--data', second.directory])).toMatchObject({
+    code: 4,
+    out: expect.stringMatching(new RegExp(`Removed bank-2.*${disk}.*bank-2: offline, .*may remain`, 's')),
+  });
   await expect.poll(() => entryOf(bank2)).toMatchObject({ state: 'removed' });
 
   await second.kill('SIGTERM');
   expect((await attempt('audit', '--image', disk)).err).toContain('did not respond');
-  await run('hosts', 'remove', second.id);
+  expect(await attempt('hosts', 'remove', second.id)).toMatchObject({ code: 4 });
   await expect.poll(usableShare).toBe(1);
 });
+
+async function savedOn({ directory }: { readonly directory: string }): Promise<Set<string>> {
+  return new Set(JSON.parse(await readFile(join(directory, 'hosts.json'), 'utf8')) as string[]);
+}
 
 test("a seeder restored from only the cluster key recovers the host list and an offline host's read limit share", async () => {
   await site.powerOff(shared);
   const before = await nodesOf(site.seeder);
-  const savedOn = async ({ directory }: { readonly directory: string }) =>
-    new Set(JSON.parse(await readFile(join(directory, 'hosts.json'), 'utf8')) as string[]);
   await until(async () => (await savedOn(site.seeder)).isSubsetOf(await savedOn(bank1)));
   await site.seeder.kill();
   await rm(site.seeder.directory, { recursive: true });
@@ -218,4 +221,17 @@ test("a seeder restored from only the cluster key recovers the host list and an 
   expect(status).toMatch(/1 host is offline[^:]*: shared/);
   expect(status).not.toMatch(/banned|approval/);
   expect(await site.joinAs('bank-2')).toMatchObject(refusal('an operator removed this host'));
+});
+
+test('hosts connect to the restored seeder without a warning once its old certificate is revoked', async () => {
+  const restored = site.seeder.member();
+  expect(await run('hosts', 'approve', restored.id, '--yes')).toContain('has been revoked');
+  await until(async () => (await savedOn(site.seeder)).isSubsetOf(await savedOn(bank1)));
+  await bank1.kill('SIGTERM');
+  // Without its saved members, the host has only the bootstrap address, which names the old seeder.
+  await rm(join(bank1.directory, 'members.json'));
+  bank1 = await site.start('bank-1');
+  expect(await runQuarry(['status', '--data', bank1.directory])).toMatchObject({
+    out: expect.not.stringMatching(/banned|did not try to connect/),
+  });
 });

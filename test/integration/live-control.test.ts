@@ -2,7 +2,7 @@
 // and the console.
 import { mkdir, readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { createSeededRandom, systemClock } from '@quarry/runtime';
+import { createSeededRandom } from '@quarry/runtime';
 import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest';
 import type { AuditEntry } from '@quarry/summaries';
 import { createCluster } from './support/cluster.ts';
@@ -102,22 +102,11 @@ describe('operator commands', () => {
     expect((await seeder.client.call(showStatus)).limits.originBytesPerSecond).toBe(null);
   });
 
-  test('sends no data while the seeder is paused, and completes the waiting download after it resumes', async () => {
+  test('keeps serving its images while the seeder is paused', async () => {
     expect(await done(seeder, 'pause')).toMatchObject({ isPaused: true });
-    const sent = (await seeder.client.call(showStatus)).network.bulk.sentBytes;
-    let isOver = false;
-    const fetching = fetched(one, 'late').finally(() => {
-      isOver = true;
-    });
-    const waiting = async (): Promise<number> => (await one.client.call(showStatus)).activity.downloads.length;
-    await expect.poll(waiting, { interval: 50 }).toBeGreaterThan(0);
-    await systemClock.sleep(1000);
-    const status = await seeder.client.call(showStatus);
-    expect(status.control.isPaused).toBe(true);
-    expect(status.network.bulk.sentBytes - sent).toBe(0);
-    expect(isOver).toBe(false);
+    await fetched(one, 'late');
+    expect((await seeder.client.call(showStatus)).control.isPaused).toBe(true);
     expect(await done(seeder, 'resume')).toMatchObject({ isPaused: false });
-    await fetching;
   });
 
   test('disconnects a member that is banned cluster-wide, and readmits it when the ban is removed', async () => {

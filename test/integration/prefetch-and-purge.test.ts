@@ -1,6 +1,7 @@
 // Tests `quarry prefetch` and `quarry purge` with real daemons.
 import { mkdir, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { createIdentity } from '@quarry/network';
 import { createSeededRandom } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 import { createCluster, runQuarry } from './support/cluster.ts';
@@ -12,6 +13,7 @@ import { showDistribution } from '../../packages/daemon/src/features/pins/api.ts
 import type { PinsReport } from '../../packages/daemon/src/features/pins/api.ts';
 
 const IMAGE_BYTES = 6 * 2 ** 20;
+const STRANGER = (await createIdentity(createSeededRandom(1))).peerId;
 /** A seeder reuses the hosts' responses for up to a minute. */
 const REFRESH = { timeout: 70_000 };
 
@@ -123,7 +125,7 @@ test('"quarry pin" shows the earliest and latest expiration of an image\'s pins'
   expect(out).toMatch(/^other +prefetch .* earliest \S+Z, latest \S+Z/m);
 });
 
-test('reports an offline host when a prefetch in its zone is removed, and in the list of pins', async () => {
+test('names an offline host in every order that applies to it, and exits with code 4', async () => {
   const [, n2] = nodes as [Member, Member, Member];
   expect((await quarry(seeder, 'prefetch', 'other')).code).toBe(0);
   await n2.kill();
@@ -134,10 +136,28 @@ test('reports an offline host when a prefetch in its zone is removed, and in the
   const removed = await quarry(seeder, 'prefetch', 'other', '--remove');
   expect(removed.code).toBe(4);
   expect(JSON.parse(removed.out)).toMatchObject({ unconfirmed: [], absent: [{ peer: n2.id }] });
-  for (const args of [['pin'], ['prefetch', 'other', '--remove']]) {
-    const { out } = await runQuarry([...args, '--socket', join(seeder.directory, 'control.sock')]);
-    expect(out).toMatch(/^These hosts are offline and .*: \S+$/m);
+  const run = (...args: string[]) => runQuarry([...args, '--socket', join(seeder.directory, 'control.sock')]);
+  expect((await run('pin')).out).toMatch(/^These hosts are offline and .*: \S+$/m);
+
+  const partial = await quarry(seeder, 'prefetch', 'other', '--all-zones');
+  expect(partial.code).toBe(4);
+  expect(JSON.parse(partial.out)).toMatchObject({
+    state: 'incomplete',
+    coverage: [{ all: 2 / 3, zones: { a: 0.5, b: 1 } }],
+    hosts: expect.arrayContaining([expect.objectContaining({ peer: n2.id, state: 'offline' })]),
+  });
+  expect((await run('prefetch', 'other', '--replicas', '1')).out).toContain('Done on 2 hosts.');
+  for (const args of [
+    ['prefetch', 'other', '--hosts', n2.id, '--detach'],
+    ['prefetch', 'other', '--hosts', n2.id, '--remove'],
+    ['limits', '--cluster', '--reset'],
+    ['ban', STRANGER, '--reason', 'stolen', '--cluster'],
+    ['resume', '--cluster'],
+  ]) {
+    const { code, out } = await run(...args);
+    expect([code, out], args.join(' ')).toEqual([4, expect.stringMatching(/^Incomplete: [^]*^ {2}\S+: offline, /m)]);
   }
+  expect(await run('pause', '--node', n2.id)).toMatchObject({ code: 4, err: expect.stringContaining('is offline') });
 });
 
 test('host coverage counts unpinned images that share part of a segment, until they are evicted', async () => {

@@ -67,7 +67,7 @@ test('a prefetch to twelve nodes can be removed and repeated, and resumes after 
   expect(await seeder.client.call(startPrefetch, { ...request, watch: false })).toMatchObject({ state: 'running' });
   await until(async () => (await listPins()).filter(({ wantedBytes }) => wantedBytes > 0).length === NODES);
   expect(await copiedFraction()).toBeLessThan(0.6);
-  expect(await seeder.client.call(removePrefetch, request)).toEqual({ unconfirmed: [] });
+  expect(await seeder.client.call(removePrefetch, request)).toMatchObject({ unconfirmed: [], offline: [] });
   expect(await listPins()).toEqual([]);
   await until(async () => !(await anyFetches()));
   await seeder.client.call(changeLimits, { uploadBytesPerSecond: IMAGE_BYTES / 4 });

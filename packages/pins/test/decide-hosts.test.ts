@@ -38,6 +38,19 @@ test('selects the listed nodes and the requested percentage of each zone for a p
   expect(peers({ nodes: [], zones: [], percent: 50 })).toHaveLength(3); // one per zone
 });
 
+test.each([
+  [{ percent: 50 }, ['a2']],
+  [{ percent: 100, replicasPerZone: 1 }, ['a2']],
+  [{ percent: 100, replicasPerZone: 2 }, ['a1', 'a2']],
+  [{ percent: 100 }, ['a1', 'a2']],
+])('selects an offline host only if the connected ones are too few for %j', (share, expected) => {
+  const candidates = members.map((member) => ({ ...member, isOffline: member.peer === 'a1' }));
+  for (const image of ['i', 'j', 'k', 'l']) {
+    const { chosen } = chooseHosts(candidates, { nodes: [], zones: ['a'], ...share }, image);
+    expect(chosen.map(({ peer }) => peer)).toEqual(expected);
+  }
+});
+
 test('reports unknown hosts and zones', () => {
   expect(chooseHosts(members, { nodes: ['x'], zones: ['z', 'b'], percent: 1 }, 'i').unknown).toEqual(['x', 'z']);
 });

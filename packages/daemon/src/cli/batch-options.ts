@@ -17,6 +17,7 @@ interface Host {
   readonly peer: string;
   readonly zone: string;
   readonly role: string;
+  readonly isOffline?: boolean;
 }
 
 export function addBatchOptions(command: Command): Command {
@@ -36,7 +37,7 @@ export async function chosenImages(send: SendCall, flags: BatchFlags, args: read
 
 /**
  * Returns explicitly named hosts as they were typed, and all other selected hosts by peer ID. If `--hosts` is a number,
- * hosts are picked round-robin across zones, and the choice is deterministic.
+ * connected hosts are picked round-robin across zones, and the choice is deterministic.
  * @throws CliError CLI_BAD_ARGUMENT if a zone has no hosts, or too few hosts are available
  */
 export function chosenHosts(
@@ -54,8 +55,9 @@ export function chosenHosts(
   const isAll = allZones || (count !== undefined && zones.length === 0);
   const ofZones = nodes.filter(({ zone }) => isAll || zones.includes(zone));
   if (count === undefined) return [...hosts, ...ofZones.map(({ peer }) => peer)];
-  if (count < 1 || count > ofZones.length) refuse(`--hosts is ${count}, but ${ofZones.length} hosts are available`);
-  return [...Map.groupBy(ofZones, ({ zone }) => zone).values()]
+  const connected = ofZones.filter(({ isOffline }) => !isOffline);
+  if (count < 1 || count > connected.length) refuse(`--hosts is ${count}, but ${connected.length} hosts are available`);
+  return [...Map.groupBy(connected, ({ zone }) => zone).values()]
     .flatMap((ofZone) => ofZone.map(({ peer }, turn) => ({ peer, turn })))
     .sort((a, b) => a.turn - b.turn)
     .slice(0, count)

@@ -1,5 +1,6 @@
 /** Request and response types of the core control calls. */
 import type { Limits, RunningSummary, ShelvedSummary } from '@quarry/summaries';
+import type { OrderReport } from '@quarry/summaries/orders';
 import type { ByteRange, BytesBySource, ImageHash, ImageRef, SkippedItem } from '@quarry/content';
 import type { TotalsOfToday } from '@quarry/download/history';
 import type { LazyFileSummary } from '@quarry/files';
@@ -249,7 +250,7 @@ export interface OriginBudgetSummary {
 
 /** Runtime changes made by operators, which are not in the configuration file. */
 export interface ControlSummary {
-  /** Whether origin reads are paused. A paused seeder sends only urgent chunks. Persists across restarts. */
+  /** Whether origin reads are paused. Persists across restarts. */
   readonly isPaused: boolean;
   /** Whether the node refuses new images. Persists across restarts. */
   readonly isDraining: boolean;
@@ -283,10 +284,15 @@ export interface DrainSummary {
   readonly lazyReaders: LazyReaders;
 }
 
-/** Which members applied a cluster setting. Offline hosts receive the setting from the tracker when they reconnect. */
+/** The peer IDs of the other connected members, by whether they have confirmed a cluster setting. */
 export interface ClusterReport {
   readonly confirmed: readonly string[];
   readonly unconfirmed: readonly string[];
+}
+
+/** The result of a change. Both fields are set only if the change was cluster-wide. */
+export interface SettingReport extends OrderReport {
+  readonly cluster?: ClusterReport;
 }
 
 export interface BannedPeer {

@@ -1,5 +1,5 @@
 import type { PeerId } from '@quarry/content';
-import { codesOf, isCodedError, isTimeout, messageOf, within } from '@quarry/runtime';
+import { codesOf, errorCode, isCodedError, isTimeout, messageOf, within } from '@quarry/runtime';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
 import { anyTable } from '@quarry/runtime/schema';
 import * as v from 'valibot';
@@ -25,7 +25,8 @@ export function forwarding(
   deps: {
     readonly self: PeerId;
     readonly findPeer: (host: string) => PeerId;
-    readonly swarm: Pick<QuarrySwarm, 'callMember'>;
+    readonly swarm: Pick<QuarrySwarm, 'callMember' | 'absentMembers'>;
+    readonly hostNames: () => ReadonlyMap<string, string>;
     readonly clock: Clock;
   },
 ): ControlRoute {
@@ -36,16 +37,32 @@ export function forwarding(
       const { node: host, ...body } = request.body;
       const node = host === undefined ? deps.self : deps.findPeer(textOf(request.body, 'node'));
       if (node === deps.self) return await route.handle({ ...request, body });
-      const call = { path: route.path, body, caller: request.caller };
-      return { kind: 'work', run: ({ signal }) => callMember(node, call, deps, { signal }) };
+      const name = deps.hostNames().get(node) || node;
+      const call = { path: route.path, body, caller: request.caller, name };
+      const run = ({ signal }: Abortable): Promise<unknown> =>
+        callMember(node, call, deps, { signal }).catch((cause: unknown) => {
+          const isOffline = deps.swarm.absentMembers().some(({ peer }) => peer === node);
+          if (!isOffline || errorCode(cause) !== 'CONTROL_LOST') throw cause;
+          const message = `${name} is offline. Run the command again when it has reconnected`;
+          throw new ControlError('CONTROL_LOST', message, { cause, details: { node }, canRetry: true });
+        });
+      return { kind: 'work', run };
     },
   };
+}
+
+interface MemberCall {
+  readonly path: string;
+  readonly body: Body;
+  readonly caller: Caller;
+  /** The host's name, for error messages. */
+  readonly name: string;
 }
 
 /** Makes a control call on another host, without validating the result. Rejects with CONTROL_REMOTE or CONTROL_LOST. */
 export async function callMember(
   node: PeerId,
-  { path, body, caller }: { readonly path: string; readonly body: Body; readonly caller: Caller },
+  { path, body, caller, name }: MemberCall,
   { swarm, clock }: { readonly swarm: Pick<QuarrySwarm, 'callMember'>; readonly clock: Clock },
   { signal }: Abortable,
 ): Promise<unknown> {
@@ -56,7 +73,7 @@ export async function callMember(
     );
     const answer = JSON.parse(Buffer.from(bytes).toString()) as { result?: unknown; error?: ControlFailure };
     if (!answer.error) return answer.result;
-    throw new ControlError('CONTROL_REMOTE', `${node}: ${answer.error.message}`, {
+    throw new ControlError('CONTROL_REMOTE', `${name}: ${answer.error.message}`, {
       details: { node, codes: answer.error.codes },
     });
   } catch (cause) {
@@ -65,14 +82,14 @@ export async function callMember(
     if (isTimeout(cause))
       throw new ControlError(
         'CONTROL_LOST',
-        `${node} did not respond within ${RESPONSE_TIMEOUT_MS / 1000} s. It may still apply the change`,
+        `${name} did not respond within ${RESPONSE_TIMEOUT_MS / 1000} s. It may still apply the change`,
       );
     const isOld = codesOf(cause).includes('SWARM_REFUSED');
     throw new ControlError(
       'CONTROL_LOST',
       isOld
-        ? `${node} refused the request: it runs an older version or has received too many requests`
-        : `cannot reach ${node}: ${messageOf(cause)}`,
+        ? `${name} refused the request: it runs an older version or has received too many requests`
+        : `cannot reach ${name}: ${messageOf(cause)}`,
       { cause, details: { node }, canRetry: true },
     );
   }

@@ -2,7 +2,7 @@
 import { digestHex } from '@quarry/content';
 import type { Member } from '@quarry/tracker';
 
-export type Candidate = Pick<Member, 'peer' | 'zone' | 'role'>;
+export type Candidate = Pick<Member, 'peer' | 'zone' | 'role'> & { readonly isOffline?: boolean };
 
 export interface PrefetchTargets {
   /** Peer IDs, each of which must be a cluster member. */
@@ -17,7 +17,8 @@ export interface PrefetchTargets {
 
 /**
  * Selects every node in `nodes`, plus a percentage of the nodes in each zone in `zones`. If both lists are empty, the
- * percentage applies to all zones. `unknown` lists the requested nodes and zones that match no node.
+ * percentage applies to all zones. Offline nodes are selected only if the others are too few. `unknown` lists the
+ * requested nodes and zones that match no node.
  */
 export function chooseHosts(
   candidates: readonly Candidate[],
@@ -31,6 +32,7 @@ export function chooseHosts(
   const chosen = new Set(members.filter(({ peer }) => nodes.includes(peer)));
   for (const zone of nodes.length + zones.length === 0 ? byZone.keys() : zones) {
     const ofZone = rankFor(image, byZone.get(zone) ?? [], ({ peer }) => peer);
+    ofZone.sort((a, b) => Number(a.isOffline === true) - Number(b.isOffline === true));
     const count = Math.min(replicasPerZone, Math.ceil((ofZone.length * percent) / 100));
     for (const candidate of ofZone.slice(0, count)) chosen.add(candidate);
   }

@@ -22,7 +22,7 @@ export interface QuotaClient extends Pick<OriginReadLimiter, 'openOriginRead'> {
   setLimit(limit: OriginLimit): void;
   /** Applies the limit signed by the seeder that is acting as the tracker. */
   setSignedLimit(limit: OriginLimit): void;
-  /** While the host is paused, its origin reads wait, and a seeder sends only urgent chunks. */
+  /** While the host is paused, its origin reads wait. A seeder keeps sending, or hosts would read the origin instead. */
   setPaused(isPaused: boolean): void;
   /** Bytes read from the origin since startup, whether or not a limit applied. */
   originBytes(): number;
@@ -45,8 +45,7 @@ export function createQuotaClient(
   let originBytes = 0;
   let isSendLimited = false;
   let isClosed = false;
-  const limitsSending = (): boolean =>
-    options.role === 'seeder' && (demand.isPaused || limits.current().bytesPerSecond < Infinity);
+  const limitsSending = (): boolean => options.role === 'seeder' && limits.current().bytesPerSecond < Infinity;
   const onRefresh = (): void => {
     if (isSendLimited === limitsSending()) return;
     isSendLimited = !isSendLimited;

@@ -84,8 +84,6 @@ export function createQuotaRequests(
     const { bytesPerSecond } = limits.current();
     if (bytesPerSecond < Infinity) credit.advance(atMs, bytesPerSecond / (isFallback() ? hostCount() : 1));
   };
-  /** Pausing does not block the sending of urgent chunks, because a guest is waiting for them. */
-  const isServed = ({ read, isUrgent }: Taker): boolean => !demand.isPaused || (isUrgent && !read);
   const takeCredit = (taker: Taker): number => {
     if (!taker.read) sentAtMs = atMs;
     // While this host is sending, pace its origin reads too. Otherwise the reads would consume each grant before the
@@ -97,7 +95,7 @@ export function createQuotaRequests(
   const serveTakers = (isPaced: boolean): number => {
     let waitingBytes = 0;
     for (const taker of demand.takers) {
-      if (!isServed(taker)) continue;
+      if (taker.read && demand.isPaused) continue;
       if (taker.read?.hasSlot === false && demand.reads.has(taker.read)) continue;
       const bytes = isPaced ? takeCredit(taker) : taker.bytes;
       if (isPaced) takenBytes += bytes;
@@ -121,7 +119,7 @@ export function createQuotaRequests(
     if (isPaced && isFallback()) credit.add(Infinity, false);
     const waitingBytes = serveTakers(isPaced);
     const slots = all.filter((read) => read.hasSlot).length;
-    const isStopped = demand.isPaused && waitingBytes === 0;
+    const isStopped = demand.isPaused && waitingBytes === 0 && !isSending();
     const isActive = isPaced && !isFallback() && !isStopped && (slots > 0 || isSending() || waitingBytes > 0);
     // Reads on this host's own share are reported too, so that a tracker that does work counts them.
     const isReported = (read: Read): boolean => read.hasSlot || (needsSlots && !demand.isPaused);

@@ -23,6 +23,9 @@ export type SettingChange =
   | { readonly kind: 'configuredBudget' }
   | { readonly kind: 'ban'; readonly peer: PeerId; readonly reason: string }
   | { readonly kind: 'unban'; readonly peer: PeerId }
+  /** Stops or restarts the origin reads of all members. */
+  | { readonly kind: 'pause' }
+  | { readonly kind: 'resume' }
   /** The limit of the seeder acting as the tracker. It applies to all hosts, even while no seeder is running. */
   | { readonly kind: 'seederBudget'; readonly budget: OriginLimit };
 
@@ -54,7 +57,18 @@ export const MAX_CERTIFICATES = 8000;
 export const MAX_SETTINGS = 32_768;
 const CONTEXT = Buffer.from('quarry order\n');
 const VERSION = 2;
-const KINDS = ['budget', 'configuredBudget', 'ban', 'unban', 'seederBudget', 'host', 'approval', 'removal'] as const;
+const KINDS = [
+  'budget',
+  'configuredBudget',
+  'ban',
+  'unban',
+  'seederBudget',
+  'host',
+  'approval',
+  'removal',
+  'pause',
+  'resume',
+] as const;
 const MAX_NAME_BYTES = 64;
 const MAX_REASON_BYTES = 255;
 
@@ -66,6 +80,7 @@ export function isHostChange(change: SettingChange): change is HostChange {
 export function subjectOf({ change }: Pick<ClusterSetting, 'change'>): string {
   if (isHostChange(change)) return `${change.kind} ${change.peer}`;
   if ('peer' in change) return `peer ${change.peer}`;
+  if (change.kind === 'pause' || change.kind === 'resume') return 'pause';
   return change.kind === 'seederBudget' ? 'seederBudget' : 'budget';
 }
 
@@ -136,7 +151,7 @@ function readChange(reader: ByteReader, kind: SettingChange['kind']): SettingCha
   };
   if (kind === 'budget' || kind === 'seederBudget')
     return { kind, budget: { bytesPerSecond: limit(), reads: limit() } };
-  if (kind === 'configuredBudget') return { kind };
+  if (kind === 'configuredBudget' || kind === 'pause' || kind === 'resume') return { kind };
   const peer = line(1, 128) as PeerId;
   if (kind === 'unban') return { kind, peer };
   if (kind === 'ban') return { kind, peer, reason: line(0, MAX_REASON_BYTES) };

@@ -391,7 +391,7 @@ describe('quota settings', () => {
     expect(changes).toEqual([true, false]);
   });
 
-  test.each([none, rate(MB)])('blocks reading and sending while paused, with the limit %j', async (limit) => {
+  test.each([none, rate(MB)])('blocks reading but not sending while paused, with the limit %j', async (limit) => {
     const { clock, seeder } = await startCluster(limit, 1);
     const running = read(seeder, 1000, () => clock.sleep(10));
     await clock.advance(1000);
@@ -401,28 +401,23 @@ describe('quota settings', () => {
     let sentBytes = 0;
     void seeder.quota.sendQuota.take(1000, { signal }).then((bytes) => (sentBytes = bytes));
     await clock.advance(20_000);
-    expect([running.bytes, added.isOpen, sentBytes]).toEqual([before, false, 0]);
-    expect(seeder.quota.sendQuota.isLimited()).toBe(true);
+    expect([running.bytes, added.isOpen]).toEqual([before, false]);
+    expect(sentBytes).toBeGreaterThan(0);
     seeder.quota.setPaused(false);
     await clock.advance(200);
-    expect([running.bytes > before, added.isOpen, sentBytes > 0]).toEqual([true, true, true]);
+    expect([running.bytes > before, added.isOpen]).toEqual([true, true]);
   });
 
-  test.each([none, rate(MB)])('lets a paused seeder send urgent chunks within the limit %j', async (limit) => {
+  test.each([none, rate(MB)])('lets a paused seeder send within the limit %j', async (limit) => {
     const { clock, seeder } = await startCluster(limit, 1);
     seeder.quota.setPaused(true);
-    const send = (isUrgent: boolean) => {
-      const sent = { bytes: 0 };
-      void (async () => {
-        while (sent.bytes < 20 * MB) sent.bytes += await seeder.quota.sendQuota.take(MB / 10, { signal, isUrgent });
-      })();
-      return sent;
-    };
-    const [other, urgent] = [send(false), send(true)];
+    let sentBytes = 0;
+    void (async () => {
+      while (sentBytes < 20 * MB) sentBytes += await seeder.quota.sendQuota.take(MB / 10, { signal });
+    })();
     await clock.advance(10_000);
-    expect(other.bytes).toBe(0);
-    expect(urgent.bytes).toBeGreaterThan(5 * MB);
-    expect(urgent.bytes).toBeLessThan(11 * limit.bytesPerSecond);
+    expect(sentBytes).toBeGreaterThan(5 * MB);
+    expect(sentBytes).toBeLessThan(11 * limit.bytesPerSecond);
   });
 
   test('rejects pending and later calls after the client is closed', async () => {

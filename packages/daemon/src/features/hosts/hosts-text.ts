@@ -1,6 +1,7 @@
 /** Text output of the `quarry hosts` commands. */
 import type { ListedHost } from '@quarry/summaries';
 import { counted, formatBytes } from '@quarry/runtime';
+import type { HostResult } from '@quarry/summaries/orders';
 import { textTable } from '../../cli/terminal.ts';
 import type { KnownHost } from '../../cluster/host-list.ts';
 import type { ApprovalPlan, PlannedRemoval, Removal } from './api.ts';
@@ -8,6 +9,7 @@ import type { ApprovalPlan, PlannedRemoval, Removal } from './api.ts';
 /** Commands accept a suffix of a peer ID in place of the full ID. */
 const SHORT_ID_LETTERS = 12;
 const MAX_IMAGES = 20;
+const MAY_REMAIN = 'revoked, but private images may remain in its cache';
 
 export function hostsText(hosts: readonly ListedHost[]): string {
   const rows = hosts.map((host) => [
@@ -72,18 +74,22 @@ export function plannedRemovalText({ host, lazyFiles }: PlannedRemoval): string 
   return lines.join('\n');
 }
 
+/** A removal is complete only if the host has confirmed that it holds no private images. */
+export function resultOfRemoval({ host, deleted }: Removal): HostResult {
+  const about = { peer: host.peer, host: host.name };
+  if (!deleted) return { ...about, state: host.isConnected ? 'unconfirmed' : 'offline', detail: MAY_REMAIN };
+  if (deleted.leftBytes > 0)
+    return { ...about, state: 'failed', detail: `about ${formatBytes(deleted.leftBytes)} of private images is in use` };
+  const detail = `deleted ${counted(deleted.images, 'private image')} (${formatBytes(deleted.bytes)})`;
+  return { ...about, state: 'done', detail };
+}
+
 export function removalText({ host, deleted, mayRemain, mayHaveMore }: Removal): string {
   const lines = [`Removed ${hostText(host)}.`];
   if (deleted)
-    lines.push(
-      `The host deleted ${counted(deleted.images, 'private image')} (${formatBytes(deleted.bytes)}) from its cache. Nova's own files were not touched. Stop its daemon now, or it will keep caching new snapshots.`,
-    );
+    lines.push("Nova's own files were not touched. Stop its daemon now, or it will keep caching new snapshots.");
   if (deleted?.leftBytes !== 0) {
-    const absence = host.isConnected ? 'did not confirm the deletion' : 'was not connected';
-    const why = deleted ? `is still using about ${formatBytes(deleted.leftBytes)} of that data` : absence;
-    lines.push(
-      `The host ${why}, so private images may remain in its cache. Start its daemon and run "quarry purge all" on it, or erase its disk.`,
-    );
+    lines.push('To delete the remaining private images, run "quarry purge all" on the host, or erase its disk.');
     lines.push(
       `The audit log lists ${counted(mayRemain.length, 'private image')} for this host${mayRemain.length > 0 ? ':' : '.'}`,
     );

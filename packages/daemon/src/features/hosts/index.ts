@@ -1,15 +1,17 @@
 /** `quarry hosts`: lists the cluster's host certificates, and approves and removes hosts. See docs/hosts.md. */
-import { printableData } from '@quarry/runtime';
+import { messageOf, printableData } from '@quarry/runtime';
+import { orderLines, type HostResult } from '@quarry/summaries/orders';
 import { CliError } from '../../cli/cli-error.ts';
 import { examples } from '../../cli/command-help.ts';
 import { addConfirmFlags, promptToContinue, isInteractive } from '../../cli/confirm.ts';
 import type { ConfirmFlags } from '../../cli/confirm.ts';
 import type { Cli, Session } from '../../cli/feature-cli.ts';
+import { failIfIncomplete } from '../../cli/orders.ts';
 import type { ControlCall } from '../../control/control-call.ts';
 import { ControlError } from '../../control/control-error.ts';
 import type { Feature, Node } from '../../node/node.ts';
 import * as api from './api.ts';
-import { approvalText, hostsText, plannedRemovalText, removalText } from './hosts-text.ts';
+import { approvalText, hostsText, plannedRemovalText, removalText, resultOfRemoval } from './hosts-text.ts';
 
 export const hosts: Feature = { name: 'hosts', addCommands, open };
 
@@ -109,10 +111,18 @@ async function remove(session: Session, flags: ConfirmFlags, names: readonly str
   if (flags.dryRun) return terminal.result(planned, () => text);
   if (isInteractive(session, flags) && !(await promptToContinue(session, text))) return;
   const removals: api.Removal[] = [];
-  try {
-    for (const host of new Set(planned.map((one) => one.host.peer)))
-      removals.push(await send(api.removeHost, { host }));
-  } finally {
-    if (removals.length > 0) terminal.result(removals, (shown) => shown.map(removalText).join('\n\n'));
+  const results: HostResult[] = [];
+  for (const { peer, name } of new Map(planned.map(({ host }) => [host.peer, host])).values()) {
+    try {
+      const removal = await send(api.removeHost, { host: peer });
+      removals.push(removal);
+      results.push(resultOfRemoval(removal));
+    } catch (error) {
+      results.push({ peer, host: name, state: 'failed', detail: messageOf(error) });
+    }
   }
+  const summary = orderLines(printableData(results)).join('\n');
+  terminal.result(removals, (shown) => [...shown.map(removalText), summary].join('\n\n'));
+  session.signal.throwIfAborted();
+  failIfIncomplete({ hosts: results });
 }

@@ -82,12 +82,12 @@ export async function removeHost(
 /** Waits for the host to delete its private images. Resolves to undefined if the host fails or does not respond. */
 async function awaitLeaving(
   deps: RemovalDeps,
-  { peer }: KnownHost,
+  { peer, name }: KnownHost,
   { caller, signal }: Abortable & { readonly caller: Caller },
 ): Promise<LeaveProgress | undefined> {
   try {
     for (let requests = 0; requests < MAX_REQUESTS; requests += 1) {
-      const answer = await callMember(peer, { path: leaveCluster.path, body: {}, caller }, deps, { signal });
+      const answer = await callMember(peer, { path: leaveCluster.path, body: {}, caller, name }, deps, { signal });
       const progress = v.parse(progressSchema, answer);
       if (progress.state !== 'deleting') return progress;
     }

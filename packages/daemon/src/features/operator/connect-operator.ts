@@ -7,6 +7,7 @@ import { parsePeerId } from '@quarry/network';
 import { isSameName } from '@quarry/runtime';
 import { findMember, isSameHostName, rankOfHost } from '../../cluster/member-names.ts';
 import type { Node } from '../../node/node.ts';
+import { resultsOfSetting } from '../../operator/host-results.ts';
 import { forwarding } from '../../operator/member-routes.ts';
 import { findSoleImages, readDrainProgress, type DrainDeps } from './drain-progress.ts';
 import { createLiveControl } from './live-control.ts';
@@ -18,7 +19,7 @@ export function connectOperator(node: Node): void {
   const { base, disk, operator, cluster, images, lazyFiles } = node;
   const { clock, logger } = base;
   const { self } = disk;
-  const { swarm } = cluster;
+  const { swarm, hostNames } = cluster;
   const isSeeder = cluster.trustsPeer(self.peer);
   const live = createLiveControl({ ...operator, self: self.peer, isSeeder, swarm, logger });
   const findPeer = (host: string, purpose?: Purpose): PeerId => findHost(node, host, purpose);
@@ -26,7 +27,7 @@ export function connectOperator(node: Node): void {
     ...cluster.fileDeps,
     self,
     signer: disk.signer,
-    hostNames: cluster.hostNames,
+    hostNames,
     labels: images.labels,
     pins: images.pins,
     lazyFiles,
@@ -38,10 +39,11 @@ export function connectOperator(node: Node): void {
     previewDrain: (options) => findSoleImages(drainDeps, options),
     drain: (options) => readDrainProgress(drainDeps, options),
     findPeer,
+    resultsOf: (report) => resultsOfSetting({ self: self.peer, swarm, hostNames }, report),
     isSeeder,
     logger,
   });
-  node.addRoutes(routes.map((route) => forwarding(route, { self: self.peer, findPeer, swarm, clock })));
+  node.addRoutes(routes.map((route) => forwarding(route, { self: self.peer, findPeer, swarm, hostNames, clock })));
   swarm.setPaused(operator.state.value.isPaused);
   if (operator.settings.seederBudget) swarm.setSignedLimit(operator.settings.seederBudget);
   swarm.handle({ onSetting: (setting) => live.follow(setting) });

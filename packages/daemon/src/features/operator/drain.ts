@@ -24,18 +24,18 @@ export function addDrain(cli: Cli): void {
     const { send, terminal, clock, signal } = session;
     const { node, wait } = flags;
     const question = (list: string): string =>
-      `The host will stop accepting new images, and its replicas of shelved snapshots will move to other hosts. Stored only on this host: ${list}`;
+      `The host will stop accepting new images, and its replicas of shelved snapshots will move to other hosts. Stored only on ${node ?? 'this host'}: ${list}`;
     if (!(await confirm(session, flags, () => send(api.previewDrain, { node }), question))) return;
     let summary = await send(api.drain, { node });
-    let shown = '';
+    let lastLine = '';
     while (wait && summary.isWaiting) {
       const line = waitingLine(printableData(summary));
-      if (line !== shown) terminal.note(line);
-      shown = line;
+      if (line !== lastLine) terminal.note(line);
+      lastLine = line;
       await clock.sleep(ROUND_MS, { signal });
       summary = await send(api.continueDrain, { node });
     }
-    terminal.result(summary, drainText);
+    terminal.result(summary, (shown) => drainText(shown, node));
     const problem = wait ? problemOf(summary) : undefined;
     if (problem !== undefined) throw new CliError('CLI_INCOMPLETE', problem);
   });
@@ -45,7 +45,7 @@ export function addDrain(cli: Cli): void {
     .option('--node <host>', 'On a seeder: apply to the given host instead')
     .addHelpText('after', examples('quarry undrain', 'quarry undrain --node compute-7'));
   cli.run(undrain, async ({ send, terminal }, { node }: { node?: string }) =>
-    terminal.result(await send(api.undrain, { node }), () => 'This host is accepting new images again.'),
+    terminal.result(await send(api.undrain, { node }), () => `${node ?? 'This host'} is accepting new images again.`),
   );
 }
 
@@ -56,21 +56,22 @@ function waitingLine({ lazyFiles, movingReplicas, isAwaitingHosts }: DrainSummar
   return `${line} The seeder has just started and is waiting up to 10 minutes for offline hosts.`;
 }
 
-function drainText(summary: DrainSummary): string {
-  const lines = summary.isWaiting ? [waitingLine(summary)] : endLines(summary);
+function drainText(summary: DrainSummary, node: string | undefined): string {
+  const lines = summary.isWaiting ? [waitingLine(summary)] : endLines(summary, node);
   return [...lines, ...lazyReaderLines(summary.lazyReaders)].join('\n');
 }
 
-function endLines(summary: DrainSummary): string[] {
+function endLines(summary: DrainSummary, node: string | undefined): string[] {
+  const host = node ?? 'this host';
   const { onlyInGlance } = summary;
-  const state = problemOf(summary) === undefined ? 'Drained.' : 'This host is not accepting new images.';
-  if (onlyInGlance.length === 0) return [`${state} No images depend on this host's cache.`];
+  const state = problemOf(summary) === undefined ? 'Drained.' : `${node ?? 'This host'} is not accepting new images.`;
+  if (onlyInGlance.length === 0) return [`${state} No images depend on ${host}'s cache.`];
   const listed = onlyInGlance.slice(0, MAX_LISTED_IMAGES).map(({ image, name }) => `  ${name}  ${image}`);
   const more = onlyInGlance.length - listed.length;
   // Without a seeder, this host cannot tell what the other hosts hold.
   const verb = summary.isSeederMissing ? 'may be' : 'will be';
   return [
-    `${state} Without this host, ${counted(onlyInGlance.length, 'image')} ${verb} stored only in Glance:`,
+    `${state} Without ${host}, ${counted(onlyInGlance.length, 'image')} ${verb} stored only in Glance:`,
     ...listed,
     ...(more > 0 ? [`  and ${more} more. Use --json to list them all`] : []),
   ];

@@ -1,13 +1,15 @@
 /** Commands that control a running daemon: `limits`, `drain`, `pause` and `ban`. */
 import type { Limits } from '@quarry/summaries';
 import { formatRate } from '@quarry/runtime';
+import { Option } from 'commander';
 import { CliError, parseOption } from '../../cli/cli-error.ts';
 import { examples } from '../../cli/command-help.ts';
 import type { Cli, GivenSettings, Names } from '../../cli/feature-cli.ts';
+import { printOrder } from '../../cli/orders.ts';
 import { SettingOption } from '../../cli/setting-option.ts';
 import { textTable } from '../../cli/terminal.ts';
 import { finiteOrNull } from '../../common/call-types.ts';
-import type { BannedPeer, ClusterReport } from '../../common/call-types.ts';
+import type { BannedPeer, SettingReport } from '../../common/call-types.ts';
 import { coreSettings } from '../../config/settings.ts';
 import * as api from '../../control/control-api.ts';
 import type { Feature } from '../../node/node.ts';
@@ -45,25 +47,23 @@ function addLimits(cli: Cli): void {
     .option('--reset', "With --cluster: restore each host's configured limits")
     .option('--node <host>', 'On a seeder: apply to the given host instead')
     .addHelpText('after', examples('quarry limits', 'quarry limits --origin-rate 300MB/s --cluster'));
-  cli.run(command, async ({ send, print, flags }, options: { cluster?: boolean; reset?: boolean; node?: string }) => {
+  cli.run(command, async (session, options: { cluster?: boolean; reset?: boolean; node?: string }) => {
+    const { send, flags } = session;
     const change = Object.fromEntries(limitHelp.map(([name]) => [name, parseLimit(`limits.${name}`, flags())]));
     const { cluster: isClusterWide, reset: isReset, node } = options;
     if (isReset && !isClusterWide) throw new CliError('CLI_BAD_ARGUMENT', '--reset requires --cluster');
     const request = { ...change, isClusterWide, isReset, node };
     const isChange = Object.values(request).some((value) => value !== undefined);
-    const now: Limits & { readonly cluster?: ClusterReport } = isChange
+    const now: Limits & SettingReport = isChange
       ? await send(api.changeLimits, request)
       : (await send(api.showStatus)).limits;
-    await print(now, (summary, names) =>
-      [
-        `upload     ${rateText(summary.uploadBytesPerSecond)}`,
-        `download   ${rateText(summary.downloadBytesPerSecond)}`,
-        `Glance     ${rateText(summary.originBytesPerSecond)}, ${summary.originReads ?? 'unlimited'} concurrent reads`,
-        summary.cluster
-          ? clusterLine(summary.cluster, names)
-          : 'These settings apply to one host. Run "quarry status --verbose" to see the cluster-wide Glance limit.',
-      ].join('\n'),
-    );
+    const scope = `These settings apply to ${node ?? 'one host'}. Run "quarry status --verbose" to see the cluster-wide Glance limit.`;
+    await printOrder(session, now, (summary) => [
+      `upload     ${rateText(summary.uploadBytesPerSecond)}`,
+      `download   ${rateText(summary.downloadBytesPerSecond)}`,
+      `Glance     ${rateText(summary.originBytesPerSecond)}, ${summary.originReads ?? 'unlimited'} concurrent reads`,
+      ...(isClusterWide ? [] : [scope]),
+    ]);
   });
 }
 
@@ -82,13 +82,13 @@ const pauseCommands = [
   {
     name: 'pause',
     call: api.pause,
-    done: 'Paused: this host has stopped reading from Glance.',
-    about: 'Stop reading from Glance until "quarry resume"',
+    done: 'Paused reads from Glance',
+    about: 'Stop reading from Glance until "quarry resume", but keep serving cached images',
   },
   {
     name: 'resume',
     call: api.resume,
-    done: 'Resumed: this host is reading from Glance again.',
+    done: 'Resumed reads from Glance',
     about: 'Resume reading from Glance after "quarry pause"',
   },
 ];
@@ -98,11 +98,17 @@ function addPause(cli: Cli): void {
     const command = cli.program
       .command(name)
       .description(about)
-      .option('--node <host>', 'On a seeder: apply to the given host instead')
-      .addHelpText('after', examples(`quarry ${name}`, `quarry ${name} --node compute-7`));
-    cli.run(command, async ({ send, terminal }, { node }: { node?: string }) =>
-      terminal.result(await send(call, { node }), () => done),
-    );
+      .option('--cluster', 'On a seeder: apply to all hosts')
+      .addOption(new Option('--node <host>', 'On a seeder: apply to the given host instead').conflicts('cluster'))
+      .addHelpText('after', examples(`quarry ${name} --cluster`, `quarry ${name} --node compute-7`));
+    cli.run(command, async (session, { node, cluster: isClusterWide }: { node?: string; cluster?: boolean }) => {
+      const report = await session.send(call, { node, isClusterWide });
+      await printOrder(session, report, ({ hosts }) => [
+        hosts ? `${done}.` : `${done} on ${node ?? 'this host'} only.`,
+      ]);
+      if (isClusterWide && !report.hosts)
+        throw new CliError('CLI_INCOMPLETE', 'the running daemon is too old for --cluster. Restart it and try again');
+    });
   }
 }
 
@@ -128,7 +134,8 @@ function addBan(cli: Cli): void {
       'after',
       examples('quarry ban compute-7 --reason "broken disk" --cluster', 'quarry ban compute-7 --remove --cluster'),
     );
-  cli.run(command, async ({ send, print }, flags: BanFlags, [peer]) => {
+  cli.run(command, async (session, flags: BanFlags, [peer]) => {
+    const { send, print } = session;
     const { reason = '', remove, cluster: isClusterWide, node } = flags;
     if (peer === undefined) return await print(await send(api.listBans), bansText);
     if (remove !== true && reason === '')
@@ -137,12 +144,8 @@ function addBan(cli: Cli): void {
     const done = await (remove ? send(api.unban, request) : send(api.ban, { ...request, reason }));
     const removed = done.wasBanned === false ? 'was not banned' : 'is no longer banned';
     const state = remove ? removed : 'is banned';
-    await print(done, (displayed, known) =>
-      [
-        `${known.host(displayed.peer)} ${state}.`,
-        ...(displayed.cluster ? [clusterLine(displayed.cluster, known)] : []),
-      ].join(' '),
-    );
+    const where = isClusterWide ? '' : ` on ${node ?? 'this host'}`;
+    await printOrder(session, done, (shown, names) => [`${names.host(shown.peer)} ${state}${where}.`]);
   });
 }
 
@@ -155,11 +158,4 @@ function bansText(bans: readonly BannedPeer[], names: Names): string {
     reason,
   ]);
   return textTable(['host', 'peer ID', 'since', 'reason'], rows);
-}
-
-function clusterLine({ confirmed, unconfirmed }: ClusterReport, names: Names): string {
-  const all = confirmed.length + unconfirmed.length;
-  const refused = unconfirmed.map((peer) => names.host(peer)).join(', ');
-  const hint = unconfirmed.length === 0 ? '' : ` Not confirmed by ${refused}: check their logs.`;
-  return `Applied by ${confirmed.length} of ${all} other hosts. Offline hosts will apply it when they connect.${hint}`;
 }

@@ -1,5 +1,5 @@
 /**
- * Applies bans and limits, which an operator changes either on this host or through a cluster-wide setting. Bans and
+ * Applies bans, limits and pauses, which an operator changes either on this host or through a cluster-wide setting. Bans and
  * cluster-wide settings are persisted, so that they survive a restart.
  */
 import type { Limits } from '@quarry/summaries';
@@ -10,17 +10,22 @@ import type { ClusterSetting, OriginLimit } from '@quarry/tracker';
 import type { QuarrySwarm } from '../../cluster/quarry-swarm.ts';
 import { limitsOf } from '../../common/call-types.ts';
 import type { LimitsChange } from '../../common/call-types.ts';
+import type { StateFile } from '../../common/state-file.ts';
 import type { AuditLog } from '../../control/audit-log.ts';
 import { ControlError } from '../../control/control-error.ts';
 import { eventOfSetting } from '../../operator/host-events.ts';
 import type { HostFile } from '../../operator/host-file.ts';
-import type { BannedPeers, SettingFile } from '../../operator/operator-state.ts';
+import type { BannedPeers, SavedState, SettingFile } from '../../operator/operator-state.ts';
 
 interface LiveControlDeps {
   readonly self: string;
   readonly isSeeder: boolean;
   readonly hosts: HostFile;
-  readonly swarm: Pick<QuarrySwarm, 'rates' | 'setRates' | 'setSignedLimit' | 'ban' | 'unban' | 'disconnect'>;
+  readonly swarm: Pick<
+    QuarrySwarm,
+    'rates' | 'setRates' | 'setSignedLimit' | 'setPaused' | 'ban' | 'unban' | 'disconnect'
+  >;
+  readonly state: StateFile<SavedState>;
   readonly settings: SettingFile;
   readonly banned: BannedPeers;
   readonly audit: AuditLog;
@@ -39,6 +44,11 @@ export function createLiveControl(deps: LiveControlDeps) {
       logger.info('limits changed', { ...limits() });
     }
     return limits();
+  };
+  const setPaused = async (isPaused: boolean): Promise<void> => {
+    await deps.state.update((saved) => ({ ...saved, isPaused }));
+    swarm.setPaused(isPaused);
+    logger.info(isPaused ? 'paused reads from Glance' : 'resumed');
   };
   const checkPeer = (peer: string): void => {
     if (peer === self)
@@ -66,6 +76,7 @@ export function createLiveControl(deps: LiveControlDeps) {
     // Apply a ban before saving the setting, so that a full disk cannot leave a banned host connected. A host that
     // receives its own ban saves and logs it, but does not apply it.
     if (change.kind === 'ban' && change.peer !== self) await ban(change.peer, change.reason);
+    if (change.kind === 'pause' || change.kind === 'resume') await setPaused(change.kind === 'pause');
     await settings.keep(setting);
     if (change.kind === 'ban' && change.peer === self)
       logger.error('an operator has banned this host cluster-wide', { reason: change.reason });
@@ -92,6 +103,7 @@ export function createLiveControl(deps: LiveControlDeps) {
   return {
     limits,
     setLimits,
+    setPaused,
     /** Throws if the peer is this host. */
     checkPeer,
     ban,

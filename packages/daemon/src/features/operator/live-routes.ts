@@ -1,19 +1,20 @@
 import type { Limits } from '@quarry/summaries';
 import { parsePeerId } from '@quarry/network';
 import type { Abortable, AbortOptions, Logger } from '@quarry/runtime';
-import type { SettingChange } from '@quarry/tracker';
+import type { HostResult } from '@quarry/summaries/orders';
+import type { IssueReport, SettingChange } from '@quarry/tracker';
 import type { QuarrySwarm } from '../../cluster/quarry-swarm.ts';
 import type {
   AffectedImages,
-  ClusterReport,
   ControlSummary,
   DrainSummary,
   LimitsChange,
+  SettingReport,
 } from '../../common/call-types.ts';
 import * as api from '../../control/control-api.ts';
 import type { StateFile } from '../../common/state-file.ts';
 import { limitOf, rateOf, routeOf, textOf } from '../../control/control-call.ts';
-import type { ControlRoute, WorkOptions } from '../../control/control-call.ts';
+import type { CallRequest, ControlRoute, WorkOptions } from '../../control/control-call.ts';
 import { ControlError } from '../../control/control-error.ts';
 import { summaryOf } from '../../operator/operator-state.ts';
 import type { BannedPeers, SavedState, SettingFile } from '../../operator/operator-state.ts';
@@ -25,6 +26,7 @@ const PEER_ID = /^[1-9A-HJ-NP-Za-km-z]{30,128}$/;
 interface LiveChanges {
   limits(): Limits;
   setLimits(change: LimitsChange): Limits;
+  setPaused(isPaused: boolean): Promise<void>;
   checkPeer(peer: string): void;
   ban(peer: string, reason: string): Promise<void>;
   unban(peer: string): Promise<boolean>;
@@ -36,7 +38,8 @@ interface LiveRoutesDeps {
   readonly settings: SettingFile;
   readonly banned: BannedPeers;
   readonly logger: Logger;
-  readonly swarm: Pick<QuarrySwarm, 'setPaused' | 'issueSetting'>;
+  readonly swarm: Pick<QuarrySwarm, 'issueSetting'>;
+  readonly resultsOf: (report: IssueReport) => readonly HostResult[];
   readonly isSeeder: boolean;
   /** Returns the images that have chunks stored only on this host. */
   readonly previewDrain: (options: Abortable) => Promise<AffectedImages>;
@@ -60,16 +63,21 @@ export function liveRoutes(deps: LiveRoutesDeps): readonly ControlRoute[] {
     logger.info(message);
     return summary();
   };
-  const setPaused = async (isPaused: boolean, note: WorkOptions['note']): Promise<ControlSummary> => {
-    const message = isPaused ? 'paused reads from Glance' : 'resumed';
-    const after = await setState({ isPaused }, note, message);
-    swarm.setPaused(isPaused);
-    return after;
-  };
-  const issue = async (change: SettingChange, options: AbortOptions): Promise<ClusterReport> => {
+  const issue = async (change: SettingChange, options: AbortOptions): Promise<SettingReport> => {
     if (!deps.isSeeder) throw new ControlError('CONTROL_BAD_REQUEST', '--cluster can only be used on a seeder');
-    const { confirmed, unconfirmed } = await swarm.issueSetting(change, options);
-    return { confirmed, unconfirmed };
+    const report = await swarm.issueSetting(change, options);
+    const { confirmed, unconfirmed } = report;
+    return { cluster: { confirmed, unconfirmed }, hosts: deps.resultsOf(report) };
+  };
+  const setPaused = async (
+    kind: 'pause' | 'resume',
+    { args, note, signal }: CallRequest<{ isClusterWide?: unknown }>,
+  ): Promise<ControlSummary & SettingReport> => {
+    note?.({ before: summary() });
+    const report = args.isClusterWide === true ? await issue({ kind }, { signal }) : undefined;
+    if (!report) await live.setPaused(kind === 'pause');
+    note?.({ after: summary() });
+    return { ...summary(), ...report };
   };
   const peerOf = (args: { readonly peer?: unknown }, purpose: 'ban' | 'unban'): string => {
     const host = textOf(args, 'peer');
@@ -85,13 +93,13 @@ export function liveRoutes(deps: LiveRoutesDeps): readonly ControlRoute[] {
         return after;
       }
       note?.({ before });
-      const cluster = await issue(budgetChange(args, change, before), { signal });
-      const after = { ...live.limits(), cluster };
+      const { hosts, ...report } = await issue(budgetChange(args, change, before), { signal });
+      const after = { ...live.limits(), ...report };
       note?.({ after });
-      return after;
+      return { ...after, hosts };
     }),
-    routeOf(api.pause, ({ note }) => setPaused(true, note)),
-    routeOf(api.resume, ({ note }) => setPaused(false, note)),
+    routeOf(api.pause, (request) => setPaused('pause', request)),
+    routeOf(api.resume, (request) => setPaused('resume', request)),
     routeOf(api.drain, async ({ note, signal }) => {
       await setState({ isDraining: true }, note, 'draining: no longer accepting new images');
       return await drain({ signal });
@@ -110,7 +118,7 @@ export function liveRoutes(deps: LiveRoutesDeps): readonly ControlRoute[] {
       const reason = reasonOf(args);
       live.checkPeer(peer);
       if (args.isClusterWide === true)
-        return { peer, cluster: await issue({ kind: 'ban', peer: parsePeerId(peer), reason }, { signal }) };
+        return { peer, ...(await issue({ kind: 'ban', peer: parsePeerId(peer), reason }, { signal })) };
       await live.ban(peer, reason);
       return { peer };
     }),
@@ -118,7 +126,7 @@ export function liveRoutes(deps: LiveRoutesDeps): readonly ControlRoute[] {
       const peer = peerOf(args, 'unban');
       note?.({ before: banned.all.find((one) => one.peer === peer) ?? null });
       if (args.isClusterWide === true)
-        return { peer, cluster: await issue({ kind: 'unban', peer: parsePeerId(peer) }, { signal }) };
+        return { peer, ...(await issue({ kind: 'unban', peer: parsePeerId(peer) }, { signal })) };
       return { peer, wasBanned: await live.unban(peer) };
     }),
   ];

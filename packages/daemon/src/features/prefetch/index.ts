@@ -1,15 +1,15 @@
 /** `quarry prefetch`: pins images on nodes before a guest needs them. See docs/planning.md. */
-import { counted, formatBytes } from '@quarry/runtime';
+import { counted } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
-import { absentHostsText, findAbsentHosts } from '../../cli/absent-hosts.ts';
+import { findAbsentHosts } from '../../cli/absent-hosts.ts';
 import type { AbsentHost } from '../../cli/absent-hosts.ts';
 import { addBatchOptions, chosenHosts, chosenImages, hostCountOf, namedHosts } from '../../cli/batch-options.ts';
 import type { BatchFlags } from '../../cli/batch-options.ts';
 import { CliError, countOption, durationOption, percentOption } from '../../cli/cli-error.ts';
 import { examples } from '../../cli/command-help.ts';
 import type { Cli, Names, Session } from '../../cli/feature-cli.ts';
-import { textTable } from '../../cli/terminal.ts';
-import { listShelvedIds, showStatus } from '../../control/control-api.ts';
+import { printOrder } from '../../cli/orders.ts';
+import { listShelvedIds, showNames, showStatus } from '../../control/control-api.ts';
 import { durationOf, limitOf, percentOf, textsOf } from '../../control/control-call.ts';
 import type { CallRequest } from '../../control/control-call.ts';
 import { ControlError } from '../../control/control-error.ts';
@@ -17,6 +17,7 @@ import type { Feature } from '../../node/node.ts';
 import { listPopular, metrics, removePrefetch, startPrefetch } from './api.ts';
 import type { Coverage, PrefetchReport, PrefetchRequest } from './api.ts';
 import { popularText } from './popular-text.ts';
+import { resultsOfPrefetch, resultsOfRemoval, type RemovalReport } from './prefetch-results.ts';
 
 export const prefetch: Feature<{}, typeof metrics> = {
   name: 'prefetch',
@@ -116,7 +117,7 @@ function addCommands(cli: Cli): void {
     );
   cli.run(command, async (session, flags: PrefetchFlags, args) => {
     if (flags.popular !== undefined) return await prefetchPopular(session, flags, popularCountOf(flags, args));
-    const { send, print } = session;
+    const { send } = session;
     const images = await chosenImages(send, flags, args);
     if (images.length === 0)
       throw new CliError(
@@ -124,17 +125,8 @@ function addCommands(cli: Cli): void {
         'specify an image, or use --popular. Run "quarry pin" to list earlier prefetches',
       );
     const request = { ...(await readTargets(send, flags)), images };
-    if (flags.remove) {
-      const { unconfirmed } = await send(removePrefetch, request);
-      const absent = (await findAbsentHosts(send)).filter((host) => mayBeSelected(host, flags));
-      await print({ unconfirmed, absent }, removalText);
-      if (unconfirmed.length + absent.length > 0)
-        throw new CliError('CLI_INCOMPLETE', 'some hosts may still hold their pins. Run the command again later');
-      return;
-    }
-    const report = await send(startPrefetch, { ...request, watch: flags.detach !== true });
-    await print(report, prefetchText);
-    failIfIncomplete(report);
+    if (flags.remove) return await removePins(session, flags, request);
+    await printPrefetch(session, await send(startPrefetch, { ...request, watch: flags.detach !== true }));
   });
 }
 
@@ -154,22 +146,22 @@ function popularCountOf({ popular = '', images, shelved, remove }: PrefetchFlags
   return count;
 }
 
-async function prefetchPopular({ send, print, terminal }: Session, flags: PrefetchFlags, count: number): Promise<void> {
+async function prefetchPopular(session: Session, flags: PrefetchFlags, count: number): Promise<void> {
+  const { send, print, terminal } = session;
   const targets = await readTargets(send, flags);
   const popular = { ...(await send(listPopular, { count })), absent: await findAbsentHosts(send) };
   // The downloads can take a long time, so show the selection first. With --json, a single object is printed at the
   // end.
   if (!terminal.isJson) await print(popular, popularText);
   const images = popular.selected.map(({ image }) => image);
-  if (images.length === 0) return terminal.result({ ...EMPTY_REPORT, popular }, () => '');
+  if (images.length === 0) return terminal.result({ ...EMPTY_REPORT, hosts: [], popular }, () => '');
   const report = await send(startPrefetch, { ...targets, images, watch: flags.detach !== true });
-  await print({ ...report, popular }, (shown, names) => `\n${prefetchText(shown, names)}`);
-  failIfIncomplete(report);
+  await printPrefetch(session, { ...report, popular }, ['']);
 }
 
 /** Returns the hosts selected by the options, and the lifetime of the pins. */
 async function readTargets(send: Session['send'], flags: PrefetchFlags): Promise<Omit<PrefetchRequest, 'images'>> {
-  const hosts = flags.hosts && chosenHosts(flags, (await send(showStatus)).swarm.members);
+  const hosts = flags.hosts && chosenHosts(flags, await listHosts(send));
   return {
     nodes: hosts ?? [],
     unnamed: hosts?.filter((host) => !namedHosts(flags).includes(host)),
@@ -180,52 +172,50 @@ async function readTargets(send: Session['send'], flags: PrefetchFlags): Promise
   };
 }
 
-function failIfIncomplete({ nodes }: PrefetchReport): void {
-  const missed = nodes.filter(({ state }) => state !== 'complete' && state !== 'filling').length;
-  if (missed > 0)
-    throw new CliError(
-      'CLI_INCOMPLETE',
-      `${missed} of ${nodes.length} replicas are incomplete. Run the command again to retry`,
-    );
+async function listHosts(send: Session['send']): Promise<Parameters<typeof chosenHosts>[1]> {
+  const absent = (await findAbsentHosts(send)).map((host) => ({ ...host, isOffline: true }));
+  return [...(await send(showStatus)).swarm.members, ...absent];
+}
+
+/** Unlike the names that `print` provides, these are also available with `--json`. */
+async function readNames(send: Session['send']): Promise<Names> {
+  const { images, hosts } = await send(showNames);
+  return { image: (id) => images[id] ?? id, host: (peer) => hosts[peer] || peer };
+}
+
+async function printPrefetch<Report extends PrefetchReport>(
+  session: Session,
+  report: Report,
+  before: readonly string[] = [],
+): Promise<void> {
+  const hosts = resultsOfPrefetch(report.nodes, await readNames(session.send));
+  await printOrder(session, { ...report, hosts }, ({ state, coverage }, names) => [
+    ...before,
+    `prefetch: ${state}`,
+    ...coverage.map((one) => coverageText(one, names)),
+  ]);
+}
+
+async function removePins(session: Session, flags: PrefetchFlags, request: PrefetchRequest): Promise<void> {
+  const { send } = session;
+  const report: RemovalReport = await send(removePrefetch, request);
+  const absent = (await findAbsentHosts(send)).filter(
+    (host) => report.offline?.includes(host.peer) || mayBeSelected(host, flags),
+  );
+  const hosts = resultsOfRemoval({ ...report, offline: absent.map(({ peer }) => peer) }, await readNames(send));
+  await printOrder(session, { unconfirmed: report.unconfirmed, absent, hosts }, () => [
+    'Removing the pins. A host evicts the images when its cache is full.',
+  ]);
 }
 
 /**
- * Whether an earlier prefetch with these options could have selected this offline host. A host count could have
- * selected any host. A list of names is ignored, because the command would have failed if a named host were offline.
+ * Whether an earlier prefetch with these options could have selected this offline host without naming it. A count or a
+ * percentage selects other hosts now than while this one was connected.
  */
 function mayBeSelected({ role, zone }: AbsentHost, { hosts, zone: zones, allZones }: BatchFlags): boolean {
   if (role !== 'node') return false;
   if (zones && !allZones) return zones.includes(zone);
   return !hosts || allZones === true || hostCountOf(hosts) !== undefined;
-}
-
-function removalText(
-  { unconfirmed, absent }: { readonly unconfirmed: readonly string[]; readonly absent: readonly AbsentHost[] },
-  names: Names,
-): string {
-  const lines = [
-    unconfirmed.length === 0
-      ? 'Removed the pins from the connected hosts, which will evict the images when their caches are full.'
-      : `These hosts did not respond, or do not trust this host: ${unconfirmed.map((peer) => names.host(peer)).join(', ')}`,
-  ];
-  if (absent.length > 0) lines.push(`These hosts are offline and still hold their pins: ${absentHostsText(absent)}`);
-  return lines.join('\n');
-}
-
-function prefetchText({ state, nodes, coverage }: PrefetchReport, names: Names): string {
-  const rows = nodes.map((node) => [
-    names.image(node.image),
-    node.zone,
-    names.host(node.peer),
-    node.state,
-    `${formatBytes(node.presentBytes)} of ${formatBytes(node.wantedBytes)}`,
-    node.reason,
-  ]);
-  return [
-    `prefetch: ${state}`,
-    textTable(['image', 'zone', 'host', 'state', 'cached', ''], rows),
-    ...coverage.map((one) => coverageText(one, names)),
-  ].join('\n');
 }
 
 function coverageText({ image, all, zones, copies }: Coverage, names: Names): string {

@@ -15,11 +15,12 @@ import { findDescriptors } from '../../images/list-images.ts';
 import type { Shelved } from '../../node/connect-shelved.ts';
 import { DEFAULT_LIFETIME_MS } from './api.ts';
 import type { Coverage, PrefetchedNode, PrefetchReport, PrefetchRequest } from './api.ts';
+import { OFFLINE, type RemovalReport } from './prefetch-results.ts';
 
 export interface PrefetchDeps extends Pick<Shelved, 'findObstacle'> {
   readonly hostList: Pick<HostList, 'groupOf' | 'lastGroupOf'>;
   readonly cache: Pick<PackCache, 'findPack'>;
-  readonly swarm: Pick<QuarrySwarm, 'members' | 'holdings' | 'findDescriptor'>;
+  readonly swarm: Pick<QuarrySwarm, 'members' | 'absentMembers' | 'holdings' | 'findDescriptor'>;
   readonly requestPins: RequestPins;
   /** Finds the image specified by an operator, locally or on other hosts. */
   readonly find: (image: string, options: Abortable) => Promise<FoundManifest>;
@@ -51,7 +52,7 @@ export function createPrefetch(deps: PrefetchDeps) {
       isWatched: boolean,
       { signal, onProgress }: WorkOptions,
     ): Promise<PrefetchReport> {
-      const zones = new Map(swarm.members().map(({ peer, zone }) => [peer, zone]));
+      const zones = new Map(listHosts(deps).map(({ peer, zone }) => [peer, zone]));
       const tasks = await findTasks(deps, request, { signal });
       const onAnswer = (): void =>
         onProgress?.({
@@ -84,8 +85,9 @@ export function createPrefetch(deps: PrefetchDeps) {
       }
       return { state: stateOf(tasks), nodes, coverage };
     },
-    async remove(all: PrefetchRequest, options: Abortable): Promise<{ readonly unconfirmed: readonly string[] }> {
+    async remove(all: PrefetchRequest, options: Abortable): Promise<RemovalReport> {
       const request = { ...all, images: await withoutUnsigned(deps, all.images, options) };
+      const confirmed: string[] = [];
       const unconfirmed: string[] = [];
       // Host groups may have changed since the prefetch, so select hosts both with and without the group restrictions.
       const now = await findTasks(deps, request, options);
@@ -95,12 +97,15 @@ export function createPrefetch(deps: PrefetchDeps) {
       const mayHavePin = ({ host, pin }: PinTask): boolean =>
         pin.record.dedupScope === publicScope || deps.hostList.lastGroupOf(host) !== undefined;
       const byHost = Map.groupBy([...now, ...withoutGroups].filter(mayHavePin), ({ host }) => host);
+      const offline = swarm.absentMembers().flatMap(({ peer }) => (byHost.has(peer) ? peer : []));
+      for (const peer of offline) byHost.delete(peer);
       const removing = Array.from(byHost, async ([host, tasks]) => {
         const names = tasks.map(({ pin }) => nameOfPin(pin));
-        if (!(await removePins(deps, host, names))) unconfirmed.push(host);
+        if (await removePins(deps, host, names)) confirmed.push(host);
+        else unconfirmed.push(host);
       });
       await Promise.all(removing);
-      return { unconfirmed };
+      return { confirmed, unconfirmed, offline };
     },
   };
 }
@@ -125,6 +130,13 @@ async function withoutUnsigned(
   return kept;
 }
 
+function listHosts({ swarm }: Pick<PrefetchDeps, 'swarm'>) {
+  return [
+    ...swarm.members().map((member) => ({ ...member, isOffline: false })),
+    ...swarm.absentMembers().map((member) => ({ ...member, isOffline: true })),
+  ];
+}
+
 async function findTasks(
   { swarm, find, findObstacle, hostList }: PrefetchDeps,
   request: PrefetchRequest,
@@ -136,10 +148,10 @@ async function findTasks(
     const { record } = await find(image, options);
     found.set(record.ref, record);
   }
-  const members = swarm.members();
+  const members = listHosts({ swarm });
   const certified = members.map((one) => ({
     ...withoutIpAddresses(one),
-    rank: Number(hostList.groupOf(one.peer) === undefined),
+    rank: 2 * Number(one.isOffline) + Number(hostList.groupOf(one.peer) === undefined),
   }));
   const targets = { ...request, nodes: request.nodes.map((host) => findMember(host, certified)) };
   // A zone name resolves to a host if the zone has only one. That does not count as naming the host explicitly, which
@@ -153,8 +165,8 @@ async function findTasks(
   return [...found.values()].flatMap((record) => {
     const { chosen, unknown } = chooseHosts(members, targets, record.ref);
     if (unknown.length > 0) {
-      const connected = nodes.map(({ peer, zone }) => `${peer} (${zone})`).join(', ');
-      const message = `no such host or zone: ${unknown.join(', ')}. Connected hosts: ${connected}`;
+      const known = nodes.map(({ peer, zone }) => `${peer} (${zone})`).join(', ');
+      const message = `no such host or zone: ${unknown.join(', ')}. Compute hosts: ${known}`;
       throw new DaemonError('DAEMON_BAD_REQUEST', message, { details: { unknown } });
     }
     const obstacles = new Map(
@@ -163,10 +175,11 @@ async function findTasks(
     const candidates = nodes.filter(({ peer }) => targets.nodes.includes(peer) || obstacles.get(peer) === undefined);
     const allowed = chooseHosts(candidates, targets, record.ref).chosen;
     // If no host is allowed to hold the image, keep the refused hosts so that the report shows why.
-    return (allowed.length > 0 ? allowed : chosen).map(({ peer }): PinTask => {
+    return (allowed.length > 0 ? allowed : chosen).map(({ peer, isOffline }): PinTask => {
       const task = createTask(peer, { owner: 'prefetch', record, lifeMs });
       const reason = obstacles.get(peer);
-      return reason === undefined ? task : { ...task, state: 'refused', reason };
+      if (reason !== undefined) return { ...task, state: 'refused', reason };
+      return isOffline ? { ...task, state: 'unreachable', reason: OFFLINE } : task;
     });
   });
 }
