@@ -1,4 +1,5 @@
 /** Stage transitions of an image after a listing of the origin or a failed read. */
+import { isGlanceId } from '@quarry/content';
 import { shareOwnerOf } from './fair-share.ts';
 import type { ReadAllowances } from './read-allowances.ts';
 import type { Settling } from './settling.ts';
@@ -190,6 +191,7 @@ export function evaluated(
   const base: WatchedImage = {
     ...facts,
     baseImage: listed.baseImage,
+    instance: isGlanceId(listed.properties.instance_uuid ?? '') ? listed.properties.instance_uuid : undefined,
     format: listed.format,
     createdAtMs: listed.createdAtMs,
     minSpaceBytes: isSame ? known.minSpaceBytes : undefined,

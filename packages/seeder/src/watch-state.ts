@@ -74,6 +74,8 @@ export interface WatchedImage {
   readonly visibility: string | undefined;
   readonly owner?: string | undefined;
   readonly baseImage?: ImageRef | undefined;
+  /** The `instance_uuid` property, which users can set. */
+  readonly instance?: string | undefined;
   readonly format?: string | undefined;
   readonly createdAtMs?: number | undefined;
   readonly updatedAtMs: number | undefined;

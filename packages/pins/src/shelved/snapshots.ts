@@ -22,6 +22,8 @@ export interface GlanceSnapshot {
   readonly hash?: ImageHash | undefined;
   readonly dedupScope: DedupScope | undefined;
   readonly baseImage?: ImageRef | undefined;
+  /** The `instance_uuid` property, which users can set. */
+  readonly instance?: string | undefined;
   /** The `disk_format` in Glance. */
   readonly format?: string | undefined;
   /** The creation time reported by Glance, as Unix time. Users cannot change it. */
