@@ -5,6 +5,7 @@ import { describe, expect, test } from 'vitest';
 import { parse } from 'yaml';
 import { metricCatalog } from '../packages/daemon/src/catalogs.ts';
 import type { MetricSpec } from '../packages/daemon/src/metrics/core-metrics.ts';
+import { EXPECTED_CAUSES } from '../packages/nova/src/doctor/recent-unshelves.ts';
 import { readQuery } from './promql/read-query.ts';
 
 const root = new URL('../', import.meta.url);
@@ -71,6 +72,11 @@ describe('dashboard and alerts', () => {
     }
     const known = new Set([...scrapeLabels, ...selectors.flatMap(({ metric }) => specOf(metric).labels)]);
     for (const label of groupedBy) expect([...known]).toContain(label);
+  });
+
+  test('the alert and the panel for slow unshelves ignore the same causes as "quarry status"', () => {
+    const ignored = queries.flatMap(({ query }) => /slow_unshelves_total\{.*cause!~"(.+?)"/.exec(query)?.[1] ?? []);
+    expect(ignored).toEqual([EXPECTED_CAUSES.join('|'), EXPECTED_CAUSES.join('|')]);
   });
 
   test('dashboard legends use only labels that the query returns', () => {

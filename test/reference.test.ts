@@ -120,7 +120,7 @@ function alertsPage(): string {
       const summary = annotations.summary
         .replace('{{ $labels.job }}', 'the cluster')
         .replace(/\{\{ \$labels\.(instance|host) \}\}/, 'a host')
-        .replace(': {{ $labels.problem }}', '');
+        .replace(/: \{\{ \$labels\.(problem|cause) \}\}/, '');
       // Including the link means that the link check also covers the runbook URLs in alerts.yml.
       const link = `See [Troubleshooting](${annotations.runbook_url.replace('docs/', '../')}) for details.`;
       return `## ${alert}\n\n**${labels.severity}**: ${summary.replace(/^./, (first) => first.toUpperCase())}. ${link}\n\n${annotations.runbook}`;

@@ -125,18 +125,48 @@ tests:
         exp_samples:
           - { labels: '{alertname="QuarrySeederDown"}', value: 1 }
 
-  - name: fires when uploads to Glance fail with HTTP 503
+  - name: fires when the first upload to Glance fails with HTTP 503
     interval: 1m
     input_series:
       - {
           series: 'quarry_gateway_uploads_total{job="quarry",instance="a",seeded="not-seeded",status="503"}',
-          values: "0+1x10",
+          values: "0x5 1x5",
         }
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 10m
         exp_samples:
           - { labels: '{alertname="QuarryUploadsFailing"}', value: 1 }
+
+  - name: fires once for a problem that two seeders report, but not for a brief one (c2) or a busy Glance (c3)
+    interval: 1m
+    input_series:
+      - { series: 'quarry_host_problem{job="quarry",instance="a",host="c1",cause="writer"}', values: "1x15 stale" }
+      - { series: 'quarry_host_problem{job="quarry",instance="b",host="c1",cause="writer"}', values: "1x15 stale" }
+      - { series: 'quarry_host_problem{job="quarry",instance="a",host="c2",cause="writer"}', values: "_x8 1x5 stale" }
+      - { series: 'quarry_host_problem{job="quarry",instance="a",host="c3",cause="glance-slow"}', values: "1x30" }
+    promql_expr_test:
+      - expr: count by (alertname, host) (ALERTS{alertstate="firing"})
+        eval_time: 14m
+        exp_samples:
+          - { labels: '{alertname="QuarryHostProblem",host="c1"}', value: 1 }
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples: []
+
+  - name: fires for the first unshelve that should have been fast, but not for an old snapshot
+    interval: 1m
+    input_series:
+      - { series: 'quarry_slow_unshelves_total{job="quarry",instance="a",cause="writer"}', values: "0x5 1x40" }
+      - { series: 'quarry_slow_unshelves_total{job="quarry",instance="a",cause="not-cached"}', values: "0+1x45" }
+    promql_expr_test:
+      - expr: count by (alertname, cause) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="QuarrySlowUnshelves",cause="writer"}', value: 1 }
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 40m
+        exp_samples: []
 
   - name: fires when a node cannot be scraped, but ignores other jobs
     interval: 1m

@@ -53,11 +53,11 @@ groups:
             3. If the seeder host is lost, install a seeder on another host using the backup of cluster.key.
 
       - alert: QuarryUploadsFailing
-        expr: sum by (job) (increase(quarry_gateway_uploads_total{status=~"5.."}[15m])) > 0
+        expr: sum by (job, instance) (increase(quarry_gateway_uploads_total{status=~"5.."}[15m])) > 0
         labels: { severity: page }
         annotations:
-          summary: Snapshot uploads to Glance are failing
-          description: "{{ $value | humanize }} uploads failed in {{ $labels.job }} in the last 15 minutes. Nova does not retry them, so the instances remain on their hosts."
+          summary: Snapshot uploads from {{ $labels.instance }} to Glance are failing
+          description: "{{ $value | humanize }} uploads failed in the last 15 minutes. Nova does not retry them, so the instances remain on their hosts."
           runbook_url: docs/troubleshooting.md#a-shelve-failed
           runbook: |
             1. Find the "image uploaded" entry in the node's log and check its `status` and `reason` fields.
@@ -136,6 +136,36 @@ groups:
             1. Run `quarry status` on the host to see the cause.
             2. If quarry_host_passthrough reports the reason `cache`, fix the disk that holds node.dataDirectory.
             3. If the reason is `gateway`, check gateway.glance and search the quarry-node log for crashes.
+
+      # Covers every problem in `quarry status` on a seeder, except for those that have their own alert and a busy Glance.
+      - alert: QuarryHostProblem
+        expr: |
+          max by (job, host, cause, fix) (
+            max_over_time(quarry_host_problem{cause!~"offline|passthrough|cache|shelved|versions|old-version|glance-slow"}[2m])
+          ) > 0
+        for: 10m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.host }} has a problem: {{ $labels.cause }}"
+          description: "{{ $labels.fix }}"
+          runbook_url: docs/troubleshooting.md#a-host-has-a-problem
+          runbook: |
+            1. Run `quarry status` on a seeder to see the details, and all hosts that have the same problem.
+            2. Apply the fix, then run `quarry doctor` on the host to confirm it.
+
+      - alert: QuarrySlowUnshelves
+        expr: |
+          sum by (job, instance, cause) (
+            increase(quarry_slow_unshelves_total{cause!~"not-cached|snapshot|base-image|turned-off|nova-settings|nova-token"}[30m])
+          ) > 0
+        labels: { severity: ticket }
+        annotations:
+          summary: "Unshelves on {{ $labels.instance }} should have been fast and were not: {{ $labels.cause }}"
+          description: "{{ $value | humanize }} unshelves were slow in the last 30 minutes. The instances have the correct disks."
+          runbook_url: docs/troubleshooting.md#an-unshelve-was-slow
+          runbook: |
+            1. Run `quarry explain` on the host to see the reason and the fix for each slow unshelve.
+            2. Run `quarry status` on a seeder to see whether the cause persists.
 
       - alert: QuarryNovaRejectsFiles
         expr: quarry_nova_rejects_files > 0

@@ -3,7 +3,7 @@
 import { join } from 'node:path';
 import { silentLogger } from '@quarry/runtime';
 import { summaryPaths } from '@quarry/summaries';
-import type { ClusterSummary, Overview } from '@quarry/summaries';
+import type { ClusterSummary } from '@quarry/summaries';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { CACHE_TOPIC, createWarnings, PASSTHROUGH_TOPIC } from '../../packages/daemon/src/common/warnings.ts';
 import { startDaemon } from '../../packages/daemon/src/compose.ts';
@@ -36,13 +36,12 @@ afterEach(() => cluster.stop());
 async function viewOf({ client }: Member, peer: string) {
   const { outages = [] } = await client.call(showStatus);
   const { findings } = await client.call(showHealth);
-  const { attention = [] } = await client.call(query<Overview>(summaryPaths.overview));
   const { members } = await client.call(query<ClusterSummary>(summaryPaths.cluster));
   return {
     kind: outages.find((outage) => outage.peer === peer)?.kind,
-    checks: [...findings, ...attention].filter(({ message }) => message.includes(peer)).map(({ check }) => check),
+    checks: findings.filter(({ message }) => message.includes(peer)).map(({ check }) => check),
     state: members.find((member) => member.peer === peer)?.state,
-    metric: /^quarry_host_\w+/m.exec(await client.call(showMetrics))?.[0],
+    metric: /^quarry_host_(absent|passthrough)/m.exec(await client.call(showMetrics))?.[0],
   };
 }
 
@@ -51,9 +50,9 @@ async function expectOnBoth(peer: string, view: object): Promise<void> {
 }
 
 const HEALTHY = { checks: [], state: 'ok' };
-const ABSENT = { kind: 'absent-node', checks: ['absent', 'absent'], state: 'silent', metric: 'quarry_host_absent' };
+const ABSENT = { kind: 'absent-node', checks: ['absent'], state: 'silent', metric: 'quarry_host_absent' };
 const PASSTHROUGH = {
-  checks: ['passthrough-hosts', 'passthrough-hosts'],
+  checks: ['passthrough-hosts'],
   state: 'passthrough',
   metric: 'quarry_host_passthrough',
 };

@@ -2,7 +2,7 @@
 import { mkdir, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { summaryPaths } from '@quarry/summaries';
-import type { ClusterSummary, DownloadSummary, Overview } from '@quarry/summaries';
+import type { ClusterSummary, DownloadSummary, HealthSummary, Overview } from '@quarry/summaries';
 import { createSeededRandom, systemClock } from '@quarry/runtime';
 import { expect, onTestFinished, test } from 'vitest';
 import { fetchImage } from '../../packages/daemon/src/features/fetch/fetch-image.ts';
@@ -56,8 +56,8 @@ test('"quarry console" shows the cluster and its earlier downloads immediately, 
 
   await nodes[0].client.call(pause, {});
   await nodes[1].kill();
-  const problems = async () => (await overview()).attention?.map(({ check }) => check);
-  await expect.poll(problems, LONG_POLL).toEqual(expect.arrayContaining(['absent', 'paused-hosts']));
+  const problems = async () => (await get<HealthSummary>(summaryPaths.health)).findings.map(({ cause }) => cause);
+  await expect.poll(problems, LONG_POLL).toEqual(expect.arrayContaining(['offline', 'paused']));
 
   await seeder.kill('SIGTERM');
   await cluster.startSeeder([store]);

@@ -403,7 +403,7 @@ describeWithOpenStack('disk preparation for an unshelve', () => {
     expect(await hosts()[1].client.call(showMetrics)).toContain('slow_unshelves_total{cause="nova-access"} 1\n');
     const seederNamesHost = async (): Promise<boolean> => {
       const { findings } = await seeder.member().client.call(examineHost, { isThorough: false });
-      return findings.some(({ check }) => check === 'slow-hosts');
+      return findings.some(({ cause, hosts }) => cause === 'nova-access' && hosts?.length === 1);
     };
     await until(seederNamesHost);
     apiChanges.status = undefined;

@@ -15,6 +15,7 @@ export type { PreparerObserver, PreparerSpace } from './prepare/preparer-deps.ts
 export { createPreparer } from './prepare/preparer.ts';
 export { planMsFor } from './prepare/run-preparation.ts';
 export { hasShelvedName } from './prepare/decide.ts';
+export { checkRecentUnshelves } from './doctor/recent-unshelves.ts';
 export { FIXES, slowBecause } from './slow/causes.ts';
 export { checkPersistentCauses, findPersistentCauses } from './doctor/persistent-causes.ts';
 export { createUnshelveNotes, type UnshelveNotes } from './slow/unshelve-notes.ts';

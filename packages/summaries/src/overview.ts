@@ -1,5 +1,4 @@
 import type { Bottleneck, BytesBySource } from './downloads.ts';
-import type { Finding } from './health.ts';
 import type { ShelvedSummary } from './shelved.ts';
 
 /**
@@ -16,12 +15,6 @@ export interface Overview {
    * listed until the next storm.
    */
   readonly hosts: readonly HostProgress[];
-  /**
-   * Problems across the cluster: offline, paused and full hosts, and failed downloads. There is one finding per kind,
-   * and its level is never `ok`. Display them in one list with the findings from `summaryPaths.health`. If a check
-   * appears in both, the finding here is newer.
-   */
-  readonly attention?: readonly Finding[];
   /** Available only on a seeder. */
   readonly shelved?: ShelvedSummary | undefined;
   /** Set if the statistics cover only one host: a sentence that says so, and where to view the entire cluster. */

@@ -16,6 +16,7 @@ export const channelNumbers = {
   images: 4,
   settings: 5,
   reports: 6,
+  problems: 7,
 } as const;
 
 /** Hosts send updates to the tracker, and the tracker sends notices to hosts. Each is limited to 1 MiB. */

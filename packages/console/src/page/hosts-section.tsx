@@ -1,7 +1,8 @@
 import type { VNode } from 'preact';
 import { useState } from 'preact/hooks';
 import { summaryPaths } from '@quarry/summaries';
-import type { ClusterSummary, ListedHost } from '@quarry/summaries';
+import type { ClusterSummary, HealthSummary, ListedHost } from '@quarry/summaries';
+import { problemText } from './finding-text.ts';
 import { formatBytes, formatPercent, formatRate, hostName } from './format.ts';
 import { contactText, hostRows, needsApproval, stateText, urgencyOf } from './host-rows.ts';
 import type { HostRow } from './host-rows.ts';
@@ -61,11 +62,12 @@ export function HostsSection(): VNode {
   const query = useQuery<ClusterSummary>(summaryPaths.cluster, EVERY_MS);
   const hasList = usePage().session?.role === 'seeder';
   const list = useQuery<readonly ListedHost[]>(hasList ? summaryPaths.hostList : undefined, LIST_EVERY_MS);
+  const health = useQuery<HealthSummary>(summaryPaths.health, EVERY_MS);
   const [chosen, setChosen] = useState<string>();
   return (
     <QueryContent query={query} what="the hosts">
       {({ members, self, tracker }) => {
-        const rows = hostRows(members, list.value ?? []);
+        const rows = hostRows(members, list.value ?? [], { findings: health.value?.findings ?? [], self });
         const member = rows.find(({ peer }) => peer === chosen);
         return (
           <>
@@ -103,7 +105,7 @@ function ApprovalNotice(): VNode {
 
 /** Shows the selected host's details, and the actions that an operator can take on it. */
 function Host({ member, isSelf, refresh }: { member: HostRow; isSelf: boolean; refresh: () => void }): VNode {
-  const { peer, state, reason, stats, listed } = member;
+  const { peer, state, reason, stats, listed, problems } = member;
   const change = useChange(refresh);
   const name = nameOf(member);
   const node = isSelf ? {} : { node: peer };
@@ -125,6 +127,11 @@ function Host({ member, isSelf, refresh }: { member: HostRow; isSelf: boolean; r
       {listed?.address && <p>Joined from {listed.address}</p>}
       {stats && <p>Memory: {formatBytes(stats.rssBytes)}</p>}
       {reason !== undefined && <p>Banned: {reason}</p>}
+      {problems.map((problem) => (
+        <p key={problem.message} class={`notice ${problem.level}`}>
+          {problemText(problem)}
+        </p>
+      ))}
       <ReadOnly />
       <div class="tools">
         {state === 'removed' && <p>This certificate is no longer valid.</p>}

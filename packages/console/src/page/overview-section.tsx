@@ -1,18 +1,19 @@
 import type { VNode } from 'preact';
 import { summaryPaths } from '@quarry/summaries';
-import type { Finding, HealthSummary, HostProgress, Overview, OriginTraffic } from '@quarry/summaries';
+import type { HealthSummary, HostProgress, Overview, OriginTraffic } from '@quarry/summaries';
 import type { Problem } from '../report.ts';
-import { counted, formatPercent, formatRate, formatTime, sentence, withShortPeers } from './format.ts';
+import { counted, formatPercent, formatRate, formatTime } from './format.ts';
 import { isRunning, slowestFirst, spanOf } from './host-progress.ts';
+import { findingText, problemText } from './finding-text.ts';
 import { HostsChart } from './hosts-chart.tsx';
-import { QueryContent, usePage, useQuery } from './page.tsx';
+import { QueryContent, useQuery } from './page.tsx';
 import { Attention, SavedTile, Tile, VerdictCard } from './dashboard.tsx';
 import { OriginChart } from './origin-chart.tsx';
 import { ShelvedLine } from './shelved-section.tsx';
 import { ceilingOf, currentVerdict, ratesNow, utilizationText } from './verdict.ts';
 
 const EVERY_MS = 2000;
-const CHECKS_EVERY_MS = 10_000;
+const CHECKS_EVERY_MS = 5000;
 /** Minimum time span of the store throughput chart. */
 const MIN_CHART_MS = 30_000;
 
@@ -61,7 +62,7 @@ function Dashboard({ overview }: { overview: Overview }): VNode {
       <SavedTile title="Saved today" savings={overview.saved?.today} />
       <SavedTile title="Saved this week" savings={overview.saved?.week} />
       <OriginChart store={store} ceiling={ceiling} timeText={(ms) => formatTime(startMs + ms)} />
-      <Checks ofCluster={overview.attention ?? []} />
+      <Checks />
       <HostsChart hosts={hosts} />
     </div>
   );
@@ -74,20 +75,14 @@ function recent(store: OriginTraffic, hosts: readonly HostProgress[]): OriginTra
   return { ...store, sentBytes: store.sentBytes.slice(-count), deliveredBytes: store.deliveredBytes.slice(-count) };
 }
 
-/** Shows cluster-wide problems together with the `quarry doctor` findings for this host. */
-function Checks({ ofCluster }: { ofCluster: readonly Finding[] }): VNode {
-  const { session } = usePage();
+/** Shows the same problems as `quarry status`, which on a seeder include those of all hosts. */
+function Checks(): VNode {
   const health = useQuery<HealthSummary>(summaryPaths.health, CHECKS_EVERY_MS);
-  const ofHost = (health.value?.findings ?? []).filter(({ check }) => !ofCluster.some((one) => one.check === check));
-  const findings = [...ofCluster, ...ofHost];
+  const findings = health.value?.findings ?? [];
   const passed = findings.filter(({ level }) => level === 'ok');
-  const paused = 'This host is paused and is not reading from Glance. A paused seeder also sends no data.';
-  const problems: Problem[] = [
-    ...(session?.isPaused ? [{ level: 'warning', text: paused } as const] : []),
-    ...findings.flatMap(({ level, ...finding }) =>
-      level === 'ok' ? [] : [{ level, text: `${finding.check}: ${findingText(finding)}` }],
-    ),
-  ];
+  const problems = findings.flatMap(({ level, ...finding }): Problem[] =>
+    level === 'ok' ? [] : [{ level, text: problemText(finding) }],
+  );
   return (
     <Attention problems={problems} isComplete={health.value !== undefined}>
       <QueryContent query={health} what="the checks">
@@ -106,8 +101,4 @@ function Checks({ ofCluster }: { ofCluster: readonly Finding[] }): VNode {
       </QueryContent>
     </Attention>
   );
-}
-
-function findingText({ message, advice }: Omit<Finding, 'level'>): string {
-  return `${sentence(withShortPeers(message))} ${advice}`;
 }

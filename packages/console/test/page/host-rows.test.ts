@@ -25,6 +25,22 @@ function show(members: readonly MemberSummary[], list: readonly ListedHost[]): r
   return hostRows(members, list).map((row) => `${row.host}: ${stateText(row)}; ${contactText(row)}`);
 }
 
+test('does not show a host with a problem as ok', () => {
+  const finding = { check: 'hosts', level: 'warning', message: '', advice: '' } as const;
+  const findings = [
+    { ...finding, cause: 'writer', hosts: [{ peer: 'c2', host: 'c2' }] },
+    { ...finding, check: 'clock' },
+    { ...finding, level: 'ok', hosts: [{ peer: 'c1', host: 'c1' }] } as const,
+  ];
+  const members = ['c1', 'c2', 'own'].map((peer) => member(peer, 'ok'));
+  const rows = hostRows(members, [], { findings, self: 'own' });
+  expect(rows.map((row) => `${row.host} ${stateText(row)}`)).toEqual([
+    'c2 problem: writer',
+    'own problem: clock',
+    'c1 ok',
+  ]);
+});
+
 test('returns one row per certificate, with hosts awaiting approval first and removed hosts last', () => {
   const members = [member('old', 'silent'), member('good', 'ok'), member('new', 'ok')];
   const list = [

@@ -106,17 +106,3 @@ export function explainDataFinding({ problem, hosts }: DataFinding): { message: 
   const caveat = hosts.length === 1 ? ` The problem could also be on ${hosts[0]}.` : '';
   return { message: `this host ${message} (tested with ${hosts.join(', ')})`, advice: `${advice}${caveat}` };
 }
-
-const MAX_NAMED = 5;
-
-/** Returns one line for each data transfer problem that other hosts report about themselves. */
-export function dataProblemLines(
-  members: readonly (Pick<Member, 'dataProblem'> & { peer: string; host?: string })[],
-): string[] {
-  return [...Map.groupBy(members, ({ dataProblem }) => dataProblem)].flatMap(([problem, hosts]) => {
-    const names = hosts.slice(0, MAX_NAMED).map(({ host, peer }) => host || peer);
-    const more = hosts.length > MAX_NAMED ? ` and ${hosts.length - MAX_NAMED} more` : '';
-    const subject = hosts.length > 1 ? `each of ${names.join(', ')}${more}` : names.join();
-    return problem ? `${subject} ${dataProblemTexts[problem][0]}` : [];
-  });
-}

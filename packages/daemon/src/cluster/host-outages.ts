@@ -1,12 +1,10 @@
 /**
- * Finds and describes outages: hosts that are offline, awaiting approval or in passthrough mode. `quarry status`,
- * `quarry doctor`, the console and the metrics all report them.
+ * Finds and describes outages: hosts that are offline, awaiting approval or in passthrough mode.
  */
 import type { Finding } from '@quarry/summaries';
 import type { Member } from '@quarry/tracker';
 import type { HostOutage } from '../common/call-types.ts';
-
-const MAX_NAMES = 10;
+import { listHosts } from '../common/list-hosts.ts';
 
 interface OutageFacts {
   /** The connected hosts, including this one. */
@@ -14,6 +12,14 @@ interface OutageFacts {
   readonly absent: readonly Pick<Member, 'peer' | 'host' | 'role'>[];
   /** The hosts that are awaiting approval, whether or not they are connected. */
   readonly waiting: readonly Pick<Member, 'peer' | 'host'>[];
+}
+
+/** Created on first use, because it loads locale data that a node does not need. */
+let collator: Intl.Collator | undefined;
+
+export function compareHosts(a: { readonly host: string }, b: { readonly host: string }): number {
+  collator ??= new Intl.Collator('en', { numeric: true });
+  return collator.compare(a.host, b.host);
 }
 
 /** Returns the outages, sorted by host name. */
@@ -30,12 +36,13 @@ export function findOutages({ connected, absent, waiting }: OutageFacts): HostOu
     ...absent.map((member) => outageOf(member, `absent-${member.role}`)),
     ...waiting.map((member) => outageOf(member, 'waiting')),
     ...connected.flatMap((member) => (member.passthroughReason ? outageOf(member, member.passthroughReason) : [])),
-  ].sort((a, b) => a.host.localeCompare(b.host, 'en', { numeric: true }));
+  ].sort(compareHosts);
 }
 
 interface OutageText {
   readonly kind: HostOutage['kind'];
   readonly check: string;
+  readonly cause: string;
   /** The text that follows the host count in the message. */
   readonly singular: string;
   readonly plural: string;
@@ -46,12 +53,12 @@ const RETIRE =
   'If a host is permanently gone, run "quarry hosts remove HOST" here to release its share of the Glance read limit.';
 const SHARED_NAME =
   'If a host was reinstalled, "quarry hosts approve HOST" revokes its old certificate. To remove one of two hosts with the same name, use its peer ID.';
-const SHOW_ALL = '"quarry status --verbose" lists all of them.';
 
 const TEXTS: readonly OutageText[] = [
   {
     kind: 'absent-node',
     check: 'absent',
+    cause: 'offline',
     singular: 'host is offline, so Nova on that host receives no images from the cluster',
     plural: 'hosts are offline, so Nova on those hosts receives no images from the cluster',
     advice: `The node is stopped, has failed, or cannot reach this host. Run "quarry status" on the affected host. ${RETIRE}`,
@@ -59,6 +66,7 @@ const TEXTS: readonly OutageText[] = [
   {
     kind: 'absent-seeder',
     check: 'absent',
+    cause: 'offline',
     singular: 'seeder is offline',
     plural: 'seeders are offline',
     advice: `Run "systemctl status quarry-seeder" on the affected host. ${RETIRE}`,
@@ -66,6 +74,7 @@ const TEXTS: readonly OutageText[] = [
   {
     kind: 'waiting',
     check: 'approval',
+    cause: 'approval',
     singular:
       'host is awaiting approval, so its snapshots have no second replica and it stores no replicas for other hosts',
     plural:
@@ -76,6 +85,7 @@ const TEXTS: readonly OutageText[] = [
   {
     kind: 'gateway',
     check: 'passthrough-hosts',
+    cause: 'passthrough',
     singular: "host is in passthrough mode and only forwards Nova's requests to Glance",
     plural: "hosts are in passthrough mode and only forward Nova's requests to Glance",
     advice:
@@ -84,6 +94,7 @@ const TEXTS: readonly OutageText[] = [
   {
     kind: 'cache',
     check: 'passthrough-hosts',
+    cause: 'cache',
     singular:
       "host is in passthrough mode and only forwards Nova's requests to Glance, because its cache disk is failing",
     plural:
@@ -92,20 +103,20 @@ const TEXTS: readonly OutageText[] = [
   },
 ];
 
-export const outageChecks: readonly string[] = TEXTS.map(({ check }) => check);
-
-/** Returns one warning per kind of outage. The list of host names is truncated unless `isVerbose` is set. */
-export function outageFindings(outages: readonly HostOutage[], { isVerbose = false } = {}): Finding[] {
-  return TEXTS.flatMap(({ kind, check, singular, plural, advice }) => {
-    const hosts = outages.filter((outage) => outage.kind === kind);
-    if (hosts.length === 0) return [];
-    const named = isVerbose ? hosts : hosts.slice(0, MAX_NAMES);
-    const names = named.map(({ host, peer, isNameShared }) => (isNameShared ? `${host} (${peer})` : host));
-    const more = hosts.length > named.length ? ` and ${hosts.length - named.length} more` : '';
-    const sentences = [advice];
-    if (check === 'absent' && named.some(({ isNameShared }) => isNameShared)) sentences.push(SHARED_NAME);
-    if (more !== '') sentences.unshift(SHOW_ALL);
-    const message = `${hosts.length} ${hosts.length === 1 ? singular : plural}: ${names.join(', ')}${more}`;
-    return { check, level: 'warning', message, advice: sentences.join(' ') };
+/** Returns one warning per kind of outage. */
+export function outageFindings(outages: readonly HostOutage[]): Finding[] {
+  return TEXTS.flatMap(({ kind, check, cause, singular, plural, advice }) => {
+    const some = outages.filter((outage) => outage.kind === kind);
+    if (some.length === 0) return [];
+    const names = some.map(({ host, peer, isNameShared }) => ({ host: isNameShared ? `${host} (${peer})` : host }));
+    const hasSharedName = check === 'absent' && some.some(({ isNameShared }) => isNameShared);
+    return {
+      check,
+      cause,
+      level: 'warning',
+      message: `${some.length} ${some.length === 1 ? singular : plural}: ${listHosts(names)}`,
+      advice: hasSharedName ? `${advice} ${SHARED_NAME}` : advice,
+      hosts: some.map(({ peer, host }) => ({ peer, host })),
+    };
   });
 }

@@ -4,7 +4,13 @@
  */
 import type { Readiness, SnapshotForecast, UnreadyReason } from '@quarry/pins';
 import { counted, formatBytes } from '@quarry/runtime';
-import type { Finding, ReadinessCounts, ShelvedSummary, UnreadySummary } from '@quarry/summaries';
+import type { Finding, NamedHost, ReadinessCounts, ShelvedSummary, UnreadySummary } from '@quarry/summaries';
+import { listHosts } from './list-hosts.ts';
+
+export interface ClusterReadiness extends Readiness {
+  /** The compute hosts on which an unshelve would be slow even if its snapshot is ready. Default: none. */
+  readonly slowHosts?: readonly NamedHost[];
+}
 
 export const SHELVED_CHECK = 'shelved';
 
@@ -90,22 +96,26 @@ export function reasonOf({ unready, isRecent }: SnapshotForecast): UnreadyReason
 }
 
 /** Counts the snapshots by where an unshelve would read them from. */
-export function countReadiness(forecasts: readonly SnapshotForecast[]): ReadinessCounts {
+export function countReadiness(
+  forecasts: readonly SnapshotForecast[],
+  slowHosts: readonly NamedHost[] = [],
+): ReadinessCounts {
   const unready = forecasts.filter((forecast) => forecast.unready);
   return {
     snapshots: forecasts.length,
     readySnapshots: forecasts.length - unready.length,
     seederSnapshots: unready.filter(({ storeBytes }) => storeBytes === 0).length,
     storeBytes: unready.reduce((sum, { storeBytes }) => sum + storeBytes, 0),
+    slowHosts: slowHosts.length > 0 ? listHosts(slowHosts) : undefined,
   };
 }
 
 /** Aggregates the per-snapshot forecasts, of which a cloud can have thousands, into totals. */
-export function summarizeReadiness(readiness: Readiness): ShelvedSummary {
+export function summarizeReadiness(readiness: ClusterReadiness): ShelvedSummary {
   const { caveat, forecasts, backgroundReads } = readiness;
   const recent = forecasts.filter(({ isRecent }) => isRecent);
   return {
-    ...countReadiness(forecasts),
+    ...countReadiness(forecasts, readiness.slowHosts),
     caveat,
     recentSnapshots: recent.length,
     readyRecentSnapshots: recent.filter(({ unready }) => !unready).length,
@@ -163,6 +173,7 @@ export function shelvedFindings(reasons: readonly UnreadySummary[]): Finding[] {
       level: 'warning',
       message: `${counted(count, 'recent shelved snapshot')} cannot become ready: ${byReason}`,
       advice: '"quarry shelved" lists the snapshots and the fix for each reason.',
+      isLocal: true,
     },
   ];
 }

@@ -13,8 +13,6 @@ export const HIDDEN_TOPIC = 'account';
 export const PASSTHROUGH_TOPIC = 'passthrough';
 /** Warning topic: this node's cache disk is failing. */
 export const CACHE_TOPIC = 'cache';
-/** Warning topic: a persistent problem is slowing down unshelves. */
-export const SLOW_UNSHELVES_TOPIC = 'slow-unshelves';
 /** Warning topic: this host is not connected to any seeder. */
 export const ISOLATED_TOPIC = 'isolated';
 /** Warning topic: hosts can connect to each other, but chunk transfers fail. */

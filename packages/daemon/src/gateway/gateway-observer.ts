@@ -14,6 +14,8 @@ const describeNoHash = (image: string): string =>
   `Glance has no hash for image ${image} that Quarry can verify, so every host reads the image from the Glance store. Upload the image again`;
 const describeSlowCache = (image: string, directory: string): string =>
   `the cache could not keep up with an upload, so this host did not cache image ${image}. Check the speed and free space of the disk that contains ${directory}`;
+const describeFailedUpload = ({ image, status, reason }: Parameters<GatewayObserver['uploaded']>[0]): string =>
+  `a shelve or snapshot failed: the upload of image ${image} ended with HTTP ${status}${reason ? ` (${reason})` : ''}`;
 
 /** Records the gateway's metrics, and logs each read with `"audit": true`, because Glance does not see these reads. */
 export function createGatewayObserver({
@@ -51,6 +53,8 @@ export function createGatewayObserver({
       logger.info('image uploaded', { audit: true, ...entry });
       metrics.count('quarry_gateway_uploads_total', 1, { seeded: entry.seeded, status: String(entry.status) });
       metrics.count('quarry_gateway_uploaded_bytes_total', entry.receivedBytes);
+      if (entry.status === 204) warnings.set('upload', undefined);
+      if (entry.status >= 500) warnings.set('upload', describeFailedUpload(entry), { forMs: WARNING_MS });
       if (entry.reason === 'GATEWAY_TEE_DROPPED' && entry.status === 204)
         warnings.set('slow-cache', describeSlowCache(entry.image, dataDirectory), { forMs: WARNING_MS });
     },

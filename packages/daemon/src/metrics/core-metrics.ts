@@ -64,6 +64,12 @@ export const coreMetrics = {
   quarry_cache_evicted_bytes_total: counter('Bytes evicted from the cache, measured as size on disk.'),
   quarry_members: gauge('Number of hosts in the cluster, including this one.'),
   quarry_seeders: gauge('Number of seeders in the cluster, including this host if it is one.'),
+  quarry_host_problem: gauge(
+    '1 for each problem that `quarry status` lists on a seeder, by host, cause (such as writer, nova-bypass, upload, offline, passthrough, cache, shelved, glance-slow, versions, old-version) and fix. Reported only by seeders.',
+    'host',
+    'cause',
+    'fix',
+  ),
   quarry_host_absent: gauge(
     '1 for each host that belongs to the cluster but is offline. Reported only by seeders.',
     'host',

@@ -6,13 +6,15 @@ import { deriveImageSecret, imageRef, publicScope } from '@quarry/content';
 import type { ImageKey, ImageRecord, ImageRef, PeerId } from '@quarry/content';
 import type { GlanceOrigin } from '@quarry/origin';
 import { createReadiness, findGroupViolation, isOnHosts, isShelvedSnapshot, ShelvedReplicas } from '@quarry/pins';
-import type { ChosenHost, Readiness, RequestPins, SnapshotForm } from '@quarry/pins';
+import type { ChosenHost, RequestPins, SnapshotForm } from '@quarry/pins';
 import type { Abortable, Lifecycle } from '@quarry/runtime';
 import { textAs } from '@quarry/runtime/schema';
 import type { RawImageBuilder } from '@quarry/seeder/raw-images';
 import type { Watcher } from '@quarry/seeder/watch';
 import * as v from 'valibot';
+import { findSlowHosts } from '../cluster/cluster-findings.ts';
 import { requestFromEach } from '../common/timeouts.ts';
+import type { ClusterReadiness } from '../common/unready-reasons.ts';
 import { MAX_PINNED_FRACTION, type PinLimits } from '../config/pins-section.ts';
 import { setReadiness } from '../metrics/readiness-metrics.ts';
 import type { OperatorState } from '../operator/operator-state.ts';
@@ -41,7 +43,7 @@ export interface Shelved {
   /** See `isOnHosts`. */
   readonly isOnHosts: (ref: ImageRef, options: Abortable) => Promise<boolean>;
   /** Resolves to undefined on a node, and until the first evaluation has finished. Never rejects. */
-  readiness(): Promise<Readiness | undefined>;
+  readiness(): Promise<ClusterReadiness | undefined>;
 }
 
 const offerSchema = v.object({
@@ -98,7 +100,8 @@ export async function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle):
           holdings: swarm.holdings,
           nodes: nodeIds,
           seeders: () => [self.peer, ...otherSeeders()],
-          requestForms: (options) => requestForms({ clock: base.clock, swarm }, nodeIds(), options),
+          requestForms: (options) =>
+            requestForms({ clock: base.clock, swarm, problems: cluster.problems }, nodeIds(), options),
           hasCompleteReplica: (image) => replicas?.hasCompleteReplica(image) === true,
           explain: (image) => replicas?.explain(image) ?? { reason: 'replication-off' },
           backgroundReads: watcher.backgroundReads,
@@ -163,22 +166,26 @@ export async function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle):
         ref,
         options,
       ),
-    readiness: () => readiness(),
+    async readiness() {
+      const counted = await readiness();
+      return counted && { ...counted, slowHosts: findSlowHosts(cluster.reportingHosts(), cluster.outages()) };
+    },
   };
 }
 
 /**
- * Returns the snapshot forms that the hosts need for an unshelve: the raw image, Glance's file, or both. A host that
- * does not respond is assumed to need both.
+ * Returns the snapshot forms that the hosts need for an unshelve: the raw image, Glance's file, or both. Only a host
+ * that has not reported its health is asked, and it is assumed to need both if it does not respond.
  */
 async function requestForms(
-  { swarm, clock }: Pick<Cluster, 'swarm'> & Pick<Base, 'clock'>,
+  { swarm, problems, clock }: Pick<Cluster, 'swarm' | 'problems'> & Pick<Base, 'clock'>,
   hosts: readonly PeerId[],
   { signal }: Abortable,
 ): Promise<ReadonlySet<SnapshotForm>> {
   const forms = new Set<SnapshotForm>();
   const requestForm = async (host: PeerId, options: Abortable): Promise<void> => {
-    const preparesDisks = await swarm.requestReport(host, 'prepares-disks', {}, options);
+    const preparesDisks =
+      problems.healthOf(host)?.preparesDisks ?? (await swarm.requestReport(host, 'prepares-disks', {}, options));
     forms.add(preparesDisks === true ? 'rawImage' : 'file');
   };
   await requestFromEach(hosts, { clock, signal }, requestForm, () => forms.add('file').add('rawImage'));

@@ -4,8 +4,10 @@ import { peerOfPublicKey } from '@quarry/network';
 import type { Lifecycle } from '@quarry/runtime';
 import { findLinkSpeed, openNetwork } from '../cluster/open-network.ts';
 import { createMemberStats, createMemberReports } from '../cluster/member-reports.ts';
+import { openProblemReports } from '../cluster/problem-reports.ts';
 import { openSwarm } from '../cluster/open-swarm.ts';
 import type { QuarrySwarm } from '../cluster/quarry-swarm.ts';
+import { listReportingHosts } from '../cluster/reporting-hosts.ts';
 import { createRateRing } from '../cluster/transfer-rates.ts';
 import type { TrackerSummary } from '../common/call-types.ts';
 import type { MetricTable } from '../metrics/core-metrics.ts';
@@ -98,6 +100,7 @@ export async function openCluster({ base, disk, operator, metricSpecs }: Cluster
   const rates = createRateRing(clock, everySecond, { seconds: RATE_SECONDS });
   lifecycle.onClose('traffic rates', () => rates.stop());
 
+  const problems = openProblemReports(swarm.services);
   const known = createKnownHosts({ self, operator, swarm, network });
   const namesNow = known.hostNames;
   const memberReports = createMemberReports({ clock, trusts: trustsPeer });
@@ -137,6 +140,8 @@ export async function openCluster({ base, disk, operator, metricSpecs }: Cluster
     dailyTotals,
     ownStats,
     memberReports,
+    problems,
+    reportingHosts: () => listReportingHosts(swarm, problems, namesNow()),
     metrics,
     /** Lets the heap grow for a few seconds. */
     growHeap,

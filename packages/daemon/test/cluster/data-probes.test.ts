@@ -5,7 +5,6 @@ import type { Member } from '@quarry/tracker';
 import type { ProbeResult } from '@quarry/transfer';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { createDataProbes } from '../../src/cluster/data-probes.ts';
-import { dataProblemLines } from '../../src/cluster/data-problems.ts';
 import type { QuarrySwarm } from '../../src/cluster/quarry-swarm.ts';
 import { unlessPartitioned } from '../../src/cluster/unless-partitioned.ts';
 
@@ -175,13 +174,6 @@ describe('data probes', () => {
       expect(state.seederProbes).toBeLessThanOrEqual(4);
     },
   );
-});
-
-test('truncates a long list of hosts with data transfer problems', () => {
-  const members = Array.from({ length: 900 }, (_, at) => ({ peer: `h${at}`, dataProblem: 'sends-nothing' as const }));
-  expect(dataProblemLines([{ peer: 'good' }, ...members])).toEqual([
-    expect.stringContaining('each of h0, h1, h2, h3, h4 and 895 more cannot send data'),
-  ]);
 });
 
 test('a download fails immediately instead of waiting for peers while this host cannot receive data from them', async () => {

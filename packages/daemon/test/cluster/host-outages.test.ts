@@ -4,7 +4,7 @@ import { memberOf } from '../support/member.ts';
 
 const named = (peer: string, host: string) => ({ ...memberOf(peer), host });
 
-test('100 offline hosts produce one short warning, which lists all of them only in verbose mode', () => {
+test('100 offline hosts produce one short warning, which names the first ten', () => {
   const names = Array.from({ length: 100 }, (_, index) => `compute-${index + 1}`);
   const outages = findOutages({
     waiting: [],
@@ -13,9 +13,8 @@ test('100 offline hosts produce one short warning, which lists all of them only 
   });
   const problem = '100 hosts are offline, so Nova on those hosts receives no images from the cluster';
   expect(outageFindings(outages)).toMatchObject([
-    { message: `${problem}: ${names.slice(0, 10).join(', ')} and 90 more`, advice: expect.stringMatching('--verbose') },
+    { message: `${problem}: ${names.slice(0, 10).join(', ')} and 90 more`, hosts: names.map((host) => ({ host })) },
   ]);
-  expect(outageFindings(outages, { isVerbose: true })).toMatchObject([{ message: `${problem}: ${names.join(', ')}` }]);
 });
 
 test("the warning for a reinstalled host's old entry includes the peer ID that is needed to remove it", () => {

@@ -8,6 +8,8 @@ import { ownDirectoryIn } from '../writer/instance-files.ts';
 import type { HostProblem, DiskWriter } from '../writer/disk-writer.ts';
 import type { Finding } from './finding.ts';
 
+type Problem = HostProblem & Pick<Finding, 'cause'>;
+
 interface Host {
   readonly isLazy: boolean;
   /**
@@ -24,11 +26,12 @@ export async function checkBaseFiles(
   { isLazy, preparesDisks, baseDirectory }: Host,
   options: AbortOptions,
 ): Promise<readonly Finding[]> {
-  const problems: HostProblem[] = [];
-  const add = (message: string, advice: string): void => void problems.push({ message, advice });
+  const problems: Problem[] = [];
+  const add = (cause: string, message: string, advice: string): void => void problems.push({ cause, message, advice });
   const status = await writer.status(options).catch((error: unknown) => {
     options.signal?.throwIfAborted();
     add(
+      'writer',
       messageOf(error),
       'Run "systemctl enable --now quarry-writer.socket". For the log, run "journalctl -u quarry-writer".',
     );
@@ -38,12 +41,14 @@ export async function checkBaseFiles(
   problems.push(...(status?.problems ?? []));
   if (status && resolve(status.baseDirectory) !== baseDirectory)
     add(
+      'instances-path',
       `Nova keeps base files in ${status.baseDirectory}, not in ${baseDirectory}`,
       'Set nova.instancesPath to Nova\'s instances_path. Nova\'s subdirectory_name must be "_base".',
     );
   const directory = ownDirectoryIn(baseDirectory);
   await checkUsable(directory).catch((error: unknown) =>
     add(
+      'base-files',
       `this daemon cannot use ${directory} (${errorCode(error)})`,
       'Run "systemctl restart quarry-node", which creates the directory. Also check the permissions of its parent directories.',
     ),
@@ -55,7 +60,10 @@ export async function checkBaseFiles(
   // separately, so that a permanent guest-only problem does not hide a fixable one.
   const groups = [ofUnshelves, lazyProblems.filter((problem) => !ofUnshelves.includes(problem))];
   const findings = [
-    ...findingsOf('Nova downloads and converts each image', problems),
+    ...findingsOf('Nova downloads and converts each image', problems).map((finding) => ({
+      ...finding,
+      slowsUnshelves: preparesDisks,
+    })),
     ...(wantsLazy ? groups.flatMap((group) => findingsOf('this host does not support lazy base files', group)) : []),
   ];
   const [obstacle] = ofUnshelves;
@@ -65,10 +73,11 @@ export async function checkBaseFiles(
 }
 
 /** If one of the problems is permanent, reports only that one, because fixing the others would not help. */
-function findingsOf(effect: string, problems: readonly HostProblem[]): readonly Finding[] {
+function findingsOf(effect: string, problems: readonly Problem[]): readonly Finding[] {
   const permanent = problems.find(({ isPermanent }) => isPermanent);
-  return (permanent ? [permanent] : problems).map(({ message, advice }) => ({
+  return (permanent ? [permanent] : problems).map(({ cause, message, advice }) => ({
     check: 'base files',
+    ...(cause && { cause }),
     level: permanent ? 'ok' : 'warning',
     message: `${effect}: ${message}`,
     advice,

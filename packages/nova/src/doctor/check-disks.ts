@@ -13,10 +13,10 @@ export async function checkDisks(
   options: AbortOptions,
 ): Promise<readonly Finding[]> {
   const findings: Finding[] = [];
-  const warn = (reason: string, advice: string): void => {
+  const warn = (reason: string, advice: string, more: Partial<Finding>): void => {
     options.signal?.throwIfAborted();
     const message = `unshelved instances need a full download: ${reason}`;
-    findings.push({ check: 'unshelve', level: 'warning', message, advice });
+    findings.push({ check: 'unshelve', level: 'warning', message, advice, slowsUnshelves: true, ...more });
   };
   const status = await writer.status(options).catch(() => undefined); // `checkBaseFiles` reports the error
   if (status?.problems.some(({ isPermanent, isRejection }) => isPermanent || isRejection)) return [];
@@ -24,16 +24,18 @@ export async function checkDisks(
     warn(
       'the disk writer cannot write base files',
       'To resolve this, fix the other warning about the disk writer or its files.',
+      { isLocal: true },
     );
   await nova.check(options).catch((error: unknown) => {
-    const { reason, fix } = slowByNovaError(error);
-    warn(reason, fix);
+    const { cause, reason, fix } = slowByNovaError(error);
+    warn(reason, fix, { cause });
   });
   const unreadable = status && (await findUnreadable(status.baseDirectory));
   if (unreadable !== undefined)
     warn(
       `this daemon cannot read ${unreadable}`,
       "The daemon's user needs read access to Nova's base files. Check the permissions of this file and its parent directories. If _base was created recently, restart the daemon.",
+      { cause: 'instances-path' },
     );
   if (findings.length > 0) return findings;
   try {
@@ -53,6 +55,7 @@ function writerApiFinding(error: unknown): Finding {
     message: `the disk writer cannot query the Nova API, so unshelves are slow, and they fail if an earlier unshelve left a disk on this host: ${messageOf(error)}`,
     advice:
       "Set nova.url and origin.caFile in /etc/quarry, and let the disk writer read these files. The daemon's command-line flags do not apply to it.",
+    slowsUnshelves: true,
   };
 }
 

@@ -5,4 +5,8 @@ export interface Finding {
   readonly message: string;
   /** Empty if no action is needed. */
   readonly advice: string;
+  // See `Finding` in the summaries package.
+  readonly cause?: string;
+  readonly slowsUnshelves?: boolean;
+  readonly isLocal?: boolean;
 }

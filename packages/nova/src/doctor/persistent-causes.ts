@@ -47,10 +47,12 @@ export async function checkPersistentCauses(
   const status = await writer.status(options).catch(() => undefined); // `checkBaseFiles` reports the error
   return causes
     .filter(({ setup }) => setup === undefined || !status || setup === describeSetup(nova, status))
-    .map(({ reason, fix }) => ({
+    .map(({ cause, reason, fix }) => ({
       check: 'slow unshelves',
       level: 'warning',
       message: `unshelves on this host are slow: ${reason}`,
       advice: `${fix} The next fast unshelve clears this warning.`,
+      cause,
+      slowsUnshelves: true,
     }));
 }

@@ -100,6 +100,8 @@ function bypassFinding(count: number): Finding {
     message: `Nova is bypassing the gateway: it has downloaded ${counted(count, 'image')} directly to start instances`,
     advice:
       'Run "quarry doctor" as root. In the [glance] section of nova.conf, api_servers and enable_rbd_download override endpoint_override.',
+    cause: 'nova-bypass',
+    slowsUnshelves: true,
   };
 }
 
@@ -109,5 +111,6 @@ function unreadableFinding(directory: string, error: unknown): Finding {
     level: 'warning',
     message: `the guard against stale disks from failed unshelves is off: this daemon cannot read ${directory} (${errorCode(error)})`,
     advice: "Set nova.instancesPath to Nova's instances directory, and give the daemon's user read access to it.",
+    cause: 'instances-path',
   };
 }

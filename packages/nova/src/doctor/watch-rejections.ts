@@ -25,7 +25,10 @@ export function watchRejections(writer: Pick<DiskWriter, 'status'>): RejectionWa
         else isSuspected = true;
       }
       if (!problem) return [];
-      return [{ check: 'slow unshelves', level: 'warning', message: problem.message, advice: problem.advice }];
+      const { message, advice } = problem;
+      return [
+        { check: 'slow unshelves', level: 'warning', message, advice, cause: 'nova-rejects', slowsUnshelves: true },
+      ];
     },
   };
 }

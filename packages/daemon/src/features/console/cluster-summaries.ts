@@ -62,9 +62,8 @@ export function createClusterSummaries(
     );
   const summaries: { readonly [Name in keyof ClusterSummaries]: () => ClusterSummaries[Name] } = {
     overview() {
-      const more = { nowMs: clock.now(), self: self.peer, names: cluster.hostNames(), traffic: table.traffic() };
-      const outages = isTracker() ? cluster.outages() : [];
-      const overview = makeOverview({ ...facts(), ...more, outages, limitBytesPerSecond: swarm.originLimit() });
+      const more = { nowMs: clock.now(), names: cluster.hostNames(), traffic: table.traffic() };
+      const overview = makeOverview({ ...facts(), ...more, limitBytesPerSecond: swarm.originLimit() });
       if (isTracker()) return overview;
       const tracker = cluster.trackerSummary();
       const where = `For the whole cluster, run "quarry console" on ${tracker && !tracker.isFallback ? tracker.host : 'a seeder'}.`;

@@ -27,7 +27,6 @@ async function open(node: Node): Promise<void> {
   const { openReports } = await import('./open-reports.ts');
   const { createClusterSummaries } = await import('./cluster-summaries.ts');
   const { createClusterSummary, loadPage, pageRoutes, permissionsOf } = await import('./summaries.ts');
-  const { SLOW_HOSTS_CHECK } = await import('./make-overview.ts');
   const { nameDownloads } = await import('../../images/name-downloads.ts');
   const startedAtMs = clock.wallMs();
   const lifecycle = createLifecycle();
@@ -48,11 +47,6 @@ async function open(node: Node): Promise<void> {
     const hosts = cluster.hostNames();
     return summaries.map((summary) => ({ ...summary, host: hosts.get(summary.node) ?? '' }));
   };
-  if (self.role === 'seeder')
-    node.addCheck(SLOW_HOSTS_CHECK, async (options) => {
-      const { attention = [] } = await show('overview', options);
-      return attention.filter(({ check }) => check === SLOW_HOSTS_CHECK);
-    });
   node.addRoutes(pageRoutes(loadPage));
   node.serve(query<SessionSummary>(summaryPaths.session), ({ caller }) => ({
     ...permissionsOf(caller),

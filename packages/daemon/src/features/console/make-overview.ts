@@ -1,10 +1,6 @@
 /** Builds the console's overview page from the host reports. Has no side effects. */
-import type { Finding, HostProgress, Overview, Savings } from '@quarry/summaries';
+import type { HostProgress, Overview, Savings } from '@quarry/summaries';
 import { dayOf, sumDays, WEEK_DAYS, withHostNames } from '@quarry/download/history';
-import { counted } from '@quarry/runtime';
-import { outageFindings } from '../../cluster/host-outages.ts';
-import type { HostOutage } from '../../common/call-types.ts';
-import { SLOW_UNSHELVES_TOPIC } from '../../common/warnings.ts';
 import { STORM_GAP_MS } from './report-messages.ts';
 import type { KnownHost, ReportTable } from './report-table.ts';
 
@@ -12,23 +8,15 @@ export interface OverviewFacts {
   /** The current values of `Clock.now` and `Clock.wallMs`. */
   readonly nowMs: number;
   readonly wallMs: number;
-  readonly self: string;
   /** Excludes banned hosts. */
   readonly hosts: readonly KnownHost[];
   /** The connected hosts, including this one. */
   readonly members: ReadonlyMap<string, { readonly role: string }>;
-  readonly outages: readonly HostOutage[];
   readonly names: ReadonlyMap<string, string>;
   readonly traffic: ReturnType<ReportTable['traffic']>;
   /** The cluster-wide limit on reads from Glance. Infinity if unlimited. */
   readonly limitBytesPerSecond: number;
 }
-
-/** Grace period for a host's first report, which normally arrives within a second of joining. */
-const FIRST_REPORT_MS = 10_000;
-const NAMED_HOSTS = 5;
-/** Name of the check that lists the hosts whose unshelves are slow for a persistent reason. */
-export const SLOW_HOSTS_CHECK = 'slow-hosts';
 
 export function makeOverview(facts: OverviewFacts): Overview {
   const { wallMs, hosts, members, limitBytesPerSecond: limit } = facts;
@@ -50,7 +38,6 @@ export function makeOverview(facts: OverviewFacts): Overview {
     },
     saved: { today: savings(1), week: savings(WEEK_DAYS) },
     hosts: lastStorm(facts),
-    attention: findProblems(facts),
   };
 }
 
@@ -92,54 +79,4 @@ function lastStorm({ hosts, names, nowMs }: OverviewFacts): HostProgress[] {
     storm.push({ host, zone, downloads: { running, waiting, done, failed }, totalBytes, bytesBySource, ...times });
   }
   return storm.sort((a, b) => (a.host < b.host ? -1 : 1));
-}
-
-function findProblems(facts: OverviewFacts): Finding[] {
-  const { hosts, members, names, wallMs, self } = facts;
-  const findings = outageFindings(facts.outages);
-  const add = (check: string, of: readonly KnownHost[], message: string, advice: string): void => {
-    const list = of.slice(0, NAMED_HOSTS).map(({ peer, host }) => names.get(peer) || host || peer);
-    const more = of.length > NAMED_HOSTS ? ` and ${of.length - NAMED_HOSTS} more` : '';
-    if (of.length > 0)
-      findings.push({ check, level: 'warning', message: `${list.join(', ')}${more}: ${message}`, advice });
-  };
-  const failedOf = (host: KnownHost): number => totalsOf([host], wallMs, 1).failed;
-  const failing = hosts.filter((host) => failedOf(host) > 0).sort((a, b) => failedOf(b) - failedOf(a));
-  const failed = counted(totalsOf(failing, wallMs, 1).failed, 'download');
-  add('failed-downloads', failing, `${failed} failed today`, 'See the Downloads page for the cause.');
-  // This host is excluded because its own health checks cover it.
-  const others = hosts.filter(({ peer }) => peer !== self && members.has(peer));
-  const inState = (state: string): KnownHost[] => others.filter(({ report }) => report?.stats.state === state);
-  add(
-    'paused-hosts',
-    inState('paused'),
-    'reads from Glance are paused',
-    'To resume, run "quarry resume" on each affected host.',
-  );
-  add(
-    'draining-hosts',
-    inState('draining'),
-    'draining',
-    'To cancel the drain, run "quarry undrain" on each affected host.',
-  );
-  const warnings = others.flatMap((host) => (host.report?.warnings ?? []).map((warning) => ({ host, ...warning })));
-  const byTopic = Map.groupBy(warnings, ({ topic }) => topic);
-  const hostsOf = (some: typeof warnings = []): KnownHost[] => [...new Set(some.map(({ host }) => host))];
-  const slowHosts = hostsOf(byTopic.get(SLOW_UNSHELVES_TOPIC));
-  add(SLOW_HOSTS_CHECK, slowHosts, 'unshelves are slow', 'Run "quarry status" on each affected host to see the cause.');
-  byTopic.delete(SLOW_UNSHELVES_TOPIC);
-  for (const same of [...byTopic.values()].sort((a, b) => b.length - a.length).slice(0, 2 * NAMED_HOSTS)) {
-    // Warnings with the same topic can differ in detail between hosts.
-    const [message = '', ...different] = new Set(same.map((warning) => warning.message));
-    const text = different.length > 0 ? `for example, ${message}` : message;
-    add('host-warnings', hostsOf(same), text, 'Run "quarry status" on each affected host.');
-  }
-  const unreported = others.filter(({ report, seenAtMs }) => !report && wallMs - seenAtMs > FIRST_REPORT_MS);
-  add(
-    'no-reports',
-    unreported,
-    'no reports received, so downloads are missing from this page',
-    'Run "quarry status" on each affected host.',
-  );
-  return findings;
 }

@@ -72,7 +72,7 @@ export async function openReports(
     state() {
       const { version: _, atMs: __, ...stats } = cluster.ownStats();
       const linkBytesPerSecond = cluster.linkBytesPerSecond ?? 0;
-      return { stats, linkBytesPerSecond, warnings: base.warnings.all, transfers: cluster.downloads.running() };
+      return { stats, linkBytesPerSecond, transfers: cluster.downloads.running() };
     },
     ended: () => notableDownloads(downloads.recent(), MAX_ENDED),
     onReport(report) {

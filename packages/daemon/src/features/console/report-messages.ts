@@ -6,11 +6,10 @@ import { pb } from '@quarry/network/messages';
 import type { FieldType } from '@quarry/network/messages';
 import { channelNumbers } from '@quarry/tracker';
 import type { Channel } from '@quarry/tracker';
-import type { Warning } from '../../common/warnings.ts';
+import { shortText } from '../../cluster/problem-messages.ts';
 
 export const MAX_TRANSFERS = 20;
 export const MAX_ENDED = 12;
-export const MAX_WARNINGS = 3;
 /** An unshelve storm is considered over when no host has downloaded anything for this long. */
 export const STORM_GAP_MS = 60_000;
 
@@ -47,19 +46,10 @@ export interface HostReport {
    */
   readonly days: readonly DayTotals[];
   readonly progress: Progress | undefined;
-  // Warnings and downloads can identify private images, so they are sent only to a trusted tracker.
-  readonly warnings: readonly Warning[];
+  // Downloads can identify private images, so they are sent only to a trusted tracker.
   readonly transfers: readonly Transfer[];
   /** Finished downloads. Empty if unchanged since the previous report. */
   readonly ended: readonly Ended[];
-}
-
-/** A text field that the sender truncates to fit, because an invalid message would terminate its tracker session. */
-function shortText(length: number): FieldType<string> {
-  return pb.mapped<string, string>(pb.text(3 * length), {
-    encode: (text) => text.replaceAll(/\p{Cc}/gu, ' ').slice(0, length),
-    decode: (text) => text.slice(0, length),
-  });
 }
 
 function nullable<T>(type: FieldType<T>): FieldType<T | null> {
@@ -93,8 +83,6 @@ const stats = pb.message<Stats>('HostStats', {
   fetches: [7, amount],
   rssBytes: [8, amount],
 });
-
-const warning = pb.message<Warning>('HostWarning', { topic: [1, word], message: [2, sentence] });
 
 const traffic = pb.message<Traffic>('Traffic', {
   ms: [1, amount],
@@ -163,7 +151,7 @@ export const reportChannel: Channel<HostReport, Pick<HostReport, 'days'>> = {
     traffic: [3, pb.repeated(traffic, 2)],
     days: [4, pb.repeated(day, WEEK_DAYS)],
     progress: [5, pb.optional(progress)],
-    warnings: [6, pb.repeated(warning, MAX_WARNINGS)],
+    // Do not reuse field 6, in which the previous version sends warnings.
     transfers: [7, pb.repeated(transfer, MAX_TRANSFERS)],
     ended: [8, pb.repeated(ended, MAX_ENDED)],
   }),

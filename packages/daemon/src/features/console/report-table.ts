@@ -108,7 +108,7 @@ export function createReportTable(clock: Clock, saved: readonly SavedHost[]): Re
       if (hosts.size > MAX_HOSTS) return void hosts.delete(peer);
       const known = hosts.get(peer);
       const progress = known?.progress && interrupted(known.progress);
-      const left = { report: undefined, ended: undefined, progress, seenAtMs: clock.wallMs() };
+      const left = { report: undefined, progress, seenAtMs: clock.wallMs() };
       hosts.set(peer, { ...known, peer, host, zone, role, days, ...left });
     },
     hosts: current,

@@ -3,7 +3,7 @@ import type { DayTotals } from '@quarry/download/history';
 import type { Clock, Logger } from '@quarry/runtime';
 import type { Member, TrackerClient } from '@quarry/tracker';
 import type { DownloadMeter } from './download-meter.ts';
-import { MAX_TRANSFERS, MAX_WARNINGS, reportChannel } from './report-messages.ts';
+import { MAX_TRANSFERS, reportChannel } from './report-messages.ts';
 import type { HostReport } from './report-messages.ts';
 
 export interface ReporterDeps {
@@ -11,7 +11,7 @@ export interface ReporterDeps {
   readonly client: TrackerClient;
   readonly meter: DownloadMeter;
   readonly days: () => readonly DayTotals[];
-  readonly state: () => Pick<HostReport, 'stats' | 'linkBytesPerSecond' | 'warnings' | 'transfers'>;
+  readonly state: () => Pick<HostReport, 'stats' | 'linkBytesPerSecond' | 'transfers'>;
   readonly ended: () => HostReport['ended'];
   /** A counter that increases whenever `ended` changes. */
   readonly endedCount: () => number;
@@ -71,10 +71,9 @@ export function startReporter(deps: ReporterDeps): () => void {
     const isBusy = traffic.length > 0 || hasNewTotals || hasRecentDownload;
     idleSeconds = isBusy ? 0 : idleSeconds + 1;
     if (idleSeconds > IDLE_SECONDS && idleSeconds % IDLE_SECONDS !== 0) return;
-    const { warnings, transfers, ...stats } = deps.state();
+    const { transfers, ...stats } = deps.state();
     const state = {
       ...stats,
-      warnings: warnings.slice(0, MAX_WARNINGS),
       transfers: transfers.slice(0, MAX_TRANSFERS),
     };
     const before = lastSeen;
@@ -123,5 +122,5 @@ function withoutDrift(name: string, value: unknown): unknown {
 /** Removes everything that could identify an image, including the cause of a failure, which is an error message. */
 function withoutNames({ progress, ...report }: HostReport): HostReport {
   const cause = progress?.failed === 0 ? progress.cause : '';
-  return { ...report, progress: progress && { ...progress, cause }, warnings: [], transfers: [], ended: [] };
+  return { ...report, progress: progress && { ...progress, cause }, transfers: [], ended: [] };
 }

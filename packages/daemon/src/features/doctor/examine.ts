@@ -1,6 +1,6 @@
 import type { Finding, HealthSummary } from '@quarry/summaries';
-import { messageOf, unlessAborted } from '@quarry/runtime';
-import type { Abortable } from '@quarry/runtime';
+import { messageOf, unlessAborted, within } from '@quarry/runtime';
+import type { Abortable, Clock } from '@quarry/runtime';
 import { checkDisk, checkFileSystem } from './checks/disk.ts';
 import { checkBudget, checkGlance, checkOrigin, describeGlance } from './checks/glance.ts';
 import { checkMembers, checkReachability, checkVersions } from './checks/members.ts';
@@ -14,7 +14,9 @@ export { keyReader } from '../../cluster/open-network.ts';
 
 type Check = (host: ExaminedHost, options: Abortable) => Promise<readonly Finding[]>;
 
-/** Fast checks, which the console runs repeatedly. At most, they write a few small files. */
+export type BoundCheck = (options: Abortable) => Promise<readonly Finding[]>;
+
+/** Fast checks, which the daemon also runs in the background (see `check-schedule.ts`). */
 const quickChecks: Readonly<Record<string, Check>> = {
   key: checkKey,
   exposure: checkExposure,
@@ -37,52 +39,53 @@ const thoroughChecks: Readonly<Record<string, Check>> = {
 export interface ExamineOptions {
   readonly signal?: AbortSignal | undefined;
   readonly isThorough: boolean;
-  /** Set for `quarry status` and the console, which must not fill Glance's log with refused writes. */
+  /** Set for the repeated checks, which must not fill Glance's log with refused writes. */
   readonly isPolled?: boolean;
 }
 
 const WITHIN_MS = 10_000;
 
-/**
- * Runs all checks concurrently. A check that throws or times out is itself reported as a finding. Rejects only with the
- * signal's reason.
- */
-export async function examine(
+/** Returns the checks for a host, by name. */
+export function checksOf(
   host: ExaminedHost,
-  { signal, isThorough, isPolled = false }: ExamineOptions,
-): Promise<HealthSummary> {
-  signal?.throwIfAborted();
-  const timeout = new AbortController();
-  const cancelTimeout = host.clock.after(WITHIN_MS, () =>
-    timeout.abort(new Error(`timed out after ${WITHIN_MS / 1000} s`)),
-  );
-  const ending = AbortSignal.any(signal ? [signal, timeout.signal] : [timeout.signal]);
-  const run = async (name: string, check: () => Promise<readonly Finding[]>): Promise<readonly Finding[]> => {
-    try {
-      return await unlessAborted(check(), { signal: ending });
-    } catch (error) {
-      signal?.throwIfAborted();
-      return [
-        findingsOf(name).error(
-          `this check failed: ${messageOf(error)}`,
-          'Run "quarry doctor" again. If the check still fails, report a bug and include this message.',
-        ),
-      ];
-    }
+  { isThorough, isPolled = false }: ExamineOptions,
+): ReadonlyMap<string, BoundCheck> {
+  const all: Readonly<Record<string, Check>> = { ...quickChecks, ...(isThorough && thoroughChecks) };
+  const glance: BoundCheck = async ({ signal }) => {
+    const probe = await describeGlance(host, { signal, probesWrites: !isPolled });
+    return [...checkClock(probe), ...checkGlance(probe)];
   };
+  return new Map([
+    ...Object.entries(all).map(([name, check]): [string, BoundCheck] => [name, (options) => check(host, options)]),
+    ...(host.daemon?.checks ?? []),
+    ['glance', glance],
+  ]);
+}
+
+/** A check that throws or times out is itself reported as a finding. Rejects only with the signal's reason. */
+export async function runCheck(
+  clock: Clock,
+  name: string,
+  check: BoundCheck,
+  { signal }: Pick<ExamineOptions, 'signal'>,
+): Promise<readonly Finding[]> {
   try {
-    // The clock and Glance checks share a single probe of Glance.
-    const glance = describeGlance(host, { signal: ending, probesWrites: !isPolled });
-    const all: Readonly<Record<string, Check>> = { ...quickChecks, ...(isThorough && thoroughChecks) };
-    const found = await Promise.all([
-      run('clock', async () => checkClock(await glance)),
-      ...Object.entries(all).map(([name, check]) => run(name, () => check(host, { signal: ending }))),
-      ...[...(host.daemon?.checks ?? [])].map(([name, check]) => run(name, () => check({ signal: ending }))),
-      run('glance', async () => checkGlance(await glance)),
-    ]);
-    return healthOf(found.flat());
-  } finally {
-    cancelTimeout();
-    timeout.abort(new Error('done'));
+    return await within(clock, WITHIN_MS, signal, (options) => unlessAborted(check(options), options));
+  } catch (error) {
+    signal?.throwIfAborted();
+    return [
+      findingsOf(name).error(
+        `the ${name} check failed: ${messageOf(error)}`,
+        'Run "quarry doctor" again. If the check still fails, report a bug and include this message.',
+      ),
+    ];
   }
+}
+
+/** Runs all checks concurrently. Rejects only with the signal's reason. */
+export async function examine(host: ExaminedHost, options: ExamineOptions): Promise<HealthSummary> {
+  options.signal?.throwIfAborted();
+  const checks = [...checksOf(host, options)];
+  const found = await Promise.all(checks.map(([name, check]) => runCheck(host.clock, name, check, options)));
+  return healthOf(found.flat());
 }

@@ -1,9 +1,9 @@
-import type { FindingLevel, Finding, HealthSummary, Limits } from '@quarry/summaries';
+import type { FindingLevel, Finding, HealthSummary, Limits, NamedHost } from '@quarry/summaries';
 import type { Abortable, Clock, Random } from '@quarry/runtime';
-import type { DataProblem, Role } from '@quarry/tracker';
+import type { Role } from '@quarry/tracker';
 import type { DataFinding } from '../../cluster/data-problems.ts';
 import type { KeyReader } from '../../cluster/open-network.ts';
-import type { HostOutage, OriginBudgetSummary, TrackerSummary } from '../../common/call-types.ts';
+import type { OriginBudgetSummary, TrackerSummary } from '../../common/call-types.ts';
 import type { Config } from '../../config/config.ts';
 
 /** Everything that the checks need to know about a host. Tests inject hosts with simulated problems. */
@@ -27,15 +27,14 @@ export interface DaemonFacts {
   /** The daemon's multiaddrs. */
   readonly addresses: readonly string[];
   readonly members: readonly MemberFacts[];
-  readonly outages: readonly HostOutage[];
   readonly tracker: TrackerSummary | null;
   /** Hosts that this daemon's tracker has temporarily suspended as sources. */
-  readonly setAside: readonly { readonly host: string; readonly reason: string }[];
+  readonly setAside: readonly (NamedHost & { readonly reason: string })[];
   /** Hosts that tried to connect without a certificate for this cluster, most recent first. */
   readonly strangers: readonly { readonly host: string; readonly attempts: number; readonly agoMs: number }[];
   /** Bootstrap addresses whose latest connection attempt failed, mapped to the error. */
   readonly unreachable: ReadonlyMap<string, unknown>;
-  readonly banned: readonly { readonly peer: string; readonly reason: string }[];
+  readonly banned: readonly (NamedHost & { readonly reason: string; readonly isClusterWide: boolean })[];
   readonly dataFinding: DataFinding | undefined;
   /** The limits in effect, which differ from the configured ones if `quarry limits` has changed them. */
   readonly limits: Pick<Limits, 'originBytesPerSecond' | 'originReads'>;
@@ -56,8 +55,6 @@ export interface DaemonFacts {
 
 export interface MemberFacts {
   readonly peer: string;
-  readonly host?: string;
-  readonly dataProblem?: DataProblem | undefined;
   readonly role: Role;
   readonly zone: string;
   readonly version: string;

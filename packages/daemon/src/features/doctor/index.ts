@@ -1,19 +1,14 @@
-/** `quarry doctor`: diagnoses problems on this host and suggests fixes. The checks are listed in `examine.ts`. */
+/** `quarry doctor`: diagnoses problems and suggests fixes. The checks are listed in `examine.ts`. */
 import type { BaseFileVerdict } from '@quarry/nova/host';
 import type { Finding, HealthSummary } from '@quarry/summaries';
 import { codesOf, counted, formatBytes, systemRandom } from '@quarry/runtime';
 import { examples } from '../../cli/command-help.ts';
 import type { Cli, Session } from '../../cli/feature-cli.ts';
 import { findPassthrough } from '../../cli/find-passthrough.ts';
-import { limitsOf, originBudgetOf } from '../../common/call-types.ts';
-import { showHealth, verifyCache } from '../../control/control-api.ts';
-import { lazyFindings } from '../../common/lazy-findings.ts';
-import { passthroughReasonOf } from '../../common/warnings.ts';
+import { verifyCache } from '../../control/control-api.ts';
 import { work } from '../../control/control-call.ts';
-import type { Core, Feature } from '../../node/node.ts';
-import { version } from '../../version.ts';
+import type { Feature } from '../../node/node.ts';
 import { healthOf } from './host.ts';
-import type { DaemonFacts } from './host.ts';
 
 /**
  * Runs the health checks on the daemon's host. `isThorough` adds the checks that take several seconds, write to disk or
@@ -22,33 +17,14 @@ import type { DaemonFacts } from './host.ts';
 export const examineHost = work<HealthSummary, { isThorough: boolean }>('/v1/doctor', { isRecorded: false });
 /** Verifies Nova's base files against their signed images. */
 export const verifyBases = work<readonly BaseFileVerdict[]>('/v1/verify-base-files', { isRecorded: false });
-import type { ExamineOptions } from './examine.ts';
-
-/** How long health results are cached, so that polling by open consoles does not send a request to Glance each time. */
-const MAX_AGE_MS = 15_000;
 
 export const doctor: Feature = {
   name: 'doctor',
   addCommands,
   async open(node) {
-    const { base, disk, operator, cluster, images, lazyFiles } = node;
-    const { config, clock, random } = base;
-    const { self } = disk;
-    const startedMs = clock.now();
-    const examine = async (options: ExamineOptions): Promise<HealthSummary> => {
-      const checks = await import('./examine.ts');
-      const daemon = { ...factsOf(node), uptimeMs: clock.now() - startedMs, checks: node.checks };
-      return await checks.examine(
-        { config, role: self.role, clock, random, keys: checks.keyReader, root: '/', daemon },
-        options,
-      );
-    };
-    let last: { readonly atMs: number; readonly state: string; readonly health: Promise<HealthSummary> } | undefined;
-
-    node.addCheck('warnings', async () => (await import('./checks/signing.ts')).checkWarnings(base.warnings));
-    node.addCheck('lazy files', async (options) =>
-      lazyFindings(await lazyFiles.list(options), await lazyFiles.findReaders()),
-    );
+    const { base, images } = node;
+    const { config } = base;
+    const examine = (await import('./connect-doctor.ts')).connectDoctor(node);
     node.serve(examineHost, ({ args, signal }) => examine({ signal, isThorough: args.isThorough === true }));
     node.serve(verifyBases, async (request) =>
       (await import('./compare-base-files.ts')).compareBaseFiles(
@@ -56,51 +32,8 @@ export const doctor: Feature = {
         request,
       ),
     );
-    node.serve(showHealth, () => {
-      // `quarry status` and the console show the findings next to live state. Discard the cached findings when that
-      // state changes, so that the two never disagree.
-      const unshelve = cluster.downloads
-        .history()
-        .findLast(({ via, slowUnshelve }) => via === 'unshelve' || slowUnshelve);
-      const state = JSON.stringify([
-        unshelve?.slowUnshelve?.cause,
-        cluster.trackerSummary()?.peer,
-        cluster.network.unreachable().size,
-        operator.banned.all.length,
-        self.role === 'seeder' ? cluster.outages() : passthroughReasonOf(base.warnings),
-      ]);
-      if (last?.state !== state || clock.now() - last.atMs > MAX_AGE_MS)
-        last = { atMs: clock.now(), state, health: examine({ isThorough: false, isPolled: true }) };
-      return last.health;
-    });
   },
 };
-
-function factsOf({ base, disk, operator, cluster, images }: Core) {
-  const { swarm, network, trackerSummary, hostNames, outages } = cluster;
-  const { scheduler, quota } = swarm.stats();
-  const { cachedBytes, pinnedPacks } = disk.cache.usage();
-  const names = hostNames();
-  return {
-    version,
-    addresses: network.addresses(),
-    members: swarm.members().map((member) => ({ ...member, host: names.get(member.peer) ?? '' })),
-    outages: outages(),
-    tracker: trackerSummary(),
-    setAside: scheduler.suspended.map(({ peer, reason }) => ({ host: names.get(peer) || peer, reason })),
-    strangers: network.rejectedHosts(),
-    unreachable: network.unreachable(),
-    banned: operator.banned.all,
-    dataFinding: swarm.dataFinding(),
-    limits: limitsOf(swarm.rates()),
-    originBudget: originBudgetOf(quota),
-    cachedBytes,
-    maxBytes: base.config.cache.maxBytes,
-    pinnedPacks,
-    readToken: images.token,
-    isGlanceThrottled: images.glance?.isThrottled,
-  } satisfies Omit<DaemonFacts, 'uptimeMs' | 'checks'>;
-}
 
 /** The exit code reflects the most severe finding, for use in scripts. */
 const exitCodes: Readonly<Record<HealthSummary['level'], number>> = { ok: 0, warning: 1, error: 2 };
@@ -114,7 +47,7 @@ interface DoctorFlags {
 function addCommands(cli: Cli): void {
   const command = cli.program
     .command('doctor')
-    .description('Diagnose problems on this host and suggest fixes')
+    .description('Diagnose problems on this host (on a seeder, on all hosts) and suggest fixes')
     .option('--quick', 'Skip the checks that take several seconds')
     .option('--verify', "Also verify every cached chunk and all of Nova's base files")
     .option('--verbose', 'Also show the checks that passed')

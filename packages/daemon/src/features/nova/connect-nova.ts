@@ -14,7 +14,13 @@ import {
   watchRejections,
 } from '@quarry/nova';
 import { createBaseDigests, planMsFor, watchNovaUse, type NovaUse, type PreparerObserver } from '@quarry/nova';
-import { checkPersistentCauses, createUnshelveNotes, findPersistentCauses, type UnshelveNotes } from '@quarry/nova';
+import {
+  checkPersistentCauses,
+  checkRecentUnshelves,
+  createUnshelveNotes,
+  findPersistentCauses,
+  type UnshelveNotes,
+} from '@quarry/nova';
 import { createDiskGuard, createNovaApi } from '@quarry/nova/host';
 import type { Abortable } from '@quarry/runtime';
 import { unlessPartitioned } from '../../cluster/unless-partitioned.ts';
@@ -25,7 +31,6 @@ import type { Node } from '../../node/node.ts';
 import { createPreparerSpace } from './preparer-space.ts';
 import { reportSlowUnshelves } from './report-slow-unshelves.ts';
 import type { metrics as novaMetrics, settings } from './settings-and-metrics.ts';
-import { warnOfLastingCauses } from './warn-of-lasting-causes.ts';
 
 type NovaNode = Node<typeof settings, typeof novaMetrics>;
 
@@ -122,21 +127,20 @@ function warnOfSlowUnshelves(node: NovaNode, nova: ReturnType<typeof createNovaA
   const { base, disk, cluster, metrics } = node;
   const { writer } = disk;
   const rejections = watchRejections(writer);
-  const findCauses = () => findPersistentCauses(cluster.downloads.history(), base.clock.wallMs());
-  const warning = warnOfLastingCauses({ ...base, downloads: cluster.downloads }, async (options) => [
-    ...(await rejections.check(options)),
-    ...(nova ? await checkPersistentCauses({ writer, nova }, findCauses(), options) : []),
-  ]);
+  node.addCheck('slow unshelves', async (options) => {
+    const history = cluster.downloads.history();
+    const causes = findPersistentCauses(history, base.clock.wallMs());
+    rejections.suspect();
+    return [
+      ...(await rejections.check(options)),
+      ...(nova ? await checkPersistentCauses({ writer, nova }, causes, options) : []),
+      ...checkRecentUnshelves(history, causes, base.clock.wallMs()),
+    ];
+  });
   const recheck = (): void => {
     rejections.suspect();
-    warning.refresh();
+    void rejections.check({});
   };
-  node.addCheck('slow unshelves', (options) => {
-    rejections.suspect();
-    return warning.check(options);
-  });
-  node.onStart(warning.refresh);
-  node.onClose(warning.close);
   cluster.downloads.onEnded(({ slowUnshelve }) => {
     if (slowUnshelve?.cause === 'nova-rejects') recheck();
   });

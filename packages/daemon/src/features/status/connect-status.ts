@@ -6,9 +6,9 @@ import { limitsOf, originBudgetOf } from '../../common/call-types.ts';
 import type { ActivitySummary, DaemonStatus, HostOutage } from '../../common/call-types.ts';
 import { groupByVersion } from '../../common/host-versions.ts';
 import { summarizeReadiness } from '../../common/unready-reasons.ts';
-import { ISOLATED_TOPIC } from '../../common/warnings.ts';
 import * as api from '../../control/control-api.ts';
 import { setStats, setOutages } from '../../metrics/open-metrics.ts';
+import { listWarnings } from '../../node/list-warnings.ts';
 import type { Node } from '../../node/node.ts';
 import { version } from '../../version.ts';
 
@@ -82,13 +82,6 @@ async function readStatus(node: Node, uptimeMs: number, { signal }: Abortable): 
   });
   const host = names.get(self.peer) ?? self.host;
   const members = hosts.map((member) => ({ ...member, host: names.get(member.peer) ?? member.host }));
-  const incompatible = network.incompatible().map(({ peer, protocol }) => {
-    const name = names.get(peer) || network.hostOf(peer) || peer;
-    const message = `${name} runs an incompatible version of Quarry that does not support ${protocol}. Upgrade the host with the older version`;
-    return { topic: 'incompatible', message };
-  });
-  const isolationReason = hosts.length === 0 ? images.isolationReason() : undefined;
-  const isolated = isolationReason === undefined ? [] : [{ topic: ISOLATED_TOPIC, message: isolationReason }];
   return {
     version,
     versions: groupByVersion([{ host, version }, ...members]),
@@ -103,7 +96,7 @@ async function readStatus(node: Node, uptimeMs: number, { signal }: Abortable): 
     lazyHosts: [...new Set(lazyPins.map(({ requester }) => names.get(requester) || requester))],
     readiness: readiness && summarizeReadiness(readiness),
     today: cluster.dailyTotals.today(),
-    warnings: [...base.warnings.all, ...incompatible, ...isolated],
+    warnings: listWarnings(node),
     outages: outagesOf(node),
     addresses: network.addresses(),
     digest: `${digestBackend.kind}, ${digestBackend.name}`,

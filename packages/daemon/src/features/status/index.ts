@@ -1,6 +1,6 @@
 /** `quarry status`: shows a daemon's health, current activity, savings for today and problems. */
-import { errorCode, isTimeout, printableData, within, type Abortable } from '@quarry/runtime';
-import { summaryPaths, type Overview } from '@quarry/summaries';
+import { errorCode, printableData } from '@quarry/runtime';
+import { summaryPaths, type HealthSummary, type Overview } from '@quarry/summaries';
 import type { Cli, Session } from '../../cli/feature-cli.ts';
 import { findPassthrough } from '../../cli/find-passthrough.ts';
 import { outputFailed } from '../../cli/standard-streams.ts';
@@ -11,16 +11,12 @@ import { ControlError } from '../../control/control-error.ts';
 import type { Feature } from '../../node/node.ts';
 import { statusLine, statusText, type StatusReport } from './status-text.ts';
 
-/**
- * How long to wait for the health checks, which is enough even if Glance is slow. `--watch` uses a shorter timeout, and
- * shows late results in a later refresh.
- */
-const HEALTH_MS = 12_000;
-const WATCHED_HEALTH_MS = 3000;
 const REDRAW_MS = 1000;
 /** Refresh interval of `--watch` when the output is a file or a pipe. */
 const LINE_MS = 10_000;
 
+/** With `wait=false`, returns the latest results instead of waiting for checks, which take seconds if Glance is slow. */
+const showHealth = query<HealthSummary, { wait: string }>(summaryPaths.health);
 const showOverview = query<Overview>(summaryPaths.overview);
 
 export const hostStatus: Feature = {
@@ -49,16 +45,16 @@ function addCommands(cli: Cli): void {
     const toText = (report: StatusReport): string =>
       statusText(printableData(report), { isVerbose: options.verbose === true });
     if (!options.watch) {
-      const report = await readStatus(session, HEALTH_MS);
-      return terminal.result(report.status, () => toText(report));
+      const report = await readStatus(session, { waitsForChecks: true });
+      return terminal.result(toJson(report), () => toText(report));
     }
     const signal = AbortSignal.any([session.signal, outputFailed]);
     try {
-      for (;;) {
-        const report = await readStatus(session, WATCHED_HEALTH_MS);
+      for (let isFirst = true; ; isFirst = false) {
+        const report = await readStatus(session, { waitsForChecks: isFirst });
         const time = new Date(clock.wallMs()).toISOString().slice(0, 19);
         if (terminal.canRedraw) terminal.redraw(toText(report));
-        else terminal.result(report.status, () => `${time}Z ${statusLine(printableData(report))}`);
+        else terminal.result(toJson(report), () => `${time}Z ${statusLine(printableData(report))}`);
         await clock.sleep(terminal.canRedraw ? REDRAW_MS : LINE_MS, { signal });
       }
     } catch (error) {
@@ -82,19 +78,17 @@ async function requestStatus(session: Session): Promise<DaemonStatus> {
   });
 }
 
-/** Reads the status and, for text output, the health check results and the waiting downloads on other hosts. */
-async function readStatus(session: Session, timeoutMs: number): Promise<StatusReport> {
-  const { send, terminal, clock, signal } = session;
+function toJson({ status, health }: StatusReport): object {
+  return { ...status, problems: health.findings.filter(({ level }) => level !== 'ok') };
+}
+
+/** Reads the status, the problems and, on a seeder, the waiting downloads on other hosts. */
+async function readStatus(session: Session, { waitsForChecks }: { waitsForChecks: boolean }): Promise<StatusReport> {
+  const { send } = session;
   const status = await requestStatus(session);
-  if (terminal.isJson) return { status, health: undefined };
-  const unlessLate = <T>(call: (options: Abortable) => Promise<T>): Promise<T | undefined> =>
-    within(clock, timeoutMs, signal, call).catch((error: unknown) => {
-      if (isTimeout(error)) return undefined;
-      throw error;
-    });
   const [health, overview] = await Promise.all([
-    unlessLate((options) => send(api.showHealth, {}, options)),
-    status.role === 'seeder' ? unlessLate((options) => send(showOverview, {}, options)) : undefined,
+    send(showHealth, { wait: String(waitsForChecks) }),
+    status.role === 'seeder' ? send(showOverview) : undefined,
   ]);
   const others = overview?.hosts.filter(({ host }) => host !== status.host) ?? [];
   return { status, health, waitingElsewhere: others.reduce((sum, { downloads }) => sum + (downloads.waiting ?? 0), 0) };

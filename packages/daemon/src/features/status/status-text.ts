@@ -1,40 +1,28 @@
 import { readyText, unreadyText } from '@quarry/summaries';
-import type { HealthSummary } from '@quarry/summaries';
+import type { Finding, HealthSummary } from '@quarry/summaries';
 import { counted, formatBytes, formatDuration, formatRate, moveToFront } from '@quarry/runtime';
-import { leavingLine } from '../../cli/leaving-line.ts';
 import { progressBar, shortened, textTable, wrap } from '../../cli/terminal.ts';
-import { dataProblemLines } from '../../cluster/data-problems.ts';
-import { outageChecks, outageFindings } from '../../cluster/host-outages.ts';
 import type { DaemonStatus } from '../../common/call-types.ts';
 import { groupByVersion, versionLines } from '../../common/host-versions.ts';
-import { reasonLines, SHELVED_CHECK, shelvedFindings } from '../../common/unready-reasons.ts';
-import { lazyFindings } from '../../common/lazy-findings.ts';
+import { MAX_LISTED_HOSTS } from '../../common/list-hosts.ts';
+import { reasonLines } from '../../common/unready-reasons.ts';
 import { lazyFileLines, lazyHostLines, lazyReaderLines } from '../../cli/lazy-file-lines.ts';
 
-/** `health` is undefined if the checks timed out. */
 export interface StatusReport {
   readonly status: DaemonStatus;
-  readonly health: HealthSummary | undefined;
+  readonly health: HealthSummary;
   /** On a seeder, how many downloads on other hosts are waiting for a seeder. Default: 0. */
   readonly waitingElsewhere?: number;
-}
-
-interface Problem {
-  readonly isError: boolean;
-  readonly text: string;
-  /** The suggested fix. */
-  readonly advice: string;
 }
 
 const WIDTH = 100;
 const LABEL_WIDTH = 11;
 const MAX_BARS = 6;
-const MAX_PROBLEMS = 5;
 const MAX_NAME = 32;
 
 export function statusText(report: StatusReport, { isVerbose }: { readonly isVerbose: boolean }): string {
   const { status } = report;
-  const problems = problemsOf(report, { isVerbose });
+  const problems = problemsOf(report);
   return [
     ...wrap(`${headline(report, problems)} ${placeOf(status)}`, WIDTH),
     '',
@@ -49,7 +37,6 @@ export function statusText(report: StatusReport, { isVerbose }: { readonly isVer
     ...section('Tracker', [trackerText(status)]),
     ...section('Versions', versionLines(groupByVersion([status, ...status.swarm.members]))),
     ...section('Problems', problemLines(problems, isVerbose)),
-    ...section('Cluster', dataProblemLines(status.swarm.members)),
     ...section('Console', ['run "quarry console" to open it in a browser']),
     ...(isVerbose
       ? ['', ...detailLines(status)]
@@ -63,16 +50,16 @@ export function statusLine(report: StatusReport): string {
   return `${headline(report, problemsOf(report))} Now: ${first ?? ''}`;
 }
 
-function headline({ status, health }: StatusReport, problems: readonly Problem[]): string {
+function headline({ status }: StatusReport, problems: readonly Finding[]): string {
   const { host } = status;
-  const errors = problems.filter(({ isError }) => isError).length;
+  const errors = problems.filter(({ level }) => level === 'error').length;
   const counts = [
     ...(errors > 0 ? [counted(errors, 'error')] : []),
     ...(problems.length > errors ? [counted(problems.length - errors, 'warning')] : []),
   ].join(' and ');
   if (errors > 0) return `${host} has ${counts}.`;
   if (problems.length > 0) return `${host} is running, with ${counts}.`;
-  return health ? `${host} is healthy.` : `${host} is running. Its health checks have not finished yet.`;
+  return `${host} is healthy.`;
 }
 
 function placeOf({ role, zone, uptimeMs, members }: DaemonStatus): string {
@@ -172,64 +159,23 @@ function originName(kind: string): string {
   return kind === 'directory' ? 'the image directory' : 'Glance';
 }
 
-function problemsOf({ status, health }: StatusReport, { isVerbose = false } = {}): Problem[] {
-  const { warnings, offenders, skipped, control, leaving } = status;
-  // Skip these findings, because each banned or suspended host is listed by name below.
-  const listed = offenders.map(({ isBanned }): string => (isBanned ? 'banned' : 'set-aside'));
-  // Take lazy file problems from the status, because the cached health result may predate an I/O error.
-  listed.push('lazy files');
-  // Take outages and unready snapshots from the status, so that they are shown even if the health checks time out.
-  if (status.outages) listed.push(...outageChecks);
-  if (status.readiness) listed.push(SHELVED_CHECK);
-  const findings = [
-    ...lazyFindings(status.lazyFiles, status.lazyReaders),
-    ...outageFindings(status.outages ?? [], { isVerbose }),
-    ...shelvedFindings(status.readiness?.reasons ?? []),
-    ...(health?.findings ?? []).filter(({ level, check }) => level !== 'ok' && !listed.includes(check)),
-  ];
-  const found: Problem[] = [
-    ...findings.map(({ level, message, advice }) => ({ isError: level === 'error', text: message, advice })),
-    // Remove duplicates. For example, both the daemon and the health checks report why this host is disconnected.
-    ...warnings
-      .filter(({ topic }) => !findings.some((finding) => finding.topic === topic))
-      .map(({ message }) => ({ isError: false, text: message, advice: '' })),
-  ];
-  const add = (text: string, advice: string): void => void found.push({ isError: false, text, advice });
-  for (const { peer, host, isBanned, problem } of offenders) {
-    const name = host ?? peer;
-    if (isBanned) add(`${name} is banned: ${problem}`, `Once the host is fixed, run "quarry ban --remove ${name}".`);
-    else add(`${name} is temporarily suspended as a source: ${problem}`, `Check the log on ${name}.`);
-  }
-  if (control.isPaused) add('an operator has paused reads from Glance', 'To resume, run "quarry resume".');
-  if (control.isDraining)
-    add('this host is draining and does not accept new images', 'To cancel the drain, run "quarry undrain".');
-  if (leaving)
-    add(
-      `this seeder will stop as soon as other hosts have its chunks: ${leavingLine(leaving.unsafeSegments, leaving.needers.length)}`,
-      'No action needed. The seeder will stop automatically.',
-    );
-  const [first] = skipped;
-  if (first)
-    add(
-      skipped.length === 1
-        ? `1 file or image cannot be used: ${first.name}: ${first.reason}`
-        : `${skipped.length} files or images cannot be used, for example ${first.name}: ${first.reason}`,
-      '',
-    );
-  return moveToFront(found, ({ isError }) => isError);
+function problemsOf({ health }: StatusReport): Finding[] {
+  const problems = health.findings.filter(({ level }) => level !== 'ok');
+  return moveToFront(problems, ({ level }) => level === 'error');
 }
 
-function problemLines(problems: readonly Problem[], isVerbose: boolean): string[] {
+function problemLines(problems: readonly Finding[], isVerbose: boolean): string[] {
   if (problems.length === 0) return ['none'];
-  const displayed = isVerbose ? problems : problems.slice(0, MAX_PROBLEMS);
-  const more = problems.length - displayed.length;
-  return [
-    ...displayed.flatMap(({ isError, text, advice }) => [
-      `${isError ? 'ERROR' : 'warning'}: ${text}`,
+  return problems.flatMap(({ level, message, advice, hosts = [] }) => {
+    const all = isVerbose
+      ? `All hosts: ${hosts.map(({ host }) => host).join(', ')}`
+      : '"quarry status --verbose" lists all of these hosts.';
+    return [
+      `${level === 'error' ? 'ERROR' : 'warning'}: ${message}`,
       ...(advice === '' ? [] : [`  ${advice}`]),
-    ]),
-    ...(more > 0 ? [`and ${more} more: run "quarry status --verbose"`] : []),
-  ];
+      ...(hosts.length > MAX_LISTED_HOSTS ? [`  ${all}`] : []),
+    ];
+  });
 }
 
 function detailLines(status: DaemonStatus): string[] {

@@ -4,11 +4,9 @@ import type { DownloadEnd } from '@quarry/content';
 import { createDailyTotals, createDownloadTable, dayOf, sumDays, type DownloadVia } from '@quarry/download/history';
 import { createVirtualClock, silentLogger } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
-import type { Member } from '@quarry/tracker';
 import { expect, test } from 'vitest';
 import { createLocalCluster } from '../../../../tracker/test/support/local-cluster.ts';
 import type { HostOptions, LocalCluster } from '../../../../tracker/test/support/local-cluster.ts';
-import { findOutages } from '../../../src/cluster/host-outages.ts';
 import { createDownloadMeter } from '../../../src/features/console/download-meter.ts';
 import { makeOverview } from '../../../src/features/console/make-overview.ts';
 import { reportChannel } from '../../../src/features/console/report-messages.ts';
@@ -22,12 +20,11 @@ const NONE = { local: 0, peer: 0, seeder: 0, origin: 0 };
 const quiet = reportChannel.update.decode(new Uint8Array());
 const sum = (values: readonly number[]): number => values.reduce((total, value) => total + value, 0);
 
-function overviewOf(clock: Clock, table: ReportTable, absent: readonly Member[] = []): Overview {
+function overviewOf(clock: Clock, table: ReportTable): Overview {
   const hosts = table.hosts();
   const members = new Map(hosts.filter(({ report }) => report).map((host) => [host.peer, host]));
   const times = { nowMs: clock.now(), wallMs: clock.wallMs(), limitBytesPerSecond: Infinity };
-  const outages = findOutages({ waiting: [], connected: [], absent });
-  return makeOverview({ ...times, outages, self: '', hosts, members, names: new Map(), traffic: table.traffic() });
+  return makeOverview({ ...times, hosts, members, names: new Map(), traffic: table.traffic() });
 }
 
 function addHost({ clock, add }: LocalCluster, name: string, options: HostOptions = {}) {
@@ -52,7 +49,6 @@ function addHost({ clock, add }: LocalCluster, name: string, options: HostOption
     onReport: ({ days }) => void (days.length > 0 && reportTotals()),
     state: () => ({
       ...quiet,
-      warnings: [{ topic: 'kept', message: `secret is kept on ${name}` }],
       stats: { ...quiet.stats, rssBytes: clock.now() },
     }),
     ended: () => downloads.recent().slice(0, 12),
@@ -77,8 +73,7 @@ function addHost({ clock, add }: LocalCluster, name: string, options: HostOption
     host.kill();
     stop();
   };
-  const absent = () => [...host.client.roster().values()].filter(({ peer }) => !host.client.members().has(peer));
-  return { downloads, download, totals, received, kill, overview: () => overviewOf(clock, table, absent()) };
+  return { downloads, download, totals, received, kill, overview: () => overviewOf(clock, table) };
 }
 
 test.each([10, 900, 2500, 20_000])(
@@ -109,10 +104,6 @@ test.each([10, 900, 2500, 20_000])(
     first.kill();
     await clock.advance(10_000);
     expect(second.overview()).toMatchObject({ saved: { today: { ...saved?.today, sentBytes: 18e6 + 5 } }, hosts });
-    expect(second.overview().attention).toMatchObject([
-      { message: '1 seeder is offline: A' },
-      { check: 'host-warnings', message: expect.stringMatching(/c, d.*: for example, secret is kept on \w$/) },
-    ]);
     const { length } = second.received;
     await clock.advance(30_000);
     expect(second.received).toHaveLength(length);
@@ -139,11 +130,6 @@ test('prefetches and signing count as store reads but not deliveries, and later 
   late.kill();
   await cluster.clock.advance(2000);
   expect(seeder.overview().hosts).toMatchObject([{ downloads: { running: 0, failed: 1 } }]);
-  expect(seeder.overview().attention).toContainEqual(
-    expect.objectContaining({
-      message: '1 host is offline, so Nova on that host receives no images from the cluster: d',
-    }),
-  );
 });
 
 test.each([true, false])(
@@ -158,9 +144,7 @@ test.each([true, false])(
     const node = addHost(cluster, 'c', { bootstrap: ['A'] as never[] });
     void node.download(100, 'gateway', { result: 'failed', message: `no host has secret\n${'€'.repeat(999)}` });
     await cluster.clock.advance(8000);
-    expect(tracker.overview().attention).toContainEqual(
-      expect.objectContaining({ message: 'c: 1 download failed today' }),
-    );
+    expect(tracker.overview().hosts).toMatchObject([{ host: 'c', downloads: { failed: 1 } }]);
     expect(JSON.stringify(tracker.received).includes('secret')).toBe(isTrusted);
   },
 );
@@ -222,7 +206,7 @@ test('the overview shows a wait for a seeder while it lasts, and nothing if no d
   const downloads = { running: 1, waiting: 1, done: 0, failed: 0 };
   expect(seeder.overview().hosts).toMatchObject([{ downloads, cause: 'waiting for the seeder' }]);
   await clock.advance(10_000);
-  expect(seeder.overview()).toMatchObject({ hosts: [], attention: [{ check: 'host-warnings' }] });
+  expect(seeder.overview()).toMatchObject({ hosts: [] });
 
   await clock.advance(120_000);
   void node.download(1000);

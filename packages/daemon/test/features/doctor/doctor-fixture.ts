@@ -70,7 +70,6 @@ export function healthyDaemon(more: Partial<DaemonFacts> = {}): DaemonFacts {
     uptimeMs: 3_600_000,
     addresses: [],
     members: [],
-    outages: [],
     tracker: null,
     setAside: [],
     strangers: [],

@@ -266,9 +266,9 @@ describe('quarry doctor', () => {
       );
     expect(await found({}, 'tracker')).toMatchObject([{ level: 'ok', message: 'compute-3 is the tracker' }]);
     expect(await found({ tracker: { ...tracker, isFallback: true } }, 'tracker')).toMatchObject([{ level: 'warning' }]);
-    expect(await found({ setAside: [{ host: 'compute-9', reason: 'it is slow' }] }, 'set-aside')).toMatchObject([
-      { level: 'warning', message: 'compute-9 is temporarily suspended as a source: it is slow' },
-    ]);
+    expect(
+      await found({ setAside: [{ peer: 'id', host: 'compute-9', reason: 'it is slow' }] }, 'set-aside'),
+    ).toMatchObject([{ level: 'warning', message: 'compute-9 is temporarily suspended as a source: it is slow' }]);
   });
 
   test('reports incoming and outgoing connections that fail because the peer belongs to another cluster', async () => {

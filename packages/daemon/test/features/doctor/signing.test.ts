@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { createVirtualClock, silentLogger } from '@quarry/runtime';
 import { afterAll, expect, test } from 'vitest';
 import { createWarnings, HIDDEN_TOPIC, QEMU_IMG_TOPIC, UNSIGNED_TOPIC } from '../../../src/common/warnings.ts';
-import { checkWarnings } from '../../../src/features/doctor/checks/signing.ts';
+import { warningFindings } from '../../../src/features/doctor/checks/state.ts';
 import { createDoctorFixture, findingsFor, healthyDaemon } from './doctor-fixture.ts';
 
 const fixture = await createDoctorFixture();
@@ -64,11 +64,10 @@ test.for([
 ] as const)('reports the warning "%s" as a finding with advice until it expires', async ([topic, advice]) => {
   const clock = createVirtualClock();
   const warnings = createWarnings({ clock, logger: silentLogger });
-  warnings.set('another topic', 'shown only in the status');
   warnings.set(topic, 'the reason', { forMs: 1000 });
-  expect(checkWarnings(warnings)).toMatchObject([
+  expect(warningFindings(warnings.all)).toMatchObject([
     { level: 'warning', message: 'the reason', advice: expect.stringContaining(advice) },
   ]);
   await clock.advance(1000);
-  expect(checkWarnings(warnings)).toEqual([]);
+  expect(warningFindings(warnings.all)).toEqual([]);
 });

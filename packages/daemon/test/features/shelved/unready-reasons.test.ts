@@ -18,6 +18,7 @@ test('does not warn about replication in progress, disabled replication, offline
     'replicating',
     'replication-off',
     'hosts-offline',
+    'purged',
     'old',
   ]);
 });

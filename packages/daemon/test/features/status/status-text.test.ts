@@ -178,14 +178,8 @@ test('lists errors before warnings, each with its advice', () => {
       { check: 'disk-space', level: 'error', message: 'the disk is full', advice: 'Run "quarry gc --max SIZE".' },
     ],
   };
-  const status: DaemonStatus = {
-    ...newNode,
-    control: { ...newNode.control, isPaused: true },
-    offenders: [{ peer: otherId, host: 'compute-09', isBanned: true, problem: 'sent corrupt data' }],
-    skipped: [{ name: 'notes.txt', reason: 'it is not a disk image' }],
-  };
-  expect(textOf(status, health)).toBe(`\
-compute-07 has 1 error and 4 warnings. Node in zone rack-2, up for 90.0 s, with 2 other hosts.
+  expect(textOf(newNode, health)).toBe(`\
+compute-07 has 1 error and 1 warning. Node in zone rack-2, up for 90.0 s, with 2 other hosts.
 
 Now        no downloads
 Today      no images downloaded yet
@@ -195,43 +189,24 @@ Problems   ERROR: the disk is full
              Run "quarry gc --max SIZE".
            warning: no other host is in zone "rack-2"
              Check node.zone.
-           warning: compute-09 is banned: sent corrupt data
-             Once the host is fixed, run "quarry ban --remove compute-09".
-           warning: an operator has paused reads from Glance
-             To resume, run "quarry resume".
-           warning: 1 file or image cannot be used: notes.txt: it is not a disk image
 Console    run "quarry console" to open it in a browser
 
 Run "quarry status --verbose" to see addresses, limits and the other hosts.`);
 });
 
-test('shows a problem only once if both the daemon and the health check report it', () => {
-  const message = '192.0.2.2:4747 refused the connection: the port is closed';
-  const advice = 'Start the seeder on that host.';
-  const isolated: DaemonStatus = {
-    ...newNode,
-    warnings: [
-      { topic: 'isolated', message: `${message}. ${advice}` },
-      { topic: 'index', message: 'the cache index was corrupt' },
-    ],
-    offenders: [{ peer: otherId, host: 'compute-09', isBanned: true, problem: 'sent corrupt data' }],
-  };
-  const text = textOf(isolated, {
-    level: 'error',
-    findings: [
-      { check: 'connections', level: 'error', message, advice, topic: 'isolated' },
-      {
-        check: 'banned',
-        level: 'warning',
-        message: '1 banned host; reason for the latest ban: sent corrupt data',
-        advice: '',
-      },
-    ],
-  });
-  expect(text.split('refused the connection')).toHaveLength(2);
-  expect(text.split('sent corrupt data')).toHaveLength(2);
-  expect(text).toContain('warning: the cache index was corrupt');
-  expect(textOf(isolated, undefined)).toContain(`warning: ${message}`);
+test('lists all hosts that share a problem only with --verbose', () => {
+  const hosts = Array.from({ length: 11 }, (_, index) => ({ peer: '', host: `c${index}` }));
+  const finding = { check: 'hosts', level: 'warning', message: 'many report: it broke', advice: '', hosts } as const;
+  const health = { level: 'warning', findings: [finding] } as const;
+  expect(textOf(newNode, health)).toContain('"quarry status --verbose" lists all of these hosts');
+  expect(textOf(newNode, health, true)).toContain('All hosts: c0, c1, c2, c3, c4, c5, c6, c7, c8, c9, c10\n');
+});
+
+test('does not promise fast unshelves while a host cannot deliver them', () => {
+  const readiness = summarizeReadiness({ ...readinessOf([forecastOf()]), slowHosts: [{ peer: '', host: 'c2' }] });
+  const text = textOf({ ...newNode, readiness });
+  expect(text).toContain('1 of 1 snapshot is ready, but unshelves on c2 will be slow');
+  expect(text).not.toContain('can be unshelved');
 });
 
 test.for([
@@ -250,8 +225,14 @@ test('shows peer IDs and addresses only with --verbose', () => {
 });
 
 test('wraps the default status output at 100 columns', () => {
-  const status = { ...busyNode, warnings: [{ topic: 'long', message: 'a long warning '.repeat(30).trim() }] };
-  for (const line of textOf(status).split('\n')) expect(line.length).toBeLessThanOrEqual(100);
+  const finding = {
+    check: 'long',
+    level: 'warning',
+    message: 'a long warning '.repeat(30).trim(),
+    advice: '',
+  } as const;
+  for (const line of textOf(busyNode, { level: 'warning', findings: [finding] }).split('\n'))
+    expect(line.length).toBeLessThanOrEqual(100);
 });
 
 test('a seeder whose hosts are full warns once, and lists each unready reason with its fix', () => {

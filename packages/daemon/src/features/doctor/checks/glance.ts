@@ -105,10 +105,11 @@ async function probeGlance(
 
 export function checkGlance(seen: GlanceProbe): readonly Finding[] {
   const { ok, warning, error } = findingsOf('glance');
+  const slow = (message: string, advice: string): Finding => ({ ...warning(message, advice), cause: 'glance-slow' });
   if (seen.kind === 'none') return [];
   if (seen.kind === 'slow')
     return [
-      warning(
+      slow(
         `Glance at ${seen.url} did not respond within ${RESPONSE_TIMEOUT_MS / 1000} s`,
         'Nova sees the same delay. All Glance workers may be busy. If this persists, check that the service is running and that its port is open.',
       ),
@@ -139,7 +140,7 @@ export function checkGlance(seen: GlanceProbe): readonly Finding[] {
     );
   else if (tookMs > 2000)
     findings.push(
-      warning(
+      slow(
         `Glance takes ${(tookMs / 1000).toFixed(1)} s to respond`,
         'Every download waits for several Glance responses. Check the load on Glance, and check DNS.',
       ),

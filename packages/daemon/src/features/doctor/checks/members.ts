@@ -1,10 +1,8 @@
 import type { Finding } from '@quarry/summaries';
 import { groupByPeer } from '@quarry/network';
 import { counted, formatDuration, shuffled, type Abortable } from '@quarry/runtime';
-import { dataProblemLines, explainDataFinding } from '../../../cluster/data-problems.ts';
+import { explainDataFinding } from '../../../cluster/data-problems.ts';
 import { explainConnection, probePort, tcpOf } from '../../../cluster/explain-connection.ts';
-import { ISOLATED_TOPIC, DATA_TOPIC } from '../../../common/warnings.ts';
-import { outageFindings } from '../../../cluster/host-outages.ts';
 import { version as ownVersion } from '../../../version.ts';
 import { findingsOf } from '../host.ts';
 import type { DaemonFacts, ExaminedHost } from '../host.ts';
@@ -51,7 +49,6 @@ export async function checkMembers({ config, role, daemon }: ExaminedHost): Prom
     );
   findings.push(
     ...trackerFindings(daemon),
-    ...(role === 'seeder' ? outageFindings(daemon.outages) : []),
     ...zoneFindings(
       config.node.zone,
       members.map(({ zone }) => zone),
@@ -69,27 +66,25 @@ export async function checkMembers({ config, role, daemon }: ExaminedHost): Prom
       advice:
         'While the seeder is down, only hosts that hold a replica of a snapshot can unshelve it without reading from the Glance store. To add a second seeder, run "quarry join --show --seeder" on the first one.',
     });
-  if (banned.length > 0)
-    findings.push(
-      findingsOf('banned').warning(
-        `${counted(banned.length, 'banned host')}; reason for the latest ban: ${banned.at(-1)?.reason ?? ''}`,
-        'Run "quarry ban" to list them. Check the banned host\'s disk and memory, then run "quarry ban --remove HOST".',
+  for (const { peer, host, reason, isClusterWide } of banned)
+    findings.push({
+      ...findingsOf('banned').warning(
+        `${host} is banned: ${reason}`,
+        `Check the banned host's disk and memory, then run "quarry ban --remove ${host}${isClusterWide ? ' --cluster" on a seeder' : '"'}.`,
       ),
-    );
+      hosts: [{ peer, host }],
+      isLocal: isClusterWide,
+    });
   return findings;
 }
 
-/** Reports data transfer problems. Problems on other hosts are listed too, but do not make this host unhealthy. */
-function dataFindings({ dataFinding, members }: DaemonFacts): readonly Finding[] {
-  const { ok, warning, error } = findingsOf('data');
-  const others = dataProblemLines(members).map((line) => ({
-    ...ok(line),
-    advice: 'Run "quarry doctor" on that host.',
-  }));
-  if (!dataFinding) return others;
+function dataFindings({ dataFinding }: DaemonFacts): readonly Finding[] {
+  if (!dataFinding) return [];
+  const { warning, error } = findingsOf('data');
+  const { problem } = dataFinding;
   const { message, advice } = explainDataFinding(dataFinding);
-  const finding = (dataFinding.problem === 'receives-nothing' ? error : warning)(message, advice);
-  return [{ ...finding, topic: DATA_TOPIC }, ...others];
+  const finding = (problem === 'receives-nothing' ? error : warning)(message, advice);
+  return [{ ...finding, slowsUnshelves: problem === 'receives-nothing' || problem === 'reaches-no-node' }];
 }
 
 function trackerFindings({ tracker, members, setAside, uptimeMs }: DaemonFacts): readonly Finding[] {
@@ -104,12 +99,13 @@ function trackerFindings({ tracker, members, setAside, uptimeMs }: DaemonFacts):
           'Check that the seeder is running. Until it is reachable, new and private images are read from Glance, hosts cannot join, and settings cannot be changed.',
         )
       : ok(`${name} is the tracker`),
-    ...setAside.map(({ host, reason }) =>
-      findingsOf('set-aside').warning(
+    ...setAside.map(({ peer, host, reason }) => ({
+      ...findingsOf('set-aside').warning(
         `${host} is temporarily suspended as a source: ${reason}`,
         `Run "quarry doctor" on ${host}.`,
       ),
-    ),
+      hosts: [{ peer, host }],
+    })),
   ];
 }
 
@@ -118,7 +114,7 @@ function connectionFindings({ members, unreachable, strangers }: DaemonFacts): r
   const { warning, error } = findingsOf('connections');
   const outgoing = [...unreachable].map(([address, cause]) => {
     const { message, advice } = explainConnection(address, cause);
-    return { ...(members.length === 0 ? error : warning)(message, advice), topic: ISOLATED_TOPIC };
+    return { ...(members.length === 0 ? error : warning)(message, advice), cause: 'bootstrap' };
   });
   const incoming = strangers
     .filter(({ agoMs }) => agoMs < RECENT_MS)
@@ -169,12 +165,13 @@ export async function checkVersions({ daemon }: ExaminedHost): Promise<readonly 
   const others = [...counts].filter(([version]) => version !== daemon.version);
   if (others.length > 0) {
     const list = others.map(([version, count]) => `${count} × ${version}`).join(', ');
-    findings.push(
-      warning(
+    findings.push({
+      ...warning(
         `some hosts run a version other than ${daemon.version}: ${list}`,
         'These versions are compatible, but you should finish the upgrade soon.',
       ),
-    );
+      isLocal: true,
+    });
   }
   return findings.length > 0 ? findings : [ok(`all hosts run version ${daemon.version}`)];
 }
