@@ -185,9 +185,9 @@ describeWithChromium('the console', () => {
       });
     });
 
-    test("does not count data from a seeder as saved on a node's own overview", async () => {
+    test("shows no savings on a node's own overview, because a node cannot know them", async () => {
       await open({ url: String((await runJson('other', 'console')).address) }, async (page) => {
-        expect(await page.locator('h3', { hasText: 'Saved this week:' }).innerText()).toBe('Saved this week: 0%');
+        expect(await page.locator('.tile', { hasText: 'This week' }).innerText()).toContain('not measured');
       });
     });
 

@@ -1,12 +1,10 @@
 // Tests the history entries of each kind of download with real daemons, both individually and concurrently.
 import { join } from 'node:path';
-import { summaryPaths, type Overview } from '@quarry/summaries';
 import { receivedOf, totalOf } from '@quarry/content';
 import { createSeededRandom } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 import { fetchImage } from '../../packages/daemon/src/features/fetch/fetch-image.ts';
 import { showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
-import { query } from '../../packages/daemon/src/control/control-call.ts';
 import { listFetches } from '../../packages/daemon/src/features/explain/index.ts';
 import { describeIf } from '../setup/describe-with.ts';
 import { createCluster, type Cluster, type Member } from './support/cluster.ts';
@@ -110,7 +108,7 @@ describeIf(missingForFuse, 'download history', () => {
     }
   });
 
-  test("never records more bytes than a source sent, and shows the total for all hosts in the seeder's console", async () => {
+  test('never records more bytes than a source sent', async () => {
     const [first, second] = nodes as [GatewayNode, GatewayNode];
     const ofFirst = bytesOf(await expectSameBytesEverywhere(first));
     const ofSecond = bytesOf(await expectSameBytesEverywhere(second));
@@ -120,10 +118,6 @@ describeIf(missingForFuse, 'download history', () => {
     expect(ofSecond.peer).toBeGreaterThan(0);
     expect(ofSecond.peer).toBeLessThanOrEqual(await sentBy(first));
     expect(ofFirst.seeder + ofSecond.seeder).toBeLessThanOrEqual(await sentBy(seeder.member()));
-
-    const today = await Promise.all(nodes.map(async ({ client }) => (await client.call(showStatus)).today));
-    const overview = () => seeder.member().client.call(query<Overview>(summaryPaths.overview));
-    await expect.poll(async () => (await overview()).saved?.today.bytesBySource, LONG_POLL).toEqual(bytesOf(today));
   });
 
   test('records the bytes sent by Glance on a host without a seeder', async () => {

@@ -40,12 +40,12 @@ test('"quarry console" shows the cluster and its earlier downloads immediately, 
   const inImages = (bytes: number): number => Math.round((100 * bytes) / IMAGE_BYTES) / 100;
   await expect.poll(async () => inImages(sum((await overview()).store.deliveredBytes)), LONG_POLL).toBe(2);
   const { hosts } = await overview();
+  const savings = async () => (await overview()).savings;
   const fromSeeder = sum(hosts.map(({ bytesBySource }) => bytesBySource.seeder));
-  const sent = async () => inImages((await overview()).saved?.week.sentBytes ?? 0);
-  await expect.poll(sent, LONG_POLL).toBe(inImages(fromSeeder));
-  const { saved } = await overview();
+  await expect.poll(async () => inImages((await savings())?.week.sentBytes ?? 0), LONG_POLL).toBe(inImages(fromSeeder));
+  const week = (await savings())?.week;
+  expect(week?.requestedBytes).toBe(2 * IMAGE_BYTES);
   expect(hosts).toMatchObject(nodes.map(() => ({ downloads: { running: 0, done: 1 }, totalBytes: IMAGE_BYTES })));
-  expect(sum(Object.values(saved?.week.bytesBySource ?? {}))).toBe(2 * IMAGE_BYTES);
   expect(await get<DownloadSummary[]>(summaryPaths.clusterFetches)).toMatchObject([
     { image: 'base' },
     { image: 'base' },
@@ -62,5 +62,5 @@ test('"quarry console" shows the cluster and its earlier downloads immediately, 
   await seeder.kill('SIGTERM');
   await cluster.startSeeder([store]);
   get = await open('seeder');
-  await expect.poll(async () => (await overview()).saved?.week, LONG_POLL).toEqual(saved?.week);
+  await expect.poll(savings, LONG_POLL).toMatchObject({ week });
 }, 240_000);

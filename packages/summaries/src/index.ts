@@ -8,5 +8,6 @@ export type * from './hosts.ts';
 export type * from './images.ts';
 export type * from './overview.ts';
 export * from './paths.ts';
+export * from './savings.ts';
 export type * from './session.ts';
 export type * from './shelved.ts';

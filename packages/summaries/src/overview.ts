@@ -1,15 +1,13 @@
 import type { Bottleneck, BytesBySource } from './downloads.ts';
+import type { ClusterSavings } from './savings.ts';
 import type { ShelvedSummary } from './shelved.ts';
 
-/**
- * A cluster overview, shown on the console's Overview page and in the load test report. A node reports only itself.
- * "The store" is Glance's storage backend, and data sent by seeders counts as read from the store.
- */
+/** A cluster overview, shown on the console's Overview page and in the load test report. A node reports only itself. */
 export interface Overview {
   readonly atMs: number;
   readonly store: OriginTraffic;
-  /** Null if savings were not measured, as in a load test report. */
-  readonly saved: { readonly today: Savings; readonly week: Savings } | null;
+  /** Null on a node, and on a seeder that cannot get the hosts' totals from the tracker. */
+  readonly savings?: ClusterSavings | null;
   /**
    * The hosts in the current burst of downloads (a storm), or in the most recent one. Hosts that have finished remain
    * listed until the next storm.
@@ -24,7 +22,7 @@ export interface Overview {
 /** Traffic over the last few minutes, with one sample per `everyMs`. The last sample ends at `Overview.atMs`. */
 export interface OriginTraffic {
   readonly everyMs: number;
-  /** Bytes read from the Glance store. */
+  /** Bytes that count toward the Glance read limit: those read from the store, and those sent by seeders. */
   readonly sentBytes: readonly number[];
   /** Image bytes delivered by hosts. Without Quarry, all of them would have been read from the Glance store. */
   readonly deliveredBytes: readonly number[];
@@ -32,26 +30,6 @@ export interface OriginTraffic {
   readonly limitBytesPerSecond: number | null;
   /** The speed of the Glance store's network link, or null if unknown. */
   readonly linkBytesPerSecond: number | null;
-}
-
-/**
- * The total delivered by hosts is the sum of `bytesBySource` and `runningBytes`. Savings from sharing are that total
- * minus `plainSentBytes`, and savings from compression are `plainSentBytes` minus `sentBytes`. Prefetches read from the
- * store without delivering anything to Nova, so savings can be negative.
- */
-export interface Savings {
-  readonly bytesBySource: BytesBySource;
-  /** Bytes of downloads in progress, which move to `bytesBySource` when they finish. Defaults to 0. */
-  readonly runningBytes?: number;
-  /** Bytes read from the Glance store, after compression. */
-  readonly sentBytes: number;
-  /** `sentBytes` before compression. Defaults to the sum of the `seeder` and `origin` sources. */
-  readonly plainSentBytes?: number;
-  /**
-   * Bytes read from the Glance store without Quarry, if a load test measured them. Defaults to the total of all
-   * downloads.
-   */
-  readonly baselineBytes?: number;
 }
 
 /** The combined progress of one host's downloads during a storm. */

@@ -69,16 +69,17 @@ export async function startReplicaSite() {
     return { rawPath, path };
   };
   return {
+    cluster,
     startSeeder: (name: string, flags: readonly string[] = []) =>
       startGlanceSeeder(cluster, glance.url, { name, flags, token: identity.token }),
     startHost: (name: string, flags: readonly string[]) =>
       startHost(cluster, { root, glanceUrl: glance.url, novaUrl: api.url }, name, flags, stoppedLater),
-    async publish(visibility: 'community' | 'shared'): Promise<BaseImage> {
+    async publish(visibility: 'community' | 'shared'): Promise<BaseImage & { readonly imageBytes: number }> {
       const bytes = compressibleBytes(BASE_BYTES);
       bytes.set(EXT4_SIGNATURE.bytes, EXT4_SIGNATURE.offset);
       const { path } = await writeImage(bytes, 'compressed');
       const { id } = await glance.createImage({ name: 'linux', diskFormat: 'qcow2', path, more: { visibility } });
-      return { id, bytes };
+      return { id, bytes, imageBytes: (await stat(path)).size };
     },
     download: (host: ReplicaHost, { id }: BaseImage) => novaOn(host).download(id, join(root, randomUUID())),
     boot: (host: ReplicaHost, { id }: BaseImage) => novaOn(host).spawnDisk({ instance: randomUUID(), image: id }),

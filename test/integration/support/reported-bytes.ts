@@ -1,6 +1,6 @@
 // Checks that a daemon reports the same download statistics everywhere an operator can see them.
 import { summaryPaths } from '@quarry/summaries';
-import type { DownloadSummary, Overview } from '@quarry/summaries';
+import type { DownloadSummary } from '@quarry/summaries';
 import { NO_BYTES, sumSources, type BytesBySource } from '@quarry/content';
 import { isDelivery } from '@quarry/download/history';
 import { expect } from 'vitest';
@@ -51,7 +51,5 @@ export async function expectSameBytesEverywhere({ client }: Member): Promise<rea
   const listed = async () =>
     bytesByVia(await client.call(query<readonly DownloadSummary[]>(summaryPaths.clusterFetches)));
   await expect.poll(listed, { ...LONG_POLL, message: "the console's download list" }).toEqual(bytesByVia(explained));
-  const overview = () => client.call(query<Overview>(summaryPaths.overview));
-  await expect.poll(async () => (await overview()).saved?.today.bytesBySource, LONG_POLL).toEqual(delivered);
   return explained;
 }

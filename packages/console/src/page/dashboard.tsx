@@ -1,9 +1,9 @@
 /** The cards without charts that are shared by the console's Overview page and the load test report. */
 import type { ComponentChildren, VNode } from 'preact';
-import type { HostProgress, Savings } from '@quarry/summaries';
+import { savingsText, type HostProgress, type Savings } from '@quarry/summaries';
 import type { Problem } from '../report.ts';
-import { formatBytes, formatPercent } from './format.ts';
-import { baselineOf, causeOf, isRunning, savedBytes, stateText } from './host-progress.ts';
+import { formatBytes } from './format.ts';
+import { causeOf, isRunning, stateText } from './host-progress.ts';
 import type { Verdict } from './verdict.ts';
 
 export function VerdictCard(props: {
@@ -53,24 +53,8 @@ export function Tile({ title, value, notes }: { title: string; value: string; no
 
 export function SavedTile({ title, savings }: { title: string; savings: Savings | null | undefined }): VNode {
   if (!savings) return <Tile title={title} value="–" notes={['not measured']} />;
-  const baseline = baselineOf(savings);
-  if (baseline === 0) return <Tile title={title} value="–" notes={['no image requested yet']} />;
-  const { sharing, compression } = savedBytes(savings);
-  if (sharing + compression === 0)
-    return (
-      <Tile
-        title={`${title}: 0%`}
-        value={formatBytes(0)}
-        notes={['the store sent at least as much as was requested']}
-      />
-    );
-  return (
-    <Tile
-      title={`${title}: ${formatPercent((sharing + compression) / baseline)}`}
-      value={formatBytes(sharing + compression)}
-      notes={[`${formatBytes(sharing)} from sharing`, `${formatBytes(compression)} from compression`]}
-    />
-  );
+  const [difference, ...notes] = savingsText(savings, formatBytes);
+  return <Tile title={title} value={difference} notes={notes} />;
 }
 
 const LEVELS = { error: '✕ Error', warning: '! Warning' } as const;

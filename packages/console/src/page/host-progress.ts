@@ -1,6 +1,6 @@
 /** Sorts the hosts in a storm, and formats their progress as text. */
 import { NO_BOTTLENECK } from '@quarry/summaries';
-import type { BytesBySource, HostProgress, Savings } from '@quarry/summaries';
+import type { BytesBySource, HostProgress } from '@quarry/summaries';
 import { counted, formatBytes, formatCount, formatElapsed, formatPercent, withShortPeers } from './format.ts';
 
 export const SOURCES: readonly { readonly source: keyof BytesBySource; readonly name: string }[] = [
@@ -85,20 +85,4 @@ function doneText({ downloads: { done }, elapsedMs }: HostProgress): string {
 /** Returns what delayed the host or made a download fail. Undefined if nothing did, or if that is not known yet. */
 export function causeOf({ cause }: Pick<HostProgress, 'cause'>): string | undefined {
   return cause === '' || cause === NO_BOTTLENECK ? undefined : withShortPeers(cause).replace(/\.$/, '');
-}
-
-/** Returns the bytes that would be read from the Glance store without Quarry. */
-export function baselineOf({ bytesBySource, runningBytes = 0, baselineBytes }: Savings): number {
-  return baselineBytes ?? sumOf(bytesBySource) + runningBytes;
-}
-
-/**
- * Splits the avoided Glance store reads into savings from sharing and from compression. Overhead is deducted from
- * compression first, and neither value is negative.
- */
-export function savedBytes(savings: Savings): { sharing: number; compression: number } {
-  const { bytesBySource, sentBytes, plainSentBytes = bytesBySource.seeder + bytesBySource.origin } = savings;
-  const saved = Math.max(0, baselineOf(savings) - sentBytes);
-  const sharing = Math.min(saved, Math.max(0, baselineOf(savings) - plainSentBytes));
-  return { sharing, compression: saved - sharing };
 }

@@ -7,6 +7,8 @@ import { formatRate } from './format.ts';
 import type { Ceiling } from './verdict.ts';
 
 interface OriginChartProps {
+  /** What the samples measure. Default: "Store throughput". */
+  readonly subject?: string;
   readonly store: OriginTraffic;
   readonly ceiling: Ceiling | undefined;
   /** Samples of a run without Quarry. If present, they replace the estimate from `store.deliveredBytes`. */
@@ -25,7 +27,13 @@ const MAX_POINTS = 90;
 /**
  * Charts Glance store throughput over time, compared with its ceiling and with the throughput needed without Quarry.
  */
-export function OriginChart({ store, ceiling, baselineSamples, timeText }: OriginChartProps): VNode {
+export function OriginChart({
+  subject = 'Store throughput',
+  store,
+  ceiling,
+  baselineSamples,
+  timeText,
+}: OriginChartProps): VNode {
   const { sentBytes, everyMs } = store;
   const without = baselineSamples ?? store.deliveredBytes;
   const samples = Math.max(1, sentBytes.length, without.length);
@@ -39,11 +47,11 @@ export function OriginChart({ store, ceiling, baselineSamples, timeText }: Origi
     const points = [0, endMs].map((x) => ({ x, y }));
     lines.unshift({ name: `${name} ${formatRate(y)}`, tone: 'ink', isDashed: true, points });
   }
-  const label = `Glance store throughput over time; ${peaks.join('; ')}`;
+  const label = `${subject} over time; ${peaks.join('; ')}`;
   return (
     <section class="card wide">
       <div class="heading">
-        <h3>Store throughput over time</h3>
+        <h3>{subject} over time</h3>
         <Legend items={lines} />
       </div>
       <Canvas label={label} configure={() => configure(lines, endMs, timeText)} />

@@ -2,7 +2,7 @@ import type { VNode } from 'preact';
 import { summaryPaths } from '@quarry/summaries';
 import type { HealthSummary, HostProgress, Overview, OriginTraffic } from '@quarry/summaries';
 import type { Problem } from '../report.ts';
-import { counted, formatPercent, formatRate, formatTime } from './format.ts';
+import { counted, formatRate, formatTime } from './format.ts';
 import { isRunning, slowestFirst, spanOf } from './host-progress.ts';
 import { findingText, problemText } from './finding-text.ts';
 import { HostsChart } from './hosts-chart.tsx';
@@ -39,11 +39,7 @@ function Dashboard({ overview }: { overview: Overview }): VNode {
   const startMs = overview.atMs - store.sentBytes.length * store.everyMs;
   const use = ceiling ? [utilizationText(sent, ceiling), `${ceiling.name}: ${formatRate(ceiling.bytesPerSecond)}`] : [];
   const need = ceiling && delivered > 0 ? [utilizationText(delivered, ceiling, 'the')] : [];
-  // A node cannot tell how much a seeder read for it, and a tiny difference is only rounding in the samples.
-  const isSaving = isWholeCluster && sent < 0.99 * delivered;
-  const saving = isSaving
-    ? `Quarry saves ${formatPercent(1 - sent / delivered)} of it`
-    : 'requested images, excluding prefetches';
+  const traffic = isWholeCluster ? 'Store and seeder throughput' : 'Store reads by this host';
   return (
     <div class="dashboard">
       <VerdictCard
@@ -53,15 +49,15 @@ function Dashboard({ overview }: { overview: Overview }): VNode {
       >
         {overview.shelved && overview.shelved.snapshots > 0 && <ShelvedLine {...overview.shelved} />}
       </VerdictCard>
+      <Tile title={traffic} value={formatRate(sent)} notes={ceiling ? use : ['no limit, link speed unknown']} />
       <Tile
-        title={isWholeCluster ? 'Store throughput' : 'Store reads by this host'}
-        value={formatRate(sent)}
-        notes={ceiling ? use : ['no limit, link speed unknown']}
+        title="Needed without Quarry"
+        value={formatRate(delivered)}
+        notes={[...need, 'requested images, excluding prefetches']}
       />
-      <Tile title="Needed without Quarry" value={formatRate(delivered)} notes={[...need, saving]} />
-      <SavedTile title="Saved today" savings={overview.saved?.today} />
-      <SavedTile title="Saved this week" savings={overview.saved?.week} />
-      <OriginChart store={store} ceiling={ceiling} timeText={(ms) => formatTime(startMs + ms)} />
+      <SavedTile title="Today" savings={overview.savings?.today} />
+      <SavedTile title="This week" savings={overview.savings?.week} />
+      <OriginChart subject={traffic} store={store} ceiling={ceiling} timeText={(ms) => formatTime(startMs + ms)} />
       <Checks />
       <HostsChart hosts={hosts} />
     </div>

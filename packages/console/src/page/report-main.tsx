@@ -60,7 +60,7 @@ function Report({ report }: { report: LoadTestReport }): VNode {
             </>
           ) : (
             <>
-              <SavedTile title="Saved" savings={report.saved} />
+              <SavedTile title="Store traffic" savings={report.saved} />
               <Tile title="Correct disks" {...compared(correctDisksText, 'verified byte by byte')} />
             </>
           )}

@@ -2,7 +2,7 @@ import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { NO_BOTTLENECK } from '@quarry/summaries';
 import type { HostProgress, OriginTraffic } from '@quarry/summaries';
-import { causeOf, savedBytes, slowestFirst, stateText } from '../../src/page/host-progress.ts';
+import { causeOf, slowestFirst, stateText } from '../../src/page/host-progress.ts';
 import { currentVerdict, loadTestVerdict } from '../../src/page/verdict.ts';
 
 const host = (more: Partial<HostProgress> = {}): HostProgress => ({
@@ -167,17 +167,4 @@ test('gives no cause for a host that nothing delayed, or whose cause is not know
     'slow peers',
     'the disk is full',
   ]);
-});
-
-test('splits the avoided store reads into non-negative savings from sharing and compression', () => {
-  const bytes = fc.nat(1000);
-  const bytesBySource = fc.record({ local: bytes, peer: bytes, seeder: bytes, origin: bytes });
-  fc.assert(
-    fc.property(fc.record({ bytesBySource, sentBytes: fc.nat(5000) }), (savings) => {
-      const { local, peer, seeder, origin } = savings.bytesBySource;
-      const { sharing, compression } = savedBytes(savings);
-      expect(sharing + compression).toBe(Math.max(0, local + peer + seeder + origin - savings.sentBytes));
-      expect(compression).toBe(Math.max(0, seeder + origin - savings.sentBytes));
-    }),
-  );
 });

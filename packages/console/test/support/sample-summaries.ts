@@ -14,7 +14,6 @@ import type {
   ListedHost,
   MemberSummary,
   Overview,
-  Savings,
   RunningSummary,
   WithHost,
 } from '@quarry/summaries';
@@ -124,10 +123,7 @@ export function sampleOverview(count: number): Overview {
       bottleneck: 'other',
     };
   });
-  const saved = (bytes: number): Savings => ({
-    bytesBySource: { local: 3 * bytes, peer: 6 * bytes, seeder: bytes, origin: 0 },
-    sentBytes: 0.4 * bytes,
-  });
+  const saved = (bytes: number) => ({ requestedBytes: 10 * bytes, sentBytes: bytes, savedBytes: 9 * bytes });
   return {
     atMs: SAMPLE_AT_MS,
     store: {
@@ -137,7 +133,7 @@ export function sampleOverview(count: number): Overview {
       limitBytesPerSecond: 100 * MIB,
       linkBytesPerSecond: 1250e6,
     },
-    saved: { today: saved(count * GIB), week: saved(5 * count * GIB) },
+    savings: { today: saved(count * GIB), week: saved(5 * count * GIB) },
     hosts,
   };
 }

@@ -182,10 +182,7 @@ export async function openSwarm(deps: SwarmDeps, lifecycle: Lifecycle): Promise<
       };
     },
     services: parts.opened,
-    plainCounters() {
-      const { sentBytes, sentPlainBytes } = transfer.stats();
-      return { originBytes: quota.originBytes(), sentBytes, sentPlainBytes };
-    },
+    originBytes: () => quota.originBytes(),
     counters() {
       const { sentBytes, receivedBytes } = transfer.stats();
       return { sentBytes, receivedBytes, originEgressBytes: egressOf(sentBytes) };

@@ -68,8 +68,8 @@ export interface QuarrySwarm
   stats(): SwarmStats;
   /** Cumulative traffic counters, which are sampled every second to compute transfer rates. */
   counters(): SwarmCounters;
-  /** Bytes read from the origin and bytes sent to other hosts since startup. */
-  plainCounters(): Readonly<Record<'originBytes' | 'sentBytes' | 'sentPlainBytes', number>>;
+  /** Bytes read from the origin since startup. */
+  originBytes(): number;
   /** Lets a feature add its own tracker service, both the server and the client side. Use only before `start`. */
   readonly services: Pick<OpenedTracker, 'tracker' | 'client' | 'knownSeeders'>;
 }

@@ -1,5 +1,5 @@
 /** Per-day totals, for the last seven days, of the bytes that this host downloaded and read from the Glance store. */
-import { isSuccess, sumSources, type BytesBySource } from '@quarry/content';
+import { isSuccess, NO_BYTES, sumSources, totalOf, type BytesBySource } from '@quarry/content';
 import type { Clock } from '@quarry/runtime';
 import { fromJson } from '@quarry/runtime/schema';
 import type { Schema } from '@quarry/runtime/schema';
@@ -15,12 +15,12 @@ export interface DayTotals {
   readonly failed: number;
   /** Bytes per source, counting only deliveries. */
   readonly bytesBySource: BytesBySource;
-  /**
-   * Bytes that the Glance store sent because of this host, after compression. `plainSentBytes` is the uncompressed
-   * size.
-   */
+  /** Bytes that this host read from the Glance store. */
   readonly sentBytes: number;
+  /** A copy of `sentBytes`, without which 0.1.0 cannot read the totals during a rolling upgrade or after a rollback. */
   readonly plainSentBytes: number;
+  /** See `Savings.requestedBytes`. 0.1.0 did not record it, so the bytes delivered on such a day count instead. */
+  readonly requestedBytes?: number | undefined;
 }
 
 export const WEEK_DAYS = 7;
@@ -28,6 +28,7 @@ export const WEEK_DAYS = 7;
 export const daySchema: Schema<DayTotals> = v.looseObject({
   ...v.entriesFromList(['day', 'images', 'failed', 'sentBytes', 'plainSentBytes'], v.number()),
   bytesBySource: sourcesSchema,
+  requestedBytes: v.optional(v.number()),
 });
 
 /** Returns the date in this host's time zone, as days since 1970. */
@@ -35,7 +36,7 @@ export function dayOf(wallMs: number): number {
   return Math.floor((wallMs - new Date(wallMs).getTimezoneOffset() * 60_000) / 86_400_000);
 }
 
-export function sumDays(days: readonly Partial<DayTotals>[]): Omit<DayTotals, 'day'> {
+export function sumDays(days: readonly Partial<DayTotals>[]): Omit<DayTotals, 'day'> & { requestedBytes: number } {
   const sum = (name: Exclude<keyof DayTotals, 'bytesBySource'>): number =>
     days.reduce((total, day) => total + (day[name] ?? 0), 0);
   return {
@@ -43,7 +44,11 @@ export function sumDays(days: readonly Partial<DayTotals>[]): Omit<DayTotals, 'd
     failed: sum('failed'),
     bytesBySource: sumSources(days.flatMap((day) => day.bytesBySource ?? [])),
     sentBytes: sum('sentBytes'),
-    plainSentBytes: sum('plainSentBytes'),
+    plainSentBytes: sum('sentBytes'),
+    requestedBytes: days.reduce(
+      (total, day) => total + (day.requestedBytes ?? totalOf(day.bytesBySource ?? NO_BYTES)),
+      0,
+    ),
   };
 }
 
@@ -64,7 +69,9 @@ export interface DailyTotals {
   /** Returns the totals per day. A day's object is replaced whenever it changes. */
   readonly days: () => readonly DayTotals[];
   /** Adds to today's totals. */
-  readonly addSent: (bytes: Pick<DayTotals, 'sentBytes' | 'plainSentBytes'>) => void;
+  readonly addSent: (bytes: number) => void;
+  /** Adds the size of an image that Nova did not have to download, because Quarry wrote the files instead. */
+  readonly addRequested: (bytes: number) => void;
   readonly addDownload: (entry: HistoryEntry) => void;
   readonly today: () => TotalsOfToday;
   readonly saved: () => SavedTotals;
@@ -88,7 +95,10 @@ export function createDailyTotals({ clock, history, onChange }: DailyTotalsDeps,
     onChange();
   };
   const addDownload = (entry: HistoryEntry): void => {
-    const delivered = { images: Number(isSuccess(entry)), bytesBySource: entry.bytesBySource };
+    const { via, bytesBySource } = entry;
+    // The other deliveries are parts of raw images, whose sizes say nothing about Glance's files. See `addRequested`.
+    const requestedBytes = via === 'gateway' || via === 'file' ? totalOf(bytesBySource) : 0;
+    const delivered = { images: Number(isSuccess(entry)), bytesBySource, requestedBytes };
     untilMs = endOf(entry);
     add({ failed: Number(isFailure(entry)), ...(isDelivery(entry) && delivered) }, dayOf(untilMs));
   };
@@ -96,7 +106,8 @@ export function createDailyTotals({ clock, history, onChange }: DailyTotalsDeps,
   for (const entry of uncounted) addDownload(entry);
   return {
     days: () => days,
-    addSent: (bytes) => add(bytes, dayOf(clock.wallMs())),
+    addSent: (sentBytes) => add({ sentBytes }, dayOf(clock.wallMs())),
+    addRequested: (requestedBytes) => add({ requestedBytes }, dayOf(clock.wallMs())),
     addDownload,
     today() {
       const sinceMs = midnightMs();

@@ -167,7 +167,10 @@ async function add(deps: PreparerDeps, image: GlanceImage, options: FileOptions)
     return await writer.addBase(file, options);
   };
   const { placed: isAdded, isLazy, fetchedBytes } = await provideBaseFile(deps, wanted, place, options);
-  if (isAdded) observer.placedBase(image, { isLazy, fetchedBytes, durationMs: clock.now() - startedAtMs });
+  if (isAdded) {
+    observer.replacedDownload(image);
+    observer.placedBase(image, { isLazy, fetchedBytes, durationMs: clock.now() - startedAtMs });
+  }
   return { rawImage, isWritten: isAdded && !isLazy, cached };
 }
 

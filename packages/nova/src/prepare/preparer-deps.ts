@@ -77,6 +77,8 @@ export interface Placed {
 
 /** Receives the outcome of each preparation. Its methods must not throw. */
 export interface PreparerObserver {
+  /** Called for each image that Nova did not have to download, including the base image of a prepared disk. */
+  replacedDownload(image: GlanceImage): void;
   placedBase(image: GlanceImage, placed: Placed & { readonly isLazy: boolean }): void;
   preparedDisk(snapshot: GlanceImage, placed: Placed): void;
   /** Called when the file of a base image has blocks that are unreadable or differ from the signed image. */

@@ -149,8 +149,9 @@ async function placeFiles(
   const onceAccepted = (report: () => void): void => {
     signal.throwIfAborted(); // Nova has given up, which is no verdict on the files
     preparer.verdicts.follow({ image: plan.image.ref, request: plan.request }, (isAccepted) => {
-      if (isAccepted) report();
-      else recordFailure(preparer, plan, new Error("Nova did not accept Quarry's base file"), true);
+      if (!isAccepted) return recordFailure(preparer, plan, new Error("Nova did not accept Quarry's base file"), true);
+      observer.replacedDownload(plan.image);
+      report();
     });
   };
 

@@ -30,7 +30,7 @@ export function preparerDepsOf(
       evictFor: async () => {},
     },
     isPrefetchedWithoutRawImage: async () => false,
-    observer: { placedBase() {}, preparedDisk() {}, foundDamagedBase() {}, declined() {} },
+    observer: { replacedDownload() {}, placedBase() {}, preparedDisk() {}, foundDamagedBase() {}, declined() {} },
     planMs: 100_000,
   };
 }

@@ -1,5 +1,5 @@
 /** Builds the data for `--report` from a load test's results and recordings. */
-import type { HostProgress, Savings } from '@quarry/summaries';
+import { savingsOf, type HostProgress, type Savings } from '@quarry/summaries';
 import { resample, sampleIntervalMs } from '@quarry/console/build-page';
 import type { Problem, LoadTestOutcome, LoadTestReport } from '@quarry/console/build-page';
 import { counted, coveredMs, moveToFront } from '@quarry/runtime';
@@ -39,7 +39,7 @@ export function loadTestReport(
       limitBytesPerSecond: finite(budgetBytesPerSecond),
       linkBytesPerSecond: finite(result.originBytesPerSecond),
     },
-    saved: savingsOf(quarry, baseline),
+    saved: compareRuns(quarry, baseline),
     frames: [...frames, { atMs: durationOf(quarry), hosts: hostsAtEnd(quarry, recording, durationOf(quarry)) }],
     problems: result.contestants.flatMap((each): readonly Problem[] =>
       'whyNot' in each ? [{ level: 'warning', text: `${each.name} did not run: ${each.whyNot}.` }] : problemsOf(each),
@@ -57,11 +57,9 @@ const arrivedBytes = ({ bytesBySource }: Pick<HostProgress, 'bytesBySource'>): n
  * finished the same number of unshelves. The baseline is not derived from the hosts' byte counts, because those count
  * the raw size of images that Glance stores compressed.
  */
-function savingsOf(quarry: MethodResult | undefined, baseline: MethodResult | undefined): Savings | null {
+function compareRuns(quarry: MethodResult | undefined, baseline: MethodResult | undefined): Savings | null {
   if (!quarry?.sources || baseline?.finished !== quarry.finished) return null;
-  // Glance sends its files as they are, so none of the savings come from compression.
-  const { sources: bytesBySource, storeBytes } = quarry;
-  return { bytesBySource, sentBytes: storeBytes, plainSentBytes: storeBytes, baselineBytes: baseline.storeBytes };
+  return savingsOf({ requestedBytes: baseline.storeBytes, sentBytes: quarry.storeBytes });
 }
 
 function outcomeOf(result: MethodResult | undefined): LoadTestOutcome {

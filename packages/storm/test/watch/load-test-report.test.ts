@@ -1,5 +1,4 @@
 import { expect, test } from 'vitest';
-import { savedBytes } from '../../../console/src/page/host-progress.ts';
 import { loadTestReport } from '../../src/watch/load-test-report.ts';
 import { recorded, unshelved } from '../support/recordings.ts';
 import { methodResult, resultOf } from '../support/storm-results.ts';
@@ -46,7 +45,7 @@ test.for([0, 60, 800, 5000])(
     );
     const { quarry, baseline, saved, problems } = loadTestReport(result, Infinity, new Map());
     expect([quarry.storeBytes, baseline?.storeBytes]).toEqual([800, 1000]);
-    expect(saved && savedBytes(saved)).toEqual({ sharing: 200, compression: 0 });
+    expect(saved).toEqual({ requestedBytes: 1000, sentBytes: 800, savedBytes: 200 });
     expect(problems).toEqual([]);
   },
 );

@@ -2,7 +2,7 @@
  * Provides the console's data about other hosts. The host that runs the tracker stores the host reports, and the other
  * seeders request summaries from it.
  */
-import type { DownloadSummary, Overview, RunningSummary } from '@quarry/summaries';
+import type { ClusterSavings, DownloadSummary, Overview, RunningSummary } from '@quarry/summaries';
 import { notableDownloads } from '@quarry/download/history';
 import { within } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
@@ -12,9 +12,10 @@ import type { Cluster } from '../../node/open-cluster.ts';
 import type { Base } from '../../node/base.ts';
 import type { Disk } from '../../node/open-disk.ts';
 import type { OperatorState } from '../../operator/operator-state.ts';
-import { makeOverview, withOwnSavings } from './make-overview.ts';
+import { makeOverview } from './make-overview.ts';
 import { mayShowCluster } from './open-reports.ts';
 import type { KnownHost, ReportTable } from './report-table.ts';
+import { sumSavings } from './sum-savings.ts';
 import type { ReportedHosts } from './summaries.ts';
 
 interface SummaryParts {
@@ -26,6 +27,8 @@ interface SummaryParts {
 
 interface ClusterSummaries {
   readonly overview: Overview;
+  /** Null unless the totals cover the whole cluster, because no host knows how much was read on its behalf. */
+  readonly savings: ClusterSavings | null;
   readonly hosts: ReportedHosts;
   readonly transfers: readonly RunningSummary[];
   readonly fetches: readonly DownloadSummary[];
@@ -67,9 +70,9 @@ export function createClusterSummaries(
       if (isTracker()) return overview;
       const tracker = cluster.trackerSummary();
       const where = `For the whole cluster, run "quarry console" on ${tracker && !tracker.isFallback ? tracker.host : 'a seeder'}.`;
-      const own = self.role === 'node' ? withOwnSavings(overview) : overview;
-      return { ...own, onlyThisHost: `These statistics cover this host only. ${where}` };
+      return { ...overview, onlyThisHost: `These statistics cover this host only. ${where}` };
     },
+    savings: () => (isTracker() ? sumSavings(table.hosts(), clock.wallMs()) : null),
     hosts() {
       const now = facts();
       const versions = new Map(swarm.members().map(({ peer, version }) => [peer as string, version]));

@@ -1,24 +1,19 @@
 /** Aggregates this host's downloads for the console's overview page. */
 import { isSuccess, receivedOf, sumSources, totalOf, type BytesBySource } from '@quarry/content';
 import { isDelivery, isFailure } from '@quarry/download/history';
-import type { DayTotals, HistoryEntry, DownloadTable } from '@quarry/download/history';
+import type { HistoryEntry, DownloadTable } from '@quarry/download/history';
 import { coveredMs, mergePeriods, type Clock, type Period } from '@quarry/runtime';
 import type { RunningSummary } from '@quarry/summaries';
 import { STORM_GAP_MS } from './report-messages.ts';
 import type { Progress, Traffic } from './report-messages.ts';
 
-type OriginBytes = Pick<DayTotals, 'sentBytes' | 'plainSentBytes'>;
-
 interface MeterDeps {
   readonly clock: Clock;
   readonly downloads: Pick<DownloadTable, 'running' | 'causeSince' | 'onEnded'>;
-  /**
-   * Total bytes of Glance store traffic attributed to this host since startup. On a seeder, the total can grow even if
-   * the seeder has no downloads of its own.
-   */
-  readonly originBytes: () => OriginBytes;
-  /** Called with the increase in `originBytes` since the previous sample. */
-  readonly onOriginBytes: (bytes: OriginBytes) => void;
+  /** Totals since startup: the bytes read from the Glance store, and this host's `OriginTraffic.sentBytes`. */
+  readonly originBytes: () => { readonly storeBytes: number; readonly sentBytes: number };
+  /** Called with the increase in `storeBytes` since the previous sample. */
+  readonly onStoreBytes: (bytes: number) => void;
 }
 
 export interface DownloadMeter {
@@ -52,7 +47,7 @@ const CAUSE_EVERY_MS = 5000;
 /** Weight of the latest sample in the rate's moving average. */
 const SMOOTHING = 0.3;
 
-export function createDownloadMeter({ clock, downloads, originBytes, onOriginBytes }: MeterDeps): DownloadMeter {
+export function createDownloadMeter({ clock, downloads, originBytes, onStoreBytes }: MeterDeps): DownloadMeter {
   let last = { ...originBytes(), atMs: clock.now() };
   let running: readonly RunningSummary[] = [];
   let burst: Burst | undefined;
@@ -101,7 +96,7 @@ export function createDownloadMeter({ clock, downloads, originBytes, onOriginByt
       updateBurst(ended);
 
       const sentBytes = grown('sentBytes');
-      if (sentBytes > 0) onOriginBytes({ sentBytes, plainSentBytes: grown('plainSentBytes') });
+      if (grown('storeBytes') > 0) onStoreBytes(grown('storeBytes'));
       // Bytes from the local cache are counted when their download finishes, and are spread over its duration.
       const deliveries = ended.filter(isDelivery);
       const longestMs = Math.max(0, ...deliveries.map(({ durationMs }) => durationMs));
@@ -127,7 +122,6 @@ export function createDownloadMeter({ clock, downloads, originBytes, onOriginByt
         bottleneck,
         bytesBySource,
         totalBytes: totalOf(bytesBySource) + missingBytes,
-        runningBytes: sumOf(running.filter(isDelivery), (one) => receivedOf(one.bytesBySource)),
         elapsedMs,
         gapsMs: Math.max(0, endedMs - beganMs - elapsedMs),
         idleMs: clock.now() - endedMs,

@@ -9,16 +9,27 @@ import type { Cli } from '../../cli/feature-cli.ts';
 import { makeOutputPrivate } from '../../cli/standard-streams.ts';
 import { limitsOf } from '../../common/call-types.ts';
 import { summarizeReadiness } from '../../common/unready-reasons.ts';
+import type { SettingTable } from '../../config/value-kind.ts';
 import { SESSION_HOURS } from '../../control/console-sessions.ts';
 import type { ConsoleUser } from '../../control/console-sessions.ts';
 import { openConsole } from '../../control/control-api.ts';
 import { query } from '../../control/control-call.ts';
+import { counter, gauge } from '../../metrics/core-metrics.ts';
 import type { Feature, Node } from '../../node/node.ts';
 import { version } from '../../version.ts';
 
-export const webConsole: Feature = { name: 'console', addCommands, open };
+const metrics = {
+  quarry_store_read_bytes_total: counter('Bytes that this host has read from the Glance store.'),
+  quarry_savings_bytes: gauge(
+    "The cluster's savings as `quarry status` shows them, by period (today, week) and figure: requested (by Nova), sent (by the Glance store), saved (the difference). Reported only by seeders.",
+    'period',
+    'figure',
+  ),
+};
 
-async function open(node: Node): Promise<void> {
+export const webConsole: Feature<SettingTable, typeof metrics> = { name: 'console', metrics, addCommands, open };
+
+async function open(node: Node<SettingTable, typeof metrics>): Promise<void> {
   const { base, disk, operator, cluster, images } = node;
   const { clock } = base;
   const { self } = disk;
@@ -60,9 +71,18 @@ async function open(node: Node): Promise<void> {
     limits: limitsOf(swarm.rates()),
   }));
   node.serve(query(summaryPaths.overview), async (request) => {
-    const overview = await show('overview', request);
+    const [overview, savings] = await Promise.all([show('overview', request), show('savings', request)]);
     const readiness = await images.shelved.readiness();
-    return { ...overview, shelved: readiness && summarizeReadiness(readiness) };
+    return { ...overview, savings, shelved: readiness && summarizeReadiness(readiness) };
+  });
+  node.metrics.onScrape(async () => {
+    node.metrics.set('quarry_store_read_bytes_total', swarm.originBytes());
+    const savings = await show('savings', new AbortController());
+    node.metrics.clear('quarry_savings_bytes');
+    if (!savings) return;
+    for (const period of ['today', 'week'] as const)
+      for (const figure of ['requested', 'sent', 'saved'] as const)
+        node.metrics.set('quarry_savings_bytes', savings[period][`${figure}Bytes`], { period, figure });
   });
   node.serve(query(summaryPaths.cluster), async (request) => summarizeCluster(await show('hosts', request)));
   node.serve(query(summaryPaths.transfers), async (request) =>

@@ -1,6 +1,6 @@
 /** Builds the console's overview page from the host reports. Has no side effects. */
-import type { HostProgress, Overview, Savings } from '@quarry/summaries';
-import { dayOf, sumDays, WEEK_DAYS, withHostNames } from '@quarry/download/history';
+import type { HostProgress, Overview } from '@quarry/summaries';
+import { withHostNames } from '@quarry/download/history';
 import { STORM_GAP_MS } from './report-messages.ts';
 import type { KnownHost, ReportTable } from './report-table.ts';
 
@@ -21,11 +21,6 @@ export interface OverviewFacts {
 export function makeOverview(facts: OverviewFacts): Overview {
   const { wallMs, hosts, members, limitBytesPerSecond: limit } = facts;
   const { agoMs, ...traffic } = facts.traffic;
-  const runningBytes = hosts.reduce((sum, { report }) => sum + (report?.progress?.runningBytes ?? 0), 0);
-  const savings = (days: number): Savings => {
-    const { bytesBySource, sentBytes, plainSentBytes } = totalsOf(hosts, wallMs, days);
-    return { bytesBySource, runningBytes, sentBytes, plainSentBytes };
-  };
   const links = hosts
     .filter(({ peer }) => members.get(peer)?.role === 'seeder')
     .map(({ report }) => report?.linkBytesPerSecond ?? 0);
@@ -36,27 +31,8 @@ export function makeOverview(facts: OverviewFacts): Overview {
       limitBytesPerSecond: limit < Infinity ? limit : null,
       linkBytesPerSecond: links.length === 0 || links.includes(0) ? null : links.reduce((sum, link) => sum + link),
     },
-    saved: { today: savings(1), week: savings(WEEK_DAYS) },
     hosts: lastStorm(facts),
   };
-}
-
-/**
- * Corrects the savings in a node's overview of itself. Seeders report the data that they send, so without their
- * reports, everything that the node received from them would count as saved. The result matches `quarry status`.
- */
-export function withOwnSavings(overview: Overview): Overview {
-  const own = ({ bytesBySource }: Savings): Savings => ({
-    bytesBySource,
-    sentBytes: bytesBySource.seeder + bytesBySource.origin,
-  });
-  const { saved } = overview;
-  return { ...overview, saved: saved && { today: own(saved.today), week: own(saved.week) } };
-}
-
-function totalsOf(hosts: readonly KnownHost[], wallMs: number, days: number) {
-  const first = dayOf(wallMs) - days + 1;
-  return sumDays(hosts.flatMap((host) => host.days.filter(({ day }) => day >= first)));
 }
 
 /** Returns the hosts that have been downloading since the whole cluster was last idle. */

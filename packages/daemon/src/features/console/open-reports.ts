@@ -40,20 +40,17 @@ export async function openReports(
     ? serveReports(swarm.services.tracker, { table, ownDays: days, onChange: save })
     : undefined;
 
-  // A seeder reads a directory origin from its own disk, so that data counts as store traffic only when the seeder
-  // sends it.
-  const isSeeder = self.role === 'seeder';
-  const hasLocalOrigin = isSeeder && config.origin.kind === 'directory';
+  // Without Glance, the images are on the seeder's own disk, so what the seeder sends is the store's traffic.
+  const hasLocalOrigin = self.role === 'seeder' && config.origin.kind !== 'glance';
   const meter = createDownloadMeter({
     clock,
     downloads,
     originBytes() {
-      const { originBytes, sentBytes, sentPlainBytes } = swarm.plainCounters();
-      const read = hasLocalOrigin ? 0 : originBytes;
-      if (!isSeeder) return { sentBytes: read, plainSentBytes: read };
-      return { sentBytes: read + sentBytes, plainSentBytes: read + sentPlainBytes };
+      const { sentBytes, originEgressBytes } = swarm.counters();
+      if (hasLocalOrigin) return { storeBytes: sentBytes, sentBytes };
+      return { storeBytes: swarm.originBytes(), sentBytes: originEgressBytes };
     },
-    onOriginBytes: dailyTotals.addSent,
+    onStoreBytes: dailyTotals.addSent,
   });
   let endedCount = 0;
   downloads.onEnded(() => void (endedCount += 1));
@@ -67,6 +64,10 @@ export async function openReports(
     days,
     onTracker(host, totals) {
       table.note(host, totals);
+      save();
+    },
+    onDeparted(hosts) {
+      hosts.forEach((host) => table.adopt(host));
       save();
     },
     state() {

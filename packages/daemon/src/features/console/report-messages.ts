@@ -1,5 +1,12 @@
 /** The status reports that each host sends to the tracker. They are used only by the console. */
-import type { BytesBySource, DownloadSummary, HostProgress, MemberStats, RunningSummary } from '@quarry/summaries';
+import type {
+  BytesBySource,
+  DownloadSummary,
+  HostProgress,
+  MemberStats,
+  MemberSummary,
+  RunningSummary,
+} from '@quarry/summaries';
 import { WEEK_DAYS } from '@quarry/download/history';
 import type { DayTotals } from '@quarry/download/history';
 import { pb } from '@quarry/network/messages';
@@ -10,6 +17,7 @@ import { shortText } from '../../cluster/problem-messages.ts';
 
 export const MAX_TRANSFERS = 20;
 export const MAX_ENDED = 12;
+export const MAX_DEPARTED = 16;
 /** An unshelve storm is considered over when no host has downloaded anything for this long. */
 export const STORM_GAP_MS = 60_000;
 
@@ -25,14 +33,21 @@ export interface Progress extends Omit<HostProgress, 'host' | 'zone' | 'download
   /** Time since the latest download finished. */
   readonly idleMs: number;
   readonly gapsMs: number;
-  /** Bytes delivered by running downloads, which are not yet included in the daily totals. */
-  readonly runningBytes: number;
 }
 type Downloads = Required<HostProgress['downloads']>;
 
 type Stats = Omit<MemberStats, 'version' | 'atMs'>;
 type Transfer = Omit<RunningSummary, 'node' | 'zone' | 'imageName'>;
 type Ended = Omit<DownloadSummary, 'node' | 'zone' | 'imageName' | 'changes' | 'slowUnshelve' | 'bottleneck'>;
+
+export type Reporter = Pick<MemberSummary, 'peer' | 'host' | 'zone' | 'role'>;
+
+/** The per-host data that the tracker persists, because the host may never reconnect. */
+export interface SavedHost extends Reporter {
+  readonly days: readonly DayTotals[];
+  /** When the host last reported or disconnected, in Unix milliseconds. */
+  readonly seenAtMs: number;
+}
 
 export interface HostReport {
   readonly stats: Stats;
@@ -97,6 +112,7 @@ const day = pb.message<DayTotals>('DayTotals', {
   bytesBySource: [4, sources],
   sentBytes: [5, amount],
   plainSentBytes: [6, amount],
+  requestedBytes: [7, pb.optional(amount)],
 });
 
 const progress = pb.message<Progress>('HostProgress', {
@@ -109,7 +125,6 @@ const progress = pb.message<Progress>('HostProgress', {
   idleMs: [7, amount],
   etaMs: [8, nullable(amount)],
   cause: [9, word],
-  runningBytes: [10, amount],
   bottleneck: [11, pb.optional(pb.oneOf(['store', 'other']))],
   waiting: [12, amount],
   gapsMs: [13, amount],
@@ -142,8 +157,25 @@ const ended = pb.message<Ended>('EndedDownload', {
   whyNotShared: [11, pb.optional(word)],
 });
 
-/** The channel for host reports. The notice from the tracker carries the totals of the tracker's own host. */
-export const reportChannel: Channel<HostReport, Pick<HostReport, 'days'>> = {
+const departed = pb.message<SavedHost>('DepartedHost', {
+  peer: [1, word],
+  host: [2, word],
+  zone: [3, word],
+  role: [4, pb.oneOf(['node', 'seeder'])],
+  days: [5, pb.repeated(day, WEEK_DAYS + 1)],
+  seenAtMs: [6, amount],
+});
+
+/** The totals that a seeder would not receive from the hosts themselves if it took over as the tracker. */
+interface TrackerTotals {
+  /** The totals of the tracker's own host. */
+  readonly days: readonly DayTotals[];
+  /** Hosts that are not connected. Each is sent once. */
+  readonly departed: readonly SavedHost[];
+}
+
+/** The channel for host reports. The tracker sends its notices only to seeders. */
+export const reportChannel: Channel<HostReport, TrackerTotals> = {
   number: channelNumbers.reports,
   update: pb.message<HostReport>('HostReport', {
     stats: [1, stats],
@@ -155,5 +187,8 @@ export const reportChannel: Channel<HostReport, Pick<HostReport, 'days'>> = {
     transfers: [7, pb.repeated(transfer, MAX_TRANSFERS)],
     ended: [8, pb.repeated(ended, MAX_ENDED)],
   }),
-  notice: pb.message('TrackerTotals', { days: [1, pb.repeated(day, WEEK_DAYS)] }),
+  notice: pb.message<TrackerTotals>('TrackerTotals', {
+    days: [1, pb.repeated(day, WEEK_DAYS)],
+    departed: [2, pb.repeated(departed, MAX_DEPARTED)],
+  }),
 };

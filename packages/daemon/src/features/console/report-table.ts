@@ -1,24 +1,14 @@
 /**
  * Stores the latest report from each host, and the hosts' combined traffic. Each host is the source of its own totals,
- * so a new tracker can rebuild the cluster totals immediately, and banning a host removes any statistics that it
- * forged.
+ * so a new tracker can rebuild the cluster totals immediately.
  */
-import type { MemberSummary, OriginTraffic } from '@quarry/summaries';
+import type { OriginTraffic } from '@quarry/summaries';
 import { dayOf, daySchema, WEEK_DAYS } from '@quarry/download/history';
 import type { DayTotals } from '@quarry/download/history';
 import type { Clock } from '@quarry/runtime';
 import { fromJson } from '@quarry/runtime/schema';
 import * as v from 'valibot';
-import type { HostReport, Progress, Traffic } from './report-messages.ts';
-
-export type Reporter = Pick<MemberSummary, 'peer' | 'host' | 'zone' | 'role'>;
-
-/** The per-host data that the tracker persists, because the host may never reconnect. */
-export interface SavedHost extends Reporter {
-  readonly days: readonly DayTotals[];
-  /** When the host last reported or disconnected, in Unix milliseconds. */
-  readonly seenAtMs: number;
-}
+import type { HostReport, Progress, Reporter, SavedHost, Traffic } from './report-messages.ts';
 
 export interface KnownHost extends SavedHost {
   /** Undefined if the host has disconnected, or runs a version that does not send reports. */
@@ -35,6 +25,9 @@ export interface ReportTable {
    * its daily totals.
    */
   note(host: Reporter, days?: readonly DayTotals[]): void;
+  /** Stores the totals that another seeder has of a host that is not connected, unless this table has later ones. */
+  adopt(host: SavedHost): void;
+  find(peer: string): KnownHost | undefined;
   hosts(): readonly KnownHost[];
   saved(): readonly SavedHost[];
   /** Discards the traffic recorded so far. */
@@ -111,6 +104,11 @@ export function createReportTable(clock: Clock, saved: readonly SavedHost[]): Re
       const left = { report: undefined, progress, seenAtMs: clock.wallMs() };
       hosts.set(peer, { ...known, peer, host, zone, role, days, ...left });
     },
+    adopt(host) {
+      const known = hosts.get(host.peer);
+      if (known ? known.seenAtMs <= host.seenAtMs : hosts.size < MAX_HOSTS) hosts.set(host.peer, host);
+    },
+    find: (peer) => hosts.get(peer),
     hosts: current,
     saved: () =>
       current().map(({ peer, host, zone, role, days, seenAtMs }) => ({ peer, host, zone, role, days, seenAtMs })),
@@ -129,8 +127,8 @@ export function createReportTable(clock: Clock, saved: readonly SavedHost[]): Re
   };
 }
 
-function isPossible({ sentBytes, plainSentBytes, bytesBySource }: DayTotals): boolean {
-  return Math.max(sentBytes, plainSentBytes, ...Object.values(bytesBySource)) <= MAX_DAY_BYTES;
+function isPossible({ sentBytes, requestedBytes = 0, bytesBySource }: DayTotals): boolean {
+  return Math.max(sentBytes, requestedBytes, ...Object.values(bytesBySource)) <= MAX_DAY_BYTES;
 }
 
 /** Marks a host's running downloads as failed. If they are in fact continuing, the host's next report corrects this. */

@@ -4,7 +4,7 @@ import type { Clock, Logger } from '@quarry/runtime';
 import type { Member, TrackerClient } from '@quarry/tracker';
 import type { DownloadMeter } from './download-meter.ts';
 import { MAX_TRANSFERS, reportChannel } from './report-messages.ts';
-import type { HostReport } from './report-messages.ts';
+import type { HostReport, SavedHost } from './report-messages.ts';
 
 export interface ReporterDeps {
   readonly clock: Clock;
@@ -21,6 +21,8 @@ export interface ReporterDeps {
    * tracker disconnects.
    */
   readonly onTracker: (host: Member, days?: readonly DayTotals[]) => void;
+  /** Called with the totals of hosts that are not connected, if the tracker is trusted. */
+  readonly onDeparted: (hosts: readonly SavedHost[]) => void;
   /** Receives every report, regardless of which host is the tracker. */
   readonly onReport: (report: HostReport) => void;
 }
@@ -55,10 +57,12 @@ export function startReporter(deps: ReporterDeps): () => void {
       lastSeen = undefined;
       trackerHost = undefined;
     },
-    onNotice({ days }) {
+    onNotice({ days, departed }) {
       const tracker = client.current();
       trackerHost = tracker?.isTrusted ? client.members().get(tracker.peer) : undefined;
-      if (trackerHost) deps.onTracker(trackerHost, days);
+      if (!trackerHost) return;
+      deps.onTracker(trackerHost, days);
+      deps.onDeparted(departed);
     },
     onDisconnect: () => trackerHost && deps.onTracker(trackerHost),
   });

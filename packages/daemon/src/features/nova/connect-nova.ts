@@ -162,10 +162,11 @@ async function isPrefetchedWithoutRawImage(node: NovaNode, ref: ImageRef, rawIma
   return pins.imagesOf('operator', 'prefetch').has(ref);
 }
 
-function observerOf({ base, disk, images, metrics }: NovaNode, use: NovaUse): PreparerObserver {
+function observerOf({ base, disk, cluster, images, metrics }: NovaNode, use: NovaUse): PreparerObserver {
   const { logger } = base;
   const { labels, noteRequested } = images;
   return {
+    replacedDownload: ({ imageBytes }) => cluster.dailyTotals.addRequested(imageBytes),
     placedBase(described, { isLazy, durationMs, fetchedBytes }) {
       const { ref: image } = described;
       const kind = isLazy ? 'lazy' : 'whole';

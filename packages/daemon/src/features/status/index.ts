@@ -31,7 +31,7 @@ export const hostStatus: Feature = {
 function addCommands(cli: Cli): void {
   const command = cli.program
     .command('status')
-    .description("Show this host's health, current activity and today's savings")
+    .description("Show this host's health and activity, and on a seeder the cluster's savings")
     .option('--watch', 'Refresh every second until Ctrl-C')
     .option('--verbose', 'Also show addresses, limits and the other hosts')
     .option('--metrics', 'Print Prometheus metrics instead')
@@ -78,8 +78,8 @@ async function requestStatus(session: Session): Promise<DaemonStatus> {
   });
 }
 
-function toJson({ status, health }: StatusReport): object {
-  return { ...status, problems: health.findings.filter(({ level }) => level !== 'ok') };
+function toJson({ status, savings, health }: StatusReport): object {
+  return { ...status, savings, problems: health.findings.filter(({ level }) => level !== 'ok') };
 }
 
 /** Reads the status, the problems and, on a seeder, the waiting downloads on other hosts. */
@@ -91,5 +91,10 @@ async function readStatus(session: Session, { waitsForChecks }: { waitsForChecks
     status.role === 'seeder' ? send(showOverview) : undefined,
   ]);
   const others = overview?.hosts.filter(({ host }) => host !== status.host) ?? [];
-  return { status, health, waitingElsewhere: others.reduce((sum, { downloads }) => sum + (downloads.waiting ?? 0), 0) };
+  return {
+    status,
+    savings: overview?.savings,
+    health,
+    waitingElsewhere: others.reduce((sum, { downloads }) => sum + (downloads.waiting ?? 0), 0),
+  };
 }

@@ -1,5 +1,5 @@
-import { readyText, unreadyText } from '@quarry/summaries';
-import type { Finding, HealthSummary } from '@quarry/summaries';
+import { readyText, savingsText, unreadyText } from '@quarry/summaries';
+import type { ClusterSavings, Finding, HealthSummary, Savings } from '@quarry/summaries';
 import { counted, formatBytes, formatDuration, formatRate, moveToFront } from '@quarry/runtime';
 import { progressBar, shortened, textTable, wrap } from '../../cli/terminal.ts';
 import type { DaemonStatus } from '../../common/call-types.ts';
@@ -11,6 +11,8 @@ import { lazyFileLines, lazyHostLines, lazyReaderLines } from '../../cli/lazy-fi
 export interface StatusReport {
   readonly status: DaemonStatus;
   readonly health: HealthSummary;
+  /** See `Overview.savings`. */
+  readonly savings?: ClusterSavings | null | undefined;
   /** On a seeder, how many downloads on other hosts are waiting for a seeder. Default: 0. */
   readonly waitingElsewhere?: number;
 }
@@ -32,7 +34,7 @@ export function statusText(report: StatusReport, { isVerbose }: { readonly isVer
       ...lazyReaderLines(status.lazyReaders),
       ...lazyHostLines(status.lazyHosts),
     ]),
-    ...(status.role === 'seeder' ? section('Sent', [sentText(status)]) : section('Today', savedLines(status))),
+    ...(status.role === 'seeder' ? savingsSections(report) : section('Today', downloadedLines(status))),
     ...section('Shelved', readinessLines(status)),
     ...section('Tracker', [trackerText(status)]),
     ...section('Versions', versionLines(groupByVersion([status, ...status.swarm.members]))),
@@ -120,12 +122,17 @@ function activityLines({ status: { role, activity, origin }, waitingElsewhere = 
   ];
 }
 
-function sentText({ network, uptimeMs }: DaemonStatus): string {
-  const bytes = network.bulk.sentBytes + network.libp2p.sentBytes;
-  return `${formatBytes(bytes)} to other hosts since startup ${formatDuration(uptimeMs)} ago`;
+function savingsSections({ savings }: StatusReport): string[] {
+  if (!savings)
+    return section('Today', ["the savings are unknown, because the tracker has not provided the hosts' totals"]);
+  const lineOf = (period: Savings): string => {
+    const [difference, requested, sent] = savingsText(period, formatBytes);
+    return `${requested}, and ${sent}: ${difference}`;
+  };
+  return [...section('Today', [lineOf(savings.today)]), ...section('Week', [lineOf(savings.week)])];
 }
 
-function savedLines({ today, ...status }: DaemonStatus): string[] {
+function downloadedLines({ today, ...status }: DaemonStatus): string[] {
   const { local, peer, seeder, origin } = today.bytesBySource;
   const total = local + peer + seeder + origin;
   const failed =
@@ -140,16 +147,14 @@ function savedLines({ today, ...status }: DaemonStatus): string[] {
   const since = new Date(today.sinceMs);
   const isWholeDay = since.getHours() + since.getMinutes() === 0;
   const images = `${counted(today.images, 'image')} downloaded${isWholeDay ? '' : ` since ${timeOf(since)}`}`;
-  const saved = local + peer;
-  const because = today.whyNotShared ? `, because ${today.whyNotShared}` : '';
+  const unshared =
+    local + peer === 0 && today.whyNotShared ? [`nothing was shared, because ${today.whyNotShared}`] : [];
   return [
     `${images}, ${formatBytes(total)}: ${sources
       .filter(([bytes]) => bytes > 0)
       .map(([bytes, from]) => `${formatBytes(bytes)} from ${from}`)
       .join(', ')}`,
-    saved > 0
-      ? `saved ${formatBytes(saved)} (${Math.floor((100 * saved) / total)}%) of reads from the Glance store`
-      : `nothing saved yet${because}`,
+    ...unshared,
     ...failed,
   ];
 }

@@ -15,8 +15,8 @@ import { createReportTable } from '../../../src/features/console/report-table.ts
 import type { ReportTable } from '../../../src/features/console/report-table.ts';
 import { startReporter } from '../../../src/features/console/reporter.ts';
 import { serveReports } from '../../../src/features/console/serve-reports.ts';
+import { sumSavings } from '../../../src/features/console/sum-savings.ts';
 
-const NONE = { local: 0, peer: 0, seeder: 0, origin: 0 };
 const quiet = reportChannel.update.decode(new Uint8Array());
 const sum = (values: readonly number[]): number => values.reduce((total, value) => total + value, 0);
 
@@ -37,8 +37,8 @@ function addHost({ clock, add }: LocalCluster, name: string, options: HostOption
   const handle: ReportTable['handle'] = (from, report) => void (received.push(report) && table.handle(from, report));
   const reportTotals = serveReports(host.tracker, { table: { ...table, handle }, ownDays: totals.days, onChange() {} });
   let sentBytes = 0;
-  const originBytes = () => ({ sentBytes, plainSentBytes: sentBytes });
-  const meter = createDownloadMeter({ clock, downloads, originBytes, onOriginBytes: totals.addSent });
+  const originBytes = () => ({ sentBytes, storeBytes: sentBytes });
+  const meter = createDownloadMeter({ clock, downloads, originBytes, onStoreBytes: totals.addSent });
   const stop = startReporter({
     clock,
     logger: silentLogger,
@@ -46,6 +46,7 @@ function addHost({ clock, add }: LocalCluster, name: string, options: HostOption
     meter,
     days: totals.days,
     onTracker: (tracker, days) => table.note(tracker, days),
+    onDeparted: (hosts) => hosts.forEach((one) => table.adopt(one)),
     onReport: ({ days }) => void (days.length > 0 && reportTotals()),
     state: () => ({
       ...quiet,
@@ -73,7 +74,8 @@ function addHost({ clock, add }: LocalCluster, name: string, options: HostOption
     host.kill();
     stop();
   };
-  return { downloads, download, totals, received, kill, overview: () => overviewOf(clock, table) };
+  const savings = () => sumSavings(table.hosts(), clock.wallMs());
+  return { downloads, download, totals, received, kill, savings, overview: () => overviewOf(clock, table) };
 }
 
 test.each([10, 900, 2500, 20_000])(
@@ -89,26 +91,58 @@ test.each([10, 900, 2500, 20_000])(
       for (let count = 0; count < 3; count += 1) clock.after(random.next() * 3000, () => void node.download(ms));
     await clock.advance(ms + 7000);
 
-    const { store, saved, hosts } = first.overview();
+    const { store, hosts } = first.overview();
     expect(sum(store.sentBytes)).toBeCloseTo(6 * 3e6, -2);
     expect(sum(store.deliveredBytes)).toBeCloseTo(6 * 6e6, -2);
-    expect(saved?.today).toMatchObject({ sentBytes: 18e6, bytesBySource: { local: 6e6, peer: 12e6, origin: 18e6 } });
-    expect(saved?.today.runningBytes).toBe(0);
+    expect(first.savings().today).toEqual({ requestedBytes: 36e6, sentBytes: 18e6, savedBytes: 18e6 });
     const bottleneck = ms < 500 ? 'other' : 'store'; // a fast download has no bottleneck
     const each = { downloads: { running: 0, done: 3, failed: 0 }, totalBytes: 18e6, bottleneck };
     expect(hosts).toMatchObject([each, each]);
     for (const { elapsedMs } of hosts) expect(Math.abs(elapsedMs - ms - 1500)).toBeLessThanOrEqual(1500);
 
-    first.totals.addSent({ sentBytes: 5, plainSentBytes: 0 });
+    first.totals.addSent(5);
     await clock.advance(2000);
     first.kill();
     await clock.advance(10_000);
-    expect(second.overview()).toMatchObject({ saved: { today: { ...saved?.today, sentBytes: 18e6 + 5 } }, hosts });
+    expect(second.savings().today).toEqual({ requestedBytes: 36e6, sentBytes: 18e6 + 5, savedBytes: 18e6 - 5 });
+    expect(second.overview()).toMatchObject({ hosts });
     const { length } = second.received;
     await clock.advance(30_000);
     expect(second.received).toHaveLength(length);
   },
 );
+
+test.each(['before', 'after'])(
+  'the savings keep the totals of hosts that left %s the next tracker joined',
+  async (when) => {
+    const cluster = createLocalCluster();
+    const first = addHost(cluster, 'A', { role: 'seeder' });
+    const addSecond = () => addHost(cluster, 'B', { role: 'seeder' });
+    const early = when === 'after' ? addSecond() : undefined;
+    const nodes = Array.from('cdefghijkmnopqrstuvw', (name) => addHost(cluster, name));
+    await cluster.clock.advance(5000);
+    for (const node of nodes) void node.download(1000);
+    await cluster.clock.advance(5000);
+    for (const node of nodes) node.kill();
+    await cluster.clock.advance(15_000);
+    const second = early ?? addSecond();
+    await cluster.clock.advance(5000);
+    first.kill();
+    await cluster.clock.advance(10_000);
+    expect(second.savings().week).toEqual({ requestedBytes: 120e6, sentBytes: 60e6, savedBytes: 60e6 });
+  },
+);
+
+test('the savings count each day in its periods, and a day that 0.1.0 recorded by its delivered bytes', () => {
+  const wallMs = Date.UTC(2027, 0, 20, 12);
+  const bytesBySource = { local: 70, peer: 20, seeder: 0, origin: 10 };
+  const day = (ago: number) => ({ ...sumDays([]), day: dayOf(wallMs) - ago, bytesBySource, sentBytes: 10 });
+  const days = [{ ...day(0), requestedBytes: 40 }, { ...day(6), requestedBytes: undefined }, day(7)];
+  expect(sumSavings([{ days }], wallMs)).toEqual({
+    today: { requestedBytes: 40, sentBytes: 10, savedBytes: 30 },
+    week: { requestedBytes: 140, sentBytes: 20, savedBytes: 120 },
+  });
+});
 
 test('prefetches and signing count as store reads but not deliveries, and later downloads replace them in the list', async () => {
   const cluster = createLocalCluster();
@@ -117,8 +151,9 @@ test('prefetches and signing count as store reads but not deliveries, and later 
   await cluster.clock.advance(5000);
   for (const via of ['prefetch', 'seed'] as const) void early.download(3000, via);
   await cluster.clock.advance(70_000);
-  const { store, saved, hosts } = seeder.overview();
-  expect([sum(store.deliveredBytes), saved?.week.bytesBySource, saved?.week.sentBytes]).toEqual([0, NONE, 6e6]);
+  const { store, hosts } = seeder.overview();
+  expect(sum(store.deliveredBytes)).toBe(0);
+  expect(seeder.savings().week).toEqual({ requestedBytes: 0, sentBytes: 6e6, savedBytes: -6e6 });
   expect(hosts).toMatchObject([{ host: 'c', downloads: { done: 2 } }]);
 
   void late.download(60_000);
@@ -126,7 +161,6 @@ test('prefetches and signing count as store reads but not deliveries, and later 
   expect(seeder.overview().hosts).toMatchObject([
     { host: 'd', downloads: { running: 1 }, bytesBySource: { peer: 2e5 } },
   ]);
-  expect(seeder.overview().saved?.today.runningBytes).toBe(5e5);
   late.kill();
   await cluster.clock.advance(2000);
   expect(seeder.overview().hosts).toMatchObject([{ downloads: { running: 0, failed: 1 } }]);
@@ -161,7 +195,7 @@ test('ignores implausible statistics from a host, and lets a later report correc
   await clock.advance(5000);
   expect([sum(table.traffic().sentBytes), table.saved()[0]?.days]).toEqual([0, []]);
   for (const sentBytes of [1e12, 5]) notify({ days: [day(0, sentBytes)] });
-  expect(overviewOf(clock, table).saved?.week.sentBytes).toBe(5);
+  expect(sumSavings(table.hosts(), clock.wallMs()).week.sentBytes).toBe(5);
 });
 
 test.each([1, 5, 15])(
@@ -172,8 +206,8 @@ test.each([1, 5, 15])(
     const downloads = createDownloadTable({ clock });
     const progress = () => ({ peer, seeder: 0, origin: 0, missingBytes: 40e6 - peer });
     downloads.begin({ image: 'one', via: 'gateway', totalBytes: 40e6 }).follow({ progress });
-    const originBytes = () => ({ sentBytes: 0, plainSentBytes: 0 });
-    const meter = createDownloadMeter({ clock, downloads, originBytes, onOriginBytes() {} });
+    const originBytes = () => ({ sentBytes: 0, storeBytes: 0 });
+    const meter = createDownloadMeter({ clock, downloads, originBytes, onStoreBytes() {} });
     for (let second = 0; second < 20 + pause; second += 1) {
       await clock.advance(1000);
       if (second < 20) peer += 1e6;
@@ -188,8 +222,8 @@ test('a download of unknown size never makes the total smaller than what has bee
   const downloads = createDownloadTable({ clock });
   const progress = () => ({ peer: 0, seeder: 0, origin: 1000 * clock.now(), missingBytes: 0 });
   downloads.begin({ image: 'one', via: 'gateway' }).follow({ progress });
-  const originBytes = () => ({ sentBytes: 0, plainSentBytes: 0 });
-  const meter = createDownloadMeter({ clock, downloads, originBytes, onOriginBytes() {} });
+  const originBytes = () => ({ sentBytes: 0, storeBytes: 0 });
+  const meter = createDownloadMeter({ clock, downloads, originBytes, onStoreBytes() {} });
   await clock.advance(1000);
   meter.sample();
   expect(meter.progress()).toMatchObject({ totalBytes: progress().origin, etaMs: null });

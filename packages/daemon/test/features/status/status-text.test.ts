@@ -1,3 +1,4 @@
+import { savingsOf } from '@quarry/summaries';
 import { expect, test } from 'vitest';
 import { statusLine, statusText } from '../../../src/features/status/status-text.ts';
 import type { StatusReport } from '../../../src/features/status/status-text.ts';
@@ -117,7 +118,6 @@ Now        downloading 1 image at 128.0 MiB/s, sending 20.0 MiB/s to other hosts
            debian-12 [##########----------]  50% of 2.50 GiB, 10.0 s left
 Today      9 images downloaded, 83.0 GiB: 50.0 GiB from the local cache, 30.0 GiB from other hosts,
            2.00 GiB from the seeder, 1.00 GiB from Glance
-           saved 80.0 GiB (96%) of reads from the Glance store
            1 download failed: run "quarry explain" to list them
 Tracker    storage-1
 Versions   0.1.0 on all 2 hosts
@@ -153,14 +153,18 @@ test('renders the status of a seeder that is reading an image', () => {
       reads: [{ image: 'x', name: 'ubuntu-24.04', doneBytes: GIB / 4, totalBytes: GIB }],
       sentBytesPerSecond: 900 * MIB,
     },
-    network: { ...newNode.network, bulk: { sentBytes: 84 * GIB, receivedBytes: 0 } },
   };
-  expect(textOf(seeder)).toBe(`\
+  const savings = {
+    today: savingsOf({ requestedBytes: 100 * GIB, sentBytes: 120 * GIB }),
+    week: savingsOf({ requestedBytes: 800 * GIB, sentBytes: 200 * GIB }),
+  };
+  expect(statusText({ status: seeder, savings, health: { level: 'ok', findings: [] } }, { isVerbose: false })).toBe(`\
 storage-1 is healthy. Seeder in zone store, up for 3.0 h, with 2 other hosts.
 
 Now        reading 1 image from Glance, sending 900.0 MiB/s to other hosts
            ubuntu-24.04 [#####---------------]  25% of 1.00 GiB
-Sent       84.0 GiB to other hosts since startup 3.0 h ago
+Today      Nova requested 100.0 GiB, and the store sent 120.0 GiB: 20.0 GiB extra
+Week       Nova requested 800.0 GiB, and the store sent 200.0 GiB: 600.0 GiB saved (75%)
 Tracker    storage-1
 Versions   0.1.0 on all 2 hosts
 Problems   none
@@ -250,7 +254,7 @@ test('a seeder whose hosts are full warns once, and lists each unready reason wi
     "storage-2 is running, with 1 warning. Seeder in zone rack-2, up for 90.0 s, with 2 other hosts.
 
     Now        waiting for requests
-    Sent       0 B to other hosts since startup 90.0 s ago
+    Today      the savings are unknown, because the tracker has not provided the hosts' totals
     Shelved    240 of 400 snapshots can be unshelved without reading from the Glance store. The others
                would read 3.13 TiB
                Recent snapshots that are ready: 240 of 300
