@@ -17,50 +17,6 @@ export interface FileRange {
 }
 
 /**
- * A Perl script that prints the start and end of each data region in file descriptor 3. Node.js cannot call lseek(2)
- * with SEEK_DATA, but Perl can and is always installed on Debian. lseek fails with ENXIO (6) after the last data
- * region.
- */
-const FIND_DATA =
-  'open(F,"<&=3") or exit 1; my($at,$data)=(0); while(defined($data=sysseek(F,$at,3))){$at=sysseek(F,$data,4); print $data+0," ",$at+0,"\\n"} exit($!+0!=6)';
-
-/** Reading 64 MiB of zeros takes as long as spawning a process, so smaller holes are not worth detecting. */
-const MIN_HOLE_BYTES = 64 * 2 ** 20;
-
-/**
- * Returns the holes of at least `minBytes` in a sparse file, in order. Returns an empty list if the holes total less
- * than 64 MiB or cannot be detected.
- */
-export async function findHoles(
-  file: FileHandle,
-  { signal, minBytes = MIN_HOLE_BYTES }: { readonly signal: AbortSignal; readonly minBytes?: number },
-): Promise<readonly FileHole[]> {
-  const { size, blocks } = await file.stat();
-  if (size - blocks * 512 < MIN_HOLE_BYTES) return [];
-  const text = await listDataRuns(file.fd, signal);
-  if (text === undefined) return [];
-  const holes: FileHole[] = [];
-  let endBytes = 0;
-  for (const line of [...text.trim().split('\n'), `${size} ${size}`]) {
-    const [from = size, to = size] = line === '' ? [] : line.split(' ').map(Number);
-    if (from - endBytes >= minBytes) holes.push({ offset: endBytes, length: from - endBytes });
-    endBytes = Math.max(endBytes, to);
-  }
-  return holes;
-}
-
-async function listDataRuns(fd: number, signal: AbortSignal): Promise<string | undefined> {
-  const { spawn } = await import('node:child_process'); // most processes never spawn a child
-  return await new Promise((resolve) => {
-    const perl = spawn('perl', ['-e', FIND_DATA], { stdio: ['ignore', 'pipe', 'ignore', fd], signal });
-    let text = '';
-    perl.stdout?.setEncoding('ascii').on('data', (part: string) => (text += part));
-    perl.on('error', () => resolve(undefined));
-    perl.on('close', (code) => resolve(code === 0 ? text : undefined));
-  });
-}
-
-/**
  * Returns a version key for a file's contents, based on its inode, size and mtime. Expects the result of `stat` with
  * the `bigint` option.
  */

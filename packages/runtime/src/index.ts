@@ -11,7 +11,6 @@ export type { ExpiringMap } from './expiring-map.ts';
 export {
   createWriteBehind,
   fileState,
-  findHoles,
   isDiskFault,
   makeDirectory,
   openFileLimit,

@@ -2,7 +2,8 @@ import type { FileHandle } from 'node:fs/promises';
 import { isZero, limits } from '@quarry/content';
 import type { Compute } from '@quarry/image';
 import { CLUSTER_BYTES } from '@quarry/qcow2';
-import { allFinished, findHoles, type Abortable, type FileHole } from '@quarry/runtime';
+import { allFinished, type Abortable, type FileHole } from '@quarry/runtime';
+import { findHoles } from '@quarry/runtime/linux';
 import type { DigestRun, DiskDigests } from './compare-disks.ts';
 
 /** Holes smaller than this are read instead of skipped. */

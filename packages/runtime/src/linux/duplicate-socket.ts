@@ -2,9 +2,7 @@
  * Lets a connection be handed to another thread. Node.js itself can only pass sockets to other processes. See fcntl(2).
  */
 import type { Socket } from 'node:net';
-import { callLibc } from './libc.ts';
-
-const F_DUPFD_CLOEXEC = 1030;
+import { duplicateDescriptor } from './libc.ts';
 
 /**
  * Duplicates an open socket's descriptor. The connection stays open until both descriptors are closed. The caller owns
@@ -14,5 +12,5 @@ const F_DUPFD_CLOEXEC = 1030;
 export function duplicateSocket(socket: Socket): number {
   // This Node.js field is undocumented, so a test checks that it still exists.
   const fd = (socket as { _handle?: { fd?: number } | null })._handle?.fd ?? -1;
-  return callLibc('int fcntl(int, int, long)', fd, F_DUPFD_CLOEXEC, 0);
+  return duplicateDescriptor(fd);
 }

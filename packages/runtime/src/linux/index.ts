@@ -3,6 +3,7 @@ export type { TypeObject } from 'koffi';
 export { openNamelessFile } from './open-nameless-file.ts';
 export { createRangeCopier, type RangeCopier, type RangeCopy } from './copy-ranges.ts';
 export { duplicateSocket } from './duplicate-socket.ts';
+export { findHoles } from './find-holes.ts';
 export { isOpenForWriting } from './is-open-for-writing.ts';
 export { callLibc, native } from './libc.ts';
 export { listExtents, listSelfSharedRanges, type DiskExtent } from './list-extents.ts';

@@ -27,6 +27,13 @@ export function callLibc(prototype: string, ...args: readonly unknown[]): number
   throw systemError(-koffi.errno(), /(\w+)\(/.exec(prototype)?.[1]);
 }
 
+const F_DUPFD_CLOEXEC = 1030;
+
+/** Returns a second descriptor for the same open file, which the caller must close. See fcntl(2). */
+export function duplicateDescriptor(fd: number): number {
+  return callLibc('int fcntl(int, int, long)', fd, F_DUPFD_CLOEXEC, 0);
+}
+
 type Ioctl = (fd: number, request: number, argument: ArrayBufferView | bigint) => Promise<number>;
 let ioctl: Ioctl | undefined;
 
