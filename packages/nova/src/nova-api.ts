@@ -31,6 +31,12 @@ interface ServerResponseBody {
   };
 }
 
+/** https://docs.openstack.org/api-ref/compute/#api-versions */
+interface VersionsResponseBody {
+  readonly version?: { readonly id?: string };
+  readonly versions?: readonly { readonly id?: string; readonly min_version?: string }[];
+}
+
 /** Request headers, of which only the token headers are used. */
 export type Tokens = Readonly<Record<string, string>>;
 
@@ -50,6 +56,7 @@ const MICROVERSION = { 'openstack-api-version': 'compute 2.47' };
 export const NOVA_TIMEOUT_MS = 60_000;
 /** Maximum number of attempts for a request while the Nova API is overloaded (see `isNovaBusy`). */
 const MAX_TRIES = 3;
+const UNAUTHORIZED = 401;
 const TOO_MANY_REQUESTS = 429;
 
 export interface NovaApi {
@@ -63,7 +70,7 @@ export interface NovaApi {
     caller: { readonly headers: Tokens },
     options: AbortOptions,
   ): Promise<NovaInstance | undefined>;
-  /** Rejects unless the URL serves version 2.1 of the Nova API. Reads the version document, which requires no token. */
+  /** Rejects unless the URL serves version 2.1 of the Nova API. Reads a version document, which requires no token. */
   check(options: AbortOptions): Promise<void>;
 }
 
@@ -77,9 +84,9 @@ interface Endpoint {
 export function createNovaApi({ url, caFile }: Endpoint): NovaApi {
   const base = url.replace(/\/+$/, '');
   if (URL.canParse(base)) resolveInAdvance({ url: new URL(base) });
-  const get = async (path: string, headers: Readonly<Record<string, string>>, { signal }: AbortOptions) => {
+  const get = async (target: string, headers: Readonly<Record<string, string>>, { signal }: AbortOptions) => {
     try {
-      const { status, body } = await requestOverHttp(`${base}${path}`, { headers, caFile, signal });
+      const { status, body } = await requestOverHttp(target, { headers, caFile, signal });
       return { status, body: await text(body) };
     } catch (cause) {
       signal?.throwIfAborted();
@@ -88,15 +95,22 @@ export function createNovaApi({ url, caFile }: Endpoint): NovaApi {
   };
   /** Resolves to the response body, or to undefined if Nova responds with 404. */
   const getServer = async (instance: string, tokens: Tokens, options: AbortOptions): Promise<string | undefined> => {
-    const { status, body } = await get(`/servers/${instance}`, { ...tokens, ...MICROVERSION }, options);
+    const { status, body } = await get(`${base}/servers/${instance}`, { ...tokens, ...MICROVERSION }, options);
     if (status === 200) return body;
     if (status === 404) return undefined;
     const { 'x-service-token': serviceToken, ...ofUser } = tokens;
     // Nova rejects an expired service token even if the user's token is still valid, so retry with the user's token
     // only.
-    if (status === 401 && serviceToken !== undefined) return await getServer(instance, ofUser, options);
+    if (status === UNAUTHORIZED && serviceToken !== undefined) return await getServer(instance, ofUser, options);
     const message = `Nova did not return the instance (HTTP ${status}) at ${base}`;
     throw new NovaError('NOVA_API_REFUSED', message, { details: { status } });
+  };
+  const getVersions = async (target: string, options: AbortOptions) => {
+    const { status, body } = await get(target, {}, options);
+    const parsing = Promise.resolve(body).then(JSON.parse);
+    // `check` reports a response that is not JSON.
+    const document = (await parsing.catch(() => undefined)) as VersionsResponseBody | undefined;
+    return { status, document };
   };
   return {
     url: base,
@@ -115,12 +129,15 @@ export function createNovaApi({ url, caFile }: Endpoint): NovaApi {
       };
     },
     async check(options) {
-      const response = await get('/', {}, options);
-      const parsing = Promise.resolve(response.body).then(JSON.parse);
-      // A response that is not JSON is reported by the errors below.
-      const versionDocument = (await parsing.catch(() => undefined)) as { version?: { id?: string } } | undefined;
-      if (versionDocument?.version?.id === 'v2.1') return;
-      const { status } = response;
+      const { status: ownStatus, document } = await getVersions(`${base}/`, options);
+      if (document?.version?.id === 'v2.1') return;
+      // The api-paste.ini of openstack-helm and the charms requires a token for everything except the list of versions.
+      const isProtected = ownStatus === UNAUTHORIZED && base.endsWith('/v2.1');
+      const root = isProtected ? await getVersions(base.replace(/v2[.]1$/, ''), options) : undefined;
+      const versions = [root?.document?.versions ?? []].flat();
+      // Glance also lists a version 2.1, but without microversions.
+      if (versions.some((version) => version?.id === 'v2.1' && version.min_version)) return;
+      const status = root && BUSY_STATUSES.includes(root.status) ? root.status : ownStatus;
       if (BUSY_STATUSES.includes(status))
         throw new NovaError('NOVA_API_REFUSED', `Nova is temporarily unavailable (HTTP ${status}) at ${base}`, {
           details: { status },
