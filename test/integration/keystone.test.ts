@@ -99,6 +99,16 @@ describeWithOpenStack('credentials for a real Keystone', () => {
     expect(JSON.parse(out), err).toMatchObject({ images: [{ imageBytes: 1000 }] });
   });
 
+  test('authenticates a command with one of the clouds in clouds.yaml and its password in secure.yaml', async () => {
+    const auth = `{ auth_url: '${cloud.keystone.url}', username: nova, project_name: service }`;
+    await writeFile(join(dir, 'clouds.yaml'), `clouds:\n  other: {}\n  test:\n    auth: ${auth}\n`);
+    await writeFile(join(dir, 'secure.yaml'), 'clouds: { test: { auth: { password: secret } } }', { mode: 0o600 });
+    const origin = ['--origin', 'glance', '--origin-url', cloud.glance.url];
+    const credentials = ['--origin-credentials', join(dir, 'clouds.yaml'), '--os-cloud', 'test'];
+    const { out, err } = await runQuarry(['scan', '--json', ...origin, ...credentials]);
+    expect(JSON.parse(out), err).toMatchObject({ images: [{ imageBytes: 1000 }] });
+  });
+
   test('reports an incorrect password as unauthorized without including the password in the error', async () => {
     const path = await openrc({ ...password, OS_PASSWORD: 'not-the-password' });
     const tokens = createKeystoneTokens({ clock: systemClock, read: () => readCredentials(path, {}) });

@@ -1,20 +1,26 @@
 /** Reads the configuration files of nova-compute. */
 import { constants } from 'node:fs';
-import { open, readdir } from 'node:fs/promises';
+import { open, readdir, stat } from 'node:fs/promises';
 import { isAbsolute, join } from 'node:path';
 import { errorCode, messageOf } from '@quarry/runtime';
 import type { NovaProcess } from './nova-process.ts';
+import { findSyntaxError, settingsInEnvironment } from './oslo-config.ts';
 
+/** RDO's packages add this file to the defaults. */
+const DISTRIBUTION_FILE = 'usr/share/nova/nova-dist.conf';
 /** The default configuration files and directories of nova-compute. Later files override earlier ones. */
-const FILES = ['usr/share/nova/nova-dist.conf', 'etc/nova/nova.conf', 'etc/nova/nova-compute.conf'];
-const DIRECTORIES = ['etc/nova/nova.conf.d', 'etc/nova/nova-compute.conf.d'];
+const DEFAULT_NAMES = ['nova.conf', 'nova-compute.conf', 'nova.conf.d', 'nova-compute.conf.d'];
 /** About 20 times the size of Nova's fully commented sample configuration. */
 const MAX_FILE_BYTES = 4 * 2 ** 20;
 
+type Environment = Readonly<Record<string, string>>;
+
 export interface NovaFiles {
   readonly texts: readonly string[];
-  /** The files and directories that could not be read, each with the reason. Any settings in them are unknown. */
+  /** The files and directories that could not be read or parsed, each with the reason. Their settings are unknown. */
   readonly unreadable: readonly string[];
+  /** The environment variables of nova-compute, if it is running. */
+  readonly environment?: Environment;
 }
 
 /** A configuration file or a directory of such files. A default location is allowed to be missing. */
@@ -24,19 +30,30 @@ interface Source {
   readonly isDefault: boolean;
 }
 
-const defaultSources = (paths: readonly string[], isDirectory: boolean): Source[] =>
-  paths.map((path) => ({ path, isDirectory, isDefault: true }));
+/** Like oslo.config, looks for each default name in several directories below `root`, and uses the first match. */
+async function findDefaultSources(root: string, { HOME, SNAP_COMMON, SNAP }: Environment = {}): Promise<Source[]> {
+  const ofSnap = [SNAP_COMMON, SNAP].flatMap((snap) => (snap ? join(snap, 'etc/nova') : []));
+  const directories = [...(HOME ? [join(HOME, '.nova'), HOME] : []), 'etc/nova', 'etc', ...ofSnap];
+  const findPath = async (name: string): Promise<string> => {
+    const paths = directories.map((directory) => join(root, directory, name));
+    const found = await Promise.all(paths.map((path) => stat(path).catch(() => undefined))); // most do not exist
+    // Without a match, reading the usual path reveals whether it is missing or inaccessible.
+    return paths.find((_, index) => found[index]) ?? join(root, 'etc/nova', name);
+  };
+  const paths = [join(root, DISTRIBUTION_FILE), ...(await Promise.all(DEFAULT_NAMES.map(findPath)))];
+  return paths.map((path) => ({ path, isDirectory: path.endsWith('.d'), isDefault: true }));
+}
 
 /** Reads `files` if given. Otherwise reads the default configuration files that exist under `root`. */
-export function readNovaFiles({
+export async function readNovaFiles({
   files,
   root = '/',
 }: {
   readonly files?: readonly string[] | undefined;
   readonly root?: string;
 }): Promise<NovaFiles> {
-  if (files) return readSources(files.map((path) => ({ path, isDirectory: false, isDefault: false })));
-  return readSources(below(root, [...defaultSources(FILES, false), ...defaultSources(DIRECTORIES, true)]));
+  if (files) return await readSources(files.map((path) => ({ path, isDirectory: false, isDefault: false })));
+  return await readSources(await findDefaultSources(root));
 }
 
 /**
@@ -45,34 +62,31 @@ export function readNovaFiles({
  */
 export async function readFilesOfProcess({ directory, args }: NovaProcess): Promise<NovaFiles> {
   const named = [...args.join('\0').matchAll(/\0--config-(file|dir)[=\0]([^\0]+)/g)].map(([, kind, path = '']) => ({
-    path: join(isAbsolute(path) ? 'root' : 'cwd', path),
+    path: join(directory, isAbsolute(path) ? 'root' : 'cwd', path),
     isDirectory: kind === 'dir',
     isDefault: false,
   }));
-  const defaults = [...defaultSources(FILES, false), ...defaultSources(DIRECTORIES, true)].filter(
+  const environ = join(directory, 'environ');
+  const unreadable: string[] = [];
+  const variables = await readSettingsFile(environ).catch((error: unknown) => {
+    unreadable.push(`${environ} (${errorCode(error) ?? messageOf(error)})`);
+    return '';
+  });
+  const environment: Environment = Object.fromEntries(
+    variables
+      .split('\0')
+      .map((one) => one.split(/=(.*)/s, 2))
+      .filter((pair) => pair.length === 2),
+  );
+  const defaults = (await findDefaultSources(join(directory, 'root'), environment)).filter(
     (source) => !named.some(({ isDirectory }) => isDirectory === source.isDirectory),
   );
-  const files = await readSources(below(directory, [...below('root', defaults), ...named]));
-  const environment = await readSources([{ path: join(directory, 'environ'), isDirectory: false, isDefault: false }]);
+  const files = await readSources([...defaults, ...named]);
   return {
-    texts: [...files.texts, ...environment.texts.flatMap(settingsIn)],
-    unreadable: [...files.unreadable, ...environment.unreadable],
+    texts: [...files.texts, ...settingsInEnvironment(environment)],
+    unreadable: [...files.unreadable, ...unreadable],
+    environment,
   };
-}
-
-/**
- * Converts environment variables to INI text. For example, `OS_GLANCE__API_SERVERS` sets `api_servers` in `[glance]`.
- */
-function settingsIn(environment: string): string[] {
-  return environment.split('\0').flatMap((variable) => {
-    const [, section, name = '', value] = /^OS_(\w+?)__(\w+)=(.*)$/.exec(variable) ?? [];
-    if (section === undefined) return [];
-    return [`[${section === 'DEFAULT' ? section : section.toLowerCase()}]\n${name.toLowerCase()} = ${value}`];
-  });
-}
-
-function below(root: string, sources: readonly Source[]): Source[] {
-  return sources.map((source) => ({ ...source, path: join(root, source.path) }));
 }
 
 async function readSources(sources: readonly Source[]): Promise<NovaFiles> {
@@ -86,7 +100,10 @@ async function readSources(sources: readonly Source[]): Promise<NovaFiles> {
     };
     for (const file of isDirectory ? await filesIn(path).catch((error: unknown) => report(path, error)) : [path])
       try {
-        texts.push(await readSettingsFile(file));
+        const text = await readSettingsFile(file);
+        const syntaxError = findSyntaxError(text);
+        if (syntaxError === undefined) texts.push(text);
+        else unreadable.push(`${file} (Nova cannot start with it: ${syntaxError})`);
       } catch (error) {
         report(file, error);
       }
@@ -108,25 +125,7 @@ async function readSettingsFile(path: string): Promise<string> {
 async function filesIn(directory: string): Promise<readonly string[]> {
   const names = await readdir(directory);
   return names
-    .filter((name) => name.endsWith('.conf'))
+    .filter((name) => name.endsWith('.conf') && !name.startsWith('.'))
     .toSorted()
     .map((name) => join(directory, name));
-}
-
-/** Returns the values keyed by `section.name`. Later texts override earlier ones. */
-export function parseNovaSettings(texts: readonly string[]): ReadonlyMap<string, string> {
-  return new Map(texts.flatMap(parseIni));
-}
-
-/** Returns pairs of `section.name` and value in file order, without enclosing quotes. Continuation lines are ignored. */
-function parseIni(text: string): (readonly [string, string])[] {
-  let section = 'DEFAULT';
-  const settings: (readonly [string, string])[] = [];
-  for (const line of text.split(/\r?\n/)) {
-    const [, title] = /^\[(.+?)\]/.exec(line) ?? [];
-    const [, name, value = ''] = /^([^\s#;=:][^=:]*?)\s*[=:]\s*(.*?)\s*$/.exec(line) ?? [];
-    if (title !== undefined) section = title;
-    else if (name !== undefined) settings.push([`${section}.${name}`, value.replace(/^(["'])(.*)\1$/, '$2')]);
-  }
-  return settings;
 }

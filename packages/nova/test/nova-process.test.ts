@@ -6,7 +6,8 @@ import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { findNovaProcesses } from '../src/nova-process.ts';
-import { parseNovaSettings, readFilesOfProcess } from '../src/nova-settings.ts';
+import { readFilesOfProcess } from '../src/nova-settings.ts';
+import { parseNovaSettings } from '../src/oslo-config.ts';
 import { findConfigProblems, findHashProblems, parseNovaConfig } from '../src/writer/nova-config.ts';
 
 const ALL_USERS = '         0          0 4294967295';
@@ -64,6 +65,7 @@ test.for([
   ['--config-file=b.conf --config-file /a.conf', '', 'a'],
   ['--config-dir /empty', '', 'file'],
   ['--config-file /a.conf --config-dir=/etc/nova/nova.conf.d', '', 'directory'],
+  ['--config-dir /empty', 'HOME=/home\0', 'home'],
   ['--config-file /a.conf', 'HOME=/\0OS_GLANCE__API_SERVERS=environment\0', 'environment'],
 ] as const)(
   'follows oslo.config precedence: with options %j and environment %j, the value comes from "%s"',
@@ -74,13 +76,15 @@ test.for([
     const files = {
       file: 'root/etc/nova/nova.conf',
       directory: 'root/etc/nova/nova.conf.d/x.conf',
+      home: 'root/home/.nova/nova.conf',
+      hidden: 'root/empty/.hidden.conf',
       a: 'root/a.conf',
       b: 'cwd/b.conf',
     };
     for (const [name, path] of Object.entries(files)) await write(`7/${path}`, `[glance]\napi_servers = ${name}`);
     const [found] = await Promise.all((await findNovaProcesses(root)).map(readFilesOfProcess));
     expect(found?.unreadable).toEqual([]);
-    expect(parseNovaSettings(found?.texts ?? []).get('glance.api_servers')).toBe(value);
+    expect(parseNovaSettings(found?.texts ?? []).text('glance.api_servers')).toBe(value);
   },
 );
 

@@ -47,10 +47,12 @@ plug_in() {
 scenario api-servers
 api_servers() {
   local setting=OS_GLANCE__API_SERVERS=https://controller:9292
+  local proxy=http_proxy=http://127.0.0.1:1 exempt=no_proxy=localhost,controller
   trap 'change_unit c2 nova-compute ""; restart_nova c2' EXIT
-  change_nova c2 "Environment=$setting" "MORE_OPTIONS=--env $setting"
+  change_nova c2 "Environment=$setting $proxy $exempt" "MORE_OPTIONS=--env $setting --env $proxy --env $exempt"
   restart_nova c2
   doctor_reports c2 'api_servers is set'
+  doctor_reports c2 'Add 127.0.0.1, without a port, to no_proxy'
   create "$(new_image)" c2
   POLL_SECONDS=5 wait_until 60 prints 'Nova is bypassing the gateway' c2 quarry status
   ! prints 'Nova is bypassing the gateway' c1 quarry status || fail "c1 reported a gateway bypass, but started no instances"

@@ -1,7 +1,7 @@
 /** Determines which endpoint nova-compute uses for image requests. */
 import { readFile, stat } from 'node:fs/promises';
 import { join } from 'node:path';
-import { parseNovaSettings, type NovaProcess } from '@quarry/nova/host';
+import { findNovaProcesses, type NovaProcess } from '@quarry/nova/host';
 import { requestOverHttp, within, type Abortable, type Clock, type HttpServer } from '@quarry/runtime';
 
 export interface Address {
@@ -18,10 +18,16 @@ const COPY_WITHIN_MS = 60_000;
 const TICK_MS = 10;
 export const ANY_ADDRESS: ReadonlySet<string> = new Set(['0.0.0.0', '::']);
 
-/** Returns a function that looks up an option in the [glance] section, and returns an empty string if it is not set. */
-export function glanceSettingsIn(texts: readonly string[]): (name: string) => string {
-  const settings = parseNovaSettings(texts);
-  return (name) => (settings.get(`glance.${name}`) ?? '').replace(/^(["'])(.*)\1$/, '$2');
+/** Lists the nova-compute processes that run as root or as the owner of the instances directory. */
+export async function findNovaComputes(root: string, instancesPath: string): Promise<readonly NovaProcess[]> {
+  const owner = await stat(join(root, instancesPath)).catch(() => undefined); // a seeder has no such directory
+  return await findNovaProcesses(root, owner?.uid || undefined);
+}
+
+/** Returns the value of `endpoint_override` for a gateway that listens on this address. */
+export function gatewayUrlOf({ host, port }: Address): string {
+  if (ANY_ADDRESS.has(host)) return `http://127.0.0.1:${port}`;
+  return `http://${host.includes(':') ? `[${host}]` : host}:${port}`;
 }
 
 /** Whether Nova's configuration has changed since the given Nova process started. Nova reads it only at startup. */

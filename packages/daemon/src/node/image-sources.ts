@@ -28,11 +28,11 @@ type TokenSource = (refused?: string) => Promise<string>;
 
 /** Returns undefined if no credentials are configured. */
 function openKeystone(
-  { credentialsFile, caFile, idleTimeoutMs }: Config['origin'],
+  { credentialsFile, cloud, caFile, idleTimeoutMs }: Config['origin'],
   lifecycle: Lifecycle,
 ): KeystoneTokens | undefined {
   if (credentialsFile === '') return undefined;
-  const read = () => readCredentials(credentialsFile, process.env);
+  const read = () => readCredentials(credentialsFile, process.env, cloud);
   const tokens = createKeystoneTokens({ clock: systemClock, read }, { caFile, idleTimeoutMs });
   lifecycle.onClose('Keystone', () => tokens.close());
   return tokens;
@@ -40,8 +40,8 @@ function openKeystone(
 
 /** Falls back to the CA certificates specified in the credentials (`OS_CACERT`) if the configuration specifies none. */
 export function withCaCertificates(config: Config): Config {
-  const { credentialsFile } = config.origin;
-  const named = credentialsFile === '' ? undefined : caFileOf(credentialsFile, process.env);
+  const { credentialsFile, cloud } = config.origin;
+  const named = credentialsFile === '' ? undefined : caFileOf(credentialsFile, process.env, cloud);
   const caFile = config.origin.caFile || named || '';
   return { ...config, origin: { ...config.origin, caFile } };
 }

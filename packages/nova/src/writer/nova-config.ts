@@ -1,12 +1,12 @@
 import { constants } from 'node:fs';
 import { access, readFile, realpath, stat, statfs } from 'node:fs/promises';
-import { hostname } from 'node:os';
 import { join, sep } from 'node:path';
 import { isBaseDirectoryReady } from '@quarry/files/protocol';
 import { errorCode } from '@quarry/runtime';
 import { supportsAcls } from '@quarry/runtime/linux';
 import type { NovaProcess } from '../nova-process.ts';
-import { parseNovaSettings, readNovaFiles } from '../nova-settings.ts';
+import { readNovaFiles } from '../nova-settings.ts';
+import { NOVA_OPTIONS, parseNovaSettings } from '../oslo-config.ts';
 import { ignoreMissing, ownDirectoryIn } from './instance-files.ts';
 import type { NovaPaths } from './instance-files.ts';
 import type { HostProblem } from './disk-writer.ts';
@@ -72,29 +72,23 @@ function asSection(line: string): string {
 
 /** Unset options have the same defaults as in Nova. */
 export function parseNovaConfig(texts: readonly string[]): Omit<NovaConfig, 'unreadable'> {
-  const settings = parseNovaSettings(texts);
-  const textOf = (key: string, otherwise: string): string =>
-    (settings.get(key) ?? otherwise).replaceAll(/\$\{?(\w+)\}?/g, (_, name: string) =>
-      name === 'state_path' ? textOf('DEFAULT.state_path', '/var/lib/nova') : `$${name}`,
-    );
-  const isOn = (key: string, otherwise: boolean): boolean =>
-    settings.has(key) ? /^(true|yes|on|1)$/i.test(textOf(key, '')) : otherwise;
-  const instancesPath = textOf('DEFAULT.instances_path', '$state_path/instances');
-  const imagesType = textOf('libvirt.images_type', 'default');
-  const ofDefault = isOn('DEFAULT.use_cow_images', true) ? 'qcow2' : 'flat';
+  const { text, isOn, list } = parseNovaSettings(texts);
+  const instancesPath = text('DEFAULT.instances_path');
+  const imagesType = text('libvirt.images_type');
+  const ofDefault = isOn('DEFAULT.use_cow_images') ? 'qcow2' : 'flat';
   return {
-    host: textOf('DEFAULT.host', hostname()),
+    host: text('DEFAULT.host'),
     instancesPath,
-    baseDirectory: join(instancesPath, textOf('image_cache.subdirectory_name', '_base')),
+    baseDirectory: join(instancesPath, text('image_cache.subdirectory_name')),
     imagesType: imagesType === 'default' ? ofDefault : imagesType,
-    forceRawImages: isOn('DEFAULT.force_raw_images', true),
-    verifiesSignatures: isOn('glance.verify_glance_signatures', false),
-    preallocates: textOf('DEFAULT.preallocate_images', 'none') === 'space',
-    locksFiles: !isOn('oslo_concurrency.disable_process_locking', isOn('DEFAULT.disable_process_locking', false)),
-    usesRsync: textOf('libvirt.remote_filesystem_transport', 'ssh') === 'rsync',
-    limitsVmdk: settings.has('compute.vmdk_allowed_types'),
-    reservedDiskMib: Number(textOf('DEFAULT.reserved_host_disk_mb', '0')),
-    limitsDownloads: Number(textOf('compute.max_concurrent_disk_ops', '0')) > 0,
+    forceRawImages: isOn('DEFAULT.force_raw_images'),
+    verifiesSignatures: isOn('glance.verify_glance_signatures'),
+    preallocates: text('DEFAULT.preallocate_images') === 'space',
+    locksFiles: !isOn('oslo_concurrency.disable_process_locking'),
+    usesRsync: text('libvirt.remote_filesystem_transport') === 'rsync',
+    limitsVmdk: list('compute.vmdk_allowed_types').join() !== NOVA_OPTIONS['compute.vmdk_allowed_types'].default,
+    reservedDiskMib: Number(text('DEFAULT.reserved_host_disk_mb')),
+    limitsDownloads: Number(text('compute.max_concurrent_disk_ops')) > 0,
   };
 }
 
@@ -131,7 +125,7 @@ export function findConfigProblems(nova: NovaConfig): readonly HostProblem[] {
   if (unreadable.length > 0)
     add(
       `cannot read the configuration of Nova: ${unreadable.join(', ')}`,
-      `Start nova-compute. Run the disk writer with the same user and group (User= in ${SERVICE}), in the host's PID namespace.`,
+      `Correct any invalid line, and start nova-compute. Run the disk writer with the same user and group (User= in ${SERVICE}), in the host's PID namespace.`,
     );
   if (nova.otherDirectory !== undefined)
     add(

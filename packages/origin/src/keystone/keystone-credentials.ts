@@ -1,8 +1,9 @@
 import { accessSync, constants, readFileSync, statSync } from 'node:fs';
-import { readFile, stat } from 'node:fs/promises';
 import { dirname, resolve } from 'node:path';
 import { errorCode } from '@quarry/runtime';
-import { OriginError } from '../options.ts';
+import { isCloudsFile, readCloud } from './clouds-yaml.ts';
+import { badCredentials as bad, checkPrivate, readCredentialsFile } from './credentials-source.ts';
+import type { CredentialsSource, Environment } from './credentials-source.ts';
 import { parseOpenrc } from './parse-openrc.ts';
 
 const APPLICATION = 'v3applicationcredential';
@@ -25,52 +26,58 @@ export interface KeystoneCredentials {
 }
 
 /**
- * Reads credentials from an openrc file, or from `environment` if `path` is `env`. The file must be accessible only to
- * its owner.
+ * Reads credentials from an openrc file or a clouds.yaml, or from `environment` if `path` is `env`. A file with secrets
+ * must be accessible only to its owner. `cloud` selects an entry in clouds.yaml, and takes precedence over `OS_CLOUD`.
  * @throws OriginError ORIGIN_BAD_CREDENTIALS
  */
 export async function readCredentials(
   path: string,
-  environment: Readonly<Record<string, string | undefined>>,
+  environment: Environment,
+  cloud = '',
 ): Promise<KeystoneCredentials> {
-  if (path === 'env') return credentialsFrom((name) => environment[name], 'the environment');
-  const variables = parseOpenrc(await readOwn(path), (sourced) => readSourced(path, sourced));
-  return credentialsFrom((name) => {
+  const source = findSource(path, environment, cloud);
+  for (const file of source.privateFiles) checkPrivate(file);
+  return credentialsFrom(source);
+}
+
+/**
+ * Returns the file or directory that `OS_CACERT` or a cloud's `cacert` refers to, or undefined if it is not available on
+ * this host. Kolla, for example, generates openrc files with a path from another host.
+ */
+export function caFileOf(path: string, environment: Environment, cloud = ''): string | undefined {
+  try {
+    const file = findSource(path, environment, cloud).read('OS_CACERT');
+    if (file) accessSync(file, constants.R_OK);
+    return file || undefined;
+  } catch {
+    return undefined; // authentication later reports an unusable file or an untrusted certificate
+  }
+}
+
+function findSource(path: string, environment: Environment, cloud: string): CredentialsSource {
+  const choice = cloud === '' ? {} : { OS_CLOUD: cloud };
+  /** Variables that only name a cloud, without a Keystone URL, refer to a clouds.yaml. */
+  const follow = (source: CredentialsSource, variables: Environment): CredentialsSource =>
+    cloud !== '' || (variables.OS_CLOUD && !variables.OS_AUTH_URL)
+      ? readCloud(undefined, { ...environment, ...variables, ...choice })
+      : source;
+  if (path === 'env')
+    return follow({ where: 'the environment', privateFiles: [], read: (name) => environment[name] }, environment);
+  const text = readCredentialsFile(path);
+  if (isCloudsFile(path, text)) return readCloud(path, { ...environment, ...choice });
+  const variables = parseOpenrc(text, (sourced) => readSourced(path, sourced));
+  const read = (name: string): string | undefined => {
     const variable = variables.get(name);
     if (!variable || variable.value !== undefined) return variable?.value;
     throw bad(
       path,
       `line ${variable.line} (${name}) needs a shell to evaluate it. Write the literal value in single quotes`,
     );
-  }, path);
-}
-
-/**
- * Returns the file or directory that `OS_CACERT` refers to, or undefined if it is not available on this host. Kolla,
- * for example, generates openrc files with a path from another host.
- */
-export function caFileOf(path: string, environment: Readonly<Record<string, string | undefined>>): string | undefined {
-  try {
-    const parse = () => parseOpenrc(readFileSync(path, 'utf8'), (sourced) => readSourced(path, sourced));
-    const file = path === 'env' ? environment.OS_CACERT : parse().get('OS_CACERT')?.value;
-    if (file) accessSync(file, constants.R_OK);
-    return file || undefined;
-  } catch {
-    return undefined; // authentication later reports an unreadable openrc file or an untrusted certificate
-  }
-}
-
-const PERMISSIONS_FIX = 'Run "chmod 600" on it, and "chown quarry:" if a Quarry service reads it';
-
-async function readOwn(path: string): Promise<string> {
-  try {
-    checkPrivate(path, await stat(path));
-    return await readFile(path, 'utf8');
-  } catch (cause) {
-    if (cause instanceof OriginError) throw cause;
-    const fix = errorCode(cause) === 'EACCES' ? `. ${PERMISSIONS_FIX}` : '';
-    throw bad(path, `cannot read the file (${errorCode(cause) ?? String(cause)})${fix}`, cause);
-  }
+  };
+  return follow(
+    { where: path, privateFiles: [path], read },
+    Object.fromEntries([...variables].map(([name, { value }]) => [name, value])),
+  );
 }
 
 /**
@@ -86,27 +93,22 @@ function readSourced(openrc: string, sourced: string): string | undefined {
     if (errorCode(cause) === 'ENOENT') return undefined;
     throw bad(openrc, `cannot read the sourced file ${path} (${errorCode(cause) ?? String(cause)})`, cause);
   }
-  if (SECRET.test(text)) checkPrivate(path, statSync(path));
+  if (SECRET.test(text)) checkPrivate(path);
   return text;
-}
-
-function checkPrivate(path: string, { mode }: { readonly mode: number }): void {
-  if ((mode & 0o077) !== 0)
-    throw bad(path, `the file is accessible to other users. ${PERMISSIONS_FIX}. Then replace the credential`);
 }
 
 /**
  * @throws OriginError ORIGIN_BAD_CREDENTIALS, with a message that identifies missing variables but never includes
  *   values
  */
-function credentialsFrom(valueOf: (name: string) => string | undefined, where: string): KeystoneCredentials {
-  const find = (name: string): string | undefined => valueOf(name) || undefined;
+function credentialsFrom({ where, read, nameOf = (name) => name }: CredentialsSource): KeystoneCredentials {
+  const find = (name: string): string | undefined => read(name) || undefined;
   const get = (name: string): string => {
     const value = find(name);
-    if (value === undefined) throw bad(where, `${name} is missing`);
+    if (value === undefined) throw bad(where, `${nameOf(name)} is missing`);
     return value;
   };
-  const authUrl = withVersion(get('OS_AUTH_URL'), where);
+  const authUrl = withVersion(get('OS_AUTH_URL'), (why) => bad(where, `${nameOf('OS_AUTH_URL')} ${why}`));
   const domainIn = (prefix: string): object | undefined => {
     const id = find(`${prefix}_ID`);
     if (id !== undefined) return { id };
@@ -124,7 +126,7 @@ function credentialsFrom(valueOf: (name: string) => string | undefined, where: s
   const guessType = (): string =>
     find('OS_APPLICATION_CREDENTIAL_SECRET') && !find('OS_PASSWORD') ? APPLICATION : 'password';
   const type = find('OS_AUTH_TYPE') ?? guessType();
-  if (!AUTH_TYPES.includes(type)) throw bad(where, `OS_AUTH_TYPE must be one of ${AUTH_TYPES.join(', ')}`);
+  if (!AUTH_TYPES.includes(type)) throw bad(where, `${nameOf('OS_AUTH_TYPE')} must be one of ${AUTH_TYPES.join(', ')}`);
   if (type === APPLICATION) {
     const secret = get('OS_APPLICATION_CREDENTIAL_SECRET');
     const id = find('OS_APPLICATION_CREDENTIAL_ID');
@@ -142,7 +144,7 @@ function credentialsFrom(valueOf: (name: string) => string | undefined, where: s
     const domain = domainIn('OS_DOMAIN');
     if (domain) return { domain };
     if (find('OS_SYSTEM_SCOPE') === 'all') return { system: { all: true } };
-    throw bad(where, 'OS_PROJECT_NAME is missing');
+    throw bad(where, `${nameOf('OS_PROJECT_NAME')} is missing`);
   };
   return {
     authUrl,
@@ -157,17 +159,10 @@ function userOf(find: (name: string) => string | undefined, get: (name: string) 
   return id === undefined ? { name: get('OS_USERNAME'), domain } : { id };
 }
 
-function withVersion(text: string, where: string): string {
+function withVersion(text: string, refuse: (why: string) => Error): string {
   const url = text.replace(/\/+$/, '');
   if (!URL.canParse(url) || !/^https?:$/.test(new URL(url).protocol))
-    throw bad(where, 'OS_AUTH_URL is not a URL. Example: https://controller:5000/v3');
-  if (url.endsWith('/v2.0')) throw bad(where, 'OS_AUTH_URL points to Keystone API v2.0, but Quarry needs v3');
+    throw refuse('is not a URL. Example: https://controller:5000/v3');
+  if (url.endsWith('/v2.0')) throw refuse('points to Keystone API v2.0, but Quarry needs v3');
   return url.endsWith('/v3') ? url : `${url}/v3`;
-}
-
-function bad(where: string, why: string, cause?: unknown): OriginError {
-  return new OriginError('ORIGIN_BAD_CREDENTIALS', `cannot use the credentials in ${where}: ${why}`, {
-    details: { where },
-    cause,
-  });
 }

@@ -33,3 +33,8 @@
   ansible.builtin.fail:
     msg: "{{ quarry_joined.stderr | default('') or quarry_joined.stdout | default('') or quarry_joined.msg }}"
   when: quarry_joined.rc | default(0) != 0
+
+- name: Show what must be fixed before Nova uses the gateway
+  ansible.builtin.debug:
+    msg: "{{ (quarry_joined.stdout | from_json).warnings }}"
+  when: quarry_joined is not skipped and 'warnings' in (quarry_joined.stdout | from_json)

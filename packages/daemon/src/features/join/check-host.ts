@@ -1,11 +1,16 @@
 /** Checks that this host can use valid settings: that it has their addresses and can write their files. */
 import { accessSync, constants, existsSync, statSync } from 'node:fs';
 import { dirname, resolve } from 'node:path';
+import { readFilesOfProcess } from '@quarry/nova/host';
 import { errorCode } from '@quarry/runtime';
 import { CliError } from '../../cli/cli-error.ts';
 import { showTcp } from '../../cluster/explain-connection.ts';
 import { listenOnce, portsOf } from '../../cluster/listen-ports.ts';
-import type { Config } from '../../config/config.ts';
+import { findNovaComputes, gatewayUrlOf } from '../../common/nova-endpoint.ts';
+import { findProxyProblem } from '../../common/nova-proxy.ts';
+import { DEFAULT_GATEWAY, type Config } from '../../config/config.ts';
+import { novaSectionOf } from '../../config/nova-section.ts';
+import { parseHostAndPort } from '../../config/value-kind.ts';
 
 /**
  * Rejects with CLI_BAD_ARGUMENT if the daemon could not listen on one of its addresses. A port that is in use counts
@@ -25,6 +30,22 @@ export async function checkListenAddresses(
       `cannot listen on ${showTcp({ host, port })} (${problem}). ${advice} for ${setting}`,
     );
   }
+}
+
+/**
+ * Returns a warning if the running nova-compute would send its requests for the gateway to a web proxy. This does not
+ * prevent the join, because the fix requires the same restart of nova-compute as the switch to the gateway.
+ */
+export async function findProxyWarnings(config: Config, root = '/'): Promise<readonly string[]> {
+  const address = parseHostAndPort(config.gateway.listen || DEFAULT_GATEWAY);
+  const gateway = address && URL.parse(gatewayUrlOf(address));
+  if (!gateway) return [];
+  for (const process of await findNovaComputes(root, novaSectionOf(config).instancesPath)) {
+    const { environment = {} } = await readFilesOfProcess(process);
+    const problem = findProxyProblem(environment, gateway, { isInUse: false });
+    if (problem) return [`${problem.message}. ${problem.advice}`];
+  }
+  return [];
 }
 
 /** @throws CliError CLI_BAD_ARGUMENT if the control socket's directory will not exist when the daemon starts */

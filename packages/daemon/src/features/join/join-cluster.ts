@@ -27,7 +27,13 @@ import { novaKeyOf, novaSectionOf, writesNovaFiles } from '../../config/nova-sec
 import { showStatus } from '../../control/control-api.ts';
 import { withCaCertificates } from '../../node/image-sources.ts';
 import { validateConfig } from '../../node/validate-config.ts';
-import { cannotWrite, checkListenAddresses, checkSocketDirectory, checkWritable } from './check-host.ts';
+import {
+  cannotWrite,
+  checkListenAddresses,
+  checkSocketDirectory,
+  checkWritable,
+  findProxyWarnings,
+} from './check-host.ts';
 import { obtainKey } from './obtain-key.ts';
 import type { ObtainedKey } from './obtain-key.ts';
 import { readToken } from './read-token.ts';
@@ -72,15 +78,17 @@ export async function joinCluster(
     isForced: options.force === true,
     needsFreePorts,
   });
+  const warnings = await findProxyWarnings(session.configIn(file));
+  for (const warning of warnings) terminal.note(`WARNING: ${warning}`);
   const needsWriter = writesNovaFiles(novaSectionOf(before)) || options.fastUnshelve === true;
   if (needsWriter && !options.start)
     terminal.note('For fast unshelves, also run "systemctl enable --now quarry-writer.socket quarry-fuse".');
   if (!options.start)
-    return terminal.result({ isChanged }, () => {
+    return terminal.result({ isChanged, ...(warnings.length > 0 && { warnings }) }, () => {
       const command = file === packagedConfig.node ? `systemctl restart ${NODE_SERVICE}` : `quarry node -c ${file}`;
       return `To apply the configuration, start or restart the daemon: ${command}`;
     });
-  await start(session, { file, isChanged, needsWriter });
+  await start(session, { file, isChanged, needsWriter, warnings });
 }
 
 /** Joins as an additional seeder. The seeder is not started, because the operator has to configure its origin first. */
@@ -237,7 +245,13 @@ async function start(
     file,
     isChanged,
     needsWriter,
-  }: { readonly file: string; readonly isChanged: boolean; readonly needsWriter: boolean },
+    warnings,
+  }: {
+    readonly file: string;
+    readonly isChanged: boolean;
+    readonly needsWriter: boolean;
+    readonly warnings: readonly string[];
+  },
 ): Promise<void> {
   const { terminal } = session;
   const isRunning = (await findStatus(session)) !== undefined;
@@ -256,7 +270,7 @@ async function start(
   }
   const status = await waitForPeer(session);
   terminal.result(
-    { nodeId: status.nodeId, members: status.members },
+    { nodeId: status.nodeId, members: status.members, ...(warnings.length > 0 && { warnings }) },
     () => `This host has joined the cluster, which now has ${status.members} hosts.`,
   );
 }

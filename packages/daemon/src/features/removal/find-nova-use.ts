@@ -1,8 +1,6 @@
-import { stat } from 'node:fs/promises';
-import { join } from 'node:path';
-import { findNovaProcesses, readFilesOfProcess, readNovaFiles } from '@quarry/nova/host';
+import { parseNovaSettings, readFilesOfProcess, readNovaFiles } from '@quarry/nova/host';
 import type { Abortable, Clock } from '@quarry/runtime';
-import { glanceSettingsIn, hasNewerSettings, isAddressOf, isGateway } from '../../common/nova-endpoint.ts';
+import { findNovaComputes, hasNewerSettings, isAddressOf, isGateway } from '../../common/nova-endpoint.ts';
 import type { Config } from '../../config/config.ts';
 import { novaSectionOf } from '../../config/nova-section.ts';
 import { parseHostAndPort } from '../../config/value-kind.ts';
@@ -16,9 +14,7 @@ export async function findNovaUse(
   { signal }: Abortable,
 ): Promise<string[]> {
   const gateway = parseHostAndPort(config.gateway.listen);
-  // The instances directory does not exist on a seeder.
-  const owner = await stat(join(root, novaSectionOf(config).instancesPath)).catch(() => undefined);
-  const processes = await findNovaProcesses(root, owner?.uid || undefined);
+  const processes = await findNovaComputes(root, novaSectionOf(config).instancesPath);
   const reading = processes.length > 0 ? processes.map(readFilesOfProcess) : [readNovaFiles({ root })];
   const leadsToGateway = async (address: string): Promise<boolean> => {
     const url = URL.parse(address);
@@ -29,11 +25,11 @@ export async function findNovaUse(
   };
   const lines = new Set<string>();
   for (const { texts } of await Promise.all(reading)) {
-    const valueOf = glanceSettingsIn(texts);
-    const name = valueOf('api_servers') === '' ? 'endpoint_override' : 'api_servers';
-    if ((await Promise.all(valueOf(name).split(',').map(leadsToGateway))).includes(true))
+    const { text, list } = parseNovaSettings(texts);
+    const name = list('glance.api_servers').length === 0 ? 'endpoint_override' : 'api_servers';
+    if ((await Promise.all(list(`glance.${name}`).map(leadsToGateway))).includes(true))
       lines.add(
-        `Nova is using the gateway. Remove "${name} = ${valueOf(name)}" from the [glance] section of nova.conf, and restart nova-compute`,
+        `Nova is using the gateway. Remove "${name} = ${text(`glance.${name}`)}" from the [glance] section of nova.conf, and restart nova-compute`,
       );
   }
   if (lines.size > 0 || !gateway) return [...lines];

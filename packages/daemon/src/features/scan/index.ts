@@ -14,6 +14,7 @@ const originKeys: readonly ConfigKey[] = [
   'origin.url',
   'origin.tokenFile',
   'origin.credentialsFile',
+  'origin.cloud',
   'origin.idleTimeoutMs',
 ];
 

@@ -2,6 +2,7 @@ import { mkdir, rm, symlink, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { checkNova } from '../../../src/features/doctor/checks/nova.ts';
+import { findProxyWarnings } from '../../../src/features/join/check-host.ts';
 import { findNovaUse } from '../../../src/features/removal/find-nova-use.ts';
 import { createDoctorFixture } from './doctor-fixture.ts';
 import type { DoctorFixture } from './doctor-fixture.ts';
@@ -132,6 +133,39 @@ test('checks each containerized nova-compute process against its own configurati
     { level: 'ok' },
     { message: expect.stringMatching(/stale disks .* cannot be detected/) },
   ]);
+});
+
+test("join and doctor report a web proxy in Nova's environment before the switch, and doctor afterwards", async () => {
+  const startNova = async (noProxy: string, lines: string): Promise<void> => {
+    await write('../../proc/7/cmdline', 'nova-compute\0');
+    await write('../../proc/7/status', 'Uid:\t0\t0\n');
+    await write('../../proc/7/environ', `http_proxy=http://user:hunter2@proxy:3128\0no_proxy=${noProxy}\0`);
+    await write('../../proc/7/root/etc/nova/nova.conf', `[glance]\n${lines}`);
+  };
+  const ofDoctor = async () => (await check()).filter(({ advice }) => advice.includes('no_proxy'));
+  const ofJoin = () => findProxyWarnings(fixture.examinedHost({}).config, fixture.directory);
+  const advice = expect.stringContaining('Add 127.0.0.1, without a port, to no_proxy');
+  for (const lines of ['', 'api_servers = http://controller:9292', 'enable_rbd_download = true']) {
+    await startNova('localhost,controller', lines);
+    expect(await ofDoctor()).toMatchObject([{ level: 'warning', advice }]);
+    expect(await ofJoin()).toEqual([advice]);
+  }
+  await startNova('localhost,controller', ADVICE);
+  expect(await ofDoctor()).toMatchObject([{ level: 'error', advice }]);
+  expect(JSON.stringify([await ofDoctor(), await ofJoin()])).not.toContain('hunter2');
+  await startNova('localhost', 'endpoint_override = http://localhost:9292');
+  expect(await ofDoctor()).toEqual([]);
+  await startNova('controller,127.0.0.1', ADVICE);
+  expect([...(await ofDoctor()), ...(await ofJoin())]).toEqual([]);
+});
+
+test('reads nova.conf as Nova does, and names a line or a reference that it cannot use', async () => {
+  await write('nova.conf', '[DEFAULT]\nmy_ip = 127.0.0.1\n[Glance]\nendpoint_override = http://$my_ip:9292');
+  expect(await check()).toMatchObject([{ level: 'ok' }]);
+  await write('nova.conf', '[glance]\nendpoint_override = http://$my_ip:9292');
+  expect(await check()).toMatchObject([{ level: 'warning', message: expect.stringContaining('does not set') }]);
+  await write('nova.conf', `[glance]\n  ${ADVICE}`);
+  expect(await check()).toMatchObject([{ level: 'warning', message: expect.stringContaining('line 2 is indented') }]);
 });
 
 test('does not require endpoint_override on a host that uses the plug-in or has no gateway', async () => {

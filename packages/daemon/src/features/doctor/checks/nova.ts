@@ -1,19 +1,19 @@
 import { existsSync } from 'node:fs';
-import { stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { Finding } from '@quarry/summaries';
 import { errorCode, formatBytes, isTimeout, messageOf, type Abortable } from '@quarry/runtime';
-import { findNovaProcesses, isDirectoryOfNova, parseNovaConfig } from '@quarry/nova/host';
+import { isDirectoryOfNova, parseNovaConfig, parseNovaSettings } from '@quarry/nova/host';
 import { readFilesOfProcess, readNovaFiles, type NovaFiles, type NovaProcess } from '@quarry/nova/host';
 import { isSameDisk } from '../../../common/is-same-disk.ts';
 import {
-  ANY_ADDRESS,
-  glanceSettingsIn,
+  findNovaComputes,
+  gatewayUrlOf,
   hasNewerSettings,
   isAddressOf,
   isGateway,
 } from '../../../common/nova-endpoint.ts';
 import type { Address } from '../../../common/nova-endpoint.ts';
+import { findProxyProblem } from '../../../common/nova-proxy.ts';
 import { novaSectionOf } from '../../../config/nova-section.ts';
 import { parseHostAndPort } from '../../../config/value-kind.ts';
 import { findingsOf } from '../host.ts';
@@ -39,8 +39,7 @@ export async function checkNova(host: Host, { signal }: Abortable): Promise<read
   if (!gateway || config.gateway.glance === '') return [];
   const findings: Finding[] = [];
   const instancesPath = join(root, novaSectionOf(config).instancesPath);
-  const owner = await stat(instancesPath).catch(() => undefined); // reported by `checkDirectory`
-  const processes = await findNovaProcesses(root, owner?.uid || undefined);
+  const processes = await findNovaComputes(root, novaSectionOf(config).instancesPath);
   for (const process of processes) {
     const nova = { files: await readFilesOfProcess(process), root: join(process.directory, 'root') };
     findings.push(...(await checkSettings(host, gateway, nova, { signal })));
@@ -57,7 +56,7 @@ export async function checkNova(host: Host, { signal }: Abortable): Promise<read
 
 /** The gateway sends nothing while it prepares a disk or waits for a seeder, which Nova's timeout takes for a failure. */
 function checkTimeout({ texts, unreadable }: NovaFiles): Finding[] {
-  const seconds = glanceSettingsIn(texts)('timeout');
+  const seconds = parseNovaSettings(texts).text('glance.timeout');
   if (seconds === '' || unreadable.length > 0) return [];
   return [
     findingsOf('nova').warning(
@@ -116,51 +115,63 @@ async function checkDirectory(instancesPath: string, process: NovaProcess, files
 async function checkSettings(
   { config, clock }: Host,
   gateway: Address,
-  { files: { texts, unreadable }, root }: { readonly files: NovaFiles; readonly root: string },
+  { files: { texts, unreadable, environment = {} }, root }: { readonly files: NovaFiles; readonly root: string },
   { signal }: Abortable,
 ): Promise<readonly Finding[]> {
   const { ok, warning, error } = findingsOf('nova');
   const unchecked = (why: string, what: string): Finding[] => [
     warning(`cannot check whether Nova uses Quarry: ${why}`, what),
   ];
-  if (unreadable.length > 0) return unchecked(`cannot read ${unreadable.join(', ')}`, 'Run this command as root.');
+  if (unreadable.length > 0)
+    return unchecked(`cannot read ${unreadable.join(', ')}`, 'Run this command as root, and correct any invalid line.');
   if (texts.length === 0)
     return unchecked(
       'nova-compute is not running, and /etc/nova/nova.conf does not exist',
       "Start nova-compute. Run this command as root, either on the host or in a container that can see the host's processes.",
     );
 
-  const valueOf = glanceSettingsIn(texts);
-  const endpoint = valueOf('endpoint_override');
+  const settings = parseNovaSettings(texts);
+  const endpoint = settings.text('glance.endpoint_override');
   const hasPlugIn = existsSync(join(root, PLUG_IN_SETTINGS));
   const withPlugIn = ok(`Nova is configured to download images with the plug-in (${PLUG_IN_SETTINGS})`);
-  const gatewayUrl = `http://${ANY_ADDRESS.has(gateway.host) ? `127.0.0.1:${gateway.port}` : config.gateway.listen}`;
+  const gatewayUrl = gatewayUrlOf(gateway);
   const advice = `Set "endpoint_override = ${gatewayUrl}" in the [glance] section of nova.conf, and restart nova-compute.`;
-  const bypassed = (message: string, what = advice): Finding[] => [hasPlugIn ? withPlugIn : warning(message, what)];
+  const proxy = findProxyProblem(environment, new URL(gatewayUrl), { isInUse: false });
+  const beforeSwitch = proxy ? [warning(proxy.message, proxy.advice)] : [];
+  // The plug-in ignores web proxies.
+  const bypassed = (message: string, what = advice): Finding[] =>
+    hasPlugIn ? [withPlugIn] : [...beforeSwitch, warning(message, what)];
+  const reached = (url: URL, message: string): Finding[] => {
+    const problem = findProxyProblem(environment, url, { isInUse: true });
+    return [problem ? error(problem.message, problem.advice) : ok(message)];
+  };
 
-  if (/^(true|yes|on|1)$/i.test(valueOf('enable_rbd_download')))
+  if (settings.isOn('glance.enable_rbd_download'))
     return [
+      ...beforeSwitch,
       warning(
         '[glance] enable_rbd_download is enabled, so Nova reads images directly from Ceph and bypasses Quarry',
         `Disable enable_rbd_download. ${advice}`,
       ),
     ];
-  if (valueOf('api_servers') !== '')
+  if (settings.list('glance.api_servers').length > 0)
     return bypassed(
       '[glance] api_servers is set in nova.conf, so Nova ignores endpoint_override',
       `Remove api_servers, or set it to an empty value. ${advice}`,
     );
   if (endpoint === '') return bypassed('Nova is not using Quarry: [glance] endpoint_override is not set in nova.conf');
   const setting = `Nova's [glance] endpoint_override is ${JSON.stringify(endpoint)}`;
+  if (/\$\{?[a-z_]/i.test(endpoint))
+    return [...beforeSwitch, ...unchecked(`${setting}, which refers to an option that nova.conf does not set`, advice)];
   const url = /^https?:\/\/[^\s#]+$/.test(endpoint) ? URL.parse(endpoint) : null;
   if (!url) return [error(`${setting}, which is not a URL`, advice)];
   if (isAddressOf(gateway, url))
     return url.protocol === 'http:' && /^(\/v2[.\d]*)?\/*$/.test(url.pathname)
-      ? [ok(`Nova is configured to use the gateway at ${endpoint}`)]
+      ? reached(url, `Nova is configured to use the gateway at ${endpoint}`)
       : [error(`${setting}, but the gateway is at ${gatewayUrl}`, advice)];
   try {
     return (await isGateway(clock, { url, caFile: config.origin.caFile }, { signal }))
-      ? [ok(`Nova is configured to use ${endpoint}, which reaches a Quarry gateway`)]
+      ? reached(url, `Nova is configured to use ${endpoint}, which reaches a Quarry gateway`)
       : bypassed(
           `Nova is not using Quarry: ${setting}, and the server at that address is not a Quarry gateway`,
           `${advice} If that address is a proxy, check that it forwards to the gateway.`,
@@ -169,6 +180,7 @@ async function checkSettings(
     signal.throwIfAborted();
     const why = isTimeout(cause) ? 'timeout' : (errorCode(cause) ?? messageOf(cause));
     return [
+      ...beforeSwitch,
       error(`${setting}, which is unreachable: ${why}`, `${advice} If that address is a proxy, start the proxy.`),
     ];
   }
