@@ -30,7 +30,12 @@ export interface WatchRule {
 /** The first matching rule applies. Images that match no rule are skipped. */
 export interface WatchPolicy {
   readonly rules: readonly WatchRule[];
+  /** The Glance stores at this site, if there are other sites. The rules apply to their images only on request. */
+  readonly stores?: readonly string[];
 }
+
+/** The `rule` of an image that is only in other sites' stores, and that no host here has requested. */
+export const OTHER_STORE_RULE = 'watch.stores';
 
 export interface PolicyDecision {
   readonly isSelected: boolean;
@@ -93,7 +98,7 @@ const EFFECTS = {
 
 /** Applies the policy to an image. `isRequested` means that a host has requested or offered the image. */
 export function evaluateImage(
-  { rules }: WatchPolicy,
+  { rules, stores = [] }: WatchPolicy,
   image: ListedImage,
   wallMs: number,
   isRequested = false,
@@ -103,6 +108,9 @@ export function evaluateImage(
   if (image.status !== 'active' || image.imageBytes === undefined || image.content === undefined)
     return skipped(`the image has no data yet (status: ${image.status})`);
   if (image.imageBytes === 0) return skipped('the image is empty. Volume snapshots store their data in Cinder');
+  // Glance reports `stores` only if it is configured for multiple stores.
+  if (!isRequested && image.properties.stores?.split(',').some((store) => isAmong(store, stores)) === false)
+    return { ...skipped('the image is in no store of this site (watch.stores)'), rule: OTHER_STORE_RULE };
   let nearest: { readonly rule: WatchRule; readonly misses: readonly string[] } | undefined;
   for (const rule of rules) {
     const misses = missesOf(rule, image, wallMs);

@@ -24,6 +24,18 @@ describe('watch policy', () => {
     expect(evaluateImage(skipping, image, 0, true).isSelected).toBe(false);
   });
 
+  test("selects an image that is only in other sites' stores only when a host requests it", () => {
+    const policy = { ...defaultPolicy(DAY_MS), stores: ['edge'] };
+    const isSelected = (properties: Record<string, string>, isRequested = false): boolean =>
+      evaluateImage(policy, listedImage('debian', { properties }), 0, isRequested).isSelected;
+    expect(
+      [{ stores: 'central,edge' }, {}, { stores: 'central,edge2' }].map((one) =>
+        isSelected(one as Record<string, string>),
+      ),
+    ).toEqual([true, true, false]);
+    expect(isSelected({ stores: 'central' }, true)).toBe(true);
+  });
+
   test('applies the first matching rule and reports its name as the reason', () => {
     const policy = parsePolicy(
       {

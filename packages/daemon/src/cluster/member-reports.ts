@@ -22,6 +22,7 @@ type MemberReportName =
   | 'refusal'
   | 'public'
   | 'prepares-disks'
+  | 'site'
   | 'view';
 
 /** Returns a report as a JSON value, or undefined if it does not exist. `query` is unvalidated input from a peer. */

@@ -11,6 +11,7 @@ import type { Abortable, Lifecycle } from '@quarry/runtime';
 import { textAs } from '@quarry/runtime/schema';
 import type { RawImageBuilder } from '@quarry/seeder/raw-images';
 import type { Watcher } from '@quarry/seeder/watch';
+import { OTHER_STORE_RULE } from '@quarry/seeder';
 import * as v from 'valibot';
 import { findSlowHosts } from '../cluster/cluster-findings.ts';
 import { requestFromEach } from '../common/timeouts.ts';
@@ -89,7 +90,10 @@ export async function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle):
       const facts = {
         ...cluster.fileDeps,
         // Skip snapshots without a hash: Nova's snapshots of Ceph-backed disks have none, and no host downloads them.
-        snapshots: () => watched.images().filter((image) => isShelvedSnapshot(image) && image.hash !== undefined),
+        snapshots: () =>
+          watched
+            .images()
+            .filter((image) => isShelvedSnapshot(image) && image.hash !== undefined && image.rule !== OTHER_STORE_RULE),
         describe: (image: ImageRef) => watched.find(image),
         isMakingRawImage: (image: ImageRef) => parts.rawImageBuilder?.isBuilding(image) === true,
         recentMs: parts.pinLimits.recentMs,

@@ -55,7 +55,11 @@ export async function openWatcher(
   const allowanceUses = await readSaved(allowancePath, decodeAllowances, (details) =>
     deps.logger.warn('the saved list of background reads is corrupt, so images may be read once more', details),
   );
-  const table = createWatchTable(await file.load(), policy, createReadAllowances(allowanceUses));
+  const table = createWatchTable(
+    await file.load(),
+    { ...policy, stores: watch.stores },
+    createReadAllowances(allowanceUses),
+  );
   const rate = createRateLimit(clock, watch.bytesPerSecond);
   const seedService = createSeedService({ ...deps, rate });
   deps.rawImageBuilder?.onNoSpace((bytes) => evictImages({ cache: deps.cache, table, seedService }, bytes));
