@@ -6,12 +6,15 @@ import { join } from 'node:path';
 import { promisify } from 'node:util';
 import type { DownloadExplanation, DownloadSummary } from '@quarry/summaries';
 import { createSeededRandom } from '@quarry/runtime';
-import { afterAll, beforeAll, expect, test } from 'vitest';
+import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 import { createCluster, daemonScript, runQuarry } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
+import { startGatewayNode } from './support/gateway-node.ts';
+import { startGlanceSeeder } from './support/glance-seeder.ts';
+import { newImage, startSmallGlance } from './support/small-glance.ts';
 import { writeCorruptingDaemon, writeSlowDisk } from './support/inject-fault.ts';
 import { fetchImage } from '../../packages/daemon/src/features/fetch/fetch-image.ts';
-import { changeLimits } from '../../packages/daemon/src/control/control-api.ts';
+import { changeLimits, showMetrics } from '../../packages/daemon/src/control/control-api.ts';
 import { nodeCommand } from '../../packages/storm/src/toolkit/processes.ts';
 
 const MIB = 2 ** 20;
@@ -34,13 +37,14 @@ const start = (name: string, flags: readonly string[] = [], command?: readonly s
   cluster.startNode(name, ['--bootstrap', seeder.address, ...flags], command);
 const fetchTo = (member: Member, image: string): Promise<unknown> =>
   fetchImage(member.client, { image, destination: join(member.directory, image) });
+const nameOf = ({ address }: Member): string => `${hostname()}:${address.split('/')[4]}`;
 const sumOf = ({ waits }: DownloadExplanation): number => waits.reduce((sum, { ms }) => sum + ms, 0);
 
 beforeAll(async () => {
   cluster = await createCluster();
   await mkdir(at('store'));
   const random = createSeededRandom(71);
-  for (const name of ['disk', 'link', 'corrupted', 'origin'])
+  for (const name of ['disk', 'link', 'corrupted', 'origin', 'limited'])
     await writeFile(at('store', name), random.bytes(IMAGE_BYTES));
   seeder = await cluster.startSeeder([at('store')]);
 });
@@ -59,7 +63,7 @@ test('explain identifies a local rate limit when run on the host, on a trusted s
   const node = await start('slow-link', ['--download-rate', '1MiB/s']);
   await fetchTo(node, 'link');
   const explanation = await explain(node, 'link');
-  expect(explanation).toMatchObject({ cause: 'slow network link on this host', bottleneck: 'other' });
+  expect(explanation).toMatchObject({ cause: 'download limit on this host (1.00 MiB/s)', bottleneck: 'other' });
   expect(explanation.bytesBySource).toEqual({ local: 0, peer: 0, seeder: IMAGE_BYTES, origin: 0 });
   expect(sumOf(explanation)).toBeCloseTo(explanation.durationMs, -1);
   expect(await explain(seeder, `link@${node.id.slice(-10)}`)).toEqual(explanation);
@@ -70,7 +74,7 @@ test('explain identifies a local rate limit when run on the host, on a trusted s
   expect(refused.code).not.toBe(0);
   expect(refused.err).toContain('DAEMON_READ_REFUSED');
   const asText = await runQuarry(['explain', explanation.fetch, '--socket', join(node.directory, 'control.sock')]);
-  expect(asText.out).toContain('Main cause of the duration: slow network link on this host');
+  expect(asText.out).toContain('Main cause of the duration: download limit on this host');
   await node.kill();
   const again = await start('slow-link');
   // Compare only some fields, because the node's name includes its port, which has changed.
@@ -85,19 +89,64 @@ test('explain names the peer that sent corrupt data', async () => {
   const node = await start('victim');
   await fetchTo(node, 'corrupted');
   const explanation = await explain(node, 'corrupted');
-  expect(explanation.cause).toBe(`corrupt data from ${hostname()}:${malicious.address.split('/')[4]}`);
+  expect(explanation.cause).toBe(`corrupt data from ${nameOf(malicious)}`);
   await Promise.all([malicious.kill(), node.kill()]);
 });
 
-test('explain identifies a slow seeder', async () => {
+test('explain names the upload limit of a seeder or a peer, also behind a host that relays the data', async () => {
   await seeder.client.call(changeLimits, { uploadBytesPerSecond: MIB });
-  const node = await start('origin');
-  await fetchTo(node, 'origin');
-  const outcome = await quarry(node, 'explain');
-  const [explanation] = JSON.parse(outcome.out) as DownloadSummary[];
-  expect(explanation).toMatchObject({ image: 'origin', isOk: true, imageBytes: IMAGE_BYTES });
-  expect(explanation?.cause).toContain('waiting for the seeder');
-  expect(explanation?.bottleneck).toBe('store');
+  const [first, second, third] = await Promise.all([start('first'), start('second'), start('third')]);
+  await Promise.all([fetchTo(first, 'origin'), fetchTo(second, 'origin')]);
+  for (const node of [first, second]) {
+    const [listed] = JSON.parse((await quarry(node, 'explain')).out) as DownloadSummary[];
+    const cause = `upload limit on ${nameOf(seeder)} (1.00 MiB/s)`;
+    expect(listed).toMatchObject({ image: 'origin', isOk: true, imageBytes: IMAGE_BYTES, cause, bottleneck: 'other' });
+  }
+
+  await second.kill();
+  await seeder.client.call(changeLimits, { uploadBytesPerSecond: 10_000 });
+  await first.client.call(changeLimits, { uploadBytesPerSecond: 1.5 * MIB });
+  await fetchTo(third, 'origin');
+  const { cause, words } = await explain(third, 'origin');
+  expect(cause).toBe(`upload limit on ${nameOf(first)} (1.50 MiB/s)`);
+  expect(words).toContainEqual(
+    expect.stringContaining(`Fix: Run "quarry limits --upload-rate RATE" on ${nameOf(first)}`),
+  );
+  await Promise.all([first.kill(), third.kill()]);
+});
+
+test('explain names the Glance read limit on every host that it delays', async () => {
+  await seeder.client.call(changeLimits, { uploadBytesPerSecond: null });
+  const nodes = await Promise.all([start('limited-1'), start('limited-2')]);
+  expect(await quarry(seeder, 'limits', '--origin-rate', '1MiB/s', '--cluster')).toMatchObject({ code: 0 });
+  await Promise.all(nodes.map((node) => fetchTo(node, 'limited')));
+  for (const node of nodes) {
+    const explanation = await explain(node, 'limited');
+    expect(explanation).toMatchObject({ cause: 'Glance read limit (1.00 MiB/s)', bottleneck: 'store' });
+    expect(sumOf(explanation)).toBeCloseTo(explanation.durationMs, -1);
+  }
+  expect(await quarry(seeder, 'limits', '--reset', '--cluster')).toMatchObject({ code: 0 });
+  await Promise.all(nodes.map((node) => node.kill()));
+});
+
+test('a download that reads from Glance counts no bytes for the limited seeder that it gave up on', async () => {
+  const site = await createCluster();
+  const image = newImage(24);
+  const glance = await startSmallGlance([image]);
+  onTestFinished(() => site.stop().finally(glance.stop));
+  const limited = await startGlanceSeeder(site, glance.url, { flags: ['--upload-rate', '16KiB/s'] });
+  await limited.seed(image.id, { getsRawImage: false });
+  const node = await startGatewayNode(site, 'node', glance.url, [...limited.joining, '--gateway-stall', '3s']);
+  const response = await fetch(`${node.url}/v2/images/${image.id}/file`, { headers: { 'x-auth-token': 'any' } });
+  expect(image.bytes.equals(await response.bytes())).toBe(true);
+  await expect.poll(async () => (await quarry(node, 'explain', image.id)).code).toBe(0);
+  const { imageBytes, bytesBySource } = await explain(node, image.id);
+  const metrics = await limited.member().client.call(showMetrics);
+  expect(imageBytes).toBe(image.bytes.length);
+  expect(bytesBySource.origin).toBeGreaterThan(20 * MIB);
+  expect(bytesBySource.seeder).toBeLessThanOrEqual(
+    Number(/^quarry_sent_uncompressed_bytes_total (\d+)$/m.exec(metrics)?.[1]),
+  );
 });
 
 test('explain reports why fetch could not write its destination file', async () => {

@@ -22,6 +22,8 @@ export interface ProgressSource {
 export interface DownloadBytes {
   readonly bytesBySource: BytesBySource;
   readonly missingBytes: number;
+  /** How many more bytes were received than the download's size. Set only for a finished download that has any. */
+  readonly excessBytes?: number;
 }
 
 /**
@@ -86,7 +88,12 @@ export function createByteCounter(initialBytes = 0): ByteCounter {
     finish(isComplete) {
       const { bytesBySource, missingBytes } = count();
       const local = isComplete ? bytesBySource.local + missingBytes : 0;
-      final ??= { bytesBySource: { ...bytesBySource, local }, missingBytes: 0 };
+      const excessBytes = totalBytes > 0 ? receivedOf(bytesBySource) - totalBytes : 0;
+      final ??= {
+        bytesBySource: { ...bytesBySource, local },
+        missingBytes: 0,
+        ...(excessBytes > 0 && { excessBytes }),
+      };
     },
   };
 }

@@ -4,6 +4,8 @@ import type { SlowUnshelve } from '@quarry/download/history';
 import { CodedError } from '@quarry/runtime';
 import { expect, test } from 'vitest';
 import type { NovaInstance } from '../src/nova-api.ts';
+import { planDisk, type DiskQuery } from '../src/prepare/plan-disk.ts';
+import type { PreparerDeps } from '../src/prepare/preparer-deps.ts';
 import { refusedBySetting } from '../src/writer/disk-writer.ts';
 import { asErrorOfBaseImage, FIXES, slowBecause } from '../src/slow/causes.ts';
 import { decideCause, type CauseFacts } from '../src/slow/decide-cause.ts';
@@ -70,6 +72,21 @@ test.for<[string, Partial<CauseFacts>]>([
   ['a boot during an unshelve on another host', { ...elsewhere, ...noDisk }],
 ])('does not report %s as a slow unshelve', ([, changes]) => {
   expect(decideCause({ ...usual, ...changes })).toBeUndefined();
+});
+
+test.for([
+  ['ami', 'base-image', 'every instance that was created from this base image'],
+  ['vhd', 'snapshot', 'only this snapshot'],
+])('blames a snapshot in %s format on the %s', async ([diskFormat, cause, fix = '']) => {
+  const steps = { novaStep: async () => instance };
+  const query = { image: { ...usual.image, diskFormat }, requester: {}, steps } as unknown as DiskQuery;
+  const error: unknown = await planDisk({} as PreparerDeps, query, 'c1').catch((thrown: unknown) => thrown);
+  expect(decideCause({ ...usual, error })).toMatchObject({ cause, fix: expect.stringContaining(fix) });
+});
+
+test('never says that a problem of the base image affects only one snapshot', () => {
+  for (const error of [unsigned('image'), asErrorOfBaseImage(unsigned('image')), asErrorOfBaseImage(new Error('iso'))])
+    expect(decideCause({ ...usual, error })?.fix).toContain('every unshelve');
 });
 
 const ended = (slow: SlowUnshelve | undefined, dedupScope = 'a') =>

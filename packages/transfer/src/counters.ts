@@ -11,6 +11,8 @@ export const WRITE_MS = 5;
 /** A sample of wire bytes, and the time that the receiver waited for them. See `createLinkMeter`. */
 export const LINK_MS = 6;
 export const LINK_BYTES = 7;
+/** 1 while a response is waiting for the upload limit. */
+export const AWAITS_UPLOAD = 8;
 
 /** Indexes of the per-thread counters. `IS_QUOTA_LIMITED` is written by the main thread. */
 export const CONNECTIONS = 0;
@@ -20,7 +22,7 @@ export const SENDING = 2;
 export const IS_QUOTA_LIMITED = 3;
 
 export function createCounters(): Counters {
-  return new Float64Array(new SharedArrayBuffer((LINK_BYTES + 1) * Float64Array.BYTES_PER_ELEMENT));
+  return new Float64Array(new SharedArrayBuffer((AWAITS_UPLOAD + 1) * Float64Array.BYTES_PER_ELEMENT));
 }
 
 export function countOf(counters: Counters, index: number): number {

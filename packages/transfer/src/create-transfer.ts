@@ -54,7 +54,7 @@ export async function createTransfer(deps: TransferDeps, options: TransferOption
   const clients = createClientTable(threads, clock);
   const shared = { self, files, threads, arrivals, traffic, clock, logger };
   const client = createSegmentClient({ ...shared, network });
-  const server = createSegmentServer({ ...shared, clients, cache, admits, quota });
+  const server = createSegmentServer({ ...shared, clients, cache, admits, quota, onRecipient: deps.onRecipient });
 
   const updateQuota = (): void => {
     for (const counters of allCounters) counters[IS_QUOTA_LIMITED] = Number(quota?.isLimited() ?? false);
@@ -100,6 +100,7 @@ export async function createTransfer(deps: TransferDeps, options: TransferOption
       connections: sumOf(allCounters, CONNECTIONS),
       refusedConnections: sumOf(allCounters, REFUSED) + clients.refused(),
     }),
+    recipients: () => server.recipients(),
     disconnect(peer) {
       client.disconnect(peer);
       threads.broadcast({ kind: 'disconnect', peer });

@@ -1,12 +1,13 @@
-import type { PackId } from '@quarry/content';
+import { hasChunk, segmentChunks, type PackId } from '@quarry/content';
 import { messageOf } from '@quarry/runtime';
 import type { Client, ClientTable } from './client-table.ts';
+import { AWAITS_UPLOAD, countOf } from './counters.ts';
 import { dropDamaged, grantChunks } from './grant-chunks.ts';
 import type { SegmentResponse, GrantDeps } from './grant-chunks.ts';
 import { chunkRequest, chunksOfMask } from './segment-messages.ts';
 import type { GrantRequest, SenderEvent } from './thread-protocol.ts';
 import type { TrafficTable } from './traffic.ts';
-import type { TransferDeps } from './transfer-service.ts';
+import type { Recipient, TransferDeps } from './transfer-service.ts';
 import type { TransferThread } from './transfer-thread.ts';
 import type { TransferThreads } from './transfer-threads.ts';
 
@@ -16,9 +17,10 @@ export interface SegmentServer {
   handleThreadExit(thread: TransferThread): void;
   /** Recalls the grants for this pack because chunks have been dropped. The affected responses request new grants. */
   recall(pack: PackId): void;
+  recipients(): readonly Recipient[];
 }
 
-export interface ServerDeps extends GrantDeps, Pick<TransferDeps, 'quota'> {
+export interface ServerDeps extends GrantDeps, Pick<TransferDeps, 'quota' | 'onRecipient'> {
   readonly threads: Pick<TransferThreads, 'noteStream'>;
   readonly clients: Pick<ClientTable, 'get' | 'move'>;
   readonly traffic: TrafficTable;
@@ -35,6 +37,7 @@ const ENDED = new Error('the response has finished');
 export function createSegmentServer(deps: ServerDeps): SegmentServer {
   const { clients, logger } = deps;
   const responses = new Map<number, SegmentResponse>();
+  const awaitingQuota = new WeakSet<SegmentResponse>();
 
   /** Starts a response. Returns undefined if the connection is closed instead, to move it to another thread. */
   const begin = ({ id, request: bytes }: GrantRequest, client: Client): SegmentResponse | undefined => {
@@ -51,6 +54,7 @@ export function createSegmentServer(deps: ServerDeps): SegmentServer {
     client.isBusy = true;
     client.thread.streams += 1;
     deps.threads.noteStream();
+    deps.onRecipient?.();
     return response;
   };
   const end = (response: SegmentResponse): void => {
@@ -96,12 +100,24 @@ export function createSegmentServer(deps: ServerDeps): SegmentServer {
     else {
       const { maxBytes, isUrgent } = event;
       const options = { signal: response.ended.signal, isUrgent, owner: response.peer };
+      awaitingQuota.add(response);
       const bytes = deps.quota?.isLimited() ? await deps.quota.take(maxBytes, options) : maxBytes;
+      awaitingQuota.delete(response);
       response.client.thread.send({ kind: 'quota', id: response.id, bytes });
     }
   };
+  const findAwaited = (response: SegmentResponse): Recipient['awaits'] => {
+    const { counted, descriptor, request, chunks } = response;
+    if (countOf(counted.counters, AWAITS_UPLOAD) > 0) return 'upload';
+    if (awaitingQuota.has(response)) return 'quota';
+    const present = deps.cache.present(request.pack);
+    if (!descriptor || !present) return 'data';
+    const { first } = segmentChunks(descriptor.chunkCount, request.segment);
+    return chunks.every((chunk) => hasChunk(present, first + chunk)) ? undefined : 'data';
+  };
 
   return {
+    recipients: () => Array.from(responses.values(), (each) => ({ peer: each.peer, awaits: findAwaited(each) })),
     handle(event) {
       const response = responses.get(event.id) ?? (event.kind === 'request' ? beginOrRefuse(event) : undefined);
       if (!response) return;

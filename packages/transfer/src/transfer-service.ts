@@ -9,6 +9,8 @@ export interface TransferService extends Transfer {
   /** Sets the addresses of known hosts, whose handshakes must not be delayed by a connection flood. */
   setHosts(hosts: HostsByAddress): void;
   stats(): TransferStats;
+  /** Lists the running responses to other hosts. */
+  recipients(): readonly Recipient[];
   /**
    * Requests a block of zeros over the route that a stream would use. Takes at most a few seconds and never rejects.
    */
@@ -30,6 +32,16 @@ export interface TransferService extends Transfer {
  */
 export type ProbeResult = 'unknown' | 'ok' | 'fallback' | 'stalled' | 'unreachable';
 
+/** A host that is waiting for data from this one. */
+export interface Recipient {
+  readonly peer: PeerId;
+  /**
+   * What this host is waiting for on the recipient's behalf at this instant, if anything: the upload limit, the send
+   * quota, or data that it has not received itself.
+   */
+  readonly awaits: 'upload' | 'quota' | 'data' | undefined;
+}
+
 export interface TransferDeps {
   readonly cache: PackCache;
   /** The fallback transport for sources whose data port is unreachable. */
@@ -45,6 +57,8 @@ export interface TransferDeps {
   readonly isOtherZone: (peer: PeerId) => boolean;
   /** Set only on a seeder. */
   readonly quota?: SendQuota | undefined;
+  /** Called when a response starts. Must not throw. */
+  readonly onRecipient?: (() => void) | undefined;
   readonly clock: Clock;
   readonly logger: Logger;
 }

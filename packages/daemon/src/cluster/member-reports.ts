@@ -16,6 +16,7 @@ type MemberReportName =
   | 'fetches'
   | 'fetch'
   | 'demand'
+  | 'limit'
   | 'moves'
   | 'names'
   | 'offer'
@@ -23,6 +24,7 @@ type MemberReportName =
   | 'public'
   | 'prepares-disks'
   | 'site'
+  | 'snapshot-events'
   | 'view';
 
 /** Returns a report as a JSON value, or undefined if it does not exist. `query` is unvalidated input from a peer. */

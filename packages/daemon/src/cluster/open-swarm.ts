@@ -31,6 +31,7 @@ import { createPeerCalls } from './peer-calls.ts';
 import type { PeerHandlers } from './peer-calls.ts';
 import type { QuarrySwarm, SwarmHandlers } from './quarry-swarm.ts';
 import { createSeederDrain } from './seeder-drain.ts';
+import { createSignatureWaiters } from './signature-waiters.ts';
 import type { SwarmRates } from '../common/swarm-stats.ts';
 
 export interface SwarmDeps extends Credentials {
@@ -87,6 +88,7 @@ const noHandlers: OwnHandlers = {
   onNoSource() {},
   onSetting: async () => {},
   onBanned() {},
+  onRecipient() {},
 };
 
 /**
@@ -107,6 +109,7 @@ export async function openSwarm(deps: SwarmDeps, lifecycle: Lifecycle): Promise<
   const drain = createSeederDrain({ clock, atRisk: (holders, abortOptions) => fetcher.atRisk(holders, abortOptions) });
   const members = (): Member[] => [...client.members().values()].filter(({ peer }) => !deps.isBanned(peer));
   const holdings: QuarrySwarm['holdings'] = (packs, abortOptions) => fetcher.holdings(packs, untilClosed(abortOptions));
+  const waiters = createSignatureWaiters(clock);
   const egressOf = (sentBytes: number): number => quota.originBytes() + (self.role === 'seeder' ? sentBytes : 0);
 
   return {
@@ -116,7 +119,7 @@ export async function openSwarm(deps: SwarmDeps, lifecycle: Lifecycle): Promise<
       calls.handle(added);
     },
     async start() {
-      await images.start(handlers);
+      await images.start({ ...handlers, onSignRequest: waiters.around(handlers) });
       parts.opened.start();
       probes = startProbes(deps, { ...parts, members }, lifecycle);
     },
@@ -138,6 +141,8 @@ export async function openSwarm(deps: SwarmDeps, lifecycle: Lifecycle): Promise<
     fetch: (wants, options) => fetcher.fetch(wants, options),
     runningStreams: () => fetcher.runningStreams(),
     originWaitMs: () => quota.originWaitMs(),
+    originReadLimit: quota.limit,
+    recipients: () => [...transfer.recipients(), ...waiters.list()],
     openOriginRead: (abortOptions) => quota.openOriginRead(abortOptions),
     originLimit: () => quota.status()?.limit.bytesPerSecond ?? Infinity,
     issueSetting: (change, abortOptions) => parts.settings.issue(change, abortOptions),
@@ -261,6 +266,7 @@ async function openParts(
       admits,
       isOtherZone,
       quota: self.role === 'seeder' ? quota.sendQuota : undefined,
+      onRecipient: () => handlers.onRecipient(),
     },
     { ...transferOptions(config.network), rates, linkBytesPerSecond: deps.linkBytesPerSecond },
   );

@@ -10,6 +10,7 @@ import type {
   OriginLimit,
   SettingsClient,
 } from '@quarry/tracker';
+import type { Recipient } from '@quarry/transfer';
 import type { DataFinding } from './data-problems.ts';
 import type { PeerCalls, PeerHandlers } from './peer-calls.ts';
 import type { DrainOptions } from './seeder-drain.ts';
@@ -59,6 +60,10 @@ export interface QuarrySwarm
   originLimit(): number;
   /** See `QuotaClient.originWaitMs`. */
   originWaitMs(): number;
+  /** The limit on reads from the origin that is currently in effect. */
+  originReadLimit(): OriginLimit;
+  /** The hosts that are receiving data from this one, or waiting for it to read and sign an image. */
+  recipients(): readonly Recipient[];
   /** Persists the ban, disconnects the peer, and refuses its connections on both ports until `unban` is called. */
   ban(peer: PeerId, reason: string): void;
   /** Closes all connections to a peer on both ports. */
@@ -77,6 +82,8 @@ export interface QuarrySwarm
 export interface SwarmHandlers extends PeerHandlers, ImageHandlers {
   /** Persists and applies a cluster setting. */
   readonly onSetting: (setting: ClusterSetting) => Promise<void>;
+  /** Called when `recipients` gains a host. */
+  readonly onRecipient: () => void;
   /** Called before a banned peer is disconnected, so that the ban can be persisted across restarts. */
   readonly onBanned: (peer: PeerId, reason: string) => void;
 }

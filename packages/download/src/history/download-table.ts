@@ -1,11 +1,12 @@
 /** Tracks this host's running and recent downloads. */
-import { createByteCounter, isSuccess, NO_BYTES, sumSources } from '@quarry/content';
+import { createByteCounter, isSuccess, NO_BYTES, sumSources, totalOf } from '@quarry/content';
 import type { BytesBySource, DownloadBytes, DownloadEnd } from '@quarry/content';
 import { errorCode, messageOf, type Clock } from '@quarry/runtime';
 import type { DownloadExplanation, DownloadSummary, RunningSummary } from '@quarry/summaries';
 import type { StreamEvent } from '@quarry/tracker';
 import type { Downloads, DownloadVia } from './download-port.ts';
 import { isDelivery, MAX_ENTRIES, type HistoryEntry, type SlowUnshelve } from './history-entry.ts';
+import { createLimitLog, type LimitLog } from './limit-log.ts';
 import { createRateMeter, type RateMeter } from './rate-meter.ts';
 import {
   explainDownload,
@@ -15,7 +16,7 @@ import {
   type MainCause,
 } from './explain-download.ts';
 import { createEntryMaker, type HostFacts } from './make-entry.ts';
-import { createSeederWaits, totalMsOf, type SeederWait } from './seeder-waits.ts';
+import { createSeederWaits, type SeederWait } from './seeder-waits.ts';
 
 export interface DownloadTable extends Downloads {
   /** Must be called for every stream that finishes on this host. */
@@ -46,6 +47,12 @@ export interface DownloadTable extends Downloads {
   causeSince(beganMs: number, bytesBySource: BytesBySource): MainCause | undefined;
   /** Adds a listener that is called whenever a download finishes. The listener must not throw. */
   onEnded(listener: EndListener): void;
+  /** Adds a listener that is called when a download, or a wait for a seeder, starts. The listener must not throw. */
+  onBegun(listener: () => void): void;
+  /** Whether `running` would list anything. */
+  isBusy(): boolean;
+  /** Receives the limits that delay this host's downloads. */
+  readonly limits: LimitLog;
   /** Sets the source of what is known about a download's unshelve. */
   explainUnshelves(explainer: UnshelveExplainer): void;
 }
@@ -85,11 +92,13 @@ const COUNT_DIGITS = 2;
 /** `saved` contains the entries from a previous run of the daemon, oldest first. */
 export function createDownloadTable(deps: DownloadTableDeps, saved: readonly HistoryEntry[] = []): DownloadTable {
   const { clock, place = { node: '', zone: '' } } = deps;
-  const maker = createEntryMaker(clock, deps);
+  const limits = createLimitLog(clock);
+  const maker = createEntryMaker(clock, deps, limits);
   const running = new Set<Running>();
   const seederWaits = createSeederWaits(clock);
   const endedBytes = new Map<DownloadVia, BytesBySource>();
   const listeners: EndListener[] = [];
+  const beginListeners: (() => void)[] = [];
   let history = saved;
   let begunCount = 0;
   let unshelves: UnshelveExplainer | undefined;
@@ -102,13 +111,16 @@ export function createDownloadTable(deps: DownloadTableDeps, saved: readonly His
       via === 'unshelve' ? isRequested(other) : other === image && isDelivery({ via });
     const before = seederWaits.within({ fromMs: request?.beganMs ?? beganMs, toMs: beganMs }, isRequested);
     const during = seederWaits.within({ fromMs: beganMs, toMs: clock.now() }, isAwaited);
-    const transfer = maker.entryOf({ ...end, fetch, image, via, bytesBySource: bytes().bytesBySource }, during);
-    return withSeederWait(transfer, totalMsOf(before));
+    const { bytesBySource } = bytes();
+    const transfer = maker.entryOf({ ...end, fetch, image, via, bytesBySource }, during);
+    // The other downloads fetch a raw image, which can be larger than the compressed file that gives them their size.
+    const sources = via === 'gateway' || via === 'file' ? withoutExcess(bytes()) : {};
+    return { ...maker.withSeederWaits(transfer, before), ...sources };
   };
   const addEntry = (download: Running, end: DownloadEnd & { durationMs: number }) => {
     const measured = measure(download, end);
     maker.noteEnd();
-    addBytes(endedBytes, measured.via, measured.bytesBySource);
+    addBytes(endedBytes, measured.via, sumSources([measured.bytesBySource, measured.unusedBytes ?? NO_BYTES]));
     history = [...history, measured].slice(-MAX_ENTRIES);
     const complete = (slowUnshelve: SlowUnshelve | undefined): DownloadSummary => {
       const completed = slowUnshelve ? { ...measured, slowUnshelve } : measured;
@@ -125,6 +137,7 @@ export function createDownloadTable(deps: DownloadTableDeps, saved: readonly His
   const identify = (beganMs: number): Pick<Running, 'fetch' | 'beganAtMs'> => {
     const beganAtMs = clock.wallMs() - (clock.now() - beganMs);
     begunCount += 1;
+    for (const listener of beginListeners) listener();
     return { fetch: idOf(beganAtMs, begunCount), beganAtMs };
   };
   const watch: Downloads['watch'] = ({ image, via, beganMs = clock.now() }, bytes) => {
@@ -167,6 +180,9 @@ export function createDownloadTable(deps: DownloadTableDeps, saved: readonly His
       return runningCause(maker.entryOf({ ...anyDownload, durationMs: clock.now() - beganMs, bytesBySource }, waits));
     },
     onEnded: (listener) => void listeners.push(listener),
+    onBegun: (listener) => void beginListeners.push(listener),
+    isBusy: () => running.size > 0 || seederWaits.current().size > 0,
+    limits,
     explainUnshelves: (explainer) => void (unshelves = explainer),
   };
 }
@@ -220,18 +236,22 @@ function downloadsOf(watch: Downloads['watch']): Downloads {
   };
 }
 
-/** Extends an entry backward by a period in which the download only waited for a seeder. */
-function withSeederWait(entry: HistoryEntry, seederWaitMs: number): HistoryEntry {
-  const waitMs = Math.round(seederWaitMs);
-  if (waitMs === 0) return entry;
-  const later = entry.parts.map((part) => ({ ...part, fromMs: part.fromMs + waitMs, toMs: part.toMs + waitMs }));
-  return {
-    ...entry,
-    beganAtMs: entry.beganAtMs - waitMs,
-    durationMs: entry.durationMs + waitMs,
-    waits: { ...entry.waits, seeder: (entry.waits.seeder ?? 0) + waitMs },
-    parts: [{ fromMs: 0, toMs: waitMs, cause: 'seeder', bytes: 0 }, ...later],
-  };
+/**
+ * Makes the sources add up to the download's size. A download that races Glance against slow hosts receives some data
+ * from both, and what the hosts sent then counts as unused.
+ */
+function withoutExcess({
+  bytesBySource,
+  excessBytes,
+}: DownloadBytes): Pick<HistoryEntry, 'bytesBySource' | 'unusedBytes'> {
+  if (!excessBytes) return { bytesBySource };
+  const used = { ...bytesBySource };
+  const unusedBytes = { ...NO_BYTES };
+  for (const source of ['peer', 'seeder', 'origin'] as const) {
+    unusedBytes[source] = Math.min(used[source], excessBytes - totalOf(unusedBytes));
+    used[source] -= unusedBytes[source];
+  }
+  return { bytesBySource: used, unusedBytes };
 }
 
 function addBytes(sums: Map<DownloadVia, BytesBySource>, via: DownloadVia, bytes: BytesBySource): void {

@@ -4,7 +4,9 @@ import { counted, formatBytes } from '@quarry/runtime';
 import { NO_BOTTLENECK } from '@quarry/summaries';
 import type { Bottleneck, DownloadExplanation, DownloadSummary } from '@quarry/summaries';
 import type { Cause } from './attribute-time.ts';
+import { isStoreLimit, limitFix, limitText } from './describe-limit.ts';
 import { isFailure, type HistoryEntry, type PeerUse } from './history-entry.ts';
+import type { Limit } from './limit-log.ts';
 
 export interface DownloadPlace {
   readonly node: string;
@@ -17,7 +19,7 @@ export interface MainCause {
   readonly bottleneck: Bottleneck;
 }
 
-const STORE_CAUSES: ReadonlySet<Cause> = new Set(['seeder', 'budget', 'origin']);
+const STORE_CAUSES: ReadonlySet<Cause> = new Set(['seeder', 'origin']);
 /** A download that is shorter than `FAST_MS` or faster than `FAST_BYTES_PER_SECOND` needs no explanation. */
 const FAST_MS = 500;
 const FAST_BYTES_PER_SECOND = 100e6;
@@ -110,13 +112,10 @@ export function whyNotShared(entry: HistoryEntry): string | undefined {
 }
 
 export function explainDownload(entry: HistoryEntry, place: DownloadPlace): DownloadExplanation {
-  const waits = Object.entries(entry.waits)
-    .map(([cause, ms]) => ({ cause: phaseText(entry, cause as Cause), ms }))
-    .sort((a, b) => b.ms - a.ms);
   return {
     ...summarizeDownload(entry, place),
     words: explanationLines(entry, place),
-    waits,
+    waits: waitsOf(entry),
     timeline: entry.parts.map(({ fromMs, toMs, cause, bytes }) => ({
       fromMs,
       toMs,
@@ -125,6 +124,23 @@ export function explainDownload(entry: HistoryEntry, place: DownloadPlace): Down
       bytes,
     })),
   };
+}
+
+/** Returns the time per cause, longest first, with one item for each limit. */
+function waitsOf(entry: HistoryEntry): DownloadExplanation['waits'] {
+  const { limits = [] } = entry;
+  const limitedMs = limits.reduce((sum, { ms }) => sum + ms, 0);
+  return Object.entries(entry.waits)
+    .flatMap(([cause, ms]) =>
+      cause === 'budget' && limitedMs > 0
+        ? limits.map((limit) => ({ cause: limitText(limit), ms: (ms * limit.ms) / limitedMs }))
+        : { cause: phaseText(entry, cause as Cause), ms },
+    )
+    .sort((a, b) => b.ms - a.ms);
+}
+
+function mainLimitOf({ limits }: HistoryEntry): Limit {
+  return limits?.[0] ?? { name: 'origin' };
 }
 
 /** Replaces the peer IDs in a human-readable text with host names. */
@@ -170,13 +186,17 @@ function mainCause(entry: HistoryEntry): MainCause {
     most !== undefined &&
     most[1] > entry.durationMs / 2 &&
     !['peer', 'seeder', 'origin', 'connecting', 'assembling', 'nobody', 'bad'].includes(most[0]);
-  if (corruptPeer && !isOther) return { cause: causeText(entry, 'bad'), bottleneck: 'other' };
+  // The limit of the sender that replaced the corrupt peer is not an unrelated cause.
+  const isSenderLimited = most?.[0] === 'budget' && mainLimitOf(entry).name === 'upload';
+  if (corruptPeer && (!isOther || isSenderLimited)) return { cause: causeText(entry, 'bad'), bottleneck: 'other' };
   const rate = (1000 * bytesOf(entry)) / Math.max(1, entry.durationMs);
-  // On a fast link, even a fast download can be CPU-bound, which is worth reporting.
-  const isFast = rate >= FAST_BYTES_PER_SECOND && !(isOther && most[0] === 'cpu');
+  const isPaced = most?.[0] === 'reader' && entry.via === 'prefetch';
+  // On a fast link, even a fast download can be bound by the CPU or a limit, which is worth reporting.
+  const isFast = rate >= FAST_BYTES_PER_SECOND && !(isOther && (['cpu', 'budget'].includes(most[0]) || isPaced));
   if (!most || entry.durationMs < FAST_MS || isFast) return { cause: NO_BOTTLENECK, bottleneck: 'other' };
   const cause = most[0] as Cause;
-  return { cause: causeText(entry, cause), bottleneck: STORE_CAUSES.has(cause) ? 'store' : 'other' };
+  const isStore = cause === 'budget' ? isStoreLimit(mainLimitOf(entry)) : STORE_CAUSES.has(cause);
+  return { cause: causeText(entry, cause), bottleneck: isStore ? 'store' : 'other' };
 }
 
 /** Returns the main cause for a download that is still running, or undefined if it has only just started. */
@@ -208,6 +228,7 @@ const NEUTRAL_TEXTS: Readonly<Partial<Record<Cause, string>>> = {
 /** Describes a part of the download's time. If the download had no bottleneck, no part of it is called slow. */
 function phaseText(entry: HistoryEntry, cause: Cause): string {
   const hasBottleneck = !isSuccess(entry) || mainCause(entry).cause !== NO_BOTTLENECK;
+  if (cause === 'reader' && entry.via === 'prefetch') return causeText(entry, cause);
   return (hasBottleneck ? undefined : NEUTRAL_TEXTS[cause]) ?? causeText(entry, cause);
 }
 
@@ -219,7 +240,7 @@ function causeText(entry: HistoryEntry, cause: Cause): string {
     case 'seeder':
       return 'waiting for the seeder';
     case 'budget':
-      return 'Glance read limit';
+      return limitText(mainLimitOf(entry));
     case 'origin':
       return 'reading from Glance';
     case 'link':
@@ -235,6 +256,7 @@ function causeText(entry: HistoryEntry, cause: Cause): string {
     case 'nobody':
       return 'waiting for a host that can send the data';
     case 'reader':
+      if (entry.via === 'prefetch') return 'replication rate limit (1/8 of the link speed, at least 16 MiB/s)';
       return entry.via === 'file' ? 'slow destination disk' : 'Nova read slowly (it verifies and writes the image)';
     case 'cpu':
       return 'busy CPUs on this host';
@@ -247,7 +269,7 @@ function causeText(entry: HistoryEntry, cause: Cause): string {
 }
 
 function explanationLines(entry: HistoryEntry, place: DownloadPlace): string[] {
-  const { durationMs, streams, overlappingDownloads, waits, slowUnshelve: slow } = entry;
+  const { durationMs, streams, overlappingDownloads, unusedBytes, slowUnshelve: slow } = entry;
   const { local, peer, seeder, origin } = entry.bytesBySource;
   if (entry.via === 'shelve') return [`Snapshot ${entry.image} was ${entry.message}.`];
   const words = [headline(entry, place)];
@@ -258,11 +280,15 @@ function explanationLines(entry: HistoryEntry, place: DownloadPlace): string[] {
     words.push(
       `Sources: ${formatBytes(local)} from the local disk, ${formatBytes(peer)} from other hosts, ${formatBytes(seeder)} from seeders, ${formatBytes(origin)} from Glance.`,
     );
-  const longest = Object.entries(waits)
-    .sort((a, b) => b[1] - a[1])
-    .filter(([, ms]) => ms > 0 && ms >= MIN_LISTED_FRACTION * durationMs)
-    .map(([name, ms]) => `${Math.round((100 * ms) / Math.max(1, durationMs))}% ${phaseText(entry, name as Cause)}`);
+  if (unusedBytes)
+    words.push(
+      `Also received, but not needed: ${formatBytes(unusedBytes.peer)} from other hosts, ${formatBytes(unusedBytes.seeder)} from seeders, ${formatBytes(unusedBytes.origin)} from Glance.`,
+    );
+  const longest = waitsOf(entry)
+    .filter(({ ms }) => ms > 0 && ms >= MIN_LISTED_FRACTION * durationMs)
+    .map(({ cause, ms }) => `${Math.round((100 * ms) / Math.max(1, durationMs))}% ${cause}`);
   if (longest.length > 0) words.push(`Time: ${longest.join('; ')}.`);
+  if ((entry.waits.budget ?? 0) > Math.max(FAST_MS, durationMs / 4)) words.push(`Fix: ${limitFix(mainLimitOf(entry))}`);
   const corruptPeer = corruptPeerOf(entry);
   if (corruptPeer)
     words.push(

@@ -5,6 +5,7 @@ import type { DownloadSummary, UnshelveCause } from '@quarry/summaries';
 import * as v from 'valibot';
 import type { Part, TimeByCause } from './attribute-time.ts';
 import type { DownloadVia } from './download-port.ts';
+import type { LimitUse } from './limit-log.ts';
 
 /** The entry of a finished download, about 2 KB as JSON. */
 export interface HistoryEntry
@@ -17,6 +18,10 @@ export interface HistoryEntry
   readonly swarmProblem?: string | undefined;
   /** Time per cause, which sums to the duration. Causes that took no time are omitted. */
   readonly waits: Readonly<Partial<TimeByCause>>;
+  /** The limits behind `waits.budget`, longest first. If there are none, it is the Glance read limit. */
+  readonly limits?: readonly LimitUse[] | undefined;
+  /** Bytes that arrived in addition to `bytesBySource`, but were not needed. */
+  readonly unusedBytes?: BytesBySource | undefined;
   /** The download's timeline, with the main cause of each period. Adjacent periods with the same cause are merged. */
   readonly parts: readonly Part[];
   /** The peers that accounted for the most time. */

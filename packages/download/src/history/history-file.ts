@@ -24,6 +24,7 @@ const entrySchema = v.looseObject({
   parts: v.array(anyTable),
   peers: v.array(anyTable),
   streams: v.number(),
+  limits: v.optional(v.array(anyTable)),
   slowUnshelve: v.optional(v.looseObject(v.entriesFromList(['cause', 'reason', 'fix'], v.string()))),
 }) as Schema<unknown> as Schema<HistoryEntry>;
 

@@ -3,6 +3,7 @@
  *   download-port      the interface through which callers record a download
  *   download-table     this host's running and recent downloads
  *   make-entry        builds an entry from the concurrent streams (`attribute-time`, `pressure`)
+ *   limit-log          which configured limit delayed this host's data, and when
  *   explain-download   turns an entry into a human-readable explanation
  *   history-file        persists the recent entries across restarts
  *   daily-totals       sums the entries per day for the last seven days
@@ -14,6 +15,7 @@ export { isDelivery, isFailure, notableDownloads, sourcesSchema } from './histor
 export type { HistoryEntry, SlowUnshelve } from './history-entry.ts';
 export { createDownloadTable, type DownloadTable, type UnshelveExplainer } from './download-table.ts';
 export { explanationWithHosts, summaryWithHosts, withHostNames } from './explain-download.ts';
+export { limitSchema, OWN_DOWNLOADS, OWN_READS, REPORT_VALID_MS, type Limit } from './limit-log.ts';
 export type { HostFacts } from './make-entry.ts';
 export { createPressureLog, createThreadTimeReader } from './pressure.ts';
 export { createHistoryWriter, readHistory } from './history-file.ts';

@@ -5,9 +5,10 @@
 import { isSuccess, type DownloadEnd } from '@quarry/content';
 import type { Clock } from '@quarry/runtime';
 import type { StreamEvent } from '@quarry/tracker';
-import { attributeTime, causes } from './attribute-time.ts';
-import type { Cause } from './attribute-time.ts';
+import { attributeTime, causes, sumLimits } from './attribute-time.ts';
+import type { Attribution, TimeByCause } from './attribute-time.ts';
 import type { HistoryEntry, PeerUse } from './history-entry.ts';
+import type { LimitLog } from './limit-log.ts';
 import type { PressureLog } from './pressure.ts';
 import type { Period } from './seeder-waits.ts';
 
@@ -17,6 +18,8 @@ interface EntryMaker {
   readonly observe: (stream: StreamEvent) => void;
   /** Builds the entry of a download that is finishing now. */
   readonly entryOf: (ended: EndedDownload, seederWaits: readonly Period[]) => HistoryEntry;
+  /** Extends an entry backward by earlier periods in which the download only waited for a seeder. */
+  readonly withSeederWaits: (entry: HistoryEntry, seederWaits: readonly Period[]) => HistoryEntry;
   /** Counts a finished download for `HistoryEntry.overlappingDownloads`. */
   readonly noteEnd: () => void;
 }
@@ -34,10 +37,15 @@ export interface HostFacts {
 const MAX_STREAMS = 4096;
 const MAX_ENDS = 256;
 const KEPT_PEERS = 6;
+const KEPT_LIMITS = 4;
 /** Reasons that only describe a symptom. For these, the host's state may reveal the root cause. */
 const VAGUE = new Set([undefined, 'unknown-image', 'IMAGE_STALLED', 'IMAGE_UNKNOWN_LAYOUT', 'SWARM_PARTITIONED']);
 
-export function createEntryMaker(clock: Clock, { linkBytesPerSecond, swarmProblem, ...host }: HostFacts): EntryMaker {
+export function createEntryMaker(
+  clock: Clock,
+  { linkBytesPerSecond, swarmProblem, ...host }: HostFacts,
+  limitLog: Pick<LimitLog, 'at'>,
+): EntryMaker {
   const recent: StreamEvent[] = [];
   const endTimes: number[] = [];
   const entryOf: EntryMaker['entryOf'] = (end, seederWaits) => {
@@ -50,9 +58,7 @@ export function createEntryMaker(clock: Clock, { linkBytesPerSecond, swarmProble
     const isDirect = end.bytesBySource.origin > streamedBytes;
     const pressure = host.pressure?.since(beganMs) ?? [];
     const facts = { beganMs, endedMs, readerMs: end.readerMs ?? 0, linkBytesPerSecond, isDirect, pressure };
-    const { waits: spent, parts } = attributeTime(streams, { ...facts, seederWaits });
-    const waits: Partial<Record<Cause, number>> = {};
-    for (const cause of causes) if (spent[cause] >= 0.005) waits[cause] = Math.round(spent[cause] * 100) / 100;
+    const { waits: spent, parts, limits } = attributeTime(streams, { ...facts, seederWaits, limitAt: limitLog.at });
     return {
       fetch: end.fetch,
       image: end.image,
@@ -65,7 +71,8 @@ export function createEntryMaker(clock: Clock, { linkBytesPerSecond, swarmProble
       ...(end.isCloned !== undefined && { isCloned: end.isCloned }),
       swarmProblem: VAGUE.has(end.reason) ? (swarmProblem?.() ?? end.reason) : end.reason,
       bytesBySource: end.bytesBySource,
-      waits,
+      waits: rounded(spent),
+      ...(limits.length > 0 && { limits: limits.slice(0, KEPT_LIMITS) }),
       parts,
       peers: peerUses(streams),
       streams: streams.length,
@@ -74,12 +81,45 @@ export function createEntryMaker(clock: Clock, { linkBytesPerSecond, swarmProble
   };
   return {
     entryOf,
+    withSeederWaits: (entry, seederWaits) =>
+      seederWaits.reduceRight((later, { fromMs, toMs }) => {
+        const facts = { beganMs: fromMs, endedMs: toMs, readerMs: 0, linkBytesPerSecond, isDirect: false };
+        const known = { pressure: host.pressure?.since(fromMs) ?? [], limitAt: limitLog.at };
+        return withEarlier(later, attributeTime([], { ...facts, ...known, seederWaits: [{ fromMs, toMs }] }));
+      }, entry),
     observe(stream) {
       if (recent.push(stream) > MAX_STREAMS) recent.shift();
     },
     noteEnd() {
       if (endTimes.push(clock.now()) > MAX_ENDS) endTimes.shift();
     },
+  };
+}
+
+function rounded(spent: TimeByCause): Partial<TimeByCause> {
+  const counted = causes.filter((cause) => spent[cause] >= 0.005);
+  return Object.fromEntries(counted.map((cause) => [cause, Math.round(spent[cause] * 100) / 100]));
+}
+
+function withEarlier(entry: HistoryEntry, earlier: Attribution): HistoryEntry {
+  const waitMs = earlier.parts.at(-1)?.toMs ?? 0;
+  if (waitMs === 0) return entry;
+  const later = entry.parts.map((part) => ({ ...part, fromMs: part.fromMs + waitMs, toMs: part.toMs + waitMs }));
+  const [last, next] = [earlier.parts.at(-1), later[0]];
+  const isContinued = last && next?.cause === last.cause;
+  const parts = isContinued
+    ? [...earlier.parts.slice(0, -1), { ...next, fromMs: last.fromMs }, ...later.slice(1)]
+    : [...earlier.parts, ...later];
+  const waits = { ...earlier.waits };
+  for (const cause of causes) waits[cause] += entry.waits[cause] ?? 0;
+  const limits = sumLimits([...earlier.limits, ...(entry.limits ?? [])]).slice(0, KEPT_LIMITS);
+  return {
+    ...entry,
+    beganAtMs: entry.beganAtMs - waitMs,
+    durationMs: entry.durationMs + waitMs,
+    waits: rounded(waits),
+    ...(limits.length > 0 && { limits }),
+    parts,
   };
 }
 

@@ -60,7 +60,3 @@ export function createSeederWaits(clock: Pick<Clock, 'now'>): SeederWaits {
     },
   };
 }
-
-export function totalMsOf(periods: readonly Period[]): number {
-  return periods.reduce((sum, { fromMs, toMs }) => sum + toMs - fromMs, 0);
-}

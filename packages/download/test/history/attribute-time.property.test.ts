@@ -78,7 +78,7 @@ describe('main cause attribution', () => {
   const cases: readonly (readonly [string, Cause, readonly StreamEvent[], Partial<AttributionInputs>?])[] = [
     ['streams wait for the disk', 'disk', [always({ writeMs: 8000 }), always({ writeMs: 6000, source: 'seeder' })]],
     ['streams share a slow disk', 'disk', [1, 2, 3, 4].map(() => always({ writeMs: 2000 }))],
-    ["this host's rate limit delays streams", 'link', [always({ limitMs: 3000 })]],
+    ["this host's rate limit delays streams", 'budget', [always({ limitMs: 3000 })]],
     ['the link is saturated', 'link', [always({ source: 'seeder' })], { linkBytesPerSecond: 1e5 }],
     ['the seeder sends slowly', 'seeder', [always({ source: 'seeder', writeMs: 900 })], { linkBytesPerSecond: 1e9 }],
     ['the origin rate limit is low', 'budget', [always({ source: 'origin', limitMs: 8000 })]],
@@ -95,7 +95,7 @@ describe('main cause attribution', () => {
       [always({ verifyMs: 7000 })],
       { ...starved, linkBytesPerSecond: 1e5 },
     ],
-    ['a CPU-starved daemon still reaches its rate limit', 'link', [always({ limitMs: 3000 })], starved],
+    ['a CPU-starved daemon still reaches its rate limit', 'budget', [always({ limitMs: 3000 })], starved],
     ['a copying thread is CPU-starved', 'cpu', [], under({ anyCpu: 1 })],
     ['a CPU-starved thread does not delay the streams', 'peer', [always({})], under({ anyCpu: 1 })],
     [

@@ -7,7 +7,7 @@ import type { StreamEvent } from '@quarry/tracker';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { explainDownload } from '../../src/history/explain-download.ts';
 import { createDailyTotals, createDownloadTable, createHistoryWriter, readHistory } from '../../src/history/index.ts';
-import { parseSavedTotals, sumDays, type HistoryEntry } from '../../src/history/index.ts';
+import { OWN_READS, parseSavedTotals, sumDays, type HistoryEntry } from '../../src/history/index.ts';
 import { streamEvent } from './stream-event.ts';
 
 const MIB = 2 ** 20;
@@ -95,6 +95,54 @@ test("attributes an unshelve's wait for its base image to the seeder, but not a 
     [7100, 'waiting for the seeder'],
     [10_000, 'slow host 12D3peer'],
   ]);
+});
+
+test('names the limit that a seeder reported while the download waited for it, until that limit was lifted', async () => {
+  const { clock, downloads, awaitSeeder } = tableWithSeeder({ beganMs: 0, baseImage: 'base' });
+  awaitSeeder('image', 8000);
+  downloads.limits.report('seeder', { name: 'origin', bytesPerSecond: MIB, reads: 2 });
+  await clock.advance(6000);
+  downloads.limits.report('seeder', undefined);
+  await clock.advance(2000);
+  downloads.begin({ image: 'image', via: 'unshelve' }).end({ result: 'ok' });
+  const cause = 'Glance read limit (1.00 MiB/s, 2 concurrent reads)';
+  expect(downloads.explain('image')).toMatchObject({
+    cause,
+    bottleneck: 'store',
+    waits: [
+      { cause, ms: 6000 },
+      { cause: 'waiting for the seeder', ms: 2000 },
+    ],
+  });
+});
+
+test.for([
+  [{ name: 'pause' }, 'this host was paused', 'quarry resume'],
+  [{ name: 'origin', reads: 1 }, 'Glance read limit (1 concurrent read)', 'limits.originReads'],
+  [{ name: 'origin', bytesPerSecond: 200 * MIB }, 'Glance read limit (200.0 MiB/s)', 'limits.originBytesPerSecond'],
+] as const)('names the limit %o on a read from Glance, however fast it was', async ([limit, cause, fix]) => {
+  const clock = createVirtualClock();
+  const pressure = { since: () => [{ fromMs: 0, toMs: 5000, streamCpu: 0, anyCpu: 0, budget: 0.9 }] };
+  const downloads = createDownloadTable({ clock, pressure });
+  const download = downloads.begin({ image: 'image', via: 'gateway' });
+  download.follow({ progress: () => ({ ...NOTHING, origin: 1000 * MIB }) });
+  downloads.limits.report(OWN_READS, limit);
+  await clock.advance(5000);
+  downloads.limits.report(OWN_READS, undefined);
+  expect(download.end({ result: 'ok' }).cause).toBe(cause);
+  expect(downloads.explain('image')?.words.join(' ')).toContain(fix);
+});
+
+test('the sources add up to the download even if some data arrived twice', () => {
+  const downloads = createDownloadTable({ clock: createVirtualClock() });
+  const download = downloads.begin({ image: 'image', via: 'gateway', totalBytes: 100 * MIB });
+  download.follow({ progress: () => ({ ...NOTHING, seeder: 5 * MIB, origin: 98 * MIB }) });
+  const bytesBySource = { ...NO_BYTES, seeder: 2 * MIB, origin: 98 * MIB };
+  expect(download.end({ result: 'ok' })).toMatchObject({ imageBytes: 100 * MIB, bytesBySource });
+  expect(downloads.explain('image')?.words.join(' ')).toContain(
+    'not needed: 0 B from other hosts, 3.00 MiB from seeders',
+  );
+  expect(downloads.bytesByVia().get('gateway')?.seeder).toBe(5 * MIB);
 });
 
 test('separates a failed wait for a seeder from the read from Glance that follows it', async () => {

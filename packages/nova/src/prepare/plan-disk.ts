@@ -4,7 +4,7 @@ import type { GlanceImage, PreparedDisks } from '@quarry/gateway';
 import type { Abortable } from '@quarry/runtime';
 import { tokensIn } from '../nova-api.ts';
 import type { DiskInspection } from '../writer/disk-writer.ts';
-import { ObstacleError, slowBecause, slowBySeeder } from '../slow/causes.ts';
+import { ObstacleError, slowBecause, slowByDisk, slowBySeeder } from '../slow/causes.ts';
 import { maxDiskBytesOf } from '../unshelve-obstacle.ts';
 import { downloadOf, findObstacle, isStale } from './decide.ts';
 import type { HostProbes } from './host-probes.ts';
@@ -77,10 +77,13 @@ export async function planDisk(
   const { instance = '' } = downloadOf(image);
   const details = await novaStep((options) => probes.showInstance(instance, options));
   const reason = findObstacle(image, details, host);
-  if (reason !== undefined || !details) throw new ObstacleError(slowBecause('snapshot', reason ?? ''));
+  if (reason !== undefined || !details) throw new ObstacleError(slowByDisk(image, reason ?? ''));
   const rawImage = await awaitRawImage(deps, image, { client, signal });
   if (rawImage.manifest.imageBytes > maxDiskBytesOf(details))
-    throw new ObstacleError(slowBecause('snapshot', "the snapshot's disk is larger than the flavor's root disk"));
+    throw new ObstacleError({
+      ...slowBecause('snapshot', "the snapshot's disk is larger than the flavor's root disk"),
+      fix: "Resize the instance to a flavor with a larger root disk. Until then, this affects all of the instance's snapshots.",
+    });
   return { image, rawImage, instance };
 }
 

@@ -3,6 +3,7 @@
  * docs/troubleshooting.md.
  */
 import type { SlowUnshelve } from '@quarry/download/history';
+import type { GlanceImage } from '@quarry/gateway';
 import { codesOf, isCertificateError, isCodedError, messageOf } from '@quarry/runtime';
 import type { NovaApi } from '../nova-api.ts';
 import { isNovaBusy } from '../nova-error.ts';
@@ -43,7 +44,8 @@ export const FIXES = {
   'glance-limit': 'If this happens often, raise the rate limit in front of Glance (docs/reference/openstack.md).',
   'host-disk': 'Free some space on this host, or repair its disk. Run "quarry doctor" to check the disk.',
   snapshot: 'No action needed. This affects only this snapshot.',
-  'base-image': 'No action needed. This affects only snapshots that use this base image.',
+  'base-image':
+    'No action needed, but this can affect every unshelve of an instance that was created from this base image.',
   'earlier-failure':
     'Fix the earlier failure if it persists. Quarry tries to prepare this snapshot again after an hour.',
   other: 'If this happens often, run "quarry doctor" on this host.',
@@ -104,10 +106,26 @@ const BY_SEEDER: ReadonlyMap<unknown, Kind> = new Map<unknown, Kind>([
   ['image', ['snapshot']],
 ]);
 
+const MAY_BE_INHERITED =
+  'No action needed, but if the disk inherited this from its base image, it affects every unshelve of every instance that was created from that image.';
+
 /** `obstacle` may be an unknown value, because it comes from a seeder that may run a different version. */
 export function slowBySeeder(obstacle: unknown, reason: string): SlowUnshelve {
   const [cause, warns] = BY_SEEDER.get(obstacle) ?? ['seeder-refused', 'if-repeated'];
-  return slowBecause(cause, reason, warns);
+  const slow = slowBecause(cause, reason, warns);
+  return obstacle === 'image' ? { ...slow, fix: MAY_BE_INHERITED } : slow;
+}
+
+/**
+ * Classifies a snapshot from which no disk can be prepared. Nova gives a snapshot its base image's format if that is AMI
+ * (`_create_snapshot_metadata` in the libvirt driver), and otherwise the host's own format.
+ */
+export function slowByDisk({ diskFormat }: Pick<GlanceImage, 'diskFormat'>, reason: string): SlowUnshelve {
+  if (diskFormat !== 'ami') return slowBecause('snapshot', reason);
+  return {
+    ...slowBecause('base-image', "the base image's format is ami, which Nova also gives to its instances' snapshots"),
+    fix: 'This affects every unshelve of every instance that was created from this base image. To avoid it, create instances from a qcow2 or raw image of a whole disk.',
+  };
 }
 
 /** Classifies an error from a plan or a preparation. */

@@ -22,7 +22,7 @@ export interface FillPolicy {
   /** Limits the number of concurrent downloads. */
   readonly downloading: ReturnType<typeof createSemaphore>;
   /** Splits a download into turns (time slices). After each turn, the download queues behind the other downloads. */
-  readonly turnsOf: (file: ImageFile, ranges: readonly ImageRange[]) => Iterable<Turn>;
+  readonly turnsOf: (file: Pick<ImageFile, 'fill'>, ranges: readonly ImageRange[]) => Iterable<Turn>;
 }
 
 /** Maximum number of images whose pack descriptors are read concurrently. Every pin is rechecked at startup. */
@@ -75,15 +75,23 @@ export async function fetchMissing(
   };
   // The download is registered when its first turn starts, and stays registered while it waits for later turns.
   using firstTurn = await downloading.acquire({ signal });
-  await deps.downloads.run(start, async ({ follow }) => {
+  await deps.downloads.run(start, async ({ follow, end }) => {
     follow({ progress });
     await using file = follow(openImageFile(deps, found));
+    // The rest of the time is spent on the policy's rate limit, or on other downloads that share it.
+    const beganMs = deps.clock.now();
+    let fillMs = 0;
+    const fill: ImageFile['fill'] = (...args) => {
+      const fromMs = deps.clock.now();
+      return file.fill(...args).finally(() => (fillMs += deps.clock.now() - fromMs));
+    };
     let isFirst = true;
-    for (const turn of turnsOf(file, ranges)) {
+    for (const turn of turnsOf({ fill }, ranges)) {
       using _turn = isFirst ? firstTurn : await downloading.acquire({ signal });
       isFirst = false;
       await turn({ signal });
     }
+    end({ result: 'ok', readerMs: deps.clock.now() - beganMs - fillMs });
   });
 }
 

@@ -1,8 +1,8 @@
-import { chunkLength, hasChunk, segmentChunks } from '@quarry/content';
-import type { ChunkSet, PackDescriptor, SegmentResult, SegmentStream, SourceKind } from '@quarry/content';
+import { chunkLength, hasChunk, maskedBytes, segmentChunks } from '@quarry/content';
+import type { ChunkSet, PackDescriptor, PieceWant, SegmentResult, SegmentStream, SourceKind } from '@quarry/content';
 import type { StreamRequest, StreamState } from './stream-request.ts';
 import type { StreamEvent } from './fetcher-port.ts';
-import type { Provenance, RunningFetch } from './running-fetch.ts';
+import { LOCAL, type Provenance, type RunningFetch } from './running-fetch.ts';
 import { REPORT_MS, type Assignment, type StreamProgress } from './segment-messages.ts';
 
 /** Approximate time to start a new stream, including the tracker's response and a new connection. */
@@ -36,6 +36,7 @@ export class AssignedStream {
   readonly #totalBytes: number;
   #countedBytes = 0;
   #countedWireBytes = 0;
+  #creditedBytes = 0;
   /** The time spent waiting for this host's download limit, as of the last report. */
   #reportedLimitMs = 0;
 
@@ -96,6 +97,17 @@ export class AssignedStream {
     const isMeasured = this.#countedWireBytes > 0 && this.#countedBytes > 0;
     const wireShare = isMeasured ? Math.min(1, this.#countedWireBytes / this.#countedBytes) : 1;
     return { source: this.plan.source, wireShare };
+  }
+
+  /**
+   * Returns the provenance of newly cached chunks that this stream had requested. A download that gave up on a slow
+   * source caches the same chunks from the origin, so a source is never credited with more than it has sent.
+   */
+  credit({ piece, mask }: PieceWant): Provenance {
+    const bytes = this.#creditedBytes + maskedBytes(this.plan.descriptor, piece, mask);
+    if (this.plan.source !== 'origin' && bytes > this.#countedBytes) return LOCAL;
+    this.#creditedBytes = bytes;
+    return this.provenance();
   }
 
   /** The progress as of the last `takeBytes` call. */

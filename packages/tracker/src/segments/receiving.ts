@@ -87,7 +87,7 @@ export class Receiving {
     const stream = this.streams.writerOf(pack, want);
     if (!stream) return false;
     this.#count(stream);
-    for (const fetch of this.#fetches.arrived(pack, want, stream.provenance())) {
+    for (const fetch of this.#fetches.arrived(pack, want, stream.credit(want))) {
       stream.served.add(fetch);
       if (fetch.priority === 'urgent') this.#reporter.reviewSoon();
     }

@@ -1,7 +1,8 @@
 import type { Duplex } from 'node:stream';
 import type { PeerId } from '@quarry/content';
 import type { Clock } from '@quarry/runtime';
-import { countOf, increase, IS_QUOTA_LIMITED, PLAIN_BYTES, SENDING, WIRE_PLAIN, WIRE_ZSTD } from '../counters.ts';
+import { AWAITS_UPLOAD, countOf, increase, IS_QUOTA_LIMITED, PLAIN_BYTES, SENDING } from '../counters.ts';
+import { WIRE_PLAIN, WIRE_ZSTD } from '../counters.ts';
 import type { Counters } from '../counters.ts';
 import { BLOCK_BYTES } from '../blocks.ts';
 import type { FromThread, Grant, GrantRequest } from '../thread-protocol.ts';
@@ -137,7 +138,11 @@ async function sendBlock(
     if (at === admitted) {
       admitted += upload.slice(block.wireBytes - at);
       const limited = upload.take(admitted - at, { signal, isUrgent: response.isUrgent, owner: response.peer });
-      if (limited) await timed(limited.catch(() => {})); // the stream has closed
+      if (limited) {
+        counters[AWAITS_UPLOAD] = 1;
+        await timed(limited.catch(() => {})); // the stream has closed
+        counters[AWAITS_UPLOAD] = 0;
+      }
     }
     const hasQuota = countOf(deps.counters, IS_QUOTA_LIMITED) > 0;
     const bytes = hasQuota ? await timed(takeQuota(deps, response, admitted - at)) : admitted - at;

@@ -2,7 +2,7 @@
 import { purposeOf, summaryPaths } from '@quarry/summaries';
 import type { DownloadExplanation, DownloadSummary } from '@quarry/summaries';
 import type { ImageRef, PeerId } from '@quarry/content';
-import { errorCode, formatBytes } from '@quarry/runtime';
+import { createLifecycle, errorCode, formatBytes } from '@quarry/runtime';
 import { tryParse } from '@quarry/runtime/schema';
 import * as v from 'valibot';
 import { examples } from '../../cli/command-help.ts';
@@ -33,6 +33,11 @@ async function open(node: Node): Promise<void> {
   const { parseRemoteDownload, parseRemoteDownloads } = await import('./remote-downloads.ts');
   const { matchImages } = await import('../../images/image-names.ts');
   const { nameDownloads } = await import('../../images/name-downloads.ts');
+  const { reportLimits } = await import('./report-limits.ts');
+  const lifecycle = createLifecycle();
+  node.onClose(() => lifecycle.close());
+  const isPaused = (): boolean => node.operator.summary().isPaused;
+  reportLimits({ ...node.base, self: self.peer, swarm, downloads, memberReports, isPaused }, lifecycle);
   const findImage = (what: string, fetches: readonly DownloadSummary[]): string | undefined => {
     const known = fetches.map(({ image }) => ({ image, name: labels.of(image as ImageRef).name }));
     return matchImages(what, known)[0]?.image;
