@@ -61,6 +61,7 @@ export async function serveSampleConsole(of: {
       routeOf(query(summaryPaths.hostList), () => sampleHostList(cluster)),
       routeOf(query(summaryPaths.overview), () => ({ ...overview, shelved })),
       routeOf(query(summaryPaths.shelvedHistory), () => sampleShelvedHistory(shelved, overview.atMs)),
+      routeOf(query(summaryPaths.unready), () => []),
       routeOf(query('/v1/images'), () => ({ event: 'done', result: images })),
       routeOf(query(summaryPaths.transfers), () => sampleTransfers(of.transfers, Date.now())),
       routeOf(query(summaryPaths.clusterFetches), () => fetches),

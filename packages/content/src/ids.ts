@@ -54,6 +54,11 @@ export function dedupScope(text: string): DedupScope {
   return text as DedupScope;
 }
 
+/** Returns undefined for the public scope, and for that of images without an owner. */
+export function projectOfScope(scope: DedupScope | undefined): string | undefined {
+  return scope?.startsWith('project:') && scope !== 'project:unowned' ? scope.slice('project:'.length) : undefined;
+}
+
 export function imageRef(text: string): ImageRef {
   const bytes = Buffer.byteLength(text);
   if (bytes < 1 || bytes > 255 || hasControlCharacter(text) || !text.isWellFormed()) {

@@ -223,6 +223,19 @@ export interface ServedDownload {
   readonly message?: string | undefined;
 }
 
+export interface FinishedUpload {
+  readonly image: string;
+  readonly status: number;
+  readonly receivedBytes: number;
+  readonly seeded: 'seeded' | 'not-seeded';
+  readonly reason: string | undefined;
+  readonly durationMs: number;
+  /** The `x-openstack-request-id` header. */
+  readonly requestId?: string | undefined;
+  /** Undefined if Glance did not return the image's metadata. */
+  readonly metadata?: Pick<PendingImage, 'name' | 'instance' | 'dedupScope'> | undefined;
+}
+
 /** Receives gateway events. Its methods must not throw. */
 export interface GatewayObserver {
   /** Called once for every request that received a response, whatever its type. */
@@ -237,12 +250,5 @@ export interface GatewayObserver {
   /**
    * Called when an upload ends. Reports whether Glance accepted the upload and whether this host cached (seeded) it.
    */
-  uploaded(entry: {
-    readonly image: string;
-    readonly status: number;
-    readonly receivedBytes: number;
-    readonly seeded: 'seeded' | 'not-seeded';
-    readonly reason: string | undefined;
-    readonly durationMs: number;
-  }): void;
+  uploaded(entry: FinishedUpload): void;
 }

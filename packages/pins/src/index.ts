@@ -7,13 +7,14 @@ export { DEFAULT_GROUP, findGroupViolation, type ChosenHost, type HostGroups } f
 export { findLocalManifests } from './host/local-work.ts';
 export type { PinService } from './host/pin-service.ts';
 export { pinOfReason } from './host/pin-table.ts';
+export type { SettledPin } from './host/running-pin.ts';
 export { openPins } from './open-pins.ts';
 export { nameOfPin, pinOwners } from './pin.ts';
 export type { PinOwner, PinState, PinStatus, WantedPin } from './pin.ts';
 export type { RequestPins } from './pin-calls.ts';
 export type { HostStates, Moves } from './shelved/find-moves.ts';
 export { isOnHosts } from './shelved/is-on-hosts.ts';
-export { createReadiness, type Readiness, type SnapshotForm } from './shelved/readiness.ts';
+export { createReadiness, type ListedForecast, type Readiness, type SnapshotForm } from './shelved/readiness.ts';
 export { ShelvedReplicas } from './shelved/shelved-replicas.ts';
 export { isShelvedSnapshot } from './shelved/snapshots.ts';
 export {

@@ -106,7 +106,16 @@ export interface UnshelveCause {
   readonly fix: string;
 }
 
-export interface DownloadExplanation extends DownloadSummary {
+/** A finished download as its own host lists it. The additional fields are set for an unshelve, if known. */
+export interface ListedDownload extends DownloadSummary {
+  readonly instance?: string | undefined;
+  /** The project that owns the snapshot. */
+  readonly project?: string | undefined;
+  /** Nova's request ID. */
+  readonly requestId?: string | undefined;
+}
+
+export interface DownloadExplanation extends ListedDownload {
   /** The explanation as prose. Each entry contains one or more sentences. */
   readonly words: readonly string[];
   /** The time attributed to each cause. The entries add up to the download's duration. */

@@ -19,6 +19,10 @@ export const summaryPaths = {
   clusterFetches: '/v1/summary/cluster-fetches',
   /** `ShelvedHistory`. Available only on a seeder. */
   shelvedHistory: '/v1/summary/shelved-history',
+  /** `UnreadySnapshot[]`, newest first. Available only on a seeder. */
+  unready: '/v1/summary/unready',
+  /** `InstanceHistory`. Append `?what=` and an instance, a request ID or a snapshot, and `&host=` to ask one host. */
+  instance: '/v1/summary/instance',
   health: '/v1/summary/health',
   /** `ImageDistribution`. Available only on a seeder. */
   distribution: '/v1/summary/distribution',

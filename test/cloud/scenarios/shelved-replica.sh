@@ -26,6 +26,21 @@ private_image() {
   upload own own.qcow2 qcow2 private
 }
 
+# check_history SERVER HOST: after Nova has deleted the snapshot, the seeder finds the latest shelve (on HOST) and
+# unshelve (on c2) by the instance's UUID, and by each request ID that Nova lists for the instance.
+check_history() {
+  local shelve_id unshelve_id what actions
+  actions=$(api GET "$NOVA/servers/$1/os-instance-actions")
+  shelve_id=$(jq -er 'first(.instanceActions[] | select(.action == "shelve")).request_id' <<< "$actions")
+  unshelve_id=$(jq -er 'first(.instanceActions[] | select(.action == "unshelve")).request_id' <<< "$actions")
+  for what in "${1^^}" "$shelve_id" "$unshelve_id"; do
+    on controller quarry explain "$what" --json |
+      jq -e --arg id "$1" --arg shelve "$2 $shelve_id" --arg unshelve "c2 $unshelve_id" '.instance == $id and
+        [.snapshots[-1].events[] | select(.kind != "replica") | "\(.host) \(.requestId)"] == [$shelve, $unshelve]' \
+        > /dev/null || fail "quarry explain $what does not show the shelve on $2 and the unshelve on c2"
+  done
+}
+
 # shelved_replica public|private: the argument is the visibility of the base image.
 shelved_replica() {
   local image id host store_before seeder_before store_sent seeder_sent
@@ -47,5 +62,6 @@ shelved_replica() {
     echo "TIMING Shelved on $host, unshelved on c2: in total, $((store_sent >> 20)) MiB came from the Glance store" \
       "and $((seeder_sent >> 20)) MiB from the seeder"
     [ $(((store_sent + seeder_sent) >> 20)) -le $MAX_SENT_MIB ] || fail "the changed blocks did not come from $host"
+    check_history "$id" "$host"
   done
 }

@@ -1,7 +1,7 @@
 import type { VNode } from 'preact';
 import { useState } from 'preact/hooks';
 import { purposeOf, summaryPaths } from '@quarry/summaries';
-import type { DownloadExplanation, DownloadSummary, RunningSummary, WithHost } from '@quarry/summaries';
+import type { ClusterSummary, DownloadExplanation, DownloadSummary, RunningSummary, WithHost } from '@quarry/summaries';
 import {
   formatBytes,
   formatDateTime,
@@ -18,6 +18,7 @@ import type { Column } from './page.tsx';
 const EVERY_MS = 2000;
 const RECENT_EVERY_MS = 5000;
 const ONCE_MS = 600_000;
+const MAX_NAMES = 10;
 
 type Running = WithHost<RunningSummary>;
 type Ended = WithHost<DownloadSummary>;
@@ -74,10 +75,13 @@ const keyOf = ({ node, fetch }: Running | Ended): string => `${node} ${fetch}`;
 export function DownloadsSection(): VNode {
   const running = useQuery<readonly Running[]>(summaryPaths.transfers, EVERY_MS);
   const ended = useQuery<readonly Ended[]>(summaryPaths.clusterFetches, RECENT_EVERY_MS);
+  const members = useQuery<ClusterSummary>(summaryPaths.cluster, RECENT_EVERY_MS).value?.members ?? [];
+  const offline = members.filter(({ state }) => state === 'silent').map(({ peer, host }) => ({ node: peer, host }));
   const [chosen, setChosen] = useState<Ended>();
   const scope = usePage().session?.role === 'node' ? ' on this host. Other hosts are shown only on a seeder.' : '.';
   return (
     <>
+      {offline.length > 0 && <OfflineNotice names={offline.map(hostName)} />}
       <h3>Running</h3>
       <QueryContent query={running} what="the running downloads">
         {(rows) => (
@@ -103,7 +107,9 @@ export function DownloadsSection(): VNode {
             textOf={textOf}
             chosen={chosen && keyOf(chosen)}
             choose={setChosen}
-            details={chosen && <Explanation fetch={chosen} />}
+            details={
+              chosen && <Explanation fetch={chosen} isOffline={offline.some(({ node }) => node === chosen.node)} />
+            }
           />
         )}
       </QueryContent>
@@ -111,32 +117,47 @@ export function DownloadsSection(): VNode {
   );
 }
 
+function OfflineNotice({ names }: { names: readonly string[] }): VNode {
+  const more = names.length > MAX_NAMES ? ` and ${names.length - MAX_NAMES} more` : '';
+  return (
+    <p class="notice" role="status">
+      Offline: {names.slice(0, MAX_NAMES).join(', ')}
+      {more}. The downloads of an offline host may be missing or out of date here. Each host keeps its own history,
+      which appears again when it reconnects.
+    </p>
+  );
+}
+
 /** Explains why a download took as long as it did. `quarry explain` prints the same information, plus a timeline. */
-function Explanation({ fetch }: { fetch: Ended }): VNode {
+function Explanation({ fetch, isOffline }: { fetch: Ended; isOffline: boolean }): VNode {
   const path = `${summaryPaths.fetches}/${encodeURIComponent(fetch.fetch)}?host=${encodeURIComponent(fetch.node)}`;
-  const query = useQuery<DownloadExplanation>(path, ONCE_MS);
+  const query = useQuery<DownloadExplanation>(isOffline ? undefined : path, ONCE_MS);
   return (
     <section class="card" aria-label="Time breakdown">
       <h4>
         {nameOf(fetch)} on {hostName(fetch)}
       </h4>
-      <QueryContent query={query} what="the time breakdown">
-        {({ words, waits, durationMs }) => (
-          <>
-            {words.map((text) => (
-              <p key={text}>{withShortPeers(text)}</p>
-            ))}
-            <ul>
-              {waits.map(({ cause, ms }) => (
-                <li key={cause}>
-                  <meter min={0} max={Math.max(1, durationMs)} value={ms} aria-label={cause} /> {formatDuration(ms)}{' '}
-                  {withShortPeers(cause)}
-                </li>
+      {isOffline ? (
+        <p>This host is offline, so its time breakdown is not available.</p>
+      ) : (
+        <QueryContent query={query} what="the time breakdown">
+          {({ words, waits, durationMs }) => (
+            <>
+              {words.map((text) => (
+                <p key={text}>{withShortPeers(text)}</p>
               ))}
-            </ul>
-          </>
-        )}
-      </QueryContent>
+              <ul>
+                {waits.map(({ cause, ms }) => (
+                  <li key={cause}>
+                    <meter min={0} max={Math.max(1, durationMs)} value={ms} aria-label={cause} /> {formatDuration(ms)}{' '}
+                    {withShortPeers(cause)}
+                  </li>
+                ))}
+              </ul>
+            </>
+          )}
+        </QueryContent>
+      )}
     </section>
   );
 }

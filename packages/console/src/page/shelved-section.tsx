@@ -1,14 +1,17 @@
 /**
  * The Shelved page shows whether shelved instances could be unshelved without the Glance store: readiness over time,
- * and the reasons why snapshots are not ready.
+ * which snapshots are not ready and why, and the history of any instance.
  */
 import type { ChartConfiguration } from 'chart.js';
 import type { VNode } from 'preact';
+import { useState } from 'preact/hooks';
 import { readyText, summaryPaths, unreadyText } from '@quarry/summaries';
-import type { Overview, ShelvedHistory, ShelvedSample, ShelvedSummary } from '@quarry/summaries';
+import type { Overview, ShelvedHistory, ShelvedSample, ShelvedSummary, UnreadySnapshot } from '@quarry/summaries';
 import { Canvas, cssColor, Legend } from './chart.tsx';
 import { counted, formatBytes, formatCount, formatDateTime, formatRate } from './format.ts';
-import { QueryContent, useQuery } from './page.tsx';
+import { History, InstanceSearch } from './instance-history.tsx';
+import { QueryContent, Table, useQuery } from './page.tsx';
+import type { Column } from './page.tsx';
 
 const EVERY_MS = 5000;
 const HISTORY_EVERY_MS = 60_000;
@@ -19,18 +22,68 @@ const READY = { name: 'recent, ready', tone: 'peer' };
 const UNREADY = { name: 'recent, not ready', tone: 'seeder' };
 const STORE = { name: 'store reads, including old snapshots', tone: 'ink', isDashed: true };
 
+const COLUMNS: readonly Column<UnreadySnapshot>[] = [
+  { title: 'Name', show: ({ name }) => name, by: ({ name }) => name },
+  { title: 'Snapshot', show: ({ image }) => image },
+  { title: 'Instance', show: ({ instance = '–' }) => instance },
+  { title: 'Project', show: ({ project = '–' }) => project, by: ({ project = '' }) => project },
+  {
+    title: 'Created',
+    show: ({ createdAtMs }) => formatDateTime(createdAtMs).slice(0, -':00'.length),
+    by: ({ createdAtMs }) => createdAtMs,
+  },
+  { title: 'State', show: stateText, by: ({ state }) => state },
+  { title: 'From store', show: ({ storeBytes }) => formatBytes(storeBytes), by: ({ storeBytes }) => storeBytes },
+];
+
+function stateText({ state, unready }: UnreadySnapshot): string {
+  return unready?.detail ? `${state}: ${unready.detail}` : state;
+}
+
 export function ShelvedSection(): VNode {
   const query = useQuery<Overview>(summaryPaths.overview, EVERY_MS);
   return (
-    <QueryContent query={query} what="the shelved snapshots">
-      {({ shelved, atMs }) =>
-        shelved ? (
-          <Dashboard shelved={shelved} atMs={atMs} />
-        ) : (
-          <p class="empty">No data yet. Snapshot readiness is computed only by a seeder that reads from Glance.</p>
-        )
-      }
-    </QueryContent>
+    <>
+      <QueryContent query={query} what="the shelved snapshots">
+        {({ shelved, atMs }) =>
+          shelved ? (
+            <>
+              <Dashboard shelved={shelved} atMs={atMs} />
+              {shelved.snapshots > 0 && <UnreadySnapshots />}
+            </>
+          ) : (
+            <p class="empty">No data yet. Snapshot readiness is computed only by a seeder that reads from Glance.</p>
+          )
+        }
+      </QueryContent>
+      <h3>Instance history</h3>
+      <InstanceSearch />
+    </>
+  );
+}
+
+function UnreadySnapshots(): VNode {
+  const query = useQuery<readonly UnreadySnapshot[]>(summaryPaths.unready, EVERY_MS);
+  const [chosen, setChosen] = useState<string>();
+  return (
+    <>
+      <h3>Snapshots that are not ready</h3>
+      <QueryContent query={query} what="the snapshots that are not ready">
+        {(rows) => (
+          <Table
+            label="Snapshots that are not ready"
+            empty="There are none."
+            rows={rows}
+            columns={COLUMNS}
+            keyOf={({ image }) => image}
+            textOf={(row) => [row.name, row.image, row.instance, row.project, stateText(row)].join(' ')}
+            chosen={chosen}
+            choose={(row) => setChosen(row?.image)}
+            details={chosen && <History what={chosen} label="Snapshot history" />}
+          />
+        )}
+      </QueryContent>
+    </>
   );
 }
 

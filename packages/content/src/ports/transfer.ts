@@ -57,7 +57,10 @@ export interface SegmentSource {
 }
 
 export interface SegmentStream {
-  /** Returns the uncompressed bytes verified so far. This is cheap, because it only reads shared memory. */
+  /**
+   * Returns the uncompressed bytes verified so far, which include every chunk that the stream has made present. This is
+   * cheap, because it only reads shared memory.
+   */
   receivedBytes(): number;
   /** Returns the result that the stream would have if it were aborted now. */
   soFar?(): SegmentResult;

@@ -44,8 +44,9 @@ function matchMembers<Member extends KnownMember>(text: string, members: readonl
     members.filter(({ zone }) => zone !== undefined && isSameName(zone, text)),
     namesakes,
   ];
-  const byId =
-    text.length < MIN_PEER_ID_LENGTH ? [] : members.filter(({ peer }) => peer.endsWith(text) || peer.startsWith(text));
+  const id = text.toLowerCase();
+  const hasId = ({ peer }: Member): boolean => peer.toLowerCase().endsWith(id) || peer.toLowerCase().startsWith(id);
+  const byId = text.length < MIN_PEER_ID_LENGTH ? [] : members.filter(hasId);
   // Always include matches by peer ID. A host chooses its own name and zone, and could otherwise use them to shadow
   // another host's ID.
   return [...new Set([...(strategies.find((matches) => matches.length > 0) ?? []), ...byId])];

@@ -18,6 +18,8 @@ import { startStandbyClient } from './standby-client.ts';
 interface GatewayParts extends PassthroughParts {
   readonly metrics: Metrics;
   readonly downloads: Downloads;
+  /** Called when an upload ends. Must not throw. */
+  readonly onUpload?: GatewayObserver['uploaded'] | undefined;
   /** Returns this host's equal share of the Glance read limit, in bytes per second. */
   readonly findShare: () => number;
   readonly clusterLimit: ClusterLimit;
@@ -119,7 +121,14 @@ export async function openGateway(
     async begin(parts, lifecycle) {
       node = parts;
       lifecycle.onClose('the gateway', () => close(drainMs));
-      observer = createGatewayObserver({ ...parts, logger, warnings, dataDirectory: config.node.dataDirectory });
+      const recorder = createGatewayObserver({ ...parts, logger, warnings, dataDirectory: config.node.dataDirectory });
+      observer = {
+        ...recorder,
+        uploaded({ metadata, ...upload }) {
+          recorder.uploaded(upload);
+          parts.onUpload?.({ ...upload, metadata });
+        },
+      };
       for (const notify of earlyEvents ?? []) notify(observer);
       stopWaiting();
       await standby?.begin(parts.findShare, parts.clusterLimit);

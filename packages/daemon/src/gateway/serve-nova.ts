@@ -5,7 +5,7 @@
  * disks that the `nova` feature prepares, so it is connected after all features have started, and stops before them.
  */
 import { isOfImage } from '@quarry/content';
-import type { PreparedDisks } from '@quarry/gateway';
+import type { FinishedUpload, PreparedDisks } from '@quarry/gateway';
 import { createNovaApi } from '@quarry/nova/host';
 import { createLifecycle } from '@quarry/runtime';
 import type { Lifecycle } from '@quarry/runtime';
@@ -26,7 +26,12 @@ export function serveNova(
   {
     gateway,
     preparedDisks,
-  }: { readonly gateway: StartingGateway | undefined; readonly preparedDisks: PreparedDisks | undefined },
+    onUpload,
+  }: {
+    readonly gateway: StartingGateway | undefined;
+    readonly preparedDisks: PreparedDisks | undefined;
+    readonly onUpload: (upload: FinishedUpload) => void;
+  },
   lifecycle: Lifecycle,
 ): () => Promise<void> {
   const { metrics, downloads } = cluster;
@@ -75,7 +80,7 @@ export function serveNova(
     );
     const findShare = (): number => swarm.originLimit() / (1 + swarm.members().length + swarm.absentMembers().length);
     await gateway.begin(
-      { metrics, downloads, preparedDisks, images: service, findShare, clusterLimit: swarm },
+      { metrics, downloads, preparedDisks, onUpload, images: service, findShare, clusterLimit: swarm },
       connected,
     );
   };

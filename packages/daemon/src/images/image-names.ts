@@ -112,7 +112,7 @@ export interface ImageNames {
 
 /**
  * Returns the images that match `text` by exact ID. If there are none, matches by name in any Unicode normalization
- * form, and finally by ID prefix.
+ * form, and finally by ID prefix. Letter case is ignored in Glance IDs.
  */
 export function matchImages<Image extends Pick<NamedImage, 'image' | 'name'>>(
   text: string,
@@ -121,7 +121,11 @@ export function matchImages<Image extends Pick<NamedImage, 'image' | 'name'>>(
   const strategies = [
     images.filter(({ image }) => image === text),
     images.filter(({ name }) => isSameName(name, text)),
-    images.filter(({ image }) => image.normalize('NFKC').startsWith(text.normalize('NFKC'))),
+    images.filter(({ image }) =>
+      isGlanceId(image)
+        ? image.toLowerCase().startsWith(text.toLowerCase())
+        : image.normalize('NFKC').startsWith(text.normalize('NFKC')),
+    ),
   ];
   return strategies.find((found) => found.length > 0) ?? [];
 }
@@ -174,7 +178,9 @@ export function createImageNames(deps: {
     async find(text, { signal, isLocal = false }) {
       refuseRawImageName(text);
       const ref = asRef(text);
-      if (isGlanceId(text) || (ref && (await catalog.findRecords(ref, { signal })).length > 0)) return text;
+      if (ref && (await catalog.findRecords(ref, { signal })).length > 0) return text;
+      // Glance generates lowercase IDs, but a user can choose an uppercase one.
+      if (ref && isGlanceId(text)) return labels.of(ref).name === text ? text.toLowerCase() : text;
       const records = await Array.fromAsync(catalog.listRecords({ signal }), asImage);
       if (!isLocal) {
         if (ref && (await swarm.findRecords(ref, { signal })).length > 0) return text;
@@ -208,14 +214,19 @@ function asRef(text: string): ImageRef | undefined {
 }
 
 /**
- * For a directory origin, returns the file name in the Unicode normalization form used on disk. Otherwise returns
- * `text`.
+ * Returns `text` as the origin spells it: a Glance ID in its letter case, or a file name in the Unicode normalization
+ * form used on disk.
  */
 export async function nameInOrigin(
   origin: Origin | undefined,
   text: string,
   abortOptions: AbortOptions,
 ): Promise<string> {
+  if (origin?.kind === 'glance' && isGlanceId(text) && text !== text.toLowerCase())
+    return await origin.describe(imageRef(text), abortOptions).then(
+      ({ ref }) => ref,
+      () => text.toLowerCase(), // any other error resurfaces when the caller opens the image
+    );
   if (origin?.kind !== 'directory' || /^\p{ASCII}*$/u.test(text)) return text;
   const files = await Array.fromAsync(origin.list(abortOptions), ({ ref, name, imageBytes }) => ({
     image: ref,
@@ -230,7 +241,11 @@ export async function nameInOrigin(
   return found[0]?.image ?? text;
 }
 
-function ambiguous(text: string, images: readonly NamedImage[], what = `${images.length} images match`): DaemonError {
+export function ambiguous(
+  text: string,
+  images: readonly NamedImage[],
+  what = `${images.length} images match`,
+): DaemonError {
   const lines = images.map(({ image, name, imageBytes }) => `${image}  ${name}  ${formatBytes(imageBytes)}`);
   return new DaemonError('DAEMON_IMAGE_AMBIGUOUS', `${what} ${JSON.stringify(text)}. Specify one by its ID`, {
     details: { images, lines },

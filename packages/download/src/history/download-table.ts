@@ -2,10 +2,10 @@
 import { createByteCounter, isSuccess, NO_BYTES, sumSources, totalOf } from '@quarry/content';
 import type { BytesBySource, DownloadBytes, DownloadEnd } from '@quarry/content';
 import { errorCode, messageOf, type Clock } from '@quarry/runtime';
-import type { DownloadExplanation, DownloadSummary, RunningSummary } from '@quarry/summaries';
+import type { DownloadExplanation, DownloadSummary, ListedDownload, RunningSummary } from '@quarry/summaries';
 import type { StreamEvent } from '@quarry/tracker';
 import type { Downloads, DownloadVia } from './download-port.ts';
-import { isDelivery, MAX_ENTRIES, type HistoryEntry, type SlowUnshelve } from './history-entry.ts';
+import { isDelivery, MAX_ENTRIES, type HistoryEntry, type SlowUnshelve, type UnshelveIds } from './history-entry.ts';
 import { createLimitLog, type LimitLog } from './limit-log.ts';
 import { createRateMeter, type RateMeter } from './rate-meter.ts';
 import {
@@ -30,7 +30,7 @@ export interface DownloadTable extends Downloads {
   /** Returns the running downloads, oldest first, followed by the unshelves that are only waiting for a seeder. */
   running(): readonly RunningSummary[];
   /** Returns the finished downloads, newest first. */
-  recent(): readonly DownloadSummary[];
+  recent(): readonly ListedDownload[];
   /** Returns the entries underlying `recent`, oldest first. */
   history(): readonly HistoryEntry[];
   /** Explains a recent download given its ID, or the most recent download of the given image. */
@@ -62,10 +62,13 @@ export interface UnshelveExplainer {
   /**
    * Returns the request that led to the download, if it may be an unshelve. `beganMs` is the `Clock.now` timestamp of
    * its first metadata request. The entry includes any wait for a seeder since then, for the image or its base image.
+   * `ids` is undefined if the request is known not to be an unshelve.
    */
   requestOf(
     download: Pick<HistoryEntry, 'image' | 'via'>,
-  ): { readonly beganMs: number; readonly baseImage: string | undefined } | undefined;
+  ):
+    | { readonly beganMs: number; readonly baseImage: string | undefined; readonly ids?: UnshelveIds | undefined }
+    | undefined;
   /**
    * Returns why the unshelve was slow, if it was. If the result is a promise, the entry is listed at once, but receives
    * its cause and reaches the listeners only later.
@@ -103,9 +106,12 @@ export function createDownloadTable(deps: DownloadTableDeps, saved: readonly His
   let begunCount = 0;
   let unshelves: UnshelveExplainer | undefined;
 
-  const measure = ({ fetch, image, via, bytes }: Running, end: DownloadEnd & { durationMs: number }) => {
+  const measure = (
+    { fetch, image, via, bytes }: Running,
+    end: DownloadEnd & { durationMs: number },
+    request: ReturnType<UnshelveExplainer['requestOf']>,
+  ) => {
     const beganMs = clock.now() - end.durationMs;
-    const request = unshelves?.requestOf({ image, via });
     const isRequested = (other: string): boolean => other === image || other === request?.baseImage;
     const isAwaited = (other: string): boolean =>
       via === 'unshelve' ? isRequested(other) : other === image && isDelivery({ via });
@@ -118,13 +124,16 @@ export function createDownloadTable(deps: DownloadTableDeps, saved: readonly His
     return { ...maker.withSeederWaits(transfer, before), ...sources };
   };
   const addEntry = (download: Running, end: DownloadEnd & { durationMs: number }) => {
-    const measured = measure(download, end);
+    const request = unshelves?.requestOf(download);
+    const measured = measure(download, end, request);
     maker.noteEnd();
     addBytes(endedBytes, measured.via, sumSources([measured.bytesBySource, measured.unusedBytes ?? NO_BYTES]));
     history = [...history, measured].slice(-MAX_ENTRIES);
     const complete = (slowUnshelve: SlowUnshelve | undefined): DownloadSummary => {
-      const completed = slowUnshelve ? { ...measured, slowUnshelve } : measured;
-      if (slowUnshelve) history = history.map((each) => (each === measured ? completed : each));
+      const isUnshelve = slowUnshelve !== undefined || measured.via === 'unshelve' || !isSuccess(measured);
+      const unshelve = isUnshelve ? request?.ids : undefined;
+      const completed = { ...measured, ...(slowUnshelve && { slowUnshelve }), ...(unshelve && { unshelve }) };
+      history = history.map((each) => (each === measured ? completed : each));
       const summary = summarizeDownload(completed, place);
       for (const listener of listeners) listener(completed, { summary, traceparent: end.traceparent });
       return summary;
@@ -166,7 +175,8 @@ export function createDownloadTable(deps: DownloadTableDeps, saved: readonly His
       // Likewise, it must not hide the entry that explains how the snapshot was deduplicated.
       const shelve = ofImage.findLast(({ via }) => via === 'shelve');
       const latest = awaited ? ofImage.at(-1) : (shelve ?? ofImage.at(-1));
-      const found = history.find(({ fetch }) => fetch === what) ?? (awaited?.slowUnshelve ? awaited : latest);
+      const found =
+        history.find(({ fetch }) => fetch === what.toLowerCase()) ?? (awaited?.slowUnshelve ? awaited : latest);
       return found && explainDownload(found, place);
     },
     bytesByVia() {

@@ -2,7 +2,7 @@
 import { isSuccess, receivedOf, totalOf } from '@quarry/content';
 import { counted, formatBytes } from '@quarry/runtime';
 import { NO_BOTTLENECK } from '@quarry/summaries';
-import type { Bottleneck, DownloadExplanation, DownloadSummary } from '@quarry/summaries';
+import type { Bottleneck, DownloadExplanation, DownloadSummary, ListedDownload } from '@quarry/summaries';
 import type { Cause } from './attribute-time.ts';
 import { isStoreLimit, limitFix, limitText } from './describe-limit.ts';
 import { isFailure, type HistoryEntry, type PeerUse } from './history-entry.ts';
@@ -30,8 +30,8 @@ const SLOW_PEER_FRACTION = 0.6;
 /** Causes that account for less than this fraction of the time are omitted from the explanation. */
 const MIN_LISTED_FRACTION = 0.05;
 
-export function summarizeDownload(entry: HistoryEntry, place: DownloadPlace): DownloadSummary {
-  const { slowUnshelve: slow } = entry;
+export function summarizeDownload(entry: HistoryEntry, place: DownloadPlace): ListedDownload {
+  const { slowUnshelve: slow, unshelve } = entry;
   const changes = changesOf(entry);
   return {
     fetch: entry.fetch,
@@ -47,6 +47,7 @@ export function summarizeDownload(entry: HistoryEntry, place: DownloadPlace): Do
     ...causeOf(entry),
     whyNotShared: whyNotShared(entry),
     ...(changes && { changes }),
+    ...(unshelve && { instance: unshelve.instance, project: unshelve.project, requestId: unshelve.requestId }),
     ...(slow && { slowUnshelve: { cause: slow.cause, reason: slow.reason, fix: slow.fix } }),
   };
 }

@@ -1,7 +1,7 @@
 import { isSuccess } from '@quarry/content';
 import type { BytesBySource, DownloadResult } from '@quarry/content';
 import type { Schema } from '@quarry/runtime/schema';
-import type { DownloadSummary, UnshelveCause } from '@quarry/summaries';
+import type { DownloadSummary, ListedDownload, UnshelveCause } from '@quarry/summaries';
 import * as v from 'valibot';
 import type { Part, TimeByCause } from './attribute-time.ts';
 import type { DownloadVia } from './download-port.ts';
@@ -35,7 +35,14 @@ export interface HistoryEntry
   /** See `DownloadEnd`. */
   readonly isCloned?: boolean | undefined;
   readonly slowUnshelve?: SlowUnshelve | undefined;
+  /** Set if the download was part of an unshelve, or failed before that could be ruled out. */
+  readonly unshelve?: UnshelveIds | undefined;
 }
+
+/** `name` is the snapshot's name. */
+export type UnshelveIds = Pick<ListedDownload, 'instance' | 'project' | 'requestId'> & {
+  readonly name?: string | undefined;
+};
 
 export interface SlowUnshelve extends UnshelveCause {
   /**

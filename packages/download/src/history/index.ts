@@ -5,7 +5,7 @@
  *   make-entry        builds an entry from the concurrent streams (`attribute-time`, `pressure`)
  *   limit-log          which configured limit delayed this host's data, and when
  *   explain-download   turns an entry into a human-readable explanation
- *   history-file        persists the recent entries across restarts
+ *   history-file        persists the recent entries across restarts (`log-file`)
  *   daily-totals       sums the entries per day for the last seven days
  */
 export { createDailyTotals, dayOf, daySchema, parseSavedTotals, sumDays, WEEK_DAYS } from './daily-totals.ts';
@@ -14,8 +14,9 @@ export type * from './download-port.ts';
 export { isDelivery, isFailure, notableDownloads, sourcesSchema } from './history-entry.ts';
 export type { HistoryEntry, SlowUnshelve } from './history-entry.ts';
 export { createDownloadTable, type DownloadTable, type UnshelveExplainer } from './download-table.ts';
-export { explanationWithHosts, summaryWithHosts, withHostNames } from './explain-download.ts';
+export { explainDownload, explanationWithHosts, summaryWithHosts, withHostNames } from './explain-download.ts';
 export { limitSchema, OWN_DOWNLOADS, OWN_READS, REPORT_VALID_MS, type Limit } from './limit-log.ts';
 export type { HostFacts } from './make-entry.ts';
 export { createPressureLog, createThreadTimeReader } from './pressure.ts';
-export { createHistoryWriter, readHistory } from './history-file.ts';
+export { createHistoryWriter, entrySchema, readHistory } from './history-file.ts';
+export { createLogWriter, readLog, type LogFormat } from './log-file.ts';

@@ -105,7 +105,8 @@ function withEarlier(entry: HistoryEntry, earlier: Attribution): HistoryEntry {
   const waitMs = earlier.parts.at(-1)?.toMs ?? 0;
   if (waitMs === 0) return entry;
   const later = entry.parts.map((part) => ({ ...part, fromMs: part.fromMs + waitMs, toMs: part.toMs + waitMs }));
-  const [last, next] = [earlier.parts.at(-1), later[0]];
+  const last = earlier.parts.at(-1);
+  const [next] = later;
   const isContinued = last && next?.cause === last.cause;
   const parts = isContinued
     ? [...earlier.parts.slice(0, -1), { ...next, fromMs: last.fromMs }, ...later.slice(1)]

@@ -42,9 +42,10 @@ export function createUploadHandler(deps: HandlerDeps, permits: UploadPermits): 
     const isNovaSnapshot = recent?.instance !== undefined;
     using stored = watchStoredMetadata(deps, exchange, { ref, isNovaSnapshot, onShown: awaitPublication, onDeleted });
     let failure: unknown;
+    let metadata = recent;
     const history = permits.take(exchange);
     try {
-      const metadata = recent ?? (await tryShowImage(deps, exchange));
+      metadata ??= await tryShowImage(deps, exchange);
       if (metadata) exchange.accept();
       if (mayBeSnapshot(exchange, metadata)) await requireFirstAttempt(exchange, client, history, metadata);
       const put = await streamUpload(deps, {
@@ -77,6 +78,8 @@ export function createUploadHandler(deps: HandlerDeps, permits: UploadPermits): 
       seeded: isSeeded ? 'seeded' : 'not-seeded',
       reason: errorCode(failure) ?? reason,
       durationMs: clock.now() - exchange.startedAtMs,
+      requestId: exchange.caller.headers['x-openstack-request-id'],
+      metadata: metadata && { name: metadata.name, instance: metadata.instance, dedupScope: metadata.dedupScope },
     });
   };
 }

@@ -2,13 +2,13 @@
  * Carries the cause of a slow unshelve from the plan to the history entry. Nova reads a snapshot's metadata for many
  * reasons, so a note takes effect only if a download follows.
  */
-import { isSuccess, publicScope } from '@quarry/content';
+import { isGlanceId, isSuccess, projectOfScope, publicScope } from '@quarry/content';
 import type { HistoryEntry, SlowUnshelve, UnshelveExplainer } from '@quarry/download/history';
 import type { GlanceCaller, GlanceImage } from '@quarry/gateway';
 import { formatBytes, setRecent, type Abortable, type Clock } from '@quarry/runtime';
 import { slowBecause } from './causes.ts';
 
-type Snapshot = Pick<GlanceImage, 'ref' | 'dedupScope' | 'baseImage'>;
+type Snapshot = Pick<GlanceImage, 'ref' | 'dedupScope' | 'baseImage'> & Partial<Pick<GlanceImage, 'name' | 'instance'>>;
 
 interface Outcome {
   /** Nova's request ID. */
@@ -58,6 +58,8 @@ interface Note extends Outcome {
 const MAX_IMAGES = 1024;
 /** Reasons are truncated, because they can contain text from another host. */
 const MAX_REASON_LENGTH = 1000;
+/** Nova's request IDs have 40 characters, but any client can send the header. */
+const MAX_REQUEST_LENGTH = 64;
 
 export function createUnshelveNotes(clock: Pick<Clock, 'now'>): UnshelveNotes {
   const notes = new Map<string, Note>();
@@ -126,7 +128,15 @@ export function createUnshelveNotes(clock: Pick<Clock, 'now'>): UnshelveNotes {
     },
     requestOf(download) {
       const note = noteOf(download);
-      return note && { beganMs: note.beganMs, baseImage: note.snapshot.baseImage };
+      if (!note) return undefined;
+      const { name, instance = '', dedupScope, baseImage } = note.snapshot;
+      const ids = {
+        name,
+        instance: isGlanceId(instance) ? instance : undefined,
+        project: projectOfScope(dedupScope),
+        requestId: note.request?.slice(0, MAX_REQUEST_LENGTH),
+      };
+      return { beganMs: note.beganMs, baseImage, ids: (note.slow ?? note.diagnose) && ids };
     },
     explain(entry) {
       const note = noteOf(entry);

@@ -15,7 +15,7 @@ import { findPrivateBases, isBorrowedFrom } from './private-bases.ts';
 import { createPinTable, keyOfPin } from './pin-table.ts';
 import type { Pin, PinTable } from './pin-table.ts';
 import type { PinWork } from './pin-work.ts';
-import { RunningPin } from './running-pin.ts';
+import { RunningPin, type SettledPin } from './running-pin.ts';
 import { sleepUnlessAborted } from '../sleep-unless-aborted.ts';
 
 export interface PinServiceDeps extends Pick<HostFacts, 'self' | 'isSeeder' | 'isSigned' | 'hasTombstone'> {
@@ -66,6 +66,7 @@ export class PinService {
    */
   readonly #endings = new Set<Promise<void>>();
   readonly #closing = new AbortController();
+  readonly #listeners: ((pin: SettledPin) => void)[] = [];
   #stopListening = (): void => {};
   #checking: Promise<void> = Promise.resolve();
 
@@ -87,6 +88,11 @@ export class PinService {
     this.#stopListening();
     await this.#checking;
     await Promise.all([...Array.from(this.#pins.values(), (running) => running.stop()), ...this.#endings]);
+  }
+
+  /** Adds a listener for the outcome of each attempt to fill a pin, and for its removal. It must not throw. */
+  onSettled(listener: (pin: SettledPin) => void): void {
+    this.#listeners.push(listener);
   }
 
   /** Lists the active pins, including those that do not retain any data yet. */
@@ -242,8 +248,9 @@ export class PinService {
     const { works, clock, logger } = this.#deps;
     const reserve = (running: RunningPin, needs: PinNeeds): Promise<void> => this.#reserve(running, needs);
     const space = { reserve, readCapacity: () => this.readCapacity() };
+    const onSettled = (settled: SettledPin): void => this.#listeners.forEach((listener) => listener(settled));
     const running = new RunningPin(
-      { table: this.#table, work: works[pin.owner], ...space, clock, logger },
+      { table: this.#table, work: works[pin.owner], ...space, onSettled, clock, logger },
       pin,
       record,
     );

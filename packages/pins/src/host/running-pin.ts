@@ -9,7 +9,16 @@ import { keyOfPin } from './pin-table.ts';
 import type { Pin, PinTable } from './pin-table.ts';
 import type { PinJob, PinWork } from './pin-work.ts';
 
+/** A pin that has just become `complete`, `failed` or `refused`. */
+export interface SettledPin extends PinStatus {
+  /** The time spent in the previous state. */
+  readonly durationMs: number;
+  /** Whether the pin was loaded from a previous daemon run. */
+  readonly isRestored: boolean;
+}
+
 export interface RunningPinDeps {
+  readonly onSettled: (pin: SettledPin) => void;
   readonly table: PinTable;
   readonly work: PinWork;
   /** Sets the pin's `reservation`, or rejects with PIN_REFUSED. */
@@ -214,8 +223,11 @@ export class RunningPin {
 
   #setState(state: PinState, reason: string): void {
     if (this.state !== 'ending') this.isReported = false;
+    const durationMs = state === this.state ? 0 : this.stateAgeMs;
     this.state = state;
     this.#reason = reason;
     this.#stateAtMs = this.#deps.clock.now();
+    if (state !== 'filling' && state !== 'ending')
+      this.#deps.onSettled({ ...this.status(), durationMs, isRestored: this.record === undefined });
   }
 }

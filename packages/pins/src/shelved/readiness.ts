@@ -1,5 +1,5 @@
 /** Computes how much a mass unshelve would read from the Glance store right now. */
-import { possibleRawImageRef, publicScope } from '@quarry/content';
+import { possibleRawImageRef, projectOfScope, publicScope } from '@quarry/content';
 import type { ImageRef, PackId, UsedChunks } from '@quarry/content';
 import { counted, formatBytes, isTimeout, unlessAborted, within } from '@quarry/runtime';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
@@ -9,6 +9,12 @@ import type { SnapshotForecast, BackgroundReads, Unready } from './forecast.ts';
 import { isOnHosts } from './is-on-hosts.ts';
 import { ageOf, findSigned, readNeeds, type GlanceSnapshot, type ImageNeeds, type SnapshotCache } from './snapshots.ts';
 
+export interface ListedForecast extends SnapshotForecast {
+  /** The snapshot's `instance_uuid` property and its owner, if it has them. */
+  readonly instance?: string | undefined;
+  readonly project?: string | undefined;
+}
+
 export interface Readiness {
   /** The total number of shelved snapshots, and how many of them have all their chunks on connected compute hosts. */
   readonly snapshots: number;
@@ -17,7 +23,7 @@ export interface Readiness {
   readonly storeBytes: number;
   /** Tells operators, in full sentences, why these results may be inaccurate. Undefined if they are exact. */
   readonly caveat: string | undefined;
-  readonly forecasts: readonly SnapshotForecast[];
+  readonly forecasts: readonly ListedForecast[];
   readonly backgroundReads: BackgroundReads;
 }
 
@@ -86,7 +92,7 @@ export function createReadiness(deps: ReadinessDeps, closing: Abortable): () => 
     const listedAtMs = deps.listedAtMs();
     const isListed = listedAtMs !== undefined && clock.wallMs() - listedAtMs <= MAX_LIST_AGE_MS;
     const snapshots = deps.snapshots();
-    const forecasts: SnapshotForecast[] = [];
+    const forecasts: ListedForecast[] = [];
     const replicatedBases = new Set<ImageRef | undefined>();
     let forms: ReadonlySet<SnapshotForm> | undefined;
     let storeBytes = 0;
@@ -195,11 +201,19 @@ function caveatOf(isListed: boolean, bases: readonly GlanceSnapshot[]): string |
 function forecastOf(
   { explain, recentMs, clock }: ReadinessDeps,
   { snapshot, isReady, storeBytes }: Gap,
-): SnapshotForecast {
-  const { ref: image, name } = snapshot;
+): ListedForecast {
+  const { ref: image, name, instance, dedupScope } = snapshot;
   const age = ageOf(snapshot, clock.wallMs(), recentMs);
   const unready: Unready = age.isRecent ? explain(image) : { reason: 'old' };
-  return { image, name, ...age, storeBytes, unready: isReady ? undefined : unready };
+  return {
+    image,
+    name,
+    instance,
+    project: projectOfScope(dedupScope),
+    ...age,
+    storeBytes,
+    unready: isReady ? undefined : unready,
+  };
 }
 
 async function* readGroups(

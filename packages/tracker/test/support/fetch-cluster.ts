@@ -49,9 +49,9 @@ export function createFetchCluster() {
           const sender = hosts.get(source.peer) as FetchHost;
           if (sender.sends === 'corrupt') return 'corrupt';
           await clock.sleep(sender.sends, { signal });
+          plainBytes += pack.piece(piece, mask).plainBytes;
           await self().cache.writePiece(pack.piece(piece, mask));
           sender.sentPieces += 1;
-          plainBytes += pack.piece(piece, mask).plainBytes;
         }
         return 'complete';
       };

@@ -1,23 +1,27 @@
-/** `quarry explain`: shows where a download spent its time, based on the download table. */
-import { purposeOf, summaryPaths } from '@quarry/summaries';
-import type { DownloadExplanation, DownloadSummary } from '@quarry/summaries';
+/** `quarry explain`: shows the history of a shelved instance, and where a download spent its time. */
+import { summaryPaths } from '@quarry/summaries';
+import type { DownloadExplanation, DownloadSummary, InstanceHistory, ListedDownload } from '@quarry/summaries';
 import type { ImageRef, PeerId } from '@quarry/content';
-import { createLifecycle, errorCode, formatBytes } from '@quarry/runtime';
+import { codesOf, createLifecycle, errorCode, messageOf } from '@quarry/runtime';
 import { tryParse } from '@quarry/runtime/schema';
 import * as v from 'valibot';
 import { examples } from '../../cli/command-help.ts';
 import type { Cli } from '../../cli/feature-cli.ts';
-import { textTable } from '../../cli/terminal.ts';
 import { findMember } from '../../cluster/member-names.ts';
 import { DaemonError } from '../../common/daemon-error.ts';
 import { query, textOf } from '../../control/control-call.ts';
+import type { SendCall } from '../../control/control-client.ts';
 import type { Feature, Node } from '../../node/node.ts';
+import { downloadsText, explanationText, historyText } from './explain-text.ts';
 
 /** `host` selects another node by peer ID, peer ID suffix, address, or the name of a zone that has only one node. */
-export const listFetches = query<readonly DownloadSummary[], { host?: string }>(summaryPaths.fetches);
+export const listFetches = query<readonly ListedDownload[], { host?: string }>(summaryPaths.fetches);
 /** Explains one download. `rest` is a download ID, or an image to select its latest download. */
 export const explainFetch = query<DownloadExplanation, { rest: string; host?: string }>(`${summaryPaths.fetches}/*`);
+/** Without `host`, a seeder asks every host. */
+const showInstance = query<InstanceHistory, { what: string; host?: string }>(summaryPaths.instance);
 
+const NO_HISTORY: InstanceHistory = { instance: null, project: null, snapshots: [], unreachable: [], notes: [] };
 /** A host's response if it has no record of the requested download. */
 const NO_RECORD = 'no record';
 
@@ -31,21 +35,31 @@ async function open(node: Node): Promise<void> {
   const { labels } = images;
   const { explanationWithHosts, notableDownloads, summaryWithHosts } = await import('@quarry/download/history');
   const { parseRemoteDownload, parseRemoteDownloads } = await import('./remote-downloads.ts');
-  const { matchImages } = await import('../../images/image-names.ts');
+  const { ambiguous, matchImages } = await import('../../images/image-names.ts');
   const { nameDownloads } = await import('../../images/name-downloads.ts');
   const { reportLimits } = await import('./report-limits.ts');
+  const { openHistory } = await import('./connect-explain.ts');
   const lifecycle = createLifecycle();
   node.onClose(() => lifecycle.close());
   const isPaused = (): boolean => node.operator.summary().isPaused;
   reportLimits({ ...node.base, self: self.peer, swarm, downloads, memberReports, isPaused }, lifecycle);
+  const findHistory = await openHistory(node, lifecycle);
+  const matching = (what: string, fetches: readonly DownloadSummary[]) => {
+    const sizes = new Map(fetches.map(({ image, imageBytes }) => [image as ImageRef, imageBytes]));
+    return matchImages(
+      what,
+      Array.from(sizes, ([image, imageBytes]) => ({ image, imageBytes, name: labels.of(image).name })),
+    );
+  };
+  /** @throws DaemonError DAEMON_IMAGE_AMBIGUOUS */
   const findImage = (what: string, fetches: readonly DownloadSummary[]): string | undefined => {
-    const known = fetches.map(({ image }) => ({ image, name: labels.of(image as ImageRef).name }));
-    return matchImages(what, known)[0]?.image;
+    const found = matching(what, fetches);
+    if (found.length > 1) throw ambiguous(what, found);
+    return found[0]?.image;
   };
   /** `what` is a download ID, or an image name, ID or ID prefix. */
   const find = (what: string): DownloadExplanation | undefined => {
-    const image = findImage(what, downloads.recent());
-    return downloads.explain(what) ?? (image === undefined ? undefined : downloads.explain(image));
+    return downloads.explain(what) ?? downloads.explain(findImage(what, downloads.recent()) ?? what);
   };
   memberReports.provide('fetches', (query) => {
     const most = tryParse(v.object({ most: v.number() }), query)?.most;
@@ -54,7 +68,9 @@ async function open(node: Node): Promise<void> {
   memberReports.provide('fetch', (query) => {
     const what = tryParse(v.object({ fetch: v.string() }), query)?.fetch;
     // Returning undefined would refuse the request.
-    return what === undefined ? undefined : (find(what) ?? NO_RECORD);
+    if (what === undefined) return undefined;
+    // The requester then searches the list of downloads itself, and reports the ambiguity.
+    return (matching(what, downloads.recent()).length > 1 ? undefined : find(what)) ?? NO_RECORD;
   });
   const request = async (
     peer: PeerId,
@@ -97,6 +113,15 @@ async function open(node: Node): Promise<void> {
     const names = hostNames();
     return (await nameDownloads(images, fetches, { signal })).map((fetch) => summaryWithHosts(fetch, names));
   });
+  node.serve(showInstance, async ({ args, signal }) => {
+    const what = textOf(args, 'what');
+    const peer = args.host ? (hostOf(args) ?? self.peer) : undefined;
+    // Do not query the cluster about one of this host's downloads, or about a public image.
+    const isPublic = ({ image, name }: { image: ImageRef; name: string }): boolean =>
+      name !== image && !labels.of(image).isOfUser;
+    const isLocal = downloads.explain(what)?.fetch === what || matching(what, downloads.recent()).some(isPublic);
+    return peer === undefined && isLocal ? NO_HISTORY : await findHistory(what, { peer, signal });
+  });
   node.serve(explainFetch, async ({ args, signal }) => {
     const fetch = textOf(args, 'rest');
     const peer = hostOf(args);
@@ -116,68 +141,55 @@ async function open(node: Node): Promise<void> {
 function addCommands(cli: Cli): void {
   const command = cli.program
     .command('explain')
-    .argument('[download]', 'Download ID, or an image to explain its latest download; append @HOST for another host')
-    .description('Explain why a download was slow, or list recent downloads')
-    .addHelpText('after', examples('quarry explain', 'quarry explain debian-12@compute-7'));
-  cli.run(command, async ({ send, print }, _, [what = '']) => {
-    const at = what.lastIndexOf('@');
-    const name = at < 0 ? what : what.slice(0, at);
-    const host = what.slice(name.length + 1);
-    if (name !== '') {
-      const explanation = await send(explainFetch, { rest: name, host });
-      return await print(explanation, explanationText);
+    .argument(
+      '[what]',
+      'Instance UUID, Nova request ID, snapshot, image or download ID; append @HOST to ask only that host',
+    )
+    .description("Show an instance's shelves and unshelves, explain a slow download, or list recent downloads")
+    .addHelpText(
+      'after',
+      examples('quarry explain', 'quarry explain web-shelved', 'quarry explain debian-12@compute-7'),
+    );
+  cli.run(command, async ({ send, print }, _, [text = '']) => {
+    const at = text.lastIndexOf('@');
+    const what = at < 0 ? text : text.slice(0, at);
+    const host = text.slice(what.length + 1);
+    if (what === '') {
+      const downloads = (await send(listFetches, { host })).toSorted((a, b) => b.durationMs - a.durationMs);
+      return await print(downloads, downloadsText);
     }
-    const downloads = (await send(listFetches, { host })).toSorted((a, b) => b.durationMs - a.durationMs);
-    await print(downloads, downloadsText);
+    const history = await send(showInstance, { what, host });
+    const latest = history.snapshots.at(-1);
+    if (!latest) {
+      const found = await send(explainFetch, { rest: what, host }).catch((cause: unknown) => {
+        if (!isNotFound(cause)) throw cause;
+        const details = { fetch: what, codes: codesOf(cause), unreachable: history.unreachable, lines: history.notes };
+        throw new DaemonError(
+          'DAEMON_IMAGE_NOT_FOUND',
+          `no shelve or unshelve matches ${JSON.stringify(what)}, and ${messageOf(cause)}`,
+          { details },
+        );
+      });
+      return await print(found, explanationText);
+    }
+    const unshelve = latest.events.findLast(({ download }) => download)?.download;
+    // Before the unshelve, the host that was asked may have downloaded the snapshot as a replica or to sign it.
+    const download = unshelve ?? (await findDownload(send, latest.image, host));
+    const isRepeat = download?.via === 'shelve' && latest.events.some(({ kind }) => kind === 'shelve');
+    const isShown = download !== undefined && download.via !== 'seed' && !isRepeat;
+    await print({ ...download, ...history }, (shown) =>
+      [historyText(shown), ...(isShown ? [explanationText(shown as DownloadExplanation)] : [])].join('\n\n'),
+    );
   });
 }
 
-const BAR = 40;
-
-function explanationText(download: DownloadExplanation): string {
-  const { image, imageName = image, words, waits, timeline, durationMs } = download;
-  const totalMs = Math.max(1, durationMs);
-  const bar = (fromMs: number, toMs: number): string => {
-    const from = Math.min(BAR - 1, Math.max(0, Math.floor((BAR * fromMs) / totalMs)));
-    const length = Math.max(1, Math.min(BAR - from, Math.round((BAR * (toMs - fromMs)) / totalMs)));
-    return `${' '.repeat(from)}${'█'.repeat(length)}${' '.repeat(BAR - from - length)}`;
-  };
-  return [
-    ...words.map((text) => text.replaceAll(image, () => imageName)),
-    `Purpose: ${purposeText(download)}.`,
-    '',
-    ...waits.map(({ cause, ms }) => `${(ms / 1000).toFixed(2).padStart(9)} s  ${cause}`),
-    '',
-    ...timeline.map(
-      ({ fromMs, toMs, what, bytes }) =>
-        `${(fromMs / 1000).toFixed(2).padStart(8)} s │${bar(fromMs, toMs)}│ ${what}${bytes > 0 ? `, ${formatBytes(bytes)}` : ''}`,
-    ),
-  ].join('\n');
+function findDownload(send: SendCall, image: string, host: string): Promise<DownloadExplanation | undefined> {
+  return send(explainFetch, { rest: image, host }).catch((error: unknown) => {
+    if (isNotFound(error)) return undefined;
+    throw error;
+  });
 }
 
-function downloadsText(downloads: readonly DownloadSummary[]): string {
-  if (downloads.length === 0) return 'No downloads yet.';
-  const fixes = downloads.flatMap(({ slowUnshelve: slow }) => (slow ? `Fix (${slow.cause}): ${slow.fix}` : []));
-  const table = textTable(
-    ['download', 'image', 'purpose', 'duration', 'size', 'from store', 'main cause'],
-    downloads.map(({ fetch, image, imageName, durationMs, isOk, imageBytes, bytesBySource, cause, ...purpose }) => [
-      fetch,
-      imageName ?? image,
-      purposeText(purpose),
-      `${(durationMs / 1000).toFixed(2)} s`,
-      formatBytes(imageBytes),
-      formatBytes(bytesBySource.seeder + bytesBySource.origin),
-      isOk ? cause : `failed: ${cause}`,
-    ]),
-  );
-  return fixes.length === 0 ? table : [table, '', ...new Set(fixes)].join('\n');
-}
-
-function purposeText({
-  via,
-  changes,
-  slowUnshelve,
-}: Pick<DownloadSummary, 'via' | 'changes' | 'slowUnshelve'>): string {
-  if (slowUnshelve) return `slow unshelve (${slowUnshelve.cause})`;
-  return changes ? `${purposeOf(via)} (${changes})` : purposeOf(via);
+function isNotFound(error: unknown): boolean {
+  return codesOf(error).includes('DAEMON_IMAGE_NOT_FOUND');
 }

@@ -3,6 +3,8 @@ import { tryParse } from '@quarry/runtime/schema';
 import type { DownloadExplanation, DownloadSummary } from '@quarry/summaries';
 import * as v from 'valibot';
 import { DaemonError } from '../../common/daemon-error.ts';
+import type { HostEvent } from './search-events.ts';
+import { eventFields } from './snapshot-log.ts';
 
 /**
  * Validates and sanitizes a list of downloads received from another node, because the list is shown to users.
@@ -18,6 +20,12 @@ export function parseRemoteDownload(value: unknown): DownloadExplanation {
   const answer = tryParse(explanation, clean(value));
   if (answer) return answer;
   throw invalidAnswer();
+}
+
+/** Skips invalid events. @throws DaemonError DAEMON_BAD_REQUEST */
+export function parseRemoteEvents(value: unknown): readonly HostEvent[] {
+  if (!Array.isArray(value)) throw invalidAnswer();
+  return value.slice(0, 1000).flatMap((one) => tryParse(event, clean(one)) ?? []);
 }
 
 const textOrNull = v.fallback(v.nullable(v.string()), null);
@@ -37,6 +45,7 @@ const explanation = v.looseObject({
     v.looseObject({ fromMs: v.number(), toMs: v.number(), what: v.string(), from: textOrNull, bytes: v.number() }),
   ),
 });
+const event = v.object({ ...eventFields, download: v.optional(explanation) });
 
 /** Replaces control characters, which a terminal would interpret, and truncates long strings. */
 function clean(value: unknown): unknown {

@@ -1,8 +1,8 @@
-import type { SnapshotForecast } from '@quarry/pins';
+import type { ListedForecast } from '@quarry/pins';
 import { query } from '../../control/control-call.ts';
 
 export interface ShelvedList {
-  readonly snapshots: readonly SnapshotForecast[];
+  readonly snapshots: readonly ListedForecast[];
 }
 
 /** Lists all shelved snapshots, whether ready or not. Available only on a seeder. */

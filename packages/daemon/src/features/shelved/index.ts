@@ -1,10 +1,10 @@
 /** `quarry shelved`: shows which shelved snapshots are ready, and why the others are not. See docs/planning.md. */
 import { createLifecycle } from '@quarry/runtime';
 import { summaryPaths } from '@quarry/summaries';
-import type { ShelvedHistory } from '@quarry/summaries';
+import type { ShelvedHistory, UnreadySnapshot } from '@quarry/summaries';
 import { examples } from '../../cli/command-help.ts';
 import type { Cli } from '../../cli/feature-cli.ts';
-import { SHELVED_CHECK, shelvedFindings, summarizeReasons } from '../../common/unready-reasons.ts';
+import { reasonOf, SHELVED_CHECK, shelvedFindings, summarizeReasons } from '../../common/unready-reasons.ts';
 import { query } from '../../control/control-call.ts';
 import { ControlError } from '../../control/control-error.ts';
 import type { Feature, Node } from '../../node/node.ts';
@@ -30,6 +30,14 @@ async function open(node: Node): Promise<void> {
   });
   if (!isSeeder) return;
   node.addCheck(SHELVED_CHECK, async () => shelvedFindings(summarizeReasons((await readiness())?.forecasts ?? [])));
+  node.serve(query<readonly UnreadySnapshot[]>(summaryPaths.unready), async () =>
+    ((await readiness())?.forecasts ?? [])
+      .flatMap((snapshot) => {
+        const state = reasonOf(snapshot);
+        return state === undefined ? [] : { ...snapshot, state, createdAtMs: clock.wallMs() - snapshot.ageMs };
+      })
+      .sort((a, b) => a.ageMs - b.ageMs),
+  );
   const { openReadinessHistory } = await import('./readiness-history.ts');
   const lifecycle = createLifecycle();
   node.onClose(() => lifecycle.close());

@@ -1,4 +1,4 @@
-import type { SnapshotForecast } from '@quarry/pins';
+import type { ListedForecast } from '@quarry/pins';
 import { formatBytes } from '@quarry/runtime';
 import { readyText } from '@quarry/summaries';
 import { shortened, textTable, wrap } from '../../cli/terminal.ts';
@@ -10,11 +10,11 @@ const MAX_NAME = 32;
 const MINUTE_MS = 60_000;
 
 /** Lists the oldest snapshots first, so that the newest ones and the suggested fixes remain on the screen. */
-export function shelvedText(snapshots: readonly SnapshotForecast[], { listsAll }: { listsAll: boolean }): string {
+export function shelvedText(snapshots: readonly ListedForecast[], { listsAll }: { listsAll: boolean }): string {
   if (snapshots.length === 0) return 'This seeder does not know of any shelved snapshots.';
   const unready = snapshots.filter((snapshot) => snapshot.unready);
   const rows = (listsAll ? snapshots : unready).toSorted((a, b) => b.ageMs - a.ageMs).map(rowOf);
-  const table = textTable(['name', 'id', 'age', 'state', 'from store', 'detail'], rows);
+  const table = textTable(['name', 'id', 'instance', 'project', 'age', 'state', 'from store', 'detail'], rows);
   return [
     ...(rows.length > 0 ? [table, ''] : []),
     `${readyText(countReadiness(snapshots))}.`,
@@ -23,11 +23,11 @@ export function shelvedText(snapshots: readonly SnapshotForecast[], { listsAll }
 }
 
 /** Shows the full ID, because other commands can resolve an ID prefix only after a seeder has read the snapshot. */
-function rowOf(snapshot: SnapshotForecast): string[] {
-  const { name, image, ageMs, storeBytes, unready } = snapshot;
+function rowOf(snapshot: ListedForecast): string[] {
+  const { name, image, instance = '', project = '', ageMs, storeBytes, unready } = snapshot;
   const state = reasonOf(snapshot) ?? 'ready';
   const detail = unready?.detail ?? '';
-  return [shortened(name, MAX_NAME), image, ageText(ageMs), state, formatBytes(storeBytes), detail];
+  return [shortened(name, MAX_NAME), image, instance, project, ageText(ageMs), state, formatBytes(storeBytes), detail];
 }
 
 function ageText(ageMs: number): string {
