@@ -111,9 +111,12 @@ describeWith([...glancePackages, 'python3-nova', 'chromium'], 'the history of an
 
     await showSection(page, 'downloads');
     const host = events.find(({ kind }) => kind === 'unshelve')?.host ?? '';
-    await page.getByRole('row').filter({ hasText: 'fast unshelve' }).filter({ hasText: host }).waitFor();
+    const row = page.getByRole('row').filter({ hasText: 'fast unshelve' }).filter({ hasText: host });
+    await row.waitFor();
     await second.node().kill();
     await page.getByText(`Offline: ${host}.`).waitFor({ timeout: LONG_POLL.timeout });
+    await row.getByRole('button').click();
+    await page.getByText('This host is offline').waitFor();
     const { out } = await runOn(seeder, 'explain', instance);
     expect(out).toContain(`1 host could not be asked: ${host} (offline)`);
     expect(out).toMatch(/Z +shelve .* uploaded .* to Glance/);

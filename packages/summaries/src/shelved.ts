@@ -9,6 +9,8 @@ export interface ShelvedSummary {
   readonly seederSnapshots: number;
   /** Bytes that would be read from the Glance store, summed over all snapshots. */
   readonly storeBytes: number;
+  /** See `ReadinessCounts`. */
+  readonly slowHosts?: string | undefined;
   /** Why these results may be inaccurate. */
   readonly caveat?: string | undefined;
   /** The number of snapshots that are at most `pins.recentMs` old, and how many of those are ready. */

@@ -89,7 +89,8 @@ function UnreadySnapshots(): VNode {
 
 /** A one-line readiness summary, which also appears on the Overview page. */
 export function ShelvedLine(shelved: ShelvedSummary): VNode {
-  const tone = shelved.reasons.some(({ isWarning }) => isWarning) ? 'warning' : undefined;
+  const hasProblem = shelved.slowHosts !== undefined || shelved.reasons.some(({ isWarning }) => isWarning);
+  const tone = hasProblem ? 'warning' : undefined;
   const lead = shelved.snapshots === 0 ? 'This seeder does not know of any shelved snapshots' : readyText(shelved);
   return (
     <p>

@@ -22,7 +22,7 @@ async function open(node: Node): Promise<void> {
     if (!isSeeder)
       throw new ControlError('CONTROL_BAD_REQUEST', 'this host is not a seeder: run this command on a seeder');
     const counted = await readiness();
-    if (counted) return { snapshots: counted.forecasts };
+    if (counted) return { snapshots: counted.forecasts, slowHosts: counted.slowHosts ?? [] };
     throw new ControlError(
       'CONTROL_BAD_REQUEST',
       'this seeder has not evaluated the shelved snapshots yet. Try again in a minute, and check that its origin is Glance',
@@ -53,6 +53,8 @@ function addCommands(cli: Cli): void {
     .option('--all', 'Also list ready snapshots (--json always includes them)')
     .addHelpText('after', examples('quarry shelved', 'quarry shelved --all'));
   cli.run(command, async ({ send, terminal }, { all = false }: { readonly all?: boolean }) => {
-    terminal.result(await send(showShelved), ({ snapshots }) => shelvedText(snapshots, { listsAll: all }));
+    terminal.result(await send(showShelved), ({ snapshots, slowHosts }) =>
+      shelvedText(snapshots, { listsAll: all, slowHosts }),
+    );
   });
 }

@@ -3,6 +3,7 @@ import { formatBytes } from '@quarry/runtime';
 import { readyText } from '@quarry/summaries';
 import { shortened, textTable, wrap } from '../../cli/terminal.ts';
 import { countReadiness, reasonLines, reasonOf, summarizeReasons } from '../../common/unready-reasons.ts';
+import type { ShelvedList } from './api.ts';
 
 const WIDTH = 100;
 /** Tenants choose the names, and a single long name would widen every row. */
@@ -10,14 +11,17 @@ const MAX_NAME = 32;
 const MINUTE_MS = 60_000;
 
 /** Lists the oldest snapshots first, so that the newest ones and the suggested fixes remain on the screen. */
-export function shelvedText(snapshots: readonly ListedForecast[], { listsAll }: { listsAll: boolean }): string {
+export function shelvedText(
+  snapshots: readonly ListedForecast[],
+  { listsAll, slowHosts }: { listsAll: boolean } & Partial<Pick<ShelvedList, 'slowHosts'>>,
+): string {
   if (snapshots.length === 0) return 'This seeder does not know of any shelved snapshots.';
   const unready = snapshots.filter((snapshot) => snapshot.unready);
   const rows = (listsAll ? snapshots : unready).toSorted((a, b) => b.ageMs - a.ageMs).map(rowOf);
   const table = textTable(['name', 'id', 'instance', 'project', 'age', 'state', 'from store', 'detail'], rows);
   return [
     ...(rows.length > 0 ? [table, ''] : []),
-    `${readyText(countReadiness(snapshots))}.`,
+    `${readyText(countReadiness(snapshots, slowHosts))}.`,
     ...reasonLines(summarizeReasons(snapshots)).flatMap((line) => wrap(line, WIDTH)),
   ].join('\n');
 }
