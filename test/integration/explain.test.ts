@@ -143,6 +143,8 @@ test('a download that reads from Glance counts no bytes for the limited seeder t
   await expect.poll(async () => (await quarry(node, 'explain', image.id)).code).toBe(0);
   const { imageBytes, bytesBySource } = await explain(node, image.id);
   const metrics = await limited.member().client.call(showMetrics);
+  // A seeder that is stopped gracefully would first wait for the node to finish fetching from it.
+  await Promise.all([node.kill(), limited.kill()]);
   expect(imageBytes).toBe(image.bytes.length);
   expect(bytesBySource.origin).toBeGreaterThan(20 * MIB);
   expect(bytesBySource.seeder).toBeLessThanOrEqual(
