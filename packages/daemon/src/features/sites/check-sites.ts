@@ -8,7 +8,8 @@ import type { Config } from '../../config/config.ts';
 import { withCaCertificates } from '../../node/image-sources.ts';
 import { checkLocalStores, compareSites, endpointOf, siteSchema, type Site } from './site-findings.ts';
 
-type ReadSite = (options: Abortable) => Promise<Site>;
+/** `query` is unvalidated. If it has the seeder's own `glance` URL, the stores do not matter and are left out. */
+type ReadSite = (query: unknown, options: Abortable) => Promise<Site>;
 
 /** Glance's stores and the hosts' URLs rarely change. */
 const MAX_AGE_MS = 10 * 60_000;
@@ -45,7 +46,9 @@ export function createSiteReader({
     return [];
   };
   let last: { readonly stores: Promise<Site['stores']>; untilMs: number } | undefined;
-  return async (options) => {
+  return async (ofHost, options) => {
+    if (v.is(v.object({ glance: v.literal(endpoint) }), ofHost))
+      return { glance: endpoint, stores: [], localStores: [] };
     if (!last || clock.now() > last.untilMs) {
       const query = {
         stores: within(clock, GLANCE_TIMEOUT_MS, undefined, listStores),
@@ -87,12 +90,16 @@ export function createSiteCheck({
         ({ role, peer }) => role === 'seeder' && clock.now() - (confirmedAtMs.get(peer) ?? -Infinity) > MAX_AGE_MS,
       );
     const checks = seeders.map(({ peer }) => async (options: Abortable) => {
-      const site = v.parse(siteSchema, await swarm.requestReport(peer, 'site', {}, options));
+      const site = v.parse(
+        siteSchema,
+        await swarm.requestReport(peer, 'site', { glance: endpointOf(ownUrl) }, options),
+      );
       const findings = compareSites(ownUrl, hostNames().get(peer) || peer, site);
       if (findings.length === 0) confirmedAtMs.set(peer, clock.now());
       return findings;
     });
-    if (readSite) checks.push(async (options) => checkLocalStores(await readSite(options)));
+    if (readSite && config.watch.stores.length > 0)
+      checks.push(async (options) => checkLocalStores(await readSite({}, options)));
     // Other checks report a seeder or a Glance that does not respond. An older seeder has no such report.
     const results = checks.map((check) => within(clock, CHECK_TIMEOUT_MS, signal, check).catch(() => []));
     return (await Promise.all(results)).flat();

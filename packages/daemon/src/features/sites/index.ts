@@ -11,7 +11,7 @@ export const sites: Feature = {
     const readSite = isReader
       ? createSiteReader({ config, clock, token: images.token, glance: images.glance })
       : undefined;
-    if (readSite) cluster.memberReports.provide('site', (_, options) => readSite(options), { isForAll: true });
+    if (readSite) cluster.memberReports.provide('site', readSite, { isForAll: true });
     node.addCheck(
       'sites',
       createSiteCheck({ config, clock, swarm: cluster.swarm, hostNames: cluster.hostNames, readSite }),

@@ -52,20 +52,7 @@ export function compareSites(ownUrl: string, seeder: string, site: Site): Findin
 export function checkLocalStores(site: Site): Finding[] {
   const { stores, localStores } = site;
   const own = stores.find(({ isDefault }) => isDefault)?.id;
-  if (own === undefined) return [];
-  const others = otherStoresOf(site).join(', ');
-  if (localStores.length === 0 && others !== '') {
-    const message = `this seeder reads images from all of Glance's stores, including ${others}`;
-    return [
-      {
-        check: 'sites',
-        level: 'ok',
-        message,
-        advice: `If any of them is at another site, set watch.stores (${GUIDE}).`,
-      },
-    ];
-  }
-  if (localStores.length === 0 || localStores.includes(own)) return [];
+  if (own === undefined || localStores.length === 0 || localStores.includes(own)) return [];
   return [
     {
       check: 'sites',

@@ -20,7 +20,7 @@ test.for([
 });
 
 test.for([
-  [['a', 'b'], [], 'ok'],
+  [['a', 'b'], [], undefined],
   [['a', 'b'], ['b'], 'warning'],
   [['a', 'b'], ['a'], undefined],
   [['a'], [], undefined],
