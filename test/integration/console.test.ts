@@ -311,6 +311,13 @@ describeWithChromium('the console', () => {
         await page.getByRole('button', { name: 'Delete from this host' }).click();
         await page.locator('text=Deleted base from this host').waitFor();
         expect(await localBytes()).not.toBe(IMAGE_BYTES);
+        // The image was seeded from a file, so it has no hash by which a tombstone could identify it.
+        page.once('dialog', (dialog) => void dialog.accept());
+        await page.getByRole('button', { name: 'Delete from all hosts' }).click();
+        await page
+          .getByRole('status')
+          .filter({ hasText: /Done on 3 hosts[^]*deleted 1 image/ })
+          .waitFor();
       });
     });
 

@@ -127,7 +127,7 @@ test('a connected host deletes its private images when it is removed', async () 
   const own = await site.shelve(shared);
   expect(await holdersOf(own)).toEqual(['shared']);
 
-  expect(await run('hosts', 'remove', 'shared')).toContain('shared: done, deleted 2 private images');
+  expect(await run('hosts', 'remove', 'shared')).toContain('shared: deleted 2 private images');
   expect([await holdersOf(own), await holdersOf(disk)]).toEqual([[], ['bank-1', 'bank-2']]);
   await expect.poll(usableShare).toBe(1);
   expect(await statusText()).not.toContain('shared');

@@ -153,6 +153,7 @@ test('names an offline host in every order that applies to it, and exits with co
     ['limits', '--cluster', '--reset'],
     ['ban', STRANGER, '--reason', 'stolen', '--cluster'],
     ['resume', '--cluster'],
+    ['purge', 'other', '--cluster'],
   ]) {
     const { code, out } = await run(...args);
     expect([code, out], args.join(' ')).toEqual([4, expect.stringMatching(/^Incomplete: [^]*^ {2}\S+: offline, /m)]);

@@ -164,6 +164,17 @@ function upgradeSuite(): void {
 
   test('upgrades the seeder while a node still runs the previous build', () => change('seeder', 'current'));
 
+  test('a purge reaches a node of the previous build, and names it because it cannot confirm', async () => {
+    const image = publicImages.shift() ?? '';
+    const { code, out } = await runQuarry(['purge', image, '--cluster', '--json', '--data', hosts.seeder.directory]);
+    expect(code).toBe(4);
+    expect(JSON.parse(out).hosts.filter(({ state }: { state: string }) => state !== 'done')).toMatchObject([
+      { peer: hosts.b.id, state: 'unconfirmed', detail: expect.stringContaining('upgrade it') },
+    ]);
+    for (const { client } of Object.values(hosts))
+      await until(async () => (await client.call(api.listImages, {})).every((one) => one.image !== image));
+  });
+
   test('downgrades a node to the previous build', () => change('a', 'previous'));
 
   test('downgrades the seeder to the previous build', () => change('seeder', 'previous'));

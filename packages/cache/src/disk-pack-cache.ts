@@ -14,7 +14,6 @@ import { createPackStages } from './pack-stage.ts';
 import type { PackCacheParts } from './cache-parts.ts';
 import { recallHandles } from './known-pack.ts';
 import { unknownPackError } from './pack-table.ts';
-import type { KnownPack } from './known-pack.ts';
 import { startMaintenance } from './recover-packs.ts';
 import { bytesOfRun } from './pack-source.ts';
 import { findStrayFiles, verifyPacks } from './verify-packs.ts';
@@ -71,7 +70,7 @@ export async function openDiskPackCache(deps: PackCachePartsDeps, settings: Cach
       }),
     inventory({ skipsEmpty = false } = {}) {
       calls.check();
-      return inventoryOf(known.all(), skipsEmpty);
+      return inventoryOf(known, skipsEmpty);
     },
     present(id) {
       calls.check();
@@ -147,9 +146,14 @@ export async function openDiskPackCache(deps: PackCachePartsDeps, settings: Cach
  * Copies the chunk sets lazily. The inventory is taken twice a minute, and copying all sets up front would allocate 2
  * MiB per TiB of packs each time.
  */
-function* inventoryOf(packs: Iterable<KnownPack>, skipsEmpty: boolean): Generator<PackInventory> {
-  for (const { id, presence } of packs)
-    if (!skipsEmpty || presence.presentBytes > 0) yield { pack: id, present: copyChunkSet(presence.present) };
+function* inventoryOf(known: PackCacheParts['known'], skipsEmpty: boolean): Generator<PackInventory> {
+  for (const pack of known.all()) {
+    const { id, dedupScope, presence } = pack;
+    const { presentBytes } = presence;
+    if (skipsEmpty && presentBytes === 0) continue;
+    const present = copyChunkSet(presence.present);
+    yield { pack: id, dedupScope, present, presentBytes, cachedBytes: known.cachedBytesOf(pack) };
+  }
 }
 
 async function readChunks(

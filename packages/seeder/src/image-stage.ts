@@ -1,10 +1,11 @@
 /** Stage transitions of an image after a listing of the origin or a failed read. */
 import { isGlanceId } from '@quarry/content';
 import { shareOwnerOf } from './fair-share.ts';
+import { createdByMs, PURGED, type FindPurge } from './purged-images.ts';
 import type { ReadAllowances } from './read-allowances.ts';
 import type { Settling } from './settling.ts';
 import { evaluateImage, type WatchPolicy } from './watch-policy.ts';
-import { isPrivate, type ListedImage, type WatchedImage, type WatchProblem } from './watch-state.ts';
+import { isPrivate, type ListedImage, type Purge, type WatchedImage, type WatchProblem } from './watch-state.ts';
 
 /** An image is skipped after this many failed reads that were caused by the image itself. */
 export const MAX_ATTEMPTS = 8;
@@ -173,21 +174,27 @@ interface EvaluationFacts {
   readonly policy: WatchPolicy;
   readonly settling: Settling;
   readonly allowances: Pick<ReadAllowances, 'findSpent'>;
+  readonly findPurge: FindPurge;
   readonly wallMs: number;
   readonly isRequested: boolean;
+  /** Whether the request counts even if the image was purged. */
+  readonly mayRestore?: (purge: Purge) => boolean;
 }
 
 /** Computes the new state of an image from its entry in a listing. */
 export function evaluated(
   listed: ListedImage,
   known: WatchedImage | undefined,
-  { policy, settling, allowances, wallMs, ...asked }: EvaluationFacts,
+  { policy, settling, allowances, findPurge, wallMs, ...asked }: EvaluationFacts,
 ): WatchedImage {
-  const isRequested = asked.isRequested || (known?.isRequested === true && known.content === listed.content);
+  const isSame = known?.content === (listed.content ?? '') && known.dedupScope === listed.dedupScope;
+  const purge = (isSame ? known.purge : undefined) ?? findPurge(listed, createdByMs(listed));
+  const wasRequested =
+    known?.isRequested === true && known.content === listed.content && (!purge || purge === known.purge);
+  const isRequested = wasRequested || (asked.isRequested && (!purge || asked.mayRestore?.(purge) === true));
   const { isSelected, isTaken, rule, priority, reason } = evaluateImage(policy, listed, wallMs, isRequested);
   const { ref, name, imageBytes = 0, content = '', hash, dedupScope, visibility, owner, updatedAtMs } = listed;
   const facts = { ref, name, rule, priority, imageBytes, content, hash, dedupScope, visibility, owner, updatedAtMs };
-  const isSame = known?.content === content && known.dedupScope === dedupScope;
   const base: WatchedImage = {
     ...facts,
     baseImage: listed.baseImage,
@@ -201,6 +208,7 @@ export function evaluated(
     reason,
     isRequested,
     isTaken,
+    purge,
     shelvedOn: known?.shelvedOn,
     backgroundBytes: allowances.findSpent(listed, wallMs).includes('private') ? imageBytes : undefined,
     seeded: known?.seeded,
@@ -208,6 +216,7 @@ export function evaluated(
     attempts: known?.attempts ?? 0,
     notBeforeMs: 0,
   };
+  if (purge && !isRequested) return { ...base, ...PURGED };
   if (!isSelected) return base;
   if (listed.lacksHash) {
     // Report the problem only for operator images. Nova's snapshots of Ceph-backed disks also have no hash, but hosts

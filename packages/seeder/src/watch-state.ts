@@ -87,6 +87,8 @@ export interface WatchedImage {
    * set, a private image is no longer read speculatively.
    */
   readonly isRequested?: boolean | undefined;
+  /** The latest purge that applies to the image. It reset `isRequested`. See `purged-images.ts`. */
+  readonly purge?: Purge | undefined;
   /** See `PolicyDecision`. */
   readonly isTaken?: boolean | undefined;
   /** Equals `imageBytes` once this content has spent its `private` allowance. See `read-allowances.ts`. */
@@ -136,6 +138,13 @@ export function isPrivate({ dedupScope = publicScope }: { readonly dedupScope?: 
 /** Whether a private image has used up its single background read. */
 export function wasReadInBackground({ backgroundBytes = 0, imageBytes }: WatchedImage): boolean {
   return backgroundBytes > 0 && backgroundBytes >= imageBytes;
+}
+
+/** An operator's cluster-wide purge. */
+export interface Purge {
+  readonly atMs: number;
+  /** Whether the operator named the image or its project, rather than purging all images. */
+  readonly isNamed: boolean;
 }
 
 export interface SeededContent {
@@ -207,6 +216,7 @@ const imageSchema: Schema<WatchedImage> = v.looseObject({
   owner: v.optional(v.string()),
   createdAtMs: v.optional(finite),
   isRequested: v.optional(v.boolean()),
+  purge: v.optional(v.object({ atMs: finite, isNamed: v.boolean() })),
   backgroundBytes: v.optional(finite),
   waste: v.optional(finite),
   retryAtMs: v.optional(finite),

@@ -11,12 +11,13 @@ import { createImageIndex, type ImageIndex } from './image-index.ts';
 import { afterFailure, afterOfferTimeout, afterPostponement, evaluated, isOutdated } from './image-stage.ts';
 import { isPostponed, MAX_ATTEMPTS, mayDefer, queuedWith, FINISHED } from './image-stage.ts';
 import type { Postponement, ReadFailure } from './image-stage.ts';
+import { createdByMs, PURGED, type FindPurge } from './purged-images.ts';
 import { createReadAllowances, type ReadAllowances } from './read-allowances.ts';
 import type { ReadSlots } from './read-order.ts';
 import { createSettling } from './settling.ts';
 import type { WatchPolicy } from './watch-policy.ts';
 import { isPrivate, wasReadInBackground } from './watch-state.ts';
-import type { ListedImage, WatchedImage, WatchStage, WatchState } from './watch-state.ts';
+import type { ListedImage, Purge, WatchedImage, WatchStage, WatchState } from './watch-state.ts';
 
 const OF_OPERATOR = { visibility: 'public', owner: undefined, imageBytes: 0 } as const;
 
@@ -57,7 +58,12 @@ export interface WatchTable {
    * Updates the table with the metadata of a single image that a host has mentioned. For `isRequested`, see
    * `evaluateImage`.
    */
-  show(image: ListedImage, facts: { readonly wallMs: number; readonly isRequested: boolean }): void;
+  show(
+    image: ListedImage,
+    facts: { readonly wallMs: number; readonly isRequested: boolean; readonly mayRestore?: (purge: Purge) => boolean },
+  ): void;
+  /** Skips the images that a new purge applies to. Returns those that this seeder had signed after the purge. */
+  applyPurges(): readonly ImageRef[];
   /**
    * Reports that a host is waiting for an image, or that there is a new offer or manifest for it. This requeues an image
    * that was postponed as unneeded, and cancels any delay caused by a failure or by deferring to another seeder. Waiting
@@ -134,11 +140,13 @@ export function createWatchTable(
   initial: WatchState,
   policy: WatchPolicy,
   allowances: ReadAllowances = createReadAllowances(),
+  findPurge: FindPurge = () => undefined,
 ): WatchTable {
   const index = createImageIndex(initial.images);
   const { all: images, queued, put } = index;
   const settling = createSettling();
   let { markMs, listedAtMs } = initial;
+  const rules = { policy, settling, allowances, findPurge };
   const change = (known: WatchedImage | undefined, fields: Partial<WatchedImage>): void => {
     if (known) put({ ...known, ...fields });
   };
@@ -154,7 +162,7 @@ export function createWatchTable(
         if (image.updatedAtMs !== undefined) markMs = Math.max(markMs ?? 0, image.updatedAtMs);
         const known = images.get(image.ref);
         if (isOutdated(image, known)) continue;
-        const now = evaluated(image, known, { policy, settling, allowances, wallMs, isRequested: false });
+        const now = evaluated(image, known, { ...rules, wallMs, isRequested: false });
         if (known?.seeded && image.status === 'deactivated' && image.dedupScope !== publicScope)
           deactivated.push(known);
         if (!known) added += 1;
@@ -169,7 +177,8 @@ export function createWatchTable(
       const { absent, suspended } = findAbsent(index, refs, { wallMs, areDeletionsConfirmed });
       return { listed: refs.size, added, changed, absent, deactivated, suspended };
     },
-    show: (image, facts) => put(evaluated(image, images.get(image.ref), { policy, settling, allowances, ...facts })),
+    show: (image, facts) => put(evaluated(image, images.get(image.ref), { ...rules, ...facts })),
+    applyPurges: () => applyPurges(index, findPurge),
 
     request: (ref, demand) => request(index, ref, demand),
     resume(ref, wallMs) {
@@ -246,6 +255,17 @@ export function createWatchTable(
     counts: () => ({ ...index.counts }),
     state: () => ({ markMs, listedAtMs, images: [...images.values()] }),
   };
+}
+
+function applyPurges(index: ImageIndex, findPurge: FindPurge): ImageRef[] {
+  const signedLater: ImageRef[] = [];
+  for (const image of [...index.all.values()]) {
+    const purge = findPurge(image, Math.min(createdByMs(image), image.queuedAtMs, image.purge?.atMs ?? Infinity));
+    if (!purge || purge.atMs === image.purge?.atMs) continue;
+    if (image.seeded && image.seeded.atMs > purge.atMs) signedLater.push(image.ref);
+    index.put({ ...image, ...PURGED, purge });
+  }
+  return signedLater;
 }
 
 function request(index: ImageIndex, ref: ImageRef, demand: 'await' | 'offer'): boolean {

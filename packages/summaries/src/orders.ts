@@ -14,7 +14,7 @@ export interface HostResult {
   /** The host's name, or its peer ID if the name is unknown. */
   readonly host: string;
   readonly state: HostState;
-  /** What the host did, or what the operator should do, as a clause. Can be empty. */
+  /** What the host did, or what the operator should do, as a clause. Can be empty, and replaces the word "done". */
   readonly detail: string;
 }
 
@@ -37,15 +37,22 @@ export function isComplete(hosts: readonly HostResult[]): boolean {
   return hosts.every(hasSucceeded);
 }
 
-/** Returns a summary, followed by one line for each group of hosts with the same result. */
+/** Returns a summary, followed by `hostLines`. */
 export function orderLines(hosts: readonly HostResult[]): string[] {
-  if (hosts.length === 0) return [];
+  return hosts.length === 0 ? [] : [summaryOf(hosts), ...hostLines(hosts)];
+}
+
+/** Returns one line for each group of hosts with the same result. */
+export function hostLines(hosts: readonly HostResult[]): string[] {
   const sorted = hosts.toSorted(
     (a, b) =>
       STATES.indexOf(a.state) - STATES.indexOf(b.state) || a.host.localeCompare(b.host, 'en', { numeric: true }),
   );
-  const groups = Map.groupBy(sorted, ({ state, detail }) => (detail === '' ? state : `${state}, ${detail}`));
-  return [summaryOf(hosts), ...Array.from(groups, ([result, same]) => `  ${namesOf(same)}: ${result}`)];
+  const groups = Map.groupBy(sorted, ({ state, detail }) => {
+    if (detail === '') return state;
+    return state === 'done' ? detail : `${state}, ${detail}`;
+  });
+  return Array.from(groups, ([result, same]) => `  ${namesOf(same)}: ${result}`);
 }
 
 function summaryOf(hosts: readonly HostResult[]): string {

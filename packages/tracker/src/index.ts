@@ -17,7 +17,9 @@ export {
   encodeSetting,
   isSignedByCluster,
   isHostChange,
+  isNewIn,
   MAX_CERTIFICATES,
+  MAX_PURGES,
   subjectOf,
 } from './settings/cluster-setting.ts';
 export type { ClusterSetting, SettingChange } from './settings/cluster-setting.ts';

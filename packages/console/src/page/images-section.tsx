@@ -154,7 +154,8 @@ function Image(props: { row: Row; hosts: readonly ComputeHost[] | undefined; ref
   const change = useChange(refresh);
   const purge = (isClusterWide: boolean): void => {
     const where = isClusterWide ? 'all hosts' : 'this host';
-    if (confirm(`Delete ${name} from ${where}? The image will remain in Glance.`))
+    const lasts = isClusterWide ? ' Seeders will not read it in the background again.' : '';
+    if (confirm(`Delete ${name} from ${where}? The image will remain in Glance.${lasts}`))
       change.run('/v1/purge', { what: image, isClusterWide }, `Deleted ${name} from ${where}.`);
   };
   return (

@@ -210,8 +210,9 @@ export interface ImageRun {
 /** Sentinel position for a chunk that is not in the file. */
 export const NOWHERE = -1;
 
-export interface PackInventory {
+export interface PackInventory extends Pick<CacheUsage, 'presentBytes' | 'cachedBytes'> {
   readonly pack: PackId;
+  readonly dedupScope: DedupScope;
   readonly present: ChunkSet;
 }
 

@@ -30,7 +30,13 @@ function findCalls(
     inventory({ skipsEmpty = false } = {}) {
       state.enter();
       const listed = [...state.packs].filter(([, { present }]) => !skipsEmpty || present.bits.some(Boolean));
-      return listed.map(([pack, { present }]) => ({ pack, present: copyChunkSet(present) }));
+      return listed.map(([pack, { descriptor, present, presentBytes }]) => ({
+        pack,
+        dedupScope: descriptor.dedupScope,
+        present: copyChunkSet(present),
+        presentBytes,
+        cachedBytes: presentBytes,
+      }));
     },
     present(pack) {
       state.enter();

@@ -16,18 +16,22 @@ export interface PurgeRequest {
   readonly isClusterWide: boolean;
 }
 
-export interface PurgeReport {
+/** What a purge has deleted from one host. */
+export interface PurgedImages {
   readonly images: readonly string[];
   readonly packs: number;
   /** Uncompressed size of the chunks. */
   readonly bytes: number;
-  /**
-   * The number of images that all nodes were asked to delete. Excludes images without a hash, which the operator must
-   * purge on each host separately.
-   */
-  readonly clusterWideCount: number;
-  /** Snapshots on this host that borrow packs from a purged image. Those packs stay cached until they are deleted. */
+  /** The data that remains because a download, a lazy file or another image is using it. */
+  readonly leftBytes: number;
+  /** Snapshots that borrow packs from a purged image. Those packs stay cached until the snapshots are deleted. */
   readonly borrowers: readonly string[];
+}
+
+/** `borrowers` and `hosts` cover all hosts, and the other fields only the one that ran the command. */
+export interface PurgeReport extends PurgedImages, OrderReport {
+  /** The number of this host's images that all other hosts were asked to delete. */
+  readonly clusterWideCount: number;
 }
 
 /** The images that a command would affect, with the number of affected bytes in each. */

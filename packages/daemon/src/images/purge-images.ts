@@ -1,111 +1,142 @@
-import { asImage, chunkLength, chunksOf, countChunks, imageRef, packBytes, possibleRawImageRef } from '@quarry/content';
+/** Deletes the images that a purge target selects from this host, and checks that their data is gone. */
+import { asImage, plainBytesOf } from '@quarry/content';
 import type { ImageCatalog, ImageRecord, ImageRef, PackId, PackCache } from '@quarry/content';
-import { packsUsedOnlyBy, removeOrphanedPacks } from '@quarry/image';
-import type { AbortOptions } from '@quarry/runtime';
-import type { AffectedImages, PurgeReport, PurgeRequest } from '../common/call-types.ts';
-import { DaemonError } from '../common/daemon-error.ts';
+import { filterUnusedPacks, packsUsedOnlyBy, removeOrphanedPacks } from '@quarry/image';
+import { createSemaphore } from '@quarry/runtime';
+import type { AbortOptions, Clock } from '@quarry/runtime';
+import type { AffectedImages, PurgedImages } from '../common/call-types.ts';
+import type { ImageLifecycle } from './image-lifecycle.ts';
 import type { ImageLabels } from './image-names.ts';
+import { targetOf, targetsOfImage, targetsOfScope } from './purges.ts';
 
-interface PurgeDeps {
+interface PurgerDeps {
   readonly cache: PackCache;
   readonly catalog: ImageCatalog;
-  /** Deletes an image from this host, along with the packs that no other image uses. */
-  readonly forget: (ref: ImageRef) => Promise<{ readonly packs: number; readonly bytes: number }>;
-  /** Notifies every member that the image was deleted. */
-  readonly publishTombstone: (record: ImageRecord) => Promise<void>;
+  readonly labels: Pick<ImageLabels, 'of'>;
+  readonly images: Pick<ImageLifecycle, 'forget'>;
+  readonly clock: Clock;
 }
 
-/** Reports what `purgeImages` would delete on this host, and rejects with the same errors. */
-export async function previewPurge(
-  deps: AffectedDeps & Pick<PurgeDeps, 'catalog'>,
-  what: string,
-  { signal }: AbortOptions,
-): Promise<AffectedImages> {
-  const records = await findRecords(deps.catalog, what, { signal });
-  const packs = await packsUsedOnlyBy(deps.catalog, records, { signal });
-  const affected = await affectedImages(deps, packs, { signal, among: records });
-  const without = new Set(records.map(({ ref }) => ref)).difference(new Set(affected.images.map(({ image }) => image)));
-  const empty = Array.from(without, (image) => ({ image, name: deps.labels.of(image).name, bytes: 0 }));
-  return { ...affected, images: [...affected.images, ...empty] };
+/** For targets, see `targetOf`. */
+export interface Purger {
+  /** Reports what `purge` would delete. A raw image's record is returned under the reference of its image. */
+  preview(
+    target: string,
+    options: AbortOptions,
+  ): Promise<AffectedImages & { readonly packs: number; readonly records: readonly ImageRecord[] }>;
+  purge(target: string, options: AbortOptions): Promise<PurgedImages>;
+  /** Deletes the records that were published before a purge. `purges` gives the time for each target. */
+  catchUp(purges: ReadonlyMap<string, number>, options: AbortOptions): Promise<void>;
 }
 
-/** @throws DaemonError DAEMON_BAD_REQUEST, or DAEMON_IMAGE_NOT_FOUND if no record matches */
-export async function purgeImages(
-  { cache, catalog, forget, publishTombstone }: PurgeDeps,
-  { what, isClusterWide }: PurgeRequest,
-  { signal }: AbortOptions,
-): Promise<PurgeReport> {
-  const records = await findRecords(catalog, what, { signal });
-  const images = [...new Set(records.map(({ ref }) => ref))];
-  let packs = 0;
-  let bytes = 0;
-  for (const ref of images) {
-    signal?.throwIfAborted();
-    const removed = await forget(ref);
-    packs += removed.packs;
-    bytes += removed.bytes;
-  }
-  // Also remove orphaned chunks, left by an earlier record or a failed read, which cannot be purged by image name.
-  const unnamed = await removeOrphanedPacks({ cache, catalog }, { isPurge: what === 'all', signal });
-  packs += unnamed.evictedPacks;
-  bytes += unnamed.evictedBytes;
-  let notified = 0; // publish after the local purge: a tombstone also deletes the image here
-  if (isClusterWide) {
-    const byKey = new Map(
-      records.map((record) => [`${record.ref} ${record.imageBytes} ${record.hash?.value}`, record]),
-    );
-    for (const record of byKey.values().filter(({ hash }) => hash !== undefined)) {
-      await publishTombstone(record);
-      notified += 1;
+/** Canceled transfers and pins take a moment to release their packs. */
+const RELEASE_MS = 3000;
+const POLL_MS = 250;
+
+export function createPurger(deps: PurgerDeps): Purger {
+  const { cache, catalog, images, labels, clock } = deps;
+  const deleting = createSemaphore(1);
+  /** The packs of deleted records that may still be in use, by target. No record leads to them anymore. */
+  const lingering = new Map<string, readonly PackId[]>();
+
+  const remove = async (target: string, records: readonly ImageRecord[], untilMs: number, options: AbortOptions) => {
+    const own = await packsUsedOnlyBy(catalog, records, options);
+    lingering.set(target, [...(lingering.get(target) ?? []), ...own]);
+    const removed = { packs: 0, bytes: 0 };
+    for (const ref of refsOf(records)) {
+      options.signal?.throwIfAborted();
+      const { packs, bytes } = await images.forget(ref, 'purged', ({ publishedAtMs }) => publishedAtMs <= untilMs);
+      removed.packs += packs;
+      removed.bytes += bytes;
     }
-  }
+    return removed;
+  };
+  const findLingering = async (target: string, options: AbortOptions): Promise<readonly PackId[]> => {
+    const readable = (lingering.get(target) ?? []).filter((pack) => cache.readable(pack));
+    lingering.set(target, await filterUnusedPacks(catalog, readable, options));
+    return lingering.get(target) ?? [];
+  };
+
+  const purge: Purger['purge'] = async (target, options) => {
+    const records = await findRecords(catalog, target, options);
+    let { packs, bytes } = await remove(target, records, Infinity, options);
+    const left = new Set([...(await findLingering(target, options)), ...packsOfGroup(cache, target)]);
+    const untilMs = clock.now() + RELEASE_MS;
+    for (;;) {
+      // Orphaned chunks, left by an earlier record or a failed read, cannot be purged by image name.
+      const orphans = await removeOrphanedPacks(deps, { isPurge: target === targetOf('all'), ...options });
+      packs += orphans.evictedPacks;
+      bytes += orphans.evictedBytes;
+      const leftBytes = await readableBytes(cache, left);
+      if (leftBytes === 0 || clock.now() >= untilMs) {
+        const refs = refsOf(records);
+        return { images: refs, packs, bytes, leftBytes, borrowers: await findBorrowers(catalog, target, options) };
+      }
+      await clock.sleep(POLL_MS, options);
+    }
+  };
+
   return {
-    images,
-    packs,
-    bytes,
-    clusterWideCount: notified,
-    borrowers: await findBorrowers(catalog, images, { signal }),
+    async preview(target, options) {
+      const records = await findRecords(catalog, target, options);
+      const packs = new Set([...(await packsUsedOnlyBy(catalog, records, options)), ...packsOfGroup(cache, target)]);
+      const affected = await affectedImages(deps, packs, { ...options, among: records });
+      const without = new Set(refsOf(records)).difference(new Set(affected.images.map(({ image }) => image)));
+      const empty = Array.from(without, (image) => ({ image, name: labels.of(image).name, bytes: 0 }));
+      return { images: [...affected.images, ...empty], bytes: affected.bytes, packs: packs.size, records };
+    },
+    purge: (target, options) => deleting.run(() => purge(target, options), options),
+    catchUp: (purges, options) =>
+      deleting.run(async () => {
+        const records = await Array.fromAsync(catalog.listRecords(options), asImage);
+        const covering = (record: ImageRecord): string | undefined =>
+          targetsOfImage(record).find((target) => record.publishedAtMs <= (purges.get(target) ?? -Infinity));
+        for (const [target, covered] of Map.groupBy(records, covering))
+          if (target !== undefined) await remove(target, covered, purges.get(target) ?? 0, options);
+      }, options),
   };
 }
 
-async function findBorrowers(
-  catalog: ImageCatalog,
-  bases: readonly ImageRef[],
-  { signal }: AbortOptions,
-): Promise<ImageRef[]> {
+function refsOf(records: readonly ImageRecord[]): ImageRef[] {
+  return [...new Set(records.map(({ ref }) => ref))];
+}
+
+async function findRecords(catalog: ImageCatalog, target: string, options: AbortOptions): Promise<ImageRecord[]> {
+  const records = await Array.fromAsync(catalog.listRecords(options), asImage);
+  return records.filter((record) => targetsOfImage(record).includes(target));
+}
+
+/** Lists the cached packs of a project or of `all`, whether or not an image uses them. */
+function packsOfGroup(cache: PackCache, target: string): PackId[] {
+  const byScope = Map.groupBy(cache.inventory({ skipsEmpty: true }), ({ dedupScope }) => dedupScope);
+  return [...byScope].flatMap(([scope, packs]) =>
+    targetsOfScope(scope).includes(target) ? packs.map(({ pack }) => pack) : [],
+  );
+}
+
+/** Includes discarded packs that are still being read. */
+async function readableBytes(cache: PackCache, packs: Iterable<PackId>): Promise<number> {
+  let bytes = 0;
+  for (const pack of packs) {
+    const descriptor = cache.readable(pack) && (await cache.findPack(pack));
+    const chunks = cache.readable(pack);
+    if (descriptor && chunks) bytes += plainBytesOf(descriptor, chunks);
+  }
+  return bytes;
+}
+
+async function findBorrowers(catalog: ImageCatalog, target: string, options: AbortOptions): Promise<ImageRef[]> {
   const borrowers = new Set<ImageRef>();
-  for (const record of await Array.fromAsync(catalog.listRecords({ signal }))) {
-    const manifest = record.secret && (await catalog.findManifest(record.manifest, { signal }));
-    const base = manifest?.privateBase?.key.ref;
-    if (base && bases.includes(base)) borrowers.add(asImage(record).ref);
+  for (const record of await Array.fromAsync(catalog.listRecords(options))) {
+    const manifest = record.secret && (await catalog.findManifest(record.manifest, options));
+    const base = manifest?.privateBase;
+    if (base && targetsOfImage(base.key).includes(target)) borrowers.add(asImage(record).ref);
   }
   return [...borrowers];
 }
 
-/** Finds the records that `what` selects. A raw image's record is returned under the reference of its image. */
-async function findRecords(catalog: ImageCatalog, what: string, { signal }: AbortOptions): Promise<ImageRecord[]> {
-  const records: ImageRecord[] = [];
-  if (isGroup(what)) {
-    for await (const record of catalog.listRecords({ signal }))
-      if (what === 'all' || record.dedupScope === what) records.push(asImage(record));
-  } else {
-    const ref = imageRef(what);
-    for (const each of [ref, possibleRawImageRef(ref)].filter((one) => one !== undefined))
-      records.push(...(await catalog.findRecords(each, { signal })).map(asImage).filter((one) => one.ref === ref));
-  }
-  if (records.length > 0 || what === 'all') return records;
-  throw new DaemonError('DAEMON_IMAGE_NOT_FOUND', `this host does not have the image ${JSON.stringify(what)}`, {
-    details: { what },
-  });
-}
-
-/** Whether `what` selects a group of images rather than a single image. */
-export function isGroup(what: string): boolean {
-  return what === 'all' || what.startsWith('project:');
-}
-
-export interface AffectedDeps {
-  readonly cache: Pick<PackCache, 'findPack' | 'present'>;
+interface AffectedDeps {
+  readonly cache: Pick<PackCache, 'inventory'>;
   readonly catalog: Pick<ImageCatalog, 'listRecords' | 'findManifest'>;
   readonly labels: Pick<ImageLabels, 'of'>;
 }
@@ -116,28 +147,17 @@ export async function affectedImages(
   packs: Iterable<PackId>,
   { signal, among }: AbortOptions & { readonly among?: readonly ImageRecord[] },
 ): Promise<AffectedImages> {
+  const chosen = new Set(packs);
   const bytesOf = new Map<PackId, number>();
-  for (const pack of packs) bytesOf.set(pack, await presentPackBytes(cache, pack));
-  const sum = (some: Iterable<PackId>): number => Array.from(some, (pack) => bytesOf.get(pack) ?? 0).reduce(add, 0);
+  for (const { pack, presentBytes } of cache.inventory()) if (chosen.has(pack)) bytesOf.set(pack, presentBytes);
+  const sum = (some: Iterable<PackId>): number => [...some].reduce((all, pack) => all + (bytesOf.get(pack) ?? 0), 0);
   const packsOf = new Map<ImageRef, Set<PackId>>();
   for (const record of among ?? (await Array.fromAsync(catalog.listRecords({ signal }), asImage))) {
     const known = packsOf.get(record.ref) ?? new Set<PackId>();
     const manifest = await catalog.findManifest(record.manifest, { signal });
-    for (const pack of manifest?.packs ?? []) if (bytesOf.has(pack)) known.add(pack);
+    for (const pack of manifest?.packs ?? []) if (chosen.has(pack)) known.add(pack);
     if (known.size > 0) packsOf.set(record.ref, known);
   }
   const images = Array.from(packsOf, ([image, used]) => ({ image, name: labels.of(image).name, bytes: sum(used) }));
   return { images: images.sort((a, b) => b.bytes - a.bytes), bytes: sum(bytesOf.keys()) };
-}
-
-async function presentPackBytes(cache: AffectedDeps['cache'], pack: PackId): Promise<number> {
-  const descriptor = await cache.findPack(pack);
-  const present = cache.present(pack);
-  if (!descriptor || !present) return 0;
-  if (countChunks(present) === descriptor.chunkCount) return packBytes(descriptor);
-  return Array.from(chunksOf(present), (chunk) => chunkLength(descriptor, chunk)).reduce(add, 0);
-}
-
-function add(a: number, b: number): number {
-  return a + b;
 }

@@ -6,6 +6,7 @@
  *   offers            offers the images that this node has chunked to the seeders
  *   retired-packs     decides how long a seeder retains the pack descriptors of a deleted public image
  *   public-history    remembers on a seeder which retired images were public
+ *   purges            applies the operators' cluster-wide purges
  *   cache-budget      evicts images when the cache is too large
  *   image-names, image-demand, list-images, purge-images: support operator commands
  */
@@ -23,6 +24,7 @@ import { createImageLifecycle, type ImageLifecycle, type ImageLifecycleDeps } fr
 import { createImageNames, openImageLabels } from '../images/image-names.ts';
 import { withoutOpenStackFiles, withoutRawImageNames } from '../images/openstack-files.ts';
 import { servePublicHistory } from '../images/public-history.ts';
+import { createPurges } from '../images/purges.ts';
 import { createRetiredPacks } from '../images/retired-packs.ts';
 import { createSkippedItems } from '../images/skipped-items.ts';
 import { createCacheBudget, readDiskSpace } from '../images/cache-budget.ts';
@@ -87,6 +89,7 @@ export async function openImages({ base, disk, operator, cluster }: ImageParts, 
   const isSeeder = self.role === 'seeder';
   const imageLifecycle = await openImageLifecycle({ base, disk, cluster }, { pins, glance }, lifecycle);
   const leases = await connectLeases({ base, disk, cluster, imageLifecycle }, lifecycle);
+  const purges = createPurges(operator.settings);
   const originReads: RunningOriginReads = new Set();
   const hasPeers = createPeerCheck({ base, disk, cluster });
   const seederDeps = { base, disk, cluster, hasPeers, imageLifecycle, labels, freeBytes, originReads };
@@ -99,6 +102,7 @@ export async function openImages({ base, disk, operator, cluster }: ImageParts, 
   swarm.handle({
     ...(isSeeder && glance && { mayDownload: createTokenCheck({ ...base, glance }, lifecycle) }),
     onSecret: recordKey,
+    isPurged: purges.covers,
     async findOwnTokens() {
       // Ignore the error, because the origin needs the same token and reports why it is unavailable.
       return glance && { authToken: await token?.().catch(() => undefined) };
@@ -134,6 +138,7 @@ export async function openImages({ base, disk, operator, cluster }: ImageParts, 
     stayWithinBudget,
     imageLifecycle,
     leases,
+    purges,
     labels,
     // The seeder components are undefined on a node.
     signing: seeder?.signing,

@@ -1,7 +1,8 @@
 import { join } from 'node:path';
 import type { PeerId } from '@quarry/content';
+import { createSemaphore } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger } from '@quarry/runtime';
-import { subjectOf } from '@quarry/tracker';
+import { isNewIn, subjectOf } from '@quarry/tracker';
 import type { ClusterSetting, OriginLimit } from '@quarry/tracker';
 import * as v from 'valibot';
 import { finiteOrNull, limitsOf } from '../common/call-types.ts';
@@ -138,7 +139,20 @@ async function openSettingFile(directory: string, cluster: Uint8Array, warnings:
   const loss = 'this host uses its local configuration until the tracker resends the cluster settings';
   const file = await openSignedFile(join(directory, 'orders.json'), { cluster, loss, warnings });
   const all = new Map(file.saved.map((one) => [subjectOf(one), one]));
+  const saving = createSemaphore(1);
+  const purges = new Map<string, number>();
+  const purgeListeners: (() => void)[] = [];
+  const notePurge = ({ change, issuedAtMs }: ClusterSetting): void => {
+    if (change.kind !== 'purge') return;
+    purges.set(change.target, issuedAtMs);
+    for (const listener of purgeListeners) listener();
+  };
+  all.forEach(notePurge);
   return {
+    /** The time of the latest purge of each target. */
+    purges: purges as ReadonlyMap<string, number>,
+    /** The listener is called after a new purge has been saved, and must not throw. */
+    onPurge: (listener: () => void): void => void purgeListeners.push(listener),
     get all(): readonly ClusterSetting[] {
       return [...all.values()];
     },
@@ -155,10 +169,13 @@ async function openSettingFile(directory: string, cluster: Uint8Array, warnings:
     },
     isBanned: (peer: PeerId): boolean => all.get(subjectOf({ change: { kind: 'unban', peer } }))?.change.kind === 'ban',
     /** Saves a setting, replacing any earlier setting on the same subject. */
-    async keep(setting: ClusterSetting): Promise<void> {
-      const next = new Map(all).set(subjectOf(setting), setting);
-      await file.write(() => next.values());
-      all.set(subjectOf(setting), setting);
-    },
+    keep: (setting: ClusterSetting): Promise<void> =>
+      saving.run(async () => {
+        if (!isNewIn(all, setting)) return;
+        const next = new Map(all).set(subjectOf(setting), setting);
+        await file.write(() => next.values());
+        all.set(subjectOf(setting), setting);
+        notePurge(setting);
+      }),
   };
 }

@@ -9,7 +9,8 @@ import { createImageLifecycle } from '../../src/images/image-lifecycle.ts';
 import { createImageLabels } from '../../src/images/image-names.ts';
 import { listImages } from '../../src/images/list-images.ts';
 import { withoutRawImageNames } from '../../src/images/openstack-files.ts';
-import { previewPurge, purgeImages } from '../../src/images/purge-images.ts';
+import { createPurger } from '../../src/images/purge-images.ts';
+import { targetOf } from '../../src/images/purges.ts';
 import { createMetrics } from '../../src/metrics/metrics.ts';
 import { openLocalPins } from '../support/local-pins.ts';
 import { createSigner } from '../support/signer.ts';
@@ -68,16 +69,11 @@ describe.each([[['rawImage']], [['image', 'rawImage']]] as const)('a host that c
     await host.pinByHand();
     const pins = Array.from(await host.cache.pins(), ([, packs]) => packs.toSorted());
     expect(pins).toEqual([host.packs()]);
-    expect((await previewPurge(host, ref, {})).images).toMatchObject([{ image: ref }]);
-    const deps = {
-      ...host,
-      forget: () => host.images.forget(ref, 'purged'),
-      publishTombstone: (record: ImageRecord) => host.images.publishTombstone(record),
-    };
-    expect(await purgeImages(deps, { what: ref, isClusterWide: true }, {})).toMatchObject({
-      images: [ref],
-      clusterWideCount: 1,
-    });
+    const purger = createPurger(host);
+    const { images, records } = await purger.preview(targetOf(ref), {});
+    expect(images).toMatchObject([{ image: ref }]);
+    expect(await purger.purge(targetOf(ref), {})).toMatchObject({ images: [ref], leftBytes: 0 });
+    await host.images.publishTombstone(records[0] as ImageRecord);
     expect([await host.left(), host.tombstoned]).toEqual([[0, 0], [key]]);
   });
 });

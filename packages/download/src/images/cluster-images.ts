@@ -24,6 +24,7 @@ export function createClusterImages(deps: ClusterImagesDeps): ClusterImages {
   const recent = createRecent(clock, closing.signal);
   const tombstones = createTombstones(deps, {
     recordsOf: (locator) => local.byTopic.get(locator) ?? [],
+    isPurged: (record) => handlers?.isPurged?.(record) === true,
     onTombstoned: (...args) => handlers?.onTombstoned(...args),
   });
   const local = createLocalImages({

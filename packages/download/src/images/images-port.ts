@@ -38,6 +38,8 @@ export interface ImageHandlers {
   readonly onSecret?: (peer: PeerId, image: ImageRef, reason: 'token' | 'upload') => Promise<void>;
   /** Returns the tokens of this host's own Glance account, or undefined if it has no account. Must not reject. */
   readonly findOwnTokens: () => Promise<GlanceTokens | undefined>;
+  /** Whether an operator's purge covers the record, which then counts as tombstoned for good. */
+  readonly isPurged?: (record: ImageRecord) => boolean;
   /**
    * Called when an image was tombstoned on any host. The handler deletes the records of the given publishers, and must
    * not throw.

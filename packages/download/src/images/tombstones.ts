@@ -20,11 +20,12 @@ export interface Tombstones {
 
 export function createTombstones(
   { clock, logger, trust }: Pick<ClusterImagesDeps, 'logger' | 'trust'> & { readonly clock: Pick<Clock, 'wallMs'> },
-  local: Pick<ImageHandlers, 'onTombstoned'> & { recordsOf(locator: string): readonly ImageRecord[] },
+  local: Pick<ImageHandlers, 'onTombstoned' | 'isPurged'> & { recordsOf(locator: string): readonly ImageRecord[] },
 ): Tombstones {
   const table = new Map<string, Tombstone & { readonly locator: ImageLocator }>();
   const isValid = ({ deletedAtMs }: Tombstone): boolean => clock.wallMs() < deletedAtMs + TOMBSTONE_MS;
   const covers: Tombstones['covers'] = (image) => {
+    if ('publisher' in image && local.isPurged?.(image)) return true;
     const key = imageKeyOf(image);
     const tombstone = key && table.get(imageLocator(key));
     // A newer record overrides the tombstone, because an image can reappear, for example when it is reactivated. For a
@@ -44,9 +45,10 @@ export function createTombstones(
 
   const apply = (records: readonly ImageRecord[]): void => {
     for (const same of Map.groupBy(records.filter(covers), (record) => topicsOf(record)[0]).values()) {
-      const key = imageKeyOf(same[0] as ImageRecord) as ImageKey;
+      const key = imageKeyOf(same[0] as ImageRecord);
+      if (!key) continue;
       const publishers = same.map(({ publisher }) => publisher);
-      local.onTombstoned(key.ref, key, publishers, { isPurge: table.get(imageLocator(key))?.isPurge ?? false });
+      local.onTombstoned(key.ref, key, publishers, { isPurge: table.get(imageLocator(key))?.isPurge ?? true });
     }
   };
 

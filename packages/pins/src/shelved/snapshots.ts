@@ -39,6 +39,9 @@ export interface GlanceSnapshot {
    * in Glance.
    */
   readonly isTaken?: boolean | undefined;
+  /** Set if an operator has purged the image. The purge lasts until the image is requested again. */
+  readonly purge?: object | undefined;
+  readonly isRequested?: boolean | undefined;
   /** Why the image is in this stage, phrased as a clause for operators. */
   readonly reason?: string | undefined;
   /** The Unix time at which this seeder signed the image. */

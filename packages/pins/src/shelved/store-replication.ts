@@ -108,6 +108,10 @@ export class StoreReplication {
       const known = byImage.get(ref);
       const age = ageOf(glance, facts.wallMs, recentMs);
       if (!age.isRecent) continue;
+      if (glance.purge && !glance.isRequested) {
+        reasons.set(ref, { reason: 'purged' });
+        continue;
+      }
       if (known && !needsSource(known)) {
         reasons.set(ref, explainReplicas(known));
         continue;

@@ -4,6 +4,8 @@ import type { ImageKey, ImageRef, OriginImage } from '@quarry/content';
 import { codesOf, errorCode, isCodedError, messageOf } from '@quarry/runtime';
 import type { Abortable, Clock, CodedError, Logger } from '@quarry/runtime';
 import { MAX_OFFER_TIMEOUTS, mayDefer } from '../image-stage.ts';
+import { isPurged, PURGED } from '../purged-images.ts';
+import { SeederError } from '../seeder-error.ts';
 import { isPrivate, type WatchedImage } from '../watch-state.ts';
 import type { WatchTable } from '../watch-table.ts';
 import type { SeedOptions, SeedService } from './seed-service.ts';
@@ -113,7 +115,11 @@ async function seed(deps: AttemptDeps, attempt: SeedAttempt): Promise<boolean> {
     }
     const isAwaited = (): boolean => table.find(ref)?.isAwaited === true;
     const earlier = { minSpaceBytes, mayRetryOffers: (image.lateOffers ?? 0) < MAX_OFFER_TIMEOUTS };
-    const reading = { onRead, isAwaited, hasDownload, gate, demand };
+    const readUnlessPurged = async (bytes: number): Promise<void> => {
+      await onRead(bytes);
+      if (isPurged(table.find(ref))) throw new SeederError('SEEDER_WITHDRAWN', PURGED.reason);
+    };
+    const reading = { onRead: readUnlessPurged, isAwaited, hasDownload, gate, demand };
     const method = await seedService.seed(described, { signal, offers, ...reading, ...earlier });
     await attempt.onSigned();
     metrics.count('quarry_watch_signed_images_total', 1, { method });
@@ -121,8 +127,8 @@ async function seed(deps: AttemptDeps, attempt: SeedAttempt): Promise<boolean> {
     if (key && (isPrivate(image) || image.retryAtMs !== undefined) && method !== 'adopted') onHandled(key);
   }
   // If the image was deleted during the read, it is no longer in the table and no later listing would clean up the new
-  // record, so drop it now.
-  if (table.find(ref)) table.seeded(image, clock.wallMs());
+  // record, so drop it now. The same applies if it was purged.
+  if (table.find(ref) && !isPurged(table.find(ref))) table.seeded(image, clock.wallMs());
   else await seedService.drop(image);
   return true;
 }

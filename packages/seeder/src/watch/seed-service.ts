@@ -60,6 +60,8 @@ export interface SeedService extends Pick<ServedImages, 'keep' | 'releaseImage' 
    * removed only from this node.
    */
   drop(image: Pick<WatchedImage, 'ref' | 'imageBytes' | 'hash'>): Promise<void>;
+  /** Removes an image from this node only. */
+  forget(ref: ImageRef): Promise<unknown>;
 }
 
 export function createSeedService(deps: SeedServiceDeps): SeedService {
@@ -120,6 +122,7 @@ export function createSeedService(deps: SeedServiceDeps): SeedService {
     },
     describe: (ref, options) => origin.describe(ref, options),
     isDeleted: (image, options) => isDeleted(deps, image, options),
+    forget: (ref) => images.forget(ref, 'swept', () => true),
     async drop(image) {
       const { ref } = image;
       releaseImage(ref);

@@ -7,6 +7,8 @@ import { createExpiringMap, createKeyedSemaphore, createSemaphore, errorCode } f
 import { CodedError, isCodedError, messageOf, unlessAborted } from '@quarry/runtime';
 import type { Abortable, Clock } from '@quarry/runtime';
 import { isOutdated } from '../image-stage.ts';
+import { isPurged, mayRestore } from '../purged-images.ts';
+import type { Purge } from '../watch-state.ts';
 import type { WatchTable } from '../watch-table.ts';
 import { entryOf, type ListedEntry } from './image-lister.ts';
 import type { SeedService } from './seed-service.ts';
@@ -63,7 +65,10 @@ export function createImageLookup(
   const ofAll = createSemaphore(MAX_LOOKUPS);
 
   return async (request, from) => {
-    const name = `${request.kind} ${imageLocator(request.key)}`;
+    const { kind, key, isPrefetch, canReadOrigin } = request;
+    // Some requests restore a purged image and others do not, so they cannot share a lookup.
+    const variant = isPurged(deps.table.find(key.ref)) ? ` ${isPrefetch} ${canReadOrigin}` : '';
+    const name = `${kind} ${imageLocator(key)}${variant}`;
     const find = () => running.get(name) ?? responses.get(name);
     const begin = (): Promise<Verdict | undefined> => {
       const asking = ofAll.run(() => showImage(deps, request, { signal }));
@@ -96,11 +101,8 @@ async function showImage(deps: ShowDeps, request: SignRequest, { signal }: Abort
   }
 }
 
-async function showOnce(
-  deps: ShowDeps,
-  { kind, key }: SignRequest,
-  { signal }: Abortable,
-): Promise<Verdict | undefined> {
+async function showOnce(deps: ShowDeps, request: SignRequest, { signal }: Abortable): Promise<Verdict | undefined> {
+  const { kind, key } = request;
   const { glance, table, seedService, clock } = deps;
   const listing = await findListing(deps, key.ref, { signal });
   if (listing) {
@@ -112,7 +114,11 @@ async function showOnce(
     if (!isOfImage(key)(entry.listed)) return NOT_IN_GLANCE;
     await showBase(deps, listing.metadata.baseImage, { signal });
     deps.onShown(entry);
-    table.show(entry.listed, { wallMs: clock.wallMs(), isRequested: !['follow', 'deleted', 'replica'].includes(kind) });
+    table.show(entry.listed, {
+      wallMs: clock.wallMs(),
+      isRequested: !['follow', 'deleted', 'replica'].includes(kind),
+      mayRestore: (purge: Purge) => mayRestore(request, entry.listed, purge),
+    });
     return undefined;
   }
   const presence = await glance.presenceOf(key.ref, { signal });

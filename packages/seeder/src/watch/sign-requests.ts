@@ -8,6 +8,7 @@ import { isGlanceId, isOfImage, type ImageKey, type ImageRef } from '@quarry/con
 import type { SignAnswer, SignRequest } from '@quarry/download';
 import { createExpiringMap, type Abortable } from '@quarry/runtime';
 import { createMissHistory } from '../misses/miss-history.ts';
+import { isPurged, PURGED } from '../purged-images.ts';
 import type { RawImageBuilder, RawImageObstacle } from '../raw-images/raw-image-port.ts';
 import type { Signing } from '../signing/signing-port.ts';
 import type { BackgroundReadDeps } from './background-read.ts';
@@ -89,6 +90,7 @@ export function createSignRequests(deps: SignRequestsDeps, { signal }: Abortable
     const wasQueued = before?.stage === 'queued' && isOfImage(key)(before) && kind !== 'deleted';
     const refusal = wasQueued ? undefined : await lookUp(request, from);
     if (refusal) return refusal;
+    if (isPurged(table.find(ref))) return purgedVerdict(request);
     if (request.wasReadInBackground) await noteReadElsewhere(key);
     if (kind === 'replica') return await answerReplica(key);
 
@@ -116,6 +118,12 @@ export function createSignRequests(deps: SignRequestsDeps, { signal }: Abortable
       ...(verdict.state === 'working' && isQueued && { isQueued }),
     };
   };
+}
+
+/** `gone` makes a host delete the image that it offers, and `not-cached` sends a download to Glance without a warning. */
+function purgedVerdict({ offer }: SignRequest): Verdict {
+  const { reason } = PURGED;
+  return offer ? { state: 'gone', reason } : { state: 'refused', reason, obstacle: 'not-cached' };
 }
 
 function signedVerdict({ signing, rawImageBuilder }: SignRequestsDeps, { kind, key: { ref } }: SignRequest): Verdict {

@@ -54,6 +54,8 @@ export interface Watcher {
    * there are.
    */
   pollNow(options?: { readonly areDeletionsConfirmed?: boolean; readonly retriesFailed?: boolean }): Promise<void>;
+  /** Call this before `start`, and after every new purge. */
+  applyPurges(): void;
   /** Undefined if the origin is not Glance. */
   readonly answer: SignRequestHandler | undefined;
   /** Undefined if the origin is not Glance. */
@@ -144,6 +146,14 @@ export function createWatcher(deps: WatcherDeps, options: WatcherOptions): Watch
           retaining.then(() => poll(watch, true)),
         );
       return retaining;
+    },
+    applyPurges() {
+      // A seeder that was offline during a purge may have read an image again before it learned of the purge.
+      const forgetting = table.applyPurges().map((ref) => seedService.forget(ref));
+      background(
+        watch,
+        Promise.all(forgetting).then(() => noteChanges(table.size())),
+      );
     },
     async pollNow({ areDeletionsConfirmed = false, retriesFailed = false } = {}) {
       if (retriesFailed) table.retryFailed(clock.wallMs());

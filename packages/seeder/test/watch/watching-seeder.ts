@@ -9,6 +9,7 @@ import { metadataOf } from '../../../origin/src/glance-image.ts';
 import { glanceId, glanceMetadata } from '../../../origin/test/support/glance-like.ts';
 import { createWatchTable, defaultPolicy, emptyState, type HourSpan, type WatchPolicy } from '../../src/index.ts';
 import { createReadAllowances, decodeAllowances, encodeAllowances, type WatchState } from '../../src/index.ts';
+import type { FindPurge } from '../../src/purged-images.ts';
 import { createSeedService, createWatcher, listGlance } from '../../src/watch/index.ts';
 import type { SeedServiceDeps, Watcher, WatcherDeps } from '../../src/watch/index.ts';
 import { createTestSeeder, type TestSeeder } from '../test-seeder.ts';
@@ -22,6 +23,7 @@ interface WatchSettings {
   readonly allowanceFile?: { text?: string };
   readonly cacheMaxBytes?: number;
   readonly everyMs?: number;
+  readonly findPurge?: FindPurge;
   readonly needsReplicaHost?: boolean;
   /** The cluster's seeders. By default, this seeder is the only one. */
   readonly swarm?: WatcherDeps['swarm'];
@@ -65,6 +67,7 @@ export function watcherOf(
     everyMs = 0,
     needsReplicaHost = false,
     swarm,
+    findPurge,
   }: WatchSettings,
 ): Watcher {
   const peer = 'seeder' as PeerId;
@@ -77,6 +80,7 @@ export function watcherOf(
         saved,
         policy,
         createReadAllowances(allowanceFile.text ? decodeAllowances(allowanceFile.text) : []),
+        findPurge,
       ),
       file: { async save() {} },
       allowanceFile: {

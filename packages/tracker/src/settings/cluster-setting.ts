@@ -26,6 +26,8 @@ export type SettingChange =
   /** Stops or restarts the origin reads of all members. */
   | { readonly kind: 'pause' }
   | { readonly kind: 'resume' }
+  /** Deletes the images that existed at `issuedAtMs`. `target` is a digest, so it does not reveal which images. */
+  | { readonly kind: 'purge'; readonly target: string }
   /** The limit of the seeder acting as the tracker. It applies to all hosts, even while no seeder is running. */
   | { readonly kind: 'seederBudget'; readonly budget: OriginLimit };
 
@@ -50,11 +52,13 @@ export interface ClusterSetting {
 
 /** Maximum number of certificates that seeders issue for join tokens over the lifetime of a cluster key. */
 export const MAX_CERTIFICATES = 8000;
+/** Maximum number of different purge targets over the lifetime of a cluster key. */
+export const MAX_PURGES = 4096;
 /**
  * Maximum number of stored settings, one per subject. Each host uses at most four, so joins cannot exhaust the space
  * needed for a ban or a removal.
  */
-export const MAX_SETTINGS = 32_768;
+export const MAX_SETTINGS: number = 32_768 + MAX_PURGES;
 const CONTEXT = Buffer.from('quarry order\n');
 const VERSION = 2;
 const KINDS = [
@@ -68,6 +72,7 @@ const KINDS = [
   'removal',
   'pause',
   'resume',
+  'purge',
 ] as const;
 const MAX_NAME_BYTES = 64;
 const MAX_REASON_BYTES = 255;
@@ -80,6 +85,7 @@ export function isHostChange(change: SettingChange): change is HostChange {
 export function subjectOf({ change }: Pick<ClusterSetting, 'change'>): string {
   if (isHostChange(change)) return `${change.kind} ${change.peer}`;
   if ('peer' in change) return `peer ${change.peer}`;
+  if (change.kind === 'purge') return `purge ${change.target}`;
   if (change.kind === 'pause' || change.kind === 'resume') return 'pause';
   return change.kind === 'seederBudget' ? 'seederBudget' : 'budget';
 }
@@ -118,6 +124,7 @@ function encodeStatement({ change, issuedAtMs, issuer }: Omit<ClusterSetting, 's
   if ('budget' in change)
     for (const limit of [change.budget.bytesPerSecond, change.budget.reads])
       writer.varint(limit >= Number.MAX_SAFE_INTEGER ? 0 : Math.max(1, Math.floor(limit)));
+  if (change.kind === 'purge') writer.text(change.target);
   if ('peer' in change) writer.text(change.peer);
   if (isHostChange(change)) writer.text(change.name);
   if (change.kind === 'ban' || change.kind === 'removal') writer.text(change.reason);
@@ -152,6 +159,7 @@ function readChange(reader: ByteReader, kind: SettingChange['kind']): SettingCha
   if (kind === 'budget' || kind === 'seederBudget')
     return { kind, budget: { bytesPerSecond: limit(), reads: limit() } };
   if (kind === 'configuredBudget' || kind === 'pause' || kind === 'resume') return { kind };
+  if (kind === 'purge') return { kind, target: line(1, MAX_NAME_BYTES) };
   const peer = line(1, 128) as PeerId;
   if (kind === 'unban') return { kind, peer };
   if (kind === 'ban') return { kind, peer, reason: line(0, MAX_REASON_BYTES) };

@@ -113,7 +113,15 @@ export class LinkHost {
 function cacheOf(host: LinkHost): PackCache {
   const cache: Partial<PackCache> = {
     present: () => (host.cache === 'lost' ? undefined : copyChunkSet(host.present)),
-    inventory: () => [{ pack: descriptor.id, present: host.present }],
+    inventory: () => [
+      {
+        pack: descriptor.id,
+        dedupScope: descriptor.dedupScope,
+        present: host.present,
+        presentBytes: 0,
+        cachedBytes: 0,
+      },
+    ],
     reference: () => ({ release() {} }),
     onPresent: (listener) => (host.listeners.add(listener), () => void host.listeners.delete(listener)),
     onAbsent: () => () => {},

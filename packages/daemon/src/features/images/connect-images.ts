@@ -1,9 +1,11 @@
-import { DaemonError } from '../../common/daemon-error.ts';
 import * as api from '../../control/control-api.ts';
-import { sizeOf, textOf } from '../../control/control-call.ts';
+import { sizeOf } from '../../control/control-call.ts';
 import { listImages } from '../../images/list-images.ts';
-import { affectedImages, isGroup, previewPurge, purgeImages } from '../../images/purge-images.ts';
+import { affectedImages } from '../../images/purge-images.ts';
 import type { Node } from '../../node/node.ts';
+import { showUsage } from './api.ts';
+import { servePurge } from './serve-purge.ts';
+import { usageByProject } from './usage-by-project.ts';
 
 export function connectImages(node: Node): void {
   const { disk, cluster, images } = node;
@@ -27,38 +29,9 @@ export function connectImages(node: Node): void {
     );
     return byDemand ? listed.toSorted((a, b) => b.perDay - a.perDay) : listed;
   });
+  node.serve(showUsage, ({ signal }) => usageByProject(disk, { signal }));
   servePurge(node);
   serveCache(node);
-}
-
-function servePurge(node: Node): void {
-  const { disk, images } = node;
-  const { cache, catalog } = disk;
-  const { imageLifecycle, labels } = images;
-  const findPurged = async (args: { readonly what?: unknown }): Promise<string> => {
-    const what = textOf(args, 'what');
-    return isGroup(what) ? what : await images.names.find(what, { isLocal: true });
-  };
-  node.serve(api.purgeImages, async ({ args, signal }) => {
-    if (args.isClusterWide === true && disk.self.role !== 'seeder')
-      throw new DaemonError(
-        'DAEMON_BAD_REQUEST',
-        'only a seeder can delete images cluster-wide. Run the command on a seeder',
-      );
-    return await purgeImages(
-      {
-        cache,
-        catalog,
-        forget: (ref) => imageLifecycle.forget(ref, 'purged'),
-        publishTombstone: (record) => imageLifecycle.publishTombstone(record, { isPurge: true }),
-      },
-      { what: await findPurged(args), isClusterWide: args.isClusterWide === true },
-      { signal },
-    );
-  });
-  node.serve(api.previewPurge, async ({ args, signal }) =>
-    previewPurge({ cache, catalog, labels }, await findPurged(args), { signal }),
-  );
 }
 
 function serveCache(node: Node): void {

@@ -1,6 +1,7 @@
 /** `quarry images`, `quarry gc` and `quarry purge`: list, evict and delete cached images. */
 import type { ImageListing } from '@quarry/summaries';
-import { counted, formatBytes } from '@quarry/runtime';
+import { formatBytes } from '@quarry/runtime';
+import { Option } from 'commander';
 import { parseOption } from '../../cli/cli-error.ts';
 import { examples } from '../../cli/command-help.ts';
 import { addConfirmFlags, confirm } from '../../cli/confirm.ts';
@@ -10,6 +11,8 @@ import { shortId, textTable } from '../../cli/terminal.ts';
 import { size } from '../../config/value-kind.ts';
 import * as api from '../../control/control-api.ts';
 import type { Feature } from '../../node/node.ts';
+import { showUsage, type CacheByProject, type CacheShare } from './api.ts';
+import { addPurge } from './purge-command.ts';
 
 export const images: Feature = {
   name: 'images',
@@ -29,12 +32,26 @@ function addImages(cli: Cli): void {
     .command('images')
     .description('List the images that this host has cached or can download')
     .option('--by-demand', 'Sort by requests per day (cluster-wide on a seeder, local on a node)')
-    .addHelpText('after', examples('quarry images', 'quarry images --by-demand'));
-  cli.run(command, async ({ send, terminal }, { byDemand }: { byDemand?: boolean }) =>
+    .addOption(new Option('--by-project', "Total this host's cache by project").conflicts('byDemand'))
+    .addHelpText('after', examples('quarry images', 'quarry images --by-demand', 'quarry images --by-project'));
+  cli.run(command, async ({ send, terminal }, { byDemand, byProject }: { byDemand?: boolean; byProject?: boolean }) => {
+    if (byProject) return terminal.result(await send(showUsage), usageText);
     terminal.result(await send(api.listImages, { byDemand }), (images) =>
       imagesText(byDemand ? images : images.toSorted((a, b) => a.name.localeCompare(b.name))),
-    ),
-  );
+    );
+  });
+}
+
+function usageText(usage: CacheByProject): string {
+  const hasBaseFiles = usage.presentBytes > usage.cachedBytes;
+  const rowOf = (title: string, { images: count, cachedBytes, presentBytes }: CacheShare): string[] => [
+    title,
+    String(count),
+    formatBytes(cachedBytes),
+    hasBaseFiles ? formatBytes(presentBytes - cachedBytes) : '',
+  ];
+  const rows = usage.projects.map((share) => rowOf(share.project ?? '(public)', share));
+  return textTable(['project', 'images', 'cached', "in Nova's base files"], [...rows, rowOf('total', usage)]);
 }
 
 function imagesText(images: readonly ImageListing[]): string {
@@ -55,35 +72,6 @@ function imagesText(images: readonly ImageListing[]): string {
       ].join(', '),
     ]),
   );
-}
-
-const BORROWED_DATA_REMAINS =
-  'These shelved snapshots borrow chunks from a deleted image. Those chunks stay cached until the snapshots are purged or deleted:';
-
-function addPurge(cli: Cli): void {
-  const command = addConfirmFlags(
-    cli.program
-      .command('purge')
-      .argument('<image>', 'Image name, ID or ID prefix; or "project:<id>" or "all" for multiple images')
-      .description("Delete images from this host's cache, but not from Glance")
-      .option('--cluster', 'Delete the images from all hosts'),
-  ).addHelpText('after', examples('quarry purge debian-12 --dry-run', 'quarry purge project:8f1c --cluster'));
-  cli.run(command, async (session, flags: ConfirmFlags & { cluster?: boolean }, [what = '']) => {
-    const { send, terminal } = session;
-    const isClusterWide = flags.cluster === true;
-    const where = isClusterWide ? 'from all hosts. On this host:' : 'from this host:';
-    const preview = () => send(api.previewPurge, { what });
-    if (!(await confirm(session, flags, preview, (list) => `To be deleted ${where} ${list}`))) return;
-    terminal.result(
-      await send(api.purgeImages, { what, isClusterWide }),
-      ({ images, bytes, clusterWideCount: notified, borrowers }) =>
-        [
-          `Deleted ${counted(images.length, 'image')} from this host and freed ${formatBytes(bytes)}.`,
-          ...(isClusterWide ? [`The other hosts were instructed to delete ${counted(notified, 'image')}.`] : []),
-          ...(borrowers.length > 0 ? [BORROWED_DATA_REMAINS, ...borrowers.map((snapshot) => `  ${snapshot}`)] : []),
-        ].join('\n'),
-    );
-  });
 }
 
 function addGc(cli: Cli): void {

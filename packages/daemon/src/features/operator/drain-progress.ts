@@ -18,7 +18,7 @@ import { affectedImages } from '../../images/purge-images.ts';
 export interface DrainDeps {
   readonly self: { readonly role: string };
   readonly swarm: Pick<QuarrySwarm, 'tracker' | 'members' | 'holdings' | 'requestReport' | 'seedersFor' | 'askSeeder'>;
-  readonly cache: Pick<PackCache, 'inventory' | 'findPack' | 'present' | 'access'>;
+  readonly cache: Pick<PackCache, 'inventory' | 'access'>;
   readonly catalog: Pick<ImageCatalog, 'listRecords' | 'findManifest'>;
   readonly labels: Pick<ImageLabels, 'of'>;
   readonly pins: Pick<PinService, 'list' | 'imagesOf'>;

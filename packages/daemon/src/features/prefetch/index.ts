@@ -43,6 +43,7 @@ export const prefetch: Feature<{}, typeof metrics> = {
     const signDeps = {
       swarm,
       hostList,
+      findId: (image: string, options: Abortable) => images.names.find(image, options),
       find,
       prefetching,
       glance: images.signing && glance,

@@ -11,6 +11,8 @@ interface SignDeps {
   readonly swarm: Pick<Swarm, 'awaitSignature'>;
   readonly hostList: Pick<HostGroups, 'allGroups'>;
   readonly stallMs: number;
+  /** Resolves an operator's input to an image ID. */
+  readonly findId: (image: string, options: Abortable) => Promise<string>;
   readonly find: (image: string, options: Abortable) => Promise<unknown>;
   readonly prefetching: { start(request: PrefetchRequest, isWatched: boolean, options: Abortable): Promise<unknown> };
 }
@@ -47,7 +49,7 @@ export async function signMissing(
 
 /** Resolves to whether a seeder had to read the image. */
 async function signIfMissing(
-  { glance, swarm, hostList, stallMs, find }: SignDeps,
+  { glance, swarm, hostList, stallMs, findId, find }: SignDeps,
   image: string,
   { nodes, unnamed = [] }: PrefetchRequest,
   { signal }: Abortable,
@@ -60,7 +62,9 @@ async function signIfMissing(
     if (errorCode(error) !== 'DAEMON_IMAGE_NOT_FOUND') throw error;
     // If the Glance lookup fails, rethrow the original error, which is more informative, for example when `image` is a
     // name.
-    const described = await glance.describe(imageRef(image), { signal }).catch(() => undefined);
+    const described = await glance
+      .describe(imageRef(await findId(image, { signal })), { signal })
+      .catch(() => undefined);
     if (!described?.hash) throw error;
     const { ref, imageBytes, hash, dedupScope } = described;
     if (dedupScope !== publicScope && hostList.allGroups().size > 1 && nodes.every((host) => unnamed.includes(host)))

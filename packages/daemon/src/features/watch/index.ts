@@ -71,6 +71,7 @@ export const watch: Feature<{}, typeof metrics> = {
           rawImageBuilder: images.rawImageBuilder,
           labels: images.labels,
           skipped: images.skipped,
+          purges: images.purges,
           pinLimits: images.pinLimits,
           hasPeers: images.hasPeers,
           freeBytes: () => images.cacheBudget.freeBytes(),

@@ -24,6 +24,7 @@ import { readWatchRules } from '../../config/watch-rules.ts';
 import type { Config } from '../../config/config.ts';
 import type { PinLimits } from '../../config/pins-section.ts';
 import { serveLeases, type LeaseCallsDeps } from '../../images/lease-calls.ts';
+import type { Purges } from '../../images/purges.ts';
 import type { SkippedItems } from '../../images/skipped-items.ts';
 
 /**
@@ -43,6 +44,7 @@ export async function openWatcher(
       /** Undefined if the origin is not Glance. */
       readonly glance: GlanceOrigin | undefined;
       readonly skipped: SkippedItems;
+      readonly purges: Pick<Purges, 'find' | 'attach'>;
       readonly network: LeaseCallsDeps['network'];
     },
   { node, watch, origin: { kind } }: Config,
@@ -59,6 +61,7 @@ export async function openWatcher(
     await file.load(),
     { ...policy, stores: watch.stores },
     createReadAllowances(allowanceUses),
+    deps.purges.find,
   );
   const rate = createRateLimit(clock, watch.bytesPerSecond);
   const seedService = createSeedService({ ...deps, rate });
@@ -72,6 +75,7 @@ export async function openWatcher(
     { ...deps, table, file, allowanceFile, lister, seedService, needsReplicaHost },
     { store: kind, everyMs: watch.everyMs, maxConcurrent: MAX_CONCURRENT, hours },
   );
+  deps.purges.attach(watcher);
   if (watcher.handleLease) serveLeases(deps, watcher.handleLease);
   return watcher;
 }

@@ -1,0 +1,107 @@
+/** The seeder's side of `quarry purge --cluster`, which collects the result from every host. */
+import type { PeerId } from '@quarry/content';
+import { counted, createSemaphore, formatBytes, isCodedError, messageOf } from '@quarry/runtime';
+import type { Abortable, Clock } from '@quarry/runtime';
+import { amount } from '@quarry/runtime/schema';
+import type { HostResult } from '@quarry/summaries/orders';
+import { encodeSetting, type ClusterSetting } from '@quarry/tracker';
+import * as v from 'valibot';
+import type { HostList } from '../../cluster/host-list.ts';
+import type { QuarrySwarm } from '../../cluster/quarry-swarm.ts';
+import type { Body, Caller } from '../../control/control-call.ts';
+import { APPLIES_LATER, describeHosts, type HostResultDeps } from '../../operator/host-results.ts';
+import { callMember } from '../../operator/member-routes.ts';
+import { confirmPurge, showHeld, type HeldImages } from './api.ts';
+
+export interface PurgeClusterDeps extends HostResultDeps {
+  readonly swarm: Pick<QuarrySwarm, 'members' | 'absentMembers' | 'callMember'>;
+  readonly hostList: Pick<HostList, 'all'>;
+  readonly clock: Clock;
+}
+
+type CallOptions = Abortable & { readonly caller: Caller };
+type Outcome = Pick<HostResult, 'state' | 'detail'>;
+
+/** The answers of the other connected hosts, and the results of the hosts that gave none. */
+interface Answers<Answer> {
+  readonly answers: ReadonlyMap<PeerId, Answer>;
+  readonly missed: readonly HostResult[];
+}
+
+const CONCURRENT = 64;
+/** Each request takes up to 5 seconds. */
+const MAX_REQUESTS = 60;
+const heldSchema = v.object({ images: amount, bytes: amount });
+const progressSchema = v.variant('state', [
+  v.object({ state: v.literal('deleting') }),
+  v.object({ state: v.literal('deleted'), leftBytes: amount, borrowers: v.array(v.string()) }),
+]);
+const BANNED = 'the host is banned and receives no commands: erase its disk and run "quarry hosts remove"';
+const OLD_VERSION = {
+  node: 'its version cannot confirm a purge: upgrade it and run the command again',
+  seeder: 'its version can read the images from Glance again: upgrade it and run the command again',
+} as const;
+
+export function askHeld(deps: PurgeClusterDeps, target: string, options: CallOptions): Promise<Answers<HeldImages>> {
+  return askAll(deps, '', options, async (call) => v.parse(heldSchema, await call(showHeld.path, { target })));
+}
+
+/** Sends the purge to each host directly, because a tracker of an older version does not distribute it. */
+export function askToPurge(deps: PurgeClusterDeps, setting: ClusterSetting, options: CallOptions) {
+  const body = { setting: Buffer.from(encodeSetting(setting)).toString('base64') };
+  return askAll(deps, APPLIES_LATER, options, async (call) => {
+    for (let requests = 0; requests < MAX_REQUESTS; requests += 1) {
+      const progress = v.parse(progressSchema, await call(confirmPurge.path, body));
+      if (progress.state === 'deleted') return progress;
+    }
+    throw new Error('the host is still deleting: run the command again later');
+  });
+}
+
+async function askAll<Answer>(
+  deps: PurgeClusterDeps,
+  offlineDetail: string,
+  { caller, signal }: CallOptions,
+  ask: (call: (path: string, body: Body) => Promise<unknown>) => Promise<Answer>,
+): Promise<Answers<Answer>> {
+  const { swarm, hostList } = deps;
+  const resultOf = describeHosts(deps);
+  const answers = new Map<PeerId, Answer>();
+  const missed = new Map<string, HostResult>();
+  for (const { peer } of swarm.absentMembers()) missed.set(peer, resultOf(peer, 'offline', offlineDetail));
+  for (const { peer, state } of hostList.all())
+    if (state === 'banned') missed.set(peer, resultOf(peer, 'failed', BANNED));
+  const slots = createSemaphore(CONCURRENT);
+  const asking = swarm.members().map(async ({ peer, role }) => {
+    const call = (path: string, body: Body) =>
+      callMember(peer, { path, body, caller, name: 'the host' }, deps, { signal });
+    try {
+      answers.set(peer, await slots.run(() => ask(call), { signal }));
+    } catch (error) {
+      signal.throwIfAborted();
+      missed.set(peer, resultOf(peer, 'unconfirmed', isUnknownCall(error) ? OLD_VERSION[role] : messageOf(error)));
+    }
+  });
+  await Promise.all(asking);
+  return { answers, missed: [...missed.values()] };
+}
+
+function isUnknownCall(error: unknown): boolean {
+  const codes = isCodedError(error) ? error.details.codes : undefined;
+  return Array.isArray(codes) && codes.includes('CONTROL_NO_ROUTE');
+}
+
+export function heldText({ images, bytes }: HeldImages): string {
+  return images + bytes === 0 ? 'nothing' : `${counted(images, 'image')} (${formatBytes(bytes)})`;
+}
+
+/** `held` is what the host had before the purge, if it has reported that. */
+export function outcomeOfPurge(leftBytes: number, held: HeldImages | undefined): Outcome {
+  if (leftBytes === 0) return { state: 'done', detail: held ? deletedText(held) : '' };
+  const detail = `${formatBytes(leftBytes)} is still used by a transfer, a lazy file or another image: run the command again later`;
+  return { state: 'failed', detail };
+}
+
+function deletedText(held: HeldImages): string {
+  return held.images + held.bytes === 0 ? 'had nothing to delete' : `deleted ${heldText(held)}`;
+}
