@@ -137,8 +137,11 @@ export type SettingFile = Awaited<ReturnType<typeof openSettingFile>>;
  */
 async function openSettingFile(directory: string, cluster: Uint8Array, warnings: Warnings) {
   const loss = 'this host uses its local configuration until the tracker resends the cluster settings';
-  const file = await openSignedFile(join(directory, 'orders.json'), { cluster, loss, warnings });
-  const all = new Map(file.saved.map((one) => [subjectOf(one), one]));
+  const open = (name: string) => openSignedFile(join(directory, name), { cluster, loss, warnings });
+  const [first, second] = [await open('orders.json'), await open('orders-2.json')];
+  // After a downgrade, the first release would discard all of orders.json if it contained a kind that it does not know.
+  const fileOf = ({ change }: ClusterSetting) => (['pause', 'resume', 'purge'].includes(change.kind) ? second : first);
+  const all = new Map([...first.saved, ...second.saved].map((one) => [subjectOf(one), one]));
   const saving = createSemaphore(1);
   const purges = new Map<string, number>();
   const purgeListeners: (() => void)[] = [];
@@ -173,7 +176,8 @@ async function openSettingFile(directory: string, cluster: Uint8Array, warnings:
       saving.run(async () => {
         if (!isNewIn(all, setting)) return;
         const next = new Map(all).set(subjectOf(setting), setting);
-        await file.write(() => next.values());
+        const file = fileOf(setting);
+        await file.write(() => next.values().filter((one) => fileOf(one) === file));
         all.set(subjectOf(setting), setting);
         notePurge(setting);
       }),
