@@ -1,7 +1,7 @@
 // Erases a tenant's snapshots from a cluster with two seeders. The tests share one cluster, and each depends on the state
 // left by the previous test.
 import { afterAll, beforeAll, expect, test } from 'vitest';
-import { showStatus } from '../../packages/daemon/src/control/control-api.ts';
+import { changeLimits, purgeImages, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { createCluster, runQuarry, type Cluster, type Member } from './support/cluster.ts';
 import { startGatewayNode, type GatewayNode } from './support/gateway-node.ts';
 import { startGlanceSeeder, type Seeder } from './support/glance-seeder.ts';
@@ -108,4 +108,16 @@ test('a paused cluster serves what it has, and reads the rest from the store onl
   expect([glance.readsOf(erased), glance.readsOf(kept)]).toEqual(reads);
   await runOn(second, 'resume', '--cluster');
   await waiting;
+});
+
+test('a download from other hosts completes although the snapshot is purged in the meantime', async () => {
+  await runOn(two, 'purge', kept.id);
+  await two.client.call(changeLimits, { downloadBytesPerSecond: 32_768 });
+  const downloading = download(two, kept);
+  await until(async () => (await two.client.call(showStatus)).cache.presentBytes > 0);
+  await first.member().client.call(purgeImages, { what: 'project:b2', isClusterWide: true });
+  await two.client.call(changeLimits, { downloadBytesPerSecond: null });
+  await downloading;
+  await expect.poll(async () => (await quarry(first, 'purge', 'project:b2', '--cluster')).code).toBe(0);
+  expect(await Promise.all([one, two, first.member(), second.member()].map(cachedBytes))).toEqual([0, 0, 0, 0]);
 });

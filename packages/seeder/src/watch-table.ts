@@ -259,7 +259,7 @@ export function createWatchTable(
 
 function applyPurges(index: ImageIndex, findPurge: FindPurge): ImageRef[] {
   const signedLater: ImageRef[] = [];
-  for (const image of [...index.all.values()]) {
+  for (const image of index.all.values()) {
     const purge = findPurge(image, Math.min(createdByMs(image), image.queuedAtMs, image.purge?.atMs ?? Infinity));
     if (!purge || purge.atMs === image.purge?.atMs) continue;
     if (image.seeded && image.seeded.atMs > purge.atMs) signedLater.push(image.ref);

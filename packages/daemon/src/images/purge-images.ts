@@ -90,7 +90,10 @@ export function createPurger(deps: PurgerDeps): Purger {
       deleting.run(async () => {
         const records = await Array.fromAsync(catalog.listRecords(options), asImage);
         const covering = (record: ImageRecord): string | undefined =>
-          targetsOfImage(record).find((target) => record.publishedAtMs <= (purges.get(target) ?? -Infinity));
+          targetsOfImage(record).find((target) => {
+            const atMs = purges.get(target);
+            return atMs !== undefined && record.publishedAtMs <= atMs;
+          });
         for (const [target, covered] of Map.groupBy(records, covering))
           if (target !== undefined) await remove(target, covered, purges.get(target) ?? 0, options);
       }, options),

@@ -138,7 +138,8 @@ export type SettingFile = Awaited<ReturnType<typeof openSettingFile>>;
 async function openSettingFile(directory: string, cluster: Uint8Array, warnings: Warnings) {
   const loss = 'this host uses its local configuration until the tracker resends the cluster settings';
   const open = (name: string) => openSignedFile(join(directory, name), { cluster, loss, warnings });
-  const [first, second] = [await open('orders.json'), await open('orders-2.json')];
+  const first = await open('orders.json');
+  const second = await open('orders-2.json');
   // After a downgrade, the first release would discard all of orders.json if it contained a kind that it does not know.
   const fileOf = ({ change }: ClusterSetting) => (['pause', 'resume', 'purge'].includes(change.kind) ? second : first);
   const all = new Map([...first.saved, ...second.saved].map((one) => [subjectOf(one), one]));

@@ -50,7 +50,7 @@ function node() {
       return listed[0]?.localBytes;
     },
     preview: () => purger.preview(targetOf('all'), {}),
-    async purge(what = 'all') {
+    purge: async (what = 'all') => {
       let isDone = false;
       const purging = purger.purge(targetOf(what), {}).finally(() => (isDone = true));
       for (let turns = 0; turns < 100; turns += 1) if (!isDone) await clock.advance(250);

@@ -17,12 +17,12 @@ async function start() {
     ...seeder,
     add: (seed: number, visibility: string) =>
       glance.add(diskOf(seed), { name: 'vm-shelved', visibility, created_at: new Date(clock.wallMs()).toISOString() }),
-    async purge(isNamed: boolean): Promise<void> {
+    purge: async (isNamed: boolean): Promise<void> => {
       await clock.advance(1000);
       purge = { atMs: clock.wallMs(), isNamed };
       watcher.applyPurges();
     },
-    async poll(): Promise<void> {
+    poll: async (): Promise<void> => {
       await watcher.pollNow({ retriesFailed: true });
       await idle(watcher);
     },

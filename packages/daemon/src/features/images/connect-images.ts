@@ -30,7 +30,10 @@ export function connectImages(node: Node): void {
     return byDemand ? listed.toSorted((a, b) => b.perDay - a.perDay) : listed;
   });
   node.serve(showUsage, ({ signal }) => usageByProject(disk, { signal }));
-  servePurge(node);
+  const purging = servePurge(node);
+  node.addRoutes(purging.routes);
+  node.onStart(purging.start);
+  node.onClose(purging.close);
   serveCache(node);
 }
 

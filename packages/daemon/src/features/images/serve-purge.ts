@@ -5,28 +5,47 @@ import { decodeSetting, isSignedByCluster, MAX_PURGES } from '@quarry/tracker';
 import type { PurgedImages, PurgeReport, PurgeRequest } from '../../common/call-types.ts';
 import { DaemonError } from '../../common/daemon-error.ts';
 import * as api from '../../control/control-api.ts';
-import { textOf, type CallRequest } from '../../control/control-call.ts';
+import { routeOf, textOf, type CallRequest, type ControlRoute } from '../../control/control-call.ts';
 import { createPurger, type Purger } from '../../images/purge-images.ts';
 import { isGroup, targetOf } from '../../images/purges.ts';
-import type { Node } from '../../node/node.ts';
+import type { Base } from '../../node/base.ts';
+import type { Cluster } from '../../node/open-cluster.ts';
+import type { Disk } from '../../node/open-disk.ts';
+import type { Images } from '../../node/open-images.ts';
 import { describeHosts } from '../../operator/host-results.ts';
+import type { OperatorState } from '../../operator/operator-state.ts';
 import { confirmPurge, showHeld } from './api.ts';
 import { askHeld, askToPurge, heldText, outcomeOfPurge, type PurgeClusterDeps } from './purge-cluster.ts';
+
+interface PurgeParts {
+  readonly base: Base;
+  readonly disk: Disk;
+  readonly operator: OperatorState;
+  readonly cluster: Cluster;
+  readonly images: Images;
+}
+
+interface PurgeService {
+  readonly routes: readonly ControlRoute[];
+  /** Deletes the images that the saved purges cover. */
+  readonly start: () => void;
+  readonly close: () => Promise<void>;
+}
 
 const RESPOND_WITHIN_MS = 5000;
 /** Keeps a host's response within the size limit for calls between hosts. */
 const MAX_BORROWERS = 500;
 
-export function servePurge(node: Node): void {
-  const { base, disk, cluster, images } = node;
+export function servePurge(parts: PurgeParts): PurgeService {
+  const { base, disk, cluster, images } = parts;
   const { clock } = base;
   const self = disk.self.peer;
   const purger = createPurger({ ...disk, clock, labels: images.labels, images: images.imageLifecycle });
   const deps = { self, clock, swarm: cluster.swarm, hostList: cluster.hostList, hostNames: cluster.hostNames };
-  followPurges(node, purger);
+  const following = followPurges(parts, purger);
 
-  node.serve(api.previewPurge, async (request) => {
-    const { what, target, isClusterWide } = await readRequest(node, request);
+  const preview = routeOf(api.previewPurge, async (request) => {
+    const { what, target, isClusterWide } = await readRequest(parts, request);
     const { images: listed, bytes } = await purger.preview(target, request);
     if (!isClusterWide) {
       if (listed.length + bytes === 0 && what !== 'all') throw notFound(what, 'this host does not have');
@@ -38,9 +57,9 @@ export function servePurge(node: Node): void {
     const hosts = Array.from(held, ([peer, own]) => resultOf(peer, 'done', `holds ${heldText(own)}`));
     return { images: listed, bytes, hosts: [...hosts, ...missed] };
   });
-  node.serve(api.purgeImages, async (request) => {
-    const { what, target, isClusterWide } = await readRequest(node, request);
-    if (isClusterWide) return await purgeCluster(node, { ...deps, purger }, { what, target }, request);
+  const purge = routeOf(api.purgeImages, async (request) => {
+    const { what, target, isClusterWide } = await readRequest(parts, request);
+    if (isClusterWide) return await purgeCluster(parts, { ...deps, purger }, { what, target }, request);
     const { images: listed, bytes } = await purger.preview(target, request);
     if (listed.length + bytes === 0 && what !== 'all') throw notFound(what, 'this host does not have');
     const purged = await purger.purge(target, request);
@@ -48,17 +67,18 @@ export function servePurge(node: Node): void {
     const hosts = state === 'done' ? undefined : [describeHosts(deps)(self, state, detail)];
     return { ...purged, clusterWideCount: 0, hosts };
   });
+  return { ...following, routes: [preview, purge, ...following.routes] };
 }
 
-async function readRequest(node: Node, { args, signal }: CallRequest<PurgeRequest>) {
-  const { disk, operator, images } = node;
+async function readRequest(parts: PurgeParts, { args, signal }: CallRequest<PurgeRequest>) {
+  const { disk, operator, images } = parts;
   const isClusterWide = args.isClusterWide === true;
   if (isClusterWide && disk.self.role !== 'seeder')
     throw new DaemonError(
       'DAEMON_BAD_REQUEST',
       'only a seeder can delete images cluster-wide. Run the command on a seeder',
     );
-  checkCache(node);
+  checkCache(parts);
   const text = textOf(args, 'what');
   let what = isGroup(text) ? text : await images.names.find(text, { isLocal: !isClusterWide, signal });
   // No record has the name of an image that was already purged, but the operator must be able to repeat the command.
@@ -71,7 +91,7 @@ async function readRequest(node: Node, { args, signal }: CallRequest<PurgeReques
 }
 
 async function purgeCluster(
-  { operator, cluster, images }: Node,
+  { operator, cluster, images }: PurgeParts,
   deps: PurgeClusterDeps & { readonly purger: Purger },
   { what, target }: { readonly what: string; readonly target: string },
   request: CallRequest<PurgeRequest>,
@@ -119,8 +139,8 @@ async function purgeCluster(
 }
 
 /** Applies the saved purges at startup and new ones as they arrive, and answers a seeder that issues one. */
-function followPurges(node: Node, purger: Purger): void {
-  const { base, disk, operator } = node;
+function followPurges(parts: PurgeParts, purger: Purger): PurgeService {
+  const { base, disk, operator } = parts;
   const { clock, logger } = base;
   const { settings } = operator;
   const lifecycle = createLifecycle();
@@ -140,18 +160,17 @@ function followPurges(node: Node, purger: Purger): void {
       });
   };
   settings.onPurge(catchUp);
-  node.onStart(catchUp);
-  node.onClose(async () => {
+  const close = async (): Promise<void> => {
     await lifecycle.close();
     await Promise.allSettled([catchingUp, ...running.values()]);
-  });
+  };
 
-  node.serve(showHeld, async ({ args, signal }) => {
-    checkCache(node);
+  const report = routeOf(showHeld, async ({ args, signal }) => {
+    checkCache(parts);
     const { images, bytes } = await purger.preview(textOf(args, 'target'), { signal });
     return { images: images.length, bytes };
   });
-  node.serve(confirmPurge, async ({ args, signal }) => {
+  const confirm = routeOf(confirmPurge, async ({ args, signal }) => {
     const encoded = textOf(args, 'setting');
     const setting = decodeSetting(Buffer.from(encoded, 'base64'));
     if (setting.change.kind !== 'purge' || !isSignedByCluster(setting, disk.credentials.cluster))
@@ -168,13 +187,14 @@ function followPurges(node: Node, purger: Purger): void {
     }
     running.delete(encoded);
     const { leftBytes, borrowers } = await purging;
-    checkCache(node);
+    checkCache(parts);
     return { state: 'deleted', leftBytes, borrowers: borrowers.slice(0, MAX_BORROWERS) } as const;
   });
+  return { routes: [report, confirm], start: catchUp, close };
 }
 
 /** A failing cache appears empty. */
-function checkCache({ disk }: Node): void {
+function checkCache({ disk }: PurgeParts): void {
   if (disk.isCacheFailing())
     throw new DaemonError(
       'DAEMON_DIRECTORY_UNUSABLE',
