@@ -12,6 +12,7 @@ import { compact } from './compact.ts';
 import { debian } from './debian/debian.ts';
 import { gateway } from './gateway.ts';
 import { ingest, rebuild } from './image.ts';
+import { health } from './health.ts';
 import { joins } from './joins.ts';
 import { memory } from './memory.ts';
 import { night } from './night/night.ts';
@@ -26,6 +27,7 @@ const benches: Readonly<Record<string, Bench>> = {
   transfer,
   tracker,
   joins,
+  health,
   ingest,
   rebuild,
   gateway,

@@ -122,6 +122,7 @@ export async function startScriptedHost(options: { credentials: Credentials; add
   sendParts({ channel: memberChannel.number, body: memberChannel.update.encode(hello) });
   tick();
   return {
+    sendParts,
     download(packs: readonly PackId[]): Promise<void> {
       left = packs.length * SEGMENTS.length;
       const need = {
