@@ -29,7 +29,7 @@ const PROBLEM_FIXES: Readonly<Record<string, string>> = {
   standby: 'Run "systemctl enable --now quarry-standby".',
   listen: 'Stop the other program that listens on gateway.listen.',
   // Glance
-  glance: 'Check gateway.glance, origin.url and origin.caFile, and that Glance is running.',
+  glance: 'Check the Glance log, and gateway.glance, origin.url and origin.caFile on the host.',
   'glance-slow': 'Check the load on Glance.',
   'glance-token': 'Renew the credential in origin.credentialsFile, and restart the seeder.',
   account: ACCOUNT,

@@ -11,8 +11,8 @@ const REMOTE_MS_PER_HOST = 600;
 /** Remote checks first run between one and two times this long after startup, when the gateway is certain to be up. */
 const FIRST_REMOTE_MS = 15_000;
 
-/** Checks that send requests to Glance or the Nova API. */
-const REMOTE = ['glance', 'unshelve'];
+/** Checks that send requests to Glance, the Nova API or the seeders. */
+const REMOTE = ['glance', 'unshelve', 'sites'];
 /** Checks that write files or open connections, and whose results rarely change. They are repeated only if they fail. */
 const ONCE = ['file-system', 'ports'];
 /** `clones` never fails, and every seeder evaluates the shelved snapshots itself. */
