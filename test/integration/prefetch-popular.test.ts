@@ -229,8 +229,9 @@ describeWithOpenStack('quarry prefetch --popular', () => {
   test('reports an offline host', async () => {
     await hosts.c1.kill();
     await until(() => hasMembers(3));
-    const { popular } = await prefetchJson('--popular', '2', '--all-zones');
-    expect(popular.absent).toMatchObject([{ peer: hosts.c1.id }]);
+    const { code, out } = await prefetch('--popular', '2', '--all-zones', '--json');
+    expect(code).toBe(4);
+    expect(JSON.parse(out)).toMatchObject({ state: 'incomplete', popular: { absent: [{ peer: hosts.c1.id }] } });
   });
 
   test('skips deleted, nonexistent and private images, even if a host reports forged demand', async () => {
