@@ -20,15 +20,15 @@ export function savingsOf({ requestedBytes, sentBytes }: Omit<Savings, 'savedByt
   return { requestedBytes, sentBytes, savedBytes: requestedBytes - sentBytes };
 }
 
-/** Returns the three figures as phrases: the difference, the bytes requested and the bytes sent. */
+/** Returns the figures as phrases. `share` can follow `difference`, and is empty unless something was saved. */
 export function savingsText(
   { requestedBytes, sentBytes, savedBytes }: Savings,
   formatBytes: (bytes: number) => string,
-): readonly [difference: string, requested: string, sent: string] {
-  const share = savedBytes > 0 ? ` (${Math.floor((100 * savedBytes) / requestedBytes)}%)` : '';
-  return [
-    savedBytes < 0 ? `${formatBytes(-savedBytes)} extra` : `${formatBytes(savedBytes)} saved${share}`,
-    `Nova requested ${formatBytes(requestedBytes)}`,
-    `the store sent ${formatBytes(sentBytes)}`,
-  ];
+): Readonly<Record<'requested' | 'sent' | 'difference' | 'share', string>> {
+  return {
+    requested: `Nova requested ${formatBytes(requestedBytes)}`,
+    sent: `the store sent ${formatBytes(sentBytes)}`,
+    difference: `${formatBytes(Math.abs(savedBytes))} ${savedBytes < 0 ? 'extra' : 'saved'}`,
+    share: savedBytes > 0 ? ` (${Math.floor((100 * savedBytes) / requestedBytes)}%)` : '',
+  };
 }

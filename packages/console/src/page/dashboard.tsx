@@ -53,8 +53,8 @@ export function Tile({ title, value, notes }: { title: string; value: string; no
 
 export function SavedTile({ title, savings }: { title: string; savings: Savings | null | undefined }): VNode {
   if (!savings) return <Tile title={title} value="–" notes={['not measured']} />;
-  const [difference, ...notes] = savingsText(savings, formatBytes);
-  return <Tile title={title} value={difference} notes={notes} />;
+  const { requested, sent, difference, share } = savingsText(savings, formatBytes);
+  return <Tile title={`${title}${share}`} value={difference} notes={[requested, sent]} />;
 }
 
 const LEVELS = { error: '✕ Error', warning: '! Warning' } as const;

@@ -126,8 +126,8 @@ function savingsSections({ savings }: StatusReport): string[] {
   if (!savings)
     return section('Today', ["the savings are unknown, because the tracker has not provided the hosts' totals"]);
   const lineOf = (period: Savings): string => {
-    const [difference, requested, sent] = savingsText(period, formatBytes);
-    return `${requested}, and ${sent}: ${difference}`;
+    const { requested, sent, difference, share } = savingsText(period, formatBytes);
+    return `${requested}, and ${sent}: ${difference}${share}`;
   };
   return [...section('Today', [lineOf(savings.today)]), ...section('Week', [lineOf(savings.week)])];
 }
