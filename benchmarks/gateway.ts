@@ -157,7 +157,7 @@ async function timed(
   const before = await server?.usage();
   const { seconds, cpuSeconds } = await runTimed(work, args, { signal });
   if (!server || !before) return { seconds, cpuSeconds };
-  for (let last = await server.usage(); ; ) {
+  for (let last = await server.usage(); ;) {
     await systemClock.sleep(IDLE_MS, { signal });
     const now = await server.usage();
     if (now.cpuSeconds - last.cpuSeconds < (IDLE_SHARE * IDLE_MS) / 1000)

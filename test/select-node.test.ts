@@ -24,18 +24,18 @@ function treeOf(...files: readonly string[]): string {
 }
 
 describe.runIf(process.platform === 'linux')('development commands', () => {
-  test.for(['24.21.0', '24.22.3', '24.100.1'])("prefer the system's Node %s to the npm copy", (version) => {
+  test.for(['26.15.0', '26.16.3', '26.100.1'])("prefer the system's Node %s to the npm copy", (version) => {
     expect(selectNode(treeOf(NPM_NODE), { path: '/system/node', version })).toBe('/system/node');
   });
 
-  test.for(['20.20.2', '22.30.0', '24.9.0', '24.16.0', '26.0.0'])('use the npm copy instead of Node %s', (version) => {
+  test.for(['20.20.2', '24.24.0', '26.9.0', '28.0.0'])('use the npm copy instead of Node %s', (version) => {
     const checkout = treeOf(NPM_NODE);
     expect(selectNode(checkout, { path: '/system/node', version })).toBe(join(checkout, NPM_NODE));
   });
 
   test('try a newer Node but reject an older one if there is no npm copy', () => {
-    expect(selectNode(treeOf(), { path: '/system/node', version: '26.0.0' })).toBe('/system/node');
-    expect(() => selectNode(treeOf(), { path: '/system/node', version: '20.20.2' })).toThrow(/requires Node 24\.21/);
+    expect(selectNode(treeOf(), { path: '/system/node', version: '28.0.0' })).toBe('/system/node');
+    expect(() => selectNode(treeOf(), { path: '/system/node', version: '20.20.2' })).toThrow(/requires Node 26\.15/);
   });
 });
 

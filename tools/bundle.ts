@@ -91,7 +91,7 @@ export async function makeBundle(
     splitting: true,
     format: 'esm',
     platform: 'node',
-    target: 'node24',
+    target: 'node26',
     conditions: ['source'],
     external: [...NATIVE, ...FROM_SOURCE_ONLY],
     // Minify, because Node keeps source text in memory. Identifiers are preserved so that stack traces stay readable.

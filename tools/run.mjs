@@ -2,7 +2,7 @@
 // Entry point for all npm scripts: `node tools/run.mjs <task> [arguments]`.
 //
 // This must work immediately after `git clone`, on Node 20 and with nothing installed, so this file and its imports are
-// plain JavaScript with no dependencies. They install any missing packages and then run the task on Node 24, which
+// plain JavaScript with no dependencies. They install any missing packages and then run the task on Node 26, which
 // executes TypeScript by stripping types.
 import { spawn } from 'node:child_process';
 import { constants } from 'node:os';

@@ -4,13 +4,10 @@ import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { InstallError } from './install.mjs';
 
-/**
- * The oldest release on which the tests pass. Node 24.16 to 24.20 can lose a `drain` event, which makes uploads over TLS
- * hang (Node's pull requests 62936 and 64991). Later major versions are untested.
- */
-const OLDEST = { major: 24, minor: 21 };
+/** The oldest release that is tested. Later major versions are untested. */
+const OLDEST = { major: 26, minor: 15 };
 
-/** Takes a version such as `24.21.0`. */
+/** Takes a version such as `26.15.1`. */
 function isSupportedNode(version) {
   const [major, minor] = version.split('.').map(Number);
   return major === OLDEST.major && minor >= OLDEST.minor;

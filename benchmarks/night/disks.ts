@@ -57,7 +57,7 @@ export function changedDisk(base: Disk, bytes: number): Disk {
   disk.set(base);
   const random = createSeededRandom(1);
   const scatter = (wanted: number, from: number, to: number): void => {
-    for (let left = wanted; left > 0; ) {
+    for (let left = wanted; left > 0;) {
       let draw = random.next();
       const { least, most } = RUNS.find(({ part }) => (draw -= part) < 0) ?? RUNS[0];
       const first = from + Math.floor(random.next() * (to - from));

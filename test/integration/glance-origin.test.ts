@@ -137,7 +137,7 @@ describeWithGlance('Glance as an origin', () => {
     const image = await origin.describe(await put(Buffer.alloc(4 * MIB, 7)));
     await truncate(join(glance.imagesDir, image.ref), 3 * MIB);
     const stream = origin.open(image)[Symbol.asyncIterator]();
-    for (let received = 0; received < 3 * MIB; ) received += ((await stream.next()).value as Uint8Array).length;
+    for (let received = 0; received < 3 * MIB;) received += ((await stream.next()).value as Uint8Array).length;
     const next = stream.next();
     next.catch(() => {});
     await clock.advance(originDefaults.idleTimeoutMs);

@@ -23,7 +23,7 @@ export function findRuntime(root: string, build: NodeBuild = process): Runtime {
   if (isOfficial(build)) return { directory: dirname(dirname(build.execPath)), source: 'official' };
   const directory = join(root, 'node_modules', NPM_PACKAGE);
   if (existsSync(directory)) return { directory, source: 'npm' };
-  throw new Error(`Building a package requires an official build of Node.js 24, or the npm package ${NPM_PACKAGE}.`);
+  throw new Error(`Building a package requires an official build of Node.js 26, or the npm package ${NPM_PACKAGE}.`);
 }
 
 /**

@@ -143,7 +143,7 @@ async function fill(
     pieces !== undefined &&
     pieces.firstPiece < firstPiece + pieceCount &&
     firstPiece < pieces.firstPiece + pieces.pieceCount;
-  for (let other; (other = pack.handles?.values().find(overlaps)); ) await other.recall();
+  for (let other; (other = pack.handles?.values().find(overlaps));) await other.recall();
 
   const reports = createReports(count);
   const writeToTarget = async (recall: Abortable): Promise<void> => {
@@ -195,7 +195,7 @@ async function fill(
   };
   await withHandle(pack, { firstPiece, pieceCount }, async (recall, end) => {
     await writer.idle(pack, firstPiece, pieceCount);
-    for (let waiting; (waiting = writer.unwritable(pack)); ) await waiting;
+    for (let waiting; (waiting = writer.unwritable(pack));) await waiting;
     await asWriter(pack, writeToTarget(recall), end);
   });
 }

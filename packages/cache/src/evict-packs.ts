@@ -96,7 +96,7 @@ export async function evictPacks(
   let evictedPacks = 0;
   let evictedBytes = 0;
   if (known.linked.size > 0) await sweeper.sweep(); // a file's other link may have been deleted
-  for (let hasProgress = true; hasProgress; ) {
+  for (let hasProgress = true; hasProgress;) {
     hasProgress = false;
     for (const pack of findVictims(parts, maxBytes, options)) {
       check();

@@ -26,7 +26,7 @@ export async function keepStaged(parts: PackCacheParts, staged: StagedPack): Pro
   try {
     pack = await parts.lifecycle.enter(descriptor);
     // If the pack entry still lists chunks of a deleted file, it must be rewritten before a new file is put in place.
-    for (let waiting; !pack.hasFile && (waiting = parts.writer.unwritable(pack)); ) await waiting;
+    for (let waiting; !pack.hasFile && (waiting = parts.writer.unwritable(pack));) await waiting;
     if (pack.hasFile || pack.presence.source) await copyStaged(parts, pack, staged);
     else {
       await moveStaged(parts, pack, staged);

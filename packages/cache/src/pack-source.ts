@@ -137,7 +137,7 @@ export function chunksOfRun({ first, count }: ChunkRun): number[] {
 export function splitAtPieces(descriptor: PackDescriptor, run: ChunkRun): ChunkRun[] {
   const parts: ChunkRun[] = [];
   const end = run.first + run.count;
-  for (let first = run.first; first < end; ) {
+  for (let first = run.first; first < end;) {
     const piece = pieceChunks(descriptor, Math.floor(first / descriptor.chunksPerPiece));
     const count = Math.min(end, piece.first + piece.count) - first;
     parts.push({ first, count });

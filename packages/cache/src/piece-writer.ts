@@ -64,7 +64,7 @@ export function createPieceWriter(deps: PieceWriterDeps): PieceWriter {
     const { presence } = pack;
     const absent = absentMask(presence, descriptor, piece, mask);
     await freeSpace.reserve(maskedBytes(descriptor, piece, absent), [pack.id]);
-    for (let waiting; (waiting = unwritable(pack)); ) await waiting;
+    for (let waiting; (waiting = unwritable(pack));) await waiting;
     return await asWriter(pack, writeNow(pack, verified));
   };
   const writeNow = async (pack: KnownPack, verified: VerifiedPiece): Promise<number> => {

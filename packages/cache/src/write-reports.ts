@@ -35,7 +35,7 @@ export function writtenOf(descriptor: PackDescriptor, reports: Reports, piece: n
 export function onAnnouncement({ announcements }: Reports, listener: () => void): () => void {
   let isListening = true;
   const listen = async (): Promise<void> => {
-    for (let seen = 0; isListening; ) {
+    for (let seen = 0; isListening;) {
       await Atomics.waitAsync(announcements, 0, seen).value;
       seen = Atomics.load(announcements, 0);
       if (isListening) listener();

@@ -127,7 +127,7 @@ async function agree(steps: readonly Step[]): Promise<void> {
 }
 
 test('the disk cache matches the in-memory cache after any sequence of operations and restarts', async () => {
-  await fc.assert(fc.asyncProperty(fc.array(step, { minLength: 1, maxLength: 40, size: 'max' }), agree), {
+  await fc.assert(fc.property(fc.array(step, { minLength: 1, maxLength: 40, size: 'max' }), agree), {
     numRuns: 25,
   });
 });
@@ -151,7 +151,7 @@ const crash = fc.oneof(
 
 test('present chunks and linked image files stay intact and in place after random operations and crashes', async () => {
   const steps = fc.array<ModelStep>(fc.record({ action, crash }), { minLength: 1, maxLength: 24, size: 'max' });
-  await fc.assert(fc.asyncProperty(steps, runSteps), { numRuns: propertyRuns(60) });
+  await fc.assert(fc.property(steps, runSteps), { numRuns: propertyRuns(60) });
 });
 
 test.each(modelImages.keys().toArray())(

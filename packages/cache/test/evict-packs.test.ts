@@ -7,8 +7,8 @@ const candidates = fc.uniqueArray(
   { selector: ({ usedAt }) => usedAt, maxLength: 30, size: 'max' },
 );
 
-test('the eviction plan skips protected packs, selects in LRU order, and evicts no more than necessary', () => {
-  fc.assert(
+test('the eviction plan skips protected packs, selects in LRU order, and evicts no more than necessary', async () => {
+  await fc.assert(
     fc.property(candidates, fc.nat(20_000), (packs, maxBytes) => {
       const { victims, evictedBytes, keptBytes } = planEviction(
         packs.map((pack) => ({ ...pack, id: pack })),

@@ -32,16 +32,16 @@ const entry = fc.integer({ min: 1, max: 4096 }).chain((chunkCount) =>
     .map((fields): PackEntry => ({ ...fields, dedupScope: fields.secret ? dedupScope('project:red') : publicScope })),
 );
 
-test('round-trips a pack entry through encoding and decoding', () => {
-  fc.assert(
+test('round-trips a pack entry through encoding and decoding', async () => {
+  await fc.assert(
     fc.property(entry, (written) => {
       expect(decodePackEntry(encodePackEntry(written))).toEqual(written);
     }),
   );
 });
 
-test('rejects a pack entry that is truncated or has any bit flipped', () => {
-  fc.assert(
+test('rejects a pack entry that is truncated or has any bit flipped', async () => {
+  await fc.assert(
     fc.property(entry, fc.nat(), fc.nat(7), (written, at, bit) => {
       const bytes = new Uint8Array(encodePackEntry(written));
       expect(() => decodePackEntry(bytes.subarray(0, at % bytes.length))).toThrow(ContentError);
@@ -78,8 +78,8 @@ test.for([
   );
 });
 
-test('refuses to encode a private pack without a secret or a public pack with one', () => {
-  fc.assert(
+test('refuses to encode a private pack without a secret or a public pack with one', async () => {
+  await fc.assert(
     fc.property(entry, (written) => {
       const secret = written.secret ? undefined : new Uint8Array(32);
       expect(() => encodePackEntry({ ...written, secret })).toThrow(/if and only if it is private/);

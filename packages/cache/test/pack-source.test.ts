@@ -6,8 +6,8 @@ import { imageSource, placesOf } from '../src/pack-source.ts';
 
 const { descriptor } = samplePack({ seed: 5, chunkCount: 30 });
 
-test('maps any run of chunks to the correct file offsets with the fewest possible ranges', () => {
-  fc.assert(
+test('maps any run of chunks to the correct file offsets with the fewest possible ranges', async () => {
+  await fc.assert(
     fc.property(fc.array(fc.nat(3), { minLength: 30, maxLength: 30 }), fc.nat(29), fc.nat(29), (gaps, one, other) => {
       let end = 0;
       const at = gaps.map((gap, chunk) => {

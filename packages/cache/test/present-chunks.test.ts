@@ -56,8 +56,8 @@ function check(presence: PresentChunks, recorded: PresenceMark): void {
 }
 
 describe('chunk presence', () => {
-  test('the pack entry stays consistent with the durable chunks after any sequence of operations', () => {
-    fc.assert(
+  test('the pack entry stays consistent with the durable chunks after any sequence of operations', async () => {
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 40, size: 'max' }), (steps) => {
         const presence = createPresentChunks(30);
         let recorded = markOf(presence);
@@ -91,8 +91,8 @@ describe('chunk presence', () => {
     );
   });
 
-  test('maskRuns splits a mask into ordered, non-adjacent runs that cover it exactly', () => {
-    fc.assert(
+  test('maskRuns splits a mask into ordered, non-adjacent runs that cover it exactly', async () => {
+    await fc.assert(
       fc.property(fc.nat(7), fc.integer({ min: 1, max: 0xffff }), (piece, mask) => {
         const { first } = pieceChunks(descriptor, piece);
         const runs = maskRuns(first, mask);

@@ -45,7 +45,7 @@ export function endOfGap(set: ChunkSet, first: number, end: number): number {
  * possible.
  */
 function skipEqual({ bits }: ChunkSet, first: number, end: number, byte: number): number {
-  for (let chunk = first; chunk < end; ) {
+  for (let chunk = first; chunk < end;) {
     const differing = (bits[chunk >> 3] ?? 0) ^ byte;
     if ((differing >> (chunk & 7)) & 1) return chunk;
     chunk = differing === 0 ? (chunk | 7) + 1 : chunk + 1;

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { cdc64k, fixed64k } from '../src/chunker.ts';
 import type { ChunkerSpec } from '../src/chunker.ts';
 import { digestOf } from '../src/digest.ts';

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { ByteReader, ByteWriter } from '../src/bytes.ts';
 import { errorCodeOf, unlessRejected } from './hostile.ts';
@@ -6,8 +6,8 @@ import { errorCodeOf, unlessRejected } from './hostile.ts';
 const readVarint = (...bytes: number[]): number => new ByteReader(Uint8Array.from(bytes), 'test').varint();
 
 describe('varint encoding', () => {
-  test('round-trips any safe nonnegative integer', () => {
-    fc.assert(
+  test('round-trips any safe nonnegative integer', async () => {
+    await fc.assert(
       fc.property(fc.oneof(fc.maxSafeNat(), fc.nat(300)), (value) => {
         const writer = new ByteWriter();
         writer.varint(value);
@@ -18,8 +18,8 @@ describe('varint encoding', () => {
     );
   });
 
-  test('accepts only the canonical encoding of each value', () => {
-    fc.assert(
+  test('accepts only the canonical encoding of each value', async () => {
+    await fc.assert(
       fc.property(fc.uint8Array({ minLength: 1, maxLength: 10 }), (bytes) => {
         const reader = new ByteReader(bytes, 'test');
         const value = unlessRejected(() => reader.varint());

@@ -1,5 +1,5 @@
 import { createSeededRandom } from '@quarry/runtime';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { propertyRuns } from '../../../test/setup/property-runs.ts';
 import { chooseChunker } from '../src/choose-chunker.ts';
@@ -154,7 +154,7 @@ describe('chooseChunker', () => {
     expect(chosen(l1Behind)).toBe('cdc-64k');
   });
 
-  test('returns a chunker for arbitrary input, including malicious headers', () => {
+  test('returns a chunker for arbitrary input, including malicious headers', async () => {
     const anyHead = fc
       .record({
         base: fc.constantFrom(qcow2(), qcow2({ version: 2 }), noise()),
@@ -167,7 +167,7 @@ describe('chooseChunker', () => {
         for (const [at, value] of edits) if (at < copy.length) copy[at] = value;
         return copy;
       });
-    fc.assert(
+    await fc.assert(
       fc.property(anyHead, fc.maxSafeInteger(), (head, bytes) => {
         expect(['fixed-64k', 'cdc-64k']).toContain(chosen(head, bytes));
       }),

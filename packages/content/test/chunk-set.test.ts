@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { propertyRuns } from '../../../test/setup/property-runs.ts';
 import {
@@ -41,8 +41,8 @@ const without = (left: Set<number>, right: Set<number>): number[] => [...left].f
 const ascending = (chunks: Iterable<number>): number[] => [...chunks].toSorted((a, b) => a - b);
 
 describe('ChunkSet', () => {
-  test('contains and counts the added chunks, and lists them in ascending order', () => {
-    fc.assert(
+  test('contains and counts the added chunks, and lists them in ascending order', async () => {
+    await fc.assert(
       fc.property(anyPair, ({ chunkCount, left }) => {
         const set = setOf(chunkCount, left);
         expect([...chunksOf(set)]).toEqual(ascending(left));
@@ -54,8 +54,8 @@ describe('ChunkSet', () => {
     );
   });
 
-  test('computes unions and differences like a plain Set', () => {
-    fc.assert(
+  test('computes unions and differences like a plain Set', async () => {
+    await fc.assert(
       fc.property(anyPair, ({ chunkCount, left, right }) => {
         const [a, b] = [setOf(chunkCount, left), setOf(chunkCount, right)];
         const union = copyChunkSet(a);
@@ -69,8 +69,8 @@ describe('ChunkSet', () => {
     );
   });
 
-  test('removes only the specified chunks', () => {
-    fc.assert(
+  test('removes only the specified chunks', async () => {
+    await fc.assert(
       fc.property(anyPair, ({ chunkCount, left, right }) => {
         const set = setOf(chunkCount, left);
         for (const chunk of right) removeChunk(set, chunk);
@@ -79,8 +79,8 @@ describe('ChunkSet', () => {
     );
   });
 
-  test('can be rebuilt from its piece masks', () => {
-    fc.assert(
+  test('can be rebuilt from its piece masks', async () => {
+    await fc.assert(
       fc.property(anyPair, ({ chunkCount, left }) => {
         const set = setOf(chunkCount, left);
         const again = createChunkSet(chunkCount);
@@ -96,7 +96,7 @@ describe('ChunkSet', () => {
     );
   });
 
-  test('adds a run of any length at any position', () => {
+  test('adds a run of any length at any position', async () => {
     const anyRun = fc
       .integer({ min: 1, max: 4096 })
       .chain((chunkCount) =>
@@ -104,7 +104,7 @@ describe('ChunkSet', () => {
           .nat(chunkCount - 1)
           .chain((first) => fc.tuple(fc.constant(chunkCount), fc.constant(first), fc.nat(chunkCount - first))),
       );
-    fc.assert(
+    await fc.assert(
       fc.property(fc.oneof(anyRun, fc.tuple(fc.constant(40), fc.nat(20), fc.nat(20))), ([chunkCount, first, count]) => {
         const set = createChunkSet(chunkCount);
         addRun(set, first, count);

@@ -1,5 +1,5 @@
 import { createSeededRandom } from '@quarry/runtime';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { cdc64k, fixed64k, createChunker, EARLY_MASK, GEAR, LATE_MASK } from '../src/chunker.ts';
 import type { ChunkerSpec } from '../src/chunker.ts';
@@ -15,7 +15,7 @@ const specs = [fixed64k, cdc64k];
 function sampleImage(bytes: number, seed: number): Uint8Array {
   const random = createSeededRandom(seed);
   const out = new Uint8Array(bytes);
-  for (let at = 0; at < bytes; ) {
+  for (let at = 0; at < bytes;) {
     const length = Math.min(bytes - at, 1 + Math.floor(random.next() * 400 * KiB));
     if (random.next() < 0.6) out.set(random.bytes(length), at);
     else out.fill(random.next() < 0.5 ? 0 : 7, at, at + length);
@@ -44,7 +44,7 @@ const lengths = (chunks: readonly Uint8Array[]): number[] => chunks.map((chunk) 
 /** A literal implementation of the chunking pseudocode in FORMAT.md. */
 function referenceLengths(image: Uint8Array): number[] {
   const found: number[] = [];
-  for (let start = 0; start < image.length; ) {
+  for (let start = 0; start < image.length;) {
     const most = Math.min(image.length - start, 262144);
     let hash = 0;
     let length = 16384;
@@ -59,7 +59,7 @@ function referenceLengths(image: Uint8Array): number[] {
 }
 
 describe.for(specs)('the $name chunker', (spec) => {
-  test('produces the same chunks and loses no data, regardless of how the input is split into buffers', () => {
+  test('produces the same chunks and loses no data, regardless of how the input is split into buffers', async () => {
     const image = sampleImage(1_500_001, 3);
     const expected = split(spec, [image]);
     expect(Buffer.compare(Buffer.concat(expected), image)).toBe(0);
@@ -70,7 +70,7 @@ describe.for(specs)('the $name chunker', (spec) => {
         maxLength: 6,
       },
     );
-    fc.assert(
+    await fc.assert(
       fc.property(
         anySizes.filter((sizes) => sizes.some((size) => size > 1000)),
         (sizes) => {

@@ -2,7 +2,7 @@ import { randomBytes } from 'node:crypto';
 import { mkdtemp, open, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, onTestFinished, test } from 'vitest';
 import { digestOf, digestRangesSync, isZero, UNREADABLE_DIGEST } from '../src/index.ts';
 
@@ -27,5 +27,5 @@ test('digests ranges at any offset of a file, and tells zeros from data beyond i
     );
     expect(Buffer.from(digestRangesSync(ranges))).toEqual(Buffer.concat(expected));
   });
-  fc.assert(property, { numRuns: 40 });
+  await fc.assert(property, { numRuns: 40 });
 });

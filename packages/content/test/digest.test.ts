@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import {
   digestBackend,
@@ -30,13 +30,13 @@ describe('BLAKE3', () => {
 
   test.runIf(hasBinary)(
     'computes the same digests with the native and portable backends, including for buffer views',
-    () => {
+    async () => {
       const [native, portable] = [loadNativeDigest(), loadPortableDigest()];
       expect([native.kind, portable.kind]).toEqual(['native', 'portable']);
       expect(portable.name).toMatch(/^blake3 \d/);
       const noise = Uint8Array.from({ length: 300_000 }, (_, i) => (i * i) >> 7);
       const anyView = fc.tuple(fc.nat(1000), fc.oneof(fc.nat(5000), fc.nat(270_000)));
-      fc.assert(
+      await fc.assert(
         fc.property(anyView, ([at, length]) => {
           const view = noise.subarray(at, at + length);
           expect(digestEquals(native.digest(view), portable.digest(view))).toBe(true);

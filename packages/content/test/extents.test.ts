@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { chunksOf } from '../src/chunk-set.ts';
 import { cdc64k, fixed64k } from '../src/chunker.ts';
@@ -22,8 +22,8 @@ const pack = (lengths: number[], owner: DedupScope = publicScope): PackDescripto
   });
 
 describe('manifest extents', () => {
-  test('extents cover the entire image without gaps', () => {
-    fc.assert(
+  test('extents cover the entire image without gaps', async () => {
+    await fc.assert(
       fc.property(anyFitting, ({ manifest }) => {
         let offset = 0;
         for (const extent of extentsOf(manifest)) {
@@ -35,8 +35,8 @@ describe('manifest extents', () => {
     );
   });
 
-  test('chunkNeeds returns exactly the referenced chunks, with packs in manifest order', () => {
-    fc.assert(
+  test('chunkNeeds returns exactly the referenced chunks, with packs in manifest order', async () => {
+    await fc.assert(
       fc.property(anyFitting, ({ manifest, descriptors }) => {
         const named = new Map(manifest.packs.map((id) => [id, new Set<number>()]));
         for (const extent of extentsOf(manifest)) {

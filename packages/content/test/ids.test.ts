@@ -1,11 +1,11 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { dedupScope, idBytes, imageRef, manifestId, manifestIdFrom, packId, packIdFrom } from '../src/ids.ts';
 import { errorCodeOf } from './hostile.ts';
 
 describe('pack and manifest IDs', () => {
-  test('round-trips an ID between text and bytes', () => {
-    fc.assert(
+  test('round-trips an ID between text and bytes', async () => {
+    await fc.assert(
       fc.property(fc.uint8Array({ minLength: 32, maxLength: 32 }), (bytes) => {
         expect(Buffer.compare(idBytes(packIdFrom(bytes)), bytes)).toBe(0);
         expect(manifestId(manifestIdFrom(bytes))).toBe(packId(packIdFrom(bytes)));

@@ -1,5 +1,5 @@
 import { generateKeyPairSync, sign } from 'node:crypto';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { imageRef } from '../src/ids.ts';
 import { rawImageKey } from '../src/raw-image.ts';
@@ -38,7 +38,7 @@ test('only seeders of the same cluster derive the same secret, for both an image
 describe('image keys', () => {
   test('derives a distinct locator and secret for each key', async () => {
     await fc.assert(
-      fc.asyncProperty(keyArb, keyArb, async (a, b) => {
+      fc.property(keyArb, keyArb, async (a, b) => {
         const isSame = Buffer.compare(encodeImageKey(a), encodeImageKey(b)) === 0;
         expect(imageLocator(a) === imageLocator(b)).toBe(isSame);
         const secrets = [await deriveImageSecret(clusterKey, a), await deriveImageSecret(clusterKey, b)] as const;

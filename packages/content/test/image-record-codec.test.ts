@@ -1,5 +1,5 @@
 import { generateKeyPairSync, sign } from 'node:crypto';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { decodeImageRecord, encodeImageRecord, signImageRecord, verifyImageRecord } from '../src/image-record.ts';
 import type { ImageRecord } from '../src/image-record.ts';
@@ -19,7 +19,7 @@ function createSigner(): Signer {
 
 const signer = createSigner();
 const sample = async (): Promise<ImageRecord> => {
-  const [fields] = fc.sample(anyRecordFields, { numRuns: 1, seed: 1 });
+  const [fields] = await fc.sample(anyRecordFields, { numRuns: 1, seed: 1 });
   if (!fields) throw new Error('fast-check generated no sample');
   return await signImageRecord(fields, signer);
 };
@@ -27,7 +27,7 @@ const sample = async (): Promise<ImageRecord> => {
 describe('image record codec', () => {
   test('verifies a signed record after an encode/decode round trip', async () => {
     await fc.assert(
-      fc.asyncProperty(anyRecordFields, async (fields) => {
+      fc.property(anyRecordFields, async (fields) => {
         const record = await signImageRecord(fields, signer);
         const encoded = encodeImageRecord(record);
         const decoded = decodeImageRecord(encoded);
@@ -40,7 +40,7 @@ describe('image record codec', () => {
 
   test('either rejects corrupted input or decodes it to a record that re-encodes to the same bytes', async () => {
     const good = encodeImageRecord(await sample());
-    fc.assert(
+    await fc.assert(
       fc.property(fc.oneof(damaged(fc.constant(good)), fc.uint8Array()), (bytes) => {
         const decoded = unlessRejected(() => decodeImageRecord(bytes));
         if (decoded) expect(Buffer.compare(encodeImageRecord(decoded), bytes)).toBe(0);
@@ -88,7 +88,7 @@ describe('image record codec', () => {
   });
 
   test('throws a TypeError if the signer returns a signature of the wrong size or the image hash is malformed', async () => {
-    const [fields] = fc.sample(anyRecordFields, { numRuns: 1, seed: 1 });
+    const [fields] = await fc.sample(anyRecordFields, { numRuns: 1, seed: 1 });
     if (!fields) throw new Error('fast-check generated no sample');
     const broken: Signer = { publicKey: signer.publicKey, sign: async () => new Uint8Array(63) };
     await expect(signImageRecord(fields, broken)).rejects.toThrow(TypeError);

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { ByteWriter } from '../src/bytes.ts';
 import { packMisuse } from '../src/chunk-needs.ts';
@@ -19,16 +19,16 @@ const anyManifest = fc.oneof(anyFitting, anyBorrowing).map(({ manifest }) => man
 const [packA, packB] = ['aa'.repeat(32) as PackId, 'bb'.repeat(32) as PackId];
 
 describe('manifest codec', () => {
-  test('round-trips a manifest and preserves its ID', () => {
-    fc.assert(
+  test('round-trips a manifest and preserves its ID', async () => {
+    await fc.assert(
       fc.property(anyManifest, (manifest) => {
         expect(decodeManifest(encodeManifest(manifest), manifest.id)).toEqual(manifest);
       }),
     );
   });
 
-  test('either rejects corrupted input or decodes it to a manifest that re-encodes to the same bytes', () => {
-    fc.assert(
+  test('either rejects corrupted input or decodes it to a manifest that re-encodes to the same bytes', async () => {
+    await fc.assert(
       fc.property(fc.oneof(damaged(anyManifest.map(encodeManifest)), fc.uint8Array()), (bytes) => {
         const decoded = unlessRejected(() => decodeManifest(bytes));
         if (decoded) expect(Buffer.compare(encodeManifest(decoded), bytes)).toBe(0);
@@ -46,9 +46,9 @@ describe('manifest codec', () => {
     });
   });
 
-  test('rejects every truncation and bit flip of a manifest', () => {
-    const plain = fc.sample(anyFitting, { numRuns: propertyRuns(8), seed: 7 });
-    for (const { manifest } of [...plain, ...fc.sample(anyBorrowing, { numRuns: propertyRuns(1), seed: 7 })]) {
+  test('rejects every truncation and bit flip of a manifest', async () => {
+    const plain = await fc.sample(anyFitting, { numRuns: propertyRuns(8), seed: 7 });
+    for (const { manifest } of [...plain, ...(await fc.sample(anyBorrowing, { numRuns: propertyRuns(1), seed: 7 }))]) {
       const good = encodeManifest(manifest);
       for (const bytes of truncations(good)) {
         expect(errorCodeOf(() => decodeManifest(bytes, manifest.id))).toBe('CONTENT_DIGEST_MISMATCH');
@@ -435,9 +435,9 @@ describe('oversized manifests', () => {
     expect(allocatedBytes(() => errorCodeOf(() => decodeManifest(bytes)))).toBe(0);
   });
 
-  test('allocates at most 10 times the input size, regardless of the declared counts', () => {
+  test('allocates at most 10 times the input size, regardless of the declared counts', async () => {
     const anyBytes = fc.oneof(anyManifest.map(encodeManifest), damaged(anyManifest.map(encodeManifest)));
-    fc.assert(
+    await fc.assert(
       fc.property(anyBytes, fc.nat(5000), (bytes, extentCount) => {
         const overstated = forged({ imageBytes: 2 ** 40, extents: [[...bytes]], extentCount });
         for (const given of [bytes, overstated]) {

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { propertyRuns } from '../../../test/setup/property-runs.ts';
 import { digestHex, digestOf } from '../src/digest.ts';
@@ -21,16 +21,16 @@ const privatePack = (seed = 1): PackDescriptor =>
   createPackDescriptor({ dedupScope: red, lengths: [65536, 3], digests: digests(2), salt: salt(seed) });
 
 describe('pack descriptor codec', () => {
-  test('round-trips a descriptor and preserves its ID', () => {
-    fc.assert(
+  test('round-trips a descriptor and preserves its ID', async () => {
+    await fc.assert(
       fc.property(anyDescriptor, (descriptor) => {
         expect(decodePackDescriptor(encodePackDescriptor(descriptor), descriptor.id)).toEqual(descriptor);
       }),
     );
   });
 
-  test('either rejects corrupted input or decodes it to a descriptor that re-encodes to the same bytes', () => {
-    fc.assert(
+  test('either rejects corrupted input or decodes it to a descriptor that re-encodes to the same bytes', async () => {
+    await fc.assert(
       fc.property(fc.oneof(damaged(anyDescriptor.map(encodePackDescriptor)), fc.uint8Array()), (bytes) => {
         const decoded = unlessRejected(() => decodePackDescriptor(bytes));
         if (decoded) expect(Buffer.compare(encodePackDescriptor(decoded), bytes)).toBe(0);

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { checkPackProof, makePackProof } from '../src/pack-secret.ts';
 
@@ -7,8 +7,8 @@ const peerArb = fc.string({ unit: fc.constantFrom('1', '2', 'D', 'K'), minLength
 const peersArb = fc.record({ requester: peerArb, server: peerArb });
 const secret = new Uint8Array(32).fill(7);
 
-test('accepts a pack proof only for the same secret, requester and server', () => {
-  fc.assert(
+test('accepts a pack proof only for the same secret, requester and server', async () => {
+  await fc.assert(
     fc.property(secretArb, peersArb, secretArb, peersArb, (mine, peers, other, others) => {
       const proof = makePackProof(mine, peers);
       const isSame =

@@ -1,5 +1,5 @@
 import { createSeededRandom } from '@quarry/runtime';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { ContentError } from '../src/limits.ts';
 import { digestOf } from '../src/digest.ts';
@@ -27,13 +27,13 @@ const bytesOf = (piece: number, mask: number): Uint8Array =>
   Buffer.concat(chunks.filter((_, i) => i >> 2 === piece && (mask >> (i & 3)) & 1));
 
 describe('piece verification', () => {
-  test("accepts any subset of a piece's chunks, but rejects the data if one bit is flipped", () => {
+  test("accepts any subset of a piece's chunks, but rejects the data if one bit is flipped", async () => {
     const anyPart = fc
       .nat(2)
       .chain((piece) =>
         fc.record({ piece: fc.constant(piece), mask: fc.integer({ min: 1, max: piece === 2 ? 3 : 15 }) }),
       );
-    fc.assert(
+    await fc.assert(
       fc.property(anyPart, fc.nat(), ({ piece, mask }, flip) => {
         const bytes = new Uint8Array(bytesOf(piece, mask));
         expect(verifyPiece(descriptor, piece, mask, bytes)).toMatchObject({ piece, mask, bytes });

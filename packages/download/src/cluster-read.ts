@@ -162,7 +162,7 @@ export class ClusterRead implements ClusterSource {
     const isDamaged = (pack: PackId): boolean => this.#file.manifest.packs.includes(pack) && !isDiscarded(cache, pack);
     const stopListening = cache.onAbsent((pack) => isDamaged(pack) && onLoss());
     try {
-      for (let pauseMs = 4 * tuning.retryMs; ; ) {
+      for (let pauseMs = 4 * tuning.retryMs; ;) {
         const loss = new Promise<void>((resolve) => (onLoss = resolve));
         this.#filling = this.#fillOnce();
         await this.#filling;

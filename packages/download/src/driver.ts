@@ -99,7 +99,7 @@ export class Driver {
   /** Returns the next buffer, or undefined at the end of the range. Must not be called concurrently. */
   async next(): Promise<Uint8Array | undefined> {
     const { clock, signal, tuning } = this.#deps;
-    for (let waitedMs = 0; ; ) {
+    for (let waitedMs = 0; ;) {
       signal?.throwIfAborted();
       if (this.#closed) throw new Error('the download was closed');
       const isEmpty = this.#range.from === this.#range.to;

@@ -136,7 +136,7 @@ export class Resolver {
     const { cluster, clock, retryMs, position, onFound, onProblem, onChange } = this.#deps;
     const { signal } = this.#closing;
     const first = position();
-    for (let failures = 0; ; ) {
+    for (let failures = 0; ;) {
       try {
         const source = await cluster.findSource(position(), { signal, onChange });
         if (source && !signal.aborted) {

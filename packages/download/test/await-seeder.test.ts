@@ -1,7 +1,7 @@
 // Tests downloads of an image that no seeder has signed yet, using the real state machine and polling on a virtual
 // clock.
 import type { PeerId, DownloadClient } from '@quarry/content';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { propertyRuns } from '../../../test/setup/property-runs.ts';
 import { diskImage } from '../../image/test/support/any-image.ts';
@@ -94,7 +94,7 @@ async function download(
 test('waits while the seeder makes progress, and does not try the origin during or right after the wait', async () => {
   const signMs = fc.nat(LONG_MS / 4);
   const stepMs = fc.integer({ min: 1, max: originStallMs - 2 * POLL_MS });
-  const property = fc.asyncProperty(signMs, stepMs, fc.nat(STALL_MS - 1000), async (endMs, eachMs, swarmMs) => {
+  const property = fc.property(signMs, stepMs, fc.nat(STALL_MS - 1000), async (endMs, eachMs, swarmMs) => {
     const seeder: Seeder = (atMs) => (atMs < endMs ? working(Math.floor(atMs / eachMs)) : SIGNED);
     const { originAtMs, asked, cachedBytes } = await download([seeder, () => REFUSED], { swarmMs });
     expect([originAtMs, asked <= 1, cachedBytes]).toEqual([undefined, true, image.length]);
@@ -116,7 +116,7 @@ const failures = [
 ] as const;
 
 test.for(failures)('falls back to the origin without caching when the seeder $what', async ({ after, graceMs }) => {
-  const property = fc.asyncProperty(fc.nat(40_000), async (endMs) => {
+  const property = fc.property(fc.nat(40_000), async (endMs) => {
     const { originAtMs, cachedBytes } = await download([worksUntil(endMs, after)]);
     expect(originAtMs).toBeGreaterThanOrEqual(Math.max(endMs, endMs + graceMs - POLL_MS));
     expect(originAtMs).toBeLessThanOrEqual(endMs + graceMs + 2 * POLL_MS);

@@ -1,6 +1,6 @@
 // Tests downloads that need the origin, using the real state machine on a virtual clock.
 import { CodedError } from '@quarry/runtime';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { propertyRuns } from '../../../test/setup/property-runs.ts';
 import { anyImage } from '../../image/test/support/any-image.ts';
@@ -25,7 +25,7 @@ const read = (...args: Parameters<typeof opened>): Promise<Buffer> =>
 describe('download from a stalled or slow swarm', () => {
   test('falls back to the origin for any range of any image, subject to the rate limit', async () => {
     const share = fc.double({ min: 0, max: 1, noNaN: true });
-    const property = fc.asyncProperty(anyImage, share, share, fc.boolean(), async (bytes, from, part, canRange) => {
+    const property = fc.property(anyImage, share, share, fc.boolean(), async (bytes, from, part, canRange) => {
       const reads = createCountedReads();
       const node = { ...manualNode(await seederOf(bytes)), reads };
       const origin = originWith(bytes);

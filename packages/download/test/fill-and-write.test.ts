@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import { addChunk, createChunkSet, hasChunk, imageRef } from '@quarry/content';
 import type { Manifest } from '@quarry/content';
 import { createSeededRandom } from '@quarry/runtime';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { writeCachedImage } from '@quarry/image';
 import { fillImage } from './support/fill-image.ts';
@@ -56,7 +56,7 @@ describe('filling and writing an image', () => {
     const destination = join(directory, 'any');
     const share = fc.constantFrom(0, 0.3, 0.9, 1);
     await fc.assert(
-      fc.asyncProperty(anyImage, share, share, fc.nat(1000), async (image, localShare, corruptPeerShare, seed) => {
+      fc.property(anyImage, share, share, fc.nat(1000), async (image, localShare, corruptPeerShare, seed) => {
         const seeder = createTestNode();
         const { manifest, report: ingested } = await ingestBytes(seeder, image);
         const corruptPeer = { ...createTestNode(), isMalicious: true };

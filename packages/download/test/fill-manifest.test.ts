@@ -1,7 +1,7 @@
 import { dedupScope } from '@quarry/content';
 import type { PackDescriptor, PackId } from '@quarry/content';
 import { ingestImage, type VerifiedBlock } from '@quarry/image';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { propertyRuns } from '../../../test/setup/property-runs.ts';
 import { anyImage, diskImage } from '../../image/test/support/any-image.ts';
@@ -47,7 +47,7 @@ async function fill(image: DescribedManifest, blocks: AsyncIterable<VerifiedBloc
 
 describe('fillFromBlocks', () => {
   test('reproduces any image from blocks of any size', async () => {
-    const property = fc.asyncProperty(anyImage, anyBlockBytes, async (bytes, blockBytes) => {
+    const property = fc.property(anyImage, anyBlockBytes, async (bytes, blockBytes) => {
       const image = await ingestPrivate(bytes);
       const node = await fill(image, blocksOf(bytes, blockBytes));
       expect((await readImage(node, image.manifest)).equals(bytes)).toBe(true);
@@ -67,7 +67,7 @@ describe('fillFromBlocks', () => {
     const edges = Array.from({ length: 7 }, (_, chunk) => [chunk * CHUNK, (chunk + 1) * CHUNK - 1]).flat();
     const examples = edges.map((at): [number, number] => [Math.min(at, sparse.length - 1), CHUNK]);
     const anyPosition = fc.noBias(fc.nat(sparse.length - 1));
-    const property = fc.asyncProperty(anyPosition, anyBlockBytes, async (at, blockBytes) => {
+    const property = fc.property(anyPosition, anyBlockBytes, async (at, blockBytes) => {
       const changed = Buffer.from(sparse);
       changed[at] = (changed[at] ?? 0) ^ 1;
       await expect(fill(image, blocksOf(changed, blockBytes))).rejects.toMatchObject(DIFFERS);

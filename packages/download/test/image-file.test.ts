@@ -3,7 +3,7 @@ import { chunksOf, countChunks, createChunkSet, addChunk, verifyPiece } from '@q
 import type { FetchPriority, PackDescriptor, PackId, PackCache, Swarm } from '@quarry/content';
 import type { ImageRange } from '@quarry/image';
 import { CodedError } from '@quarry/runtime';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test, vi } from 'vitest';
 import { propertyRuns } from '../../../test/setup/property-runs.ts';
 import { anyImage, diskImage } from '../../image/test/support/any-image.ts';
@@ -42,31 +42,27 @@ test('concurrent reads return correct data even if chunks are corrupted, dropped
   const share = fc.double({ min: 0, max: 1, noNaN: true });
   const read = fc.record({ shares: fc.array(fc.tuple(share, share), { maxLength: 3 }), isUrgent: fc.boolean() });
   const round = fc.record({ reads: fc.array(read, { minLength: 1, maxLength: 3 }), dropped: fc.nat() });
-  const property = fc.asyncProperty(
-    anyImage,
-    fc.array(round, { minLength: 1, maxLength: 3 }),
-    async (image, rounds) => {
-      const source = createTestNode();
-      const published = await ingestBytes(source, image);
-      const node = createFetchNode(source, [source]);
-      const [first] = published.manifest.packs;
-      if (first) await plantCorruptPack(source, published.manifest, node.cache, { corruptChunk: 0 });
-      await using file = openImageFile(node, published);
-      const check = async ({ shares, isUrgent }: (typeof rounds)[number]['reads'][number]): Promise<void> => {
-        const ranges = shares.map((pair) => pair.map((part) => Math.floor(part * image.length)).sort((a, b) => a - b));
-        const wanted = ranges.map(([from = 0, to = 0]) => ({ from, to }));
-        const expected = Buffer.concat(wanted.map(({ from, to }) => image.subarray(from, to)));
-        expect((await collect(file.read(wanted, { isUrgent }))).equals(expected)).toBe(true);
-      };
-      for (const { reads, dropped } of rounds) {
-        await Promise.all(reads.map(check));
-        expect((await node.cache.evict(0)).evictedPacks).toBe(0);
-        const chunks = createChunkSet((first && node.cache.present(first)?.chunkCount) ?? 1);
-        for (let chunk = dropped % 3; chunk < chunks.chunkCount; chunk += 3) addChunk(chunks, chunk);
-        if (first) await node.cache.dropChunks(first, chunks);
-      }
-    },
-  );
+  const property = fc.property(anyImage, fc.array(round, { minLength: 1, maxLength: 3 }), async (image, rounds) => {
+    const source = createTestNode();
+    const published = await ingestBytes(source, image);
+    const node = createFetchNode(source, [source]);
+    const [first] = published.manifest.packs;
+    if (first) await plantCorruptPack(source, published.manifest, node.cache, { corruptChunk: 0 });
+    await using file = openImageFile(node, published);
+    const check = async ({ shares, isUrgent }: (typeof rounds)[number]['reads'][number]): Promise<void> => {
+      const ranges = shares.map((pair) => pair.map((part) => Math.floor(part * image.length)).sort((a, b) => a - b));
+      const wanted = ranges.map(([from = 0, to = 0]) => ({ from, to }));
+      const expected = Buffer.concat(wanted.map(({ from, to }) => image.subarray(from, to)));
+      expect((await collect(file.read(wanted, { isUrgent }))).equals(expected)).toBe(true);
+    };
+    for (const { reads, dropped } of rounds) {
+      await Promise.all(reads.map(check));
+      expect((await node.cache.evict(0)).evictedPacks).toBe(0);
+      const chunks = createChunkSet((first && node.cache.present(first)?.chunkCount) ?? 1);
+      for (let chunk = dropped % 3; chunk < chunks.chunkCount; chunk += 3) addChunk(chunks, chunk);
+      if (first) await node.cache.dropChunks(first, chunks);
+    }
+  });
   await fc.assert(property, { numRuns: propertyRuns(40) });
 });
 

@@ -2,7 +2,7 @@ import { dedupScope, fullChunkSet, imageRef } from '@quarry/content';
 import type { Origin, PackCache } from '@quarry/content';
 import { removeImage } from '@quarry/image';
 import { CodedError, errorCode } from '@quarry/runtime';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import type { OpenImageOptions } from './support/open-images.ts';
 import { anyImage, diskImage } from '../../image/test/support/any-image.ts';
@@ -88,9 +88,9 @@ describe('image unknown to the cluster', () => {
 describe('image being fetched', () => {
   test('returns the exact image regardless of which pieces are cached and the order in which the rest arrive', async () => {
     await fc.assert(
-      fc.asyncProperty(
+      fc.property(
         anyImage,
-        fc.infiniteStream(fc.nat(1000)),
+        fc.iterator(fc.nat(1000)),
         fc.double({ min: 0, max: 1, noNaN: true }),
         fc.double({ min: 0, max: 1, noNaN: true }),
         async (bytes, chance, from, share) => {

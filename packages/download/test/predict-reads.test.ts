@@ -1,5 +1,5 @@
 import type { ImageRange } from '@quarry/image';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { propertyRuns } from '../../../test/setup/property-runs.ts';
 import { predictReads, type Run } from '../src/file/predict-reads.ts';
@@ -20,8 +20,8 @@ function aheadOf(reads: readonly (ImageRange & { readonly isMiss?: boolean })[])
 const scan = (from: number, readBytes: number, count: number): ImageRange[] =>
   Array.from({ length: count }, (_, i) => ({ from: from + i * readBytes, to: from + (i + 1) * readBytes }));
 
-test('reads ahead of a sequential scan without requesting any byte twice, even when interleaved with another scan', () => {
-  fc.assert(
+test('reads ahead of a sequential scan without requesting any byte twice, even when interleaved with another scan', async () => {
+  await fc.assert(
     fc.property(fc.integer({ min: 64 * KIB, max: 2 * MIB }), fc.nat(2 ** 30), (readBytes, start) => {
       const reads = scan(start, readBytes, Math.ceil((100 * MIB) / readBytes));
       const other = scan(2 ** 40, readBytes, reads.length);
@@ -39,8 +39,8 @@ test('reads ahead of a sequential scan without requesting any byte twice, even w
   );
 });
 
-test('readahead for a short sequential run wastes at most a third of the fetched bytes', () => {
-  fc.assert(
+test('readahead for a short sequential run wastes at most a third of the fetched bytes', async () => {
+  await fc.assert(
     fc.property(fc.integer({ min: 1, max: 31 }), (count) => {
       const endOfAhead = Math.max(...aheadOf(scan(0, 64 * KIB, count)).map((range) => range?.to ?? 0));
       expect(endOfAhead).toBeLessThanOrEqual(1.5 * count * 64 * KIB);

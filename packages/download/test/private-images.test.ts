@@ -13,7 +13,7 @@ import {
 import type { Manifest, PackDescriptor } from '@quarry/content';
 import { ingestImage } from '@quarry/image';
 import type { ImageSource } from '@quarry/image';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { propertyRuns } from '../../../test/setup/property-runs.ts';
 import { diskImage } from '../../image/test/support/any-image.ts';
@@ -49,7 +49,7 @@ async function copiedBy(node: TestNode, descriptor: PackDescriptor): Promise<num
 
 test("a manifest's secrets grant access only to that image's chunks, regardless of what the host stored earlier", async () => {
   const anyIngest = fc.record({ name: fc.constantFrom('a', 'b', 'c'), disk: anyDisk, isHashed: fc.boolean() });
-  const property = fc.asyncProperty(anyDisk, fc.array(anyIngest, { maxLength: 5 }), async (baseImage, ingests) => {
+  const property = fc.property(anyDisk, fc.array(anyIngest, { maxLength: 5 }), async (baseImage, ingests) => {
     const node = createTestNode();
     await ingest(node, 'baseImage', baseImage, { dedupScope: publicScope });
     for (const { name, disk, isHashed } of ingests) {
@@ -69,7 +69,7 @@ test("a manifest's secrets grant access only to that image's chunks, regardless 
 });
 
 test('copies chunks from a private image only for a pack whose author also has that image', async () => {
-  const property = fc.asyncProperty(anyDisk, anyDisk, async (first, second) => {
+  const property = fc.property(anyDisk, anyDisk, async (first, second) => {
     const [victim, attacker] = [createTestNode(), createTestNode()];
     await ingest(victim, 'first', first);
     const [guessed] = await descriptorsOf(attacker, (await ingest(attacker, 'second', second)).manifest);

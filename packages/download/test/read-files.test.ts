@@ -8,7 +8,7 @@ import { digestRangesSync, fullChunkSet, type DigestRanges, type PackId } from '
 import { createCompute, type ImageRange } from '@quarry/image';
 import { systemClock } from '@quarry/runtime';
 import { createDiskCache } from '@quarry/cache';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { propertyRuns } from '../../../test/setup/property-runs.ts';
 import { anyImage, noise } from '../../image/test/support/any-image.ts';
@@ -85,21 +85,17 @@ test('readFiles yields correct data even if the cache files are corrupted or tru
     damage: fc.constantFrom(...Object.keys(DAMAGES)),
     at: share,
   });
-  const property = fc.asyncProperty(
-    anyImage,
-    fc.array(round, { minLength: 2, maxLength: 3 }),
-    async (image, rounds) => {
-      await using host = await start(image);
-      for (const { shares, damage, at } of rounds) {
-        const ends = shares.map((pair) => pair.map((part) => Math.floor(part * image.length)).sort((a, b) => a - b));
-        const wanted = ends.map(([from = 0, to = 0]) => ({ from, to }));
-        const expected = Buffer.concat(wanted.map(({ from, to }) => image.subarray(from, to)));
-        expect((await readAll(host.file, wanted)).equals(expected)).toBe(true);
-        await host.node.cache.sync();
-        for (const path of await host.packFiles()) await DAMAGES[damage]?.(path, at);
-      }
-    },
-  );
+  const property = fc.property(anyImage, fc.array(round, { minLength: 2, maxLength: 3 }), async (image, rounds) => {
+    await using host = await start(image);
+    for (const { shares, damage, at } of rounds) {
+      const ends = shares.map((pair) => pair.map((part) => Math.floor(part * image.length)).sort((a, b) => a - b));
+      const wanted = ends.map(([from = 0, to = 0]) => ({ from, to }));
+      const expected = Buffer.concat(wanted.map(({ from, to }) => image.subarray(from, to)));
+      expect((await readAll(host.file, wanted)).equals(expected)).toBe(true);
+      await host.node.cache.sync();
+      for (const path of await host.packFiles()) await DAMAGES[damage]?.(path, at);
+    }
+  });
   await fc.assert(property, { numRuns: propertyRuns(25) });
 });
 

@@ -1,6 +1,6 @@
 // Tests the state machine on a simple link model: rates are constant within a tick, and streams share the origin's link
 // equally.
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { propertyRuns } from '../../../test/setup/property-runs.ts';
 import { initialState, nextState, stateDefaults, type Observations } from '../src/states.ts';
@@ -46,15 +46,15 @@ describe('single download', () => {
   const anyPeerRate = fc.oneof(fc.constant(0), between(1, 1000 * MB));
   const runs = { numRuns: propertyRuns(60) };
 
-  test("takes at most the stall timeout plus a small multiple of the origin's time, at any peer speed", () => {
+  test("takes at most the stall timeout plus a small multiple of the origin's time, at any peer speed", async () => {
     const property = fc.property(anyDownload, anyPeerRate, ({ seconds, originRate }, rate) => {
       const { ms } = simulateDownload({ bytes: seconds * originRate, originRate, peerRate: () => rate });
       expect(ms).toBeLessThanOrEqual(stallMs + trialMs + slowFactor * seconds * 1000);
     });
-    fc.assert(property, runs);
+    await fc.assert(property, runs);
   });
 
-  test('stays within its time bound even if the peers change speed or are fast only during origin trials', () => {
+  test('stays within its time bound even if the peers change speed or are fast only during origin trials', async () => {
     const anyRates = fc.array(anyPeerRate, { minLength: 1, maxLength: 6 });
     const property = fc.property(anyDownload, anyRates, fc.boolean(), ({ seconds, originRate }, rates, isCheating) => {
       const peerRate: SingleDownload['peerRate'] = (nowMs, isDirect) =>
@@ -62,16 +62,16 @@ describe('single download', () => {
       const { ms } = simulateDownload({ bytes: seconds * originRate, originRate, peerRate });
       expect(ms).toBeLessThanOrEqual(stallMs + trialMs + slowFactor * seconds * 1000);
     });
-    fc.assert(property, runs);
+    await fc.assert(property, runs);
   });
 
-  test('does not wait indefinitely on forged reports that other hosts are receiving the image', () => {
+  test('does not wait indefinitely on forged reports that other hosts are receiving the image', async () => {
     const seen = { hasSpread: true };
     const property = fc.property(anyDownload, anyTime, ({ seconds, originRate }, wallMs) => {
       const { ms } = simulateDownload({ bytes: seconds * originRate, originRate, peerRate: () => 0, seen, wallMs });
       expect(ms).toBeLessThanOrEqual(spreadMs + 3 * (slotMs + trialMs) + (slowFactor + 1.5) * seconds * 1000);
     });
-    fc.assert(property, runs);
+    await fc.assert(property, runs);
   });
 
   test('does not read from the origin if the swarm matches the origin rate limit or origin reads are paused', () => {
@@ -111,25 +111,25 @@ function storm(hosts: number, bytes: number, linkRate: number, wallMs: number, s
 }
 
 describe('storm without malicious hosts', () => {
-  test('a storm of 20 hosts on a 20 Mbit/s link never falls back to the origin', () => {
-    fc.assert(
+  test('a storm of 20 hosts on a 20 Mbit/s link never falls back to the origin', async () => {
+    await fc.assert(
       fc.property(anyTime, (wallMs) => storm(20, 32 * 2 ** 20, 2.5 * MB, wallMs, 0) < 1.0001),
       { numRuns: 10 },
     );
   });
 
-  test('hosts in a storm wait for a seeder that is paused for ten minutes', () => {
+  test('hosts in a storm wait for a seeder that is paused for ten minutes', async () => {
     const property = fc.property(fc.integer({ min: 20, max: 100 }), anyTime, (hosts, wallMs) => {
       expect(storm(hosts, 10_000 * MB, 125 * MB, wallMs, 10_000, 600_000)).toBeLessThanOrEqual(1.08);
     });
-    fc.assert(property, { numRuns: 3 });
+    await fc.assert(property, { numRuns: 3 });
   });
 
-  test("a storm of any size and speed sends at most 1.08x the image size over the origin's link", () => {
+  test("a storm of any size and speed sends at most 1.08x the image size over the origin's link", async () => {
     const anyStorm = fc.tuple(fc.integer({ min: 2, max: 300 }), between(5, 300), between(MB, 125 * MB), fc.nat(10_000));
     const property = fc.property(anyStorm, anyTime, ([hosts, seconds, rate, startsMs], wallMs) => {
       expect(storm(hosts, seconds * rate, rate, wallMs, startsMs)).toBeLessThanOrEqual(1.08);
     });
-    fc.assert(property, { numRuns: propertyRuns(8) });
+    await fc.assert(property, { numRuns: propertyRuns(8) });
   });
 });

@@ -1,5 +1,5 @@
 import { signImageRecord, type Manifest } from '@quarry/content';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { opened, targetOf, type OpenImageOptions } from './support/open-images.ts';
 import { anyImage, diskImage, noise } from '../../image/test/support/any-image.ts';
@@ -25,7 +25,7 @@ async function* readImage(
 describe('image stream', () => {
   test('streams exactly the requested bytes, regardless of where the range starts and ends', async () => {
     await fc.assert(
-      fc.asyncProperty(
+      fc.property(
         anyImage,
         fc.double({ min: 0, max: 1, noNaN: true }),
         fc.double({ min: 0, max: 1, noNaN: true }),

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { route } from '../src/exchange.ts';
 
@@ -42,14 +42,14 @@ describe('route', () => {
     expect(route(method, target)).toEqual({ kind: 'other' });
   });
 
-  it('never throws, and matches only the canonical form of the supported routes', () => {
+  it('never throws, and matches only the canonical form of the supported routes', async () => {
     const part = fc.oneof(
       fc.constantFrom('/v2/images/', ID, '/file', '?', '?prefer=x', '%2e', '..', '//', '#', 'FILE', ID.toUpperCase()),
       fc.string(),
     );
     const target = fc.array(part, { maxLength: 6 }).map((parts) => parts.join(''));
     const method = fc.oneof(fc.constantFrom('GET', 'PUT', 'DELETE', 'POST', 'HEAD'), fc.string());
-    fc.assert(
+    await fc.assert(
       fc.property(method, target, (verb, text) => {
         const { kind, image } = route(verb, text);
         if (kind === 'other') return;

@@ -11,7 +11,7 @@ const BODY_BYTES = 4 * UWSGI_LIMIT_BYTES;
 
 function chunkSizesOf(message: Buffer): number[] {
   const sizes: number[] = [];
-  for (let at = message.indexOf('\r\n\r\n') + 4; at < message.length; ) {
+  for (let at = message.indexOf('\r\n\r\n') + 4; at < message.length;) {
     const end = message.indexOf('\r\n', at);
     const size = Number.parseInt(message.toString('latin1', at, end), 16);
     sizes.push(size);

@@ -2,7 +2,7 @@ import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { createBufferAllocator, createVirtualClock, silentLogger } from '@quarry/runtime';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { openSpool, type Spool } from '../src/spool.ts';
 import { Tee } from '../src/tee.ts';
@@ -275,7 +275,7 @@ describe('Tee', () => {
     const speed = fc.array(fc.nat(3), { minLength: 1, maxLength: 5 });
     const index = fc.option(fc.nat(40), { nil: undefined });
     await fc.assert(
-      fc.asyncProperty(
+      fc.property(
         fc.record({
           sizes: fc.array(fc.integer({ min: 1, max: 4000 }), { maxLength: 40 }),
           speeds: fc.tuple(speed, speed, speed),

@@ -29,7 +29,7 @@ export async function* readCachedImage(
   const readBlock = openBlockReader(deps, manifest, { ranges: [range], descriptorOf, allocate, signal });
   const reference = cache.reference(manifest.packs);
   try {
-    for (let from = range.from; from < range.to; ) {
+    for (let from = range.from; from < range.to;) {
       signal?.throwIfAborted();
       const block = await readBlock({ from, to: range.to });
       if (!block) throw absentAt(manifest, from);

@@ -93,7 +93,7 @@ export async function verifyCached(
 
 function runsIn(set: ChunkSet | undefined): ChunkRun[] {
   const runs: ChunkRun[] = [];
-  for (let end = 0; set && end < set.chunkCount; ) {
+  for (let end = 0; set && end < set.chunkCount;) {
     const first = endOfGap(set, end, set.chunkCount);
     end = endOfRun(set, first, set.chunkCount);
     if (end > first) runs.push({ first, count: end - first });

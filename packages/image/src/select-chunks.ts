@@ -80,7 +80,7 @@ function selectOutside(
   for (const { pack, first, count, offset } of runsIn(manifest, ranges)) {
     const set = sets.get(pack);
     const end = first + count;
-    for (let chunk = set ? endOfRun(set, first, end) : first; chunk < end; ) {
+    for (let chunk = set ? endOfRun(set, first, end) : first; chunk < end;) {
       const from = offset + (chunk - first) * CHUNK_BYTES;
       chunk = set ? endOfGap(set, chunk, end) : end;
       append(selected, from, Math.min(offset + (chunk - first) * CHUNK_BYTES, manifest.imageBytes));

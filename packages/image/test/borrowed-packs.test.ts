@@ -1,6 +1,6 @@
 import { hashedPiece, imageRef, ownPacksOf, pieceChunks, sharedPacksOf } from '@quarry/content';
 import type { PackDescriptor } from '@quarry/content';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test, vi } from 'vitest';
 import { propertyRuns } from '../../../test/setup/property-runs.ts';
 import { createCompute, ingestImage, removeImage } from '../src/index.ts';
@@ -44,7 +44,7 @@ test('stores only the changed blocks and caches every borrowed chunk, whichever 
   });
   const repeated = { layout: [1, 2, 2, 1, 7, 5, 'changed' as const, 6, 11, 0], scope: GOLDEN_SCOPE };
   await fc.assert(
-    fc.asyncProperty(anyCase, async ({ layout, cachedPieces, scope }) => {
+    fc.property(anyCase, async ({ layout, cachedPieces, scope }) => {
       const { host, base } = await hostWithBase(golden, (piece) => cachedPieces.includes(piece), scope);
       const chunks = [0, ...layout].map((kind, index) => {
         if (kind === 'zeros') return Buffer.alloc(CHUNK);

@@ -1,5 +1,5 @@
 import { digestOf } from '@quarry/content';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { createVirtualClock } from '@quarry/runtime';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { describe, expect, onTestFinished, test } from 'vitest';
@@ -27,7 +27,7 @@ describe.for([0, 1, 2])('Compute with %i worker threads', (threads) => {
     const compute = await anyCompute(threads);
     const anyLengths = fc.array(fc.integer({ min: 1, max: 3000 }), { maxLength: 12 });
     await fc.assert(
-      fc.asyncProperty(fc.array(fc.tuple(anyLengths, fc.boolean(), fc.boolean()), { maxLength: 4 }), async (blocks) => {
+      fc.property(fc.array(fc.tuple(anyLengths, fc.boolean(), fc.boolean()), { maxLength: 4 }), async (blocks) => {
         const chunks = blocks.flatMap(([lengths, isShared, isZero], seed) => {
           const total = lengths.reduce((sum, length) => sum + length, 0);
           const bytes = isZero ? new Uint8Array(total) : noise(total, seed);

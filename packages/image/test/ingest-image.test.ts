@@ -4,7 +4,7 @@ import type { PackStage, PackCache } from '@quarry/content';
 import { extentsOf } from '@quarry/content/conformance';
 import { createMemoryPackCache } from '@quarry/content/memory';
 import { CodedError, createBufferAllocator } from '@quarry/runtime';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { ingestImage } from '../src/index.ts';
 import { readImage } from './support/read-image.ts';
@@ -27,7 +27,7 @@ const anySplit = fc.tuple(
 describe('ingestImage', () => {
   test('round-trips any image, regardless of how its stream is split into buffers', async () => {
     await fc.assert(
-      fc.asyncProperty(anyImage, anySplit, async (image, lengths) => {
+      fc.property(anyImage, anySplit, async (image, lengths) => {
         const node = createTestNode();
         const { manifest, report } = await ingestBytes(node, image, { lengths });
         expect((await readImage(node, manifest)).equals(image)).toBe(true);
@@ -40,7 +40,7 @@ describe('ingestImage', () => {
 
   test('produces the same manifest however the stream is split, even if existing packs share its chunks', async () => {
     await fc.assert(
-      fc.asyncProperty(
+      fc.property(
         fc.array(anyImage, { minLength: 1, maxLength: 3 }),
         anyImage,
         anySplit,
@@ -69,7 +69,7 @@ describe('ingestImage', () => {
 
   test('does not use buffers after returning them to the pool', async () => {
     await fc.assert(
-      fc.asyncProperty(anyImage, fc.constantFrom(100_000, 600_000, 1 << 20), async (image, bufferBytes) => {
+      fc.property(anyImage, fc.constantFrom(100_000, 600_000, 1 << 20), async (image, bufferBytes) => {
         const node = createTestNode();
         const pool = createBufferAllocator({ bufferBytes }).openPool();
         const overwritingPool = { ...pool, give: (buffer: Uint8Array): void => pool.give(overwritten(buffer)) };
@@ -91,7 +91,7 @@ describe('ingestImage', () => {
 
   test('creates no new packs and the same manifest when an image is ingested again', async () => {
     await fc.assert(
-      fc.asyncProperty(anyImage, async (image) => {
+      fc.property(anyImage, async (image) => {
         const node = createTestNode();
         const first = await ingestBytes(node, image);
         const second = await ingestBytes(node, image);

@@ -1,11 +1,11 @@
 import { cdc64k, createManifestBuilder, packId, publicScope } from '@quarry/content';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test, vi } from 'vitest';
 import { PlacementLog } from '../src/ingest/placement-log.ts';
 
 const packs = ['a', 'b'].map((digit) => packId(digit.repeat(64)));
 
-test('PlacementLog yields the same manifest as adding chunks individually, with one entry per extent', () => {
+test('PlacementLog yields the same manifest as adding chunks individually, with one entry per extent', async () => {
   const length = fc.integer({ min: cdc64k.minBytes, max: cdc64k.maxBytes });
   const run = fc.record({ number: fc.nat(packs.length), first: fc.nat(3), lengths: fc.array(length) });
   const property = fc.property(fc.array(run), (runs) => {
@@ -26,5 +26,5 @@ test('PlacementLog yields the same manifest as adding chunks individually, with 
     expect(replayed.build().id).toBe(direct.build().id);
     expect(spies.reduce((sum, { mock }) => sum + mock.calls.length, 0)).toBe(direct.build().extents.count);
   });
-  fc.assert(property);
+  await fc.assert(property);
 });

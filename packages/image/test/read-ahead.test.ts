@@ -1,5 +1,5 @@
 import { createBufferAllocator } from '@quarry/runtime';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { gatherBlocks, readAhead } from '../src/ingest/source-blocks.ts';
 import { noise } from './support/any-image.ts';
@@ -14,7 +14,7 @@ describe('readAhead', () => {
   test('reads ahead while the consumer is busy, and stops at the limit', async () => {
     let read = 0;
     async function* source(): AsyncGenerator<Uint8Array> {
-      for (; read < 100; ) {
+      for (; read < 100;) {
         read += 1;
         yield new Uint8Array(10);
       }
@@ -66,7 +66,7 @@ describe('gatherBlocks', () => {
   test('preserves the data and never yields an empty block', async () => {
     const anyLengths = fc.array(fc.integer({ min: 1, max: 900 }), { minLength: 1, maxLength: 8 });
     await fc.assert(
-      fc.asyncProperty(anyLengths, fc.nat(20_000), async (lengths, total) => {
+      fc.property(anyLengths, fc.nat(20_000), async (lengths, total) => {
         const bytes = noise(total, 3);
         const blocks = await blocksOf(streamOf(bytes, lengths));
         expect(Buffer.concat(blocks).equals(bytes)).toBe(true);

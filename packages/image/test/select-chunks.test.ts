@@ -1,7 +1,7 @@
 // Checks that the run-based selections return the same ranges as testing each chunk individually.
 import { addChunk, createChunkSet, createManifestBuilder, fixed64k, hasChunk, publicScope } from '@quarry/content';
 import { samplePack } from '@quarry/content/conformance';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { chunksInImage, findAbsentRanges, selectRanges, withoutChunksOf } from '../src/index.ts';
 
@@ -10,7 +10,7 @@ const CHUNKS = 40;
 const { id } = samplePack({ seed: 1, chunkCount: 1 }).descriptor;
 const anyRuns = fc.array(fc.tuple(fc.nat(CHUNKS - 1), fc.integer({ min: 1, max: CHUNKS })), { maxLength: 4 });
 
-test('findAbsentRanges and withoutChunksOf match a per-chunk selection for arbitrary runs', () => {
+test('findAbsentRanges and withoutChunksOf match a per-chunk selection for arbitrary runs', async () => {
   const property = fc.property(anyRuns, anyRuns, anyRuns, anyRuns, (extents, presentRuns, wanted, others) => {
     const builder = createManifestBuilder({ dedupScope: publicScope, chunker: fixed64k });
     for (const [first, count] of [[0, CHUNKS], ...extents] as const) {
@@ -36,5 +36,5 @@ test('findAbsentRanges and withoutChunksOf match a per-chunk selection for arbit
       selectRanges(manifest, (pack, chunk) => !isInOthers(pack, chunk), ranges),
     );
   });
-  fc.assert(property);
+  await fc.assert(property);
 });

@@ -42,7 +42,7 @@ export function createFrameDecoder({ onLength, onFrame }: FrameEvents): (chunk: 
   let frame: Uint8Array | undefined;
   let filledBytes = 0;
   return (chunk) => {
-    for (let at = 0; at < chunk.length; ) {
+    for (let at = 0; at < chunk.length;) {
       if (!frame) {
         const byte = chunk[at++] ?? 0;
         length += (byte & 0x7f) * 0x80 ** lengthBytes++;

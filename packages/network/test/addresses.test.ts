@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { mostUseful } from '../src/own-addresses.ts';
 
@@ -22,8 +22,8 @@ test('falls back to virtual interfaces, and then to loopback, only if there is n
   expect(choose({ lo }, ['::1'])).toEqual(lo);
 });
 
-test('does not let an interface with many addresses crowd out other interfaces or IP versions', () => {
-  fc.assert(
+test('does not let an interface with many addresses crowd out other interfaces or IP versions', async () => {
+  await fc.assert(
     fc.property(fc.integer({ min: 1, max: 500 }), (count) => {
       const chosen = choose({ lo, vips: many(count), eth0: ['10.0.0.7', '10.0.0.8', 'fd00::7'] });
       expect(chosen.slice(0, 3)).toEqual(['10.99.0.0', 'fd00::7', '10.0.0.7']);
@@ -39,8 +39,8 @@ test('does not let many interfaces crowd out an IP version or the second address
   expect(choose({ lo, ...vlans((i) => [`fd01::${i}`]), eth0 }, ['10.0.0.7']).slice(0, 2)).toEqual(eth0);
 });
 
-test('ranks an address that is known to work first, regardless of its interface', () => {
-  fc.assert(
+test('ranks an address that is known to work first, regardless of its interface', async () => {
+  await fc.assert(
     fc.property(fc.nat(299), fc.constantFrom('eth', 'virbr'), (at, name) => {
       const interfaces = Object.fromEntries(many(300).map((host, i) => [`${name}${i}`, [host]]));
       const proven = many(300).slice(at, at + 1);

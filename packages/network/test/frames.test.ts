@@ -1,11 +1,11 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { createFrameDecoder, frames } from '../src/frames.ts';
 import { pattern } from './nodes.ts';
 
-test('decodes complete frames in order, regardless of how the stream is split', () => {
+test('decodes complete frames in order, regardless of how the stream is split', async () => {
   const lengths = fc.array(fc.oneof(fc.nat(300), fc.constantFrom(0, 127, 128, 16_383, 16_384)), { maxLength: 6 });
-  fc.assert(
+  await fc.assert(
     fc.property(lengths, fc.array(fc.integer({ min: 1, max: 200 }), { minLength: 1 }), (sizes, splitSizes) => {
       const sent = sizes.map((size, seed) => pattern(size, seed));
       const received: Uint8Array[] = [];

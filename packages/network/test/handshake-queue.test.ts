@@ -1,6 +1,6 @@
 import type { PeerId } from '@quarry/content';
 import { createVirtualClock } from '@quarry/runtime';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { propertyRuns } from '../../../test/setup/property-runs.ts';
 import { createHandshakeQueue, hostsByAddress } from '../src/handshake-queue.ts';
@@ -38,7 +38,7 @@ test('rate-limits a handshake flood regardless of its addresses and keys, and ba
     hasCertificate: fc.boolean(),
     listsHonestAddress: fc.boolean(),
   });
-  const holds = fc.asyncProperty(floods, async ({ addressCount, perStep, hasCertificate, listsHonestAddress }) => {
+  const holds = fc.property(floods, async ({ addressCount, perStep, hasCertificate, listsHonestAddress }) => {
     const { clock, queue, connect } = setUp();
     const listed = range(15).map((at) => `evil-${at}`);
     const hostile = memberAt('hostile', ...listed, listsHonestAddress ? 'good' : 'evil-15');

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { systemRandom } from '@quarry/runtime';
 import { expect, test } from 'vitest';
 import { ticketBytes } from '../src/join-tickets.ts';
@@ -21,10 +21,10 @@ test('keeps loopback addresses in a join token if the seeder has no others', () 
   expect(parseJoinToken(encodeJoinToken({ ticket, seeder, addresses })).addresses).toEqual(addresses);
 });
 
-test('rejects a join token with a wrong or missing character, without quoting it in the error', () => {
+test('rejects a join token with a wrong or missing character, without quoting it in the error', async () => {
   const token = encodeJoinToken({ ticket, seeder, addresses: [addressOf('/ip4/192.0.2.5')] });
   const position = fc.integer({ min: 'qjoin1_'.length, max: token.length - 2 });
-  fc.assert(
+  await fc.assert(
     fc.property(position, fc.boolean(), (at, isMissing) => {
       const other = token[at] === 'A' ? 'B' : 'A';
       const wrong = token.slice(0, at) + (isMissing ? '' : other) + token.slice(at + 1);

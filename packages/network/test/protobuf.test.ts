@@ -1,5 +1,5 @@
 import type { PeerId } from '@quarry/content';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import protobuf from 'protobufjs';
 import { describe, expect, test } from 'vitest';
 import { propertyRuns } from '../../../test/setup/property-runs.ts';
@@ -98,7 +98,7 @@ describe('protobuf messages', () => {
     expect(inner.decode(Buffer.concat([extra, inner.encode(value), extra]))).toEqual(value);
   });
 
-  test('either rejects a corrupt message with SWARM_BAD_MESSAGE or decodes it within the field limits', () => {
+  test('either rejects a corrupt message with SWARM_BAD_MESSAGE or decodes it within the field limits', async () => {
     const damaged = fc
       .tuple(anyOuter, fc.array(fc.tuple(fc.nat(), fc.nat(255))), fc.nat(20))
       .map(([value, changes, truncatedBytes]) => {
@@ -106,7 +106,7 @@ describe('protobuf messages', () => {
         for (const [at, byte] of changes) bytes[at % bytes.length] = byte;
         return bytes.subarray(0, bytes.length - truncatedBytes);
       });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.oneof(damaged, fc.uint8Array()), (bytes) => {
         let value: Outer;
         try {

@@ -9,7 +9,7 @@ import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { silentLogger } from '@quarry/runtime';
 import { detachSocket, sendMessage, tryLock } from '@quarry/runtime/linux';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, onTestFinished, test } from 'vitest';
 import { propertyRuns } from '../../../test/setup/property-runs.ts';
 import { noise } from '../../image/test/support/any-image.ts';
@@ -92,7 +92,7 @@ test("writes only the disk writer's own header and tables, plus data that the da
   });
   const only = (fd: number) => ({ fds: [fd], ranges: [[0, 0, DISK_BYTES] as [number, number, number]], extraFiles: 0 });
   let writtenCount = 0;
-  const property = fc.asyncProperty(batch, async ({ fds, ranges, extraFiles }) => {
+  const property = fc.property(batch, async ({ fds, ranges, extraFiles }) => {
     await rm(at('disk'), { force: true });
     const error = await send(fds, [fds.length + extraFiles, ranges.length, ...ranges.flat()]);
     expect(countOpen(at('own'))).toBe(1);

@@ -20,7 +20,7 @@ import type { GlanceImage } from '@quarry/gateway';
 import { findAbsentRanges, ingestImage } from '@quarry/image';
 import { createSeededRandom, systemClock } from '@quarry/runtime';
 import { createDiskCache, type DiskCache } from '@quarry/cache';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
 import { describeWith } from '../../../test/setup/describe-with.ts';
 import { noise } from '../../image/test/support/any-image.ts';
@@ -84,7 +84,7 @@ function usedDisk(baseImage: Buffer, bytes: number, seed: number): Buffer {
   return disk;
 }
 
-test('classifies each cluster of a disk as shared, zeroed or data by comparing it with the backing file', () => {
+test('classifies each cluster of a disk as shared, zeroed or data by comparing it with the backing file', async () => {
   const anyDisk = fc.array(fc.nat(2), { maxLength: 30 });
   /** Kind 0 is an all-zero cluster. The digests of the other kinds differ only in their last byte. */
   const digestsOf = (kinds: readonly number[], runLength: number): DiskDigests => {
@@ -106,7 +106,7 @@ test('classifies each cluster of a disk as shared, zeroed or data by comparing i
       shared: where((own, below) => own !== 0 && own === below),
     });
   });
-  fc.assert(property);
+  await fc.assert(property);
 });
 
 describeWith(['qemu-utils', 'python3'], 'disk preparation', () => {

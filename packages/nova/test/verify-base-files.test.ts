@@ -3,7 +3,7 @@ import { mkdtemp, rm, symlink, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { createCompute } from '@quarry/image';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, onTestFinished, test } from 'vitest';
 import { CHUNK, publishRawImage } from '../../files/test/lazy/sample-raw-image.ts';
 import { connect } from '../../image/test/support/fetch-node.ts';
@@ -42,7 +42,7 @@ test('reports a base file as corrupt if any byte differs, a cluster is zeroed, o
   await expectWrong(Buffer.from(bytes).fill(0, 0, CHUNK));
   await expectWrong(bytes.subarray(0, -CHUNK));
   const withOtherByte = (at: number) => expectWrong(bytes.with(at, bytes.readUInt8(at) ^ 1));
-  await fc.assert(fc.asyncProperty(fc.nat(bytes.length - 1), withOtherByte), { numRuns: 10 });
+  await fc.assert(fc.property(fc.nat(bytes.length - 1), withOtherByte), { numRuns: 10 });
 });
 
 test('reports the file of an unknown image and a link to a different lazy file as unchecked', async () => {

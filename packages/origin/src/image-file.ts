@@ -98,7 +98,7 @@ export async function* readImageFile(
   const end = offset + length;
   let isReading = false;
   try {
-    for (let at = offset; at < end; ) {
+    for (let at = offset; at < end;) {
       call.signal.throwIfAborted();
       const buffer = pool?.take() ?? allocateBlock(Math.min(originDefaults.fileBufferBytes, end - at));
       const read = () => handle.read(buffer, 0, Math.min(buffer.length, end - at), at);

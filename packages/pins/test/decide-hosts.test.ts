@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import type { PeerId } from '@quarry/content';
 import { chooseHosts } from '../src/cluster/decide-hosts.ts';
@@ -55,8 +55,8 @@ test('reports unknown hosts and zones', () => {
   expect(chooseHosts(members, { nodes: ['x'], zones: ['z', 'b'], percent: 1 }, 'i').unknown).toEqual(['x', 'z']);
 });
 
-test('selects the same hosts regardless of the order of the members', () => {
-  fc.assert(
+test('selects the same hosts regardless of the order of the members', async () => {
+  await fc.assert(
     fc.property(
       fc.shuffledSubarray(members, { minLength: members.length }),
       fc.integer({ min: 0, max: 100 }),

@@ -53,7 +53,7 @@ function settle(initial: readonly Snapshot[], hosts: readonly HostCapacity[], wa
 
 const countsOf = (snapshots: readonly Snapshot[]): number[] => snapshots.map(({ replicas }) => replicas.length);
 
-test("converges from any state to a placement that fits every host's capacity", () => {
+test("converges from any state to a placement that fits every host's capacity", async () => {
   const facts = fc.record({
     project: fc.constantFrom('a', 'b', 'c'),
     bytes: fc.integer({ min: 0, max: 9 }),
@@ -65,7 +65,7 @@ test("converges from any state to a placement that fits every host's capacity", 
     size: 'max',
   });
   const capacities = fc.array(fc.integer({ min: 1, max: 30 }), { minLength: 5, maxLength: 5 });
-  fc.assert(
+  await fc.assert(
     fc.property(drawn, capacities, fc.nat(3), (all, sizes, wantedReplicas) => {
       const hosts = hostsOf(sizes);
       const settled = settle(
@@ -100,13 +100,13 @@ test.for([
   },
 );
 
-test("keeps two replicas of a small project's new snapshots, however many snapshots another project creates", () => {
+test("keeps two replicas of a small project's new snapshots, however many snapshots another project creates", async () => {
   const shelves = fc.array(fc.tuple(fc.nat(3), fc.integer({ min: 1, max: 12 })), {
     minLength: 3,
     maxLength: 40,
     size: 'max',
   });
-  fc.assert(
+  await fc.assert(
     fc.property(shelves, fc.uniqueArray(fc.nat(39), { maxLength: 3 }), (all, modest) => {
       let snapshots: readonly Snapshot[] = [];
       for (const [n, [host, bytes]] of all.entries()) {
@@ -153,7 +153,7 @@ function fillHosts(hosts: readonly HostCapacity[], projectOf: (n: number) => str
   );
 }
 
-test('gives a host that overstates its capacity about 25% of the snapshot keys at most, or 8% among 100 hosts', () => {
+test('gives a host that overstates its capacity about 25% of the snapshot keys at most, or 8% among 100 hosts', async () => {
   const clouds = fc.record({
     hostCount: fc.oneof(fc.constantFrom(11, 100), fc.integer({ min: 9, max: 100 })),
     honestCapacity: fc.constantFrom(0, 1, 4),
@@ -183,10 +183,10 @@ test('gives a host that overstates its capacity about 25% of the snapshot keys a
     const expected = SHELVED_COUNT * Math.min(1 / 4, 8 / honest.length);
     expect(Math.abs(keys - expected)).toBeLessThan(5 * Math.sqrt(expected));
   });
-  fc.assert(property, { numRuns: propertyRuns(6) });
+  await fc.assert(property, { numRuns: propertyRuns(6) });
 });
 
-test("lets one project displace other projects' recent snapshots from at most half of the capacity", () => {
+test("lets one project displace other projects' recent snapshots from at most half of the capacity", async () => {
   const CAPACITY = 12;
   const clouds = fc.record({
     hostCount: fc.integer({ min: 1, max: 100 }),
@@ -207,7 +207,7 @@ test("lets one project displace other projects' recent snapshots from at most ha
     // candidate for any remaining snapshot.
     expect(kept.length).toBeGreaterThanOrEqual((hostCount * CAPACITY) / 2 - hostCount);
   });
-  fc.assert(property, { numRuns: propertyRuns(6) });
+  await fc.assert(property, { numRuns: propertyRuns(6) });
 });
 
 test.for([1, 3])(
@@ -252,7 +252,7 @@ test("does not raise a project's share of the other hosts when one host reports 
   expect(countsOf(kept).filter((count) => count > 0).length).toBeGreaterThanOrEqual(100);
 });
 
-test("prioritizes a project's snapshots from the last 24 hours while they use less than half of the capacity", () => {
+test("prioritizes a project's snapshots from the last 24 hours while they use less than half of the capacity", async () => {
   const clouds = fc.record({ hostCount: fc.integer({ min: 2, max: 100 }), isShelvedEvenly: fc.boolean() });
   const property = fc.property(clouds, ({ hostCount, isShelvedEvenly }) => {
     const hosts = hostsOf(Array(hostCount).fill(18));
@@ -264,10 +264,10 @@ test("prioritizes a project's snapshots from the last 24 hours while they use le
     const settled = settle([...shelved, tooLarge, ...fillHosts(hosts, (n) => `p${n % 3}`)], hosts);
     expect(countsOf(settled.slice(0, shelved.length))).toEqual(shelved.map(() => 2));
   });
-  fc.assert(property, { numRuns: propertyRuns(6) });
+  await fc.assert(property, { numRuns: propertyRuns(6) });
 });
 
-test('keeps a replica of every snapshot when capacity is sufficient for one replica each but not for two', () => {
+test('keeps a replica of every snapshot when capacity is sufficient for one replica each but not for two', async () => {
   const clouds = fc.record({ hostCount: fc.integer({ min: 2, max: 100 }), perHost: fc.integer({ min: 4, max: 7 }) });
   const property = fc.property(clouds, ({ hostCount, perHost }) => {
     const shelved = Array.from({ length: perHost * hostCount }, (_, n) =>
@@ -277,7 +277,7 @@ test('keeps a replica of every snapshot when capacity is sufficient for one repl
     const firstHalf = settle(shelved.slice(0, shelved.length / 2), hosts);
     expect(countsOf(settle([...firstHalf, ...shelved.slice(firstHalf.length)], hosts))).not.toContain(0);
   });
-  fc.assert(property, { numRuns: propertyRuns(6) });
+  await fc.assert(property, { numRuns: propertyRuns(6) });
 });
 
 test('does not concentrate replicas on the only host in a zone', () => {

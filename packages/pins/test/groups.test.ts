@@ -57,7 +57,7 @@ const step = fc.record({
 
 test("sends image keys only to approved hosts in the shelving host's group, and logs every disclosure", async () => {
   let copiedKeys = 0;
-  const property = fc.asyncProperty(fc.array(step, { minLength: 15, maxLength: 25 }), async (steps) => {
+  const property = fc.property(fc.array(step, { minLength: 15, maxLength: 25 }), async (steps) => {
     const world = createWorld();
     const { groups, expelled } = world;
     const logged = new Set<string>();

@@ -33,7 +33,7 @@ async function start() {
 test('retains a deleted raw image across host and seeder restarts until the last lazy file is released', async () => {
   const actions = fc.constantFrom('keep', 'release', 'restart host', 'restart seeder', 'evict', 'delete');
   const steps = fc.array(fc.tuple(actions, fc.constantFrom('a', 'b'), fc.constantFrom(0, 1000)), { maxLength: 12 });
-  const property = fc.asyncProperty(steps, async (sequence) => {
+  const property = fc.property(steps, async (sequence) => {
     const world = await start();
     const { seeder, clock } = world;
     const daemons = { a: world.startDaemon(world.a), b: world.startDaemon(world.b) };
@@ -154,7 +154,7 @@ test('limits lazy pins to half of the capacity, and to a quarter per approved ho
     maxLength: 30,
     size: 'max',
   });
-  const property = fc.asyncProperty(requests, async (sequence) => {
+  const property = fc.property(requests, async (sequence) => {
     const world = createWorld();
     const seeder = await world.add('seeder');
     seeder.state.maxPinnedBytes = 8 * PACK_BYTES;

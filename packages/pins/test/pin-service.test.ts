@@ -37,7 +37,7 @@ async function start() {
 test('retains exactly the images with active pins after any sequence of operations', async () => {
   const actions = fc.constantFrom('prefetch', 'shelve', 'operator', 'remove', 'delete', 'restart', 'evict', 'wait');
   const steps = fc.array(fc.tuple(actions, fc.constantFrom(...images)), { maxLength: 14 });
-  const property = fc.asyncProperty(steps, async (sequence) => {
+  const property = fc.property(steps, async (sequence) => {
     const { seeder, node, clock } = await start();
     const expected = new Map<string, { owner: PinOwner; image: typeof base; untilMs: number }>();
     const drop = (which: (pin: NonNullable<ReturnType<typeof expected.get>>) => boolean): void => {
@@ -112,7 +112,7 @@ test("resumes a pin's download after a failure and after a restart, without a ne
 test('restores the longest requested lifetime of a prefetch pin and the latest of a lazy pin after a restart', async () => {
   const rawImage = await rawImageOf(web, [4]);
   const lives = fc.array(fc.constantFrom(15_000, 3_000_000, 30 * DAY_MS, Infinity), { minLength: 1, maxLength: 3 });
-  const property = fc.asyncProperty(lives, async (all) => {
+  const property = fc.property(lives, async (all) => {
     const { seeder, node } = await start();
     await seeder.download(rawImage);
     for (const lifeMs of all) {
@@ -178,7 +178,7 @@ describe('pin admission', () => {
 
 describe('pin space accounting', () => {
   test('never exceeds the pin capacity, even with concurrent requests, and counts shared packs once', async () => {
-    const property = fc.asyncProperty(fc.shuffledSubarray(images), fc.nat(6), async (chosen, maxPacks) => {
+    const property = fc.property(fc.shuffledSubarray(images), fc.nat(6), async (chosen, maxPacks) => {
       const { seeder, node } = await start();
       node.state.maxPinnedBytes = maxPacks * PACK_BYTES;
       const answers = await seeder.request(node, { add: chosen.map((image) => wanted('prefetch', image)) });

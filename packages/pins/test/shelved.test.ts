@@ -553,9 +553,9 @@ describe('shelved snapshot replication', () => {
   });
 });
 
-test('splits ranges into slices that cover every byte exactly once and respect the size limit', () => {
+test('splits ranges into slices that cover every byte exactly once and respect the size limit', async () => {
   const lengths = fc.array(fc.integer({ min: 1, max: 50 }));
-  fc.assert(
+  await fc.assert(
     fc.property(lengths, fc.integer({ min: 1, max: 60 }), (all, maxBytes) => {
       const ranges = all.map((length, index) => ({ from: 100 * index, to: 100 * index + length }));
       const bytesOf = (some: readonly { from: number; to: number }[]) =>
@@ -589,7 +589,7 @@ function readinessDeps({ holdings, peersOf, clock }: World, seeder: Host): Readi
 test('reports a snapshot as ready only if connected compute hosts hold all its packs', async () => {
   const unsigned = { ...listedOf(web), ref: 'new' as ImageRef, imageBytes: 1234 };
   const ofHost = fc.tuple(fc.subarray([0, 1, 4, 5, 6, 7]), fc.boolean());
-  const property = fc.asyncProperty(fc.array(ofHost, { maxLength: 3 }), async (hosts) => {
+  const property = fc.property(fc.array(ofHost, { maxLength: 3 }), async (hosts) => {
     const world = createWorld();
     const { add, run } = world;
     const seeder = await add('seeder');

@@ -91,7 +91,7 @@ test('reads the newest snapshots that fit from the store, and the rest once the 
   // Use at most two hosts, because randomized placement would exclude a third.
   const capacities = fc.array(fc.integer({ min: 1, max: 3 }), { minLength: 1, maxLength: 2 });
   const ages = fc.uniqueArray(fc.constantFrom(2, 3, 9, 20, 29, 31, 200), { minLength: 1, maxLength: 6 });
-  const property = fc.asyncProperty(capacities, ages, async (sizes, days) => {
+  const property = fc.property(capacities, ages, async (sizes, days) => {
     const { clock, nodes, glance, reads, replicas, hostsOf, stop } = await start(sizes, days);
     const recent = [...glance.values()]
       .filter((_, n) => (days[n] ?? 0) < 30)

@@ -66,9 +66,7 @@ interface Thread {
 }
 
 type Message =
-  | 'ready'
-  | { readonly id: number; readonly reply: unknown }
-  | { readonly id: number; readonly error: unknown };
+  'ready' | { readonly id: number; readonly reply: unknown } | { readonly id: number; readonly error: unknown };
 
 /** A second task is queued inside the thread, so that it can start without a round trip to the pool. */
 const TASKS_PER_THREAD = 2;

@@ -121,7 +121,7 @@ export class TurnQueue<Caller extends TurnOptions> {
   *[Symbol.iterator](): Generator<Caller> {
     const yielded = new Set<Caller>();
     // Repeat after deletions, which can make a caller eligible in a queue that the scan has already finished.
-    for (let sizeBefore = Infinity; this.#size < sizeBefore; ) {
+    for (let sizeBefore = Infinity; this.#size < sizeBefore;) {
       sizeBefore = this.#size;
       for (const caller of this.#pass()) {
         if (yielded.has(caller)) continue;

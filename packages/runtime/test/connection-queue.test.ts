@@ -1,12 +1,12 @@
 // Invariant: a host with many connections delays only itself.
 import type { Socket } from 'node:net';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { createConnectionQueue } from '../src/connection-queue.ts';
 
 const ADDRESSES = ['10.0.0.1', '10.0.0.2', '10.0.0.3'];
 
-test("drops the busiest address's connections when the queue is full, and serves addresses round-robin", () => {
+test("drops the busiest address's connections when the queue is full, and serves addresses round-robin", async () => {
   const arrivals = fc.array(fc.constantFrom(...ADDRESSES), { maxLength: 40, size: 'max' });
   const property = fc.property(fc.integer({ min: ADDRESSES.length, max: 10 }), arrivals, (maxWaiting, addresses) => {
     const queue = createConnectionQueue<string>(maxWaiting);
@@ -19,5 +19,5 @@ test("drops the busiest address's connections when the queue is full, and serves
     const hosts = new Set(addresses);
     expect(new Set(taken.slice(0, hosts.size))).toEqual(hosts);
   });
-  fc.assert(property);
+  await fc.assert(property);
 });

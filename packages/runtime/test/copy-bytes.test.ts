@@ -1,9 +1,9 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { copyBytes } from '../src/copy-bytes.ts';
 
-test('copies into shared memory like set(), without modifying bytes outside the target range', () => {
-  fc.assert(
+test('copies into shared memory like set(), without modifying bytes outside the target range', async () => {
+  await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 40 }), fc.nat(9), fc.nat(40), (bytes, start, offset) => {
       const source = bytes.subarray(start);
       const expected = new Uint8Array(80).fill(7);

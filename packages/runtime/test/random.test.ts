@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { createSeededRandom, shuffled, systemRandom } from '../src/random.ts';
 
@@ -51,8 +51,8 @@ test('returns numbers in [0, 1) and the requested number of bytes from systemRan
 });
 
 describe('shuffled', () => {
-  test('returns a permutation of the items without modifying the input', () => {
-    fc.assert(
+  test('returns a permutation of the items without modifying the input', async () => {
+    await fc.assert(
       fc.property(fc.array(fc.nat(20)), fc.nat(), (items, seed) => {
         const before = [...items];
         const out = shuffled(items, createSeededRandom(seed));

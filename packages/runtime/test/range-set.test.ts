@@ -1,8 +1,8 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { RangeSet } from '../src/linux/range-set.ts';
 
-test('splits each added range into the offsets that are new and those that were added before', () => {
+test('splits each added range into the offsets that are new and those that were added before', async () => {
   const range = fc.tuple(fc.nat(60), fc.integer({ min: 1, max: 20 }));
   const property = fc.property(fc.array(range), (ranges) => {
     const set = new RangeSet();
@@ -17,5 +17,5 @@ test('splits each added range into the offsets that are new and those that were 
       for (const at of offsets) seen.add(at);
     }
   });
-  fc.assert(property);
+  await fc.assert(property);
 });

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import * as v from 'valibot';
 import { expect, test } from 'vitest';
 import { anyTable, choice, described, fromJson, parseWith, strictTable } from '../src/schema.ts';
@@ -19,9 +19,9 @@ const table = strictTable({ mode: choice('on', 'off'), size: described('a size',
 const parse = (value: unknown) =>
   parseWith(table, value, ({ kind, key, description }) => new Error(`${kind} ${key}: ${description}`));
 
-test('rejects any unknown key in a strict table before reporting a missing key', () => {
+test('rejects any unknown key in a strict table before reporting a missing key', async () => {
   const keys = fc.oneof(fc.constantFrom('__proto__', 'constructor', 'toString'), fc.stringMatching(/^[A-Z]\w*$/));
-  fc.assert(
+  await fc.assert(
     fc.property(keys, (key) => {
       expect(() => parse({ [key]: 1 })).toThrow(`unknown ${key}: mode, size`);
     }),

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { createTokenBucket } from '../src/rate-limit.ts';
 
@@ -24,9 +24,9 @@ describe('token bucket', () => {
     expect(bucketOf(1000, 10).take(0, 5010)).toBe(5000);
   });
 
-  test('never grants more tokens than the burst and rate allow, for any sequence of requests', () => {
+  test('never grants more tokens than the burst and rate allow, for any sequence of requests', async () => {
     const takes = fc.array(fc.tuple(fc.nat(500), fc.nat(2000)), { minLength: 1, maxLength: 50 });
-    fc.assert(
+    await fc.assert(
       fc.property(takes, fc.integer({ min: 1, max: 5000 }), fc.nat(3000), (steps, rate, burst) => {
         const bucket = bucketOf(rate, burst);
         let nowMs = 0;

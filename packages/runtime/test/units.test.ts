@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { formatBytes, formatDuration, formatRate, parseBytes, parseDuration, parseRate } from '../src/units.ts';
 
@@ -36,8 +36,8 @@ describe('sizes', () => {
     expect(parseBytes(text)).toBeUndefined();
   });
 
-  test('round-trips a size through formatBytes and parseBytes within rounding error', () => {
-    fc.assert(
+  test('round-trips a size through formatBytes and parseBytes within rounding error', async () => {
+    await fc.assert(
       fc.property(fc.oneof(fc.nat(5000), fc.nat({ max: 2 ** 50 })), (bytes) => {
         const again = parseBytes(formatBytes(bytes)) ?? Number.NaN;
         expect(Math.abs(again - bytes)).toBeLessThanOrEqual(bytes * 0.006 + 0.5);
@@ -151,8 +151,8 @@ describe('durations', () => {
     expect(formatDuration(ms)).toBe(text);
   });
 
-  test('round-trips a duration through formatDuration and parseDuration within rounding error', () => {
-    fc.assert(
+  test('round-trips a duration through formatDuration and parseDuration within rounding error', async () => {
+    await fc.assert(
       fc.property(fc.oneof(fc.nat(10_000), fc.nat(10 * 86_400_000)), (ms) => {
         const again = parseDuration(formatDuration(ms)) ?? Number.NaN;
         expect(Math.abs(again - ms)).toBeLessThanOrEqual(Math.max(50, ms * 0.03));

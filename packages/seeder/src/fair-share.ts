@@ -115,7 +115,7 @@ export function evictedFor(
   const project = shareOwnerOf(wanted);
   const ownBytes = project === undefined ? 0 : (shares.get(project)?.bytes ?? 0) + wanted.imageBytes;
   const evicted: WatchedImage[] = [];
-  for (let freedBytes = 0; freedBytes < missingBytes; ) {
+  for (let freedBytes = 0; freedBytes < missingBytes;) {
     const largest = shares.values().reduce((a, b) => (b.bytes > a.bytes ? b : a), { bytes: 0, images: [] });
     const image = largest.bytes > ownBytes ? largest.images.shift() : undefined;
     if (!image) return [];

@@ -190,7 +190,7 @@ const PART_LENGTH = 2 ** 20;
 export async function decodeWatchStateInParts(text: string): Promise<WatchState> {
   const header = text.slice(0, text.indexOf('[') + 1);
   const parts: WatchState['images'][] = [];
-  for (let from = header.length; ; ) {
+  for (let from = header.length; ;) {
     NEXT_IMAGE.lastIndex = from + PART_LENGTH;
     const end = NEXT_IMAGE.exec(text)?.index;
     const state = decodeWatchState(header + (end === undefined ? text.slice(from) : `${text.slice(from, end)}}]}`));

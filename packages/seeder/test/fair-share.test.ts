@@ -1,5 +1,5 @@
 import { createSeededRandom } from '@quarry/runtime';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { urgencyOf } from '../src/fair-share.ts';
 import { createWatchTable, defaultPolicy, emptyState, selectAll } from '../src/index.ts';
@@ -40,11 +40,11 @@ function queueOf(table: WatchTable, maxConcurrent: number) {
   };
 }
 
-test('reads unrequested images one at a time, and never delays a download for them or for offers', () => {
+test('reads unrequested images one at a time, and never delays a download for them or for offers', async () => {
   const owner = fc.oneof(fc.constant('operator'), fc.nat(11).map(String), fc.nat(11).map(String));
   const request = fc.constantFrom('await', 'offer', undefined);
   const step = fc.record({ owner, request, finished: fc.option(fc.nat(), { freq: 2 }) });
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc.integer({ min: 1, max: 16 }),
       fc.array(step, { maxLength: 50, size: 'max' }),
@@ -76,8 +76,8 @@ test('reads unrequested images one at a time, and never delays a download for th
   );
 });
 
-test('serves projects round-robin, regardless of how many images each has or when they were queued', () => {
-  fc.assert(
+test('serves projects round-robin, regardless of how many images each has or when they were queued', async () => {
+  await fc.assert(
     fc.property(fc.array(fc.integer({ min: 1, max: 8 }), { minLength: 2, maxLength: 5 }), (counts) => {
       const table = tableOf([]);
       for (const [i, count] of counts.entries()) table.list(imagesOf(`${i}`, count), { isWhole: false, wallMs: i });

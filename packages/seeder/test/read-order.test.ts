@@ -1,5 +1,5 @@
 import { dedupScope, imageRef, publicScope, type ImageRef } from '@quarry/content';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { compareArrivals, compareTurns, followsBase, mayStart, shareOwnerOf, urgencyOf } from '../src/fair-share.ts';
 import { createWatchTable, emptyState, selectAll, type WatchedImage } from '../src/index.ts';
@@ -24,7 +24,7 @@ const queuedImage = fc
   })
   .map((fields) => ({ ...fields, stage: 'queued' }) as WatchedImage);
 
-test('selects the same image as a scan of the whole queue', () => {
+test('selects the same image as a scan of the whole queue', async () => {
   const step = fc.record({
     put: fc.array(queuedImage, { maxLength: 3 }),
     removed: ref,
@@ -33,7 +33,7 @@ test('selects the same image as a scan of the whole queue', () => {
     maxConcurrent: fc.integer({ min: 1, max: 3 }),
     isOnlyUrgent: fc.boolean(),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 50, size: 'max' }), (steps) => {
       const order = new ReadOrder();
       const queued = new Map<ImageRef, WatchedImage>();

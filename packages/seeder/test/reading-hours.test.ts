@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { mayReadAt, minutesToNextEdge, parseHourSpan } from '../src/reading-hours.ts';
 
@@ -15,9 +15,9 @@ describe('reading hours', () => {
     expect(minutesToNextEdge(night, 21 * 60)).toBe(60);
   });
 
-  test('keeps the result of mayReadAt constant until the next window boundary', () => {
+  test('keeps the result of mayReadAt constant until the next window boundary', async () => {
     const minute = fc.integer({ min: 0, max: 1439 });
-    fc.assert(
+    await fc.assert(
       fc.property(
         fc.array(fc.record({ from: minute, to: minute }), { minLength: 1, maxLength: 3 }),
         minute,

@@ -69,7 +69,7 @@ export function createTestSeeder(settings: Settings = {}) {
       const receive = async (piece: VerifiedPiece): Promise<void> => {
         const host = hosts.find((one) => one.cache.present(piece.descriptor.id));
         await waitFor(host, 'chunks', signal);
-        for (let leftBytes = piece.bytes.length; leftBytes > 0; ) {
+        for (let leftBytes = piece.bytes.length; leftBytes > 0;) {
           signal?.throwIfAborted();
           const bytes = Math.min(leftBytes, host?.bytesPerSecond ?? Infinity);
           leftBytes -= bytes;

@@ -1,6 +1,6 @@
 // Checks the predictions against arithmetic that an operator could do, and scaled models against unscaled ones.
 import { expandScenario, scenarioFrom } from '@quarry/scenario';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { predict } from '../src/predict.ts';
 import { htmlReport } from '../src/reports/html-report.ts';
@@ -59,14 +59,14 @@ function expectWithin(fraction: number, actual: number, expected: number): void 
   expect(Math.abs(actual / expected - 1), `${actual} instead of ${expected}`).toBeLessThan(fraction);
 }
 
-test("without Quarry, the time is the snapshots' size divided by the slower link, plus Nova's time", () => {
+test("without Quarry, the time is the snapshots' size divided by the slower link, plus Nova's time", async () => {
   const inputs = fc.record({
     perHost: fc.integer({ min: 1, max: 8 }),
     baseMB: fc.integer({ min: 100, max: 5000 }),
     hostMB: fc.integer({ min: 1, max: 3000 }),
     storeMB: fc.integer({ min: 1, max: 30_000 }),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(inputs, ({ perHost, baseMB, hostMB, storeMB }) => {
       const count = 10 * perHost;
       const cloud = { count, baseMB, hosts: `link = "${hostMB}MB/s"`, origin: `rate = "${storeMB}MB/s"` };

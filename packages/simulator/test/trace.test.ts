@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { createTraceWriter, traceKinds, tracePlaces } from '../src/trace.ts';
 import type { TraceWriter } from '../src/trace.ts';
@@ -67,14 +67,14 @@ describe('trace writer', () => {
     expect(events.find(({ ph }) => ph === 'i')).toMatchObject({ name: 'hedge', ts: 5000, s: 't' });
   });
 
-  test('never overlaps spans on a thread, for any sequence of events', () => {
+  test('never overlaps spans on a thread, for any sequence of events', async () => {
     const step = fc.record({
       afterMs: fc.integer({ min: 0, max: 3 }),
       place: fc.nat(2),
       kind: fc.constantFrom(...traceKinds),
       endsOf: fc.nat(5),
     });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 80 }), (steps) => {
         const fill = (writer: TraceWriter): void => {
           const open: number[] = [];

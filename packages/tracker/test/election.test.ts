@@ -1,5 +1,5 @@
 import type { PeerId } from '@quarry/content';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { propertyRuns } from '../../../test/setup/property-runs.ts';
 import { segmentChannel } from '../src/decisions.ts';
@@ -138,10 +138,10 @@ describe('tracker election', () => {
   test("converges on one tracker without a seeder, regardless of each node's bootstrap peer", async () => {
     const names = fc.shuffledSubarray(Array.from('abcdefg'), { minLength: 2 });
     await fc.assert(
-      fc.asyncProperty(names, fc.infiniteStream(fc.nat()), async (order, draws) => {
+      fc.property(names, fc.iterator(fc.nat()), async (order, draws) => {
         const { clock, start } = createCluster();
         const hosts = order.map((name, at) =>
-          start(name, { bootstrap: at === 0 ? [] : ids(order[draws.next().value % at] as string) }),
+          start(name, { bootstrap: at === 0 ? [] : ids(order[(draws.next().value ?? 0) % at] as string) }),
         );
         await clock.advance(15_000);
         expect(trackersOf(hosts)).toEqual([order.toSorted()[0]]);
@@ -168,7 +168,7 @@ describe('tracker election', () => {
     const nodes = Array.from('abcd');
     const step = fc.record({ remote: fc.subarray(nodes), restarted: fc.subarray(['s', ...nodes]) });
     await fc.assert(
-      fc.asyncProperty(fc.array(step, { minLength: 1, maxLength: 3 }), async (steps) => {
+      fc.property(fc.array(step, { minLength: 1, maxLength: 3 }), async (steps) => {
         const { clock, networks, start, shareOf } = createCluster();
         const launch = (name: string) => start(name, { role: name === 's' ? 'seeder' : 'node' });
         const hosts = new Map(['s', ...nodes].map((name) => [name, launch(name)]));

@@ -1,6 +1,6 @@
 import { addAll, addChunk, createChunkSet, minus, plainBytesOf } from '@quarry/content';
 import { CodedError } from '@quarry/runtime';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { propertyRuns } from '../../../test/setup/property-runs.ts';
 import { createFetchCluster, pack, wholePack } from './support/fetch-cluster.ts';
@@ -43,7 +43,7 @@ describe('fetching segments', () => {
   test('attributes each chunk to its source only once when fetches on one host overlap', async () => {
     const { chunkCount } = pack.descriptor;
     const anyFetch = fc.record({ atMs: fc.nat(300), first: fc.nat(chunkCount - 1), step: fc.constantFrom(1, 2, 7) });
-    const property = fc.asyncProperty(fc.array(anyFetch, { minLength: 2, maxLength: 4 }), async (chosen) => {
+    const property = fc.property(fc.array(anyFetch, { minLength: 2, maxLength: 4 }), async (chosen) => {
       const { first: host, settle, clock } = await startStorm();
       const all = createChunkSet(chunkCount);
       let seederBytes = 0;
@@ -72,7 +72,7 @@ describe('fetching segments', () => {
 
   test('completes when the seeder dies at any point, with few duplicate reads from the origin', async () => {
     await fc.assert(
-      fc.asyncProperty(fc.integer({ min: 0, max: 900 }), async (ms) => {
+      fc.property(fc.integer({ min: 0, max: 900 }), async (ms) => {
         const { seeder, nodes, settle, origin, originFor, clock } = await startStorm();
         clock.after(ms, () => seeder.kill());
         const fetches = nodes.map(({ fetcher, cache }) => fetcher.fetch(wholePack, { origin: originFor({ cache }) }));
@@ -114,7 +114,7 @@ describe('fetching segments', () => {
       atMs: fc.nat(600),
     });
     await fc.assert(
-      fc.asyncProperty(fc.array(want, { minLength: 1, maxLength: 4 }), fc.nat(600), async (wants, abortMs) => {
+      fc.property(fc.array(want, { minLength: 1, maxLength: 4 }), fc.nat(600), async (wants, abortMs) => {
         const { first, settle, clock, isComplete } = await startStorm();
         const abort = new AbortController();
         clock.after(abortMs, () => abort.abort());

@@ -2,7 +2,7 @@ import { once } from 'node:events';
 import { Duplex } from 'node:stream';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { PeerId } from '@quarry/content';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { dataAddressOf, endpointsOf, parseEndpoint } from '../src/data-addresses.ts';
 import { portOf, portStream } from '../src/port-stream.ts';
@@ -24,14 +24,14 @@ test("expands a data address without a host to all of the source's IP addresses,
   ]);
 });
 
-test("reduces a malicious source's addresses to at most eight valid endpoints", () => {
+test("reduces a malicious source's addresses to at most eight valid endpoints", async () => {
   const host = fc.oneof(fc.string({ unit: 'binary-ascii' }), fc.ipV4(), fc.constant(''));
   const addresses = fc.array(
     host.map((name) => `/dns/${name}/tcp/1`),
     { maxLength: 30, size: 'max' },
   );
   const dataAddresses = fc.array(fc.tuple(host, fc.nat(99_999)).map((parts) => parts.join(':')));
-  fc.assert(
+  await fc.assert(
     fc.property(fc.record({ addresses, dataAddresses }), (source) => {
       const endpoints = endpointsOf({ peer, ...source }, undefined);
       expect(endpoints.length).toBeLessThanOrEqual(8);
@@ -40,9 +40,9 @@ test("reduces a malicious source's addresses to at most eight valid endpoints", 
   );
 });
 
-test("enforces the connection limits without letting greedy hosts displace an honest host's connection", () => {
+test("enforces the connection limits without letting greedy hosts displace an honest host's connection", async () => {
   const limits = { maxPerOwner: 4, maxTotal: 10 };
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(fc.tuple(fc.nat(2), fc.boolean()), { maxLength: 60, size: 'max' }), (attempts) => {
       const honest = { owner: 'honest', close: () => {} };
       const open = new Set<Incoming>([honest]);

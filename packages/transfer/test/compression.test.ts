@@ -1,6 +1,6 @@
 import { zstdCompressSync } from 'node:zlib';
 import { samplePack } from '@quarry/content/sample-pack';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { isWorthCompressing, urgentBlockBytes } from '../src/compression-choice.ts';
 import { countOf, createCounters, LINK_BYTES, LINK_MS } from '../src/counters.ts';
@@ -37,14 +37,14 @@ function startSender({ isSeeder = false, linkBytesPerSecond = Infinity } = {}) {
 }
 
 describe('the decision to compress', () => {
-  test('compresses a response if and only if it then arrives sooner, even when responses share the link', () => {
+  test('compresses a response if and only if it then arrives sooner, even when responses share the link', async () => {
     const cases = fc.record({
       mbits: fc.integer({ min: 1, max: 100_000 }),
       compressMbPerSecond: fc.integer({ min: 20, max: 2000 }),
       savedPercent: fc.integer({ min: -1, max: 99 }),
       sendingResponses: fc.integer({ min: 1, max: 50 }),
     });
-    fc.assert(
+    await fc.assert(
       fc.property(cases, ({ mbits, compressMbPerSecond, savedPercent, sendingResponses }) => {
         // Each response is 1 MB. One link and one thread serve all of them, and each receiver decompresses its own.
         const plainMs = (sendingResponses * 8000) / mbits;
@@ -124,9 +124,9 @@ describe('the decision to compress', () => {
 });
 
 describe('link speed measurement', () => {
-  test('measures link speed within blocks, regardless of the gaps between them', () => {
+  test('measures link speed within blocks, regardless of the gaps between them', async () => {
     const gaps = fc.array(fc.nat(5000), { minLength: 1 });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.integer({ min: 1, max: 10_000 }), gaps, (mbits, gapsMs) => {
         const counters = createCounters();
         let idleMs = 0;

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { isSpreading, leastUsed, loadAt, mayEnd, NO_LOAD, shouldMove, threadsWanted } from '../src/thread-choice.ts';
 import type { Load } from '../src/thread-choice.ts';
@@ -13,8 +13,10 @@ function loadsAt(bytesPerSecond: number, gaps: readonly number[]): Load[] {
   return gaps.map((ms) => (load = loadAt(load, load.atMs + ms, load.totalBytes + (ms * bytesPerSecond) / 1000)));
 }
 
-test('starts no additional thread for a 100 Mbit/s link, however rarely the load is measured', () => {
-  fc.assert(fc.property(gapsMs, (gaps) => loadsAt(100e6 / 8, gaps).every((load) => threadsWanted(load, 12, 64) === 1)));
+test('starts no additional thread for a 100 Mbit/s link, however rarely the load is measured', async () => {
+  await fc.assert(
+    fc.property(gapsMs, (gaps) => loadsAt(100e6 / 8, gaps).every((load) => threadsWanted(load, 12, 64) === 1)),
+  );
 });
 
 test('starts no additional thread for a small image, however fast it arrives', () => {
@@ -27,16 +29,16 @@ test('starts one thread per stream, up to four, within half a second on a 1 Gbit
   expect([1, 2, 5, 8].map((cores) => threadsWanted(load, 100, cores))).toEqual([1, 1, 2, 4]);
 });
 
-test('drains a thread for longer than the handshake timeout before stopping it, and never stops one in use', () => {
+test('drains a thread for longer than the handshake timeout before stopping it, and never stops one in use', async () => {
   const heavy = loadAt(loadAt(NO_LOAD, 0, 0), 0, 100 * MIB);
   const after = (ms: number): Load => loadAt(heavy, ms, heavy.totalBytes);
-  fc.assert(fc.property(fc.nat(100_000), (ms) => !(isSpreading(after(ms)) && mayEnd(after(ms + 20_000), IDLE))));
+  await fc.assert(fc.property(fc.nat(100_000), (ms) => !(isSpreading(after(ms)) && mayEnd(after(ms + 20_000), IDLE))));
   const uses = [IDLE, { ...IDLE, streams: 1 }, { ...IDLE, connections: 1 }];
   expect(uses.map((use) => mayEnd(after(60_000), use))).toEqual([true, false, false]);
 });
 
-test('rebalances connections to a stable state in which no thread is idle while another has two streams', () => {
-  fc.assert(
+test('rebalances connections to a stable state in which no thread is idle while another has two streams', async () => {
+  await fc.assert(
     fc.property(fc.array(fc.nat(20), { minLength: 4, maxLength: 4 }), (counts) => {
       const threads = counts.map((count) => ({ streams: count, connections: count }));
       const add = (thread: (typeof threads)[number], count: number): void => {

@@ -1,5 +1,5 @@
 import type { ComputeHost, DistributedImage } from '@quarry/summaries';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import {
   coverageText,
@@ -57,11 +57,11 @@ test('names the hosts that hold an image, those that lack it, and those on which
   ]);
 });
 
-test('describes any cluster briefly, with correct plurals, and calls a prefetch complete only if it is', () => {
+test('describes any cluster briefly, with correct plurals, and calls a prefetch complete only if it is', async () => {
   const statesArb = fc.array(fc.constantFrom(...STATES), { maxLength: 120, size: 'max' });
   const smallArb = fc.array(fc.constantFrom(...STATES), { maxLength: 2 });
   const expiryArb = fc.constantFrom(1e12, 2e12, null);
-  fc.assert(
+  await fc.assert(
     fc.property(fc.oneof(smallArb, statesArb), fc.integer({ min: 1, max: 8 }), expiryArb, (states, zones, lastMs) => {
       const { hosts, image } = clusterOf(states, zones, lastMs);
       const { prefetch } = image;

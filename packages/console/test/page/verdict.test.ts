@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { NO_BOTTLENECK } from '@quarry/summaries';
 import type { HostProgress, OriginTraffic } from '@quarry/summaries';
@@ -90,12 +90,12 @@ describe('the bottleneck verdict', () => {
     expect(loadTestVerdict(store(sent, null, 100), [ended()]).headline).toBe(headline);
   });
 
-  test('never prints invalid numbers, and always reports a saturated store link as the bottleneck', () => {
+  test('never prints invalid numbers, and always reports a saturated store link as the bottleneck', async () => {
     const rate = fc.option(fc.nat(1000));
     const hosts = fc.array(
       fc.record({ elapsedMs: fc.nat(1e6), bottleneck: fc.constantFrom('store', 'other', undefined) }).map(host),
     );
-    fc.assert(
+    await fc.assert(
       fc.property(
         fc.oneof(fc.constant(0), fc.nat(1000)),
         fc.nat(30),
@@ -116,7 +116,7 @@ describe('the bottleneck verdict', () => {
   });
 });
 
-test('ranks the host that will finish last as the slowest, not one that has just started', () => {
+test('ranks the host that will finish last as the slowest, not one that has just started', async () => {
   const nothing = { local: 0, peer: 0, seeder: 0, origin: 0 };
   const hosts = [
     host({ host: 'stuck', bytesBySource: nothing }),
@@ -127,7 +127,7 @@ test('ranks the host that will finish last as the slowest, not one that has just
     ended({ host: 'late' }),
     ended({ host: 'early', elapsedMs: 1000 }),
   ];
-  fc.assert(
+  await fc.assert(
     fc.property(fc.shuffledSubarray(hosts, { minLength: hosts.length }), (shuffled) => {
       expect(slowestFirst(shuffled)).toEqual(hosts);
     }),
@@ -137,7 +137,7 @@ test('ranks the host that will finish last as the slowest, not one that has just
   expect(several[0]).toMatch(/^3 downloads took /);
 });
 
-test("describes a host's progress without contradictions, whatever is known about its downloads", () => {
+test("describes a host's progress without contradictions, whatever is known about its downloads", async () => {
   const amount = fc.oneof(fc.nat(2), fc.nat(1e9));
   const count = fc.nat(2);
   const hosts = fc.record({
@@ -147,7 +147,7 @@ test("describes a host's progress without contradictions, whatever is known abou
     elapsedMs: amount,
     etaMs: fc.option(amount),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(hosts.map(host), (one) => {
       const { running, done, failed } = one.downloads;
       const text = stateText(one);

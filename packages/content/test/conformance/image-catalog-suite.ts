@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { afterEach, describe, expect, test } from 'vitest';
 import type { ImageCatalog } from '../../src/ports/image-catalog.ts';
 import { imageRef, manifestId } from '../../src/ids.ts';
@@ -197,7 +197,7 @@ function countingTests(subject: () => Promise<ImageCatalogSubject>): void {
       manifest: fc.constantFrom(1, 2),
       publishedAtMs: fc.nat(5),
     });
-    for (const { kind, ...fields } of fc.sample(step, { numRuns: 150, seed: 1 })) {
+    for (const { kind, ...fields } of await fc.sample(step, { numRuns: 150, seed: 1 })) {
       if (kind === 'manifest') await catalog.putManifest(sampleManifest(fields.manifest), { isDurable: false });
       if (kind === 'record') await catalog.putRecord(sampleRecord(fields), { isDurable: false });
       if (kind === 'removal') await catalog.removeRecords(imageRef(fields.ref));

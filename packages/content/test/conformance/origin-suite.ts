@@ -1,5 +1,5 @@
 import { createBufferAllocator } from '@quarry/runtime';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { afterEach, describe, expect, test } from 'vitest';
 import { imageRef } from '../../src/ids.ts';
 import type { ImageRef } from '../../src/ids.ts';
@@ -128,7 +128,7 @@ function readingTests(
       .tuple(fc.nat(bytes.length), fc.nat(bytes.length))
       .map(([a, b]) => ({ offset: Math.min(a, b), length: Math.abs(a - b) }));
     await fc.assert(
-      fc.asyncProperty(range, async ({ offset, length }) => {
+      fc.property(range, async ({ offset, length }) => {
         const read = Buffer.concat(await buffersOf(origin.open(image, { offset, length })));
         expectBytes(read, bytes.subarray(offset, offset + length));
       }),

@@ -93,8 +93,7 @@ const CONNECT_WITHIN_MS = 4000;
 
 /** What a seeder returns in exchange for a join token. */
 export type Admission =
-  | (Credentials & { readonly isWaiting: boolean })
-  | { readonly cluster: Uint8Array; readonly clusterKey: string };
+  (Credentials & { readonly isWaiting: boolean }) | { readonly cluster: Uint8Array; readonly clusterKey: string };
 
 /** Redeems a join token. Rejects with the same errors as a dial, or with SWARM_BAD_IDENTITY if the seeder refuses. */
 export async function fetchAdmission(

@@ -25,7 +25,7 @@ export async function grantBytes(
     const read = await cluster.openOriginRead({ signal, caller: 'standby' });
     using _read = { [Symbol.dispose]: () => read.release() };
     using connection = connectToStandby(clock);
-    for (let wantsGrants = true; wantsGrants; ) {
+    for (let wantsGrants = true; wantsGrants;) {
       const allowedBytes = Math.floor((cluster.originLimit() * GRANT.ms) / 1000);
       const bytes = Math.min(GRANT.maxBytes, Math.max(GRANT.minBytes, allowedBytes));
       await read.take(bytes, { signal });

@@ -123,7 +123,7 @@ async function repeatOffer(deps: OffersDeps, { key, record, withSlot }: Offer, {
     }
     return outcome === 'signed' && !(await cacheSigned(deps, request, { signal })) ? 'refused' : outcome;
   };
-  for (let pauseMs = FIRST_PAUSE_MS; ; ) {
+  for (let pauseMs = FIRST_PAUSE_MS; ;) {
     const reference = cache.reference(manifest?.packs ?? []);
     try {
       const outcome = await withSlot(round);

@@ -1,6 +1,6 @@
 import { createVirtualClock } from '@quarry/runtime';
 import { globMatcher } from '../../../seeder/src/watch-policy.ts';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { createTerminal, textTable } from '../../src/cli/terminal.ts';
 import { matchImages } from '../../src/images/image-names.ts';
@@ -25,8 +25,8 @@ function printed(name: string, isJson: boolean): string {
   return text;
 }
 
-test('an image name cannot inject lines or control characters into the output, and JSON output preserves the name', () => {
-  fc.assert(
+test('an image name cannot inject lines or control characters into the output, and JSON output preserves the name', async () => {
+  await fc.assert(
     fc.property(hostile, (name) => {
       expect(printed(name, false)).toMatch(/^([ -~]+\n){3}$/);
       expect(printed(name, true)).toMatch(/^[ -~]+\n$/);
@@ -35,10 +35,10 @@ test('an image name cannot inject lines or control characters into the output, a
   );
 });
 
-test('image names and glob patterns match regardless of their Unicode normalization form', () => {
+test('image names and glob patterns match regardless of their Unicode normalization form', async () => {
   const form = fc.constantFrom('NFC', 'NFD', 'NFKC', 'NFKD');
   const text = fc.string({ unit: fc.constantFrom(...Array.from('üéÅ한がﬁ²ệa.')), minLength: 1 });
-  fc.assert(
+  await fc.assert(
     fc.property(text, form, form, (name, cached, typed) => {
       const image = { image: 'id', name: name.normalize(cached) };
       expect(matchImages(name.normalize(typed), [image])).toEqual([image]);

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { groupByVersion, versionLines } from '../../src/common/host-versions.ts';
 
@@ -13,8 +13,8 @@ const LATEST_FIRST = [
   '',
 ];
 
-test('marks every version except the latest as outdated, regardless of the order of the hosts', () => {
-  fc.assert(
+test('marks every version except the latest as outdated, regardless of the order of the hosts', async () => {
+  await fc.assert(
     fc.property(fc.shuffledSubarray(LATEST_FIRST), (versions) => {
       const groups = groupByVersion(versions.map((version) => ({ host: 'a', version })));
       expect(groups.map(({ version, isBehind }) => [version, isBehind])).toEqual(

@@ -1,5 +1,5 @@
 import { createVirtualClock } from '@quarry/runtime';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { createOutputQueue, MAX_QUEUED_LENGTH } from '../../src/common/output-queue.ts';
 
@@ -7,7 +7,7 @@ const MAX_LINE = MAX_QUEUED_LENGTH / 4;
 const step = fc.record({ length: fc.nat(MAX_LINE), readBytes: fc.oneof(fc.constant(0), fc.nat(MAX_LINE)) });
 
 test('the output queue delivers each line intact and in order or reports it as dropped, at any reader speed', async () => {
-  const property = fc.asyncProperty(fc.array(step, { minLength: 20, maxLength: 30 }), async (steps) => {
+  const property = fc.property(fc.array(step, { minLength: 20, maxLength: 30 }), async (steps) => {
     const clock = createVirtualClock();
     const parts: Buffer[] = [];
     let capacityBytes = 0;

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import {
   afterDisconnect,
@@ -20,8 +20,8 @@ const crashAt = (history: NodeHistory, atMs: number) => afterDisconnect(afterHea
 const decideForNewNode = (history: NodeHistory, atMs: number) =>
   decidePassthrough(afterHeartbeat(history, 'ready', atMs), atMs);
 
-test('after any history, the standby takes over within 9 s of silence, and a running node serves within a minute', () => {
-  fc.assert(
+test('after any history, the standby takes over within 9 s of silence, and a running node serves within a minute', async () => {
+  await fc.assert(
     fc.property(anyHistory, (history) => {
       expect(decidePassthrough(history, 9000)).toBeDefined();
       expect(decideForNewNode(afterHeartbeat(history, 'ready', 0), MINUTE_MS)).toBeUndefined();
@@ -29,16 +29,16 @@ test('after any history, the standby takes over within 9 s of silence, and a run
   );
 });
 
-test('after any history, a node that an operator has restarted serves requests immediately', () => {
-  fc.assert(
+test('after any history, a node that an operator has restarted serves requests immediately', async () => {
+  await fc.assert(
     fc.property(anyHistory, (history) => {
       expect(decideForNewNode(afterDisconnect(afterHeartbeat(history, 'stopping', 0), 0), 1)).toBeUndefined();
     }),
   );
 });
 
-test('a node serves immediately after one crash, but receives no requests while it keeps crashing', () => {
-  fc.assert(
+test('a node serves immediately after one crash, but receives no requests while it keeps crashing', async () => {
+  await fc.assert(
     fc.property(fc.array(fc.nat(MINUTE_MS - 1)), (uptimesMs) => {
       let history = crashAt({}, 0);
       expect(decideForNewNode(history, 0)).toBeUndefined();

@@ -107,7 +107,7 @@ export class BlockIndex {
   *batches(): Generator<Uint8Array> {
     const batch = new Uint32Array(WORDS * BATCH_ENTRIES);
     const end = this.#sets * SET_ENTRIES;
-    for (let entry = 0; entry < end; ) {
+    for (let entry = 0; entry < end;) {
       let count = 0;
       for (; entry < end && count < BATCH_ENTRIES; entry += 1) {
         if (this.#digestAt(entry) === EMPTY) continue;

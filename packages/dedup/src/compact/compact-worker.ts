@@ -77,7 +77,7 @@ async function handleRequest(request: WorkerRequest): Promise<WorkerResponse> {
  * that the sandbox denies.
  */
 function receive(): WorkerRequest | undefined {
-  for (let length = 0; ; ) {
+  for (let length = 0; ;) {
     const bytesRead = readSync(STDIN, buffer.subarray(length));
     if (bytesRead === 0) return undefined;
     length += bytesRead;

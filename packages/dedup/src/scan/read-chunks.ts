@@ -165,7 +165,7 @@ async function* metered(
 ): AsyncGenerator<Uint8Array, void, undefined> {
   let readBytes = 0;
   for await (const buffer of source) {
-    for (let left = buffer.length; left > 0; ) {
+    for (let left = buffer.length; left > 0;) {
       const slice = limit.slice(left);
       await limit.take(slice, { signal });
       left -= slice;

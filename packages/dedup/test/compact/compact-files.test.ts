@@ -58,7 +58,7 @@ test("keeps deduplicating new snapshots when each day's snapshots are deleted tw
 });
 
 test('finishes all other files without reporting a failure if a file is deleted at any point', async () => {
-  const property = fc.asyncProperty(fc.nat(3), fc.nat(300), async (victim, afterCalls) => {
+  const property = fc.property(fc.nat(3), fc.nat(300), async (victim, afterCalls) => {
     const { run, deleted, disk } = await start(1);
     let calls = 0;
     const count = <T>(result: T): T => {
@@ -81,7 +81,7 @@ test('a corrupt index never causes a failure or a request to share blocks that d
   await run(2);
   const saved = await readFile(path);
   const places = fc.array(fc.oneof(fc.nat(120), fc.nat(saved.length - 1)));
-  const property = fc.asyncProperty(places, fc.nat(255), fc.nat(saved.length), async (damaged, byte, lost) => {
+  const property = fc.property(places, fc.nat(255), fc.nat(saved.length), async (damaged, byte, lost) => {
     const bytes = Buffer.from(saved);
     for (const at of damaged) bytes[at] = byte;
     await writeFile(path, bytes.subarray(0, bytes.length - lost));
@@ -111,12 +111,12 @@ test('applies the rate limit to all reads, and resumes a stopped run in the midd
   expect((await run(2)).readBytes).toBeLessThanOrEqual(FILE_BYTES);
 });
 
-test('limits the extents in a window, no matter how scattered its changes and source blocks are', () => {
+test('limits the extents in a window, no matter how scattered its changes and source blocks are', async () => {
   const cells = fc.array(fc.constantFrom('same', 'same', 'same', 'moved', 'changed', 'zeros'), {
     maxLength: WINDOW_BLOCKS,
     size: 'max',
   });
-  fc.assert(
+  await fc.assert(
     fc.property(cells, (all) => {
       const digestOf = (cell: string, at: number): number => ({ zeros: 0, changed: 1e6 + at })[cell] ?? 1 + at;
       const blocks = all.map((cell, at): Block => ({ digest: digestOf(cell, at), address: 0, exclusiveBytes: 1 }));

@@ -1,5 +1,5 @@
 import { parseBytes } from '@quarry/runtime';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { scenarioImagesOf } from '../../src/scan/scenario-images.ts';
 
@@ -15,8 +15,8 @@ const measurements = fc.record({
   fileBytes: bytes.filter((file) => file >= 2 ** 20),
 });
 
-test('a scenario reproduces the delta and the file size, and its snapshots share no more than the base image contains', () => {
-  fc.assert(
+test('a scenario reproduces the delta and the file size, and its snapshots share no more than the base image contains', async () => {
+  await fc.assert(
     fc.property(measurements, (measured) => {
       const [base, snapshot] = scenarioImagesOf(measured);
       const baseBytes = parseBytes(base?.size ?? '') ?? Number.NaN;

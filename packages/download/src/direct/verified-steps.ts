@@ -47,7 +47,7 @@ export function piecesOf({ descriptor, firstChunk, count, at }: StepPart, bytes:
   const { chunksPerPiece, offsets } = descriptor;
   const start = (offsets[firstChunk] ?? 0) - at;
   const pieces: VerifiedPiece[] = [];
-  for (let chunk = firstChunk; chunk < firstChunk + count; ) {
+  for (let chunk = firstChunk; chunk < firstChunk + count;) {
     const piece = Math.floor(chunk / chunksPerPiece);
     const end = Math.min(firstChunk + count, (piece + 1) * chunksPerPiece);
     const mask = ((1 << (end - chunk)) - 1) << (chunk - piece * chunksPerPiece);

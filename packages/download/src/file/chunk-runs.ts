@@ -80,7 +80,7 @@ export function firstMissing(
 
 /** Returns the end offset of the missing chunks that follow byte `from` with gaps of at most `MAX_GAP_BYTES`. */
 export function endOfNearbyChunks(...[cache, lists, from]: Parameters<typeof firstMissing>): number {
-  for (let end = from; ; ) {
+  for (let end = from; ;) {
     const next = firstMissing(cache, lists, end);
     if (!next || next.from - end > MAX_GAP_BYTES) return end;
     end = next.to;

@@ -85,7 +85,7 @@ async function verifyCopies(
   read: readonly ReadCopy[],
   signal: AbortSignal | undefined,
 ): Promise<VerifiedPiece | undefined> {
-  for (let left = read; left.length > 0; ) {
+  for (let left = read; left.length > 0;) {
     let mask = 0;
     for (const { chunk } of left) mask |= 1 << (chunk - piece * descriptor.chunksPerPiece);
     try {

@@ -55,7 +55,7 @@ export async function* readRanges<Block extends { readonly length: number }>(
     );
   };
   const nextBlock = async (range: ImageRange, index: number): Promise<Block> => {
-    for (let fetches = 0; ; ) {
+    for (let fetches = 0; ;) {
       signal.throwIfAborted();
       const changed = new Promise<void>((resolve) => (wake = resolve));
       const stateBefore = state;

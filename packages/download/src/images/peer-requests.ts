@@ -68,7 +68,7 @@ export function createWaves(clock: Clock, isDone: () => boolean, { signal }: Abo
   const requested = new Set<PeerId>();
   const running = new Map<PeerId, Promise<unknown>>();
   const wait = async (peers: readonly PeerId[], ms: number): Promise<void> => {
-    for (let isInTime = ms > 0, endMs = clock.now() + ms; isInTime && !isDone(); ) {
+    for (let isInTime = ms > 0, endMs = clock.now() + ms; isInTime && !isDone();) {
       if (!peers.some((peer) => running.has(peer))) break;
       isInTime = (await waitAtMost(clock, endMs - clock.now(), Promise.race(running.values()))) !== undefined;
     }

@@ -1,5 +1,5 @@
 import type { StreamEvent } from '@quarry/tracker';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { attributeTime, causes } from '../../src/history/attribute-time.ts';
 import type { AttributionInputs, Cause } from '../../src/history/attribute-time.ts';
@@ -39,7 +39,7 @@ const under = (kinds: Partial<Pressure>) => ({
 const starved = under({ streamCpu: 1, anyCpu: 1 });
 const always = (more: Partial<StreamEvent>): StreamEvent => streamEvent(0, DURATION_MS, more);
 
-test('the times per cause are non-negative and sum to the duration, and the timeline has no gaps', () => {
+test('the times per cause are non-negative and sum to the duration, and the timeline has no gaps', async () => {
   const partArb = fc.nat(100).map((percent) => percent / 100);
   const factsArb = fc.record({
     readerMs: fc.nat(20_000),
@@ -55,7 +55,7 @@ test('the times per cause are non-negative and sum to the duration, and the time
       })),
     ),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(streamArb, { maxLength: 30 }), factsArb, (streams, facts) => {
       const { waits, parts } = attribute(streams, facts);
       expect(causes.reduce((sum, cause) => sum + waits[cause], 0)).toBeCloseTo(DURATION_MS, 3);
@@ -65,8 +65,8 @@ test('the times per cause are non-negative and sum to the duration, and the time
   );
 });
 
-test('time attribution does not depend on the order of the streams', () => {
-  fc.assert(
+test('time attribution does not depend on the order of the streams', async () => {
+  await fc.assert(
     fc.property(fc.array(streamArb, { maxLength: 20 }), (streams) => {
       const [one, other] = [attribute(streams).waits, attribute(streams.toReversed()).waits];
       for (const cause of causes) expect(other[cause]).toBeCloseTo(one[cause], 3);

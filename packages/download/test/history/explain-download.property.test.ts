@@ -28,8 +28,8 @@ const entries: fc.Arbitrary<HistoryEntry> = fc.record({
 });
 
 // The JSON includes the summary that the lists show, and is what a seeder relays for another host.
-test('an explanation never says both "no bottleneck" and "slow"', () => {
-  fc.assert(
+test('an explanation never says both "no bottleneck" and "slow"', async () => {
+  await fc.assert(
     fc.property(entries, (entry) => {
       const text = JSON.stringify(explainDownload(entry, { node: 'node', zone: '' }));
       expect(/no bottleneck/.test(text) && /slow/i.test(text), text).toBe(false);

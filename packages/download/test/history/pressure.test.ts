@@ -3,7 +3,7 @@ import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { createVirtualClock } from '@quarry/runtime';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, onTestFinished, test } from 'vitest';
 import { createPressureLog, createThreadTimeReader, pressureBetween } from '../../src/history/pressure.ts';
 import type { PressureSample, ThreadTime } from '../../src/history/pressure.ts';
@@ -17,16 +17,16 @@ const inOneSecond = (...threads: Partial<ThreadTime>[]) =>
   pressureBetween(sampleOf(...threads.map(() => idle)), sampleOf(...threads), 0, 1000);
 const between = (min: number, max: number) => fc.integer({ min, max });
 
-test('an always-runnable thread counts as CPU-starved, however little CPU time it receives', () => {
-  fc.assert(
+test('an always-runnable thread counts as CPU-starved, however little CPU time it receives', async () => {
+  await fc.assert(
     fc.property(between(2, 1000), fc.constantFrom('main', 'transfer'), (runMs, role) => {
       expect(inOneSecond({}, { role, runMs, queuedMs: 1000 - runMs }).streamCpu).toBe(1);
     }),
   );
 });
 
-test('a thread with little work per wakeup is not CPU-starved, however long it waits for a CPU', () => {
-  fc.assert(
+test('a thread with little work per wakeup is not CPU-starved, however long it waits for a CPU', async () => {
+  await fc.assert(
     fc.property(between(1, 500), between(1, 20), (runMs, turnsPerMs) => {
       expect(inOneSecond({ runMs, queuedMs: 1000 - runMs, sleeps: runMs * turnsPerMs }).anyCpu).toBe(0);
     }),

@@ -28,7 +28,7 @@ export function createModelStore(clock: Clock, bytes: Uint8Array, model: StoreMo
       const breaksAt = model.breaksAt?.[counts.requests] ?? Infinity;
       counts.requests += 1;
       await clock.sleep(model.firstByteMs, { signal });
-      for (let at = canRange ? offset : 0; at < end; ) {
+      for (let at = canRange ? offset : 0; at < end;) {
         if (at >= breaksAt) throw new CodedError('ORIGIN_TRUNCATED', 'connection reset', { canRetry: true });
         await clock.sleep(model.blockMs ?? 1, { signal });
         const block = bytes.subarray(at, Math.min(at + BLOCK_BYTES, at < offset ? offset : end));

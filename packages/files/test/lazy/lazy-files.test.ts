@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { fullChunkSet } from '@quarry/content';
 import { openImageFile } from '@quarry/download';
 import { removeImage } from '@quarry/image';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { beforeAll, expect, test, vi } from 'vitest';
 import { propertyRuns } from '../../../../test/setup/property-runs.ts';
 import { connect } from '../../../image/test/support/fetch-node.ts';
@@ -99,7 +99,7 @@ test('serves correct data and delivers the file to every owner despite restarts,
     'mayFill',
   );
   const steps = fc.array(fc.tuple(disruption, read), { minLength: 4, maxLength: 8 });
-  const check = fc.asyncProperty(steps, async (all) => {
+  const check = fc.property(steps, async (all) => {
     await using host = await createLazyHost(seeder);
     const { world } = host;
     const name = await open(host, rawImage, 'one');

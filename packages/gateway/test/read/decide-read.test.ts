@@ -1,5 +1,5 @@
 import { dedupScope, imageRef } from '@quarry/content';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { probeRange, type GlanceMetadata, type ImageDetails } from '../../src/glance/image-metadata.ts';
 import { decideByProbe, decideRead, findRange, servedHead } from '../../src/read/decide-read.ts';
@@ -91,9 +91,9 @@ describe('findRange', () => {
     expect(findRange(header, 1000)).toBeUndefined();
   });
 
-  it('never returns a range that is empty or outside the image', () => {
+  it('never returns a range that is empty or outside the image', async () => {
     const number = fc.oneof(fc.nat(2000).map(String), fc.constant(''), fc.bigInt({ min: 0n }).map(String));
-    fc.assert(
+    await fc.assert(
       fc.property(number, number, fc.integer({ min: 1, max: 1500 }), (first, last, imageBytes) => {
         const range = findRange(`bytes=${first}-${last}`, imageBytes);
         if (!range) return;

@@ -78,7 +78,7 @@ export async function createPartFile(
   return {
     async write(bytes, offset) {
       try {
-        for (let at = 0; at < bytes.length; ) {
+        for (let at = 0; at < bytes.length;) {
           const { bytesWritten } = await opened.write(bytes, at, bytes.length - at, offset + at);
           at += bytesWritten;
         }

@@ -72,7 +72,7 @@ export async function* gatherBlocks(
       yield buffer;
       continue;
     }
-    for (let at = 0; at < buffer.length; ) {
+    for (let at = 0; at < buffer.length;) {
       if (!block) {
         block = pool.take();
         filled = 0;

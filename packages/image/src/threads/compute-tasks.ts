@@ -83,7 +83,7 @@ function writeViews({ fd, position, parts }: WriteTask): WriteFailure | undefine
   try {
     let at = position;
     for (const part of parts) {
-      for (let done = 0; done < part.length; ) {
+      for (let done = 0; done < part.length;) {
         const count = Math.min(imageDefaults.writeBytes, part.length - done);
         done += writeSync(fd, part, done, count, at + done);
       }

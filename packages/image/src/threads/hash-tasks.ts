@@ -26,8 +26,7 @@ export type HashPart = DataPart | { readonly zeros: number };
  * the thread.
  */
 export type HashTask =
-  | { readonly parts: readonly HashPart[] }
-  | { readonly bytes: ArrayBuffer; readonly length: number };
+  { readonly parts: readonly HashPart[] } | { readonly bytes: ArrayBuffer; readonly length: number };
 
 const zeros = new Uint8Array(1024 * 1024);
 /** Read buffer, which grows to the longest range that this thread has read. */
@@ -66,7 +65,7 @@ function hasDigest(bytes: Uint8Array, digest: string | undefined): boolean {
 function readRange({ fd, position, length }: FileRange): Uint8Array | undefined {
   if (scratch.length < length) scratch = new Uint8Array(length);
   try {
-    for (let doneBytes = 0; doneBytes < length; ) {
+    for (let doneBytes = 0; doneBytes < length;) {
       const readBytes = readSync(fd, scratch, doneBytes, length - doneBytes, position + doneBytes);
       if (readBytes === 0) return undefined;
       doneBytes += readBytes;

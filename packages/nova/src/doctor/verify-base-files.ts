@@ -127,7 +127,7 @@ async function hasHash(file: FileHandle, { hash, imageBytes }: ImageKey, { signa
   const hasher = createImageHasher(hash.algorithm, imageBytes);
   const buffer = Buffer.alloc(READ_BYTES);
   try {
-    for (let offset = 0; offset < imageBytes; ) {
+    for (let offset = 0; offset < imageBytes;) {
       signal.throwIfAborted();
       onPosition(offset);
       const { bytesRead } = await file.read(buffer, 0, READ_BYTES, offset);

@@ -123,7 +123,7 @@ export function withUnreadable(disk: DiskDigests, ranges: readonly ImageRange[])
 /** Merges consecutive clusters into byte ranges. */
 export function rangesOf(clusters: Uint32Array, diskBytes: number): ImageRange[] {
   const ranges: ImageRange[] = [];
-  for (let i = 0; i < clusters.length; ) {
+  for (let i = 0; i < clusters.length;) {
     const first = clusters[i] as number;
     let end = first;
     for (; i < clusters.length && clusters[i] === end; i += 1) end += 1;

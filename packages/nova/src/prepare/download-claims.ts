@@ -16,8 +16,7 @@ export interface DownloadClaims {
 }
 
 type Claim =
-  | { readonly stage: 'waiting'; readonly request: string; readonly expiresAtMs: number }
-  | { readonly stage: 'running' };
+  { readonly stage: 'waiting'; readonly request: string; readonly expiresAtMs: number } | { readonly stage: 'running' };
 
 const MAX_CLAIMS = 1024;
 

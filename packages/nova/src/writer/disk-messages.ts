@@ -116,7 +116,7 @@ function createReader(bytes: AsyncIterable<Uint8Array>): Reader {
     hasMore,
     async fill(numbers) {
       const target = new Uint8Array(numbers.buffer);
-      for (let filled = 0; filled < target.length; ) {
+      for (let filled = 0; filled < target.length;) {
         if (!(await hasMore())) throw badRequest('the disk request is truncated');
         const part = rest.subarray(0, target.length - filled);
         target.set(part, filled);

@@ -122,7 +122,7 @@ async function renewUntilReleased(deps: LazyPinsDeps, rawImage: PinnedRawImage, 
     mayReport = true;
     firstAnswer.resolve();
   };
-  for (let pauseMs = MIN_PAUSE_MS; !signal.aborted; ) {
+  for (let pauseMs = MIN_PAUSE_MS; !signal.aborted;) {
     const isAnswered = await requestFromSeeders(deps, renew);
     const isKept = deps.seeders().some((seeder) => keepingSeeders.has(seeder));
     // A seeder may have the raw image under a different manifest. The report makes it cache the chunks of this

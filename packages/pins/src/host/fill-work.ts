@@ -100,7 +100,7 @@ export function* sliceRanges(ranges: readonly ImageRange[], maxBytes: number): G
   let slice: ImageRange[] = [];
   let leftBytes = maxBytes;
   for (const range of ranges)
-    for (let { from } = range; from < range.to; ) {
+    for (let { from } = range; from < range.to;) {
       const to = Math.min(range.to, from + leftBytes);
       slice.push({ from, to });
       leftBytes -= to - from;

@@ -150,7 +150,7 @@ function clone(targetFd: number, { fd, position, length, to }: RangeCopy): Promi
 function* blocksOf(copies: readonly RangeCopy[], maxBytes: number): Generator<Block> {
   let block: Block | undefined;
   for (const { fd, position, length, to } of copies)
-    for (let done = 0; done < length; ) {
+    for (let done = 0; done < length;) {
       if (block && (block.length === maxBytes || block.to + block.length !== to + done)) {
         yield block;
         block = undefined;
@@ -176,12 +176,12 @@ async function copyBlock(targetFd: number, { to, sources }: Block, buffer: Uint8
     offsets.set(key, filled);
     filled += source.length;
   }
-  for (let done = 0; done < filled; )
+  for (let done = 0; done < filled;)
     done += (await writeAt(targetFd, buffer, done, filled - done, to + done)).bytesWritten;
 }
 
 async function readRange({ fd, position, length }: FileRange, buffer: Uint8Array): Promise<void> {
-  for (let done = 0; done < length; ) {
+  for (let done = 0; done < length;) {
     const { bytesRead } = await readAt(fd, buffer, done, length - done, position + done);
     if (bytesRead === 0)
       throw Object.assign(new Error('unexpected end of file within the range being copied'), { code: 'ENODATA' });

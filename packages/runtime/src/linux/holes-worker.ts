@@ -20,7 +20,7 @@ function seek(from: number, whence: number): number {
 }
 
 const holes: FileHole[] = [];
-for (let offset = seek(0, SEEK_HOLE); offset < size; ) {
+for (let offset = seek(0, SEEK_HOLE); offset < size;) {
   const end = seek(offset, SEEK_DATA);
   if (end - offset >= minBytes) holes.push({ offset, length: end - offset });
   // Always advance, because some FUSE file systems return the offset that they were given.

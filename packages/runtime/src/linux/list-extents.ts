@@ -64,7 +64,7 @@ function isPlainShared(flags: number): boolean {
 async function listAllExtents(fd: number): Promise<ReturnType<typeof decodeExtents> | undefined> {
   const answer = Buffer.alloc(MAP.end + EXTENTS_PER_CALL * EXTENT.end);
   const all: ReturnType<typeof decodeExtents> = [];
-  for (let from = 0; ; ) {
+  for (let from = 0; ;) {
     const request = encodeRequest(answer, from, Number.MAX_SAFE_INTEGER - from, EXTENTS_PER_CALL);
     if (!(await tryIoctl(fd, FS_IOC_FIEMAP, request))) return undefined;
     const extents = decodeExtents(answer);

@@ -151,7 +151,7 @@ function* placements(
 function* segmentsOf(run: StormRun, packs: readonly StormPack[]): Generator<StormRun> {
   const perSegment = chunksPerSegment(packs[run.pack]?.chunks ?? 0);
   const end = run.firstChunk + run.chunkCount;
-  for (let first = run.firstChunk; first < end; ) {
+  for (let first = run.firstChunk; first < end;) {
     const next = Math.min(end, (Math.floor(first / perSegment) + 1) * perSegment);
     yield { pack: run.pack, firstChunk: first, chunkCount: next - first };
     first = next;

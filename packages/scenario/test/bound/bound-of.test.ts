@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { awaitedUnshelves, boundOf } from '../../src/index.ts';
 import type { Storm } from '../../src/index.ts';
@@ -8,10 +8,10 @@ const allAtOnce = (count: number, image = 0): Storm['unshelves'] =>
   Array.from({ length: count }, (_, i) => ({ host: i, image, atMs: 0 }));
 
 describe('boundOf', () => {
-  test('computes the lower bound for a single image as max(F/u_origin, F/d_node, N·F/(u_origin + Σ u_node))', () => {
+  test('computes the lower bound for a single image as max(F/u_origin, F/d_node, N·F/(u_origin + Σ u_node))', async () => {
     const rate = fc.integer({ min: 1, max: 1000 });
     const nodes = fc.array(fc.record({ up: rate, down: rate }), { minLength: 1, maxLength: 12 });
-    fc.assert(
+    await fc.assert(
       fc.property(nodes, rate, fc.integer({ min: 1, max: 4096 }), (links, originRate, chunks) => {
         const storm = stormOf({
           hosts: links.map(({ up, down }) => host(up, down)),

@@ -1,5 +1,5 @@
 import { createSeededRandom } from '@quarry/runtime';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { boundOf } from '../../src/index.ts';
 import type { Storm } from '../../src/index.ts';
@@ -41,8 +41,8 @@ const tinyStorm: fc.Arbitrary<Storm> = fc
     });
   });
 
-test('no component of the lower bound exceeds the completion time of a feasible schedule', () => {
-  fc.assert(
+test('no component of the lower bound exceeds the completion time of a feasible schedule', async () => {
+  await fc.assert(
     fc.property(tinyStorm, fc.nat(), (storm, seed) => {
       const makespanMs = greedyMakespanMs(storm, createSeededRandom(seed));
       for (const [part, ms] of Object.entries(boundOf(storm).parts)) {
@@ -53,8 +53,8 @@ test('no component of the lower bound exceeds the completion time of a feasible 
   );
 });
 
-test("the lower bound of one unshelve never exceeds the scenario's overall bound for host and origin links", () => {
-  fc.assert(
+test("the lower bound of one unshelve never exceeds the scenario's overall bound for host and origin links", async () => {
+  await fc.assert(
     fc.property(tinyStorm, (storm) => {
       const { parts, ownMs } = boundOf(storm);
       for (const [i, { atMs }] of storm.unshelves.entries()) {

@@ -38,7 +38,7 @@ export async function rechunkOffer(deps: SigningDeps, job: Job, offer: Offer, of
 /** Yields the entire image in buffers that the caller owns. */
 async function* readBytes(deps: CachedImageDeps, manifest: Manifest, { signal, onBytes }: PacedOptions) {
   for await (const { length, bytes } of readCachedImage(deps, manifest, { signal })) {
-    for (let leftBytes = length; leftBytes > 0; ) {
+    for (let leftBytes = length; leftBytes > 0;) {
       const buffer = bytes ? Buffer.from(bytes) : Buffer.alloc(Math.min(leftBytes, ZERO_BYTES));
       leftBytes -= buffer.length;
       onBytes(buffer.length);
@@ -92,7 +92,7 @@ function createDigestReader({ cache, findPack, fromCache, fromHosts }: DigestSou
     const locations = await cache.findChunks(digests, { scopes: [publicScope], signal });
     const offsetOf = (index: number): number => chunkOffset(descriptor, first + index) - chunkOffset(descriptor, first);
     const result = into ?? new Uint8Array(offsetOf(count));
-    for (let index = 0; index < count; ) {
+    for (let index = 0; index < count;) {
       const location = locations[index];
       let end = index + 1;
       while (!location && end < count && !locations[end]) end += 1;

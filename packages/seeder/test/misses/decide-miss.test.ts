@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { decideMiss, type MissDecision, type MissFacts } from '../../src/misses/decide-miss.ts';
 
@@ -63,7 +63,7 @@ test.for<[MissDecision, string, Partial<MissFacts>]>([
   expect(decideMiss({ ...lone, ...facts })).toBe(decision);
 });
 
-test('a mass unshelve of offered snapshots always waits, regardless of queue position and seeder speed', () => {
+test('a mass unshelve of offered snapshots always waits, regardless of queue position and seeder speed', async () => {
   const anyStorm = fc.record({
     recentDownloads: fc.integer({ min: 2, max: 300 }),
     imageBytes: fc.integer({ min: 1, max: 2 * GB }),
@@ -73,5 +73,5 @@ test('a mass unshelve of offered snapshots always waits, regardless of queue pos
     const aheadBytes = 2 * storm.imageBytes * (1 + (place % storm.recentDownloads));
     expect(decideMiss({ ...lone, ...unshelve, ...storm, aheadBytes, isOffered: true })).toBe('wait');
   });
-  fc.assert(property);
+  await fc.assert(property);
 });

@@ -139,7 +139,7 @@ describe('raw image eviction in a full cache', () => {
     ]);
   });
 
-  test('never lets an evicted raw image evict the one that replaced it', () => {
+  test('never lets an evicted raw image evict the one that replaced it', async () => {
     const bytes = fc.integer({ min: 1, max: 20 });
     const holding = fc.record({
       project: fc.constantFrom(undefined, 'a', 'b', 'c'),
@@ -155,6 +155,6 @@ describe('raw image eviction in a full cache', () => {
       const after = [...holdings.map((one) => (one === loser ? { ...one, rawImageBytes: 0 } : one)), winner];
       expect(evictedFor(wantedBy(loser), after)).not.toContain(winner);
     });
-    fc.assert(property);
+    await fc.assert(property);
   });
 });

@@ -2,7 +2,7 @@
 // bounded.
 import { countChunks, publicScope, type PackDescriptor } from '@quarry/content';
 import { imageDefaults } from '@quarry/image';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import type { Offer } from '../../src/signing/signing-port.ts';
 import { MAX_BUDGET_MS } from '../../src/signing/wait-budget.ts';
@@ -114,7 +114,9 @@ describe('signing with forged offers', () => {
   test('signs the correct image after any three forged or stalled offers', async () => {
     const anyKinds = fc.array(fc.constantFrom(...kinds), { minLength: 3, maxLength: 3 });
     await fc.assert(
-      fc.asyncProperty(anyKinds, fc.integer({ min: 3, max: 20 }), fc.nat(), (...drawn) => signWith(...drawn)),
+      fc.property(anyKinds, fc.integer({ min: 3, max: 20 }), fc.nat(), (offered, chunkCount, at) =>
+        signWith(offered, chunkCount, at),
+      ),
       { numRuns: 20 },
     );
   });

@@ -4,7 +4,7 @@ import { dirname, join } from 'node:path';
 import { addChunk, createChunkSet, imageRef, publicScope } from '@quarry/content';
 import type { Manifest, PackId, PackCache } from '@quarry/content';
 import { createImageHasher, ingestImage } from '@quarry/image';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { streamOf } from '../../../image/test/support/streams.ts';
 import { hashManifest } from '../../src/signing/hash-manifest.ts';
@@ -59,7 +59,7 @@ describe.for([
     const [pack] = (await ingest(Buffer.concat(chunks))).packs as [PackId];
     const anyRun = fc.record({ first: fc.nat(199), count: fc.nat(150), isZeros: fc.boolean() });
     await fc.assert(
-      fc.asyncProperty(fc.array(anyRun, { maxLength: 5 }), fc.array(fc.nat(199)), async (runs, absent) => {
+      fc.property(fc.array(anyRun, { maxLength: 5 }), fc.array(fc.nat(199)), async (runs, absent) => {
         await seeder.swarm.fetch([{ pack, chunks: seeder.hosts[0]?.cache.present(pack) ?? expect.fail('lost') }]);
         const parts = runs.flatMap(({ first, count, isZeros }) =>
           isZeros ? [Buffer.alloc(count * CHUNK_BYTES)] : chunks.slice(first, first + count),

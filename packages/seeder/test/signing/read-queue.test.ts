@@ -1,5 +1,5 @@
 import { createVirtualClock } from '@quarry/runtime';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { createReadQueue } from '../../src/signing/read-queue.ts';
 
@@ -8,7 +8,7 @@ const read = fc.record({ askedAtMs: time, lastsMs: time, downloadAtMs: fc.option
 
 test('runs background reads one at a time, and never makes a download wait for them', async () => {
   await fc.assert(
-    fc.asyncProperty(fc.array(read, { maxLength: 8 }), async (reads) => {
+    fc.property(fc.array(read, { maxLength: 8 }), async (reads) => {
       const clock = createVirtualClock();
       const startMs = clock.now();
       const now = (): number => clock.now() - startMs;

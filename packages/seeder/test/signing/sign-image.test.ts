@@ -3,7 +3,7 @@ import { open, truncate } from 'node:fs/promises';
 import { join } from 'node:path';
 import { publicScope, signImageRecord } from '@quarry/content';
 import { ingestImage } from '@quarry/image';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { anyImage } from '../../../image/test/support/any-image.ts';
 import { streamOf } from '../../../image/test/support/streams.ts';
@@ -37,7 +37,7 @@ describe('signImage', () => {
 
   test('signs a valid offer unchanged, without reading the origin', async () => {
     const images = anyImage.filter(({ length }) => length > 0);
-    const property = fc.asyncProperty(images, fc.constantFrom(RED, publicScope), async (bytes, whose) => {
+    const property = fc.property(images, fc.constantFrom(RED, publicScope), async (bytes, whose) => {
       const seeder = await start();
       const image = await putImage(seeder, 'snapshot', bytes, whose);
       const offer = await validOffer(seeder.addHost(), image, bytes);
@@ -74,7 +74,7 @@ describe('signImage', () => {
   });
 
   test('signs any valid offer with a full cache, retaining only its descriptors', async () => {
-    const property = fc.asyncProperty(
+    const property = fc.property(
       anyImage.filter(({ length }) => length > 0),
       async (bytes) => {
         const seeder = await start();

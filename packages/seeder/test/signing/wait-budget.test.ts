@@ -1,6 +1,6 @@
 import { publicScope } from '@quarry/content';
 import { createVirtualClock, errorCode } from '@quarry/runtime';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { createWaitBudget, MAX_BUDGET_MS, withinBudget } from '../../src/signing/wait-budget.ts';
 
@@ -31,7 +31,7 @@ async function receive(hosts: readonly (readonly (number | 'queued')[])[], isAwa
 
 test('limits the total wait for all hosts to the budget plus their transfer time at the minimum rate', async () => {
   const seconds = fc.array(fc.oneof(fc.constant(0), fc.nat(MIB), fc.nat(9 * MIB)), { maxLength: 40, size: 'max' });
-  const property = fc.asyncProperty(fc.array(seconds, { maxLength: 3 }), fc.boolean(), async (hosts, isAwaited) => {
+  const property = fc.property(fc.array(seconds, { maxLength: 3 }), fc.boolean(), async (hosts, isAwaited) => {
     const { tookMs, receivedBytes } = await receive(hosts, isAwaited);
     const earnedMs = (SECOND_MS * receivedBytes) / ((isAwaited ? 8 : 1) * MIB);
     expect(tookMs).toBeLessThanOrEqual(MAX_BUDGET_MS + SECOND_MS + earnedMs);

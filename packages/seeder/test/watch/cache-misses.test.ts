@@ -2,7 +2,7 @@
 import type { ImageKey, PeerId } from '@quarry/content';
 import type { SignRequest } from '@quarry/download';
 import { createSeededRandom } from '@quarry/runtime';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { propertyRuns } from '../../../../test/setup/property-runs.ts';
 import { anyImage } from '../../src/watch-policy.ts';
@@ -94,7 +94,7 @@ test('the store sends an image at most three times, and at most twice if another
     host: fc.nat(3),
     pauseMs: fc.constantFrom(0, 3000, 50_000, 5 * MINUTE_MS, 30 * HOUR_MS),
   });
-  const property = fc.asyncProperty(fc.array(anyRequest, { minLength: 2, maxLength: 8 }), async (requests) => {
+  const property = fc.property(fc.array(anyRequest, { minLength: 2, maxLength: 8 }), async (requests) => {
     const { glance, add, download, wait } = await start();
     const key = add();
     let copies = 0;

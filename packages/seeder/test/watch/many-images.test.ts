@@ -17,7 +17,7 @@ test('gives the event loop turns during a long listing, and finds a deletion acr
   const watcher = watcherOf({ ...seeder, lister, seedService, glance: undefined }, {});
   onTestFinished(() => watcher.close());
   const polling = watcher.pollNow();
-  for (let known = 0; known < images.length; ) {
+  for (let known = 0; known < images.length;) {
     await new Promise(setImmediate);
     expect(watcher.table.images().length - known).toBeLessThanOrEqual(1000);
     known = watcher.table.images().length;

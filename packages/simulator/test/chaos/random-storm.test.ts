@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import type { StormRun } from '@quarry/scenario';
 import { randomStorm } from '../../src/chaos/random-storm.ts';
@@ -13,8 +13,8 @@ describe('randomStorm', () => {
     expect(new Set(many.map((storm) => JSON.stringify({ ...storm, name: '', seed: 0 }))).size).toBe(many.length);
   });
 
-  test('generates scenarios with valid references, rates and times', () => {
-    fc.assert(
+  test('generates scenarios with valid references, rates and times', async () => {
+    await fc.assert(
       fc.property(seeds, (seed) => {
         const storm = randomStorm(seed);
         const { hosts, zones, packs, images, origin } = storm;

@@ -1,9 +1,9 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { EventQueue } from '../../src/engine/event-queue.ts';
 
-test('runs events by time, then in scheduling order, and none after the time limit', () => {
-  fc.assert(
+test('runs events by time, then in scheduling order, and none after the time limit', async () => {
+  await fc.assert(
     fc.property(fc.array(fc.nat(20), { maxLength: 60, size: 'max' }), fc.nat(20), (times, limitMs) => {
       const queue = new EventQueue();
       const ran: number[][] = [];

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { EventQueue } from '../../src/engine/event-queue.ts';
 import { FlowNetwork, Link } from '../../src/engine/flow-network.ts';
@@ -39,10 +39,10 @@ test('queues messages on a link, and deducts their bytes from the bandwidth avai
   expect(endsOf([{ links: [link], bytes: 1e6 }])).toEqual([near(300)]);
 });
 
-test("never exceeds a link's rate, and never runs a flow much slower than its fair share", () => {
+test("never exceeds a link's rate, and never runs a flow much slower than its fair share", async () => {
   const flow = fc.record({ path: fc.uniqueArray(fc.nat(4), { minLength: 1, maxLength: 3 }), bytes: fc.nat(4e6) });
   const rates = fc.array(fc.integer({ min: 1e6, max: 1e8 }), { minLength: 5, maxLength: 5 });
-  fc.assert(
+  await fc.assert(
     fc.property(rates, fc.array(flow, { maxLength: 8 }), (speeds, specs) => {
       const links = speeds.map((rate) => new Link(rate));
       const flows = specs.map(({ path, bytes }) => ({ links: path.map((at) => links[at] as Link), bytes: bytes + 1 }));

@@ -120,7 +120,7 @@ async function writeFiles(tree: string, totalBytes: number, guest: Guest): Promi
   for (const directory of DIRECTORIES) await mkdir(join(tree, directory), { recursive: true });
   const largestKiB = Math.max(256, (totalBytes * LARGEST_FILE) / 1024);
   const files: string[] = [];
-  for (let left = totalBytes; left > 0; ) {
+  for (let left = totalBytes; left > 0;) {
     const length = Math.min(left, Math.round(1024 * largestKiB ** guest.random.next()));
     const file = `/${DIRECTORIES[files.length % DIRECTORIES.length]}/file-${files.length}`;
     await writeFile(join(tree, file), guest.data(length));

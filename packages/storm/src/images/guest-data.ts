@@ -15,7 +15,7 @@ export function randomData(length: number, numbers: readonly [number, number, nu
  * decompress it.
  */
 export function addRepeats(bytes: Buffer, from: number): void {
-  for (let at = from; at < bytes.length - 32; ) {
+  for (let at = from; at < bytes.length - 32;) {
     const random = bytes.readUInt32LE(at + 4);
     const distance = 1 + ((random >>> 8) % Math.min(at, 2048));
     const end = at + 4 + (random & 15);

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { OLD_GOLDEN } from '../../src/month/golden-images.ts';
 import { planMonth, type Placement } from '../../src/month/plan-month.ts';
@@ -11,8 +11,8 @@ test('derives the month test plan deterministically from its options', () => {
   expect(monthOf(1).schedule).not.toEqual(monthOf(2).schedule);
 });
 
-test('plans only actions that are valid for the current state of the instance and its base image', () => {
-  fc.assert(
+test('plans only actions that are valid for the current state of the instance and its base image', async () => {
+  await fc.assert(
     fc.property(seeds, (seed) => {
       const { past, runningAtStart, schedule } = monthOf(seed);
       const shelved = new Set(past.map(({ instance }) => instance));
@@ -39,8 +39,8 @@ test('plans only actions that are valid for the current state of the instance an
   );
 });
 
-test('unshelves a fresh snapshot of each golden image on the morning after its project loses access to it', () => {
-  fc.assert(
+test('unshelves a fresh snapshot of each golden image on the morning after its project loses access to it', async () => {
+  await fc.assert(
     fc.property(seeds, (seed) => {
       const kinds = monthOf(seed).schedule.flatMap(({ golden: { withdrawal, available }, shelves, unshelves }) => {
         if (!withdrawal || !available.some(({ base }) => base === withdrawal.base)) return [];
@@ -54,12 +54,12 @@ test('unshelves a fresh snapshot of each golden image on the morning after its p
   );
 });
 
-test('starts with snapshots and running instances of retired, public and private images, and shelves those twice', () => {
+test('starts with snapshots and running instances of retired, public and private images, and shelves those twice', async () => {
   const kindOf = ({ instance: { base, project } }: Placement): string => {
     if (base === OLD_GOLDEN.base && project === OLD_GOLDEN.user) return 'private';
     return ['retired', 'public', 'public'][base] ?? 'invalid';
   };
-  fc.assert(
+  await fc.assert(
     fc.property(seeds, fc.integer({ min: 4, max: 8 }), (seed, hosts) => {
       const { past, runningAtStart, schedule } = planMonth({ seed, hosts, days: 2 });
       for (const placements of [runningAtStart, past.filter(({ ageDays }) => ageDays <= 30)])
@@ -71,8 +71,8 @@ test('starts with snapshots and running instances of retired, public and private
   );
 });
 
-test('plans a month with at least 300 shelves, recent and old snapshots, and at most one reinstall per night', () => {
-  fc.assert(
+test('plans a month with at least 300 shelves, recent and old snapshots, and at most one reinstall per night', async () => {
+  await fc.assert(
     fc.property(seeds, (seed) => {
       const { past, schedule } = monthOf(seed);
       expect(schedule.flatMap(({ shelves }) => shelves).length).toBeGreaterThanOrEqual(300);

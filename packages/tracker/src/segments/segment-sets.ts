@@ -7,7 +7,7 @@ import type { PackHolding } from './segment-messages.ts';
 export function countInSegment(set: ChunkSet, segment: number): number {
   const { first, count } = segmentChunks(set.chunkCount, segment);
   let found = 0;
-  for (let chunk = first; chunk < first + count; ) {
+  for (let chunk = first; chunk < first + count;) {
     // Count eight chunks at a time where possible, because a seeder reports all of its packs to each new tracker.
     const isFullByte = chunk % 8 === 0 && chunk + 8 <= first + count && set.bits[chunk >> 3] === 0xff;
     const step = isFullByte ? 8 : 1;

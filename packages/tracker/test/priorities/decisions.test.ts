@@ -1,5 +1,5 @@
 import type { FetchPriority } from '@quarry/content';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { decideRequest, RETURN_MS } from '../../src/segments/stream-request.ts';
 import type { MissingInSegment, StreamState } from '../../src/segments/stream-request.ts';
@@ -42,18 +42,18 @@ const ordinary = (left: readonly number[]): StreamState => {
 };
 
 describe('chunk requests within a segment', () => {
-  test('requests exactly the chunks that unpaused fetches are missing, if none is urgent', () => {
+  test('requests exactly the chunks that unpaused fetches are missing, if none is urgent', async () => {
     const check = (any: MissingInSegment, gate: Parameters<typeof decideRequest>[2]): void => {
       const missing = { ...any, urgent: [], uncached: [] };
       const isRunning = (chunk: number) =>
         PRIORITIES.some((each) => mayRun(each, gate) && (missing[each] as number[]).includes(chunk));
       expect(decideRequest(missing, undefined, gate).chunks).toEqual([0, 1, 2, 3, 4, 5, 6, 7].filter(isRunning));
     };
-    fc.assert(fc.property(missingSets, gates, check), RUNS);
+    await fc.assert(fc.property(missingSets, gates, check), RUNS);
   });
 
-  test('requests all urgent chunks first, followed only by read-ahead chunks', () => {
-    fc.assert(
+  test('requests all urgent chunks first, followed only by read-ahead chunks', async () => {
+    await fc.assert(
       fc.property(missingSets, gates, (missing, gate) => {
         const urgent = missing.uncached.length > 0 ? missing.uncached : missing.urgent;
         fc.pre(urgent.length > 0);
@@ -67,8 +67,8 @@ describe('chunk requests within a segment', () => {
     );
   });
 
-  test('never stops a stream that was just requested', () => {
-    fc.assert(
+  test('never stops a stream that was just requested', async () => {
+    await fc.assert(
       fc.property(missingSets, gates, (missing, gate) => {
         const { chunks: left, urgent, isInMemory } = decideRequest(missing, undefined, gate);
         return decideRequest(missing, { ...ordinary(left), urgent, isInMemory }, gate).keepsStream;
@@ -79,8 +79,8 @@ describe('chunk requests within a segment', () => {
 });
 
 describe('a running stream', () => {
-  test('keeps a stream whose next chunks are the urgent ones', () => {
-    fc.assert(
+  test('keeps a stream whose next chunks are the urgent ones', async () => {
+    await fc.assert(
       fc.property(missingSets, chunks, fc.integer({ min: 1, max: 8 }), gates, (missing, left, count, gate) => {
         return decideRequest({ ...missing, uncached: [], urgent: left.slice(0, count) }, ordinary(left), gate)
           .keepsStream;
@@ -89,8 +89,8 @@ describe('a running stream', () => {
     );
   });
 
-  test('keeps a stream without urgent chunks of its own only if it barely delays new urgent chunks', () => {
-    fc.assert(
+  test('keeps a stream without urgent chunks of its own only if it barely delays new urgent chunks', async () => {
+    await fc.assert(
       fc.property(missingSets, streams, gates, (missing, any, gate) => {
         const stream = { ...any, urgent: [] };
         const { urgent, keepsStream } = decideRequest(missing, stream, gate);
@@ -103,9 +103,9 @@ describe('a running stream', () => {
     );
   });
 
-  test("stops a stream for another segment's urgent chunk, unless it serves a normal fetch or a sequential reader", () => {
+  test("stops a stream for another segment's urgent chunk, unless it serves a normal fetch or a sequential reader", async () => {
     const gate = { lowest: 'normal', isUrgentWaiting: true, nowMs: NOW_MS } as const;
-    fc.assert(
+    await fc.assert(
       fc.property(missingSets, streams, (any, stream) => {
         fc.pre(stream.left.length > 0 && !stream.isInMemory);
         const missing = { ...any, urgent: [], uncached: [] };
@@ -119,9 +119,9 @@ describe('a running stream', () => {
   });
 });
 
-test('resumes a priority only after higher priorities have been quiet, and at the latest after QUIET_MS', () => {
+test('resumes a priority only after higher priorities have been quiet, and at the latest after QUIET_MS', async () => {
   const step = fc.record({ active: fc.subarray([...PRIORITIES]), forMs: fc.nat(2 * QUIET_MS) });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 40, size: 'max' }), (steps) => {
       const higherAtMs = { readAhead: -Infinity, background: -Infinity };
       let gate = firstGate;

@@ -1,6 +1,6 @@
 import { countChunks } from '@quarry/content';
 import type { VerifiedPiece } from '@quarry/content';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { MAX_YIELD_MS, QUIET_MS } from '../../src/segments/priority-gate.ts';
 import { CHUNK_BYTES, CHUNKS, fillInBackground, GIVE_UP_MS, MBIT, SEGMENT, startLinkCluster } from './link-cluster.ts';
@@ -48,7 +48,7 @@ describe('urgent chunk latency (bound: twice the transmission time plus 200 ms)'
           await clock.advance(QUIET_MS + 30);
         }
       };
-      await fc.assert(fc.asyncProperty(reads, fc.boolean(), check), { numRuns: 4 });
+      await fc.assert(fc.property(reads, fc.boolean(), check), { numRuns: 4 });
     },
   );
 
@@ -316,7 +316,7 @@ test('finishes arbitrary fetches on several hosts, with random aborts, and leaks
     abortMs: fc.option(fc.nat(100), { freq: 2 }),
   });
   await fc.assert(
-    fc.asyncProperty(fc.array(anyFetch, { minLength: 8, maxLength: 24 }), async (all) => {
+    fc.property(fc.array(anyFetch, { minLength: 8, maxLength: 24 }), async (all) => {
       const { nodes, clock, time, suspended } = await startLinkCluster([{}, {}, {}]);
       const fetches = all.map(async ({ host: at, first, count, priority, atMs, abortMs }) => {
         const host = nodes[at] as LinkHost;

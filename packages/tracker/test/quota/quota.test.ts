@@ -1,6 +1,6 @@
 import type { PeerId } from '@quarry/content';
 import { silentLogger } from '@quarry/runtime';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test, vi } from 'vitest';
 import { propertyRuns } from '../../../../test/setup/property-runs.ts';
 import type { Role } from '../../src/members/member.ts';
@@ -121,7 +121,7 @@ describe('the byte rate limit', () => {
 
   test('reaches but never exceeds the limit, and shares it equally, at any rate', async () => {
     const cases = fc.tuple(fc.constantFrom(20_000, MB, 125 * MB, 3000 * MB), fc.integer({ min: 1, max: 6 }));
-    const property = fc.asyncProperty(cases, fc.integer({ min: 1, max: 10 }), async ([limit, count], latencyMs) => {
+    const property = fc.property(cases, fc.integer({ min: 1, max: 10 }), async ([limit, count], latencyMs) => {
       const { clock, nodes } = await startCluster(rate(limit), count, createWiredHosts(latencyMs));
       const reads = nodes.map((node) => read(node, limit / 100));
       for (let ms = 500; ms <= 5000; ms += 500) {
@@ -192,7 +192,7 @@ describe('the byte rate limit', () => {
 
 test('enforces the rate and concurrency limits under arbitrary tracker changes and partitions', async () => {
   const moves = fc.array(fc.array(fc.nat(2), { minLength: 6, maxLength: 6 }), { minLength: 1, maxLength: 3 });
-  const property = fc.asyncProperty(moves, fc.integer({ min: 1, max: 8 }), async (splits, slots) => {
+  const property = fc.property(moves, fc.integer({ min: 1, max: 8 }), async (splits, slots) => {
     const limit = { bytesPerSecond: MB, reads: slots };
     const { clock, seeder, nodes } = await startCluster(limit, 5);
     const hosts = [seeder, ...nodes];

@@ -116,7 +116,7 @@ export function createResponseReader(
 
   return {
     read(bytes, length) {
-      for (let at = 0; at < length; ) {
+      for (let at = 0; at < length;) {
         let end: ResponseEnd | undefined;
         if (body) {
           const taken = Math.min(length - at, bodyBytes - filled);

@@ -33,7 +33,7 @@ export function createTargetWriter(job: ReceiveJob, clock: Clock): TargetWriter 
     const position = target.positions[firstChunk] ?? 0;
     if (into) return into.set(bytes.subarray(from, to), position);
     const startMs = clock.now();
-    for (let at = from; at < to; ) at += writeSync(fd, bytes, at, to - at, position + at - from);
+    for (let at = from; at < to;) at += writeSync(fd, bytes, at, to - at, position + at - from);
     increase(counters, WRITE_MS, clock.now() - startMs);
   };
   const announcer = createAnnouncer(job, clock);

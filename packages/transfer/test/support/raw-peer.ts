@@ -79,7 +79,7 @@ export function rawClientOn(socket: Duplex): RawClient {
   socket.on('readable', () => wake()).on('close', () => wake());
   const read = async (bytes: number): Promise<Buffer> => {
     const parts: Buffer[] = [];
-    for (let left = bytes; left > 0; ) {
+    for (let left = bytes; left > 0;) {
       const part = socket.read(Math.min(left, socket.readableLength) || undefined) as Buffer | null;
       if (part) parts.push(part);
       else if (socket.destroyed) break;

@@ -66,7 +66,7 @@ async function requestRange(address: FetchAddress, range: ByteRange, { signal }:
  */
 function withoutZeros({ bytes, offset }: DataPart): DataPart[] {
   const runs: { from: number; to: number }[] = [];
-  for (let from = 0; from < bytes.length; ) {
+  for (let from = 0; from < bytes.length;) {
     const to = Math.min(bytes.length, from + BLOCK_BYTES - ((offset + from) % BLOCK_BYTES));
     const last = runs.at(-1);
     const isData = !isZero(bytes.subarray(from, to));

@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import type { Origin } from '@quarry/content';
 import { createMemoryOrigin } from '@quarry/content/memory';
 import { createLifecycle, createSeededRandom, systemClock } from '@quarry/runtime';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from 'vitest';
 import { propertyRuns } from '../../../../../test/setup/property-runs.ts';
 import { anyRef, createTestNode, ingestBytes, type TestNode } from '../../../../image/test/support/test-node.ts';
@@ -57,7 +57,7 @@ async function startHost(seeders: readonly TestNode[], origin?: Origin) {
 
 test("writes a sparse file with the image's exact contents, whether it comes from a seeder or the origin", async () => {
   const runs = fc.array(fc.record({ isData: fc.boolean(), chunks: fc.constantFrom(1, 3, 17) }), { maxLength: 5 });
-  const check = fc.asyncProperty(runs, fc.boolean(), async (chosen, isSigned) => {
+  const check = fc.property(runs, fc.boolean(), async (chosen, isSigned) => {
     const parts = chosen.map(({ isData, chunks }) =>
       isData ? random.bytes(chunks * CHUNK) : Buffer.alloc(chunks * CHUNK),
     );

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { ForwardReader } from '../../../src/features/fetch/forward-reader.ts';
 
@@ -14,7 +14,7 @@ function downloadOf(blockBytes: number) {
 
 test('returns the correct bytes for each range, and reopens the download only to seek backward', async () => {
   const ranges = fc.array(fc.record({ offset: fc.nat(29), length: fc.integer({ min: 1, max: 11 }) }));
-  const check = fc.asyncProperty(fc.integer({ min: 1, max: 9 }), ranges, async (blockBytes, wanted) => {
+  const check = fc.property(fc.integer({ min: 1, max: 9 }), ranges, async (blockBytes, wanted) => {
     let reopened = 0;
     const reader = new ForwardReader(downloadOf(blockBytes), async () => {
       reopened += 1;

@@ -116,13 +116,13 @@ test('does not accept a zone as the name of a host to approve', () => {
   expect(() => planApproval({ hosts: ['c2'] }, [hostOf('other', { zone: 'c2' })])).toThrow('no host');
 });
 
-test('approve --all leaves one certificate per approved name, and never revokes that of a connected host', () => {
+test('approve --all leaves one certificate per approved name, and never revokes that of a connected host', async () => {
   const facts = fc.record({
     name: fc.constantFrom('c1', 'C1', 'c2', 'c3'),
     state: fc.constantFrom('waiting', 'approved'),
     isConnected: fc.boolean(),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(facts), (all) => {
       const hosts = all.map((one, index) => hostOf(`p${index}`, one));
       const { approvals } = planApproval({ hosts: [], isAll: true }, hosts);

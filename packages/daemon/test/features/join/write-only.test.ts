@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os';
 import { join, relative } from 'node:path';
 import { createVirtualClock, silentLogger, systemClock, systemRandom } from '@quarry/runtime';
 import { createJoinTickets, encodeJoinToken } from '@quarry/network';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, onTestFinished, test } from 'vitest';
 import { newClusterKey, startNode } from '../../../../network/test/nodes.ts';
 import { createTerminal } from '../../../src/cli/terminal.ts';
@@ -145,7 +145,7 @@ test('whatever join accepts, a daemon starts with, and whatever it rejects leave
     ],
   );
   const counts = { accepted: 0, rejected: 0 };
-  const property = fc.asyncProperty(anyFlags, anyDropIn, fc.boolean(), async (flags, dropIn = '', hasJoined) => {
+  const property = fc.property(anyFlags, anyDropIn, fc.boolean(), async (flags, dropIn = '', hasJoined) => {
     const dropIns = join(directory, 'node.d');
     for (const path of [data, dropIns]) await rm(path, { recursive: true, force: true });
     const own = [`node.dataDirectory = "${data}"`, `network.listen = ["${LOOPBACK}"]`];

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import type { ListedPin } from '../../../src/features/pins/api.ts';
 import { makeDistribution } from '../../../src/features/pins/make-distribution.ts';
@@ -46,8 +46,8 @@ const factsArb = (down: fc.Arbitrary<string[]>): fc.Arbitrary<DistributionFacts>
       cached: new Map(PEERS.flatMap((peer, index) => (silent.includes(peer) ? [] : [[peer, images[index] ?? []]]))),
     }));
 
-test('counts each responding host once, and never reports more complete prefetches than hosts with the image', () => {
-  fc.assert(
+test('counts each responding host once, and never reports more complete prefetches than hosts with the image', async () => {
+  await fc.assert(
     fc.property(factsArb(fc.subarray(PEERS, { maxLength: 1 })), (facts) => {
       const { hosts, images } = makeDistribution(facts);
       expect(hosts.map(({ name }) => name)).toEqual(PEERS);
@@ -74,9 +74,9 @@ test('counts each responding host once, and never reports more complete prefetch
   );
 });
 
-test('reports the same progress and expiration as "quarry pin"', () => {
+test('reports the same progress and expiration as "quarry pin"', async () => {
   const names = { host: String, image: String };
-  fc.assert(
+  await fc.assert(
     fc.property(factsArb(fc.constant([])), (facts) => {
       const lines = pinsText({ ...facts, absent: [] }, names).split('\n');
       for (const { image, prefetch } of makeDistribution(facts).images) {

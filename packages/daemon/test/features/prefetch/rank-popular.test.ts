@@ -29,8 +29,8 @@ function expectTop(chosen: readonly PopularImage[], candidates: readonly Request
   expect(new Set(chosen.map(({ image }) => image)).size).toBe(chosen.length);
 }
 
-test('selects the most requested signed public images, and lists project images without selecting them', () => {
-  fc.assert(
+test('selects the most requested signed public images, and lists project images without selecting them', async () => {
+  await fc.assert(
     fc.property(imageLists, counts, (images, count) => {
       const { selected, ofProjects } = rankPopular(images, count);
       expectTop(selected, images.filter(mayBeSelected), count);
@@ -40,16 +40,16 @@ test('selects the most requested signed public images, and lists project images 
   );
 });
 
-test('the popularity ranking does not depend on the input order', () => {
-  fc.assert(
+test('the popularity ranking does not depend on the input order', async () => {
+  await fc.assert(
     fc.property(imageLists, counts, (images, count) => {
       expect(rankPopular(images.toReversed(), count)).toEqual(rankPopular(images, count));
     }),
   );
 });
 
-test('demand for ineligible images never displaces a signed public image from the selection', () => {
-  fc.assert(
+test('demand for ineligible images never displaces a signed public image from the selection', async () => {
+  await fc.assert(
     fc.property(imageLists, counts, demands, (images, count, perDay) => {
       const invented = images.map((image) => (mayBeSelected(image) ? image : { ...image, perDay }));
       expect(rankPopular(invented, count).selected).toEqual(rankPopular(images, count).selected);
