@@ -208,7 +208,7 @@ test('disconnects a peer that proposes protocols endlessly on a stream', async (
   const stream = await openUnnamedStream(connection);
   let answeredBytes = 0;
   stream.addEventListener('message', ({ data }) => (answeredBytes += data.byteLength));
-  stream.send(Buffer.from('\u0002a\n'.repeat(20_000)));
+  stream.send(Buffer.from(`\u0013/multistream/1.0.0\n${'\u0002a\n'.repeat(20_000)}`));
   await until(() => connection.status !== 'open' || answeredBytes > 4 * 3000);
   expect(connection.status).not.toBe('open');
 });
