@@ -195,7 +195,7 @@ test.for([600, 20_000])(
   async (count) => {
     const node = await startNode();
     const socket = connect(Number(/tcp\/(\d+)/.exec(address(node))?.[1]), '127.0.0.1').on('error', () => {});
-    socket.resume().write('\u0002a\n'.repeat(count));
+    socket.resume().write(`\u0013/multistream/1.0.0\n${'\u0002a\n'.repeat(count)}`);
     await new Promise((resolve) => socket.once('close', resolve));
     expect(socket.bytesRead).toBeLessThan(100);
   },

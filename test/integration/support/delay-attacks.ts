@@ -125,7 +125,7 @@ export const attacks: Readonly<Record<string, Attack>> = {
   async 'endlessly proposes unknown protocols, before and after its handshakes'(context) {
     const { credentials } = await spyAndLeave(context);
     const { libp2p } = await startRawNode(credentials);
-    const offers = Buffer.from('\u0002a\n'.repeat(80_000));
+    const offers = Buffer.from(`\u0013/multistream/1.0.0\n${'\u0002a\n'.repeat(80_000)}`);
     let streams = 0;
     for (const { address } of context.daemons) {
       repeat(context, 4, async () => {
