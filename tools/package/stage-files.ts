@@ -156,7 +156,11 @@ function nativeModules(): readonly string[] {
       visit(existsSync(join(root, nested)) ? nested : join('node_modules', name));
     }
   };
-  for (const name of NATIVE) visit(join('node_modules', name));
+  for (const name of NATIVE) {
+    const path = join('node_modules', name);
+    if (!existsSync(join(root, path))) throw new Error(`${path} is missing. Run "npm dedupe", and build again.`);
+    visit(path);
+  }
   return [...found].filter((path) => !/\/(napi-macros)$/.test(path)).sort();
 }
 
