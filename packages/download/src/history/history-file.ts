@@ -21,7 +21,6 @@ export const entrySchema = v.looseObject({
 }) as Schema<unknown> as Schema<HistoryEntry>;
 
 const FORMAT: LogFormat<HistoryEntry> = {
-  what: 'the list of recent downloads',
   schema: entrySchema,
   maxEntries: MAX_ENTRIES,
   migrate,

@@ -8,8 +8,6 @@ import { anyTable, tryJson, tryParse, type Schema } from '@quarry/runtime/schema
 import * as v from 'valibot';
 
 export interface LogFormat<Entry> {
-  /** Names the list in log messages. */
-  readonly what: string;
   readonly schema: Schema<Entry>;
   /** The file is rewritten without the old entries when it has twice this many. */
   readonly maxEntries: number;
@@ -32,9 +30,9 @@ export async function readLog<Entry>(
   format: LogFormat<Entry>,
   logger: Logger,
 ): Promise<readonly Entry[]> {
-  const { what, schema, maxEntries, migrate = (line) => line } = format;
+  const { schema, maxEntries, migrate = (line) => line } = format;
   const lines = await readLines(path).catch((error: unknown) => {
-    logger.warn(`cannot read ${what}`, { path, error });
+    logger.warn('cannot read a history file', { path, error });
     return [];
   });
   return lines.flatMap((line) => tryParse(schema, migrate(line)) ?? []).slice(-maxEntries);
@@ -86,7 +84,7 @@ export function createLogWriter<Entry extends object>(
       }
       isFailing = false;
     } catch (error) {
-      if (!isFailing) logger.warn(`cannot save ${format.what}`, { path, error });
+      if (!isFailing) logger.warn('cannot save a history file', { path, error });
       isFailing = true;
     }
   };

@@ -36,7 +36,6 @@ export const eventFields = {
 };
 
 const FORMAT: LogFormat<LoggedEvent> = {
-  what: 'the history of shelved instances',
   schema: v.looseObject({ ...eventFields, entry: v.optional(entrySchema) }) as Schema<LoggedEvent>,
   /** Enough for about 600 instances that were each shelved, replicated twice and unshelved. */
   maxEntries: 4096,
@@ -65,7 +64,7 @@ export async function openSnapshotLog(deps: SnapshotLogDeps, lifecycle: Lifecycl
   const path = join(deps.directory, 'snapshot-events.jsonl');
   let events = await readLog(path, FORMAT, logger);
   const writer = createLogWriter(path, FORMAT, () => events, logger);
-  lifecycle.onClose(FORMAT.what, () => writer.close());
+  lifecycle.onClose('the history of shelved instances', () => writer.close());
   const record = ({ requestId, text, ...rest }: LoggedEvent): void => {
     const event = { ...rest, requestId: requestId?.slice(0, MAX_ID_LENGTH), text: text.slice(0, MAX_TEXT_LENGTH) };
     events = [...events, event].slice(-FORMAT.maxEntries);
