@@ -1,5 +1,5 @@
 // Tests the console's overview page with real daemons and default settings.
-import { mkdir, writeFile } from 'node:fs/promises';
+import { mkdir, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { summaryPaths } from '@quarry/summaries';
 import type { ClusterSummary, DownloadSummary, HealthSummary, Overview } from '@quarry/summaries';
@@ -58,6 +58,14 @@ test('"quarry console" shows the cluster and its earlier downloads immediately, 
   await nodes[1].kill();
   const problems = async () => (await get<HealthSummary>(summaryPaths.health)).findings.map(({ cause }) => cause);
   await expect.poll(problems, LONG_POLL).toEqual(expect.arrayContaining(['offline', 'paused']));
+
+  // A host with a new identity must not report the totals that the seeder already has under its old one.
+  await nodes[0].kill('SIGTERM');
+  await rm(join(nodes[0].directory, 'identity.key'));
+  const renewed = await cluster.startNode('a', joins);
+  const reports = async () => (await get<ClusterSummary>(summaryPaths.cluster)).members.filter(({ stats }) => stats);
+  await expect.poll(reports, LONG_POLL).toContainEqual(expect.objectContaining({ peer: renewed.id }));
+  expect(await savings()).toMatchObject({ week });
 
   await seeder.kill('SIGTERM');
   await cluster.startSeeder([store]);

@@ -31,9 +31,11 @@ export async function openDownloads(
   const saved = await readSaved(path, parseSavedTotals, (details) =>
     logger.warn('the daily totals were lost', details),
   );
-  const content = (): unknown => dailyTotals.saved();
+  const content = (): unknown => ({ ...dailyTotals.saved(), peer: self.peer });
   const save = createSaver(deps, lifecycle, { path, what: 'the daily totals', content, withinMs: SAVE_TOTALS_MS });
-  const dailyTotals = createDailyTotals({ clock, history, onChange: save }, saved);
+  // The tracker keeps the totals of a host's previous identity, so reporting them again would count them twice.
+  const isRenewed = saved?.peer !== undefined && saved.peer !== self.peer;
+  const dailyTotals = createDailyTotals({ clock, history, onChange: save }, isRenewed ? { ...saved, days: [] } : saved);
 
   reportDownloads(downloads, metrics);
   downloads.onEnded((entry, { traceparent }) => {

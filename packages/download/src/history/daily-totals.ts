@@ -63,6 +63,8 @@ interface SavedTotals {
   readonly days: readonly DayTotals[];
   /** End time of the last download included in the totals. */
   readonly untilMs: number;
+  /** The peer ID under which the totals were reported. 0.1.0 did not save it. */
+  readonly peer?: string | undefined;
 }
 
 export interface DailyTotals {
@@ -126,5 +128,5 @@ export function createDailyTotals({ clock, history, onChange }: DailyTotalsDeps,
  * @throws if the text is not in that format
  */
 export const parseSavedTotals: (text: string) => SavedTotals = fromJson(
-  v.object({ days: v.array(daySchema), untilMs: v.number() }),
+  v.object({ days: v.array(daySchema), untilMs: v.number(), peer: v.optional(v.string()) }),
 );
