@@ -120,5 +120,11 @@ describeWith([...glancePackages, 'python3-nova', 'chromium'], 'the history of an
     const { out } = await runOn(seeder, 'explain', instance);
     expect(out).toContain(`1 host could not be asked: ${host} (offline)`);
     expect(out).toMatch(/Z +shelve .* uploaded .* to Glance/);
+
+    const named = await site.shelve('without Quarry', base, 'qcow2', 'anna@lab-shelved');
+    await runOn(seeder, 'watch', 'now');
+    await expect
+      .poll(async () => (await runOn(seeder, 'explain', 'anna@lab-shelved')).out, LONG_POLL)
+      .toContain(named.instance);
   }, 400_000);
 });

@@ -87,10 +87,11 @@ export async function startReplicaSite() {
       host: ReplicaHost | 'without Quarry',
       base: BaseImage,
       format: keyof typeof FORMATS,
+      name = 'web-shelved',
     ): Promise<Snapshot> {
       const instance = randomUUID();
       const { rawPath, path } = await writeImage(Buffer.concat([base.bytes, compressibleBytes(CHANGED_BYTES)]), format);
-      const upload = { path, base: base.id, instance, name: 'web-shelved' };
+      const upload = { path, base: base.id, instance, name };
       shelving.set(instance, base.id);
       const id = await novaOn(host).shelve({ ...upload, format: format === 'raw' ? 'raw' : 'qcow2' });
       shelving.delete(instance);

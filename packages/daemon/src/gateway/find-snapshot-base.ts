@@ -122,7 +122,9 @@ async function requestSignature(deps: SnapshotBaseDeps, key: ImageKey): Promise<
   const tooLarge = await checkSize(deps, key.ref, key.imageBytes);
   if (tooLarge) return tooLarge;
   deps.reportUnsignedBase(key);
-  return { reason: `image ${key.ref} is not signed yet. A seeder was asked to sign it for later snapshots` };
+  return {
+    reason: `image ${key.ref} is not signed yet. A seeder was asked to sign it for later snapshots, which it does unless the image was purged`,
+  };
 }
 
 /** A replica does not pin a very large base image, so the borrowed chunks could be evicted from every host. */

@@ -17,7 +17,8 @@ export function limitText({ name, peer = 'this host', bytesPerSecond, reads }: L
 }
 
 export function limitFix({ name, peer = 'this host', bytesPerSecond, reads }: Limit): string {
-  if (name === 'pause') return `Run "quarry resume" on ${peer}, if it is still paused.`;
+  if (name === 'pause')
+    return `After the maintenance, run "quarry resume" on ${peer}, or "quarry resume --cluster" on a seeder.`;
   if (name !== 'origin')
     return `Run "quarry limits --${name}-rate RATE" on ${peer}, or raise limits.${name}BytesPerSecond there.`;
   const hasRate = bytesPerSecond !== undefined || reads === undefined;

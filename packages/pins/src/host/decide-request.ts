@@ -36,6 +36,6 @@ export function findRefusalReason(
   if (host.isDraining && shelvedOn?.host !== host.self) return 'this host is not accepting new images';
   if (isRawImage(record.ref)) return 'a raw image can only be pinned by a lazy file';
   if (!host.isSigned(record)) return 'the image is not signed by a seeder of this cluster';
-  if (host.hasTombstone(record)) return 'the image was deleted';
+  if (host.hasTombstone(record)) return 'the image was deleted or purged';
   return undefined;
 }

@@ -44,7 +44,7 @@ const RENEWAL_GRACE_MS = 3_600_000;
 const OUTLIVED_EVERY_MS = 3_600_000;
 /** All hosts awaiting approval count as a single requester, because one join token can create any number of them. */
 const WAITING_HOSTS = 'waiting';
-const DELETED = 'the image was deleted';
+const DELETED = 'the image was deleted or purged';
 const EVICTED = 'evicted to free disk space on this host';
 
 /**

@@ -151,14 +151,14 @@ function addCommands(cli: Cli): void {
       examples('quarry explain', 'quarry explain web-shelved', 'quarry explain debian-12@compute-7'),
     );
   cli.run(command, async ({ send, print }, _, [text = '']) => {
-    const at = text.lastIndexOf('@');
-    const what = at < 0 ? text : text.slice(0, at);
-    const host = text.slice(what.length + 1);
-    if (what === '') {
-      const downloads = (await send(listFetches, { host })).toSorted((a, b) => b.durationMs - a.durationMs);
-      return await print(downloads, downloadsText);
+    if (text === '' || text.lastIndexOf('@') === 0) {
+      const downloads = await send(listFetches, { host: text.slice(1) });
+      return await print(
+        downloads.toSorted((a, b) => b.durationMs - a.durationMs),
+        downloadsText,
+      );
     }
-    const history = await send(showInstance, { what, host });
+    const { what, host, history } = await askForHistory(send, text);
     const latest = history.snapshots.at(-1);
     if (!latest) {
       const found = await send(explainFetch, { rest: what, host }).catch((cause: unknown) => {
@@ -181,6 +181,23 @@ function addCommands(cli: Cli): void {
       [historyText(shown), ...(isShown ? [explanationText(shown as DownloadExplanation)] : [])].join('\n\n'),
     );
   });
+}
+
+/** Splits `WHAT@HOST`, unless no host has that name and a snapshot's own name contains the "@". */
+async function askForHistory(
+  send: SendCall,
+  text: string,
+): Promise<{ what: string; host: string; history: InstanceHistory }> {
+  const at = text.lastIndexOf('@');
+  const [what, host] = at < 0 ? [text, ''] : [text.slice(0, at), text.slice(at + 1)];
+  try {
+    return { what, host, history: await send(showInstance, { what, host }) };
+  } catch (error) {
+    if (host === '' || !codesOf(error).includes('DAEMON_BAD_REQUEST')) throw error;
+    const history = await send(showInstance, { what: text });
+    if (history.snapshots.length === 0) throw error;
+    return { what: text, host: '', history };
+  }
 }
 
 function findDownload(send: SendCall, image: string, host: string): Promise<DownloadExplanation | undefined> {
