@@ -61,6 +61,7 @@ test('a purge names the offline hosts, and reaches them when they return', async
   expect(await quarry(first, 'purge', 'project:a', '--cluster')).toMatchObject({ code: 3 });
   await Promise.all([two.kill(), second.kill()]);
   await hasMembers(2);
+  expect(await quarry(first, 'purge', 'project:typo', '--cluster')).toMatchObject({ code: 4 });
   const { code, out } = await quarry(first, 'purge', 'project:A1', '--cluster', '--json');
   expect(code).toBe(4);
   expect(JSON.parse(out).hosts).toEqual(
@@ -78,6 +79,7 @@ test('a purge names the offline hosts, and reaches them when they return', async
   await hasMembers(4);
   await until(async () => (await cachedBytes(two)) === 2 * MIB);
   expect(await hasPinned(two, kept.id)).toBe(true);
+  expect(await quarry(first, 'purge', 'project:typo', '--cluster')).toMatchObject({ code: 3 });
   for (const seeder of [first, second])
     await expect
       .poll(async () => JSON.parse((await quarry(seeder, 'shelved', '--json')).out).snapshots)
@@ -120,4 +122,12 @@ test('a download from other hosts completes although the snapshot is purged in t
   await downloading;
   await expect.poll(async () => (await quarry(first, 'purge', 'project:b2', '--cluster')).code).toBe(0);
   expect(await Promise.all([one, two, first.member(), second.member()].map(cachedBytes))).toEqual([0, 0, 0, 0]);
+});
+
+test('a pause is incomplete while a banned host can still read from the store', async () => {
+  await runOn(first, 'ban', two.id, '--reason', 'broken', '--cluster');
+  const { code, out } = await quarry(first, 'pause', '--cluster', '--json');
+  expect(code).toBe(4);
+  const hosts = JSON.parse(out).hosts as { state: string }[];
+  expect(hosts.filter(({ state }) => state !== 'done')).toMatchObject([{ peer: two.id, state: 'failed' }]);
 });

@@ -36,12 +36,13 @@ export function isPurged(image: Pick<WatchedImage, 'purge' | 'isRequested'> | un
 
 /** Whether the request makes the seeder sign a purged image again. */
 export function mayRestore(
-  { kind, isPrefetch = false, canReadOrigin = false }: Pick<SignRequest, 'kind' | 'isPrefetch' | 'canReadOrigin'>,
+  { kind, isPrefetch = false }: Pick<SignRequest, 'kind' | 'isPrefetch'>,
   image: Pick<WatchedImage, 'dedupScope'>,
   { isNamed }: Purge,
 ): boolean {
   // A guest on a lazy file has no other source, whereas a tenant's image is never restored for a pin.
   if (kind === 'refill') return !isPrefetch || !isPrivate(image);
-  // Nova can read an erased image from Glance. Other images return, so that the store does not send them repeatedly.
-  return kind === 'await' && !(canReadOrigin && isNamed && isPrivate(image));
+  // Only an operator restores an erased image, which Nova reads from Glance. Other images return for any download, so
+  // that the store does not send them repeatedly.
+  return kind === 'await' && (isPrefetch || !(isNamed && isPrivate(image)));
 }

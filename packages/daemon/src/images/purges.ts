@@ -17,7 +17,7 @@ export interface Purges {
   readonly covers: (record: ImageRecord) => boolean;
   /** Applies all present and future purges to a seeder's image list. */
   attach(watcher: PurgedWatcher): void;
-  /** Whether the target has been purged before, or selects an image in this seeder's image list. */
+  /** Whether the target selects an image in this seeder's image list. */
   isKnown(target: string): boolean;
 }
 
@@ -67,7 +67,6 @@ export function createPurges({ purges, onPurge }: SavedPurges): Purges {
       attached = watcher;
       if (purges.size > 0) watcher.applyPurges();
     },
-    isKnown: (target) =>
-      purges.has(target) || attached?.table.images().some((image) => targetsOfImage(image).includes(target)) === true,
+    isKnown: (target) => attached?.table.images().some((image) => targetsOfImage(image).includes(target)) === true,
   };
 }

@@ -65,9 +65,9 @@ export function createImageLookup(
   const ofAll = createSemaphore(MAX_LOOKUPS);
 
   return async (request, from) => {
-    const { kind, key, isPrefetch, canReadOrigin } = request;
+    const { kind, key, isPrefetch } = request;
     // Some requests restore a purged image and others do not, so they cannot share a lookup.
-    const variant = isPurged(deps.table.find(key.ref)) ? ` ${isPrefetch} ${canReadOrigin}` : '';
+    const variant = isPurged(deps.table.find(key.ref)) ? ` ${isPrefetch}` : '';
     const name = `${kind} ${imageLocator(key)}${variant}`;
     const find = () => running.get(name) ?? responses.get(name);
     const begin = (): Promise<Verdict | undefined> => {

@@ -109,7 +109,9 @@ async function purgeCluster(
   const before = await askHeld(deps, target, request);
   const held = new Map(before.answers).set(self, { images: own.images.length, bytes: own.bytes });
   const isNowhere = before.missed.length === 0 && held.values().every((one) => one.images + one.bytes === 0);
-  if (isNowhere && what !== 'all' && !images.purges.isKnown(target)) throw notFound(what, 'no host has');
+  // An earlier purge does not prove that a project exists, because an offline host may have hidden a mistyped ID.
+  const isKnown = images.purges.isKnown(target) || (!isGroup(what) && purges.has(target));
+  if (isNowhere && what !== 'all' && !isKnown) throw notFound(what, 'no host has');
 
   // 2. Issue the purge. Hosts of older versions understand only tombstones.
   const { setting } = await cluster.swarm.issueSetting({ kind: 'purge', target }, request);

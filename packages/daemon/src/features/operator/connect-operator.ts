@@ -39,7 +39,7 @@ export function connectOperator(node: Node): void {
     previewDrain: (options) => findSoleImages(drainDeps, options),
     drain: (options) => readDrainProgress(drainDeps, options),
     findPeer,
-    resultsOf: (report) => resultsOfSetting({ self: self.peer, swarm, hostNames }, report),
+    resultsOf: (report) => resultsOfSetting({ self: self.peer, swarm, hostNames, hostList: cluster.hostList }, report),
     isSeeder,
     logger,
   });
