@@ -43,6 +43,7 @@ const FORMAT: LogFormat<LoggedEvent> = {
 /** Clients choose the request ID, and other hosts can supply part of a reason. */
 const MAX_ID_LENGTH = 64;
 const MAX_TEXT_LENGTH = 1000;
+const DEDUP_PREFIX = '; the snapshot was ';
 
 interface SnapshotLogDeps {
   readonly directory: string;
@@ -62,12 +63,14 @@ export interface SnapshotLog {
 export async function openSnapshotLog(deps: SnapshotLogDeps, lifecycle: Lifecycle): Promise<SnapshotLog> {
   const { downloads, clock, logger } = deps;
   const path = join(deps.directory, 'snapshot-events.jsonl');
-  let events = await readLog(path, FORMAT, logger);
+  let events = withoutRevised(await readLog(path, FORMAT, logger));
   const writer = createLogWriter(path, FORMAT, () => events, logger);
   lifecycle.onClose('the history of shelved instances', () => writer.close());
   const record = ({ requestId, text, ...rest }: LoggedEvent): void => {
     const event = { ...rest, requestId: requestId?.slice(0, MAX_ID_LENGTH), text: text.slice(0, MAX_TEXT_LENGTH) };
-    events = [...events, event].slice(-FORMAT.maxEntries);
+    events = (event.kind === 'shelve' ? withoutRevised([...events, event]) : [...events, event]).slice(
+      -FORMAT.maxEntries,
+    );
     writer.add(event);
   };
   const endedNow = (durationMs: number) => ({ beganAtMs: Math.round(clock.wallMs() - durationMs), durationMs });
@@ -92,6 +95,13 @@ export async function openSnapshotLog(deps: SnapshotLogDeps, lifecycle: Lifecycl
   const known = new Set(events.map(({ entry }) => entry?.fetch));
   for (const entry of downloads.history()) if (!known.has(entry.fetch)) noteDownload(entry);
   downloads.onEnded(noteDownload);
+  // A snapshot can lose its private base image after the upload.
+  downloads.onEnded(({ via, image, message = '' }) => {
+    const shelve =
+      via === 'shelve' ? events.findLast((one) => one.kind === 'shelve' && one.image === image) : undefined;
+    const [upload, dedup] = shelve?.text.split(DEDUP_PREFIX) ?? [];
+    if (shelve && dedup !== undefined) record({ ...shelve, text: `${upload}${DEDUP_PREFIX}${message}` });
+  });
 
   return {
     events: () => events,
@@ -118,6 +128,13 @@ export async function openSnapshotLog(deps: SnapshotLogDeps, lifecycle: Lifecycl
   };
 }
 
+/** The file is append-only, so a shelve is revised by a later line, which takes the place of the first. */
+function withoutRevised(events: readonly LoggedEvent[]): readonly LoggedEvent[] {
+  const keyOf = (event: LoggedEvent): unknown =>
+    event.kind === 'shelve' ? `${event.image} ${event.beganAtMs}` : event;
+  return [...new Map(events.map((event) => [keyOf(event), event])).values()];
+}
+
 function resultOf(entry: HistoryEntry): string {
   if (!isSuccess(entry)) return 'failed';
   return entry.slowUnshelve ? 'slow' : 'ok';
@@ -137,7 +154,7 @@ function describeUpload({ status, receivedBytes, seeded, reason }: FinishedUploa
     return { result: 'ok', text: `uploaded ${size} to Glance, but could not cache the snapshot${code}` };
   return {
     result: 'ok',
-    text: `uploaded ${size} to Glance${dedup === undefined ? '' : `; the snapshot was ${dedup}`}`,
+    text: `uploaded ${size} to Glance${dedup === undefined ? '' : DEDUP_PREFIX + dedup}`,
   };
 }
 
