@@ -203,7 +203,7 @@ describeIf(missing, 'distribution packages', () => {
     await rpm('--install', '--nodeps', older);
     expect(await system.run('quarry', '--version')).toMatch(/\+20231114221320\n$/);
     expect(await system.run('stat', '-c', '%U %a', '/var/lib/quarry')).toBe('quarry 700\n');
-    expect(await rpm('--query', '--requires', 'quarry')).toContain('glibc >= 2.28');
+    expect(await rpm('--query', '--requires', 'quarry')).toMatch(/glibc >= 2\.28\n[^]*libatomic/);
     const files = (await rpm('--query', '--list', 'quarry')).split('\n');
     const units = files.filter((file) => file.startsWith('/usr/lib/systemd/system/'));
     expect(units.map((unit) => basename(unit))).toEqual(

@@ -6,7 +6,7 @@ VM=${QUARRY_VM:-/var/tmp/quarry-vm}
 TREE=$VM/tree SHARE=$VM/share
 ALL=(units apparmor-default healthy-host apparmor-lazy apparmor-snapshot fuse-recovers nfs-instances no-acls)
 PACKAGES='systemd-sysv udev dbus kmod iproute2 procps busybox-static apparmor acl python3 nfs-kernel-server
-  libvirt-daemon-system libvirt-clients qemu-system-x86 qemu-utils'
+  libvirt-daemon-system libvirt-clients qemu-system-x86 qemu-utils libatomic1'
 MODULES='virtio_pci virtio_blk crc32c_generic ext4 9pnet_virtio 9p'
 
 usage() {

@@ -97,7 +97,7 @@ Version: ${version}
 Architecture: ${architecture}
 Maintainer: ${maintainer}
 Installed-Size: ${installedKib}
-Depends: libc6 (>= 2.28), libgcc-s1, libstdc++6 (>= 12)
+Depends: libatomic1, libc6 (>= 2.28), libgcc-s1, libstdc++6 (>= 12)
 Recommends: qemu-utils, systemd
 Section: admin
 Priority: optional

@@ -113,6 +113,7 @@ Summary: ${summary}
 License: Apache-2.0 AND BSD-3-Clause AND MIT
 AutoReqProv: no
 Requires: glibc >= 2.28
+Requires: libatomic
 Requires: libgcc
 Requires: libstdc++
 Requires(post): coreutils

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Copies this machine's essential and required packages, with their dependencies, into the empty directory $1.
 # `debootstrap --variant=minbase` installs the same packages, but needs a mirror and a minute of CPU time.
+# libatomic1 is added, because apt would install it along with Quarry.
 set -euo pipefail
 cd "$1"
 
@@ -12,7 +13,7 @@ packages=$(dpkg-query -W -f '${db:Status-Status}\t${Package}\t${Essential} ${Pri
     for (i = 1; i <= count; i++) { sub(/[ :].*/, "", each[i]); add(each[i]) }
   }
   $1 == "installed" { needs[$2] = $4; if ($3 ~ /yes|required/) wanted[$2] }
-  END { for (name in wanted) add(name) }')
+  END { for (name in wanted) add(name); add("libatomic1") }')
 
 mkdir -p usr/{bin,sbin,lib,lib64} dev srv var/lib/dpkg/{info,updates} var/cache/apt/archives
 ln -s usr/{bin,sbin,lib,lib64} .
