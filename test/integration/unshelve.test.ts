@@ -363,6 +363,8 @@ describeWithOpenStack('disk preparation for an unshelve', () => {
       const shelved = await shelve();
       await expect(changed.unshelve(shelved)).rejects.toThrow('wrong size');
       await expectStopped(cause === 'nova-rejects');
+      // A real Nova deletes the instance's directory before the next attempt. Here, the disk writer deletes the disk.
+      await expect.poll(() => readdir(join(instances, shelved.instance))).not.toContain('disk');
       await isSame((await changed.unshelve(shelved)).path, disks.snapshot);
       await expectSlow(shelved.snapshot, cause, "Quarry's");
     }
