@@ -119,7 +119,10 @@ export async function openSwarm(deps: SwarmDeps, lifecycle: Lifecycle): Promise<
       calls.handle(added);
     },
     async start() {
-      await images.start({ ...handlers, onSignRequest: waiters.around(handlers) });
+      // Inherit instead of copying, so that handlers added after the start take effect too.
+      await images.start(
+        Object.assign(Object.create(handlers) as OwnHandlers, { onSignRequest: waiters.around(handlers) }),
+      );
       parts.opened.start();
       probes = startProbes(deps, { ...parts, members }, lifecycle);
     },
