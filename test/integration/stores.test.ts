@@ -1,12 +1,14 @@
 // Tests real daemons with a real Glance backed by Ceph RBD. Set QUARRY_STORES=file,rbd,s3,swift to select other stores.
 import { randomBytes } from 'node:crypto';
 import { createLifecycle } from '@quarry/runtime';
-import { afterAll, beforeAll, expect, test } from 'vitest';
+import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 import { showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { showPins } from '../../packages/daemon/src/features/pins/api.ts';
 import { describeWith } from '../setup/describe-with.ts';
 import { packagesOf, startStore, type Store } from '../stores/start-store.ts';
 import { awaitStage, download, MIB, openStoreSite, statusOf, type Image } from '../stores/store-site.ts';
+import { createCluster } from './support/cluster.ts';
+import { startGatewayNode } from './support/gateway-node.ts';
 import { until } from './support/until.ts';
 
 const IMAGE_MIB = 32;
@@ -42,6 +44,15 @@ for (const kind of (process.env.QUARRY_STORES ?? 'rbd').split(','))
       store = await startStore(kind, lifecycle);
     });
     afterAll(() => lifecycle.close());
+
+    test('stores an upload that comes straight from the gateway', async () => {
+      const site = await openStoreSite(store);
+      const cluster = await createCluster();
+      onTestFinished(() => cluster.stop());
+      const image = await site.upload(makeDisk(), {}, await startGatewayNode(cluster, 'host', store.glance.url));
+      const response = await fetch(`${store.glance.url}/v2/images/${image.id}/file`);
+      expect(image.bytes.equals(Buffer.from(await response.arrayBuffer()))).toBe(true);
+    });
 
     test("reads a base image once and its snapshots not at all, even if the seeder's cache is full", async () => {
       const site = await openStoreSite(store);

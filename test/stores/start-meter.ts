@@ -2,6 +2,7 @@ import { once } from 'node:events';
 import { createServer, request as sendRequest, type IncomingMessage, type ServerResponse } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { systemClock as clock } from '@quarry/runtime';
+import { sendBody } from '../../packages/gateway/src/glance/send-body.ts';
 
 /** A proxy in front of Glance that measures, throttles and interrupts image downloads. */
 export interface Meter {
@@ -27,7 +28,8 @@ export async function startMeter(glanceUrl: string): Promise<Meter> {
     });
     upstream.on('error', () => response.destroy());
     response.on('close', () => upstream.destroy());
-    request.pipe(upstream);
+    // Node merges HTTP chunks, whose boundaries matter to the RBD store.
+    sendBody(request, upstream, undefined).catch(() => upstream.destroy());
   });
   await once(server.listen(0, '127.0.0.1'), 'listening');
   const meter: Meter = {

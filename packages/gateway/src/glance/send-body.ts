@@ -2,10 +2,11 @@ import type { ClientRequest } from 'node:http';
 import { Readable } from 'node:stream';
 
 /**
- * Node.js combines all writes of one tick into a single HTTP chunk, and Glance fails an upload if a chunk exceeds uWSGI's
- * `chunked-input-limit`, which is 1 MiB by default.
+ * An HTTP chunk ends at every multiple of this size. Node.js combines all writes of one tick into a single chunk, and
+ * Glance under uWSGI fails an upload if a chunk exceeds `chunked-input-limit`, which is 1 MiB by default. With the RBD
+ * store, it also fails unless a chunk ends exactly at `rbd_store_chunk_size`, as Nova's chunks do.
  */
-const MAX_BYTES_PER_TICK = 256 * 1024;
+const ALIGNMENT_BYTES = 256 * 1024;
 
 /**
  * Sends a body and ends the request. Resolves when the entire body has been sent or the server has stopped reading. If
@@ -20,18 +21,16 @@ export async function sendBody(
 ): Promise<void> {
   // Do not destroy the client's request stream, because the response still needs its connection.
   const bytes = body instanceof Readable ? body.iterator({ destroyOnReturn: false }) : body;
-  let tickBytes = 0;
+  let sentBytes = 0;
   for await (const chunk of bytes as AsyncIterable<Uint8Array>) {
     if (isDisconnected(request)) break;
     const whenOut = onDone && ((error?: Error | null) => error ?? onDone(chunk));
-    const pieces = split(chunk);
+    const pieces = split(chunk, sentBytes);
     for (const piece of pieces) {
       if (isDisconnected(request)) break;
       if (!request.write(piece, piece === pieces.at(-1) ? whenOut : undefined)) await drained(request);
-      tickBytes += piece.length;
-      if (tickBytes < MAX_BYTES_PER_TICK) continue;
-      await new Promise((resolve) => process.nextTick(resolve));
-      tickBytes = 0;
+      sentBytes += piece.length;
+      if (sentBytes % ALIGNMENT_BYTES === 0) await new Promise((resolve) => process.nextTick(resolve));
     }
   }
   if (isDisconnected(request)) {
@@ -41,12 +40,15 @@ export async function sendBody(
   request.end();
 }
 
-/** A `Readable` yields all of its buffered data at once, which can exceed the limit in a single write. */
-function split(bytes: Uint8Array): readonly Uint8Array[] {
-  if (bytes.length <= MAX_BYTES_PER_TICK) return [bytes];
-  return Array.from({ length: Math.ceil(bytes.length / MAX_BYTES_PER_TICK) }, (_, index) =>
-    bytes.subarray(index * MAX_BYTES_PER_TICK, (index + 1) * MAX_BYTES_PER_TICK),
-  );
+/** Splits the bytes at `offset` of the body at each multiple of `ALIGNMENT_BYTES`. */
+function split(bytes: Uint8Array, offset: number): readonly Uint8Array[] {
+  const pieces: Uint8Array[] = [];
+  let from = 0;
+  for (let to = ALIGNMENT_BYTES - (offset % ALIGNMENT_BYTES); to < bytes.length; to += ALIGNMENT_BYTES) {
+    pieces.push(bytes.subarray(from, to));
+    from = to;
+  }
+  return [...pieces, bytes.subarray(from)];
 }
 
 function isDisconnected(request: ClientRequest): boolean {
