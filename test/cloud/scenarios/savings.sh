@@ -30,10 +30,10 @@ store_traffic() {
   before=$(reported_store_bytes)
   on controller systemctl stop quarry-seeder
   for id in "${IDS[@]}"; do shelve "$id"; done
-  use_mode prepared
 
   since=$(log_position)
   on controller systemctl start quarry-seeder
+  use_mode prepared
   POLL_SECONDS=3 wait_until 180 has_ready_snapshots 2
   for id in "${IDS[@]}"; do unshelve "$id" c2; done
 
