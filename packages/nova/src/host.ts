@@ -8,6 +8,7 @@ export { findUnsupportedFileSystem, parseNovaConfig } from './writer/nova-config
 export { createWriterClient } from './writer/writer-client.ts';
 export { isDirectoryOfNova } from './writer/running-nova.ts';
 export { parseNovaSettings } from './oslo-config.ts';
+export { PLUG_IN_SETTINGS, routeOf, type NovaRoute } from './nova-route.ts';
 export { readFilesOfProcess, readNovaFiles, type NovaFiles } from './nova-settings.ts';
 export { createDiskGuard } from './prepare/disk-guard.ts';
 export { isOnOtherHost } from './unshelve-obstacle.ts';

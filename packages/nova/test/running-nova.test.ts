@@ -61,6 +61,15 @@ test('reads the settings from the running nova-compute if the host has no nova.c
   expect(problemsOf(running)).toEqual(['images_type is rbd']);
 });
 
+test("reads Nova's endpoint and proxy variables, and masks the proxy's URL", async () => {
+  const running = await follow();
+  await startNova(7, '[glance]\nendpoint_override = http://127.0.0.1:9292');
+  await write('7/environ', 'http_proxy=http://user:hunter2@proxy\0no_proxy=controller\0HOME=/var/lib/nova\0');
+  const { route } = await running.search();
+  expect(route?.endpoint).toBe('http://127.0.0.1:9292');
+  expect(route?.proxyVariables).toEqual({ http_proxy: 'set', no_proxy: 'controller' });
+});
+
 test('reports unreadable Nova settings until they become readable, even if an override is set', async () => {
   const running = followNova(await readNovaConfig({ files: [], overrides: [`instances_path=${volume}`] }), root);
   await startNova(7, '[glance]\nverify_glance_signatures = true');

@@ -17,6 +17,8 @@ const PROBLEM_FIXES: Readonly<Record<string, string>> = {
   // Nova
   'nova-bypass':
     'Point [glance] endpoint_override in nova.conf to the gateway, remove api_servers and enable_rbd_download, and restart nova-compute.',
+  'nova-endpoint':
+    'Point [glance] endpoint_override in nova.conf to the gateway, add its address to no_proxy, and restart nova-compute.',
   'base-files': 'If _base/quarry is missing, run "systemctl restart quarry-node". Otherwise run "quarry doctor".',
   unshelve: 'Run "quarry doctor" on the host to see why Quarry cannot prepare disks.',
   'lazy-files':
@@ -33,6 +35,7 @@ const PROBLEM_FIXES: Readonly<Record<string, string>> = {
   'glance-slow': 'Check the load on Glance.',
   'glance-token': 'Renew the credential in origin.credentialsFile, and restart the seeder.',
   account: ACCOUNT,
+  'read-only': 'Install the Glance policy from "Create a read-only account" in docs/install.md, and restart Glance.',
   'hidden-images': ACCOUNT,
   origin: 'Check that origin.path is mounted and readable by the Quarry user.',
   watch: 'Run "quarry watch" on the seeder, fix the error that it shows, and run "quarry watch now".',

@@ -2,6 +2,7 @@ import type { AbandonedLink, LinkState } from '@quarry/files';
 import { CodedError } from '@quarry/runtime';
 import type { AbortOptions, FileRange } from '@quarry/runtime';
 import type { Tokens } from '../nova-api.ts';
+import type { NovaRoute } from '../nova-route.ts';
 
 /**
  * Writes to Nova's `instances_path` on behalf of the daemon, which runs as a different user. `open-disk-writer.ts`
@@ -232,6 +233,8 @@ export interface WriterStatus {
   readonly host?: string;
   /** Whether Nova preallocates disks, so that they are never cloned. Older versions of the disk writer omit it. */
   readonly preallocates?: boolean;
+  /** Omitted if nova-compute is not running. */
+  readonly route?: NovaRoute;
   /** Problems that prevent the disk writer from writing any base files or disks on this host. */
   readonly problems: readonly HostProblem[];
   /** Additional problems that prevent only lazy base files. */

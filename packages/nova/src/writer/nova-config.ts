@@ -5,6 +5,7 @@ import { isBaseDirectoryReady } from '@quarry/files/protocol';
 import { errorCode } from '@quarry/runtime';
 import { supportsAcls } from '@quarry/runtime/linux';
 import type { NovaProcess } from '../nova-process.ts';
+import type { NovaRoute } from '../nova-route.ts';
 import { readNovaFiles } from '../nova-settings.ts';
 import { NOVA_OPTIONS, parseNovaSettings } from '../oslo-config.ts';
 import { ignoreMissing, ownDirectoryIn } from './instance-files.ts';
@@ -39,6 +40,8 @@ export interface NovaConfig extends NovaPaths {
   readonly overrides?: readonly string[];
   /** The nova-compute process that these settings were read from. */
   readonly process?: NovaProcess;
+  /** Known only if the files of `process` were read. */
+  readonly route?: NovaRoute;
   /** The `_base` directory of `process`, if it differs from `baseDirectory`. */
   readonly otherDirectory?: string | undefined;
 }

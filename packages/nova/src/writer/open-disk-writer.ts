@@ -131,6 +131,7 @@ export function openDiskWriter(nova: NovaConfig, { api, ...base }: WriterDeps): 
         baseDirectory,
         host: config.host,
         preallocates: config.preallocates,
+        ...(config.route && config.otherDirectory === undefined && { route: config.route }),
         problems,
         lazyProblems,
       };

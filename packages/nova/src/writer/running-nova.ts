@@ -5,6 +5,7 @@
 import { stat } from 'node:fs/promises';
 import { basename, join } from 'node:path';
 import { describeNovaProcess, findLibvirt, findNovaProcesses, type NovaProcess } from '../nova-process.ts';
+import { routeOf } from '../nova-route.ts';
 import { readFilesOfProcess } from '../nova-settings.ts';
 import type { NovaPaths } from './instance-files.ts';
 import { parseNovaConfig, type NovaConfig } from './nova-config.ts';
@@ -67,7 +68,8 @@ async function findNovaProcessesOf({ instancesPath }: NovaPaths, root: string): 
 }
 
 async function readConfigOf(process: NovaProcess, configured: NovaConfig): Promise<NovaConfig> {
-  const { texts, unreadable } = await readFilesOfProcess(process);
+  const files = await readFilesOfProcess(process);
+  const { texts, unreadable } = files;
   if (unreadable.length > 0) return { ...configured, process, ...(!configured.hasFiles && { unreadable }) };
   const { instancesPath, baseDirectory, overrides = [] } = configured;
   const ofNova = parseNovaConfig(texts);
@@ -76,7 +78,8 @@ async function readConfigOf(process: NovaProcess, configured: NovaConfig): Promi
     (await isDirectoryOfNova(instancesPath, process, ofNova.instancesPath));
   const otherDirectory = isSame ? undefined : ofNova.baseDirectory;
   const settings = parseNovaConfig([...texts, ...overrides]);
-  return { ...settings, instancesPath, baseDirectory, overrides, unreadable, process, otherDirectory };
+  const route = routeOf(files, join(process.directory, 'root'));
+  return { ...settings, instancesPath, baseDirectory, overrides, unreadable, process, route, otherDirectory };
 }
 
 /** Whether `path` is the same directory that the process sees as `novaPath`. */

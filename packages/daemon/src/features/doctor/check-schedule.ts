@@ -12,7 +12,7 @@ const REMOTE_MS_PER_HOST = 600;
 const FIRST_REMOTE_MS = 15_000;
 
 /** Checks that send requests to Glance, the Nova API or the seeders. */
-const REMOTE = ['glance', 'unshelve', 'sites'];
+const REMOTE = ['glance', 'unshelve', 'nova endpoint', 'sites'];
 /** Checks that write files or open connections, and whose results rarely change. They are repeated only if they fail. */
 const ONCE = ['file-system', 'ports'];
 /** `clones` never fails, and every seeder evaluates the shelved snapshots itself. */

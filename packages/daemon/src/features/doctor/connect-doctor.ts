@@ -10,11 +10,12 @@ import { clusterFindings } from '../../cluster/cluster-findings.ts';
 import { limitsOf, originBudgetOf } from '../../common/call-types.ts';
 import { lazyFindings } from '../../common/lazy-findings.ts';
 import { causeOf, fixOf, knownCause } from '../../common/problem-fixes.ts';
-import { novaSectionOf } from '../../config/nova-section.ts';
+import { novaSectionOf, writesNovaFiles } from '../../config/nova-section.ts';
 import { query } from '../../control/control-call.ts';
 import type { Node } from '../../node/node.ts';
 import { version } from '../../version.ts';
 import { isDueInBackground, isLive, isOfNova, TICK_MS } from './check-schedule.ts';
+import { checkRouteErrors } from './checks/nova.ts';
 import { stateFindings } from './checks/state.ts';
 import { checksOf, examine, keyReader } from './examine.ts';
 import { healthOf } from './host.ts';
@@ -37,11 +38,26 @@ export function connectDoctor(node: Node): (options: Abortable & { isThorough: b
     lazyFindings(await lazyFiles.list(options), await lazyFiles.findReaders()),
   );
   const host = (): ExaminedHost => hostOf(node, clock.now() - startedMs);
+  if (base.config.gateway.glance !== '' && writesNovaFiles(novaSectionOf(base.config)))
+    node.addCheck('nova endpoint', async (options) => {
+      const status = await disk.writer.status(options).catch(() => undefined); // the `base files` check reports it
+      return await checkRouteErrors({ ...base, root: '/' }, status?.route, options);
+    });
+  // The repeated checks send writes to Glance only from a `quarry doctor` that found them allowed until the repair.
+  let mayWrite = false;
   // Created on first use, by which time all features have added their checks.
   let created: Monitor | undefined;
   const monitor = (): Monitor =>
-    (created ??= createMonitor(clock, () => checksOf(host(), { isThorough: false, isPolled: true }), lifecycle));
-  const refresh = (isDue: IsDue): Promise<void> => monitor().refresh(isDue);
+    (created ??= createMonitor(clock, () => checksOf(host(), { isThorough: false, isPolled: !mayWrite }), lifecycle));
+  const refresh = async (isDue: IsDue): Promise<void> => {
+    await monitor().refresh(isDue);
+    if (
+      monitor()
+        .findings()
+        .some(({ check, level }) => check === 'read-only' && level === 'ok')
+    )
+      mayWrite = false;
+  };
   let hasReported = false;
   const checkAndReport = (isDue: IsDue): void =>
     void refresh(isDue)
@@ -91,9 +107,11 @@ export function connectDoctor(node: Node): (options: Abortable & { isThorough: b
 
   return async (options) => {
     const { findings } = await examine(host(), options);
+    mayWrite = findings.some(({ check, level }) => check === 'read-only' && level !== 'ok');
     // An operator runs `quarry doctor` to confirm a repair, so let the seeders and `quarry status` know of it too.
     fullCheck = undefined;
-    if (hasReported) checkAndReport((name, last) => last.hasProblem || isOfNova(name));
+    if (hasReported)
+      checkAndReport((name, last) => last.hasProblem || isOfNova(name) || (mayWrite && name === 'glance'));
     return summarize(findings);
   };
 }

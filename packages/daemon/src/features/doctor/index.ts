@@ -63,7 +63,9 @@ function addCommands(cli: Cli): void {
       const passthrough = await findPassthrough(session);
       const findings = passthrough ? [passthrough.finding] : [];
       if (!passthrough || passthrough.canQueryNode) {
-        findings.push(...(await runChecks(session, isThorough)).findings, ...(await examineNova(session)));
+        findings.push(...(await runChecks(session, isThorough)).findings);
+        const known = new Set(findings.map(({ message }) => message));
+        findings.push(...(await examineNova(session)).filter(({ message }) => !known.has(message)));
         if (verify) findings.push(await examineChunks(session), ...(await examineBaseFiles(session)));
       }
       const health = healthOf(findings);

@@ -16,14 +16,18 @@ interface FakeGlance {
   readonly POST?: number;
   readonly PATCH?: number;
   readonly isOpen?: boolean;
+  /** Whether an access rule allows only the images API, unless the request has a service token. */
+  readonly isFiltered?: boolean;
 }
 
-async function examineWith({ owners = [], isOpen, ...overrides }: FakeGlance, isPolled = false) {
+async function examineWith({ owners = [], isOpen, isFiltered, ...overrides }: FakeGlance, isPolled = false) {
   const statuses: Record<string, number> = { tasks: 403, metadefs: 403, POST: 403, PATCH: 403, ...overrides };
   const methods = new Set<string>();
   const url = await fixture.serve(({ method = '', url: path = '', headers }, response) => {
     methods.add(method);
     if (!isOpen && headers['x-auth-token'] !== 'token') return void response.writeHead(401).end();
+    if (isFiltered && !path.startsWith('/v2/images') && !headers['x-service-token'])
+      return void response.writeHead(401).end();
     const status = statuses[method] ?? statuses[path.split(/[/?]/)[2] ?? ''] ?? 200;
     response.writeHead(status).end(JSON.stringify({ images: owners.map((owner) => ({ id: 'image', owner })) }));
   });
@@ -58,3 +62,11 @@ test.for<[string, FakeGlance, string | undefined, string | undefined]>([
 test('sends no writes for the health checks that the console polls', async () => {
   expect(await examineWith({ owners: two }, true)).toEqual({ levels: ['ok', undefined], methods: ['GET'] });
 });
+
+test.for([false, true])(
+  'the polled checks recognize an administrator from reads alone (access rule: %s)',
+  async (isFiltered) => {
+    const { levels, methods } = await examineWith({ tasks: 200, isFiltered }, true);
+    expect([levels[1], methods]).toEqual(['error', ['GET']]);
+  },
+);

@@ -1,7 +1,8 @@
 import { mkdir, rm, symlink, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
+import { routeOf } from '@quarry/nova/host';
 import { afterEach, beforeEach, expect, test } from 'vitest';
-import { checkNova } from '../../../src/features/doctor/checks/nova.ts';
+import { checkNova, checkRouteErrors } from '../../../src/features/doctor/checks/nova.ts';
 import { findProxyWarnings } from '../../../src/features/join/check-host.ts';
 import { findNovaUse } from '../../../src/features/removal/find-nova-use.ts';
 import { createDoctorFixture } from './doctor-fixture.ts';
@@ -157,6 +158,21 @@ test("join and doctor report a web proxy in Nova's environment before the switch
   expect(await ofDoctor()).toEqual([]);
   await startNova('controller,127.0.0.1', ADVICE);
   expect([...(await ofDoctor()), ...(await ofJoin())]).toEqual([]);
+});
+
+test("the daemon reports the settings that make every boot fail, without seeing the proxy's password", async () => {
+  const proxy = { http_proxy: 'http://user:hunter2@proxy:3128', OS_PASSWORD: 'hunter2' };
+  const errorsOf = (lines: string, environment = {}) => {
+    const route = routeOf({ texts: [`[glance]\n${lines}`], unreadable: [], environment }, fixture.directory);
+    expect(JSON.stringify(route)).not.toContain('hunter2');
+    return checkRouteErrors(fixture.examinedHost(GATEWAY), route, { signal: new AbortController().signal });
+  };
+  const saying = (text: string) => [{ level: 'error', cause: 'nova-endpoint', message: expect.stringContaining(text) }];
+  expect(await errorsOf(ADVICE, proxy)).toMatchObject(saying('web proxy'));
+  expect(await errorsOf(`${ADVICE}/image`)).toMatchObject(saying('but the gateway is at'));
+  expect(await errorsOf('endpoint_override = 127.0.0.1:9292')).toMatchObject(saying('not a URL'));
+  expect(await errorsOf(ADVICE, { ...proxy, no_proxy: '127.0.0.1' })).toEqual([]);
+  expect(await errorsOf('', proxy)).toEqual([]);
 });
 
 test('reads nova.conf as Nova does, and names a line or a reference that it cannot use', async () => {

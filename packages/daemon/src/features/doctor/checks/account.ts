@@ -39,7 +39,7 @@ export async function probeAccount(
   const tasks = await send('/v2/tasks?limit=1', {});
   if (tasks.status === 200) {
     // Only administrators can use the tasks API, unless Glance runs without authentication and has no accounts at all.
-    const isAdministrator = probesWrites && (await request('/v2/tasks?limit=1', {})).status !== 200;
+    const isAdministrator = (await request('/v2/tasks?limit=1', {})).status !== 200;
     return { sees: 'all', writes: isAdministrator ? 'administer' : undefined };
   }
   const [privateImages, namespaces] = await Promise.all([
@@ -50,7 +50,12 @@ export async function probeAccount(
   const hasPolicy = namespaces.status === 403 || namespaces.status === 404;
   const owners = new Set(privateImages?.flatMap(({ owner }) => owner ?? [])).size;
   const sees = tasks.status === 403 && privateImages ? visibilityOf(owners, hasPolicy) : undefined;
-  if (!probesWrites) return { sees, writes: undefined };
+  if (!probesWrites) {
+    // Reads alone reveal an administrator behind an access rule. See `probeWrites` for the header.
+    const unfiltered =
+      tasks.status === 401 && (await send('/v2/tasks?limit=1', { headers: { 'x-service-token': token } }));
+    return { sees, writes: unfiltered && unfiltered.status === 200 ? 'administer' : undefined };
+  }
   const image = privateImages?.[0] ?? (await listImages(send, 'limit=1'))?.[0];
   const writes = await probeWrites(send, token, image?.id);
   return { sees, writes: writes === 'filtered' && hasPolicy ? 'refused' : writes };

@@ -1,9 +1,9 @@
-import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Finding } from '@quarry/summaries';
 import { errorCode, formatBytes, isTimeout, messageOf, type Abortable } from '@quarry/runtime';
 import { isDirectoryOfNova, parseNovaConfig, parseNovaSettings } from '@quarry/nova/host';
 import { readFilesOfProcess, readNovaFiles, type NovaFiles, type NovaProcess } from '@quarry/nova/host';
+import { PLUG_IN_SETTINGS, routeOf, type NovaRoute } from '@quarry/nova/host';
 import { isSameDisk } from '../../../common/is-same-disk.ts';
 import {
   findNovaComputes,
@@ -21,7 +21,6 @@ import type { ExaminedHost } from '../host.ts';
 
 type Host = Pick<ExaminedHost, 'config' | 'root' | 'clock'>;
 
-const PLUG_IN_SETTINGS = '/etc/nova/quarry.conf';
 /**
  * With these `images_type` values, instance disks are not in the instances directory, so Nova's disk reservation does
  * not apply to it.
@@ -111,17 +110,34 @@ async function checkDirectory(instancesPath: string, process: NovaProcess, files
   ];
 }
 
+/**
+ * The part of `checkNova` that the daemon can run in the background, with the settings that the disk writer has read:
+ * the errors that make every image request fail. A Nova that bypasses the gateway is noticed by its downloads instead.
+ */
+export async function checkRouteErrors(
+  host: Host,
+  route: NovaRoute | undefined,
+  options: Abortable,
+): Promise<Finding[]> {
+  const gateway = parseHostAndPort(host.config.gateway.listen);
+  if (!gateway || !route) return [];
+  return (await checkRoute(host, gateway, route, options))
+    .filter(({ level }) => level === 'error')
+    .map((finding) => ({ ...finding, cause: 'nova-endpoint', slowsUnshelves: true }));
+}
+
+function unchecked(why: string, advice: string): Finding[] {
+  return [findingsOf('nova').warning(`cannot check whether Nova uses Quarry: ${why}`, advice)];
+}
+
 /** Checks Nova's `[glance]` settings. `root` is the root directory as seen by nova-compute. */
 async function checkSettings(
-  { config, clock }: Host,
+  host: Host,
   gateway: Address,
-  { files: { texts, unreadable, environment = {} }, root }: { readonly files: NovaFiles; readonly root: string },
-  { signal }: Abortable,
+  { files, root }: { readonly files: NovaFiles; readonly root: string },
+  options: Abortable,
 ): Promise<readonly Finding[]> {
-  const { ok, warning, error } = findingsOf('nova');
-  const unchecked = (why: string, what: string): Finding[] => [
-    warning(`cannot check whether Nova uses Quarry: ${why}`, what),
-  ];
+  const { texts, unreadable } = files;
   if (unreadable.length > 0)
     return unchecked(`cannot read ${unreadable.join(', ')}`, 'Run this command as root, and correct any invalid line.');
   if (texts.length === 0)
@@ -129,24 +145,30 @@ async function checkSettings(
       'nova-compute is not running, and /etc/nova/nova.conf does not exist',
       "Start nova-compute. Run this command as root, either on the host or in a container that can see the host's processes.",
     );
+  return await checkRoute(host, gateway, routeOf(files, root), options);
+}
 
-  const settings = parseNovaSettings(texts);
-  const endpoint = settings.text('glance.endpoint_override');
-  const hasPlugIn = existsSync(join(root, PLUG_IN_SETTINGS));
+async function checkRoute(
+  { config, clock }: Host,
+  gateway: Address,
+  { endpoint, hasApiServers, downloadsFromCeph, hasPlugIn, proxyVariables }: NovaRoute,
+  { signal }: Abortable,
+): Promise<readonly Finding[]> {
+  const { ok, warning, error } = findingsOf('nova');
   const withPlugIn = ok(`Nova is configured to download images with the plug-in (${PLUG_IN_SETTINGS})`);
   const gatewayUrl = gatewayUrlOf(gateway);
   const advice = `Set "endpoint_override = ${gatewayUrl}" in the [glance] section of nova.conf, and restart nova-compute.`;
-  const proxy = findProxyProblem(environment, new URL(gatewayUrl), { isInUse: false });
+  const proxy = findProxyProblem(proxyVariables, new URL(gatewayUrl), { isInUse: false });
   const beforeSwitch = proxy ? [warning(proxy.message, proxy.advice)] : [];
   // The plug-in ignores web proxies.
   const bypassed = (message: string, what = advice): Finding[] =>
     hasPlugIn ? [withPlugIn] : [...beforeSwitch, warning(message, what)];
   const reached = (url: URL, message: string): Finding[] => {
-    const problem = findProxyProblem(environment, url, { isInUse: true });
+    const problem = findProxyProblem(proxyVariables, url, { isInUse: true });
     return [problem ? error(problem.message, problem.advice) : ok(message)];
   };
 
-  if (settings.isOn('glance.enable_rbd_download'))
+  if (downloadsFromCeph)
     return [
       ...beforeSwitch,
       warning(
@@ -154,7 +176,7 @@ async function checkSettings(
         `Disable enable_rbd_download. ${advice}`,
       ),
     ];
-  if (settings.list('glance.api_servers').length > 0)
+  if (hasApiServers)
     return bypassed(
       '[glance] api_servers is set in nova.conf, so Nova ignores endpoint_override',
       `Remove api_servers, or set it to an empty value. ${advice}`,
