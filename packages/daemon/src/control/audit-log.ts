@@ -1,4 +1,5 @@
 import type { AuditEntry, Caller } from '@quarry/summaries';
+import { isComplete, orderLines, type OrderReport } from '@quarry/summaries/orders';
 import { codesOf, errorCode, messageOf, printable, unlessAborted, within } from '@quarry/runtime';
 import type { Clock, Logger } from '@quarry/runtime';
 import type { AuditQuery } from '../common/call-types.ts';
@@ -102,11 +103,13 @@ export function createAuditLog(
         );
       }
       let noted: ChangeNote = {};
+      let notedHosts: OrderReport['hosts'];
       try {
-        const result = await make((note) => {
+        const result = await make(({ hosts, ...note }) => {
           noted = { ...noted, ...note };
+          notedHosts = hosts ?? notedHosts;
         });
-        await settle({ ...entry, phase: 'done', ...noted });
+        await settle({ ...entry, ...outcomeOf(notedHosts ?? (result as OrderReport | undefined)?.hosts), ...noted });
         return result;
       } catch (error) {
         const message = messageOf(error);
@@ -143,6 +146,14 @@ export function createAuditLog(
     },
     close: () => file.close(),
   };
+}
+
+/** An order that did not succeed on every host is not logged as done. */
+function outcomeOf(hosts: OrderReport['hosts'] = []): Pick<AuditEntry, 'phase' | 'error'> {
+  if (isComplete(hosts)) return { phase: 'done' };
+  const [summary, ...lines] = orderLines(hosts).map((line) => line.trim());
+  const message = `${summary} ${lines.join('; ')}`.slice(0, MAX_WHAT_LENGTH);
+  return { phase: 'failed', error: { code: 'CLI_INCOMPLETE', message } };
 }
 
 function shortened(what: unknown): unknown {

@@ -65,6 +65,18 @@ test('records a failed change together with its error', async () => {
   expect((await log.read(everything))[1]?.error?.message).toBe('no such image');
 });
 
+test('does not record an order as done if a host has missed it', async () => {
+  const log = openLog();
+  const host = (name: string, state: 'done' | 'offline') => ({ peer: name, host: name, state, detail: '' });
+  const hosts = [host('c1', 'done'), host('c2', 'offline')];
+  await log.record({ action: 'purge', who, what: {} }, async () => ({ hosts: hosts.slice(0, 1) }));
+  await log.record({ action: 'purge', who, what: {} }, async () => ({ hosts }));
+  await log.record({ action: 'prefetch', who, what: {} }, async (note) => note({ hosts }));
+  const error = { code: 'CLI_INCOMPLETE', message: 'Incomplete: succeeded on 1 of 2 hosts. c1: done; c2: offline' };
+  const results = (await log.read(everything)).filter(({ phase }) => phase !== 'asked');
+  expect(results).toMatchObject([{ phase: 'done' }, { phase: 'failed', error }, { phase: 'failed', error }]);
+});
+
 test('does not apply a change that cannot be recorded in the audit log', async () => {
   await mkdir(path); // writes fail as on a full disk, even for root
   const log = openLog();

@@ -49,12 +49,17 @@ export const prefetch: Feature<{}, typeof metrics> = {
       glance: images.signing && glance,
       stallMs: base.config.gateway.stallMs,
     };
+    const names = (): Names => {
+      const hosts = cluster.hostNames();
+      return { image: (id) => id, host: (peer) => hosts.get(peer) || peer };
+    };
     node.serve(startPrefetch, async ({ args, ...options }) => {
       const request = requestOf(args);
       const { images: signed, failure } = await signMissing(signDeps, request, options);
       if (failure && signed.length === 0) throw failure;
       const report = await prefetching.start({ ...request, images: signed }, args.watch !== false, options);
       if (failure) throw failure;
+      options.note?.({ hosts: resultsOfPrefetch(report.nodes, names()) });
       if (args.watch !== false) node.metrics.count('quarry_prefetches_total', 1, { result: report.state });
       return report;
     });
@@ -64,7 +69,11 @@ export const prefetch: Feature<{}, typeof metrics> = {
     const { findPopular } = await import('./find-popular.ts');
     const popularDeps = { ...cluster.fileDeps, self: disk.self, origin: images.origin, demand: images.demand };
     node.serve(listPopular, ({ args, signal }) => findPopular(popularDeps, countOf(args), { signal }));
-    node.serve(removePrefetch, ({ args, signal }) => prefetching.remove(requestOf(args), { signal }));
+    node.serve(removePrefetch, async ({ args, signal, note }) => {
+      const report = await prefetching.remove(requestOf(args), { signal });
+      note?.({ hosts: resultsOfRemoval(report, names()) });
+      return report;
+    });
   },
 };
 
