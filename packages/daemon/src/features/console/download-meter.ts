@@ -77,7 +77,7 @@ export function createDownloadMeter({ clock, downloads, originBytes, onStoreByte
     if (running.length === 0 || burst.failed > 0 || nowMs - explainedAtMs < CAUSE_EVERY_MS) return;
     const main = downloads.causeSince(beganMs, bytesOf(burst));
     if (!main) return;
-    burst = { ...burst, ...main };
+    burst = { ...burst, ...main, causeWeight: nowMs - beganMs };
     explainedAtMs = nowMs;
   };
   return {

@@ -266,3 +266,20 @@ test.each([
     expect(seeder.overview().hosts).toMatchObject([{ downloads: { done: 2 }, elapsedMs, gapsMs }]);
   },
 );
+
+test('a short download that ends during a long one does not replace the main cause', async () => {
+  const clock = createVirtualClock();
+  const table = createDownloadTable({ clock });
+  const downloads = { ...table, causeSince: () => ({ cause: 'the long wait', bottleneck: 'store' as const }) };
+  const originBytes = () => ({ sentBytes: 0, storeBytes: 0 });
+  const meter = createDownloadMeter({ clock, downloads, originBytes, onStoreBytes() {} });
+  table.begin({ image: 'long', via: 'gateway' });
+  await clock.advance(20_000);
+  meter.sample();
+  const short = table.begin({ image: 'short', via: 'gateway' });
+  await clock.advance(1000);
+  short.end({ result: 'ok' });
+  await clock.advance(0);
+  meter.sample();
+  expect(meter.progress()).toMatchObject({ done: 1, cause: 'the long wait' });
+});
