@@ -49,6 +49,12 @@ test.for([
   expect(await readCredentials(await write(name, text), {})).toEqual(credentialsWith('007'));
 });
 
+test('names the encoding as the problem with a UTF-16 file', async () => {
+  const path = await write('clouds.yaml', '');
+  await writeFile(path, `\uFEFF${withPassword('007')}`, 'utf16le');
+  await expect(readCredentials(path, {})).rejects.toThrow('not UTF-8');
+});
+
 test('reads an application credential and its CA from JSON, with a profile from clouds-public.yaml', async () => {
   const cacert = await write('ca.pem', '');
   const auth = { application_credential_id: 'id', application_credential_secret: 'secret' };

@@ -26,7 +26,7 @@ const MIN_PEER_ID_LENGTH = 6;
  * abbreviated peer ID, or a zone. Every name returned by `hostNames` matches, even if `members` is a subset of the
  * hosts.
  */
-function matchMembers<Member extends KnownMember>(text: string, members: readonly Member[]): readonly Member[] {
+export function matchMembers<Member extends KnownMember>(text: string, members: readonly Member[]): readonly Member[] {
   const exact = members.filter(({ peer }) => peer === text);
   if (exact.length > 0) return exact;
   const named = bestOfEachName(

@@ -19,12 +19,15 @@ const PERMISSIONS_FIX = 'Run "chmod 600" on it, and "chown quarry:" if a Quarry 
 
 /** @throws OriginError ORIGIN_BAD_CREDENTIALS */
 export function readCredentialsFile(path: string): string {
+  let text: string;
   try {
-    return readFileSync(path, 'utf8');
+    text = readFileSync(path, 'utf8');
   } catch (cause) {
     const fix = errorCode(cause) === 'EACCES' ? `. ${PERMISSIONS_FIX}` : '';
     throw badCredentials(path, `cannot read the file (${errorCode(cause) ?? String(cause)})${fix}`, cause);
   }
+  if (text.includes('\0')) throw badCredentials(path, 'the file is not UTF-8 text. Save it as UTF-8');
+  return text;
 }
 
 /** @throws OriginError ORIGIN_BAD_CREDENTIALS unless only the file's owner has access to it */

@@ -7,7 +7,7 @@ import { tryParse } from '@quarry/runtime/schema';
 import * as v from 'valibot';
 import { examples } from '../../cli/command-help.ts';
 import type { Cli } from '../../cli/feature-cli.ts';
-import { findMember } from '../../cluster/member-names.ts';
+import { findMember, matchMembers } from '../../cluster/member-names.ts';
 import { DaemonError } from '../../common/daemon-error.ts';
 import { query, textOf } from '../../control/control-call.ts';
 import type { SendCall } from '../../control/control-client.ts';
@@ -100,10 +100,14 @@ async function open(node: Node): Promise<void> {
   };
   /** Returns the peer ID of the node that the caller selected, or undefined for the local node. */
   const hostOf = ({ host }: { readonly host?: unknown }): PeerId | undefined => {
-    const peer =
-      typeof host !== 'string' || host === ''
-        ? self.peer
-        : findMember(host, [{ ...self, addresses: network.addresses() }, ...swarm.members()]);
+    if (typeof host !== 'string' || host === '') return undefined;
+    const connected = [{ ...self, addresses: network.addresses() }, ...swarm.members()];
+    if (matchMembers(host, connected).length === 0 && cluster.hostList.all().some(({ name }) => name === host))
+      throw new DaemonError(
+        'DAEMON_BAD_REQUEST',
+        `the host ${JSON.stringify(host)} is not connected, so it cannot be asked`,
+      );
+    const peer = findMember(host, connected);
     return peer === self.peer ? undefined : peer;
   };
   node.serve(listFetches, async ({ args, signal }) => {

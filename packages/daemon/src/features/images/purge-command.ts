@@ -11,7 +11,8 @@ import * as api from '../../control/control-api.ts';
 
 const BORROWED_DATA_REMAINS =
   'These shelved snapshots borrow chunks from a deleted image. Those chunks stay cached until the snapshots are purged or deleted:';
-const LASTS = 'Seeders will not read these images in the background again. To bring one back, prefetch it by ID.';
+const LASTS =
+  'Seeders will not read these images in the background again. To bring one back, prefetch it by ID, or seed its file again.';
 
 export function addPurge(cli: Cli): void {
   const command = addConfirmFlags(
