@@ -40,14 +40,14 @@ export interface MissFacts {
 
 /**
  * - `wait`: the seeder signs the image for this download.
- * - `defer`: the host polls again, because other hosts may be about to send their requests.
+ * - `defer`: the host polls again, because other unshelves may be about to send their requests.
  * - `stream`: the host reads the image from Glance.
  * - `stream-and-seed`: like `stream`, and the seeder also reads the image in the background.
  * - `overloaded`: like `stream`, although waiting would have helped if the seeder were not so far behind.
  */
 export type MissDecision = 'wait' | 'defer' | 'stream' | 'stream-and-seed' | 'overloaded';
 
-/** Requests that arrive within this time are decided together. */
+/** Unshelves that arrive within this time are decided together. */
 const GATHER_MS = 500;
 /** Hosts that request one image within this time share a read. */
 export const SHARED_MS = 60_000;
@@ -73,8 +73,8 @@ const CASES: readonly (readonly [MissDecision, (facts: MissFacts) => boolean])[]
   ['wait', ({ directDownloads }) => directDownloads >= MAX_DIRECT_DOWNLOADS],
   // A mass unshelve must not queue behind the seeder.
   ['stream', (facts) => isUnshelve(facts) && facts.sinceOtherUnshelveMs < MASS_UNSHELVE_MS],
-  // Other hosts may be about to ask too, and an unshelve is still looking up its token's lifetime.
-  ['defer', ({ waitedMs }) => waitedMs < GATHER_MS],
+  // A mass unshelve may be starting, and this unshelve is still looking up its token's lifetime.
+  ['defer', (facts) => isUnshelve(facts) && facts.waitedMs < GATHER_MS],
   // A prepared disk saves more time than the wait costs, because Nova neither converts nor rebases it.
   ['wait', (facts) => isUnshelve(facts) && !outlastsToken(facts, TOKEN_MARGIN)],
   // Nova is about to delete the snapshot, so no other host will need it.

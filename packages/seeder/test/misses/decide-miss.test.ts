@@ -28,7 +28,7 @@ const behindLarge = { isOffered: true, imageBytes: GB, aheadBytes: 1000 * GB, se
 
 test.for<[MissDecision, string, Partial<MissFacts>]>([
   ['stream', 'a lone download', {}],
-  ['defer', 'a download that has just arrived', { waitedMs: 0 }],
+  ['stream', 'a download that has just arrived', { waitedMs: 0 }],
   ['wait', 'an offered image', { isOffered: true, waitedMs: 0 }],
   ['wait', 'a public image', { isPublic: true, waitedMs: 0 }],
   ['wait', 'an image that the seeder is reading', { isBeingRead: true }],
