@@ -3,7 +3,7 @@ import { summaryPaths } from '@quarry/summaries';
 import type { DownloadSummary } from '@quarry/summaries';
 import { NO_BYTES, sumSources, type BytesBySource } from '@quarry/content';
 import { isDelivery } from '@quarry/download/history';
-import { expect } from 'vitest';
+import { expect, vi } from 'vitest';
 import { showMetrics, showStatus } from '../../../packages/daemon/src/control/control-api.ts';
 import { query } from '../../../packages/daemon/src/control/control-call.ts';
 import { listFetches } from '../../../packages/daemon/src/features/explain/index.ts';
@@ -33,8 +33,13 @@ const bytesByVia = (all: readonly Counted[]) =>
  * Waits until no download is running, then compares `explain` with `status`, the metrics and the console. Resolves to
  * the downloads. The daemon must have been started today, with an empty data directory.
  */
-export async function expectSameBytesEverywhere({ client }: Member): Promise<readonly DownloadSummary[]> {
-  await expect.poll(async () => (await client.call(showStatus)).activity.downloads, LONG_POLL).toEqual([]);
+export function expectSameBytesEverywhere(member: Member): Promise<readonly DownloadSummary[]> {
+  // A replica's prefetch can begin and end between two of the requests.
+  return vi.waitFor(() => compareOnce(member), LONG_POLL);
+}
+
+async function compareOnce({ client }: Member): Promise<readonly DownloadSummary[]> {
+  expect((await client.call(showStatus)).activity.downloads).toEqual([]);
   const explained = await client.call(listFetches, {});
   const delivered = bytesOf(explained.filter(isDelivery));
   expect((await client.call(showStatus)).today.bytesBySource, 'status').toEqual(delivered);
@@ -48,8 +53,7 @@ export async function expectSameBytesEverywhere({ client }: Member): Promise<rea
   );
   expect(bytesByVia(measured), 'metrics').toEqual(bytesByVia(explained));
 
-  const listed = async () =>
-    bytesByVia(await client.call(query<readonly DownloadSummary[]>(summaryPaths.clusterFetches)));
-  await expect.poll(listed, { ...LONG_POLL, message: "the console's download list" }).toEqual(bytesByVia(explained));
+  const listed = await client.call(query<readonly DownloadSummary[]>(summaryPaths.clusterFetches));
+  expect(bytesByVia(listed), "the console's download list").toEqual(bytesByVia(explained));
   return explained;
 }
