@@ -54,7 +54,7 @@ function openClients(url: string, caFile: string | undefined): Record<string, ()
   const put = () => ({ ...get, method: 'PUT', body: Readable.from([Buffer.of(1)]) });
   return {
     'a forwarded Nova request': async () => await buffer((await upstream.request(get)).body),
-    'a download': async () => await buffer((await upstream.request({ ...get, isData: true })).body),
+    'a download': async () => await buffer((await upstream.request({ ...get, data: { bytes: undefined } })).body),
     'an upload': async () => await buffer((await upstream.request(put())).body),
     'a request from the gateway itself': async () => await buffer((await upstream.get(get)).body),
     'a read by the seeder': async () => await buffer(origin.open(await origin.describe(imageRef(ID)), {})),

@@ -32,6 +32,8 @@ const ENTRIES: Readonly<Record<string, string>> = {
   'transfer-worker': 'packages/transfer/src/transfer-worker.ts',
   // Started by packages/dedup/src/compact/sandboxed-files.ts.
   'compact-worker': 'packages/dedup/src/compact/compact-worker.ts',
+  // Started by packages/runtime/src/http-thread.ts.
+  'http-worker': 'packages/runtime/src/http-worker.ts',
   // Started by packages/runtime/src/linux/find-holes.ts.
   'holes-worker': 'packages/runtime/src/linux/holes-worker.ts',
   // Started by packages/runtime/src/linux/sandbox/sandbox-command.ts.

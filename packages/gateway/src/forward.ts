@@ -1,6 +1,6 @@
 import { pipeline, Readable, Transform } from 'node:stream';
 import { buffer } from 'node:stream/consumers';
-import { errorCode, messageOf, unlessAborted, untilAborted } from '@quarry/runtime';
+import { errorCode, messageOf, recycleBlock, unlessAborted, untilAborted } from '@quarry/runtime';
 import { downloadKey, hasBody, writeHeadOf, type Exchange, type HandlerDeps } from './exchange.ts';
 import { writeBody, type BodyListener } from './ranges/write-body.ts';
 import { GatewayError } from './gateway-error.ts';
@@ -19,6 +19,13 @@ export async function forward(deps: HandlerDeps, exchange: Exchange): Promise<vo
   await relayResponse(deps, exchange, await withLinksToClient(deps, exchange, answer));
 }
 
+interface DownloadFacts {
+  /** The expected size of the response. */
+  readonly dataBytes?: number | undefined;
+  /** Whether the gateway's probe has authorized the download. */
+  readonly isAuthorized?: boolean;
+}
+
 /**
  * Sends the client's request to Glance unchanged, except that image metadata and image data are always requested
  * uncompressed, because the gateway has to read them. Rejects with the same errors as `Upstream.request`.
@@ -26,7 +33,7 @@ export async function forward(deps: HandlerDeps, exchange: Exchange): Promise<vo
 export async function requestFromGlance(
   deps: GlanceDeps,
   exchange: Exchange,
-  isData = false,
+  { dataBytes, isAuthorized = false }: DownloadFacts = {},
 ): Promise<UpstreamResponse> {
   const { request, response, route, signal } = exchange;
   const isRead = route.kind === 'show' || route.kind === 'file-get';
@@ -38,7 +45,7 @@ export async function requestFromGlance(
       : request.rawHeaders,
     signal,
     onContinue: () => response.writeContinue(),
-    isData,
+    data: route.kind === 'file-get' ? { bytes: dataBytes } : undefined,
   };
   if (hasBody(request)) {
     if (!hasRepeatableBody(exchange)) return await deps.upstream.request({ ...forwarded, body: request });
@@ -49,7 +56,7 @@ export async function requestFromGlance(
   }
   const send = () => deps.upstream.request(forwarded);
   // The authorization probe has already counted as the client's request, so a read of the data waits for any client.
-  return await (isData ? deps.throttle.required(forwarded, send) : sendForClient(deps, exchange, send));
+  return await (isAuthorized ? deps.throttle.required(forwarded, send) : sendForClient(deps, exchange, send));
 }
 
 /** Whether this is one of Nova's small JSON requests, which create an image or update its metadata. */
@@ -79,7 +86,7 @@ export async function relayResponse(
   { clock, tuning, images }: GlanceDeps & Pick<HandlerDeps, 'images'>,
   exchange: Exchange,
   answer: UpstreamResponse,
-  listener?: BodyListener,
+  listener?: Omit<BodyListener, 'onDone'>,
 ): Promise<void> {
   // Only a successful /v2/ request proves that the token is valid. Paths such as /healthcheck need no token.
   if (answer.status < 300 && exchange.request.url?.startsWith('/v2/')) exchange.accept();
@@ -90,7 +97,7 @@ export async function relayResponse(
   // Glance also serves image data on path variants that the router does not match, so check the content type too.
   const isImage = exchange.route.kind === 'file-get' || answer.header('content-type') === 'application/octet-stream';
   const isData = isImage && (answer.status === 200 || answer.status === 206) && exchange.request.method === 'GET';
-  await writeBody(exchange, isData ? images.limit(body, exchange) : body, listener);
+  await writeBody(exchange, isData ? images.limit(body, exchange) : body, { ...listener, onDone: recycleBlock });
 }
 
 /**

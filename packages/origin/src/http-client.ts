@@ -108,6 +108,7 @@ export function createHttpClient(baseUrl: string, { caFile }: HttpClientOptions 
         const requested = readOverHttp({
           server,
           path,
+          dataBytes,
           headers: Object.entries({ host: base.host, ...headers }).flat(),
           signal: AbortSignal.any([ending.signal, closing.signal]),
         });

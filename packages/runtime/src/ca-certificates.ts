@@ -17,8 +17,16 @@ const HOST_BUNDLES = [
 /** In a CA directory, OpenSSL trusts only the file names that `openssl rehash` creates. */
 const HASHED_NAME = /^[0-9a-f]{8}[.]\d+$/;
 
+interface Trust {
+  readonly stamp: string;
+  readonly certificates: string;
+  readonly context: SecureContext;
+}
+
+type CaOptions = { readonly caFile?: string | undefined };
+
 /** Parsing the host's CA bundle takes 0.1 s, so each context is cached until one of its files changes. */
-const contexts = new Map<string, { readonly stamp: string; readonly context: SecureContext }>();
+const contexts = new Map<string, Trust>();
 
 /**
  * Returns the TLS context for a new connection. It trusts the certificates that are currently in `caFile` or, without
@@ -26,20 +34,30 @@ const contexts = new Map<string, { readonly stamp: string; readonly context: Sec
  * operator is replacing it, the previous certificates remain in use.
  * @throws the errors of `readCaCertificates`
  */
-export function secureContextOf({ caFile = '' }: { readonly caFile?: string | undefined }): SecureContext {
+export function secureContextOf(options: CaOptions): SecureContext {
+  return trustOf(options).context;
+}
+
+/** Returns the certificates of `secureContextOf` in PEM format, which unlike a context can be sent to another thread. */
+export function trustedCertificatesOf(options: CaOptions): string {
+  return trustOf(options).certificates;
+}
+
+function trustOf({ caFile = '' }: CaOptions): Trust {
   const known = contexts.get(caFile);
   try {
     const { stamp, read } = inspectCaCertificates(caFile);
-    if (known?.stamp === stamp) return known.context;
+    if (known?.stamp === stamp) return known;
     const text = read();
     contexts.delete(caFile); // an emptied file revokes its CAs, so do not fall back on them below
     const tls = process.getBuiltinModule('node:tls'); // a static import would load it in every process
+    const certificates = caFile === '' ? text : unlessEmpty(text);
     // Pass an array, because Node.js would replace an empty string with its built-in list.
-    const context = tls.createSecureContext({ ca: [caFile === '' ? text : unlessEmpty(text)] });
-    contexts.set(caFile, { stamp, context });
-    return context;
+    const trust = { stamp, certificates, context: tls.createSecureContext({ ca: [certificates] }) };
+    contexts.set(caFile, trust);
+    return trust;
   } catch (error) {
-    if (known && contexts.has(caFile)) return known.context;
+    if (known && contexts.has(caFile)) return known;
     throw error;
   }
 }

@@ -7,6 +7,7 @@ import { once } from 'node:events';
 import { connect, isIP } from 'node:net';
 import type { LookupFunction, OnReadOpts, Socket } from 'node:net';
 import process from 'node:process';
+import type { SecureContext } from 'node:tls';
 import { secureContextOf } from './ca-certificates.ts';
 import { systemClock } from './clock.ts';
 import type { AbortOptions } from './concurrency.ts';
@@ -42,7 +43,37 @@ export function connectToServer(server: HttpServer, { timeoutMs, ...options }: C
   return within(systemClock, timeoutMs, options.signal, ({ signal }) => openSocket(server, { ...options, signal }));
 }
 
-function openSocket({ url, caFile }: HttpServer, { signal, ...more }: ConnectOptions): Promise<Socket> {
+function openSocket(server: HttpServer, { signal, ...more }: ConnectOptions): Promise<Socket> {
+  const { url } = server;
+  const secureContext = (): SecureContext => secureContextOf(server);
+  return withServerAddresses(server, { signal }, (addresses, attempt) =>
+    connectToAddresses({ url, addresses, secureContext }, { ...more, ...attempt }),
+  );
+}
+
+/** Calls `open` with the server's addresses. See `withAddresses`. */
+export function withServerAddresses<T>(
+  { url }: HttpServer,
+  { signal }: AbortOptions,
+  open: (addresses: readonly LookupAddress[], attempt: AbortOptions) => Promise<T>,
+): Promise<T> {
+  const host = hostOf(url);
+  // DNS results are shared by the whole process, so they cannot follow the clock of any one caller.
+  if (!isIP(host)) return withAddresses(systemClock, host, open, { signal });
+  return open([{ address: host, family: isIP(host) }], { signal });
+}
+
+interface ResolvedServer extends Pick<HttpServer, 'url'> {
+  readonly addresses: readonly LookupAddress[];
+  /** Called only for HTTPS. */
+  readonly secureContext: () => SecureContext;
+}
+
+/** Like `connectToServer`, but without a DNS lookup or a timeout. */
+export async function connectToAddresses(
+  { url, addresses, secureContext }: ResolvedServer,
+  { signal, ...more }: Omit<ConnectOptions, 'timeoutMs'>,
+): Promise<Socket> {
   const host = hostOf(url);
   const isTls = url.protocol === 'https:';
   const port = Number(url.port) || (isTls ? 443 : 80);
@@ -53,27 +84,22 @@ function openSocket({ url, caFile }: HttpServer, { signal, ...more }: ConnectOpt
     return process.getBuiltinModule('node:tls').connect({
       ...target,
       servername: isIP(host) ? '' : host,
-      secureContext: secureContextOf({ caFile }),
+      secureContext: secureContext(),
       rejectUnauthorized: true,
       ALPNProtocols: ['http/1.1'],
     });
   };
-  const open = async (addresses: readonly LookupAddress[], options: AbortOptions): Promise<Socket> => {
-    options.signal?.throwIfAborted();
-    const socket = await connectFirst(addresses, connectTo, options);
-    try {
-      if (socket.errored) throw socket.errored;
-      if (isTls) await once(socket, 'secureConnect', options);
-      return socket.setNoDelay(true).setKeepAlive(true, KEEP_ALIVE_MS);
-    } catch (error) {
-      socket.destroy();
-      options.signal?.throwIfAborted();
-      throw error;
-    }
-  };
-  // DNS results are shared by the whole process, so they cannot follow the clock of any one caller.
-  if (!isIP(host)) return withAddresses(systemClock, host, open, { signal });
-  return open([{ address: host, family: isIP(host) }], { signal });
+  signal?.throwIfAborted();
+  const socket = await connectFirst(addresses, connectTo, { signal });
+  try {
+    if (socket.errored) throw socket.errored;
+    if (isTls) await once(socket, 'secureConnect', { signal });
+    return socket.setNoDelay(true).setKeepAlive(true, KEEP_ALIVE_MS);
+  } catch (error) {
+    socket.destroy();
+    signal?.throwIfAborted();
+    throw error;
+  }
 }
 
 /**

@@ -54,7 +54,9 @@ export { connectToServer, poolPerTrustStore, resolveInAdvance, type HttpServer }
 export { resolveName } from './resolve-name.ts';
 export { requestOverHttp, loadUndici, undiciConnector } from './request-over-http.ts';
 export { readOverHttp } from './read-over-http.ts';
-export type { DataResponse, DataRequest } from './read-over-http.ts';
+export type { DataRequest } from './read-over-http.ts';
+export type { DataResponse } from './read-response.ts';
+export { recycleBlock } from './received-blocks.ts';
 export { createSharedThreads, serveJobs } from './shared-threads.ts';
 export { createStallWatch } from './stall-watch.ts';
 export type { StallWatch } from './stall-watch.ts';

@@ -1,15 +1,16 @@
 import { createHash, randomBytes } from 'node:crypto';
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { once } from 'node:events';
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:net';
 import type { AddressInfo, Server, Socket } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout } from 'node:timers/promises';
 import { createServer as createTlsServer } from 'node:tls';
-import { afterAll, afterEach, beforeAll, expect, test } from 'vitest';
+import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest';
 import { describeWith } from '../../../test/setup/describe-with.ts';
 import { createCa, type TestCa } from '../../../test/setup/tls-front.ts';
-import { readOverHttp } from '../src/index.ts';
+import { isCertificateError, readOverHttp, recycleBlock } from '../src/index.ts';
 import type { DataResponse } from '../src/index.ts';
 
 const closing: (() => void)[] = [];
@@ -19,10 +20,16 @@ afterEach(() => {
 
 type Answer = (socket: Socket, request: string) => unknown;
 
+interface QueryOptions {
+  readonly signal?: AbortSignal;
+  readonly tls?: Tls;
+  readonly dataBytes?: number;
+}
+
 /** Sends a GET request to a test server that responds using the given callback. */
 async function query(
   answer: Answer,
-  { signal = new AbortController().signal, tls }: { signal?: AbortSignal; tls?: Tls } = {},
+  { signal = new AbortController().signal, tls, dataBytes }: QueryOptions = {},
 ): Promise<DataResponse | undefined> {
   const onSocket = (socket: Socket): void => {
     socket.on('error', () => {});
@@ -37,6 +44,7 @@ async function query(
     server: { url: new URL(`${tls ? 'https' : 'http'}://127.0.0.1:${port}`), caFile: tls?.caFile },
     path: '/a?b=c',
     headers: ['Host', 'glance', 'X-A', 'ü'],
+    dataBytes,
     signal,
   });
 }
@@ -108,7 +116,7 @@ test.each([
 
 const CHUNKED = 'HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n';
 
-async function expectBodyWithoutLength(bytes: number, options: { readonly tls?: Tls }): Promise<void> {
+async function expectBodyWithoutLength(bytes: number, options: QueryOptions): Promise<void> {
   const data = randomBytes(bytes);
   const nextTurn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
   const chunks = [Buffer.from(`${CHUNKED}${bytes.toString(16)}\r\n`), data, Buffer.from('\r\n0\r\n\r\n')];
@@ -155,6 +163,77 @@ describeWith(['openssl'], 'over TLS', () => {
   test.each(BODY_SIZES)('reads a chunked or close-delimited body of %i bytes without repeating the request', (bytes) =>
     expectBodyWithoutLength(bytes, { tls }),
   );
+
+  describe('if the body is expected to be large', () => {
+    const large = (more?: QueryOptions): QueryOptions => ({ tls, dataBytes: 2 ** 30, ...more });
+    const headOf = (bytes: number): string => `HTTP/1.1 200 OK\r\nContent-Length: ${bytes}\r\n\r\n`;
+    /** The bytes that this thread has read from files and sockets. */
+    const readBytes = (): number => Number(/^rchar: (\d+)/.exec(readFileSync('/proc/thread-self/io', 'utf8'))?.[1]);
+
+    test('receives it on another thread, and never overwrites a block that the consumer keeps', async () => {
+      const data = randomBytes(70_000_019);
+      const before = readBytes();
+      const answer = await query(
+        (socket) => socket.end(Buffer.concat([Buffer.from(headOf(data.length)), data])),
+        large(),
+      );
+      const blocks: Uint8Array[] = [];
+      for await (const block of (answer as DataResponse).body as AsyncIterable<Uint8Array>) {
+        const isKept = blocks.length % 3 === 0;
+        blocks.push(isKept ? block : Buffer.from(block));
+        if (!isKept) expect(recycleBlock(block)).toBe(true);
+      }
+      expect(Buffer.concat(blocks).equals(data)).toBe(true);
+      expect(readBytes() - before).toBeLessThan(data.length / 10);
+    });
+
+    test.each(BODY_SIZES)('reads a chunked or close-delimited body of %i bytes', (bytes) =>
+      expectBodyWithoutLength(bytes, large()),
+    );
+
+    test('fails if the body is truncated', async () => {
+      const answer = await query((socket) => socket.end(`${headOf(6)}hello`), large());
+      await expect(digestOf((answer as DataResponse).body)).rejects.toMatchObject({ code: 'ECONNRESET' });
+    });
+
+    test('defers to a regular HTTP client for an unusual response', async () => {
+      expect(await query((socket) => socket.write('hello, who is there?\r\n\r\n'), large())).toBeUndefined();
+    });
+
+    test('sends nothing to a server that another CA has certified', async () => {
+      const requests: string[] = [];
+      const other = large({ tls: { ...tls, ca: createCa('other') } });
+      const error = await query((_, request) => requests.push(request), other).catch((reason: unknown) => reason);
+      expect({ isUntrusted: isCertificateError(error), requests }).toEqual({ isUntrusted: true, requests: [] });
+    });
+
+    test.for(['', `${headOf(6)}hello`])('closes the connection on abort after receiving %j', async (sent) => {
+      const stop = new AbortController();
+      const served = Promise.withResolvers<Socket>();
+      const responding = query(
+        (socket) => socket.write(sent, () => served.resolve(socket)),
+        large({ signal: stop.signal }),
+      );
+      const closed = once(await served.promise, 'close').catch(() => {});
+      if (sent !== '') await responding;
+      stop.abort(new Error('enough'));
+      await expect(responding.then((answer) => digestOf((answer as DataResponse).body))).rejects.toThrow('enough');
+      await closed;
+    });
+
+    test('stops receiving while the consumer is not reading', async () => {
+      const sent = Promise.withResolvers<Socket>();
+      const answer = await query((socket) => {
+        socket.write(headOf(2 ** 26));
+        socket.write(Buffer.alloc(2 ** 26));
+        sent.resolve(socket);
+      }, large());
+      await once((answer as DataResponse).body, 'readable');
+      await setTimeout(500);
+      expect((await sent.promise).writableLength).toBeGreaterThan(0);
+      answer?.body.destroy();
+    });
+  });
 });
 
 test.each(['100 Continue', '102 Processing', '103 Early Hints', '104 Upload Resumption Supported'])(
@@ -199,7 +278,7 @@ test('applies backpressure to a chunked response while the consumer is not readi
 
 test('reuses recycled blocks, but never overwrites a block that the consumer keeps', async () => {
   const data = randomBytes(8_000_011);
-  const { body, recycle } = (await query((socket) => {
+  const { body } = (await query((socket) => {
     socket.write(`HTTP/1.1 200 OK\r\nContent-Length: ${data.length}\r\n\r\n`);
     socket.write(data);
   })) as DataResponse;
@@ -209,9 +288,9 @@ test('reuses recycled blocks, but never overwrites a block that the consumer kee
   for await (const block of body as AsyncIterable<Uint8Array>) {
     const isKept = blocks.length % 2 === 0;
     blocks.push(isKept ? block : Buffer.from(block));
-    if (isKept || !recycle(block)) continue;
+    if (isKept || !recycleBlock(block)) continue;
     recycled.push(block);
-    expect([block.length, recycle(block), recycle(new Uint8Array(1))]).toEqual([0, false, false]);
+    expect([block.length, recycleBlock(block), recycleBlock(new Uint8Array(1))]).toEqual([0, false, false]);
   }
   expect(recycled).not.toHaveLength(0);
   expect(Buffer.concat(blocks).equals(data)).toBe(true);

@@ -1,6 +1,6 @@
 import type { OriginImage } from '@quarry/content';
 import type { ImageRange } from '@quarry/image';
-import { CodedError, formatDuration, unlessAborted, type Abortable, type Clock } from '@quarry/runtime';
+import { CodedError, formatDuration, recycleBlock, unlessAborted, type Abortable, type Clock } from '@quarry/runtime';
 import type { DownloadTuning } from '../options.ts';
 import type { LimitedOrigin } from './limited-origin.ts';
 import { mismatchError } from './verified-steps.ts';
@@ -128,8 +128,8 @@ export class OriginRequest {
     for (let first = this.#buffers[0]; first && this.position < offset; first = this.#buffers[0]) {
       const count = Math.min(first.length, offset - this.position);
       this.position += count;
-      if (count === first.length) this.#buffers.shift();
-      else this.#buffers[0] = first.subarray(count);
+      if (count < first.length) this.#buffers[0] = first.subarray(count);
+      else recycleBlock(this.#buffers.shift() as Uint8Array);
     }
   }
 

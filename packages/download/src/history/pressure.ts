@@ -116,6 +116,7 @@ const ROLES = new Map<string, ThreadTime['role']>([
   ['transfer', 'transfer'],
   ['compute-worker', 'worker'],
   ['hash-worker', 'worker'],
+  ['http-worker', 'worker'],
 ]);
 
 /**

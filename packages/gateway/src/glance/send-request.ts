@@ -53,7 +53,8 @@ export function findGlance(
  */
 export function readData(glance: GlanceServer, request: UpstreamRequest): Promise<UpstreamResponse | undefined> {
   return withResponseTimeout(glance, request, async (sent) => {
-    const answer = await readOverHttp({ ...sent, server: glance, path: glance.pathOf(request.path) });
+    const path = glance.pathOf(request.path);
+    const answer = await readOverHttp({ ...sent, server: glance, path, dataBytes: request.data?.bytes });
     return answer && { ...answer, header: (name) => findHeader(answer.rawHeaders, name) };
   });
 }

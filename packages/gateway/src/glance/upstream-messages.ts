@@ -17,8 +17,8 @@ export interface UpstreamRequest {
   readonly signal: AbortSignal;
   /** Called when Glance sends `100 Continue`. */
   readonly onContinue?: () => void;
-  /** A hint that the response is probably image data. */
-  readonly isData?: boolean | undefined;
+  /** A hint that the response is probably image data, and its size if that is known. */
+  readonly data?: { readonly bytes: number | undefined } | undefined;
 }
 
 export interface UpstreamResponse {
@@ -33,6 +33,4 @@ export interface UpstreamResponse {
    * timeout of its own: see `readBody` and `readResponse`.
    */
   readonly body: Readable;
-  /** Hands a buffer from `body` back so that it can be reused. See `DataResponse`. */
-  readonly recycle?: (bytes: Uint8Array) => boolean;
 }

@@ -78,7 +78,7 @@ export function createUpstream({ clock }: { readonly clock: Clock }, options: Up
       closing.signal.throwIfAborted();
       request.signal.throwIfAborted();
       if (request.body !== undefined || !SAFE_METHODS.has(request.method)) return sendRequest(glance, request, fresh);
-      const data = request.isData ? await readData(glance, request) : undefined;
+      const data = request.data ? await readData(glance, request) : undefined;
       const answer =
         data ??
         (await sendRequest(glance, request, kept()).catch((error: unknown) => {

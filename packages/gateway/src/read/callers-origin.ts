@@ -1,5 +1,5 @@
 import type { ByteRange } from '@quarry/content';
-import { CodedError, errorCode, isCodedError, messageOf } from '@quarry/runtime';
+import { CodedError, errorCode, isCodedError, messageOf, recycleBlock } from '@quarry/runtime';
 import type { Exchange, HandlerDeps } from '../exchange.ts';
 import { requestFromGlance } from '../forward.ts';
 import { GatewayError } from '../gateway-error.ts';
@@ -47,7 +47,7 @@ export function createCallersOrigin(
   allowed: AllowedRead,
   reserved: ReservedResponse,
 ): CallersOrigin {
-  const answers = new WeakMap<Uint8Array, UpstreamResponse>();
+  const received = new WeakSet<Uint8Array>();
   let firstResponse: UpstreamResponse | undefined;
   let canRange = true;
   let checkedAtMs = -Infinity;
@@ -55,7 +55,7 @@ export function createCallersOrigin(
   const breaks = { furthestBytes: 0, wastedResponses: 0, totalBytes: 0 };
 
   const requestFirst = async (requesting: Exchange): Promise<Opened> => {
-    const answer = await requestFromGlance(deps, requesting, true);
+    const answer = await requestFromGlance(deps, requesting, { dataBytes: allowed.range.length, isAuthorized: true });
     if (isExpected(answer, allowed)) {
       firstResponse = answer;
       return { answer, skipBytes: 0 };
@@ -100,8 +100,7 @@ export function createCallersOrigin(
     canRange: () => canRange,
     firstResponse: () => firstResponse,
     recycle(bytes) {
-      const answer = answers.get(bytes);
-      if (answers.delete(bytes) && !answer?.recycle?.(bytes)) freeBuffer(bytes);
+      if (received.delete(bytes) && !recycleBlock(bytes)) freeBuffer(bytes);
     },
     async *open(_, { offset = 0, length = allowed.image.imageBytes - offset, signal = exchange.signal, onSkip } = {}) {
       if (
@@ -122,7 +121,7 @@ export function createCallersOrigin(
           const isInside = at >= 0 && at + block.length <= length;
           const wanted = isInside ? block : block.subarray(Math.max(0, -at), Math.max(0, length - at));
           at += block.length;
-          if (isInside) answers.set(block, answer);
+          if (isInside) received.add(block);
           else await onSkip?.(block.length - wanted.length);
           if (wanted.length > 0) yield wanted;
           if (at >= length && offset + length < allowed.image.imageBytes && answer.status === 200) return;
@@ -177,7 +176,7 @@ async function requestRange(
   headers.push('Accept-Encoding', 'identity'); // the data sent so far was uncompressed
   const path = request.url ?? '/';
   const query = (range: readonly string[]): Promise<UpstreamResponse> => {
-    const ranged = { method: 'GET', path, rawHeaders: [...headers, ...range], signal, isData: true };
+    const ranged = { method: 'GET', path, rawHeaders: [...headers, ...range], signal, data: { bytes: length } };
     return deps.throttle.required(ranged, () => deps.upstream.request(ranged));
   };
   const isWhole = length === image.imageBytes;

@@ -53,7 +53,7 @@ export function reserveResponse(deps: HandlerDeps, exchange: Exchange, download:
   };
 
   const request = async (): Promise<UpstreamResponse | undefined> => {
-    // Do not set `isData`, because that path reuses its buffers and the backlog needs to retain them.
+    // Do not set `data`, because that path reuses its buffers and the backlog needs to retain them.
     const answer = await requestFromGlance(deps, { ...exchange, signal });
     if (download.isExpected(answer)) return answer;
     answer.body.destroy();

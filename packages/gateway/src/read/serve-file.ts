@@ -193,7 +193,7 @@ export class FileRequest {
 
   async #forwardToGlance(reason: string): Promise<undefined> {
     this.#audit.reason = reason;
-    const answer = await requestFromGlance(this.#deps, this.#exchange);
+    const answer = await requestFromGlance(this.#deps, this.#exchange, { dataBytes: this.#imageBytes });
     await this.#relay(withLength(answer, lengthOf(answer, this.#imageBytes)));
   }
 

@@ -1,5 +1,5 @@
 import { limits, type ImageRef } from '@quarry/content';
-import { copyBytes, messageOf } from '@quarry/runtime';
+import { copyBytes, messageOf, recycleBlock } from '@quarry/runtime';
 import type { BufferPool } from '@quarry/runtime';
 import { ImageError } from '../image-error.ts';
 import { imageDefaults } from '../options.ts';
@@ -22,10 +22,13 @@ export async function* sourceBlocks(
   signal: AbortSignal | undefined,
 ): AsyncGenerator<Uint8Array, void, undefined> {
   const ahead = readAhead(source.bytes, { maxBytes: imageDefaults.maxReadAheadBytes, signal });
+  const onCopied = (buffer: Uint8Array): void => {
+    if (!recycleBlock(buffer)) source.pool?.give(buffer);
+  };
   let head: Uint8Array[] | undefined = [];
   let headBytes = 0;
   try {
-    for await (const block of gatherBlocks(ahead, pool, (buffer) => source.pool?.give(buffer))) {
+    for await (const block of gatherBlocks(ahead, pool, onCopied)) {
       if (!head) {
         yield block;
         continue;

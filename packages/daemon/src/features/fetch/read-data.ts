@@ -1,6 +1,6 @@
 /** Reads ranges of an active download from the daemon (`readFetch`), skipping blocks of zeros. */
 import { isZero, type ByteRange } from '@quarry/content';
-import { messageOf, readOverHttp, type Abortable, type DataResponse } from '@quarry/runtime';
+import { messageOf, readOverHttp, recycleBlock, type Abortable, type DataResponse } from '@quarry/runtime';
 import { controlSockets } from '../../common/fallback-path.ts';
 import { readFetch } from '../../control/control-api.ts';
 import { ControlError } from '../../control/control-error.ts';
@@ -31,12 +31,12 @@ export async function* readData(
 ): AsyncGenerator<DataPart, void, undefined> {
   try {
     for (const range of ranges) {
-      const { body, recycle } = await requestRange(address, range, options);
+      const { body } = await requestRange(address, range, options);
       let { offset } = range;
       for await (const bytes of body as AsyncIterable<Uint8Array>) {
         yield* withoutZeros({ bytes, offset });
         offset += bytes.length;
-        recycle(bytes);
+        recycleBlock(bytes);
       }
       if (offset !== range.offset + range.length)
         throw new Error('the response length does not match the requested range');
