@@ -77,7 +77,10 @@ class OpenFile implements ImageFile {
 
   async *read(ranges: readonly ImageRange[], options: ReadOptions = {}): AsyncGenerator<Uint8Array, void, undefined> {
     const reading = { ...options, ...this.#untilClosed(options) };
-    const blocks = options.isUrgent ? this.#readUrgently(ranges, reading) : this.#readBlocks(ranges, reading);
+    // The next block is read and verified while the caller sends this one.
+    const blocks = options.isUrgent
+      ? this.#readUrgently(ranges, reading)
+      : oneAhead(({ signal }) => this.#readBlocks(ranges, { ...reading, signal }), reading);
     for await (const { length, bytes } of blocks) {
       if (bytes) yield bytes;
       else for (let left = length; left > 0; left -= ZEROS.length) yield ZEROS.subarray(0, left);

@@ -4,7 +4,7 @@ import type { Abortable } from '@quarry/runtime';
  * Yields the items of a generator, and produces each one while the caller works on the previous one. The caller
  * disposes of the items that it receives. If it stops early, the generator is aborted and its unused item is disposed of.
  */
-export async function* oneAhead<Item extends AsyncDisposable>(
+export async function* oneAhead<Item extends object & Partial<AsyncDisposable>>(
   produce: (options: Abortable) => AsyncGenerator<Item, void>,
   { signal }: Abortable,
 ): AsyncGenerator<Item, void> {
@@ -21,6 +21,6 @@ export async function* oneAhead<Item extends AsyncDisposable>(
     ending.abort();
     const unused = await next.catch(() => undefined); // already thrown, or no longer of interest
     await items.return();
-    await unused?.value?.[Symbol.asyncDispose]();
+    await unused?.value?.[Symbol.asyncDispose]?.();
   }
 }

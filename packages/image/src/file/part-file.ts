@@ -4,6 +4,7 @@ import { basename, dirname } from 'node:path';
 import { digestHex } from '@quarry/content';
 import { createWriteBehind, errorCode, syncDirectory, type AbortOptions, type Random } from '@quarry/runtime';
 import type { ImageError } from '../image-error.ts';
+import { imageDefaults } from '../options.ts';
 import { checkDestination, checkSpace, destinationExists, destinationFailure } from './destination.ts';
 
 /** A temporary file that is moved to its destination only once it is complete. */
@@ -79,7 +80,8 @@ export async function createPartFile(
     async write(bytes, offset) {
       try {
         for (let at = 0; at < bytes.length;) {
-          const { bytesWritten } = await opened.write(bytes, at, bytes.length - at, offset + at);
+          const length = Math.min(imageDefaults.writeBytes, bytes.length - at);
+          const { bytesWritten } = await opened.write(bytes, at, length, offset + at);
           at += bytesWritten;
         }
         behind.wrote(bytes.length);
