@@ -101,10 +101,7 @@ class SegmentFetcher {
 
   stats(): FetcherStats {
     const { planner, streams, bytesBySource, corruptStreams } = this.#receiving;
-    const packs = new Set([...this.#fetches.all].flatMap((fetch) => [...fetch.packs.keys()]));
-    const waiting = [...packs].flatMap((pack) =>
-      planner.needsOf(pack).segments.flatMap(({ segment, hasStream }) => (hasStream ? [] : { pack, segment })),
-    );
+    const waiting = planner.waitingSegments();
     return {
       fetches: this.#fetches.all.size,
       streams: streams.size,

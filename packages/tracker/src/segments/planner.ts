@@ -1,6 +1,6 @@
 /** Applies `nextGate` and `decideRequest` to this host's fetches and streams. */
-import { fullChunkSet, minus, segmentCount } from '@quarry/content';
-import type { PackId, PackCache } from '@quarry/content';
+import { addPackSets, fullChunkSet, minus, segmentCount } from '@quarry/content';
+import type { ChunkSet, PackId, PackCache } from '@quarry/content';
 import type { Clock } from '@quarry/runtime';
 import type { TrackerClient } from '../service.ts';
 import { decideRequest, RETURN_MS } from './stream-request.ts';
@@ -11,7 +11,7 @@ import { NO_NEEDS, positionOf, segmentBytesOf, sharesOf } from './pack-needs.ts'
 import type { PackNeeds, SegmentNeed } from './pack-needs.ts';
 import type { RunningFetch } from './running-fetch.ts';
 import type { Assignment, SegmentId } from './segment-messages.ts';
-import { chunksIn, isWholeIn } from './segment-sets.ts';
+import { chunksIn, hasAnyIn, isWholeIn } from './segment-sets.ts';
 import type { Streams } from './streams.ts';
 import { firstGate, mayRun, nextGate } from './priority-gate.ts';
 
@@ -95,6 +95,22 @@ export class Planner {
     const plan = { assignment, descriptor, chunks, urgent, isInMemory };
     if (from === undefined) return { ...plan, source: 'origin' };
     return { ...plan, source: client.isSeeder(from) ? 'seeder' : 'peer' };
+  }
+
+  /**
+   * Lists the segments of all packs that need a stream. Every status report calls this, so unlike `needsOf`, it does not
+   * list their chunks.
+   */
+  waitingSegments(): SegmentId[] {
+    const missing = new Map<PackId, ChunkSet>();
+    for (const fetch of this.#fetches.all)
+      if (!this.isPaused(fetch))
+        addPackSets(missing, new Map(Array.from(fetch.packs, ([pack, entry]) => [pack, entry.missing])));
+    return [...missing].flatMap(([pack, chunks]) =>
+      Array.from({ length: segmentCount(chunks.chunkCount) }, (_, segment) => ({ pack, segment })).filter(
+        (id) => hasAnyIn(chunks, id.segment) && !this.#streams.get(id),
+      ),
+    );
   }
 
   /** Lists the pack's segments that have a stream or need one. */

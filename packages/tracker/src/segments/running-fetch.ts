@@ -5,7 +5,7 @@ import type { SourceKind, Swarm } from '@quarry/content';
 import { SwarmError } from '@quarry/network/messages';
 import { counted } from '@quarry/runtime';
 import type { SegmentId } from './segment-messages.ts';
-import { countInSegment } from './segment-sets.ts';
+import { hasAnyIn } from './segment-sets.ts';
 
 export type FetchOptions = NonNullable<Parameters<Swarm['fetch']>[1]>;
 
@@ -78,7 +78,7 @@ export class RunningFetch {
 
   needs({ pack, segment }: SegmentId): boolean {
     const missing = this.packs.get(pack)?.missing;
-    return missing !== undefined && countInSegment(missing, segment) > 0;
+    return missing !== undefined && hasAnyIn(missing, segment);
   }
 
   /** Returns the subset of the piece's chunk mask that the fetch is missing. */

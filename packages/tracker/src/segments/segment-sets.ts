@@ -1,5 +1,5 @@
 /** Pure helpers that convert between chunk sets and the per-segment information reported to the tracker. */
-import { addChunk, createChunkSet, hasChunk, segmentChunks, segmentCount } from '@quarry/content';
+import { addChunk, createChunkSet, endOfGap, endOfRun, hasChunk, segmentChunks, segmentCount } from '@quarry/content';
 import type { ChunkSet, PackId } from '@quarry/content';
 import type { PackHolding } from './segment-messages.ts';
 
@@ -7,14 +7,18 @@ import type { PackHolding } from './segment-messages.ts';
 export function countInSegment(set: ChunkSet, segment: number): number {
   const { first, count } = segmentChunks(set.chunkCount, segment);
   let found = 0;
-  for (let chunk = first; chunk < first + count;) {
-    // Count eight chunks at a time where possible, because a seeder reports all of its packs to each new tracker.
-    const isFullByte = chunk % 8 === 0 && chunk + 8 <= first + count && set.bits[chunk >> 3] === 0xff;
-    const step = isFullByte ? 8 : 1;
-    if (hasChunk(set, chunk)) found += step;
-    chunk += step;
+  // Count whole runs, because a seeder reports all of its packs to each new tracker.
+  for (let at = first; at < first + count;) {
+    const start = endOfGap(set, at, first + count);
+    at = endOfRun(set, start, first + count);
+    found += at - start;
   }
   return found;
+}
+
+export function hasAnyIn(set: ChunkSet, segment: number): boolean {
+  const { first, count } = segmentChunks(set.chunkCount, segment);
+  return endOfGap(set, first, first + count) < first + count;
 }
 
 export function isWholeIn(set: ChunkSet, segment: number): boolean {
