@@ -1,7 +1,15 @@
 /** Reads an image from its origin once, and finds the chunks of both its file and its raw image, as a seeder does. */
 import { open } from 'node:fs/promises';
 import { join } from 'node:path';
-import { chooseChunker, findFormats, fixed64k, hasUncompressedClusters, imageRef, isZero } from '@quarry/content';
+import {
+  chooseChunker,
+  createChunker,
+  findFormats,
+  fixed64k,
+  hasUncompressedClusters,
+  imageRef,
+  isZero,
+} from '@quarry/content';
 import type { Origin, OriginImage } from '@quarry/content';
 import { digestImage, openSparse } from '@quarry/image';
 import type { Compute, SparseSource } from '@quarry/image';
@@ -85,28 +93,30 @@ export async function readChunks(deps: ReadChunksDeps, source: ScanSource, optio
   const stream = { ...opened, bytes };
   await using cleanUp = new AsyncDisposableStack();
   let isTruncated = false;
-  let conversion: { readonly format: string; readonly directory: TemporaryDirectory } | undefined;
+  let format: string;
+  let directory: TemporaryDirectory | undefined;
   try {
-    const format = converter.inspect(head, image.format);
+    format = converter.inspect(head, image.format);
     isTruncated = await isTruncatedQcow2(head, image.imageBytes, source.origin.pathOf?.(image));
-    if (!reusesChunks(head, format, image.imageBytes)) {
-      conversion = { format, directory: cleanUp.use(await createTemporaryDirectory(deps.temporaryRoot)) };
-      await conversion.directory.reserve(image.imageBytes);
+    if (format !== 'raw' && !reusesChunks(head, format, image.imageBytes)) {
+      directory = cleanUp.use(await createTemporaryDirectory(deps.temporaryRoot));
+      await directory.reserve(image.imageBytes);
     }
   } catch (error) {
     const file = await digest(compute, stream, { signal });
     return { file, converted: undefined, conversionProblem: messageOf(error), isTruncated };
   }
-  if (!conversion) return { file: await digest(compute, stream, { signal }), converted: undefined, isTruncated };
+  if (format === 'raw' && !reusesChunks(head, format, image.imageBytes))
+    return { ...(await digestBothWays(compute, stream, { signal })), isTruncated };
+  if (!directory) return { file: await digest(compute, stream, { signal }), converted: undefined, isTruncated };
 
-  const { format, directory } = conversion;
   const rawPath = join(directory.path, RAW_NAME);
-  const path = format === 'raw' ? rawPath : join(directory.path, 'image');
+  const path = join(directory.path, 'image');
   const file = await digest(compute, { ...stream, bytes: savedTo(path, stream) }, { signal });
   try {
     options.onConvert();
     const limits = { sourceBytes: bytesOf(file), reserve: (needed: number) => directory.reserve(needed), signal };
-    if (format !== 'raw') await converter.convert({ path, format }, rawPath, limits);
+    await converter.convert({ path, format }, rawPath, limits);
     return { file, converted: await digestRawImage(deps, directory.path, { signal }), isTruncated };
   } catch (error) {
     signal.throwIfAborted();
@@ -146,6 +156,23 @@ async function digest(
     options,
   );
   return unionOf(batches);
+}
+
+/** A raw file without a known disk signature has content-defined chunks, but its raw image has fixed ones. */
+async function digestBothWays(compute: Compute, stream: Stream, options: Abortable): Promise<ImageChunks> {
+  const chunker = createChunker(fixed64k);
+  const batches: ChunkKeys[] = [];
+  const add = async (chunks: readonly Uint8Array[]): Promise<void> =>
+    void batches.push(keysOf({ chunks, digests: await compute.digests(chunks) }));
+  async function* passOn(): AsyncGenerator<Uint8Array, void, undefined> {
+    for await (const buffer of stream.bytes) {
+      await add(chunker.push(buffer));
+      yield buffer;
+    }
+    await add(chunker.end());
+  }
+  const file = await digest(compute, { ...stream, bytes: passOn() }, options);
+  return { file, converted: unionOf(batches) };
 }
 
 async function digestRawImage(deps: ReadChunksDeps, directory: string, { signal }: Abortable): Promise<ChunkKeys> {

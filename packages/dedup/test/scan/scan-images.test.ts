@@ -154,6 +154,16 @@ describe('scanImages', () => {
     expect(blocksOf(report)).toEqual({ unknown: 3, disk: 1 });
   });
 
+  test('scans raw files that do not look like disks without converting them', async () => {
+    const plan = planOf(await writeDisk('unknown', range(2, 40)), [await writeDisk('changed', [1, ...range(3, 39)])]);
+    const steps = new Set<string>();
+    const report = await scan(plan, { onProgress: ({ step }) => steps.add(step) });
+    expect({ blocks: blocksOf(report), steps: [...steps] }).toEqual({
+      blocks: { unknown: 40, changed: 1 },
+      steps: ['scanning'],
+    });
+  });
+
   test('refuses temporary files that would fill the file system', async () => {
     await using directory = await createTemporaryDirectory(at('temporary'));
     await expect(directory.reserve(2 ** 60)).rejects.toThrow(/more free space. Set TMPDIR/);
