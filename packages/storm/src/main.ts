@@ -37,6 +37,7 @@ interface LoadTestOptions {
   readonly scenario?: string;
   readonly hosts?: number;
   readonly seed: number;
+  readonly runs: number;
   /** Bytes per second, or `file` to use the rate from the scenario file. */
   readonly link: number | 'file';
   readonly scale: number;
@@ -83,7 +84,7 @@ Examples:
   npm run storm -- --list
   npm run storm -- --scenario same-image --hosts 20 --against all
   npm run storm -- --scenario same-image --hosts 4 --link 1Gbit/s --scale 1 --against aria2,direct
-  npm run storm -- --scenario same-image --hosts 4 --link 1Gbit/s --scale 1 --against aria2 --until file
+  npm run storm -- --scenario same-image --hosts 4 --link 25Gbit/s --scale 1 --against aria2 --until disk --runs 5
   npm run storm -- --scenario same-image --hosts 4 --link 1Gbit/s --scale 1 --against aria2 --until disk --compressed
   npm run storm -- --hosts 20 --json
   npm run storm -- --scenario my-storm.toml --link file --scale 1
@@ -102,6 +103,7 @@ function loadTestCommand(): Command {
     .option('--scenario <name|file>', 'a scenario name from --list, or a TOML file (see docs/load-harness.md)')
     .option('--hosts <n>', 'number of hosts (default: from the scenario)', wholeNumber(1, 250))
     .option('--against <names>', `compare Quarry with ${otherNames}`, against, [])
+    .option('--runs <n>', 'run each method this often, in rotating order, and show the median', wholeNumber(1, 99), 1)
     .option('--seed <n>', 'random seed', seedNumber, 1)
     .option(
       '--link <rate>',
@@ -149,7 +151,7 @@ export async function loadTestCli(args: readonly string[], context: CommandConte
 }
 
 async function run(options: LoadTestOptions, context: CommandContext): Promise<number> {
-  const { scenario, hosts, seed, scale, json, report, logs } = options;
+  const { scenario, hosts, seed, scale, json, report, logs, runs } = options;
   const link = options.link === 'file' ? undefined : options.link;
   if (options.list) {
     context.out.write(scenarioList(json === true));
@@ -168,6 +170,8 @@ async function run(options: LoadTestOptions, context: CommandContext): Promise<n
     const message = '--compressed requires --until disk and a scenario with only new images, such as same-image';
     throw new LoadTestError('STORM_BAD_ARGUMENT', message);
   }
+  if (runs > 1 && (report !== undefined || logs !== undefined))
+    throw new LoadTestError('STORM_BAD_ARGUMENT', '--runs requires --scenario, and excludes --report and --logs');
   const chosen = [createQuarry(undefined, options.until === 'file' ? 'file' : 'gateway'), ...options.against];
   const recordings = new Map<string, Recording>();
   const methods = (options.until === 'disk' ? chosen.map(untilDisk) : chosen).map((method) =>
@@ -175,7 +179,7 @@ async function run(options: LoadTestOptions, context: CommandContext): Promise<n
   );
   if (logs !== undefined) await mkdir(logs, { recursive: true }).catch(cannotWrite(logs));
   const result = await onSite(storm, { ...deps, until: options.until, isCompressed }, (site) =>
-    runLoadTest(site, { methods, logs: logs && resolve(logs) }),
+    runLoadTest(site, { methods, runs, logs: logs && resolve(logs) }),
   );
   const code = await print(result, textReport(result), isGood(result));
   if (report !== undefined) {

@@ -34,9 +34,11 @@ export interface SourceImage {
   readonly rawPath?: string;
   /** If `path` is a snapshot as Nova creates it (an uncompressed qcow2 file), the index of its base image. */
   readonly baseImage?: number;
+  /** Default: raw. */
+  readonly format?: 'qcow2';
   /**
-   * Hex-encoded, and set only for qcow2 files. The gateway prepares a disk or base file only for images that have this
-   * checksum.
+   * Hex-encoded. The gateway prepares a disk or base file only for images that have this checksum, so a raw image needs
+   * it only if `until` is `disk`.
    */
   readonly md5?: string;
   /**
@@ -122,12 +124,22 @@ function createRandomMaker(storm: Storm, options: SourceImagesOptions): Maker {
     if (baseImage !== undefined) return await toSnapshot(await write(), baseImage, options);
     if (options.isCompressed) return (await toCompressed(await write(), options)).file;
     const key = JSON.stringify(runs);
-    const first = created.get(key) ?? write();
+    const first = created.get(key) ?? write().then((raw) => withChecksum(raw, options));
     created.set(key, first);
     const same = await first;
     if (same.path !== path) await link(same.path, path);
     return { ...same, name, path };
   };
+}
+
+async function withChecksum(raw: SourceImage, options: SourceImagesOptions): Promise<SourceImage> {
+  return options.until === 'disk' ? { ...raw, md5: await hashFile('md5', raw.path, options) } : raw;
+}
+
+/** Hashes in a child process to use the other CPU cores. */
+async function hashFile(algorithm: 'md5' | 'sha512', path: string, { signal }: Abortable): Promise<string> {
+  const { stdout } = await runToEnd(['openssl', 'dgst', `-${algorithm}`, '-r', path], { signal });
+  return stdout.split(' ')[0] ?? '';
 }
 
 function createExt4Maker(storm: Storm, options: SourceImagesOptions): Maker {
@@ -172,11 +184,9 @@ async function toCompressed(raw: RawDisk, abortOptions: Abortable): Promise<{ fi
 async function toQcow2(raw: RawDisk, flags: readonly string[], { signal }: Abortable): Promise<SourceImage> {
   const path = `${raw.path}.qcow2`;
   await runToEnd(['qemu-img', 'convert', ...flags, '-f', 'raw', '-O', 'qcow2', raw.path, path], { signal });
-  // Hash in child processes to use the other CPU cores.
-  const digest = async (name: string): Promise<string> =>
-    (await runToEnd(['openssl', 'dgst', `-${name}`, '-r', path], { signal })).stdout.split(' ')[0] ?? '';
-  const [sha512, md5, { size }] = await Promise.all([digest('sha512'), digest('md5'), stat(path)]);
-  return { name: raw.name, path, sizeBytes: size, sha512, md5 };
+  const hashing = [hashFile('sha512', path, { signal }), hashFile('md5', path, { signal })] as const;
+  const [sha512, md5, { size }] = await Promise.all([...hashing, stat(path)]);
+  return { name: raw.name, path, format: 'qcow2', sizeBytes: size, sha512, md5 };
 }
 
 /**
@@ -184,7 +194,7 @@ async function toQcow2(raw: RawDisk, flags: readonly string[], { signal }: Abort
  * counts as corrupt.
  */
 async function countWrongDiskBytes(source: SourceImage, disk: string, { signal }: Abortable): Promise<number> {
-  const format = source.md5 === undefined ? 'raw' : 'qcow2';
+  const { format = 'raw' } = source;
   const succeeds = (...args: readonly string[]): Promise<boolean> =>
     runToEnd(['qemu-img', ...args], { signal }).then(
       () => true,

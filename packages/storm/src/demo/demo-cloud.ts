@@ -27,6 +27,8 @@ export interface DemoCloud {
   readonly baseImageId: string;
   /** Image bytes that Glance has sent to the hosts and the seeder so far. */
   readonly storeBytes: () => number;
+  /** Applies the link's rate limit from now on. The steps before the timed ones run without it. */
+  readonly shapeLink: () => void;
 }
 
 export interface DemoHost {
@@ -76,7 +78,9 @@ export async function startDemoCloud(plan: CloudPlan, lifecycle: Lifecycle): Pro
   const controlPort = await findFreePort();
   const dataPort = await findFreePort();
   const targets = [glancePort, controlPort, dataPort];
-  const link = await createShapedLink({ clock }, { rateBytesPerSecond: linkBytesPerSecond, targets });
+  let isShaped = false;
+  const shaping = { rateBytesPerSecond: linkBytesPerSecond, targets, isShaped: () => isShaped };
+  const link = await createShapedLink({ clock }, shaping);
   lifecycle.onClose('the link', () => link.close());
   const [linkedGlance, linkedControl, linkedData] = link.ports;
 
@@ -119,7 +123,7 @@ export async function startDemoCloud(plan: CloudPlan, lifecycle: Lifecycle): Pro
       : 'Timed out waiting for the nodes to discover each other.';
   });
   const glance = createImageClient(urlOf(linkedGlance), token);
-  return { glance, seeder, hosts, baseImageId, storeBytes };
+  return { glance, seeder, hosts, baseImageId, storeBytes, shapeLink: () => void (isShaped = true) };
 }
 
 /** Starts an embedded Glance that contains no images. */

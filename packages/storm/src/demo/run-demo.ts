@@ -99,6 +99,7 @@ export async function runDemo(
   const shelveBytes = context.storeBytes() - bytesBefore;
 
   note('Unshelving each instance on a different host from the one that shelved it.');
+  cloud.shapeLink();
   const direct = await unshelveAll(context, snapshots, 'Without Quarry', directDownload(context));
   const cached = await unshelveAll(context, snapshots, 'With Quarry', quarryDownload(context));
   await images.checkUnchanged();

@@ -57,13 +57,13 @@ export async function startLoadTestGlance(context: Site): Promise<LoadTestGlance
     storeDirectory,
     readDelayMs: storm.origin.readDelayMs,
     workers: storm.origin.workers,
-    images: images.files.flatMap(({ name, path, sizeBytes, sha512, md5, baseImage }, image) => {
+    images: images.files.flatMap(({ name, path, sizeBytes, sha512, format = 'raw', md5, baseImage }, image) => {
       const id = ids.get(image);
       if (id === undefined) return [];
       const isPublic = visibility[image] === 'public' || images.files.some((file) => file.baseImage === image);
-      const qcow2 = md5 !== undefined && { format: 'qcow2', md5 };
+      const file = { path, sizeBytes, sha512, format, ...(md5 !== undefined && { md5 }) };
       const properties = baseImage === undefined ? {} : snapshotProperties(name, ids.get(baseImage));
-      return [{ id, name, path, sizeBytes, sha512, ...qcow2, properties, visibility: isPublic ? 'public' : 'private' }];
+      return [{ id, name, ...file, properties, visibility: isPublic ? 'public' : 'private' }];
     }),
   };
   const planFile = join(directory, 'plan.json');

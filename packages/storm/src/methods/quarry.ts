@@ -136,8 +136,8 @@ async function deleteImage({ network, glance, signal }: RunContext, image: numbe
 }
 
 /**
- * Waits for the seeders to convert qcow2 images to raw in the background. In a real cloud, this finishes long before a
- * storm.
+ * Waits for the seeders to build the raw images from which hosts prepare files. In a real cloud, this finishes long
+ * before a storm.
  */
 async function awaitRawImages(context: RunContext, { seeders }: LoadTestCluster): Promise<void> {
   const { storm, images, glance } = context;

@@ -8,7 +8,7 @@ import { instanceOf } from '../glance/nova-requests.ts';
 import { placeOf } from '../network/test-network.ts';
 import { acceptDownload, basePathOf, acquireLock, makeDisk, openLikeNova } from '../nova-compute.ts';
 import { downloadsOf, hasRuns } from '../workload.ts';
-import { startProcess } from '../toolkit/processes.ts';
+import { runToEnd, startProcess } from '../toolkit/processes.ts';
 import { daemonEnvironment, daemonFlags } from '../toolkit/start-daemon.ts';
 
 /**
@@ -84,7 +84,7 @@ function createImageCache(context: RunContext, methodRun: MethodRun, downloads: 
   let count = 0;
 
   const download = async (host: number, image: number, options: Abortable): ReturnType<ImageCache['fetch']> => {
-    const { name = '', baseImage, md5 } = images.files[image] ?? {};
+    const { name = '', baseImage, format } = images.files[image] ?? {};
     const base = pathOf(host, image);
     const file = join(context.directory, `download-${(count += 1)}`);
     const disk = baseImage === undefined ? undefined : join(instancesPath(context, host), instanceOf(name), 'disk');
@@ -100,9 +100,13 @@ function createImageCache(context: RunContext, methodRun: MethodRun, downloads: 
       await methodRun.unshelve(wanted, file, options);
     }
     const isReplaced = existsSync(`${base}.part`);
-    if (!isReplaced) await rename(file, `${base}.part`);
     const running = { ...options, prefix: placeOf(network, host).prefix };
-    await acceptDownload(base, { isQcow2: md5 !== undefined && !isReplaced }, running);
+    if (!isReplaced) {
+      // Nova syncs its download, and Quarry syncs the file that replaces one.
+      await runToEnd(['sync', file], running);
+      await rename(file, `${base}.part`);
+    }
+    await acceptDownload(base, { isQcow2: format === 'qcow2' && !isReplaced }, running);
     const tally = disk === undefined ? bases : disks;
     tally.all += 1;
     tally.replaced += Number(isReplaced);

@@ -46,6 +46,8 @@ export interface MethodResult extends LoadTestStats {
   readonly name: string;
   /** One-line description of the programs and settings used. */
   readonly about: string;
+  /** With `--runs`, the makespan of each run, in the order in which they ran. The other fields describe one run. */
+  readonly runSeconds?: readonly number[];
   readonly finished: number;
   readonly expectedToFinish: number;
   /** Number of finished unshelves without any corrupt bytes. */
@@ -98,6 +100,15 @@ export interface UnshelveResult {
   /** The dominant cause of the duration, if known. */
   readonly cause: string | undefined;
   readonly bottleneck?: Bottleneck | undefined;
+}
+
+/** Returns the run with the median makespan, unless a run has gone wrong, which a median would hide. */
+export function summarizeRuns(runs: readonly MethodResult[]): MethodResult {
+  const sorted = runs.toSorted((a, b) => a.makespanSeconds - b.makespanSeconds);
+  const corrupt = runs.find(({ wrongBytes }) => wrongBytes > 0);
+  const failed = runs.find(({ failures }) => failures.some(({ isExpected }) => isExpected));
+  const shown = corrupt ?? failed ?? (sorted[sorted.length >> 1] as MethodResult);
+  return runs.length > 1 ? { ...shown, runSeconds: runs.map(({ makespanSeconds }) => makespanSeconds) } : shown;
 }
 
 /**

@@ -97,10 +97,11 @@ function ratioText(ratio: number): string {
 
 /** Explains a download method's row in the table. */
 function summary(method: MethodResult, { boundSeconds, shelved }: LoadTestResult): string[] {
-  const { right, finished, expectedToFinish, originBytes, originPlainBytes, dayStoreBytes } = method;
+  const { right, finished, expectedToFinish, originBytes, originPlainBytes, dayStoreBytes, runSeconds } = method;
   const wire = formatBytes(originBytes);
   const plain = formatBytes(originPlainBytes);
   return [
+    ...(runSeconds ? [`its ${runSeconds.length} runs took ${runSeconds.map(seconds).join(', ')}`] : []),
     `${right} of ${Math.max(finished, expectedToFinish)} unshelves delivered the correct data`,
     `${formatBytes(dayStoreBytes)} was read from the Glance store over the whole cycle, including the shelves`,
     ...(shelved && method.name === 'quarry' ? [describeShelved(shelved, originPlainBytes)] : []),

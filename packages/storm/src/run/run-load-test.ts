@@ -15,28 +15,41 @@ import { findCommand } from '../toolkit/processes.ts';
 import { measureHostMemory } from './host-memory.ts';
 import { runStorm } from './run-storm.ts';
 import type { UnshelveOutcome } from './run-storm.ts';
+import { summarizeRuns } from './load-test-result.ts';
 import type { MethodResult, LoadTestResult, UnshelveResult } from './load-test-result.ts';
 
+interface RunOptions {
+  readonly methods: readonly DownloadMethod[];
+  readonly logs: string | undefined;
+  readonly runs?: number;
+}
+
 /**
- * Runs the scenario with each download method in turn, on the same network and with the same images.
+ * Runs the scenario `runs` times with each download method, on the same network and with the same images. The methods
+ * take turns at going first, because a run leaves the page cache and the disk in a different state.
  * @throws LoadTestError
  */
-export async function runLoadTest(
-  site: Site,
-  { methods, logs }: { readonly methods: readonly DownloadMethod[]; readonly logs: string | undefined },
-): Promise<LoadTestResult> {
+export async function runLoadTest(site: Site, { methods, logs, runs = 1 }: RunOptions): Promise<LoadTestResult> {
   const { storm, signal, note } = site;
   const bound = boundFor(site, 'quarry');
   note('running the scenario in the simulator');
   const { report, outcome } = await simulate(onPayloadLinks(withoutNova(neededStorm(site), site)), { signal });
-  const results: LoadTestResult['contestants'][number][] = [];
-  for (const method of methods) {
-    const { name } = method;
-    const missing = method.needs.find((command) => findCommand(command) === undefined);
-    const whyNot = missing && `${missing} is not installed; install it with benchmarks/install-peers.sh`;
-    if (whyNot === undefined) note(`${name}: preparing`);
-    results.push(whyNot === undefined ? await runMethod(method, site, logs) : { name, whyNot });
+  const missingFor = ({ needs }: DownloadMethod): string | undefined =>
+    needs.find((command) => findCommand(command) === undefined);
+  const usable = methods.filter((method) => missingFor(method) === undefined);
+  const allRuns: MethodResult[] = [];
+  for (let round = 0; round < runs; round += 1) {
+    const first = round % usable.length;
+    for (const method of [...usable.slice(first), ...usable.slice(0, first)]) {
+      note(`${method.name}: preparing`);
+      allRuns.push(await runMethod(method, site, logs));
+    }
   }
+  const results = methods.map((method) => {
+    const { name } = method;
+    if (usable.includes(method)) return summarizeRuns(allRuns.filter((run) => run.name === name));
+    return { name, whyNot: `${missingFor(method)} is not installed; install it with benchmarks/install-peers.sh` };
+  });
   const sizes = site.images.files.map(({ sizeBytes }) => sizeBytes);
   return {
     scenario: storm.name,

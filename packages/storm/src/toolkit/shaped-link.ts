@@ -12,6 +12,8 @@ export interface ShapedLinkOptions {
   readonly rateBytesPerSecond: number;
   /** Ports of the local servers behind the link. */
   readonly targets: readonly number[];
+  /** Returns whether the rate limit applies at the moment. Default: always. */
+  readonly isShaped?: () => boolean;
 }
 
 export interface ShapedLink {
@@ -32,7 +34,7 @@ export interface LinkStats {
 
 export async function createShapedLink(
   { clock }: { readonly clock: Clock },
-  { rateBytesPerSecond, targets }: ShapedLinkOptions,
+  { rateBytesPerSecond, targets, isShaped = () => true }: ShapedLinkOptions,
 ): Promise<ShapedLink> {
   const burst = Math.max(64 * 1024, rateBytesPerSecond / 100);
   const createBucket = (): TokenBucket =>
@@ -50,7 +52,7 @@ export async function createShapedLink(
           count(chunk.length);
           pass(undefined, chunk);
         };
-        const waitMs = bucket.take(clock.now(), chunk.length);
+        const waitMs = isShaped() ? bucket.take(clock.now(), chunk.length) : 0;
         if (waitMs > 0) clock.after(waitMs, send);
         else send();
       },
