@@ -42,6 +42,9 @@ export interface Sample {
   readonly cpuSeconds: number;
   readonly peakRssMiB?: number | undefined;
   readonly senderCpuSeconds?: number | undefined;
+  /** The part of `senderCpuSeconds` that a daemon spent on its main thread. */
+  readonly mainThreadSeconds?: number | undefined;
+  readonly firstByteSeconds?: number | undefined;
 }
 
 export interface Result {
@@ -49,7 +52,9 @@ export interface Result {
   /** Throughput in 10^6 bytes per second, based on the image size even if fewer bytes were transferred. */
   readonly mbPerSecond: number;
   readonly senderCpuSecondsPerGb?: number | undefined;
+  readonly mainThreadSecondsPerGb?: number | undefined;
   readonly receiverCpuSecondsPerGb: number;
+  readonly firstByteSeconds?: number | undefined;
   /** The maximum across all runs. */
   readonly peakRssMiB?: number | undefined;
 }
@@ -99,11 +104,15 @@ export function resultsOf(samples: ReadonlyMap<string, readonly Sample[]>, bytes
   const gb = bytes / 1e9;
   return [...samples].map(([name, runs]) => {
     const senderCpu = runs.flatMap(({ senderCpuSeconds }) => senderCpuSeconds ?? []);
+    const mainThread = runs.flatMap(({ mainThreadSeconds }) => mainThreadSeconds ?? []);
+    const firstBytes = runs.flatMap(({ firstByteSeconds }) => firstByteSeconds ?? []);
     const peaks = runs.flatMap(({ peakRssMiB }) => peakRssMiB ?? []);
     return {
       name,
       mbPerSecond: rounded((gb * 1000) / median(runs.map(({ seconds }) => seconds))),
       ...(senderCpu.length > 0 && { senderCpuSecondsPerGb: rounded(median(senderCpu) / gb) }),
+      ...(mainThread.length > 0 && { mainThreadSecondsPerGb: rounded(median(mainThread) / gb) }),
+      ...(firstBytes.length > 0 && { firstByteSeconds: rounded(median(firstBytes)) }),
       receiverCpuSecondsPerGb: rounded(median(runs.map(({ cpuSeconds }) => cpuSeconds)) / gb),
       ...(peaks.length > 0 && { peakRssMiB: Math.round(Math.max(...peaks)) }),
     };
@@ -147,7 +156,9 @@ export function merged(parts: readonly Measurements[]): Measurements {
 const columns: readonly (readonly [header: string, key: Exclude<keyof Result, 'name'>, digits: number])[] = [
   ['MB/s', 'mbPerSecond', 0],
   ['sender CPU s/GB', 'senderCpuSecondsPerGb', 2],
+  ['main thread', 'mainThreadSecondsPerGb', 2],
   ['CPU s/GB', 'receiverCpuSecondsPerGb', 2],
+  ['first byte s', 'firstByteSeconds', 2],
   ['peak RSS MiB', 'peakRssMiB', 0],
 ];
 

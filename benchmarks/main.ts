@@ -10,13 +10,14 @@ import type { Bench } from './bench.ts';
 import { chunks } from './chunks/chunks.ts';
 import { compact } from './compact.ts';
 import { debian } from './debian/debian.ts';
-import { gateway } from './gateway.ts';
+import { gateway } from './gateway/gateway.ts';
 import { ingest, rebuild } from './image.ts';
 import { health } from './health.ts';
 import { joins } from './joins.ts';
 import { memory } from './memory.ts';
 import { night } from './night/night.ts';
 import { offers } from './offers.ts';
+import { scan } from './scan.ts';
 import { snapshots } from './snapshots/snapshots.ts';
 import { storms } from './storms.ts';
 import { tracker } from './tracker/tracker.ts';
@@ -31,6 +32,7 @@ const benches: Readonly<Record<string, Bench>> = {
   ingest,
   rebuild,
   gateway,
+  scan,
   debian,
   storms,
   memory,

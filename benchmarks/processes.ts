@@ -69,12 +69,12 @@ export async function runTimed(
   work: string,
   args: readonly string[],
   { signal }: { readonly signal: AbortSignal },
-): Promise<Sample> {
+): Promise<Sample & { readonly output: string }> {
   const script = `TIMEFORMAT='%R %U %S'; time { ${work}; }`;
-  const { stderr } = await runToEnd(['bash', '-c', script, 'bash', ...args], { signal });
+  const { stdout, stderr } = await runToEnd(['bash', '-c', script, 'bash', ...args], { signal });
   const [seconds, user, system] = (stderr.trim().split('\n').at(-1) ?? '').split(/\s+/).map(Number);
   if (seconds === undefined || user === undefined || system === undefined) throw new Error(`${work}: ${stderr}`);
-  return { seconds, cpuSeconds: user + system };
+  return { seconds, cpuSeconds: user + system, output: stdout };
 }
 
 export interface NginxOptions {

@@ -30,7 +30,7 @@ describe('npm run bench', () => {
   test('rejects invalid arguments and prints the usage', () => {
     const { status, stdout, stderr } = bench('gateway', '--only', 'everything');
     expect({ status, stdout }).toEqual({ status: 2, stdout: '' });
-    expect(stderr).toContain('gateway has no part "everything". Available parts: first-download, ');
+    expect(stderr).toContain('gateway has no part "everything". Available parts: miss, ');
     expect(stderr).toMatch(/Usage: npm run bench [^]*ingest [^]*--only [^]*rebuild /);
   });
 
