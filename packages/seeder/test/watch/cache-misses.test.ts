@@ -82,11 +82,11 @@ test('a queued background read is canceled once a host streams the image', async
   expect(glance.use.opened).toEqual([other.ref]);
 });
 
-test('hosts that request an image together share one read', async () => {
+test('of hosts that request an image together, the first streams at once and the others share one read', async () => {
   const { glance, add, download } = await start();
   const key = add();
   const sources = await download(Array.from({ length: 20 }, (_, host) => [key, `host-${host}`] as const));
-  expect([new Set(sources), glance.use.opened]).toEqual([new Set(['seeder']), [key.ref]]);
+  expect([sources, glance.use.opened]).toEqual([['glance', ...Array(19).fill('seeder')], [key.ref]]);
 });
 
 test('the store sends an image at most three times, and at most twice if another host follows within a minute', async () => {
