@@ -120,6 +120,7 @@ describeWith([...glancePackages, 'python3-nova', 'chromium'], 'the history of an
     const { out } = await runOn(seeder, 'explain', instance);
     expect(out).toContain(`1 host could not be asked: ${host} (offline)`);
     expect(out).toMatch(/Z +shelve .* uploaded .* to Glance/);
+    expect((await runOn(seeder, 'explain', `${instance}@${host}`)).err).toContain('is not connected');
 
     const named = await site.shelve('without Quarry', base, 'qcow2', 'anna@lab-shelved');
     await runOn(seeder, 'watch', 'now');

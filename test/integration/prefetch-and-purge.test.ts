@@ -157,6 +157,8 @@ test('names an offline host in every order that applies to it, and exits with co
   ]) {
     const { code, out } = await run(...args);
     expect([code, out], args.join(' ')).toEqual([4, expect.stringMatching(/^Incomplete: [^]*^ {2}\S+: offline, /m)]);
+    const logged = (await run('audit')).out.trimEnd().split('\n').at(-1);
+    expect(logged, args.join(' ')).toMatch(/ failed .*CLI_INCOMPLETE: .*: offline/);
   }
   expect(await run('pause', '--node', n2.id)).toMatchObject({ code: 4, err: expect.stringContaining('is offline') });
 });

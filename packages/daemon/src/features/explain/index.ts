@@ -102,7 +102,7 @@ async function open(node: Node): Promise<void> {
   const hostOf = ({ host }: { readonly host?: unknown }): PeerId | undefined => {
     if (typeof host !== 'string' || host === '') return undefined;
     const connected = [{ ...self, addresses: network.addresses() }, ...swarm.members()];
-    if (matchMembers(host, connected).length === 0 && cluster.hostList.all().some(({ name }) => name === host))
+    if (matchMembers(host, connected).length === 0 && [...hostNames().values()].includes(host))
       throw new DaemonError(
         'DAEMON_BAD_REQUEST',
         `the host ${JSON.stringify(host)} is not connected, so it cannot be asked`,
