@@ -100,12 +100,13 @@ for (const kind of (process.env.QUARRY_STORES ?? 'rbd').split(','))
       const seeder = await site.startSeeder();
       const hosts = await site.startHosts(seeder);
       for (const breaksMib of [[24], [4, 4]]) {
-        const image = await site.upload(makeDisk());
         site.meter.breaksAfterBytes = breaksMib.map((mib) => mib * MIB);
         const { sent } = await site.measure(async () => {
+          const image = await site.upload(makeDisk(), PUBLIC); // both hosts wait for the seeder's read
           await download(hosts, image);
           await awaitStage(seeder, 'seeded', image);
         });
+        expect(site.meter.breaksAfterBytes, 'every break must have happened').toEqual([]);
         const lostMib = hasRanges ? 0 : breaksMib.reduce((sum, mib) => sum + mib);
         expect(sent, `connection breaks after ${breaksMib.join(' and ')} MiB`).toBeLessThanOrEqual(
           IMAGE_MIB + lostMib + 2,
