@@ -2,8 +2,11 @@ import type { PackCache, PackStage } from '@quarry/content';
 import type { CacheReservation } from '@quarry/download';
 import { ImageError } from '@quarry/image';
 
-/** How much to reserve in advance, because in a full cache each increase examines all packs. */
-const STEP_BYTES = 16 * 2 ** 20;
+/**
+ * How much to reserve in advance, because in a full cache each increase examines all packs. It is a fraction of what the
+ * upload has written, because space that it never uses would evict replicas and keep other uploads out.
+ */
+const AHEAD = { fraction: 1 / 8, maxBytes: 16 * 2 ** 20 };
 
 /**
  * Wraps the cache so that an upload reserves space for each write, since its size in the cache is not known in advance.
@@ -13,15 +16,18 @@ export function limitUpload(cache: PackCache, reservation: CacheReservation): Pa
   /** The bytes that are being written or are staged, which the cache does not count yet. */
   let pendingBytes = 0;
   let heldBytes = 0;
+  let totalBytes = 0;
   let growing = Promise.resolve();
   const grow = async (): Promise<void> => {
     if (pendingBytes <= heldBytes) return;
-    for (const bytes of [pendingBytes + STEP_BYTES, pendingBytes])
+    const aheadBytes = Math.min(AHEAD.maxBytes, Math.floor(totalBytes * AHEAD.fraction));
+    for (const bytes of [pendingBytes + aheadBytes, pendingBytes])
       if (await reservation.grow(bytes)) return void (heldBytes = bytes);
     throw new ImageError('IMAGE_NO_SPACE', "the image does not fit in this host's cache. Raise cache.maxBytes");
   };
   const take = (bytes: number): Promise<void> => {
     pendingBytes += bytes;
+    totalBytes += bytes;
     growing = growing.then(grow);
     return growing;
   };
