@@ -1,4 +1,5 @@
 import { createHash } from 'node:crypto';
+import { setImmediate } from 'node:timers/promises';
 import { dedupScope, imageRef, rawImageRef, signImageRecord } from '@quarry/content';
 import type { ImageCatalog, ImageHash, OriginReadLimiter, PackCache, Signer, Swarm } from '@quarry/content';
 import { createMemoryImageCatalog, createMemoryPackCache } from '@quarry/content/memory';
@@ -135,6 +136,20 @@ test('stops waiting for the public base image once the upload is blocked', async
   const options = { signal, uploader: blocked, confirm: async () => image.hash };
   await images.ingest({ ...image, baseImage: imageRef('base') }, () => inBlocks(), options);
   expect(await catalog.findRecords(image.ref)).toHaveLength(1);
+});
+
+test('an upload cannot be evicted before its offer has read the manifest', async () => {
+  const stored = createMemoryImageCatalog();
+  const catalog: ImageCatalog = { ...stored, findManifest: (id) => setImmediate().then(() => stored.findManifest(id)) };
+  const { images, disk } = service([], {}, createSigner(), { catalog });
+  const evicted = Promise.withResolvers<number>();
+  catalog.onChange((_, [record]) => {
+    if (record)
+      evicted.resolve(catalog.findManifest(record.manifest).then(async () => (await disk.cache.evict(0)).evictedBytes));
+  });
+  await upload(images, bytes, image.hash);
+  expect(await evicted.promise).toBe(0);
+  expect((await disk.cache.evict(0)).evictedBytes).toBe(bytes.length);
 });
 
 test('propagates a Glance error that occurs before the first byte', async () => {
