@@ -90,7 +90,7 @@ describe('image being fetched', () => {
     await fc.assert(
       fc.property(
         anyImage,
-        fc.iterator(fc.nat(1000)),
+        fc.iterator(fc.nat(1000), { minLength: Infinity }),
         fc.double({ min: 0, max: 1, noNaN: true }),
         fc.double({ min: 0, max: 1, noNaN: true }),
         async (bytes, chance, from, share) => {

@@ -138,7 +138,7 @@ describe('tracker election', () => {
   test("converges on one tracker without a seeder, regardless of each node's bootstrap peer", async () => {
     const names = fc.shuffledSubarray(Array.from('abcdefg'), { minLength: 2 });
     await fc.assert(
-      fc.property(names, fc.iterator(fc.nat()), async (order, draws) => {
+      fc.property(names, fc.iterator(fc.nat(), { minLength: Infinity }), async (order, draws) => {
         const { clock, start } = createCluster();
         const hosts = order.map((name, at) =>
           start(name, { bootstrap: at === 0 ? [] : ids(order[(draws.next().value ?? 0) % at] as string) }),
