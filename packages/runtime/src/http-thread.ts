@@ -1,6 +1,6 @@
 /**
- * Receives HTTPS responses on worker threads. Names and CA certificates stay with the calling thread, which remembers
- * the last ones that worked.
+ * Receives HTTPS responses on worker threads. The calling thread resolves host names and loads the CA
+ * certificates, because it caches the last ones that worked.
  */
 import type { LookupAddress } from 'node:dns';
 import { availableParallelism } from 'node:os';

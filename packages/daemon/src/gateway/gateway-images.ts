@@ -133,8 +133,8 @@ export function createGatewayImages(deps: GatewayImagesDeps, { stallMs }: { read
             isDurable: false,
           },
         );
-        // The offer protects the packs only once it has read the manifest. It began before this read, so wait as long,
-        // or a concurrent upload could evict the snapshot in between.
+        // The offer references the packs only after it has read the manifest. Hold them until a later read of that
+        // manifest completes, so that a concurrent upload cannot evict the snapshot in between.
         references.push(cache.reference(result.manifest.packs));
         await catalog.findManifest(result.manifest.id).catch(() => {}); // the offer reports the error
         const outcome = dedupOutcomeOf(search, result);

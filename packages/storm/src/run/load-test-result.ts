@@ -102,7 +102,7 @@ export interface UnshelveResult {
   readonly bottleneck?: Bottleneck | undefined;
 }
 
-/** Returns the run with the median makespan, unless a run has gone wrong, which a median would hide. */
+/** Returns the run with the median makespan. A corrupt or failed run is returned instead, so that it is reported. */
 export function summarizeRuns(runs: readonly MethodResult[]): MethodResult {
   const sorted = runs.toSorted((a, b) => a.makespanSeconds - b.makespanSeconds);
   const corrupt = runs.find(({ wrongBytes }) => wrongBytes > 0);

@@ -43,7 +43,7 @@ export function connectDoctor(node: Node): (options: Abortable & { isThorough: b
       const status = await disk.writer.status(options).catch(() => undefined); // the `base files` check reports it
       return await checkRouteErrors({ ...base, root: '/' }, status?.route, options);
     });
-  // The repeated checks send writes to Glance only from a `quarry doctor` that found them allowed until the repair.
+  // Set when `quarry doctor` finds that the account can write. Background checks then probe writes until it is fixed.
   let mayWrite = false;
   // Created on first use, by which time all features have added their checks.
   let created: Monitor | undefined;
