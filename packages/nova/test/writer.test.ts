@@ -364,6 +364,33 @@ describeWith(['qemu-utils', 'python3'], 'DiskWriter.place with a disk', () => {
     expect(existsSync(host.disk)).toBe(true);
   });
 
+  test.for(['error', 'active'])(
+    'removes the backing file of a failed unshelve once the instance is %s',
+    async (vmState) => {
+      const clock = createVirtualClock();
+      await open({}, clock);
+      await writeFile(host.base(baseImage), raw);
+      const disk = { ...flatDiskOf(raw), baseImage, data: NONE, batches: noBatches() };
+      const placement = { ...(await placementOf(host.nova, raw)), disk, tokens: { 'x-auth-token': 'secret' } };
+      let isPlaced = false;
+      const placing = writer.place(placement, { onBuilt: () => void host.download() }).finally(() => (isPlaced = true));
+      await vi.waitUntil(() => clock.advance(10).then(() => isPlaced), { interval: 10, timeout: 30_000 });
+      await placing;
+      await rename(part, host.base(snapshot));
+      const isBacked = async () => (await clock.advance(1000), (await readFile(host.disk)).readBigUInt64BE(8) !== 0n);
+
+      // While the instance is shelved, the user can try again, and Nova's rebase must find the disk unlocked.
+      let asked = 0;
+      showInstance = async () => ((asked += 1), { ...unshelving, taskState: undefined, hostId: '' });
+      await vi.waitUntil(async () => (await isBacked()) && asked >= 2, { interval: 5, timeout: 30_000 });
+      showInstance = async () => ((asked += 1), { ...unshelving, vmState, taskState: undefined });
+      await vi.waitUntil(async () => !(await isBacked()), { interval: 20, timeout: 30_000 });
+      expect(asked).toBeLessThanOrEqual(4);
+      await expect.poll(async () => (await host.files()).filter((path) => path.includes('disk.quarry'))).toEqual([]);
+      expect(qemuImg('compare', host.disk, host.base(snapshot))).toContain('identical');
+    },
+  );
+
   test.for([false, true])(
     'keeps the user-specified backing file only if Nova rebases the disk (rebased: %s)',
     async (isRebased) => {
