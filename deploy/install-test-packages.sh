@@ -9,6 +9,7 @@
 #   python3-{setuptools,wheel,pip}     build and install the package that contains the Nova plugin and the weigher
 #   btrfs-progs                        mkfs.btrfs, for a file system with reflinks
 #   xfsprogs                           mkfs.xfs, for base files that share blocks
+#   util-linux-extra                   fincore, to check that transfers bypass the page cache
 #   nginx-light                        a baseline file server for benchmarks, and a proxy in front of the gateway
 #   qemu-utils                         qemu-img, to write qcow2 files the way Nova does
 #   e2fsprogs                          mkfs.ext4, for images that contain a real file system
@@ -29,7 +30,7 @@ set -euo pipefail
 packages=(
   glance-api python3-glanceclient keystone uwsgi-core uwsgi-plugin-python3 python3-nova
   python3-setuptools python3-wheel python3-pip btrfs-progs nginx-light qemu-utils e2fsprogs chromium curl openssl
-  prometheus lintian binutils rpm systemd ansible-core aria2 xfsprogs ceph-mon ceph-osd python3-rbd
+  prometheus lintian binutils rpm systemd ansible-core aria2 xfsprogs util-linux-extra ceph-mon ceph-osd python3-rbd
 )
 [ $# -eq 0 ] || packages=("$@") # benchmarks/install-peers.sh passes a shorter list
 

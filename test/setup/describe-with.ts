@@ -30,6 +30,7 @@ const PACKAGES = {
   radosgw: 'radosgw',
   rpm: 'rpmbuild',
   systemd: 'systemd-socket-activate',
+  'util-linux-extra': 'fincore',
   'uwsgi-core': 'uwsgi',
   'uwsgi-plugin-python3': '/usr/lib/uwsgi/plugins/python3_plugin.so',
   xfsprogs: 'mkfs.xfs',

@@ -103,7 +103,11 @@ function readChunks(parts: Parts, target: Target, read: Parameters<ChunkFiles['r
   };
   return withHandle(pack, undefined, async (recall) => {
     const readBoth = async (sourceFd: number, ownFd: number): Promise<true> => {
-      await read({ ...file, ...layoutOf(target, places, (place) => (place.source ? sourceFd : ownFd)) }, recall);
+      const uncachedFd = isFilling(source) ? sourceFd : undefined;
+      await read(
+        { ...file, uncachedFd, ...layoutOf(target, places, (place) => (place.source ? sourceFd : ownFd)) },
+        recall,
+      );
       return true;
     };
     const withOwnFile = (sourceFd: number): Promise<true> => {
@@ -175,10 +179,12 @@ async function fill(
           for (let i = 0; i < pieceCount; i += 1) collect(open, firstPiece + i);
         };
         const layout = layoutOf(target, places, (place) => open.handleOf(place).fd);
+        const inImage = places.find((place) => place.source);
+        const uncachedFd = inImage && open.handleOf(inImage).fd;
         marks.noteWritten(pack);
         const stopListening = onAnnouncement(reports, collectAll);
         try {
-          await write({ ...layout, isWanted, ...reports }, recall);
+          await write({ ...layout, isWanted, uncachedFd, ...reports }, recall);
         } finally {
           stopListening();
           collectAll();

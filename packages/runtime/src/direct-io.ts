@@ -31,7 +31,7 @@ let buffer: Uint8Array = new Uint8Array();
 
 /** @throws system errors */
 export function openDeviceReader(fd: number): DeviceReader {
-  const direct = reopenDirect(fd);
+  const direct = reopenDirect(fd, constants.O_RDONLY);
   return {
     read(position, length) {
       const skipped = position % PAGE_BYTES;
@@ -53,9 +53,9 @@ export function openDeviceReader(fd: number): DeviceReader {
 }
 
 /** Returns undefined on a file system without direct I/O, such as tmpfs, where QEMU also reads the page cache. */
-function reopenDirect(fd: number): number | undefined {
+export function reopenDirect(fd: number, access: number): number | undefined {
   try {
-    return openSync(`/proc/self/fd/${fd}`, constants.O_RDONLY | constants.O_DIRECT);
+    return openSync(`/proc/self/fd/${fd}`, access | constants.O_DIRECT);
   } catch (error) {
     if (errorCode(error) !== 'EINVAL') throw error;
     return undefined;

@@ -1,6 +1,7 @@
 import { availableParallelism } from 'node:os';
 import type { HostsByAddress } from '@quarry/network/messages';
 import { createArrivals } from './arrivals.ts';
+import { createBlockMemory, freeBlockMemory } from './block-memory.ts';
 import { createClientTable } from './client-table.ts';
 import { CONNECTIONS, createCounters, IS_QUOTA_LIMITED, REFUSED, SENDING, sumOf } from './counters.ts';
 import type { Counters } from './counters.ts';
@@ -17,6 +18,8 @@ import { createTransferThreads } from './transfer-threads.ts';
 
 const NO_LIMITS: TransferRates = { uploadBytesPerSecond: Infinity, downloadBytesPerSecond: Infinity };
 const SEED_BYTES = 32;
+/** How long recent blocks stay in memory after the last stream has ended. */
+const KEEP_BLOCKS_MS = 10_000;
 
 /** Resolves once the data port is listening. Rejects with SWARM_BAD_ADDRESS if an address is invalid or in use. */
 export async function createTransfer(deps: TransferDeps, options: TransferOptions): Promise<TransferService> {
@@ -33,17 +36,22 @@ export async function createTransfer(deps: TransferDeps, options: TransferOption
   const keys = ownKeysOf(deps);
   const host = { isSeeder: quota !== undefined, linkBytesPerSecond: options.linkBytesPerSecond ?? Infinity };
   const allCounters = Array.from({ length: MAX_THREADS }, createCounters);
+  const memory = createBlockMemory();
+  let cancelFreeing = (): void => {};
   const arrivals = createArrivals(clock);
   const traffic = createTrafficTable(deps.isOtherZone);
   const threads = createTransferThreads({
     clock,
     logger,
     cores: options.cores ?? availableParallelism(),
-    start: () => ({ keys, listen, rates, hosts, host, allCounters }),
+    start: () => ({ keys, listen, rates, hosts, host, allCounters, memory }),
     totalBytes: () => traffic.plainBytes(),
     onMessage(thread, message) {
-      if (message.kind === 'received') client.handleResult(message.id, message.result);
-      else if (message.kind === 'connected' || message.kind === 'closed') clients.handle(thread, message);
+      if (message.kind === 'received') {
+        client.handleResult(message.id, message.result);
+        cancelFreeing();
+        if (!isClosed) cancelFreeing = clock.after(KEEP_BLOCKS_MS, () => freeBlockMemory(memory));
+      } else if (message.kind === 'connected' || message.kind === 'closed') clients.handle(thread, message);
       else server.handle(message);
     },
     onExit(thread) {
@@ -63,6 +71,7 @@ export async function createTransfer(deps: TransferDeps, options: TransferOption
     cache.onPresent((pack) => arrivals.notify(pack)),
     cache.onAbsent((pack) => server.recall(pack)),
     quota?.onChange(updateQuota),
+    () => cancelFreeing(),
   ];
   const removeListeners = (): void => listeners.splice(0).forEach((remove) => remove?.());
   updateQuota();

@@ -1,7 +1,7 @@
 import type { PackDescriptor, PieceRun } from '@quarry/content';
 import { digestOf } from '@quarry/content/chunk-bytes';
 
-const DIGEST_BYTES = 32;
+export const DIGEST_BYTES = 32;
 
 /**
  * The part of a pack descriptor that a thread needs for one segment. Chunk indexes are relative to the start of the

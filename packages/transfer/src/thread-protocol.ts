@@ -2,6 +2,7 @@
 import type { MessagePort } from 'node:worker_threads';
 import type { ChunkFile, WriteTarget, PeerId } from '@quarry/content';
 import type { HostsByAddress } from '@quarry/network/messages';
+import type { BlockMemory } from './block-memory.ts';
 import type { Counters } from './counters.ts';
 import type { Endpoint } from './data-addresses.ts';
 import type { SegmentLayout } from './segment-layout.ts';
@@ -22,6 +23,7 @@ export interface ThreadStart {
   readonly host: SendingHost;
   /** The counters of all threads, by thread index. */
   readonly allCounters: readonly Counters[];
+  readonly memory: BlockMemory;
 }
 
 export interface SendingHost {
@@ -46,7 +48,8 @@ export interface OwnKeys {
 export interface ArrivingFile {
   readonly target: WriteTarget;
   /**
-   * A single shared-memory counter. After writing chunks, the writing thread increments it and notifies its waiters.
+   * A single shared-memory counter. Whenever more chunks can be relayed, the writing thread increments it and notifies
+   * its waiters.
    */
   readonly writes: Int32Array;
 }

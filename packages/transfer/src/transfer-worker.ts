@@ -1,4 +1,4 @@
-// The entry point of a transfer thread. The thread owns its sockets and uses blocking file I/O.
+// The entry point of a transfer thread. The thread owns its sockets, and blocks on file I/O except for direct writes.
 import { Socket } from 'node:net';
 import { performance } from 'node:perf_hooks';
 import { parentPort, workerData } from 'node:worker_threads';
@@ -19,7 +19,7 @@ import { probe } from './thread/probe.ts';
 import { createReceiver } from './thread/receiver.ts';
 import { createSender } from './thread/sender.ts';
 
-const { index, toFirst, keys: ownKeys, listen, rates, hosts, host, allCounters } = workerData as ThreadStart;
+const { index, toFirst, keys: ownKeys, listen, rates, hosts, host, allCounters, memory } = workerData as ThreadStart;
 const main = parentPort as MessagePort;
 const post = (message: FromThread): void => main.postMessage(message);
 const counters = allCounters[index] as Counters;
@@ -33,10 +33,10 @@ const limits = toFirst ? createRemoteLimits(clock, rates, toFirst) : ownLimits;
 const keys = createPairKeys(ownKeys);
 const dialer = createDialer({ keys, counters, clock, isFirstThread: !toFirst });
 const idleMs = (): number => performance.nodeTiming.idleTime;
-const receiver = createReceiver({ dialer, download: limits.download, clock, idleMs, post });
+const receiver = createReceiver({ dialer, download: limits.download, memory, clock, idleMs, post });
 const compressor = createCompressor(clock, host);
 const sendingResponses = (): number => sumOf(allCounters, SENDING);
-const sender = createSender(index, { limits, compressor, sendingResponses, counters, clock, post });
+const sender = createSender(index, { limits, compressor, memory, sendingResponses, counters, clock, post });
 const startHandshake = createDataServer({ keys, limits, counters, serve: sender.serve });
 
 /** If other threads are running, the main thread chooses which one handles a new connection. */

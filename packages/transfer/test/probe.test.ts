@@ -18,7 +18,7 @@ test('accepts a probe response that arrived while the process was suspended', as
     await new Promise(setImmediate);
     // After a pause, Node.js runs all expired timers before it reads from sockets.
     if (units > 0) for (const ring of new Set(timers)) if (timers.delete(ring)) ring();
-    connection.onBytes(new Uint8Array(), probeResponseBytes(units));
+    connection.onBytes(Buffer.alloc(0), probeResponseBytes(units));
   }
   expect(await outcome).toBe('complete');
 });

@@ -23,6 +23,11 @@ export interface ChunkFile {
   readonly positions: Float64Array;
   /** One flag per chunk, which is 1 if the chunk's data is in the file. */
   readonly isWritten: Uint8Array;
+  /**
+   * The one of `fds` that belongs to an unfinished image file. QEMU is going to read that file with direct I/O, so
+   * transfers should bypass the page cache too.
+   */
+  readonly uncachedFd?: number | undefined;
 }
 
 /**

@@ -1,5 +1,6 @@
 /** Linux system calls that Node.js does not expose. The native module is loaded on first use. */
 export type { TypeObject } from 'koffi';
+export { advisePages } from './advise-pages.ts';
 export { openNamelessFile } from './open-nameless-file.ts';
 export { createRangeCopier, type RangeCopier, type RangeCopy } from './copy-ranges.ts';
 export { duplicateSocket } from './duplicate-socket.ts';

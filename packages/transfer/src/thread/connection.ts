@@ -14,7 +14,7 @@ import { tlsOptions } from './pair-keys.ts';
 export interface Connection {
   readonly stream: Duplex;
   /** The bytes are valid only during the call. */
-  onBytes: (bytes: Uint8Array, length: number) => void;
+  onBytes: (bytes: Buffer, length: number) => void;
   onClose: () => void;
   receivedBytes: number;
 }
@@ -60,7 +60,7 @@ export function connectTls(
 /** Wraps a libp2p stream that the main thread forwards through a port. */
 export function connectPort(port: MessagePort): Connection {
   const connection = connectionOf(portStream(port));
-  connection.stream.on('data', (bytes: Uint8Array) => connection.onBytes(bytes, bytes.length));
+  connection.stream.on('data', (bytes: Buffer) => connection.onBytes(bytes, bytes.length));
   return connection;
 }
 

@@ -1,9 +1,13 @@
 import { readSync } from 'node:fs';
 import type { ChunkFile } from '@quarry/content';
-import { ABSENT, HEAD_BYTES, headOf, PLAIN } from '../blocks.ts';
+import { copyChunk } from '../block-memory.ts';
+import type { BlockMemory } from '../block-memory.ts';
+import { ABSENT, BLOCK_BYTES, HEAD_BYTES, headOf, PLAIN } from '../blocks.ts';
 import { bytesOf, matchesDigest } from '../segment-layout.ts';
+import type { SegmentLayout } from '../segment-layout.ts';
 import type { GrantedSegment } from '../thread-protocol.ts';
-import { takeBuffer } from './buffers.ts';
+import { returnBuffer, takeBuffer } from './buffers.ts';
+import { loadChunks } from './load-chunks.ts';
 
 /** A block, including its header, in a buffer from `takeBuffer`. */
 export interface OutgoingBlock {
@@ -26,6 +30,8 @@ interface Wanted {
   readonly at: number;
   /** At most `BLOCK_BYTES`. */
   readonly maxBytes: number;
+  /** Whether the chunks may be read into memory first. */
+  readonly mayLoad: boolean;
 }
 
 export function absentBlock(chunkCount: number): OutgoingBlock {
@@ -33,16 +39,55 @@ export function absentBlock(chunkCount: number): OutgoingBlock {
 }
 
 /** Safe to call while another thread is writing the chunk. If this returns true, the data is already in the file. */
-export function isWritten(file: ChunkFile, chunk: number): boolean {
+function isWritten(file: ChunkFile, chunk: number): boolean {
   return chunk < file.isWritten.length && Atomics.load(file.isWritten, chunk) === 1;
 }
 
-/** Reads the block that starts with `chunks[at]`, which must already be written to the file. */
+/**
+ * Reads the block that starts with `chunks[at]`. Returns undefined if that chunk has not arrived yet. If it returns a
+ * promise, call it again without `mayLoad` once that has resolved.
+ */
 export function readBlock(
-  { layout, isChecked }: Segment,
+  memory: BlockMemory,
+  segment: Segment,
   file: ChunkFile,
+  wanted: Wanted,
+): OutgoingBlock | Promise<void> | undefined {
+  const { layout, isChecked } = segment;
+  const first = wanted.chunks[wanted.at] ?? 0;
+  // A peer asks for checked chunks after it has received a corrupt one, so those must come from the file.
+  const block = isChecked ? undefined : readFromMemory(memory, segment, wanted);
+  if (block || !isWritten(file, first)) return block;
+  if (isChecked || !wanted.mayLoad || file.fds[first] !== file.uncachedFd) return readFromFile(segment, file, wanted);
+  const countAt = (chunk: number): number => {
+    const at = wanted.at + chunk - first;
+    const isNext = wanted.chunks[at] === chunk && isWritten(file, chunk);
+    return isNext ? countAdjacent(layout, file, { ...wanted, at, maxBytes: BLOCK_BYTES }) : 0;
+  };
+  return loadChunks(memory, layout, file, { first, countAt });
+}
+
+function readFromMemory(
+  memory: BlockMemory,
+  { layout }: Segment,
   { chunks, at, maxBytes }: Wanted,
-): OutgoingBlock {
+): OutgoingBlock | undefined {
+  const buffer = takeBuffer();
+  let count = 0;
+  let bytes = 0;
+  for (; at + count < chunks.length; count += 1) {
+    const chunk = chunks[at + count] ?? 0;
+    if (count > 0 && bytes + bytesOf(layout, chunk) > maxBytes) break;
+    if (!copyChunk(memory, layout, chunk, buffer, HEAD_BYTES + bytes)) break;
+    bytes += bytesOf(layout, chunk);
+  }
+  if (count > 0) return blockIn(buffer, PLAIN, count, bytes);
+  returnBuffer(buffer);
+  return undefined;
+}
+
+/** Counts the wanted chunks that are written and adjacent in the file, and fit in one block. */
+function countAdjacent(layout: SegmentLayout, file: ChunkFile, { chunks, at, maxBytes }: Wanted): number {
   const first = chunks[at] ?? 0;
   const position = file.positions[first] ?? 0;
   let count = 1;
@@ -52,6 +97,12 @@ export function readBlock(
     if (!isAdjacent || bytesOf(layout, first, count + 1) > maxBytes) break;
     count += 1;
   }
+  return count;
+}
+
+function readFromFile({ layout, isChecked }: Segment, file: ChunkFile, wanted: Wanted): OutgoingBlock {
+  const first = wanted.chunks[wanted.at] ?? 0;
+  const count = countAdjacent(layout, file, wanted);
   const buffer = takeBuffer();
   const bytesRead = readBody(file, buffer, bytesOf(layout, first, count), first);
   const isGood = (i: number): boolean =>

@@ -1,5 +1,6 @@
 import { errorCode, messageOf } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
+import type { BlockMemory } from '../block-memory.ts';
 import { increase, LIMIT_MS } from '../counters.ts';
 import { BLOCK_BYTES, PRIORITIZE, withLength } from '../blocks.ts';
 import type { FromThread, JobResult, ReceiveJob } from '../thread-protocol.ts';
@@ -28,6 +29,7 @@ interface RunningJob {
 export interface ReceiverDeps {
   readonly dialer: Dialer;
   readonly download: ByteLimit;
+  readonly memory: BlockMemory;
   readonly clock: Clock;
   /** Returns the total time that the thread has spent waiting for events. */
   readonly idleMs: () => number;
@@ -56,7 +58,7 @@ export function createReceiver(deps: ReceiverDeps): Receiver {
 function runJob(deps: ReceiverDeps, job: ReceiveJob, onEnd: (result: JobResult) => void): RunningJob {
   const { dialer, download, clock } = deps;
   const { peer, route } = job;
-  const writer = createTargetWriter(job, clock);
+  const writer = createTargetWriter(job, deps);
   const reader = createResponseReader(job, writer, clock);
   const noteRead = createLinkMeter(job.counters, deps.idleMs);
   const startedMs = clock.now();
@@ -71,12 +73,15 @@ function runJob(deps: ReceiverDeps, job: ReceiveJob, onEnd: (result: JobResult) 
   let { isUrgent } = job;
   const ended = new AbortController();
 
+  const noteWriteError = (error: unknown): 'failed' => {
+    writeError ??= { code: errorCode(error), message: messageOf(error) };
+    return 'failed';
+  };
   const writing = <T>(work: () => T): T | 'failed' => {
     try {
       return work();
     } catch (error) {
-      writeError ??= { code: errorCode(error), message: messageOf(error) };
-      return 'failed';
+      return noteWriteError(error);
     }
   };
   const finish = (outcome: JobResult['outcome']): void => {
@@ -87,7 +92,11 @@ function runJob(deps: ReceiverDeps, job: ReceiveJob, onEnd: (result: JobResult) 
     const isReusable = (outcome === 'complete' || outcome === 'absent') && !('postMessage' in route);
     if (connection && isReusable) dialer.release(peer, connection);
     else connection?.stream.destroy();
-    onEnd({ outcome, firstByteMs, writeError });
+    // The cache may close the file as soon as the job has ended.
+    void writer
+      .close()
+      .catch(noteWriteError)
+      .then(() => onEnd({ outcome, firstByteMs, writeError }));
   };
   /**
    * Pauses reading until the download limit has admitted all received bytes, including the last bytes of a response.
@@ -150,6 +159,7 @@ function runJob(deps: ReceiverDeps, job: ReceiveJob, onEnd: (result: JobResult) 
   return {
     abort: () => finish('aborted'),
     prioritize() {
+      if (!isOpen) return;
       if (!isUrgent) connection?.stream.write(PRIORITIZE);
       isUrgent = true;
       writer.prioritize();

@@ -1,10 +1,10 @@
 import { freeBytes } from '@quarry/content/chunk-bytes';
+import { copyBytes } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
 import { increase, WIRE_PLAIN, WIRE_ZSTD } from '../counters.ts';
 import { ABSENT, BLOCK_BYTES, FRAME, HEAD_BYTES, PLAIN } from '../blocks.ts';
 import { bytesOf } from '../segment-layout.ts';
 import type { ReceiveJob } from '../thread-protocol.ts';
-import { returnBuffer, takeBuffer } from './buffers.ts';
 import type { TargetWriter } from './target-writer.ts';
 
 export type ResponseEnd = 'complete' | 'absent' | 'mismatch' | 'broken';
@@ -15,7 +15,7 @@ export type ResponseEnd = 'complete' | 'absent' | 'mismatch' | 'broken';
  */
 export interface ResponseReader {
   /** Consumes the next bytes from the connection. Returns the outcome once the response has ended. */
-  read(bytes: Uint8Array, length: number): ResponseEnd | undefined;
+  read(bytes: Buffer, length: number): ResponseEnd | undefined;
   /** Whether a block has been partially received. */
   isWithinBlock(): boolean;
   /** Writes the verified chunks of an incomplete block. Call this once, at the end. */
@@ -59,7 +59,7 @@ export function createResponseReader(
     if (body && from < verified) writer.write(chunks.slice(from, verified), body, offset);
   };
   const endBlock = (): ResponseEnd | undefined => {
-    if (body) returnBuffer(body);
+    if (body) writer.returnBuffer(body);
     body = undefined;
     written = blockEnd;
     verified = blockEnd;
@@ -85,14 +85,14 @@ export function createResponseReader(
     else if (isFrame) bodyBytes = number;
     else return 'broken';
     if (bodyBytes > BLOCK_BYTES) return 'broken';
-    body = takeBuffer();
+    body = writer.takeBuffer();
     return undefined;
   };
   /** Decompresses the frame in place. Returns false unless its size matches a run of the next requested chunks. */
   const unpackFrame = (bytes: Buffer): boolean => {
     const plain = writer.decode(bytes.subarray(0, filled));
     if (!plain) return false;
-    bytes.set(plain);
+    copyBytes(plain, bytes, 0);
     filled = plain.length;
     freeBytes(plain);
     for (bodyBytes = 0; bodyBytes < filled && blockEnd < chunks.length; blockEnd += 1)
@@ -120,7 +120,7 @@ export function createResponseReader(
         let end: ResponseEnd | undefined;
         if (body) {
           const taken = Math.min(length - at, bodyBytes - filled);
-          body.set(taken === bytes.length ? bytes : bytes.subarray(at, at + taken), filled);
+          bytes.copy(body, filled, at, at + taken); // `set` is eight times slower on shared memory
           increase(counters, isFrame ? WIRE_ZSTD : WIRE_PLAIN, taken);
           filled += taken;
           at += taken;
@@ -137,8 +137,11 @@ export function createResponseReader(
     },
     isWithinBlock: () => headBytes > 0,
     close() {
-      flush();
-      endBlock();
+      try {
+        flush();
+      } finally {
+        endBlock();
+      }
     },
   };
 }

@@ -4,17 +4,19 @@ import type { Clock } from '@quarry/runtime';
 import { AWAITS_UPLOAD, countOf, increase, IS_QUOTA_LIMITED, PLAIN_BYTES, SENDING } from '../counters.ts';
 import { WIRE_PLAIN, WIRE_ZSTD } from '../counters.ts';
 import type { Counters } from '../counters.ts';
+import type { BlockMemory } from '../block-memory.ts';
 import { BLOCK_BYTES } from '../blocks.ts';
 import type { FromThread, Grant, GrantRequest } from '../thread-protocol.ts';
 import { returnBuffer } from './buffers.ts';
 import type { Compressor, Link } from './compressor.ts';
 import type { HostLimits } from './host-limits.ts';
-import { absentBlock, isWritten, readBlock } from './read-block.ts';
+import { absentBlock, readBlock } from './read-block.ts';
 import type { OutgoingBlock } from './read-block.ts';
 
 export interface ResponseDeps {
   readonly limits: Pick<HostLimits, 'upload' | 'admitsProbe'>;
   readonly compressor: Compressor;
+  readonly memory: BlockMemory;
   /** Returns the number of responses that are currently sending a block, across all threads. */
   readonly sendingResponses: () => number;
   readonly clock: Clock;
@@ -40,17 +42,26 @@ export interface SegmentResponse {
   wake: () => void;
 }
 
+/** A promise stands for chunks that are being read into memory. */
+type NextBlock = OutgoingBlock | Promise<void> | 'needsChunk' | 'needsGrant';
+
 /** Resolves when the response is complete or its connection closes. */
 export async function sendResponse(deps: ResponseDeps, response: SegmentResponse): Promise<void> {
   const { stream, request } = response;
   let servedChunks = 0;
+  let mayLoad = true;
 
   while (!stream.destroyed) {
     const { grant } = response;
     const writes = grant?.segment?.arriving?.writes;
     // Read the counter before checking the chunks, so that a write in between is not missed.
     const seenWrites = writes ? Atomics.load(writes, 0) : 0;
-    const next = grant ? nextBlock(deps, response, grant, servedChunks) : 'needsGrant';
+    const next: NextBlock = grant ? nextBlock(deps, response, grant, { servedChunks, mayLoad }) : 'needsGrant';
+    mayLoad = !(next instanceof Promise);
+    if (next instanceof Promise) {
+      await next;
+      continue;
+    }
     if (next === 'needsChunk' && writes) {
       await wokenOrWritten(response, writes, seenWrites);
       continue;
@@ -83,19 +94,19 @@ export async function sendResponse(deps: ResponseDeps, response: SegmentResponse
 
 /** Returns the block that follows the grant's first `servedChunks` chunks, or what the response must wait for. */
 function nextBlock(
-  { compressor }: ResponseDeps,
+  { compressor, memory }: ResponseDeps,
   response: SegmentResponse,
   { chunks, segment }: Grant,
-  servedChunks: number,
-): OutgoingBlock | 'needsChunk' | 'needsGrant' {
+  { servedChunks, mayLoad }: { readonly servedChunks: number; readonly mayLoad: boolean },
+): NextBlock {
   if (!segment) return absentBlock(chunks.length - servedChunks);
   const chunk = chunks[servedChunks] ?? 0;
   const { file } = segment;
   const target = segment.arriving?.target;
   const maxBytes = response.isUrgent ? compressor.urgentBlockBytes(response.link) : BLOCK_BYTES;
-  const wanted = { chunks, at: servedChunks, maxBytes };
-  if (file?.isWritten[chunk]) return readBlock(segment, file, wanted);
-  if (target?.isWanted[chunk]) return isWritten(target, chunk) ? readBlock(segment, target, wanted) : 'needsChunk';
+  const wanted = { chunks, at: servedChunks, maxBytes, mayLoad: mayLoad && !response.isUrgent };
+  const holder = file?.isWritten[chunk] ? file : target?.isWanted[chunk] && target;
+  if (holder) return readBlock(memory, segment, holder, wanted) ?? 'needsChunk';
   if (!segment.isFinal) return 'needsGrant';
   const end = chunks.findIndex((each, i) => i > servedChunks && (file?.isWritten[each] || target?.isWanted[each]));
   return absentBlock((end < 0 ? chunks.length : end) - servedChunks);

@@ -1,8 +1,14 @@
 import { writeSync } from 'node:fs';
 import type { Clock } from '@quarry/runtime';
+import { PAGE_BYTES } from '@quarry/runtime/direct-io';
+import { offerChunk, releaseSlot, takeSlot } from '../block-memory.ts';
+import type { BlockMemory } from '../block-memory.ts';
 import { increase, PLAIN_BYTES, VERIFY_MS, WRITE_MS } from '../counters.ts';
 import { bytesOf, matchesDigest } from '../segment-layout.ts';
 import type { ReceiveJob } from '../thread-protocol.ts';
+import { returnBuffer, takeBuffer } from './buffers.ts';
+import { openDirectWriter } from './direct-writer.ts';
+import type { Extent } from './direct-writer.ts';
 import { decodeFrame } from './frames.ts';
 
 /**
@@ -14,8 +20,11 @@ const URGENT_ANNOUNCE_GAP_MS = 20;
 
 /** Verifies chunks and writes them to a target. The methods that write throw on file errors. */
 export interface TargetWriter {
+  /** Returns a buffer for the body of one block. */
+  takeBuffer(): Buffer;
+  returnBuffer(buffer: Buffer): void;
   verify(chunk: number, bytes: Uint8Array, offset: number): boolean;
-  /** Writes verified chunks, which are contiguous in `bytes` starting at `offset`. */
+  /** Writes verified chunks, which are contiguous in a buffer from `takeBuffer`, starting at `offset`. */
   write(chunks: readonly number[], bytes: Uint8Array, offset: number): void;
   /** Like `decodeFrame`, but the time is counted as verification time. */
   decode(frame: Uint8Array): Uint8Array | undefined;
@@ -24,62 +33,121 @@ export interface TargetWriter {
    * interval.
    */
   prioritize(): void;
+  /** Resolves when every write has ended, and rejects if one of them failed. */
+  close(): Promise<void>;
 }
 
-export function createTargetWriter(job: ReceiveJob, clock: Clock): TargetWriter {
+export function createTargetWriter(
+  job: ReceiveJob,
+  { memory, clock }: { readonly memory: BlockMemory; readonly clock: Clock },
+): TargetWriter {
   const { layout, target, writes, counters, into } = job;
-  const writeAt = (bytes: Uint8Array, from: number, to: number, firstChunk: number): void => {
-    const fd = target.fds[firstChunk] ?? -1;
-    const position = target.positions[firstChunk] ?? 0;
-    if (into) return into.set(bytes.subarray(from, to), position);
-    const startMs = clock.now();
-    for (let at = from; at < to;) at += writeSync(fd, bytes, at, to - at, position + at - from);
-    increase(counters, WRITE_MS, clock.now() - startMs);
-  };
   const announcer = createAnnouncer(job, clock);
   let unwritten = target.isWanted.reduce((sum, bit) => sum + bit, 0);
-  const report = (chunks: readonly number[]): void => {
-    for (const chunk of chunks) {
-      Atomics.store(target.isWritten, chunk, 1);
-      increase(counters, PLAIN_BYTES, bytesOf(layout, chunk));
-    }
+  let failure: { readonly error: unknown } | undefined;
+
+  const wakeRelays = (): void => {
     Atomics.add(writes, 0, 1);
     Atomics.notify(writes, 0);
+  };
+  const markWritten = (chunks: readonly number[]): void => {
+    for (const chunk of chunks) Atomics.store(target.isWritten, chunk, 1);
+    wakeRelays();
     unwritten -= chunks.length;
     // The last chunks are announced when the stream ends.
     if (unwritten > 0 && !into) announcer.announce();
   };
-  const verify: TargetWriter['verify'] = (chunk, bytes, offset) => {
-    const startMs = clock.now();
-    const isGood = matchesDigest(layout, chunk, bytes, offset);
-    increase(counters, VERIFY_MS, clock.now() - startMs);
-    return isGood;
-  };
-  const write: TargetWriter['write'] = (chunks, bytes, offset) => {
-    let first = chunks[0] ?? 0;
-    let from = offset;
-    let to = offset;
-    for (const chunk of chunks) {
-      const isAdjacent =
-        target.fds[chunk] === target.fds[first] &&
-        target.positions[chunk] === (target.positions[first] ?? 0) + to - from;
-      if (!isAdjacent) {
-        writeAt(bytes, from, to, first);
-        first = chunk;
-        from = to;
+  const onError = (error: unknown): void => void (failure ??= { error });
+  // The page cache is faster for a reader that is waiting.
+  const direct =
+    target.uncachedFd === undefined || job.isUrgent
+      ? undefined
+      : openDirectWriter({ memory, clock, onWritten: markWritten, onError }, target.uncachedFd);
+  let isDirect = direct !== undefined;
+
+  const writeExtent = (extent: Extent): void => {
+    const { chunks, bytes, position } = extent;
+    const fd = target.fds[chunks[0] ?? 0] ?? -1;
+    if (direct && fd === target.uncachedFd && bytes.buffer === memory.data && isAligned(extent)) {
+      let at = bytes.byteOffset;
+      for (const chunk of chunks) {
+        offerChunk(memory, layout, chunk, at);
+        at += bytesOf(layout, chunk);
       }
-      to += bytesOf(layout, chunk);
+      wakeRelays();
+      direct.add(extent);
+      if (!isDirect) direct.flush();
+    } else {
+      const startMs = clock.now();
+      if (into) into.set(bytes, position);
+      else for (let at = 0; at < bytes.length;) at += writeSync(fd, bytes, at, bytes.length - at, position + at);
+      increase(counters, WRITE_MS, clock.now() - startMs);
+      markWritten(chunks);
     }
-    writeAt(bytes, from, to, first);
-    report(chunks);
+    increase(counters, PLAIN_BYTES, bytes.length);
   };
-  const decode: TargetWriter['decode'] = (frame) => {
-    const startMs = clock.now();
-    const plain = decodeFrame(frame);
-    increase(counters, VERIFY_MS, clock.now() - startMs);
-    return plain;
+  return {
+    takeBuffer() {
+      isDirect &&= !direct?.isBehind();
+      return (isDirect && takeSlot(memory)) || takeBuffer();
+    },
+    returnBuffer: (buffer) => (buffer.buffer === memory.data ? releaseSlot(memory, buffer) : returnBuffer(buffer)),
+    verify(chunk, bytes, offset) {
+      const startMs = clock.now();
+      const isGood = matchesDigest(layout, chunk, bytes, offset);
+      increase(counters, VERIFY_MS, clock.now() - startMs);
+      return isGood;
+    },
+    write(chunks, bytes, offset) {
+      if (failure) throw failure.error;
+      for (const extent of extentsOf(job, chunks, bytes, offset)) writeExtent(extent);
+    },
+    decode(frame) {
+      const startMs = clock.now();
+      const plain = decodeFrame(frame);
+      increase(counters, VERIFY_MS, clock.now() - startMs);
+      return plain;
+    },
+    prioritize() {
+      isDirect = false;
+      direct?.flush();
+      announcer.prioritize();
+    },
+    async close() {
+      if (!direct) return;
+      const startMs = clock.now();
+      await direct.close();
+      increase(counters, WRITE_MS, clock.now() - startMs);
+      if (failure) throw failure.error;
+    },
   };
-  return { verify, write, decode, prioritize: announcer.prioritize };
+}
+
+/** Splits chunks that are contiguous in `bytes` wherever they are not adjacent in the target. */
+function extentsOf(
+  { layout, target }: ReceiveJob,
+  chunks: readonly number[],
+  bytes: Uint8Array,
+  offset: number,
+): Extent[] {
+  const extents: Extent[] = [];
+  for (let first = 0, end = 0, from = offset; first < chunks.length; first = end) {
+    const fd = target.fds[chunks[first] ?? 0];
+    const position = target.positions[chunks[first] ?? 0] ?? 0;
+    let length = 0;
+    for (; end < chunks.length; end += 1) {
+      const chunk = chunks[end] ?? 0;
+      if (end > first && (target.fds[chunk] !== fd || target.positions[chunk] !== position + length)) break;
+      length += bytesOf(layout, chunk);
+    }
+    extents.push({ chunks: chunks.slice(first, end), bytes: bytes.subarray(from, from + length), position });
+    from += length;
+  }
+  return extents;
+}
+
+function isAligned({ bytes, position }: Extent): boolean {
+  return bytes.byteOffset % PAGE_BYTES === 0 && bytes.length % PAGE_BYTES === 0 && position % PAGE_BYTES === 0;
 }
 
 /**

@@ -35,8 +35,11 @@ export function newPack(options: Partial<SamplePackOptions> = {}): SamplePack {
 export type TestHost = Awaited<ReturnType<typeof startHost>>;
 
 /** The main thread uses a virtual clock, so a request waits for missing chunks until the test advances the clock. */
-export async function startHost(options: Partial<TransferOptions> & { readonly quota?: SendQuota } = {}) {
-  const directory = await mkdtemp(join(existsSync('/dev/shm') ? '/dev/shm' : tmpdir(), 'quarry-transfer-'));
+export async function startHost(
+  options: Partial<TransferOptions> & { readonly quota?: SendQuota; readonly parent?: string } = {},
+) {
+  const { parent = existsSync('/dev/shm') ? '/dev/shm' : tmpdir() } = options;
+  const directory = await mkdtemp(join(parent, 'quarry-transfer-'));
   const credentials = await newCredentials();
   const real = { clock: systemClock, logger: silentLogger };
   const disk = await createDiskCache(real, { directory, reserveBytes: 0, reserveFraction: 0 });

@@ -6,7 +6,7 @@ declare module 'replaced:packages/transfer/src/thread/read-block.ts' {
     readonly plainBytes: number;
   }
   export const absentBlock: (chunkCount: number) => OutgoingBlock;
-  export const readBlock: (...given: readonly unknown[]) => OutgoingBlock;
+  export const readBlock: (...given: readonly unknown[]) => OutgoingBlock | Promise<void> | undefined;
 }
 
 declare module 'replaced:packages/transfer/src/thread/send-response.ts' {
