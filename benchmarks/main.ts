@@ -7,6 +7,7 @@ import { join } from 'node:path';
 import { parseArgs } from 'node:util';
 import { errorCode, parseBytes } from '@quarry/runtime';
 import type { Bench } from './bench.ts';
+import { bittorrent } from './bittorrent.ts';
 import { chunks } from './chunks/chunks.ts';
 import { compact } from './compact.ts';
 import { debian } from './debian/debian.ts';
@@ -25,6 +26,7 @@ import { transfer } from './transfer.ts';
 
 const benches: Readonly<Record<string, Bench>> = {
   night,
+  bittorrent,
   transfer,
   tracker,
   joins,

@@ -1,4 +1,4 @@
-import { hasChunk, limits, idBytes } from '@quarry/content';
+import { hasChunk, isEmpty, limits, idBytes } from '@quarry/content';
 import type { ChunkLocation, DedupScope, PackDescriptor, PackId } from '@quarry/content';
 import { errorCode } from '@quarry/runtime';
 import type { Logger } from '@quarry/runtime';
@@ -24,7 +24,7 @@ export interface ChunkIndex {
    */
   add(pack: KnownPack, descriptor: PackDescriptor): Promise<void>;
   remove(pack: KnownPack, descriptor: PackDescriptor): Promise<void>;
-  /** Looks up chunks by digest, after waiting for background indexing to finish. */
+  /** Looks up chunks by digest, after waiting for the background indexing of every pack that could match. */
   find(
     digests: Uint8Array,
     options: {
@@ -51,7 +51,7 @@ export interface ChunkIndexDeps {
 /** Digests per database call. Larger batches would block the event loop for too long. */
 const BATCH = 1024;
 /** Maximum number of packs indexed concurrently. Each keeps its descriptor, up to 144 KiB, in memory. */
-const MAX_ADDING = 8;
+const MAX_ADDING = 128;
 /**
  * Maximum number of locations in one index entry. Each snapshot in a project can store its own copy of a common chunk,
  * so without a limit the entry would grow, and indexing would slow down, with every snapshot. The oldest locations are
@@ -61,8 +61,8 @@ const KEPT_LOCATIONS = { oldest: 16, newest: 48 } as const;
 
 export function createChunkIndex(deps: ChunkIndexDeps): ChunkIndex {
   const { database, findByNumber, countIn, logger } = deps;
-  const adding = new Set<Promise<void>>();
-  const settled = async (): Promise<void> => void (await Promise.all(adding));
+  const adding = new Map<Promise<void>, KnownPack>();
+  const settled = async (): Promise<void> => void (await Promise.all(adding.keys()));
 
   /**
    * Adds the pack to, or removes it from, the entry of each of its chunks. Also prunes locations in packs that no
@@ -142,9 +142,9 @@ export function createChunkIndex(deps: ChunkIndexDeps): ChunkIndex {
 
   return {
     async add(pack, descriptor) {
-      while (adding.size >= MAX_ADDING) await Promise.race(adding);
+      while (adding.size >= MAX_ADDING) await Promise.race(adding.keys());
       const work = addAll(pack, descriptor).finally(() => adding.delete(work));
-      adding.add(work);
+      adding.set(work, pack);
     },
     async remove(pack, descriptor) {
       await settled();
@@ -152,7 +152,8 @@ export function createChunkIndex(deps: ChunkIndexDeps): ChunkIndex {
     },
     settled,
     async find(digests, { scopes, allowAbsent, where = () => true, signal }) {
-      await settled();
+      // A download adds its empty packs just before it looks for local copies of their chunks.
+      for (const [work, pack] of new Map(adding)) if (allowAbsent || !isEmpty(pack.presence.present)) await work;
       const count = digests.length / limits.digestBytes;
       const found: Found = { present: Array.from({ length: count }), absent: Array.from({ length: count }) };
       for (let first = 0; first < count; first += BATCH) {

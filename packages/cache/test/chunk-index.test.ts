@@ -156,6 +156,23 @@ test('logs a failed index update and leaves it for the next startup', async () =
   await database.close();
 });
 
+test('looks for cached chunks without waiting for the indexing of an empty pack', async () => {
+  const mayWrite = Promise.withResolvers<void>();
+  const { index, database, known } = await ownIndex((real) => ({
+    write: (...args) => mayWrite.promise.then(() => real.write(...args)),
+  }));
+  const { descriptor } = pack;
+  const added = known.reserve(descriptor.id, descriptor, createPresentChunks(descriptor.chunkCount));
+  known.publish(added);
+  await index.add(added, descriptor);
+  const find = (allowAbsent: boolean) => index.find(digestsOf(pack, [0]), { scopes: [publicScope], allowAbsent });
+  const anywhere = find(true);
+  expect(await find(false)).toEqual([undefined]);
+  mayWrite.resolve();
+  expect(await anywhere).toEqual([{ pack: descriptor.id, chunk: 0 }]);
+  await database.close();
+});
+
 test('reads the index only if it could refer to another pack in the same dedup scope', async () => {
   let reads = 0;
   const { index, database, known } = await ownIndex((real) => ({

@@ -8,8 +8,8 @@ import { BLOCK_BYTES } from './blocks.ts';
 import { bytesOf, DIGEST_BYTES } from './segment-layout.ts';
 import type { SegmentLayout } from './segment-layout.ts';
 
-/** 48 MiB, which is resident only from its first use until `freeBlockMemory`. */
-const SLOTS = 192;
+/** 32 MiB, which is resident only from its first use until `freeBlockMemory`. */
+const SLOTS = 128;
 const PAGES_PER_SLOT = BLOCK_BYTES / PAGE_BYTES;
 const HINTS = 2 ** 16;
 /** The value in `holders` while a slot is being emptied. */

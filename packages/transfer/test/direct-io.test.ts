@@ -4,8 +4,10 @@ import { readFileSync } from 'node:fs';
 import { open, readdir, readFile, statfs } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { Duplex } from 'node:stream';
+import type { Worker } from 'node:worker_threads';
 import { segmentCount } from '@quarry/content';
 import type { SamplePack } from '@quarry/content/sample-pack';
+import { createVirtualClock } from '@quarry/runtime';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import { describeIf, isInstalled } from '../../../test/setup/describe-with.ts';
 import { sampleImage } from '../../cache/test/sample-image.ts';
@@ -18,6 +20,7 @@ import {
   takeSlot,
 } from '../src/block-memory.ts';
 import { layoutOf } from '../src/segment-layout.ts';
+import { openDirectWriter } from '../src/thread/direct-writer.ts';
 import { plainBlock, serveRaw } from './support/raw-peer.ts';
 import { newCredentials, newPack, range, startHost, until } from './support/test-host.ts';
 import type { TestHost } from './support/test-host.ts';
@@ -69,6 +72,38 @@ describeIf(missing, 'transfers into an image file', () => {
     expect(await c.chunksOf(pack)).toEqual(range(0, 64));
     expect(image.cachedBytes()).toBe(0);
     expect(await image.isRight()).toBe(true);
+  });
+
+  test('writes a segment of 64 blocks in 8 system calls', async () => {
+    const memory = createBlockMemory();
+    await using file = await open(join(b.directory, 'batches'), 'w+');
+    const [writes, errors] = [[] as number[], [] as unknown[]];
+    const onWritten = (chunks: readonly number[]) => writes.push(chunks.length);
+    const deps = { memory, clock: createVirtualClock(), onWritten, onError: (error: unknown) => errors.push(error) };
+    const writer = openDirectWriter(deps, file.fd);
+    const blocks = range(0, 64).map((block) => (takeSlot(memory) as Buffer).fill(block));
+    for (const [i, bytes] of blocks.entries()) writer?.add({ chunks: [i], bytes, position: i * bytes.length });
+    expect(writer?.isBehind()).toBe(true);
+    await writer?.close();
+    expect({ writes, errors }).toEqual({ writes: Array(8).fill(8), errors: [] });
+    expect((await file.readFile()).equals(Buffer.concat(blocks))).toBe(true);
+    expect(memory.holders.reduce((sum, count) => sum + count)).toBe(blocks.length);
+  });
+
+  test('costs the main thread one message per segment, however many blocks it has', async () => {
+    let messages = 0;
+    const count = (worker: Worker) => {
+      if (worker.threadName === 'transfer-1') worker.on('message', () => (messages += 1));
+    };
+    process.on('worker', count);
+    const host = await startHost({ parent: DISK, cores: 1 }).finally(() => process.off('worker', count));
+    onTestFinished(() => host.close());
+    const pack = newPack({ chunkCount: 256, chunkBytes: () => CHUNK_BYTES });
+    await a.put(pack);
+    await host.cache.beginImage?.(sampleImage('counted', [pack]));
+    messages = 0;
+    await fetchAll(host, a, pack);
+    expect(messages).toBe(segmentCount(256));
   });
 
   test('relays recent chunks without reading the file', async () => {

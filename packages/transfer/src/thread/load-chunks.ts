@@ -12,7 +12,8 @@ import { bytesOf } from '../segment-layout.ts';
 import type { SegmentLayout } from '../segment-layout.ts';
 import { diskTurns } from './direct-writer.ts';
 
-const MAX_SLOTS = 8;
+/** 1 MiB, so that many responses can read ahead without replacing the chunks of the others. */
+const MAX_SLOTS = 4;
 const readParts = promisify(readv);
 
 /** Written chunks, starting at `first`, that are adjacent in the file and fit in one slot. */
