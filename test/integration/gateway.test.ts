@@ -201,7 +201,8 @@ describeWithOpenStack('the gateway in front of a real Glance', () => {
     const { id } = await alice.createImage({ name: 'interrupted', diskFormat: 'raw', bytes });
     await truncate(join(cloud.glance.imagesDir, id), 100_000);
     const impatient = await startGateway(cloud.glance.url, {
-      download: { originStallMs: 3000, idleTimeoutMs: 20_000 },
+      stallMs: 3000,
+      download: { idleTimeoutMs: 20_000 },
     });
     try {
       const response = await requestRaw(

@@ -20,7 +20,7 @@ export interface ClusterReadOptions extends Abortable, Pick<FetchListener, 'onCo
   readonly image: OriginImage;
   readonly range: ImageRange;
   readonly origin: LimitedOrigin | undefined;
-  readonly tuning: Pick<DownloadTuning, 'searchMs' | 'retryMs' | 'idleTimeoutMs' | 'originStallMs'>;
+  readonly tuning: Pick<DownloadTuning, 'searchMs' | 'retryMs' | 'idleTimeoutMs'>;
   /** Called when filling the range fails. */
   readonly onChange: () => void;
 }
@@ -55,7 +55,7 @@ export class ClusterRead implements ClusterSource {
 
   private constructor(deps: ImageFileDeps, found: FoundManifest, options: ClusterReadOptions) {
     const { origin: reader, image, tuning } = options;
-    const origin = reader && { reader, image, tuning };
+    const origin = reader && { reader, image };
     this.#file = openImageFile(deps, found, { origin, searchMs: tuning.searchMs });
     const { manifest, originScan: scan } = this.#file;
     const descriptorOf = createDescriptorCache(deps, manifest);

@@ -12,12 +12,8 @@ export class Meter {
   /** Bytes delivered from the cache. `originBytes` counts bytes received from the origin without a manifest. */
   cacheBytes = 0;
   originBytes = 0;
-  /**
-   * Time spent waiting without data from any source (`silentMs`), without data from the origin (`originMs`), and on the
-   * origin rate limit (`queuedMs`).
-   */
+  /** Time spent waiting without data from any source (`silentMs`), and on the origin rate limit (`queuedMs`). */
   silentMs = 0;
-  originMs = 0;
   queuedMs = 0;
   #localBytes = 0;
   #seen = { swarmBytes: 0, originBytes: 0, spreads: 0 };
@@ -41,11 +37,7 @@ export class Meter {
     const hasMoved = Math.floor(now.swarmBytes / MOVE_BYTES) > Math.floor(before.swarmBytes / MOVE_BYTES);
     if (!isQueued && source !== 'seeder') this.silentMs += waitedMs;
     if (isQueued) this.queuedMs += waitedMs;
-    else this.originMs += waitedMs;
-    if (originBytes > 0) {
-      this.originMs = 0;
-      this.queuedMs = 0;
-    }
+    if (originBytes > 0) this.queuedMs = 0;
     if (originBytes > 0 || hasMoved) this.silentMs = 0;
     return { source, waitedMs, swarmBytes, originBytes, hasSpread: spreads > before.spreads };
   }

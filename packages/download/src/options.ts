@@ -3,10 +3,7 @@ import { stateDefaults, type StateTuning } from './states.ts';
 export interface DownloadTuning extends StateTuning {
   /** Delay before retrying a manifest lookup, a failed origin read or a failed fetch. */
   readonly retryMs: number;
-  /**
-   * How long the origin can stall in the middle of a read, and how long it can fail repeatedly. The same timeout
-   * applies to a seeder that reads the origin on behalf of this host.
-   */
+  /** How long a seeder that reads the origin on behalf of this host can make no progress. */
   readonly originStallMs: number;
   /**
    * A download fails after this long without data from any source. The timeout is generous because a saturated link can

@@ -10,11 +10,11 @@ export interface OriginFallbackDeps {
   readonly origin: LimitedOrigin;
   readonly image: OriginImage;
   readonly clock: Clock;
-  readonly tuning: Pick<DownloadTuning, 'originStallMs' | 'retryMs'>;
+  readonly tuning: Pick<DownloadTuning, 'retryMs'>;
   readonly meter: Meter;
   /** Called when `take` may have a different result. */
   readonly onChange: () => void;
-  /** Called with an error code when a read fails or stalls. */
+  /** Called with an error code when a read fails. */
   readonly onProblem: (reason: string) => void;
   /** Called instead of `onProblem` if the cache fails during a read that verifies and caches the data. */
   readonly onCacheError: (error: unknown) => void;
@@ -37,12 +37,15 @@ export interface OriginDemand {
 /** Maximum distance by which a read can lag behind the download position before a new read replaces it. */
 const MAX_BEHIND_BYTES = 8 * 2 ** 20;
 
-/** A download's access to the origin. It runs at most one `DirectRead`, and replaces one that fails, stalls or lags. */
+/**
+ * A download's access to the origin. It runs at most one `DirectRead`, and replaces one that fails or lags. The origin
+ * itself resumes interrupted responses and decides when to give up.
+ */
 export class OriginFallback {
   readonly #deps: OriginFallbackDeps;
   #read: DirectRead | undefined;
   /** The most recent failure, until data arrives again. `retryAtMs` is Infinity if retrying cannot help. */
-  failure: { readonly error: unknown; readonly sinceMs: number; readonly retryAtMs: number } | undefined;
+  failure: { readonly error: unknown; readonly retryAtMs: number } | undefined;
 
   constructor(deps: OriginFallbackDeps) {
     this.#deps = deps;
@@ -85,24 +88,17 @@ export class OriginFallback {
   stop(): void {
     this.#read?.close();
     this.#read = undefined;
-    this.#deps.meter.originMs = 0;
     this.#deps.meter.queuedMs = 0;
   }
 
-  /** If the read has failed or stalled, also reports that. */
+  /** If the read has failed, also reports that. */
   #canContinue(read: DirectRead, demand: OriginDemand): boolean {
-    const { origin, image, meter, tuning, onProblem } = this.#deps;
+    const { origin, image } = this.#deps;
     if (read.failure) {
       this.#noteFailure(read.failure.error, demand);
       return false;
     }
-    // Without range support, a new request would receive the same data again and probably stall at the same offset.
-    const canRange = origin.canRange(image);
-    if (canRange && read.hasBytes && meter.originMs >= tuning.originStallMs) {
-      onProblem('IMAGE_STALLED');
-      return false;
-    }
-    const isBehind = canRange && demand.at - read.position > MAX_BEHIND_BYTES;
+    const isBehind = origin.canRange(image) && demand.at - read.position > MAX_BEHIND_BYTES;
     return !isBehind && !read.isEnded && !read.hasPassed(demand.at);
   }
 
@@ -110,12 +106,9 @@ export class OriginFallback {
     const { clock, tuning, onProblem, onCacheError } = this.#deps;
     if (known && isCacheError(error)) return onCacheError(error);
     onProblem(errorCode(error) ?? 'unknown');
-    const sinceMs = this.failure?.sinceMs ?? clock.now();
-    // Do not wait if no data has been delivered yet: the caller can still report the origin's error, and its client can
-    // retry.
-    const mayWait = hasDelivered && clock.now() - sinceMs < tuning.originStallMs;
-    const mayRetry = errorCode(error) === 'ORIGIN_NO_RANGE' || (isTemporary(error) && (mayWait || hasSwarm));
-    this.failure = { error, sinceMs, retryAtMs: mayRetry ? clock.now() + tuning.retryMs : Infinity };
+    // With no data delivered and no other source, the caller reports the origin's error, and its client can retry.
+    const mayRetry = errorCode(error) === 'ORIGIN_NO_RANGE' || (isTemporary(error) && (hasDelivered || hasSwarm));
+    this.failure = { error, retryAtMs: mayRetry ? clock.now() + tuning.retryMs : Infinity };
   }
 }
 

@@ -115,8 +115,8 @@ test('reads only the changed blocks from a store with fast range requests if the
 
 test('gives up on a store without range support whose responses are always interrupted', async () => {
   const { counts, download } = await startHost({ ...RBD, breaksAt: Array.from({ length: 100 }, () => MIB) });
-  await expect(download()).rejects.toMatchObject({ code: 'IMAGE_STALLED' });
-  expect(counts.requests).toBeLessThanOrEqual(5);
+  await expect(download()).rejects.toMatchObject({ code: 'ORIGIN_RETRIES_EXHAUSTED' });
+  expect(counts.requests).toBe(3);
 });
 
 test("fails a fill if the origin's data does not match the manifest", async () => {

@@ -19,13 +19,6 @@ export async function forward(deps: HandlerDeps, exchange: Exchange): Promise<vo
   await relayResponse(deps, exchange, await withLinksToClient(deps, exchange, answer));
 }
 
-interface DownloadFacts {
-  /** The expected size of the response. */
-  readonly dataBytes?: number | undefined;
-  /** Whether the gateway's probe has authorized the download. */
-  readonly isAuthorized?: boolean;
-}
-
 /**
  * Sends the client's request to Glance unchanged, except that image metadata and image data are always requested
  * uncompressed, because the gateway has to read them. Rejects with the same errors as `Upstream.request`.
@@ -33,7 +26,7 @@ interface DownloadFacts {
 export async function requestFromGlance(
   deps: GlanceDeps,
   exchange: Exchange,
-  { dataBytes, isAuthorized = false }: DownloadFacts = {},
+  { dataBytes }: { readonly dataBytes?: number | undefined } = {},
 ): Promise<UpstreamResponse> {
   const { request, response, route, signal } = exchange;
   const isRead = route.kind === 'show' || route.kind === 'file-get';
@@ -54,9 +47,7 @@ export async function requestFromGlance(
       deps.upstream.request({ ...forwarded, body: Readable.from([json]) }),
     );
   }
-  const send = () => deps.upstream.request(forwarded);
-  // The authorization probe has already counted as the client's request, so a read of the data waits for any client.
-  return await (isAuthorized ? deps.throttle.required(forwarded, send) : sendForClient(deps, exchange, send));
+  return await sendForClient(deps, exchange, () => deps.upstream.request(forwarded));
 }
 
 /** Whether this is one of Nova's small JSON requests, which create an image or update its metadata. */

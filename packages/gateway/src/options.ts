@@ -1,11 +1,11 @@
 /** Default timeouts and limits for the gateway. Times are in milliseconds and sizes are in bytes. */
 export const gatewayDefaults = {
-  /** Idle timeout for the body of a small Glance response. */
+  /** Idle timeout for the body of a Glance response that is small or can be resumed. */
   stallMs: 30_000,
   /**
    * Idle timeout for the body of a Glance response that is relayed to the client. Defaults to ten times `stallMs`,
    * because an aborted download fails the unshelve. On a saturated link, TCP's exponential retransmission backoff (RFC
-   * 6298) can stall a healthy connection for longer than `stallMs`.
+   * 6298) can stall a healthy connection for longer than `stallMs`. A download also retries a failing Glance for this long.
    */
   idleTimeoutMs: 300_000,
   /**

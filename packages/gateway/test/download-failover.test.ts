@@ -175,7 +175,7 @@ describe('failover during a download', () => {
           );
           sendFromGlance(196_608);
         }),
-        { clock, download: { retryMs: 200, originStallMs: 120_000, queueMs: 120_000 } },
+        { clock, stallMs: 120_000, download: { retryMs: 200, queueMs: 120_000 } },
       );
       gateway.images.onOpen = async (_, options) => openBroken(bytes, options, 131_072, fail);
       const answered = query(gateway.url, FILE);
@@ -309,7 +309,7 @@ describe('failover during a download', () => {
         );
         request.socket.write(bytes.subarray(131_072, 196_608));
       }),
-      { clock, download: { originStallMs: 20_000 } },
+      { clock, stallMs: 20_000 },
     );
     gateway.images.onOpen = async (_, options) =>
       gateway.images.opened.length === 1 ? openBroken(bytes, options, 131_072, fail) : undefined;
@@ -353,7 +353,7 @@ describe('failover during a download', () => {
         head(request);
         request.socket.write(bytes.subarray(0, 200_000));
       }),
-      { clock, download: { originStallMs: 5000 } },
+      { clock, stallMs: 5000, idleTimeoutMs: 300_000 },
     );
     const answered = query(gateway.url, FILE);
     await until(() => gateway.images.origin.takenBytes === 200_000);

@@ -1,5 +1,5 @@
 import type { Clock } from '@quarry/runtime';
-import { OriginError } from './options.ts';
+import { OriginError, stalledError } from './options.ts';
 
 /**
  * The context of one origin call. The call is aborted when the caller's signal aborts, when the origin is closed, or
@@ -7,6 +7,8 @@ import { OriginError } from './options.ts';
  */
 export interface Call {
   readonly signal: AbortSignal;
+  readonly clock: Clock;
+  readonly idleTimeoutMs: number;
   /**
    * Waits for `work`, but rejects early with the signal's abort reason, or with ORIGIN_STALLED after the idle timeout.
    * This does not cancel `work`. Set `isQueued` for a request that might have to wait for a server worker.
@@ -35,6 +37,8 @@ export function createCallScope(clock: Clock, idleTimeoutMs: number, kind: strin
   const closing = new AbortController();
   const callUnder = (signal: AbortSignal): Call => ({
     signal,
+    clock,
+    idleTimeoutMs,
     wait: (work, what, options) =>
       new Promise((resolve, reject) => {
         const timeoutMs = idleTimeoutMs * (options?.isQueued ? QUEUED_TIMEOUTS : 1);
@@ -48,8 +52,7 @@ export function createCallScope(clock: Clock, idleTimeoutMs: number, kind: strin
         };
         const cancelTimer = clock.after(timeoutMs, () => {
           settle();
-          const message = `${what}: no data received for ${timeoutMs / 1000} s. Check the load on the origin and its storage`;
-          reject(new OriginError('ORIGIN_STALLED', message, { details: { idleTimeoutMs }, canRetry: true }));
+          reject(stalledError(what, timeoutMs));
         });
         if (signal.aborted) onAbort();
         else signal.addEventListener('abort', onAbort, { once: true });

@@ -1,15 +1,16 @@
 import { isGlanceId } from '@quarry/content';
 import type { GlanceMetadata, ImageRef, ListOptions, Origin, OriginImage } from '@quarry/content';
-import type { Clock, AbortOptions } from '@quarry/runtime';
+import { setRecent, type Clock, type AbortOptions } from '@quarry/runtime';
 import { createCallScope, type Call } from './call-scope.ts';
 import { listGlanceMetadata } from './glance-list.ts';
 import { checksumIn, imageOf, metadataOf } from './glance-image.ts';
-import { createHttpClient, httpStatus, type HttpResponse } from './http-client.ts';
+import { createHttpClient, failed, readJson, type HttpResponse } from './http-client.ts';
 import { findPresence, type GlancePresence } from './glance-presence.ts';
 import { createGlanceThrottle } from './glance-throttle.ts';
 import { rangeOf } from './image-file.ts';
 import { changedError, originDefaults, OriginError } from './options.ts';
-import { createRangeMemory, failed, plain, readBody, readJson } from './read-body.ts';
+import { readRange, type GlanceAccess } from './read-range.ts';
+import { httpStatus } from './status-error.ts';
 
 export interface GlanceOriginDeps {
   readonly clock: Clock;
@@ -72,7 +73,7 @@ export function createGlanceOrigin({ clock, token }: GlanceOriginDeps, options: 
   const kind = 'glance';
   const client = createHttpClient(options.url.replace(/\/v2\/*$/, ''), { caFile: options.caFile });
   const scope = createCallScope(clock, idleTimeoutMs, kind);
-  const ranges = createRangeMemory();
+  const withoutRanges = new Map<ImageRef, true>();
   const throttle = createGlanceThrottle(clock);
 
   /** Returns the authentication headers. `refused` holds the headers that Glance just rejected, if any. */
@@ -90,7 +91,7 @@ export function createGlanceOrigin({ clock, token }: GlanceOriginDeps, options: 
     const send = async (secrets: Headers): Promise<HttpResponse> => {
       const request = { method: 'GET', path: `/v2/images${path}`, what, dataBytes } as const;
       const once = () => client.request({ ...request, headers: { ...headers, ...secrets } }, call);
-      return plain(await throttle.run({ what, call, isData: path.endsWith('/file') }, once), what);
+      return await throttle.run({ what, call, isData: path.endsWith('/file') }, once);
     };
     const secrets = await credentials(call);
     const response = await send(secrets);
@@ -112,7 +113,7 @@ export function createGlanceOrigin({ clock, token }: GlanceOriginDeps, options: 
   const describe = async (ref: ImageRef, call: Call): Promise<OriginImage> => imageOf(await show(ref, call));
   const listPages = (filter: Readonly<Record<string, string>>, call: Call, onSkipped: ListOptions['onSkipped']) =>
     listGlanceMetadata((query) => getJson(query, 'the Glance image list', call), filter, onSkipped);
-  const canRange = ({ ref }: OriginImage): boolean => ranges.find(ref) !== false;
+  const canRange = ({ ref }: OriginImage): boolean => !withoutRanges.has(ref);
 
   return {
     kind,
@@ -139,22 +140,20 @@ export function createGlanceOrigin({ clock, token }: GlanceOriginDeps, options: 
       const what = `the data of Glance image ${image.ref}`;
       return scope.stream(signal, async function* read(call) {
         checkId(image.ref);
-        const accept = { accept: 'application/octet-stream' };
-        let isConfirmed = true;
-        yield* readBody(
-          {
-            image,
-            what,
-            ranges,
-            canRange: canRange(image),
-            maxDiscardBytes,
-            onSkip,
-            request: (headers, dataBytes) =>
-              get(`/${image.ref}/file`, what, { ...accept, ...headers }, call, dataBytes),
-            check: (response) => void (isConfirmed = confirmsVersion(response, image)),
+        const access: GlanceAccess = {
+          clock,
+          checksum: checksumIn(image.version),
+          stallMs: idleTimeoutMs,
+          idleTimeoutMs,
+          request(header, dataBytes) {
+            const headers = { accept: 'application/octet-stream', ...(header && { range: header }) };
+            return get(`/${image.ref}/file`, what, headers, call, dataBytes);
           },
-          range,
-        );
+          canRange: () => canRange(image),
+          onNoRange: () => setRecent(withoutRanges, image.ref, true, originDefaults.maxKnownImages),
+        };
+        const maySkip = range.offset <= maxDiscardBytes || (!canRange(image) && onSkip !== undefined);
+        const isConfirmed = yield* readRange(access, image, { ...range, maySkip, onSkip, signal: call.signal });
         // Check the version only after the body, because the download occupies one Glance worker and a concurrent
         // metadata request would need a second.
         if (!isConfirmed && (await describe(image.ref, call)).version !== image.version) throw changedError(image);
@@ -170,19 +169,6 @@ export function createGlanceOrigin({ clock, token }: GlanceOriginDeps, options: 
 }
 
 type Headers = Readonly<Record<string, string>>;
-
-/**
- * Checks the response headers against the image's version, because an image ID can be reused for different content.
- * Returns false if the headers do not identify the version.
- * @throws OriginError ORIGIN_CHANGED
- */
-function confirmsVersion(response: HttpResponse, image: OriginImage): boolean {
-  const expected = checksumIn(image.version);
-  const answered = response.header('content-md5')?.toLowerCase();
-  if (expected === undefined || answered === undefined) return false;
-  if (answered !== expected) throw changedError(image);
-  return true;
-}
 
 function listingOf(metadata: GlanceMetadata): GlanceListing {
   const canBeRead = metadata.status === 'active' && metadata.problem === undefined;

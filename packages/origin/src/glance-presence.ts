@@ -14,8 +14,8 @@
 import { isGlanceId, publicScope } from '@quarry/content';
 import type { ImageHash, ImageRef } from '@quarry/content';
 import { metadataOf } from './glance-image.ts';
-import { httpStatus, type HttpResponse } from './http-client.ts';
-import { failed, readJson } from './read-body.ts';
+import { failed, readJson, type HttpResponse } from './http-client.ts';
+import { httpStatus } from './status-error.ts';
 
 export type GlancePresence =
   /** `hash` is undefined if the image has no data. */

@@ -88,7 +88,7 @@ export async function openImageFile(directory: string, name: string, call: Call)
 export async function* readImageFile(
   file: ImageFile,
   image: OriginImage,
-  { offset, length }: CheckedRange,
+  { offset, length }: ByteRange,
   call: Call,
   pool?: BufferPool,
 ): AsyncGenerator<Uint8Array, void, undefined> {
@@ -155,16 +155,11 @@ function fileError(cause: unknown, what: string, details: Readonly<Record<string
   return new OriginError('ORIGIN_UNAVAILABLE', message, { details, cause, canRetry: true });
 }
 
-/** A byte range that has been validated against the image size. */
-export interface CheckedRange extends ByteRange {
-  readonly isWhole: boolean;
-}
-
 /** @throws TypeError if the range is not within the image */
 export function rangeOf(
   image: OriginImage,
   options: { readonly offset?: number | undefined; readonly length?: number | undefined },
-): CheckedRange {
+): ByteRange {
   const { offset = 0, length = image.imageBytes - offset } = options;
   if (!Number.isSafeInteger(offset) || !Number.isSafeInteger(length) || offset < 0 || length < 0)
     throw new TypeError(`invalid range for image ${image.ref}: ${length} bytes at offset ${offset}`);
@@ -172,5 +167,5 @@ export function rangeOf(
     throw new TypeError(
       `the range of ${length} bytes at offset ${offset} extends past the end of image ${image.ref} (${image.imageBytes} bytes)`,
     );
-  return { offset, length, isWhole: offset === 0 && length === image.imageBytes };
+  return { offset, length };
 }

@@ -15,8 +15,6 @@ export const originDefaults = {
   maxDiscardBytes: 67_108_864,
   /** Size of each file read. */
   fileBufferBytes: 1_048_576,
-  /** Read-ahead buffer size for each HTTP stream. */
-  bodyBufferBytes: 1_048_576,
   /**
    * Maximum size of a response other than image data, after long strings are truncated. Typical Glance image metadata
    * is about 1 KiB.
@@ -28,7 +26,7 @@ export const originDefaults = {
   renewBeforeMs: 120_000,
   /** How long to wait before retrying credentials that were rejected. */
   refusedMs: 60_000,
-  /** Number of images for which an origin remembers whether range requests are supported. */
+  /** Number of images for which an origin remembers that range requests are not supported. */
   maxKnownImages: 10_000,
 };
 
@@ -51,6 +49,8 @@ export type OriginErrorCode =
   | 'ORIGIN_STALLED'
   /** The origin cannot serve a byte range from the middle of the image. */
   | 'ORIGIN_NO_RANGE'
+  /** Reading the image has failed so often that Quarry has given up. The message contains the last error. */
+  | 'ORIGIN_RETRIES_EXHAUSTED'
   /** The origin is unreachable, overloaded or failing (5xx, 429). Retry later. */
   | 'ORIGIN_UNAVAILABLE'
   /** The response violates the protocol, or is a redirect, which Quarry does not follow. */
@@ -71,4 +71,9 @@ export class OriginError extends CodedError<OriginErrorCode> {}
 export function changedError(image: OriginImage): OriginError {
   const message = `image ${image.ref} changed while Quarry was reading it. Try again`;
   return new OriginError('ORIGIN_CHANGED', message, { details: { ref: image.ref, version: image.version } });
+}
+
+export function stalledError(what: string, timeoutMs: number): OriginError {
+  const message = `${what}: no data received for ${timeoutMs / 1000} s. Check the load on the origin and its storage`;
+  return new OriginError('ORIGIN_STALLED', message, { details: { timeoutMs }, canRetry: true });
 }

@@ -52,7 +52,7 @@ export { TurnQueue, type TurnOptions } from './turn-queue.ts';
 export { exists, readSaved, replaceFile } from './replace-file.ts';
 export { connectToServer, poolPerTrustStore, resolveInAdvance, type HttpServer } from './connect-to-server.ts';
 export { resolveName } from './resolve-name.ts';
-export { requestOverHttp, loadUndici, undiciConnector } from './request-over-http.ts';
+export { createConnectionPool, requestOverHttp, loadUndici, type HttpResponse } from './request-over-http.ts';
 export { readOverHttp } from './read-over-http.ts';
 export type { DataRequest } from './read-over-http.ts';
 export type { DataResponse } from './read-response.ts';

@@ -18,7 +18,7 @@ export type SeederErrorCode =
   | 'SEEDER_NOT_NEEDED'
   /** The seeder's cache has no space for an image or its raw image. */
   | 'SEEDER_NO_SPACE'
-  /** The transfer of an image from the Glance store was interrupted, and the store cannot resume it. */
+  /** Another seeder has given up on the image, because its reads from the Glance store were interrupted. */
   | 'SEEDER_READ_INTERRUPTED'
   /** Two files to be seeded have the same name. */
   | 'SEEDER_DUPLICATE_NAME'

@@ -8,6 +8,8 @@ export interface HoldingProxy {
   hold(matches: (path: string) => boolean): Disposable;
   /** Responds with 429 to every request whose path `matches`, until the result is disposed. */
   throttle(matches: (path: string) => boolean): Disposable;
+  /** Responds with 500 to every request that `matches`, from now on. */
+  fail(matches: (request: HoldingProxy['requests'][number]) => boolean): void;
   /** All requests so far, including throttled ones. */
   readonly requests: readonly Pick<IncomingMessage, 'method' | 'url' | 'headers'>[];
   stop(): Promise<void>;
@@ -17,11 +19,13 @@ export interface HoldingProxy {
 export async function startHoldingProxy(targetUrl: string): Promise<HoldingProxy> {
   let held: { readonly matches: (path: string) => boolean; readonly released: Promise<void> } | undefined;
   let isThrottled: ((path: string) => boolean) | undefined;
+  let isFailing: Parameters<HoldingProxy['fail']>[0] | undefined;
   const requests: HoldingProxy['requests'][number][] = [];
   async function forward(request: IncomingMessage, response: ServerResponse): Promise<void> {
     const { url: path = '', method, headers } = request;
     requests.push({ method, url: path, headers });
     if (isThrottled?.(path)) return void response.writeHead(429, { 'retry-after': '60' }).end();
+    if (isFailing?.(request)) return void response.writeHead(500).end();
     if (held?.matches(path)) await held.released;
     const forwarded = sendRequest(targetUrl + path, { method, headers, agent: false }, (reply) => {
       reply.on('error', () => response.destroy());
@@ -44,6 +48,7 @@ export async function startHoldingProxy(targetUrl: string): Promise<HoldingProxy
       isThrottled = matches;
       return { [Symbol.dispose]: () => (isThrottled = undefined) };
     },
+    fail: (matches) => void (isFailing = matches),
     requests,
     stop: async () => server.close().closeAllConnections(),
   };

@@ -69,7 +69,7 @@ export interface ListOptions extends AbortOptions {
  * - Errors: ORIGIN_NOT_FOUND (404), ORIGIN_GONE (410), ORIGIN_UNAUTHORIZED (401), ORIGIN_FORBIDDEN (403),
  *   ORIGIN_NO_DATA (204), ORIGIN_UNAVAILABLE (5xx, or a refused or reset connection; retryable), ORIGIN_BAD_RESPONSE
  *   (anything else), ORIGIN_BAD_URL, ORIGIN_CLOSED.
- * - An origin does not retry. Retries and the origin budget are implemented by wrappers.
+ * - An origin detects its own stalls, but does not retry. Retries and rate limits are implemented by wrappers.
  */
 export interface Origin {
   /** `directory` or `glance`, for use in messages, logs and reports. */
@@ -88,6 +88,8 @@ export interface Origin {
       readonly pool?: BufferPool | undefined;
       /** Called with the size of each block that is read and discarded. Reading continues once the promise resolves. */
       readonly onSkip?: ((bytes: number) => Promise<void>) | undefined;
+      /** Awaits the pause before a retry, so that a rate limiter can lend the read's slot to others meanwhile. */
+      readonly onPause?: ((pause: Promise<void>) => Promise<void>) | undefined;
     },
   ): AsyncIterable<Uint8Array>;
   /**

@@ -13,10 +13,11 @@ import {
   createGlanceOrigin,
   createKeystoneTokens,
   readCredentials,
+  resumable,
 } from '@quarry/origin';
 import type { GlanceOrigin, KeystoneTokens } from '@quarry/origin';
 import { messageOf, readCaCertificates, systemClock } from '@quarry/runtime';
-import type { Abortable, Lifecycle } from '@quarry/runtime';
+import type { Abortable, Clock, Lifecycle } from '@quarry/runtime';
 import type { SeedSource } from '@quarry/seeder/signing';
 import { DaemonError } from '../common/daemon-error.ts';
 import { ConfigError } from '../config/config.ts';
@@ -49,6 +50,11 @@ export function withCaCertificates(config: Config): Config {
 /** Opens a directory as an origin whose files are images. The caller must close it. */
 export function openDirectory(directory: string): Origin {
   return createDirectoryOrigin({ clock: systemClock }, { directory });
+}
+
+/** Gives one download its own retry budget. */
+export function withRetries(origin: Origin, clock: Clock): Origin {
+  return resumable(origin, clock);
 }
 
 /** Opens the configured origin. `glance` is set if it is Glance, and `token` if Glance requires one. */

@@ -31,9 +31,9 @@ export function limitedOrigin<Opened extends OriginReader>(
 ): LimitedOrigin & Opened {
   if ('isLimited' in origin) return origin as LimitedOrigin & Opened;
   const open: LimitedOrigin['open'] = (image, options = {}) =>
-    limitedBytes(reads, { caller: origin.caller, ...options }, (take) => {
+    limitedBytes(reads, { caller: origin.caller, ...options }, (take, onPause) => {
       const onSkip = (bytes: number): Promise<void> => take(bytes).then(() => options.onSkip?.(bytes));
-      return origin.open(image, { ...options, onSkip });
+      return origin.open(image, { ...options, onSkip, onPause });
     });
   return { ...origin, isLimited: true, open };
 }
@@ -42,7 +42,10 @@ export function limitedOrigin<Opened extends OriginReader>(
 export async function* limitedBytes(
   reads: Pick<OriginReadLimiter, 'openOriginRead'>,
   { signal, onQueued, onSlot, caller }: LimitOptions,
-  open: (take: (bytes: number) => Promise<void>) => AsyncIterable<Uint8Array>,
+  open: (
+    take: (bytes: number) => Promise<void>,
+    onPause: (pause: Promise<void>) => Promise<void>,
+  ) => AsyncIterable<Uint8Array>,
 ): AsyncGenerator<Uint8Array, void, undefined> {
   const queued = <T>(waiting: () => Promise<T>): Promise<T> => {
     onQueued?.(true);
@@ -61,11 +64,17 @@ export async function* limitedBytes(
       isTaking = true;
       await read.take(bytes, { signal }).finally(() => (isTaking = false));
     });
-  read = await queued(() => reads.openOriginRead({ signal, caller }));
+  const acquire = (): Promise<OriginRead> => queued(() => reads.openOriginRead({ signal, caller }));
+  const onPause = async (pause: Promise<void>): Promise<void> => {
+    release();
+    await pause;
+    read = await acquire();
+  };
+  read = await acquire();
   onSlot?.(release);
   try {
     signal?.throwIfAborted();
-    for await (const bytes of open(take)) {
+    for await (const bytes of open(take, onPause)) {
       await take(bytes.length);
       const endWait = read?.awaitConsumer?.(bytes.length);
       yield bytes;

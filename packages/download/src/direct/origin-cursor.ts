@@ -1,13 +1,7 @@
-import { ImageError, type ImageRange } from '@quarry/image';
+import type { ImageRange } from '@quarry/image';
 import type { Abortable } from '@quarry/runtime';
 import { nextReceived, rangeToRequest, shouldBeLast, shouldJump, type RequestHistory } from './decide-request.ts';
 import { OriginRequest, type OriginRequestDeps } from './origin-request.ts';
-
-/**
- * Maximum number of consecutive interrupted responses. Without range support, every retry downloads the same bytes
- * again.
- */
-const MAX_INTERRUPTED_RESPONSES = 4;
 
 /** Reads ranges of an image from its origin, one at a time. Ranges that are read in file order can share a request. */
 export class OriginCursor {
@@ -15,7 +9,6 @@ export class OriginCursor {
   #request: OriginRequest | undefined;
   /** The request history, excluding the current request. */
   #earlier: RequestHistory = { hasRanges: undefined, waitedMs: 0, received: [] };
-  #interruptedResponses = 0;
 
   constructor(deps: OriginRequestDeps) {
     this.#deps = deps;
@@ -55,22 +48,13 @@ export class OriginCursor {
   /**
    * Reads a range, reusing the open request if possible. If a new request is needed, `findEnd` is called and must
    * return the end offset of the data that the caller will read next.
-   * @throws the errors of `OriginRequest.read`; ImageError IMAGE_STALLED; ORIGIN_NO_RANGE once, after which the caller
-   *   retries
+   * @throws the errors of `OriginRequest.read`; ORIGIN_NO_RANGE once, after which the caller retries
    */
   async read(range: ImageRange, findEnd: () => number | Promise<number>, { signal }: Abortable): Promise<Uint8Array> {
     const current = this.#requestFor(range);
     const to = current ? range.to : await findEnd();
     signal.throwIfAborted();
-    const request = current ?? this.#send(range, to);
-    try {
-      const bytes = await request.read(range, { signal });
-      this.#interruptedResponses = 0;
-      return bytes;
-    } catch (error) {
-      if (request.isClosed && request.firstByteMs !== undefined && !this.canRange) this.#interruptedResponses += 1;
-      throw error;
-    }
+    return await (current ?? this.#send(range, to)).read(range, { signal });
   }
 
   /** See `OriginRequest.pause`. */
@@ -90,11 +74,7 @@ export class OriginCursor {
   }
 
   #send(range: ImageRange, neededTo: number): OriginRequest {
-    const { ref, imageBytes } = this.#deps.image;
-    if (this.#interruptedResponses >= MAX_INTERRUPTED_RESPONSES) {
-      const message = `the download of image ${ref} from Glance was interrupted ${MAX_INTERRUPTED_RESPONSES} times in a row. Check the Glance log`;
-      throw new ImageError('IMAGE_STALLED', message, { details: { offset: range.from } });
-    }
+    const { imageBytes } = this.#deps.image;
     this.close();
     this.#earlier = this.#history();
     const { from, to } = rangeToRequest(this.#earlier, { from: range.from, to: neededTo }, imageBytes);

@@ -1,7 +1,6 @@
 import type { OriginImage } from '@quarry/content';
 import type { ImageRange } from '@quarry/image';
-import { CodedError, formatDuration, recycleBlock, unlessAborted, type Abortable, type Clock } from '@quarry/runtime';
-import type { DownloadTuning } from '../options.ts';
+import { recycleBlock, unlessAborted, type Abortable, type Clock } from '@quarry/runtime';
 import type { LimitedOrigin } from './limited-origin.ts';
 import { mismatchError } from './verified-steps.ts';
 
@@ -9,7 +8,6 @@ export interface OriginRequestDeps {
   readonly reader: LimitedOrigin;
   readonly image: OriginImage;
   readonly clock: Clock;
-  readonly tuning: Pick<DownloadTuning, 'originStallMs' | 'idleTimeoutMs'>;
   /** Reports each increment of bytes received from the origin, including skipped bytes. */
   readonly onBytes: (bytes: number) => void;
 }
@@ -35,7 +33,6 @@ export class OriginRequest {
   #readers = 0;
   #onReader = (): void => {};
   #releaseSlot = (): void => {};
-  #cancelStall = (): void => {};
 
   constructor(deps: OriginRequestDeps, range: ImageRange) {
     this.#deps = deps;
@@ -64,7 +61,7 @@ export class OriginRequest {
   /**
    * Returns a copy of a range that starts at or after `position`, and discards the data before it. Aborting the read
    * loses no data, but any other error closes the request.
-   * @throws ImageError IMAGE_ORIGIN_MISMATCH; ORIGIN_STALLED; the origin's errors; the signal's reason
+   * @throws ImageError IMAGE_ORIGIN_MISMATCH; the origin's errors; the signal's reason
    */
   async read({ from, to }: ImageRange, { signal }: Abortable): Promise<Uint8Array> {
     this.#readers += 1;
@@ -91,7 +88,6 @@ export class OriginRequest {
 
   close(reason: unknown = new Error('no more data is needed from Glance')): void {
     this.#closing.abort(reason);
-    this.#cancelStall();
     this.#onReader();
     this.#stream.return?.().catch(() => {}); // no read is waiting on the stream anymore
   }
@@ -116,9 +112,7 @@ export class OriginRequest {
   }
 
   async #next(): Promise<Uint8Array | undefined> {
-    this.#watchStall();
     const next = await unlessAborted(this.#stream.next(), this.#closing);
-    this.#cancelStall();
     if (next.done) return undefined;
     this.#deps.onBytes(next.value.length);
     return next.value;
@@ -136,9 +130,7 @@ export class OriginRequest {
   async #noteSkipped(bytes: number): Promise<void> {
     this.#deps.onBytes(bytes);
     if (this.isReading || this.isClosed) return;
-    this.#cancelStall();
     await new Promise<void>((resolve) => (this.#onReader = resolve));
-    this.#watchStall();
   }
 
   /**
@@ -150,17 +142,5 @@ export class OriginRequest {
     this.isQueued = isQueued;
     if (!isQueued) this.#sentAtMs ??= nowMs;
     else if (this.#sentAtMs !== undefined) this.firstByteMs ??= nowMs - this.#sentAtMs;
-    this.#watchStall();
-  }
-
-  #watchStall(): void {
-    const { clock, tuning, image } = this.#deps;
-    this.#cancelStall();
-    if (this.isQueued || this.isClosed) return;
-    const stallMs = this.firstByteMs === undefined ? tuning.idleTimeoutMs : tuning.originStallMs;
-    this.#cancelStall = clock.after(stallMs, () => {
-      const message = `Glance has sent no data for image ${image.ref} for ${formatDuration(stallMs)}`;
-      this.close(new CodedError('ORIGIN_STALLED', message, { canRetry: true }));
-    });
   }
 }

@@ -3,7 +3,6 @@ import type { Swarm } from '@quarry/content';
 import type { BlockReaderDeps, FileBatch, ImageRange } from '@quarry/image';
 import type { Abortable, AbortOptions, Clock, Random } from '@quarry/runtime';
 import type { LimitedOrigin } from '../direct/limited-origin.ts';
-import type { DownloadTuning } from '../options.ts';
 import type { FoundManifest } from '../resolving/find-image.ts';
 import type { OriginScan } from './origin-scan.ts';
 import type { FetchByteCounts } from './run-fetch.ts';
@@ -100,8 +99,6 @@ interface FileOrigin {
   readonly reader: LimitedOrigin;
   /** The origin's metadata for the image. */
   readonly image: OriginImage;
-  /** Default: `downloadDefaults`. */
-  readonly tuning?: Pick<DownloadTuning, 'originStallMs' | 'idleTimeoutMs'>;
 }
 
 export interface ImageFileOptions {

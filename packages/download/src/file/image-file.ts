@@ -5,7 +5,6 @@ import { imageDefaults, ImageError, isAllPresent, linkCacheFile, openBatch, open
 import { packsIn, rangeOf, selectOldChunks } from '@quarry/image';
 import type { FileBatch, ImageRange, OpenBatch, VerifiedBlock } from '@quarry/image';
 import { errorCode, type Abortable, type AbortOptions } from '@quarry/runtime';
-import { downloadDefaults } from '../options.ts';
 import type { FoundManifest } from '../resolving/find-image.ts';
 import { createFileFetches, type FileFetches } from './file-fetches.ts';
 import { createFilePacks, type FilePacks } from './file-packs.ts';
@@ -62,7 +61,7 @@ class OpenFile implements ImageFile {
     this.#deps = deps;
     this.#options = options;
     this.#packs = createFilePacks(deps, this, options, this.#closing);
-    this.originScan = options.origin && new OriginScan({ cache, clock, tuning: downloadDefaults, ...options.origin });
+    this.originScan = options.origin && new OriginScan({ cache, clock, ...options.origin });
     // A file in another directory does not count toward the cache's size limit.
     const fetchDeps = options.cacheFile?.directory === undefined ? deps : { ...deps, reserveCache: undefined };
     this.#fetches = createFileFetches(

@@ -1,3 +1,4 @@
+import { resumable } from '@quarry/origin';
 import { CodedError, type Clock } from '@quarry/runtime';
 import type { OriginReader } from '../../src/direct/limited-origin.ts';
 
@@ -39,5 +40,5 @@ export function createModelStore(clock: Clock, bytes: Uint8Array, model: StoreMo
       }
     },
   };
-  return { origin, counts };
+  return { origin: resumable(origin, clock), counts };
 }

@@ -130,6 +130,6 @@ export function lengthOf(answer: UpstreamResponse, imageBytes: number | undefine
 }
 
 /** Whether the body has a content encoding, such as gzip. */
-export function isEncoded(answer: UpstreamResponse): boolean {
+function isEncoded(answer: UpstreamResponse): boolean {
   return (answer.header('content-encoding') ?? 'identity') !== 'identity';
 }

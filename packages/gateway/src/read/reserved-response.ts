@@ -14,11 +14,8 @@ import { tokenExpires } from '../token-expiry.ts';
  * response into temporary files.
  */
 export interface ReservedResponse {
-  /**
-   * Returns the reserved response if there is one and it covers `range` of the image. The caller must then close it.
-   * `skipBytes` is the number of body bytes that precede the range.
-   */
-  take(range: ByteRange): Promise<{ readonly answer: UpstreamResponse; readonly skipBytes: number } | undefined>;
+  /** Returns the reserved response if there is one and it covers `range`. The caller must then close it. */
+  take(range: ByteRange): Promise<UpstreamResponse | undefined>;
   /**
    * Reports that another Glance response is delivering the rest of the download. An open reserved response is then
    * closed, because it would occupy a second Glance worker.
@@ -73,9 +70,8 @@ export function reserveResponse(deps: HandlerDeps, exchange: Exchange, download:
 
   return {
     async take({ offset, length }) {
-      const skipBytes = offset - download.offset;
       if (!requesting || taking.signal.aborted || signal.aborted) return undefined;
-      if (skipBytes < 0 || skipBytes + length > download.length) return undefined;
+      if (offset < download.offset || offset + length > download.offset + download.length) return undefined;
       taking.abort(new Error('the reserved response is now in use'));
       const answer = await reserving;
       if (!answer) {
@@ -87,7 +83,7 @@ export function reserveResponse(deps: HandlerDeps, exchange: Exchange, download:
         answer.body.destroy();
         backlog.clear();
       });
-      return { answer: { ...answer, body }, skipBytes };
+      return { ...answer, body };
     },
     noteOwnResponse({ body }) {
       if (requesting) close();

@@ -1,5 +1,5 @@
 import { createByteCounter, type DownloadEnd, type ImageRef, type OpenedImage } from '@quarry/content';
-import { errorCode, messageOf, type Abortable } from '@quarry/runtime';
+import { errorCode, isCodedError, messageOf, type Abortable } from '@quarry/runtime';
 import { MAX_METADATA_AGE_MS } from '../base-images.ts';
 import { downloadEndOf } from '../download-end.ts';
 import { hasBody, writeHead, writeHeadOf, type Exchange, type HandlerDeps } from '../exchange.ts';
@@ -10,7 +10,6 @@ import { withUserTokenFallback } from '../glance/user-token-fallback.ts';
 import { endToEndHeaders } from '../headers.ts';
 import type { GlanceImage, Preparation, Served } from '../ports.ts';
 import { sendError, writeBody } from '../ranges/write-body.ts';
-import { GatewayError } from '../gateway-error.ts';
 import { createCallersOrigin, type CallersOrigin } from './callers-origin.ts';
 import { decideByProbe, decideRead, isExpected, lengthOf, servedHead, type AllowedRead } from './decide-read.ts';
 import { checkedBytes, enterDownload, excludeOthers, takePreparation } from './prepared-disks.ts';
@@ -125,10 +124,9 @@ export class FileRequest {
     try {
       opened = await this.#open(allowed, origin);
     } catch (error) {
-      const isGlanceDown = error instanceof GatewayError && error.canRetry && error.details.status === undefined;
-      if (signal.aborted || isGlanceDown || errorCode(error) === 'IMAGE_STALLED') throw error;
+      if (signal.aborted || isGlanceDown(error)) throw error;
       // Forwarding the request would be an immediate retry.
-      if (error instanceof GatewayError && error.details.status === 429) return sendError(response, 429, error.message);
+      if (isCodedError(error) && error.details.status === 429) return sendError(response, 429, error.message);
       return await this.#forwardToGlance(errorCode(error) ?? 'unknown');
     }
     const recycle = (block: Uint8Array): void => {
@@ -276,4 +274,11 @@ export class FileRequest {
 
 function hasImageData(status: number): boolean {
   return status === 200 || status === 206;
+}
+
+/** Whether Glance has no response that is worth relaying, so that forwarding the request would only add a retry. */
+function isGlanceDown(error: unknown): boolean {
+  if (!isCodedError(error) || error.details.status === 429) return false;
+  if (error.code === 'IMAGE_STALLED' || error.code === 'ORIGIN_RETRIES_EXHAUSTED') return true;
+  return /^(GATEWAY|ORIGIN)_/.test(error.code) && error.canRetry && error.details.status === undefined;
 }

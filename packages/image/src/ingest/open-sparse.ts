@@ -18,6 +18,7 @@ export interface SparseSource {
 /** Options for `Origin.open`. Only a rate-limited origin uses `onQueued` and `caller`. */
 interface SparseOptions extends AbortOptions {
   readonly pool?: BufferPool | undefined;
+  readonly onSkip?: ((bytes: number) => Promise<void>) | undefined;
   readonly onQueued?: ((isQueued: boolean) => void) | undefined;
   readonly caller?: string | undefined;
 }

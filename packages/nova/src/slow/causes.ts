@@ -89,7 +89,7 @@ const BY_CODE: readonly (readonly [RegExp, Kind])[] = [
   [/^EACCES$/, ['instances-path']],
   [/^SWARM_CACHE_MISS$/, ['not-cached']],
   [/^(IMAGE_CHUNKS_ABSENT|IMAGE_UNKNOWN_LAYOUT|SWARM_NO_SOURCE)$/, ['not-ready']],
-  [/^(IMAGE_STALLED|SWARM_PARTITIONED|GATEWAY_GLANCE_UNREACHABLE)$/, ['network']],
+  [/^(IMAGE_STALLED|SWARM_PARTITIONED|GATEWAY_GLANCE_UNREACHABLE|ORIGIN_RETRIES_EXHAUSTED)$/, ['network']],
 ];
 
 /** Maps each `SeederObstacle` to a cause. */

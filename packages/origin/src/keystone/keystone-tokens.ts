@@ -4,9 +4,9 @@
  */
 import { createSingleFlight, type Clock } from '@quarry/runtime';
 import { createCallScope } from '../call-scope.ts';
-import { createHttpClient, httpStatus, statusError, type HttpClient } from '../http-client.ts';
+import { createHttpClient, readJson, type HttpClient } from '../http-client.ts';
 import { originDefaults, OriginError } from '../options.ts';
-import { readJson } from '../read-body.ts';
+import { httpStatus, statusError } from '../status-error.ts';
 import type { KeystoneCredentials } from './keystone-credentials.ts';
 
 export interface KeystoneTokens {
@@ -65,7 +65,7 @@ export function createKeystoneTokens(
       );
       if (response.status !== httpStatus.created) {
         await response.discard(); // never expose the body, which could contain the password
-        if (response.status !== httpStatus.unauthorized) throw statusError(response.status, what, { authUrl });
+        if (response.status !== httpStatus.unauthorized) throw statusError(response, what, { authUrl });
         const message = `${what}: Keystone rejected the credentials (HTTP 401)`;
         const error = new OriginError('ORIGIN_UNAUTHORIZED', message, { details: { authUrl } });
         refusal = { identity: asIdentity, untilMs: requestedAtMs + originDefaults.refusedMs, error };

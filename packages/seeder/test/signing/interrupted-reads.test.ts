@@ -48,7 +48,7 @@ test.for([
   async ({ maxDiscardBytes, lostResponses }) => {
     const { sign, sentBytes } = await start({ hasRanges: false, maxDiscardBytes });
     await expect(sign()).rejects.toMatchObject({
-      code: 'SEEDER_READ_INTERRUPTED',
+      code: 'ORIGIN_RETRIES_EXHAUSTED',
       message: expect.stringMatching(/interrupted after .*, at 100.* KiB of 256.* KiB/),
       details: { lostResponses },
     });

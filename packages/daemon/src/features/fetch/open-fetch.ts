@@ -7,6 +7,7 @@ import { dataBytesOf } from '@quarry/image';
 import { CodedError, errorCode, type Abortable } from '@quarry/runtime';
 import type { ImageSize } from '../../common/call-types.ts';
 import { DaemonError } from '../../common/daemon-error.ts';
+import { withRetries } from '../../node/image-sources.ts';
 
 export interface OpenFetchDeps extends DownloadDeps {
   readonly origin?: Origin | undefined;
@@ -88,7 +89,8 @@ async function openVersion(
   known: FoundManifest | undefined,
   { signal, searchMs, follow, onCounts, onFound }: OpenFetchOptions & { readonly searchMs: number },
 ): Promise<Omit<OpenedFetch, 'image' | 'nameConflicts'>> {
-  const { origin, cacheLoss } = deps;
+  const { cacheLoss } = deps;
+  const origin = deps.origin && withRetries(deps.origin, deps.clock);
   const { imageBytes, dedupScope } = image;
   const key = imageKeyOf(image);
   let found = known;
