@@ -6,7 +6,7 @@ import { dedupScope, rawImageRef, imageKeyOf, imageRef } from '@quarry/content';
 import { findRawImage, openImageFile } from '@quarry/download';
 import type { GlanceImage, GlanceOrigin } from '@quarry/gateway';
 import { findAbsentRanges, ingestImage, publishRawImage } from '@quarry/image';
-import { systemClock } from '@quarry/runtime';
+import { CodedError, systemClock } from '@quarry/runtime';
 import { createDiskCache } from '@quarry/cache';
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { noise } from '../../image/test/support/any-image.ts';
@@ -14,6 +14,7 @@ import { connect, createMetadataOnlyPeer } from '../../image/test/support/fetch-
 import { readBatches } from '../../image/test/support/read-batches.ts';
 import { streamOf } from '../../image/test/support/streams.ts';
 import { createTestNode } from '../../image/test/support/test-node.ts';
+import { decideByRequest } from '../../seeder/src/misses/decide-miss.ts';
 import { reorderChunks } from '../../seeder/src/raw-images/reorder-chunks.ts';
 import { writeQcow2 } from '../../seeder/test/raw-images/write-qcow2.ts';
 import { openDiskWriter } from '../src/writer/open-disk-writer.ts';
@@ -170,7 +171,9 @@ test.for([false, true])(
   'avoids Glance if a seeder can resupply the chunks of a base file or a converted disk (converted: %s)',
   async (isConverted) => {
     const { deps, wanted, prepare, counts, peers, complete } = await start({ isConverted });
-    vi.spyOn(deps.swarm, 'awaitSignature').mockImplementation(async (_, { needsChunks }) => {
+    vi.spyOn(deps.swarm, 'awaitSignature').mockImplementation(async (_, { needsChunks = false, fallback }) => {
+      const request = { canReadOrigin: !!fallback, isEvicted: needsChunks, isUnshelve: !!fallback?.isUnshelve };
+      if (decideByRequest(request) === 'stream') throw new CodedError('SWARM_CACHE_MISS', 'not cached');
       if (needsChunks) peers.push(...complete);
     });
     await (isConverted ? prepare(vi.fn()) : provideBaseFile(deps, wanted, vi.fn(), { signal }));

@@ -157,6 +157,8 @@ export interface SignatureWait extends AbortOptions {
   readonly awaitsRawImage?: boolean;
   /** Also wait while the seeder refetches the evicted chunks of a private image. */
   readonly needsChunks?: boolean;
+  /** With `needsChunks`: the host can also read them from Glance, so the seeder may refuse with SWARM_CACHE_MISS. */
+  readonly fallback?: { readonly isUnshelve: boolean } | undefined;
   /** Set when no download is waiting for the image. The seeder reads only one such image at a time. */
   readonly isPrefetch?: boolean;
   /**

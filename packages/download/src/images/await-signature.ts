@@ -24,7 +24,7 @@ interface StopReason {
 }
 
 interface Wait extends SignatureWait {
-  /** Returns the fields that describe the waiting download in an `await` request. */
+  /** Returns the fields that describe the waiting download in an `await` or `refill` request. */
   readonly describeDownload?: () => Pick<SignRequest, 'canReadOrigin' | 'prepareWithinMs'>;
 }
 
@@ -44,8 +44,13 @@ const MAX_REPORTED_MS = 2 ** 31;
 
 /** See `Swarm.awaitSignature`. All hosts try the seeders in the same order, so only one seeder reads the image. */
 export async function awaitSignature(deps: AwaitSignatureDeps, key: ImageKey, options: SignatureWait): Promise<void> {
-  if (!options.client) return await awaitSeeders(deps, key, options);
-  await options.client.wait((ofClient) => {
+  const { client, fallback } = options;
+  if (fallback) {
+    const download = { canReadOrigin: true, prepareWithinMs: fallback.isUnshelve ? MAX_REPORTED_MS : undefined };
+    return await awaitSeeders(deps, key, { ...options, describeDownload: () => download });
+  }
+  if (!client) return await awaitSeeders(deps, key, options);
+  await client.wait((ofClient) => {
     const signal = options.signal ? AbortSignal.any([options.signal, ofClient.signal]) : ofClient.signal;
     const describeDownload = () => ({
       canReadOrigin: true,
@@ -92,7 +97,7 @@ async function awaitSeeder(
     for (let pauseMs = FIRST_PAUSE_MS; !stopReason; pauseMs = Math.min(MAX_PAUSE_MS, 2 * pauseMs)) {
       let reason = `no progress for ${formatDuration(stallMs)}`;
       try {
-        const download = kind === 'await' && describeDownload?.();
+        const download = kind !== 'follow' && describeDownload?.();
         const answer = await askSeeder(seeder, { kind, key, isPrefetch, ...download }, { signal });
         if (answer.state === 'signed' && awaitsRawImage && kind !== 'follow') {
           kind = 'follow';
@@ -122,8 +127,9 @@ async function awaitSeeder(
     ended.abort(new Error('stopped waiting for the seeder'));
     // Send `leave` only when giving up. Once the image is signed, this host still needs the chunks that the seeder
     // retains for it.
-    const isLeaving =
-      kind !== 'follow' && (stopReason !== undefined || errorCode(signal?.reason) === 'SWARM_NOT_SIGNED');
+    const isSentAway = kind === 'refill' && stopReason?.obstacle === 'not-cached';
+    const hasStopped = stopReason !== undefined || errorCode(signal?.reason) === 'SWARM_NOT_SIGNED';
+    const isLeaving = kind !== 'follow' && hasStopped && !isSentAway;
     if (isLeaving) askSeeder(seeder, { kind: 'leave', key }, {}).catch(() => {}); // the wait expires if polling stops
   }
 }

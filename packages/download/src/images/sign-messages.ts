@@ -49,7 +49,7 @@ export interface SignRequest {
    * background read.
    */
   readonly isPrefetch?: boolean | undefined;
-  /** In an `await` request: the host can read the image from Glance itself, so the seeder decides whether it waits. */
+  /** In an `await` or `refill` request: the host can read the image from Glance itself, and need not wait. */
   readonly canReadOrigin?: boolean | undefined;
   /**
    * With `canReadOrigin`: the download is an unshelve whose disk the host can prepare, provided that the image is

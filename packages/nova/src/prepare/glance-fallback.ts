@@ -5,7 +5,7 @@
  */
 import { chunksOf, fixed64k, NO_BYTES } from '@quarry/content';
 import type { BytesBySource, FetchProgress, Manifest, OriginImage, PackWant, Swarm } from '@quarry/content';
-import type { ProgressSource } from '@quarry/content';
+import type { ProgressSource, SignatureWait } from '@quarry/content';
 import { findManifest, limitedOrigin, openImageFile, type FetchByteCounts, type FetchListener } from '@quarry/download';
 import type { GlanceImage, GlanceOrigin } from '@quarry/gateway';
 import { bytesInRanges, chunksInImage, chunksInSets, findAbsentRanges, ImageError, selectRanges } from '@quarry/image';
@@ -19,11 +19,8 @@ export interface GlanceFile {
   readonly image: GlanceImage;
   /** Reads the image with the caller's token. Undefined if the caller requested a different image. */
   readonly origin: GlanceOrigin | undefined;
-  /**
-   * Whether other hosts may need the image at the same time. If so, a seeder reads it once for all of them, provided
-   * that it has the space.
-   */
-  readonly isShared?: boolean;
+  /** Whether the image is the snapshot of an unshelve, rather than the image of a base file. */
+  readonly isUnshelve?: boolean;
   /** Selects the chunks that are read from Glance only if a fetch explicitly requests them. */
   readonly isOnDemand?: ChunkTest | undefined;
 }
@@ -37,8 +34,8 @@ export interface GlanceFile {
  *   Disposal waits for the read.
  * - If reading from Glance cannot help, a fetch rejects with IMAGE_CHUNKS_ABSENT or IMAGE_NO_SPACE before it reads
  *   anything.
- * - The chunks are requested from a seeder only if `isShared` is set, or if Glance's file cannot supply them.
- * - The fetch fails if the store keeps failing.
+ * - A seeder decides whether it reads the image instead (`decideByRequest`). Without a seeder, this host reads it.
+ * - The fetch fails once `origin` has spent its retry budget.
  * - `progress` counts only the bytes from Glance. The raw image's `ImageFile` counts the bytes from other hosts.
  */
 export interface GlanceFallback extends AsyncDisposable, ProgressSource {
@@ -47,8 +44,6 @@ export interface GlanceFallback extends AsyncDisposable, ProgressSource {
   hasRead(): boolean;
 }
 
-/** Maximum number of consecutive failed requests with no data received in between. */
-const MAX_FAILURES = 6;
 const NO_PROGRESS: FetchProgress = {
   wantedBytes: 0,
   fetchedBytes: 0,
@@ -98,60 +93,34 @@ export function openGlanceFallback(deps: PreparerDeps, file: GlanceFile, { signa
 }
 
 async function fillWithoutHosts(...args: Parameters<typeof fillFile>): Promise<void> {
-  const [, { isShared }] = args;
-  if (isShared && (await fillFromSeeder(...args))) return;
+  const [, { origin, isUnshelve = false }] = args;
+  const outcome = await fillFromSeeder(origin && { isUnshelve }, ...args);
+  if (outcome === 'filled') return;
   try {
     await fillFile(...args);
   } catch (error) {
-    const isUnread = isCodedError(error) && error.details.isUnread === true;
-    if (isShared || !isUnread || !(await fillFromSeeder(...args))) throw error;
+    // The seeder has assumed that Glance's file can supply the chunks.
+    const mayAskAgain = outcome === 'declined' && isCodedError(error) && error.details.isUnread === true;
+    if (!mayAskAgain || (await fillFromSeeder(undefined, ...args)) !== 'filled') throw error;
   }
 }
 
-/**
- * Asks a seeder to read the image again and create its raw image, then fetches the chunks. Resolves to false if no
- * seeder does so.
- */
+/** Asks a seeder to read the image again and create its raw image, then fetches the chunks. */
 async function fillFromSeeder(
+  fallback: SignatureWait['fallback'],
   ...[deps, file, wants, { onCounts, signal }]: Parameters<typeof fillFile>
-): Promise<boolean> {
+): Promise<'filled' | 'declined' | 'failed'> {
   const { ref, imageBytes, hash } = file.image;
-  const wait = { stallMs: STEPS_PER_STALL * deps.planMs, needsChunks: true, awaitsRawImage: true, signal };
+  const wait = { stallMs: STEPS_PER_STALL * deps.planMs, needsChunks: true, awaitsRawImage: true, fallback, signal };
   try {
     await deps.swarm.awaitSignature({ ref, imageBytes, hash }, wait);
   } catch (error) {
-    if (errorCode(error) === 'SWARM_NOT_SIGNED') return false;
+    if (errorCode(error) === 'SWARM_CACHE_MISS') return 'declined';
+    if (errorCode(error) === 'SWARM_NOT_SIGNED') return 'failed';
     throw error;
   }
   const onProgress = (progress: FetchProgress): void => onCounts?.({ ...progress, presentBytes: 0 });
-  return (await fetchFromHosts(deps, wants, { onProgress, signal })) !== undefined;
-}
-
-/**
- * Wraps an origin so that it throws a non-retryable error after `MAX_FAILURES`. Otherwise a fetch would keep retrying
- * for as long as the errors are retryable.
- */
-function withFailureLimit(origin: GlanceOrigin): GlanceOrigin {
-  let failures = 0;
-  return {
-    ...origin,
-    async *open(...args) {
-      if (failures >= MAX_FAILURES)
-        throw new ImageError(
-          'IMAGE_STALLED',
-          `Glance sent no data in response to ${failures} requests. Check the Glance log`,
-        );
-      try {
-        for await (const bytes of origin.open(...args)) {
-          failures = 0;
-          yield bytes;
-        }
-      } catch (error) {
-        if (isCodedError(error) && error.canRetry) failures += 1;
-        throw error;
-      }
-    },
-  };
+  return (await fetchFromHosts(deps, wants, { onProgress, signal })) ? 'filled' : 'failed';
 }
 
 async function fillFile(
@@ -176,7 +145,7 @@ async function fillFile(
     throw new ImageError('IMAGE_NO_SPACE', "this host has no space for the image's chunks. Free some space", {
       canRetry: true,
     });
-  const reader = limitedOrigin(withFailureLimit(origin), deps.reads);
+  const reader = limitedOrigin(origin, deps.reads);
   const swarm = { ...deps.swarm, reportNoSource() {} };
   await using file = openImageFile({ ...deps, swarm }, found, { origin: { reader, image: originImageOf(image) } });
   // Take the byte count from the file's progress. Unlike `counts`, it includes the bytes between the chunks, which a

@@ -102,7 +102,7 @@ async function runSteps(
 
     // 3. Add Glance as the last source, for chunks that no host has.
     const isOnDemand = findAvailableFromBase(snapshot, delta);
-    await using fallback = openGlanceFallback(deps, { image, origin, isOnDemand }, { signal });
+    await using fallback = openGlanceFallback(deps, { image, origin, isOnDemand, isUnshelve: true }, { signal });
     download.follow(fallback);
     const sources = { ...deps, swarm: fallback.swarm };
 

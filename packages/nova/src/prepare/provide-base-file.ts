@@ -65,7 +65,7 @@ export async function provideBaseFile<T>(
     // Glance store. The exception is the base image of an unshelve (no `origin`) while the seeders are offline.
     if (image.dedupScope === publicScope && (origin || deps.hasSeeder(image.ref)))
       return await placeWholeFile(deps, wanted, place, { download, signal });
-    await using fallback = openGlanceFallback(deps, { image, origin, isShared: true }, { signal });
+    await using fallback = openGlanceFallback(deps, { image, origin }, { signal });
     download.follow(fallback);
     return await placeWholeFile({ ...deps, swarm: fallback.swarm }, wanted, place, { download, signal });
   });

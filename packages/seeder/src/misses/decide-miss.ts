@@ -1,8 +1,17 @@
 /**
- * Decides whether a download of an unsigned image waits for the seeder or streams from Glance. A download waits only if
+ * Decides whether a host waits for the seeder or streams from Glance, if the cluster lacks an image. It waits only if
  * that saves a read from the Glance store or gives it a prepared disk. See "Cache misses" in docs/design.md.
  */
 import { stateDefaults } from '@quarry/download/states';
+
+/** What a host says about itself when it asks for an image. */
+export interface MissRequest {
+  /** Whether the host has a token with which it can read the image from Glance itself. */
+  readonly canReadOrigin: boolean;
+  /** Whether the image is signed, but no host has all of its chunks. */
+  readonly isEvicted: boolean;
+  readonly isUnshelve: boolean;
+}
 
 /** What the seeder knows when a host polls on behalf of a download that could read the image from Glance itself. */
 export interface MissFacts {
@@ -57,8 +66,20 @@ export const MAX_DIRECT_DOWNLOADS = 2;
 /** An unshelve starts to wait only if its token lasts this many times as long as the estimated read. */
 const TOKEN_MARGIN = 2;
 
-/** The first case that matches applies. */
-const CASES: readonly (readonly [MissDecision, (facts: MissFacts) => boolean])[] = [
+type Cases<Facts> = readonly (readonly [MissDecision, (facts: Facts) => boolean])[];
+
+/** The first case that matches applies. These come first, and need no request to Glance. */
+const REQUEST_CASES: Cases<MissRequest> = [
+  // A prefetch, a lazy file and the base image of a prepared disk have no other source.
+  ['wait', ({ canReadOrigin }) => !canReadOrigin],
+  // No other host needs the snapshot, and its manifest is enough to prepare the disk from Glance's file.
+  ['stream', (request) => request.isEvicted && request.isUnshelve],
+  // Other hosts may need the same base file, and the seeder reads it once for all of them.
+  ['wait', ({ isEvicted }) => isEvicted],
+];
+
+/** The remaining cases are downloads of an unsigned image. */
+const CASES: Cases<MissFacts> = [
   // The image is queued behind much larger ones.
   ['overloaded', isFarBehind],
   // The data comes from a host, so the store stays idle.
@@ -82,6 +103,11 @@ const CASES: readonly (readonly [MissDecision, (facts: MissFacts) => boolean])[]
   // This is the second host to need the image, so more are likely to follow.
   ['stream-and-seed', ({ sinceOtherHostMs }) => sinceOtherHostMs < Infinity],
 ];
+
+/** Returns undefined if the decision is left to `decideMiss`. */
+export function decideByRequest(request: MissRequest): MissDecision | undefined {
+  return REQUEST_CASES.find(([, matches]) => matches(request))?.[0];
+}
 
 /** If no case matches, the download streams, because the store sends the image once either way. */
 export function decideMiss(facts: MissFacts): MissDecision {

@@ -1,6 +1,6 @@
 import type { PeerId } from '@quarry/content';
 import type { SignRequest } from '@quarry/download';
-import type { MissFacts } from '../misses/decide-miss.ts';
+import type { MissFacts, MissRequest } from '../misses/decide-miss.ts';
 import type { MissHistory } from '../misses/miss-history.ts';
 import { isPrivate, type WatchedImage } from '../watch-state.ts';
 import { describeWait, type WaitDeps } from './describe-wait.ts';
@@ -11,6 +11,10 @@ export interface MissFactsDeps extends WaitDeps {
   readonly buildsRawImages: boolean;
   /** See `MissFacts.limitBytesPerSecond`. */
   readonly originLimit: () => number;
+}
+
+export function missRequestOf({ kind, canReadOrigin = false, prepareWithinMs }: SignRequest): MissRequest {
+  return { canReadOrigin, isEvicted: kind === 'refill', isUnshelve: prepareWithinMs !== undefined };
 }
 
 /** Records a download's poll, and returns the facts for `decideMiss`. */

@@ -7,15 +7,17 @@
 import { isGlanceId, isOfImage, type ImageKey, type ImageRef } from '@quarry/content';
 import type { SignAnswer, SignRequest } from '@quarry/download';
 import { createExpiringMap, type Abortable } from '@quarry/runtime';
+import { decideByRequest } from '../misses/decide-miss.ts';
 import { createMissHistory } from '../misses/miss-history.ts';
 import { isPurged, PURGED } from '../purged-images.ts';
 import type { RawImageBuilder, RawImageObstacle } from '../raw-images/raw-image-port.ts';
 import type { Signing } from '../signing/signing-port.ts';
 import type { BackgroundReadDeps } from './background-read.ts';
+import { missRequestOf } from './gather-miss-facts.ts';
 import { createReplicaRequests } from './replica-requests.ts';
 import type { Need } from './served-images.ts';
 import { createImageLookup, NOT_IN_GLANCE, type Sender, type ShowDeps, type Verdict } from './show-image.ts';
-import { answerUnsigned, type UnsignedDeps } from './unsigned-requests.ts';
+import { answerUnsigned, NOT_CACHED, type UnsignedDeps } from './unsigned-requests.ts';
 
 export interface SignRequestsDeps
   extends ShowDeps,
@@ -81,6 +83,7 @@ export function createSignRequests(deps: SignRequestsDeps, { signal }: Abortable
     if (!isGlanceId(ref)) return NOT_IN_GLANCE;
     if (request.asksForAllowances)
       return { ...WORKING, spentAllowances: table.allowances.findSpent(key, clock.wallMs()) };
+    if (decideByRequest(missRequestOf(request)) === 'stream') return NOT_CACHED;
     const before = table.find(ref);
     // Refuse an offer that was already tried, because the host would otherwise keep resending it every few seconds.
     if (kind === 'offer' && before?.stage === 'skipped' && queue.offers.wasTried(ref, from.peer))

@@ -4,12 +4,12 @@ import type { ImageRef, OriginImage, PeerId } from '@quarry/content';
 import type { SignRequest } from '@quarry/download';
 import { shareOwnerOf } from '../fair-share.ts';
 import { AWAITED_ATTEMPTS, hasWastedImageSize, isPostponed } from '../image-stage.ts';
-import { decideMiss } from '../misses/decide-miss.ts';
+import { decideByRequest, decideMiss } from '../misses/decide-miss.ts';
 import { isConvertible } from '../raw-images/inspect-image.ts';
 import { isPrivate, type WatchedImage } from '../watch-state.ts';
 import type { WatchTable } from '../watch-table.ts';
 import { describeWait } from './describe-wait.ts';
-import { gatherMissFacts, type MissFactsDeps } from './gather-miss-facts.ts';
+import { gatherMissFacts, missRequestOf, type MissFactsDeps } from './gather-miss-facts.ts';
 import type { AttemptDeps } from './seed-attempt.ts';
 import type { SeedQueue } from './seed-queue.ts';
 import type { Verdict } from './show-image.ts';
@@ -26,7 +26,7 @@ export interface UnsignedRequest extends SignRequest {
 }
 
 const DEFERRED: Verdict = { state: 'working', reason: '' };
-const NOT_CACHED: Verdict = {
+export const NOT_CACHED: Verdict = {
   state: 'refused',
   reason: 'the image is not cached, and waiting for a seeder would gain nothing',
   obstacle: 'not-cached',
@@ -38,9 +38,11 @@ const OVERLOADED: Verdict = {
 };
 
 export function answerUnsigned(deps: UnsignedDeps, request: UnsignedRequest): Verdict {
-  const { kind, canReadOrigin, image, peer } = request;
-  const isMiss = kind === 'await' && canReadOrigin && (image.stage === 'queued' || isPostponed(image));
-  const decision = isMiss ? decideMiss(gatherMissFacts(deps, request, image, peer)) : 'wait';
+  const { kind, image, peer } = request;
+  const isMiss = (kind === 'await' || kind === 'refill') && (image.stage === 'queued' || isPostponed(image));
+  const decision = isMiss
+    ? (decideByRequest(missRequestOf(request)) ?? decideMiss(gatherMissFacts(deps, request, image, peer)))
+    : 'wait';
   if (decision === 'defer') return DEFERRED;
   if (decision === 'wait') {
     noteRequest(deps, request);

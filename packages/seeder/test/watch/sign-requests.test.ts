@@ -296,6 +296,22 @@ test.for([PUBLIC, SNAPSHOT])(
   },
 );
 
+test.for([
+  ['an unshelve', { canReadOrigin: true, prepareWithinMs: 1000 }, 'not-cached', 1],
+  ['a base file', { canReadOrigin: true }, undefined, 2],
+  ['a host that cannot read from Glance', {}, undefined, 2],
+] as const)('decides who reads the evicted chunks of a signed image for %s', async ([, request, obstacle, reads]) => {
+  const { glance, watcher, ask, cache, manifestOf } = await startGlanceSeeder();
+  const key = glance.add(bytesOf(1), SNAPSHOT);
+  await ask(awaiting(key));
+  await idle(watcher);
+  for (const pack of (await manifestOf(key.ref)).packs)
+    await cache.dropChunks(pack, cache.present(pack) ?? expect.fail('expected the pack to be cached'));
+  expect((await ask({ kind: 'refill', key, ...request })).obstacle).toBe(obstacle);
+  await idle(watcher);
+  expect(glance.use.opened).toHaveLength(reads);
+});
+
 test("keeps a snapshot's offer when a concurrent listing returns older metadata", async () => {
   const { glance, watcher, ask, addHost, manifestOf } = await startGlanceSeeder();
   const gate = Promise.withResolvers<void>();
