@@ -44,8 +44,8 @@ const HEADER_LINE = /^([\w!#$%&'*+.^`|~-]+):[ \t]*(.*?)[ \t]*$/;
  * Sends a GET request for a large body over the socket from `open`. This uses a third of the CPU time of `node:http` (1.1
  * instead of 3.2 seconds per GB), because Node.js reads directly into our buffers and the body bypasses the parser.
  *
- * A successful response without a `Content-Length` is handed to Node's parser, because repeating the request would make
- * the server send the data again. For any other unusual response, resolves to undefined, and the caller should retry
+ * Data or an error without a `Content-Length` is handed to Node's parser, because repeating the request would double
+ * the load on the server. For any other unusual response, resolves to undefined, and the caller should retry
  * with a regular HTTP client. Rejects with the socket's error or the signal's reason.
  */
 export function readResponse(
@@ -122,7 +122,7 @@ export function readResponse(
       const text = head.toString('latin1', 0, Math.max(0, end));
       const received = head;
       head = undefined;
-      if (isDataWithoutLength(text)) {
+      if (isBodyWithoutLength(text)) {
         missingBytes = Infinity;
         resolve(responseOf(body));
         return body.push(received);
@@ -212,11 +212,10 @@ function formatRequest({ path, headers }: GetRequest): string {
  * Returns whether these headers may be followed by a body of unknown length. That includes interim responses such as
  * 103, because the final response is not known yet.
  */
-function isDataWithoutLength(head: string): boolean {
+function isBodyWithoutLength(head: string): boolean {
   if (/^HTTP\/1\.[01] 1(?!01)\d\d\b/.test(head)) return true;
-  return (
-    /^HTTP\/1\.[01] 20[06]\b/.test(head) && (!/\ncontent-length:/i.test(head) || /\ntransfer-encoding:/i.test(head))
-  );
+  const hasLength = /\ncontent-length:/i.test(head) && !/\ntransfer-encoding:/i.test(head);
+  return /^HTTP\/1\.[01] (20[06]|[45]\d\d)\b/.test(head) && !hasLength;
 }
 
 async function responseOf(wire: Readable): Promise<DataResponse> {

@@ -101,11 +101,13 @@ test("fails the body with the signal's reason when the request is aborted", asyn
   await expect(reading).rejects.toThrow('enough');
 });
 
+test('reads a chunked error response without repeating the request', async () => {
+  const text = 'HTTP/1.1 503 Busy\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n0\r\n\r\n';
+  const answer = (await query((socket) => socket.write(text))) as DataResponse;
+  expect([answer.status, Buffer.concat(await answer.body.toArray()).toString()]).toEqual([503, 'hello']);
+});
+
 test.each([
-  [
-    'an error status and chunked encoding',
-    'HTTP/1.1 404 Not Found\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n0\r\n\r\n',
-  ],
   ['two Content-Length headers', 'HTTP/1.1 200 OK\r\nContent-Length: 5\r\nContent-Length: 6\r\n\r\nhello'],
   ['more data than its Content-Length', 'HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nhello'],
   ['a folded header', 'HTTP/1.1 200 OK\r\nContent-Length: 5\r\nX-A: 1\r\n 2\r\n\r\nhello'],
