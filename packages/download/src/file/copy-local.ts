@@ -8,6 +8,7 @@ import {
   verifyPiece,
 } from '@quarry/content';
 import type { ChunkLocation, PackDescriptor, PackCache, VerifiedPiece } from '@quarry/content';
+import { freeBytes } from '@quarry/content/chunk-bytes';
 import { errorCode, type Logger } from '@quarry/runtime';
 import { cacheFailure } from '@quarry/image';
 import type { LocalCopy, PackCopies } from './plan-fetch.ts';
@@ -43,6 +44,8 @@ export async function copyLocal(
     await deps.cache.writePiece(verified, { signal }).catch((error: unknown) => {
       throw cacheFailure('copying chunks between packs', error, signal);
     });
+    // Left to the garbage collector, these buffers would cost more CPU time than the copy itself.
+    for (const { bytes } of [...read, verified]) freeBytes(bytes);
     options.onCopied?.(verified.plainBytes);
   }
   return failedChunks;
