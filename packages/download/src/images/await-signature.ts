@@ -34,6 +34,8 @@ interface Wait extends SignatureWait {
  */
 const FIRST_PAUSE_MS = 100;
 const MAX_PAUSE_MS = 2000;
+/** A prefetch polls from a single seeder, and no host starts to fetch until it has seen the signature. */
+const MAX_PREFETCH_PAUSE_MS = 100;
 /**
  * Maximum number of probes sent to a failing Glance store. After that, the client receives Glance's error, as it would
  * without Quarry.
@@ -93,8 +95,9 @@ async function awaitSeeder(
   let kind: 'await' | 'refill' | 'follow' = options.needsChunks ? 'refill' : 'await';
   let stopReason: StopReason | undefined;
   let hasWaited = false;
+  const maxPauseMs = isPrefetch ? MAX_PREFETCH_PAUSE_MS : MAX_PAUSE_MS;
   try {
-    for (let pauseMs = FIRST_PAUSE_MS; !stopReason; pauseMs = Math.min(MAX_PAUSE_MS, 2 * pauseMs)) {
+    for (let pauseMs = FIRST_PAUSE_MS; !stopReason; pauseMs = Math.min(maxPauseMs, 2 * pauseMs)) {
       let reason = `no progress for ${formatDuration(stallMs)}`;
       try {
         const download = kind !== 'follow' && describeDownload?.();
