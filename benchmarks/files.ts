@@ -1,6 +1,6 @@
 import { open, readdir, rm } from 'node:fs/promises';
 import { join } from 'node:path';
-import { systemRandom } from '@quarry/runtime';
+import { errorCode, systemRandom } from '@quarry/runtime';
 import { runToEnd } from '@quarry/storm';
 
 const RUN_BYTES = 2 ** 20;
@@ -64,7 +64,10 @@ export async function warmPages(image: string, directory: string, signal: AbortS
 /** Calls `warm` on every file under a directory. */
 export async function warmAll(directory: string, signal: AbortSignal): Promise<void> {
   for (const entry of await readdir(directory, { recursive: true, withFileTypes: true })) {
-    if (entry.isFile()) await warm(join(entry.parentPath, entry.name), signal);
+    if (!entry.isFile()) continue;
+    await warm(join(entry.parentPath, entry.name), signal).catch((error: unknown) => {
+      if (errorCode(error) !== 'ENOENT') throw error; // a daemon may still be deleting the previous round's image
+    });
   }
 }
 

@@ -5,7 +5,7 @@ import { systemClock } from '@quarry/runtime';
 import { runToEnd, usageOfThreads } from '@quarry/storm';
 import type { RunningProcess } from '@quarry/storm';
 import type { Sample } from '../bench.ts';
-import { checkSame, warm, warmAll, warmPages } from '../files.ts';
+import { checkSame, warm, warmAll, warmPages, writeRandomDisk } from '../files.ts';
 import { runTimed } from '../processes.ts';
 import { createImage, CURL, deleteImage, fileUrl, upload, type Site } from './site.ts';
 
@@ -59,10 +59,15 @@ export const jobs = {
   },
   prefetch: {
     ours: 'prefetch to one host',
-    runOurs: (site) =>
-      withNewImage(site, (id) =>
-        timed(site, '"$@" >/dev/null', site.quarry('seeder', 'prefetch', id, '--all-zones'), site.seeder),
-      ),
+    async runOurs(site) {
+      // The host would copy the chunks of `site.image` from its own cache.
+      const image = join(site.root, 'other.raw');
+      await writeRandomDisk(image, site.options.sizeBytes, site.options.signal);
+      return await withNewImage({ ...site, image }, async (id) => {
+        await rm(image);
+        return await timed(site, '"$@" >/dev/null', site.quarry('seeder', 'prefetch', id, '--all-zones'), site.seeder);
+      });
+    },
     theirs: 'curl, SHA-512 and sync',
     runTheirs(site) {
       const work = `${CURL.join(' ')} -o "$2" "$1" && openssl dgst -sha512 "$2" >/dev/null && sync "$2"`;
