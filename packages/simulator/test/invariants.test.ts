@@ -52,8 +52,8 @@ describe('invariant checks', () => {
   test('detects a link that exceeds its bandwidth', async () => {
     const world = createWorld(evenStorm(1));
     const [link] = world.topology.down;
-    if (link) link.open = () => void (link.freeBytes = Infinity);
-    world.topology.origin.open = () => void (world.topology.origin.freeBytes = 100_000 + RATE / 100);
+    if (link) link.open = () => Infinity;
+    world.topology.origin.open = () => 100_000 + RATE / 100;
     expect(names(await runWorld(world))).toEqual(['linkExceeded']);
   });
 

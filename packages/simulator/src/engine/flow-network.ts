@@ -2,6 +2,7 @@
 // forward what its source has already received. Steps are short while links are fast and busy, and grow longer while
 // there is little traffic.
 import type { EventQueue } from './event-queue.ts';
+import { FairShares } from './fair-shares.ts';
 
 /** One direction of a link. Messages have priority, and flows share the remaining bandwidth. */
 export class Link {
@@ -13,10 +14,9 @@ export class Link {
   #queuedBytes = 0;
   #settledAtMs = 0;
   #sendsUntilMs = 0;
-  // The next three fields are scratch space for the current step.
+  /** The last step in which a flow used this link, and the link's number in that step's `FairShares`. */
   step = -1;
-  freeBytes = 0;
-  users = 0;
+  slot = 0;
 
   constructor(bytesPerSecond: number) {
     this.bytesPerSecond = Math.max(1, bytesPerSecond);
@@ -30,15 +30,15 @@ export class Link {
     return this.#sendsUntilMs;
   }
 
-  /** Sets `freeBytes` to the capacity that remains for flows in this period, after subtracting queued messages. */
-  open(fromMs: number, untilMs: number): void {
+  /** Returns the capacity that remains for flows in this period, after subtracting queued messages. */
+  open(fromMs: number, untilMs: number): number {
     const perMs = this.bytesPerSecond / 1000;
     const idleBytes = fromMs > this.#settledAtMs ? (fromMs - this.#settledAtMs) * perMs : 0;
     const queuedBytes = Math.max(0, this.#queuedBytes - idleBytes);
     const capacity = (untilMs - fromMs) * perMs;
-    this.freeBytes = Math.max(0, capacity - queuedBytes);
     this.#queuedBytes = Math.max(0, queuedBytes - capacity);
     this.#settledAtMs = untilMs;
+    return Math.max(0, capacity - queuedBytes);
   }
 }
 
@@ -62,9 +62,6 @@ export interface FlowEntry {
    * relayed flows are waiting in most steps.
    */
   idleUntilMs: number;
-  wanted: number;
-  share: number;
-  moved: number;
 }
 
 /** Target number of bytes for the fastest flow in one step: half of the 256 KiB block in which hosts forward data. */
@@ -73,14 +70,13 @@ const MIN_STEP_MS = 0.25;
 /** Maximum step lengths while data is flowing, and while all flows are waiting. */
 const MAX_STEP_MS = 8;
 const MAX_IDLE_STEP_MS = 64;
-/** Bandwidth allocation rounds per step. Each round redistributes what the flows left unused in the previous one. */
-const ROUNDS = 6;
 
 export class FlowNetwork {
   readonly #queue: EventQueue;
   readonly #minStepMs: number;
   #entries: FlowEntry[] = [];
-  #open: FlowEntry[] = [];
+  readonly #sending: FlowEntry[] = [];
+  readonly #shares = new FairShares();
   #stepMs: number;
   #steps = 0;
   #movedUntilMs = 0;
@@ -97,7 +93,7 @@ export class FlowNetwork {
   /** Adds a flow. To remove it, set `isRemoved` on the returned entry. */
   add(flow: Flow): FlowEntry {
     this.wake();
-    const entry = { flow, links: flow.links, isRemoved: false, idleUntilMs: -0.5, wanted: 0.5, share: 0.5, moved: 0.5 };
+    const entry = { flow, links: flow.links, isRemoved: false, idleUntilMs: -0.5 };
     this.#entries.push(entry);
     if (this.#timer === undefined) {
       this.#movedUntilMs = this.#queue.nowMs;
@@ -139,66 +135,38 @@ export class FlowNetwork {
     if (untilMs <= fromMs) return 0;
     const middleMs = (fromMs + untilMs) / 2;
     const entries = this.#entries;
-    const open = this.#open;
-    const sending: FlowEntry[] = [];
+    const sending = this.#sending;
+    const shares = this.#shares;
     const step = this.#steps++;
     let kept = 0;
-    let opened = 0;
+    let count = 0;
+    shares.clear();
     for (const entry of entries) {
       if (entry.isRemoved) continue;
       entries[kept++] = entry;
       if (entry.idleUntilMs > middleMs) continue;
-      entry.moved = 0;
-      entry.wanted = entry.flow.sendableBytes(middleMs, untilMs - fromMs);
-      if (entry.wanted <= 0) continue;
-      open[opened++] = entry;
-      sending.push(entry);
+      const wanted = entry.flow.sendableBytes(middleMs, untilMs - fromMs);
+      if (wanted <= 0) continue;
+      sending[count++] = entry;
       for (const link of entry.links) {
-        if (link.step !== step) link.open(fromMs, untilMs);
+        if (link.step !== step) link.slot = shares.addLink(link.open(fromMs, untilMs));
         link.step = step;
+        shares.cross(link.slot);
       }
+      shares.addFlow(wanted);
     }
     entries.length = kept;
-    for (let round = 0; round < ROUNDS && opened > 0; round += 1) opened = shareOnce(open, opened);
     this.#movedUntilMs = untilMs;
+    const granted = shares.allocate();
     let mostBytes = 0;
-    for (const entry of sending) {
-      if (entry.moved === 0 || entry.isRemoved) continue;
-      for (const link of entry.links) link.flowBytes += entry.moved;
-      mostBytes = Math.max(mostBytes, entry.moved);
-      entry.flow.move(entry.moved, middleMs);
+    for (let i = 0; i < count; i += 1) {
+      const entry = sending[i]!;
+      const moved = granted[i]!;
+      if (moved === 0 || entry.isRemoved) continue;
+      for (const link of entry.links) link.flowBytes += moved;
+      mostBytes = Math.max(mostBytes, moved);
+      entry.flow.move(moved, middleMs);
     }
     return mostBytes;
   }
-}
-
-/**
- * Allocates to each of the first `count` flows an equal share of its bottleneck link, so that no link exceeds its rate.
- * Moves the flows that can still use more bandwidth to the front, and returns how many there are.
- */
-function shareOnce(open: FlowEntry[], count: number): number {
-  for (let i = 0; i < count; i += 1) for (const link of open[i]!.links) link.users += 1;
-  for (let i = 0; i < count; i += 1) {
-    const entry = open[i]!;
-    let share = entry.wanted;
-    for (const link of entry.links) share = Math.min(share, link.freeBytes / link.users);
-    entry.share = Math.max(0, share);
-  }
-  for (let i = 0; i < count; i += 1) {
-    const entry = open[i]!;
-    entry.moved += entry.share;
-    entry.wanted -= entry.share;
-    for (const link of entry.links) {
-      link.freeBytes -= entry.share;
-      link.users = 0;
-    }
-  }
-  let left = 0;
-  for (let i = 0; i < count; i += 1) {
-    const entry = open[i]!;
-    let hasSpace = entry.wanted > 0;
-    for (const link of entry.links) hasSpace &&= link.freeBytes >= 1;
-    if (hasSpace) open[left++] = entry;
-  }
-  return left;
 }

@@ -18,13 +18,19 @@ export class AssignedStream {
   readonly #chunks: readonly number[];
   readonly #stream: SimStream | OriginRead | undefined;
   readonly #spans: readonly number[];
+  #targetChunks = 0;
   #received = 0;
 
   constructor(request: AssignedRequest) {
     const { reader, segment, assignment, target, onEnd } = request;
     const { world } = reader;
     const cached = reader.cache.segmentOf(segment);
-    const chunks = [...target.keys()].filter((chunk) => target[chunk] === 1 && !cached.has(chunk));
+    const chunks: number[] = [];
+    for (let chunk = 0; chunk < target.length; chunk += 1) {
+      if (target[chunk] !== 1) continue;
+      this.#targetChunks += 1;
+      if (!cached.has(chunk)) chunks.push(chunk);
+    }
     const source = assignment.source === undefined ? undefined : world.hostOf(assignment.source);
     const bytes = chunks.length * CHUNK_BYTES;
     this.assignment = assignment;
@@ -59,7 +65,7 @@ export class AssignedStream {
 
   progress(): StreamProgress {
     this.#countRead();
-    const total = this.#request.target.reduce((sum, bit) => sum + bit, 0);
+    const total = this.#targetChunks;
     return { ...this.assignment, permille: Math.floor(1000 * (1 - (this.#chunks.length - this.#received) / total)) };
   }
 

@@ -20,6 +20,8 @@ export class SimFetcher implements Fetcher {
   readonly #host: Host;
   readonly #fetches = new Set<Fetch>();
   readonly #running = new Map<Segment, AssignedStream>();
+  /** Changes whenever `#fetches` does. */
+  #fetchesVersion = 0;
   #isReportDue = false;
   #hasOriginFailed = false;
 
@@ -33,6 +35,7 @@ export class SimFetcher implements Fetcher {
     const open = [...wants].flatMap(([segment, set]) => (host.cache.missingOf(segment, set) > 0 ? [segment] : []));
     const fetch = { wants, open: new Set(open), receivedBytes: 0, spreadAtMs: -Infinity, onDone };
     this.#fetches.add(fetch);
+    this.#fetchesVersion += 1;
     if (open.length === 0) host.after(0, () => this.#settle([]));
     else this.#send({ needs: this.#needsOf(packsOf(open)) });
     return fetch;
@@ -40,6 +43,7 @@ export class SimFetcher implements Fetcher {
 
   abort(fetch: Fetch): void {
     if (!this.#fetches.delete(fetch)) return;
+    this.#fetchesVersion += 1;
     for (const segment of this.#running.keys()) if (!this.#isNeeded(segment)) this.#end(segment, 'dropped');
     this.#send({ needs: this.#needsOf(packsOf(fetch.wants.keys())) });
   }
@@ -85,6 +89,7 @@ export class SimFetcher implements Fetcher {
   close(): void {
     for (const segment of this.#running.keys()) this.#stop(segment, 'killed');
     this.#fetches.clear();
+    this.#fetchesVersion += 1;
   }
 
   /**
@@ -117,7 +122,7 @@ export class SimFetcher implements Fetcher {
     // From the origin, a host can read only the chunks of its own images, not necessarily the entire segment.
     const isWhole = assignment.isWhole && assignment.source !== undefined && this.#isNeeded(segment);
     const target = isWhole ? new Uint8Array(segment.count).fill(1) : this.#wanted(segment);
-    const onChunk = (chunk: number): void => this.#count(segment, chunk);
+    const onChunk = this.#counterFor(segment);
     const onEnd = (outcome: StreamOutcome): void => this.#end(segment, outcome);
     const stream = new AssignedStream({ reader, segment, assignment, target, onChunk, onEnd });
     this.#running.set(segment, stream);
@@ -158,12 +163,21 @@ export class SimFetcher implements Fetcher {
       }
       if (fetch.open.size > 0) continue;
       this.#fetches.delete(fetch);
+      this.#fetchesVersion += 1;
       fetch.onDone();
     }
   }
 
-  #count(segment: Segment, chunk: number): void {
-    for (const fetch of this.#fetches) if (fetch.wants.get(segment)?.[chunk] === 1) fetch.receivedBytes += CHUNK_BYTES;
+  /** Returns a function that credits a chunk to the fetches that want it, without looking them up for every chunk. */
+  #counterFor(segment: Segment): (chunk: number) => void {
+    let version = -1;
+    let wanting: { readonly fetch: Fetch; readonly set: Uint8Array | undefined }[] = [];
+    return (chunk) => {
+      if (version !== this.#fetchesVersion)
+        wanting = Array.from(this.#fetches, (fetch) => ({ fetch, set: fetch.wants.get(segment) }));
+      version = this.#fetchesVersion;
+      for (const { fetch, set } of wanting) if (set?.[chunk] === 1) fetch.receivedBytes += CHUNK_BYTES;
+    };
   }
 
   #isNeeded(segment: Segment): boolean {

@@ -41,7 +41,7 @@ export class SimQuota implements Quota {
     this.#limit = host.world.limit;
     if (this.#limit.bytesPerSecond === Infinity) return;
     const link = new Link(Infinity);
-    link.open = (fromMs, untilMs) => void (link.freeBytes = this.#take(link.flowBytes, untilMs - fromMs));
+    link.open = (fromMs, untilMs) => this.#take(link.flowBytes, untilMs - fromMs);
     this.link = link;
   }
 

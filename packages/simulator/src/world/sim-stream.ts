@@ -3,6 +3,7 @@ import type { Flow, FlowEntry, Link } from '../engine/flow-network.ts';
 import { CHUNK_BYTES } from './sim-packs.ts';
 import type { Segment } from './sim-packs.ts';
 import type { CachedSegment } from './sim-cache.ts';
+import type { Wire } from './wire.ts';
 import type { Host } from './world.ts';
 
 /**
@@ -52,6 +53,12 @@ export interface StreamRequest {
 export class SimStream implements Flow {
   readonly links: readonly Link[];
   readonly #request: StreamRequest;
+  // The next five fields repeat parts of the request, because following references takes most of the time of a step.
+  readonly #wire: Wire;
+  readonly #source: Host;
+  readonly #readerEndpoint: number;
+  readonly #readerBytes: Host['receivedBytes'];
+  readonly #readyAtMs: Float32Array;
   readonly #from: CachedSegment;
   readonly #to: CachedSegment;
   readonly #entry: FlowEntry;
@@ -76,6 +83,11 @@ export class SimStream implements Flow {
     this.#request = request;
     this.#chunks = chunks;
     this.#from = source.cache.segmentOf(segment);
+    this.#wire = wire;
+    this.#source = source;
+    this.#readerEndpoint = reader.endpoint;
+    this.#readerBytes = reader.receivedBytes;
+    this.#readyAtMs = this.#from.readyAtMs;
     this.#to = reader.cache.segmentOf(segment);
     this.#sourceGeneration = source.isAlive ? source.generation : -1;
     const isNew = !reader.takeConnection(source);
@@ -89,15 +101,15 @@ export class SimStream implements Flow {
   }
 
   sendableBytes(atMs: number, stepMs: number): number {
-    const { reader, source } = this.#request;
-    const { wire, storm } = reader.world;
-    if (wire.isBlocked(source.endpoint, reader.endpoint)) return 0;
+    const wire = this.#wire;
+    const source = this.#source;
+    if (wire.isBlocked(source.endpoint, this.#readerEndpoint)) return 0;
     if (source.generation !== this.#sourceGeneration) return this.#end('failed');
     if (source.maliciousBehavior === 'silent') return 0;
     if (source.maliciousBehavior === 'falseHaves') return this.#end('absent');
     const chunks = this.#chunks;
-    const readyAtMs = this.#from.readyAtMs;
-    const sentMs = source.maliciousBehavior === 'slow' ? Infinity : atMs - wire.hopMs(reader.endpoint);
+    const readyAtMs = this.#readyAtMs;
+    const sentMs = source.maliciousBehavior === 'slow' ? Infinity : atMs - wire.hopMs(this.#readerEndpoint);
     let sendable = this.#sendable;
     while (sendable < chunks.length && readyAtMs[chunks[sendable]!]! <= sentMs) sendable += 1;
     this.#sendable = sendable;
@@ -107,13 +119,13 @@ export class SimStream implements Flow {
     if (source.maliciousBehavior !== 'slow') return bytes;
     return Math.min(
       bytes,
-      ((storm.hosts[source.endpoint]?.upBytesPerSecond ?? 0) * SLOW_PEER_FRACTION * stepMs) / 1000,
+      ((source.world.storm.hosts[source.endpoint]?.upBytesPerSecond ?? 0) * SLOW_PEER_FRACTION * stepMs) / 1000,
     );
   }
 
   move(bytes: number, atMs: number): void {
-    const { reader, source } = this.#request;
-    reader.receivedBytes[source.isSeeder ? 'seeder' : 'peer'] += bytes;
+    if (this.#source.isSeeder) this.#readerBytes.seeder += bytes;
+    else this.#readerBytes.peer += bytes;
     this.#bytes += bytes;
     // Allow for floating-point error, which can leave the sum just short of a chunk boundary.
     const arrived = Math.floor((this.#bytes + 0.01) / CHUNK_BYTES);
