@@ -112,45 +112,51 @@ function createContentFinder({ minBytes, meanBytes, maxBytes }: ChunkerSpec): Bo
 /**
  * Feeds bytes to the rolling hash until its bits under `mask` are all 0. Returns the index after that byte, or -1 on
  * reaching `end`. The loop is deliberately unrolled 16 times. V8's mid-tier compiler (Maglev) would inline a short loop
- * into its caller, where it is never fully optimized and runs at 300 MB/s instead of 1,000 to 1,600 MB/s.
+ * into its caller, where it is never fully optimized and runs several times slower. Reading four bytes at a time saves
+ * three bounds checks.
  */
 function scan(bytes: Uint8Array, at: number, end: number, mask: number, rolling: Int32Array): number {
   const gear = GEAR;
+  const words = new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
   let hash = rolling[0] as number;
   let i = at;
   const last = end - 16;
   for (; i <= last; i += 16) {
-    hash = ((hash << 1) + (gear[bytes[i] as number] as number)) | 0;
+    let word = words.getInt32(i, true);
+    hash = ((hash << 1) + (gear[word & 255] as number)) | 0;
     if ((hash & mask) === 0) return i + 1;
-    hash = ((hash << 1) + (gear[bytes[i + 1] as number] as number)) | 0;
+    hash = ((hash << 1) + (gear[(word >>> 8) & 255] as number)) | 0;
     if ((hash & mask) === 0) return i + 2;
-    hash = ((hash << 1) + (gear[bytes[i + 2] as number] as number)) | 0;
+    hash = ((hash << 1) + (gear[(word >>> 16) & 255] as number)) | 0;
     if ((hash & mask) === 0) return i + 3;
-    hash = ((hash << 1) + (gear[bytes[i + 3] as number] as number)) | 0;
+    hash = ((hash << 1) + (gear[word >>> 24] as number)) | 0;
     if ((hash & mask) === 0) return i + 4;
-    hash = ((hash << 1) + (gear[bytes[i + 4] as number] as number)) | 0;
+    word = words.getInt32(i + 4, true);
+    hash = ((hash << 1) + (gear[word & 255] as number)) | 0;
     if ((hash & mask) === 0) return i + 5;
-    hash = ((hash << 1) + (gear[bytes[i + 5] as number] as number)) | 0;
+    hash = ((hash << 1) + (gear[(word >>> 8) & 255] as number)) | 0;
     if ((hash & mask) === 0) return i + 6;
-    hash = ((hash << 1) + (gear[bytes[i + 6] as number] as number)) | 0;
+    hash = ((hash << 1) + (gear[(word >>> 16) & 255] as number)) | 0;
     if ((hash & mask) === 0) return i + 7;
-    hash = ((hash << 1) + (gear[bytes[i + 7] as number] as number)) | 0;
+    hash = ((hash << 1) + (gear[word >>> 24] as number)) | 0;
     if ((hash & mask) === 0) return i + 8;
-    hash = ((hash << 1) + (gear[bytes[i + 8] as number] as number)) | 0;
+    word = words.getInt32(i + 8, true);
+    hash = ((hash << 1) + (gear[word & 255] as number)) | 0;
     if ((hash & mask) === 0) return i + 9;
-    hash = ((hash << 1) + (gear[bytes[i + 9] as number] as number)) | 0;
+    hash = ((hash << 1) + (gear[(word >>> 8) & 255] as number)) | 0;
     if ((hash & mask) === 0) return i + 10;
-    hash = ((hash << 1) + (gear[bytes[i + 10] as number] as number)) | 0;
+    hash = ((hash << 1) + (gear[(word >>> 16) & 255] as number)) | 0;
     if ((hash & mask) === 0) return i + 11;
-    hash = ((hash << 1) + (gear[bytes[i + 11] as number] as number)) | 0;
+    hash = ((hash << 1) + (gear[word >>> 24] as number)) | 0;
     if ((hash & mask) === 0) return i + 12;
-    hash = ((hash << 1) + (gear[bytes[i + 12] as number] as number)) | 0;
+    word = words.getInt32(i + 12, true);
+    hash = ((hash << 1) + (gear[word & 255] as number)) | 0;
     if ((hash & mask) === 0) return i + 13;
-    hash = ((hash << 1) + (gear[bytes[i + 13] as number] as number)) | 0;
+    hash = ((hash << 1) + (gear[(word >>> 8) & 255] as number)) | 0;
     if ((hash & mask) === 0) return i + 14;
-    hash = ((hash << 1) + (gear[bytes[i + 14] as number] as number)) | 0;
+    hash = ((hash << 1) + (gear[(word >>> 16) & 255] as number)) | 0;
     if ((hash & mask) === 0) return i + 15;
-    hash = ((hash << 1) + (gear[bytes[i + 15] as number] as number)) | 0;
+    hash = ((hash << 1) + (gear[word >>> 24] as number)) | 0;
     if ((hash & mask) === 0) return i + 16;
   }
   for (; i < end; i += 1) {
