@@ -53,6 +53,8 @@ export interface ReadChunksDeps {
 }
 
 interface ReadOptions extends Abortable {
+  /** Of a base image, only the chunks of the disk count. See `diskChunksOf`. */
+  readonly isBase: boolean;
   /** Limits the reads from the origin. */
   readonly limit: RateLimit;
   /** Called with the number of bytes read from the origin so far. */
@@ -106,9 +108,11 @@ export async function readChunks(deps: ReadChunksDeps, source: ScanSource, optio
     const file = await digest(compute, stream, { signal });
     return { file, converted: undefined, conversionProblem: messageOf(error), isTruncated };
   }
-  if (format === 'raw' && !reusesChunks(head, format, image.imageBytes))
+  const isRawImage = format === 'raw' && options.isBase;
+  if (format === 'raw' && !isRawImage && !reusesChunks(head, format, image.imageBytes))
     return { ...(await digestBothWays(compute, stream, { signal })), isTruncated };
-  if (!directory) return { file: await digest(compute, stream, { signal }), converted: undefined, isTruncated };
+  if (!directory)
+    return { file: await digest(compute, stream, { signal, isRawImage }), converted: undefined, isTruncated };
 
   const rawPath = join(directory.path, RAW_NAME);
   const path = join(directory.path, 'image');
@@ -165,10 +169,15 @@ async function digestBothWays(compute: Compute, stream: Stream, options: Abortab
   const add = async (chunks: readonly Uint8Array[]): Promise<void> =>
     void batches.push(keysOf({ chunks, digests: await compute.digests(chunks) }));
   async function* passOn(): AsyncGenerator<Uint8Array, void, undefined> {
+    // A buffer can be reused once it has been yielded, so it is hashed while the previous one is being chunked.
+    let previous: Promise<Uint8Array> | undefined;
     for await (const buffer of stream.bytes) {
-      await add(chunker.push(buffer));
-      yield buffer;
+      const hashed = add(chunker.push(buffer)).then(() => buffer);
+      hashed.catch(() => {}); // awaited in the next round, unless the read fails first
+      if (previous) yield await previous;
+      previous = hashed;
     }
+    if (previous) yield await previous;
     await add(chunker.end());
   }
   const file = await digest(compute, { ...stream, bytes: passOn() }, options);

@@ -51,7 +51,7 @@ export async function scanImages(deps: ScanDeps, plan: ScanPlan, options: ScanOp
   /** The private chunks of each base image that was read. */
   const baseChunks = new Map<BaseImage, ChunkKeys>();
   for (const base of bases) {
-    const read = await reader.read(base);
+    const read = await reader.read(base, { isBase: true });
     if (!read) continue;
     const added = without(diskChunksOf(read), publicChunks);
     if (base.isPublic) publicChunks = unionOf([publicChunks, added]);
@@ -60,7 +60,7 @@ export async function scanImages(deps: ScanDeps, plan: ScanPlan, options: ScanOp
   }
 
   for (const snapshot of sample) {
-    const read = await reader.read(snapshot);
+    const read = await reader.read(snapshot, { isBase: false });
     if (!read) continue;
     const ofBase = snapshot.base && baseChunks.get(snapshot.base);
     const replica = replicaChunksOf(read, publicChunks, ofBase ?? NO_CHUNKS);
@@ -104,7 +104,7 @@ function createReader(deps: ScanDeps, sources: readonly ScanSource[], options: S
     failures,
     errors,
     /** Resolves to undefined if the image is unreadable or the scan has stopped. */
-    async read(source: ScanSource): Promise<ReadImage | undefined> {
+    async read(source: ScanSource, { isBase }: { readonly isBase: boolean }): Promise<ReadImage | undefined> {
       if (signal.aborted || isUnauthorized) return undefined;
       const { ref, name, imageBytes } = source.image;
       const onRead = (bytes: number): void =>
@@ -112,7 +112,7 @@ function createReader(deps: ScanDeps, sources: readonly ScanSource[], options: S
       const onConvert = (): void =>
         onProgress?.({ step: 'converting', image: name, doneBytes: doneBytes + imageBytes, totalBytes });
       try {
-        return await readChunks(deps, source, { limit, onRead, onConvert, signal });
+        return await readChunks(deps, source, { isBase, limit, onRead, onConvert, signal });
       } catch (error) {
         if (signal.aborted) return undefined;
         errors.push(error);
