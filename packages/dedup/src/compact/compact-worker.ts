@@ -3,7 +3,7 @@
  * image directory. It reads one JSON request per line from stdin, and writes one JSON response per line to stdout.
  */
 import { closeSync, constants, fstatSync, openSync, readSync, writeFileSync } from 'node:fs';
-import { createCompute } from '@quarry/image';
+import { digestOf, isZero } from '@quarry/content/chunk-bytes';
 import { CodedError, errorCode, messageOf } from '@quarry/runtime';
 import { callLibc, isOpenForWriting, listExtents, shareBlocks, type DiskExtent } from '@quarry/runtime/linux';
 import { shortDigestAt, ZEROS } from '../short-digest.ts';
@@ -23,7 +23,6 @@ const STDOUT = 1;
 const POSIX_FADV_RANDOM = 1;
 const { O_RDONLY, O_NOFOLLOW, O_NONBLOCK, O_NOATIME } = constants;
 
-const compute = createCompute({ maxThreads: 0 });
 const buffer = Buffer.alloc(CALL_BLOCKS * BLOCK_BYTES);
 
 function open({ name, stamp, block }: BlockPosition, opened: DisposableStack): { fd: number; position: number } {
@@ -33,7 +32,7 @@ function open({ name, stamp, block }: BlockPosition, opened: DisposableStack): {
   return { fd, position: block * BLOCK_BYTES };
 }
 
-async function read(from: BlockPosition, count: number): Promise<readonly Block[]> {
+function read(from: BlockPosition, count: number): readonly Block[] {
   using opened = new DisposableStack();
   const { fd, position } = open(from, opened);
   const length = count * BLOCK_BYTES;
@@ -45,8 +44,7 @@ async function read(from: BlockPosition, count: number): Promise<readonly Block[
   callLibc('int posix_fadvise(int, long, long, int)', fd, 0, 0, POSIX_FADV_RANDOM);
   if (readSync(fd, buffer, 0, length, position) < length) throw new CodedError('EIO', 'EIO: short read');
   const chunks = Array.from({ length: count }, (_, at) => buffer.subarray(at * BLOCK_BYTES, (at + 1) * BLOCK_BYTES));
-  const digests = await compute.digests(chunks);
-  return chunks.map((_, at) => {
+  return chunks.map((chunk, at) => {
     const start = position + at * BLOCK_BYTES;
     const bytesIn = (extent: DiskExtent): number =>
       Math.min(extent.position + extent.length, start + BLOCK_BYTES) - Math.max(extent.position, start);
@@ -54,16 +52,16 @@ async function read(from: BlockPosition, count: number): Promise<readonly Block[
     const [first] = own;
     if (!first) return hole;
     return {
-      digest: shortDigestAt(digests, at),
+      digest: isZero(chunk) ? ZEROS : shortDigestAt(digestOf(chunk), 0),
       address: first.address + start - first.position,
       exclusiveBytes: own.reduce((sum, extent) => sum + (extent.isShared ? 0 : bytesIn(extent)), 0),
     };
   });
 }
 
-async function handleRequest(request: WorkerRequest): Promise<WorkerResponse> {
+function handleRequest(request: WorkerRequest): WorkerResponse {
   try {
-    if (request.kind === 'read') return { blocks: await read(request.from, request.count) };
+    if (request.kind === 'read') return { blocks: read(request.from, request.count) };
     using opened = new DisposableStack();
     shareBlocks(open(request.source, opened), open(request.target, opened), request.count * BLOCK_BYTES);
     return {};
@@ -87,4 +85,4 @@ function receive(): WorkerRequest | undefined {
 }
 
 for (let request = receive(); request; request = receive())
-  writeFileSync(STDOUT, `${JSON.stringify(await handleRequest(request))}\n`);
+  writeFileSync(STDOUT, `${JSON.stringify(handleRequest(request))}\n`);
