@@ -2,7 +2,7 @@
 import type { Manifest, PackCache } from '@quarry/content';
 import { createBufferAllocator, type AbortOptions, type Random } from '@quarry/runtime';
 import { openBlockReader, type BlockReaderDeps } from './block-reader.ts';
-import { createPartFile } from './file/part-file.ts';
+import { createPartFile, type PartFileOptions } from './file/part-file.ts';
 import { ImageError } from './image-error.ts';
 import { dataBytesOf } from './image-layout.ts';
 import { createDescriptorCache, rangeOf, type ImageRange, type VerifiedBlock } from './image-steps.ts';
@@ -50,11 +50,11 @@ export async function writeCachedImage(
   deps: CachedImageDeps & { readonly random: Random },
   manifest: Manifest,
   path: string,
-  { signal }: AbortOptions = {},
+  { signal, isDurable }: AbortOptions & Pick<PartFileOptions, 'isDurable'> = {},
 ): Promise<void> {
   const { writeBytes } = imageDefaults;
   const size = { fileBytes: manifest.imageBytes, dataBytes: dataBytesOf(manifest) };
-  const file = await createPartFile(deps, path, { ...size, mayOverwrite: false });
+  const file = await createPartFile(deps, path, { ...size, mayOverwrite: false, isDurable });
   try {
     for await (const { offset, bytes } of readCachedImage(deps, manifest, { signal }))
       for (let at = 0; bytes && at < bytes.length; at += writeBytes)

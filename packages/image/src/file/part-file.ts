@@ -1,8 +1,10 @@
 import type { Stats } from 'node:fs';
-import { link, open, readdir, rename, unlink, type FileHandle } from 'node:fs/promises';
+import { link, open, readdir, rename, statfs, unlink, type FileHandle } from 'node:fs/promises';
 import { basename, dirname } from 'node:path';
 import { digestHex } from '@quarry/content';
+import { PAGE_BYTES } from '@quarry/runtime/direct-io';
 import { createWriteBehind, errorCode, syncDirectory, type AbortOptions, type Random } from '@quarry/runtime';
+import { createRangeCopier, hasReflinks, type RangeCopy } from '@quarry/runtime/linux';
 import type { ImageError } from '../image-error.ts';
 import { imageDefaults } from '../options.ts';
 import { checkDestination, checkSpace, destinationExists, destinationFailure } from './destination.ts';
@@ -11,6 +13,10 @@ import { checkDestination, checkSpace, destinationExists, destinationFailure } f
 export interface PartFile {
   /** Writes at the given offset. Calls can run concurrently. */
   write(bytes: Uint8Array, offset: number): Promise<void>;
+  /** Whether the file can share blocks with the files on `device`, which is a `dev` from stat(2). */
+  canCloneFrom(device: number): Promise<boolean>;
+  /** Clones ranges of other files, and copies what cannot be cloned. Calls must not overlap. */
+  clone(copies: readonly RangeCopy[], options?: AbortOptions): Promise<void>;
   /** Syncs the file and moves it to its destination. */
   publish(options?: AbortOptions): Promise<void>;
   /** Removes the temporary file. Idempotent, does nothing after `publish`, and never rejects. */
@@ -22,10 +28,13 @@ export interface PartFileOptions {
   /** The number of bytes that will be written. The rest of the file remains sparse. */
   readonly dataBytes: number;
   readonly mayOverwrite: boolean;
+  /** If false, the data is not synced, so a short-lived file may never reach the disk. Default: true. */
+  readonly isDurable?: boolean | undefined;
 }
 
 /** NAME_MAX on all relevant file systems. */
 const MAX_NAME_BYTES = 255;
+const XFS_MAGIC = 0x5846_5342;
 const RANDOM_BYTES = 6;
 const MAX_PID_DIGITS = 7;
 /** Names of the temporary files that this process is currently writing. */
@@ -70,7 +79,8 @@ export async function createPartFile(
     throw failed('creating a temporary file in its directory', cause);
   }
   const opened = file;
-  const behind = createWriteBehind(file);
+  const behind = options.isDurable === false ? undefined : createWriteBehind(file);
+  const copier = createRangeCopier();
   if (replaced)
     await copyOwnerAndMode(opened, replaced).catch(async (cause: unknown) => {
       await discard();
@@ -84,21 +94,34 @@ export async function createPartFile(
           const { bytesWritten } = await opened.write(bytes, at, length, offset + at);
           at += bytesWritten;
         }
-        behind.wrote(bytes.length);
+        behind?.wrote(bytes.length);
       } catch (cause) {
+        throw failed('writing', cause);
+      }
+    },
+    canCloneFrom: async (device) =>
+      (await opened.stat()).dev === device && (await statfs(directory)).type === XFS_MAGIC && hasReflinks(opened.fd),
+    async clone(copies, { signal } = {}) {
+      // A partial page at the end of the image would prevent the cloning of the entire run that precedes it.
+      const isWhole = ({ length }: RangeCopy): boolean => length % PAGE_BYTES === 0;
+      try {
+        for (const some of Map.groupBy(copies.flatMap(splitTail), isWhole).values())
+          await copier.copy(opened.fd, some, { signal });
+      } catch (cause) {
+        signal?.throwIfAborted();
         throw failed('writing', cause);
       }
     },
     async publish({ signal } = {}) {
       try {
-        await behind.settle();
-        await opened.sync();
+        await behind?.settle();
+        if (behind) await opened.sync();
         await opened.close();
         file = undefined;
         signal?.throwIfAborted();
         await moveIntoPlace(path, destination, options.mayOverwrite);
         active.delete(name);
-        await syncDirectory(directory);
+        if (behind) await syncDirectory(directory);
       } catch (cause) {
         signal?.throwIfAborted();
         throw failed('moving the temporary file into place', cause);
@@ -106,6 +129,14 @@ export async function createPartFile(
     },
     discard,
   };
+}
+
+function splitTail({ fd, position, length, to }: RangeCopy): RangeCopy[] {
+  const whole = length - (length % PAGE_BYTES);
+  return [
+    { fd, position, length: whole, to },
+    { fd, position: position + whole, length: length - whole, to: to + whole },
+  ].filter((copy) => copy.length > 0);
 }
 
 /**

@@ -1,10 +1,11 @@
 import { execFile } from 'node:child_process';
-import { constants, fstat, type Stats } from 'node:fs';
+import { constants, type Stats } from 'node:fs';
 import { open, type FileHandle } from 'node:fs/promises';
 import { promisify } from 'node:util';
 import { CLUSTER_BYTES, encodeDisk } from '@quarry/qcow2';
 import { errorCode, type AbortOptions, type FileRange } from '@quarry/runtime';
-import { createRangeCopier, listSelfSharedRanges, setExtentSizeHint, type RangeCopy } from '@quarry/runtime/linux';
+import { areInRegularFiles, createRangeCopier, listSelfSharedRanges, setExtentSizeHint } from '@quarry/runtime/linux';
+import type { RangeCopy } from '@quarry/runtime/linux';
 import { FILE_MODE } from './instance-files.ts';
 import { badRequest, refused, type NewDisk } from './disk-writer.ts';
 
@@ -116,7 +117,7 @@ async function copyData(
   let { from } = area;
   for await (const ranges of batches) {
     const { whole, tail, end } = planCopies(ranges, { from, to: area.to });
-    await checkSources(ranges);
+    if (!(await areInRegularFiles(ranges))) throw badRequest('a range is not within a regular file');
     if (!(await copier.copy((direct ?? file).fd, whole, options))) isCloned = false;
     // Write the partial last cluster through the page cache, because a direct write cannot end in the middle of a
     // block.
@@ -156,18 +157,6 @@ function planCopies(ranges: readonly FileRange[], area: DataArea) {
     end += length;
   }
   return { whole, tail, end };
-}
-
-/**
- * Accepts only ranges that lie within a regular file's size. A pipe or a device could block a thread. A file in /proc
- * could expose data that only Nova is allowed to read, and is excluded because it reports a size of 0.
- */
-async function checkSources(ranges: readonly FileRange[]): Promise<void> {
-  for (const [fd, ofFile] of Map.groupBy(ranges, (range) => range.fd)) {
-    const stats = await promisify(fstat)(fd);
-    if (!stats.isFile() || ofFile.some(({ position, length }) => position + length > stats.size))
-      throw badRequest('a range is not within a regular file');
-  }
 }
 
 /**

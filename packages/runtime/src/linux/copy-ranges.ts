@@ -84,6 +84,19 @@ export function createRangeCopier({ isDirect = false, mayClone = true }: CopierO
   };
 }
 
+/**
+ * Whether the ranges, which came from another process, lie within the sizes of regular files. A pipe or a device could
+ * block a thread. A file in /proc could expose data that only this process is allowed to read, and is excluded because it
+ * reports a size of 0.
+ */
+export async function areInRegularFiles(ranges: readonly FileRange[]): Promise<boolean> {
+  for (const [fd, ofFile] of Map.groupBy(ranges, (range) => range.fd)) {
+    const stats = await statOf(fd);
+    if (!stats.isFile() || ofFile.some(({ position, length }) => position + length > stats.size)) return false;
+  }
+  return true;
+}
+
 /** Merges copies that are contiguous in both the source and the target. */
 function joinCopies(copies: readonly RangeCopy[]): RangeCopy[] {
   const joined: RangeCopy[] = [];

@@ -2,7 +2,7 @@
 export type { TypeObject } from 'koffi';
 export { advisePages } from './advise-pages.ts';
 export { openNamelessFile } from './open-nameless-file.ts';
-export { createRangeCopier, type RangeCopier, type RangeCopy } from './copy-ranges.ts';
+export { areInRegularFiles, createRangeCopier, type RangeCopier, type RangeCopy } from './copy-ranges.ts';
 export { duplicateSocket } from './duplicate-socket.ts';
 export { findHoles } from './find-holes.ts';
 export { isOpenForWriting } from './is-open-for-writing.ts';

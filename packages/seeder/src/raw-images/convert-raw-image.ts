@@ -59,7 +59,10 @@ export async function convertRawImage(
   try {
     const path = join(directory, 'image');
     const rawPath = join(directory, RAW_NAME);
-    await writeCachedImage({ ...deps, cache }, manifest, format === 'raw' ? rawPath : path, { signal });
+    await writeCachedImage({ ...deps, cache }, manifest, format === 'raw' ? rawPath : path, {
+      signal,
+      isDurable: false,
+    });
     if (format !== 'raw') {
       await convertFile({ path, format }, rawPath, {
         sourceBytes,
