@@ -78,6 +78,25 @@ export interface ReadyImage {
   readonly hash?: ImageHash | undefined;
   /** Whether the daemon verifies each chunk against a signed manifest. If not, the caller must verify the hash. */
   readonly isSigned: boolean;
+  /** The `dev` of the cache's file system. Present only if the image can be cloned with `nextFetchBatch`. */
+  readonly cacheDevice?: number | undefined;
+}
+
+/**
+ * - `ranges`: verified data. The daemon has sent `fileCount` descriptors, and each `file` is an index into them.
+ * - `complete`: the earlier batches contain all of the data, and were intact when the caller asked for the next one.
+ * - `incomplete`: the cache has lost data, so the caller must discard the earlier batches and use `readFetch`.
+ */
+export type FetchBatch =
+  | { readonly kind: 'ranges'; readonly fileCount: number; readonly ranges: readonly BatchRange[] }
+  | { readonly kind: 'complete' | 'incomplete' };
+
+export interface BatchRange {
+  readonly file: number;
+  readonly position: number;
+  readonly length: number;
+  /** Offset in the image. */
+  readonly to: number;
 }
 
 /** Callbacks for a caller that writes the image itself. */

@@ -24,6 +24,7 @@ export function connectFetch(node: Node): void {
       expectsPeers: images.expectsPeers,
       isolationReason: images.isolationReason,
       isRefused: images.isRefused,
+      cacheDirectory: node.disk.cacheDirectory,
       findImage,
       nameOf,
       isDraining: () => operator.summary().isDraining,

@@ -9,6 +9,7 @@ import { endFetch, startFetch } from '../../control/control-api.ts';
 import type { ControlClient } from '../../control/control-client.ts';
 import { ControlError } from '../../control/control-error.ts';
 import { parseImageHash } from '../../images/image-names.ts';
+import { cloneImage } from './clone-image.ts';
 import { openImageTarget, type ImageTarget } from './image-target.ts';
 import { readData, type FetchAddress } from './read-data.ts';
 
@@ -71,7 +72,15 @@ export async function fetchImage(
   const copy = async (ready: ReadyImage): Promise<void> => {
     working.signal.throwIfAborted();
     const wanted = expected ?? (request.checkHash === true ? knownHash(ready) : undefined);
-    isHashChecked = await copyImage({ socketPath, id }, ready, target, { ...working, wanted });
+    const { cacheDevice, imageBytes } = ready;
+    const address = { socketPath, id };
+    // A hash must cover the very bytes that are written, so they then have to pass through this process.
+    const isCloned =
+      wanted === undefined &&
+      ready.isSigned &&
+      cacheDevice !== undefined &&
+      (await target.tryClone(cacheDevice, (file) => cloneImage(client, address, { file, imageBytes }, working)));
+    if (!isCloned) isHashChecked = await copyImage(address, ready, target, { ...working, wanted });
     await client.call(endFetch, { id }, working);
   };
   try {

@@ -4,13 +4,13 @@ import type { Downloads } from '@quarry/download/history';
 import { codesOf, messageOf, type Abortable } from '@quarry/runtime';
 import type { ServedImage } from '../../common/call-types.ts';
 import { DaemonError } from '../../common/daemon-error.ts';
-import { endFetch, readFetch, startFetch } from '../../control/control-api.ts';
+import { endFetch, nextFetchBatch, openFetchChannel, readFetch, startFetch } from '../../control/control-api.ts';
 import { routeOf, textOf, type ControlRoute, type WorkOptions } from '../../control/control-call.ts';
 import { ControlError } from '../../control/control-error.ts';
-import { waitForFirstPeer, withMissingPeers, type OpenFetchDeps } from './open-fetch.ts';
-import { RunningFetch } from './running-fetch.ts';
+import { waitForFirstPeer, withMissingPeers } from './open-fetch.ts';
+import { RunningFetch, type RunningFetchDeps } from './running-fetch.ts';
 
-export interface FetchRoutesDeps extends OpenFetchDeps {
+export interface FetchRoutesDeps extends RunningFetchDeps {
   readonly downloads: Downloads;
   /** Resolves the user's input to an image ID. */
   readonly findImage: (text: string, options: Abortable) => Promise<ImageRef>;
@@ -56,6 +56,11 @@ export function fetchRoutes(deps: FetchRoutesDeps): readonly ControlRoute[] {
       ...readFetch,
       handle: ({ rest }) => ({ kind: 'ranges', serve: (exchange) => findRunning(rest).serve(exchange) }),
     },
+    {
+      ...openFetchChannel,
+      handle: ({ rest }) => ({ kind: 'ranges', serve: (exchange) => findRunning(rest).serveChannel(exchange) }),
+    },
+    routeOf(nextFetchBatch, ({ args }) => findRunning(textOf(args, 'id')).nextBatch()),
     routeOf(endFetch, ({ args }) => {
       const fetch = running.get(textOf(args, 'id'));
       if (args.code === undefined) return fetch?.finish();

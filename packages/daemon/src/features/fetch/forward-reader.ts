@@ -106,14 +106,17 @@ export class ForwardReader {
 }
 
 /** Returns ranges, in ascending order, that cover all non-zero bytes of the image. */
-export function dataRangesOf({ imageBytes, extents }: Pick<Manifest, 'imageBytes' | 'extents'>): ByteRange[] {
+export function dataRangesOf(
+  { imageBytes, extents }: Pick<Manifest, 'imageBytes' | 'extents'>,
+  minHoleBytes: number = MIN_HOLE_BYTES,
+): ByteRange[] {
   const ranges: { offset: number; length: number }[] = [];
   for (let i = 0; i < extents.count; i += 1) {
     if (extents.packs[i] === -1) continue;
     const offset = extents.offsets[i] ?? 0;
     const end = extents.offsets[i + 1] ?? imageBytes;
     const last = ranges.at(-1);
-    if (last && offset - (last.offset + last.length) < MIN_HOLE_BYTES) last.length = end - last.offset;
+    if (last && offset - (last.offset + last.length) < minHoleBytes) last.length = end - last.offset;
     else ranges.push({ offset, length: end - offset });
   }
   return ranges;

@@ -14,6 +14,11 @@ export interface ImageTarget {
    * not enough space.
    */
   readonly onFound: (size: ImageSize) => Promise<void>;
+  /**
+   * Lets `fill` clone the image, if the target can share blocks with `device`. Resolves to whether the image is now
+   * complete. If not, the target is still empty.
+   */
+  tryClone(device: number, fill: (file: Pick<PartFile, 'clone'>) => Promise<boolean>): Promise<boolean>;
   /** Called in offset order. Skipped ranges are zeros. */
   readonly onData: (bytes: Uint8Array, offset: number) => Promise<void>;
   /** Completes the image: pads it with trailing zeros, syncs it to disk and, for a file, moves it to its final name. */
@@ -44,16 +49,26 @@ export async function openImageTarget(
 async function fileTarget(destination: string, mayOverwrite: boolean): Promise<ImageTarget> {
   await checkDestination(destination, mayOverwrite);
   let file: PartFile | undefined;
+  let size = { fileBytes: 0, dataBytes: 0 };
   const created = (): PartFile => {
     if (!file) throw new Error('the daemon did not send the image size');
     return file;
   };
+  const create = async (): Promise<void> => {
+    await file?.discard();
+    file = await createPartFile({ random: systemRandom }, destination, { ...size, mayOverwrite });
+  };
   return {
     isTemporary: true,
     async onFound({ imageBytes: fileBytes, dataBytes }) {
-      const size = { fileBytes, dataBytes };
-      await file?.discard();
-      file = await createPartFile({ random: systemRandom }, destination, { ...size, mayOverwrite });
+      size = { fileBytes, dataBytes };
+      await create();
+    },
+    async tryClone(device, fill) {
+      if (!(await created().canCloneFrom(device))) return false;
+      if (await fill(created())) return true;
+      await create();
+      return false;
     },
     onData: async (bytes, offset) => await created().write(bytes, offset),
     finish: async (options) => await created().publish(options),
@@ -77,6 +92,7 @@ function outputTarget(writeOut: WriteOut): ImageTarget {
     async onFound({ imageBytes }) {
       endBytes = imageBytes;
     },
+    tryClone: async () => false,
     async onData(bytes, offset) {
       await fillTo(offset);
       await write(bytes);

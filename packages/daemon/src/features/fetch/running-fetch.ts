@@ -1,14 +1,23 @@
 /** The daemon's state for one `quarry fetch`: the download, and the virtual file from which the CLI reads ranges. */
+import { closeSync } from 'node:fs';
+import { aborted } from 'node:util';
 import { NO_BYTES, type BytesBySource, type ImageRef, type OpenedImage } from '@quarry/content';
 import type { FetchByteCounts } from '@quarry/download';
 import type { RunningDownload } from '@quarry/download/history';
 import { serveRanges, type RangeExchange, type RangeFile } from '@quarry/gateway/ranges';
 import { createSemaphore, unlessAborted, type Abortable } from '@quarry/runtime';
-import type { ImageReceiver, ImageSize, Progressing } from '../../common/call-types.ts';
+import { duplicateSocket } from '@quarry/runtime/linux';
+import type { FetchBatch, ImageReceiver, ImageSize, Progressing } from '../../common/call-types.ts';
 import { ControlError } from '../../control/control-error.ts';
+import { findCacheDevice, sendBatches } from './cached-batches.ts';
 import { createFetchProgress } from './fetch-progress.ts';
 import { dataRangesOf, ForwardReader } from './forward-reader.ts';
 import { openFetch, type OpenFetchDeps } from './open-fetch.ts';
+
+export interface RunningFetchDeps extends OpenFetchDeps {
+  /** Undefined if the cache is not file-backed. */
+  readonly cacheDirectory?: string | undefined;
+}
 
 export interface FetchResult {
   /** Compressed size of the chunks received from other hosts. */
@@ -21,14 +30,16 @@ export interface FetchResult {
 }
 
 export class RunningFetch {
-  readonly #deps: OpenFetchDeps;
+  readonly #deps: RunningFetchDeps;
   readonly #finished = Promise.withResolvers<void>();
   readonly #stop = new AbortController();
   readonly #requests = createSemaphore(1);
   #file: RangeFile | undefined;
+  #sendBatches: ((channelFd: number) => AsyncGenerator<FetchBatch, FetchBatch>) | undefined;
+  #batches: AsyncGenerator<FetchBatch, FetchBatch> | undefined;
   #waitedMs = 0;
 
-  constructor(deps: OpenFetchDeps) {
+  constructor(deps: RunningFetchDeps) {
     this.#deps = deps;
   }
 
@@ -67,7 +78,7 @@ export class RunningFetch {
     });
     const onSent = (bytes: number): void => {
       sentBytes += bytes;
-      progress.onSent(sentBytes, totalBytes);
+      progress.onSent(Math.min(sentBytes, totalBytes), totalBytes);
     };
     const open: RangeFile['open'] = async (range) => {
       const { bytes, recycle } = await this.#waitFor(reader.open(range));
@@ -75,10 +86,13 @@ export class RunningFetch {
     };
     try {
       this.#file = { sizeBytes: imageBytes, open };
+      const cacheDevice = manifest && (await unlessAborted(findCacheDevice(this.#deps, manifest), { signal }));
+      if (manifest && cacheDevice !== undefined)
+        this.#sendBatches = (channelFd) => sendBatches(this.#deps, manifest, { channelFd, onSent, signal });
       const readyMs = clock.now();
       const hash = manifest?.hash ?? image.hash;
       const dataRanges = ranges.filter(({ length }) => length > 0);
-      options.onReady?.({ image: ref, imageBytes, dataRanges, hash, isSigned });
+      options.onReady?.({ image: ref, imageBytes, dataRanges, hash, isSigned, cacheDevice });
       await unlessAborted(this.#finished.promise, { signal });
       const readerMs = Math.max(0, clock.now() - readyMs - this.#waitedMs);
       return { wireBytesBySource, imageBytes, isSigned, nameConflicts, readerMs };
@@ -97,6 +111,28 @@ export class RunningFetch {
     if (!file) throw new ControlError('CONTROL_BAD_REQUEST', 'the download is not ready yet');
     const signal = AbortSignal.any([exchange.signal, this.#stop.signal]);
     await this.#requests.run(() => serveRanges({ ...exchange, signal }, file), { signal });
+  }
+
+  /**
+   * Keeps the connection as the channel for `nextBatch`, until the CLI closes it or the download ends.
+   * @throws ControlError CONTROL_BAD_REQUEST
+   */
+  async serveChannel({ request, response, signal }: RangeExchange): Promise<void> {
+    const send = this.#sendBatches;
+    if (!send || this.#batches) throw new ControlError('CONTROL_BAD_REQUEST', 'this download cannot be cloned');
+    using opened = new DisposableStack();
+    const batches = send(opened.adopt(duplicateSocket(request.socket), closeSync));
+    this.#batches = batches;
+    response.flushHeaders();
+    await Promise.race([aborted(signal, this), aborted(this.#stop.signal, this)]);
+    await batches.return({ kind: 'incomplete' });
+    response.destroy();
+  }
+
+  /** @throws ControlError CONTROL_BAD_REQUEST; the errors of `sendBatches` */
+  async nextBatch(): Promise<FetchBatch> {
+    if (!this.#batches) throw new ControlError('CONTROL_BAD_REQUEST', 'the download has no channel');
+    return (await this.#waitFor(this.#batches.next())).value ?? { kind: 'incomplete' };
   }
 
   /** Called when the CLI has received all the data that it needs. */
