@@ -11,6 +11,7 @@ import { bittorrent } from './bittorrent.ts';
 import { chunks } from './chunks/chunks.ts';
 import { compact } from './compact.ts';
 import { debian } from './debian/debian.ts';
+import { dedupe } from './dedupe.ts';
 import { gateway } from './gateway/gateway.ts';
 import { ingest, rebuild } from './image.ts';
 import { health } from './health.ts';
@@ -18,7 +19,9 @@ import { joins } from './joins.ts';
 import { memory } from './memory.ts';
 import { night } from './night/night.ts';
 import { offers } from './offers.ts';
+import { rawImage } from './raw-image.ts';
 import { scan } from './scan.ts';
+import { simulator } from './simulator.ts';
 import { snapshots } from './snapshots/snapshots.ts';
 import { storms } from './storms.ts';
 import { tracker } from './tracker/tracker.ts';
@@ -35,13 +38,16 @@ const benches: Readonly<Record<string, Bench>> = {
   rebuild,
   gateway,
   scan,
+  'raw-image': rawImage,
   debian,
   storms,
+  simulator,
   memory,
   offers,
   snapshots,
   chunks,
   compact,
+  dedupe,
 };
 
 const DEFAULT_SIZE_BYTES = 2 ** 30;
@@ -58,12 +64,14 @@ ${Object.entries(benches)
   .join('\n')}
 
 Options:
-  --size SIZE     image size (default 1GiB; offers: 8MiB; chunks: 64GiB; compact: 20GiB);
+  --size SIZE     image size (default 1GiB; offers: 8MiB; chunks: 64GiB; compact: 20GiB;
+                  raw-image and dedupe: 256MiB);
                   for night, the size of the changed blocks (default 512MiB)
   --runs N        number of rounds, of which the median is reported (default 5)
   --dir DIR       directory for temporary files (default: the system's temporary directory)
   --only NAMES    run only these comma-separated parts of a benchmark
-  --count N       number of images (default for offers and compact: 300; for snapshots: 3000)
+  --count N       number of images (default for offers and compact: 300; for snapshots: 3000),
+                  or of hosts (default for simulator: 1000)
   --json FILE     write the results to this file
   --help          show this help`;
 

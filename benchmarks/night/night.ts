@@ -106,7 +106,7 @@ function waitForReplica(host: Host, { signal }: Abortable): Promise<void> {
 }
 
 /** Evicts the files under `root` from the page cache, without affecting other file systems. */
-async function emptyPageCache(root: string, options: Abortable): Promise<void> {
+export async function emptyPageCache(root: string, options: Abortable): Promise<void> {
   await runToEnd(['sync', '--file-system', root], options);
   const drop = ['dd', 'if={}', 'iflag=nocache', 'count=0', 'status=none'];
   await runToEnd(['find', root, '-xdev', '-type', 'f', '-size', '+1M', '-exec', ...drop, ';'], options);

@@ -68,7 +68,12 @@ export function waitFor(findProblem: () => Promise<string | undefined>, { signal
 }
 
 /** Creates and mounts a loop device on a sparse file, with discard enabled so that freed blocks are released. */
-async function mountVolume({ directory, fileSystem, lifecycle, signal }: SiteOptions): Promise<string> {
+export async function mountVolume({
+  directory,
+  fileSystem,
+  lifecycle,
+  signal,
+}: Pick<SiteOptions, 'directory' | 'fileSystem' | 'lifecycle' | 'signal'>): Promise<string> {
   const [root, volume] = [join(directory, fileSystem), join(directory, 'volume')];
   await mkdir(root, { recursive: true });
   await runToEnd(['truncate', '--size=500G', volume], { signal });
