@@ -19,7 +19,7 @@ import type {
  * A scenario's time limit is the time of its last event, plus this value, plus `TIMEOUT_FACTOR` times its estimated
  * duration. Anything still running by then is considered hung.
  */
-const LEAST_TIMEOUT_MS = 300_000;
+const LEAST_TIMEOUT_MS = 600_000; // twice the time for which a download retries a failing Glance
 const TIMEOUT_FACTOR = 40;
 
 /**

@@ -14,7 +14,7 @@ import { isPrepared, requestSeeding, SEEDING_POLL_MS } from './sim-seeding.ts';
 const GIVE_UP_MS = 60_000;
 /** A failed direct read is retried after RETRY_MS, until the origin has been failing for ORIGIN_FAILS_MS. */
 const RETRY_MS = 500;
-const ORIGIN_FAILS_MS = 30_000;
+const ORIGIN_FAILS_MS = 300_000;
 
 interface DirectRead {
   readonly read: OriginRead;
