@@ -16,6 +16,7 @@ import { gateway } from './gateway/gateway.ts';
 import { ingest, rebuild } from './image.ts';
 import { health } from './health.ts';
 import { joins } from './joins.ts';
+import { large } from './large.ts';
 import { memory } from './memory.ts';
 import { night } from './night/night.ts';
 import { offers } from './offers.ts';
@@ -29,6 +30,7 @@ import { transfer } from './transfer.ts';
 
 const benches: Readonly<Record<string, Bench>> = {
   night,
+  large,
   bittorrent,
   transfer,
   tracker,
@@ -64,7 +66,7 @@ ${Object.entries(benches)
   .join('\n')}
 
 Options:
-  --size SIZE     image size (default 1GiB; offers: 8MiB; chunks: 64GiB; compact: 20GiB;
+  --size SIZE     image size (default 1GiB; offers: 8MiB; chunks: 64GiB; compact: 20GiB; large: 200GiB;
                   raw-image and dedupe: 256MiB);
                   for night, the size of the changed blocks (default 512MiB)
   --runs N        number of rounds, of which the median is reported (default 5)

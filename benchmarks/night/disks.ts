@@ -6,9 +6,9 @@ import { CLUSTER_BYTES, encodeDisk } from '@quarry/qcow2';
 import { createSeededRandom, type Abortable } from '@quarry/runtime';
 import { runToEnd } from '@quarry/storm';
 
-/** One byte per cluster: `HOLE`, `OF_BASE` or `CHANGED`. */
+/** One byte per cluster: `HOLE`, `OF_BASE`, `CHANGED` or `COMPRESSIBLE`. */
 export type Disk = Uint8Array;
-const [HOLE, OF_BASE, CHANGED] = [0, 1, 2];
+const [HOLE, OF_BASE, CHANGED, COMPRESSIBLE] = [0, 1, 2, 3];
 
 export interface Content {
   readonly sizeBytes: number;
@@ -36,12 +36,13 @@ const OVERWRITE_FRACTION = 0.05;
 const SPARSENESS = 16;
 
 /**
- * Fills a cluster with unique, incompressible data. Its first sector is mostly zeros, because recent Nova releases
- * reject a random partition table.
+ * Fills a cluster with unique data. Its first sector is mostly zeros, because recent Nova releases reject a random
+ * partition table.
  */
 function fillCluster(target: Buffer, index: number, kind: number): Buffer {
   const from = (Math.imul(index, 0x9e3779b1) >>> 0) % NOISE_BYTES;
-  noise.copy(target, 0, from, from + CLUSTER_BYTES);
+  if (kind === COMPRESSIBLE) target.fill(1 + (index % 255), 0, CLUSTER_BYTES);
+  else noise.copy(target, 0, from, from + CLUSTER_BYTES);
   target.fill(0, 0, SECTOR_BYTES).write(`${kind} ${index}`, 128);
   return target;
 }
@@ -51,9 +52,10 @@ export function baseDisk(bytes: number): Disk {
 }
 
 /** Returns the disk after its guest has written `bytes` at random offsets. The result is deterministic. */
-export function changedDisk(base: Disk, bytes: number): Disk {
+export function changedDisk(base: Disk, bytes: number, { sparseness = SPARSENESS, isCompressible = false } = {}): Disk {
+  const kind = isCompressible ? COMPRESSIBLE : CHANGED;
   const count = Math.ceil(bytes / CLUSTER_BYTES);
-  const disk = new Uint8Array(SPARSENESS * (base.length + count));
+  const disk = new Uint8Array(sparseness * (base.length + count));
   disk.set(base);
   const random = createSeededRandom(1);
   const scatter = (wanted: number, from: number, to: number): void => {
@@ -62,7 +64,7 @@ export function changedDisk(base: Disk, bytes: number): Disk {
       const { least, most } = RUNS.find(({ part }) => (draw -= part) < 0) ?? RUNS[0];
       const first = from + Math.floor(random.next() * (to - from));
       const end = Math.min(to, first + least + Math.floor(random.next() * (most - least + 1)));
-      for (let i = first; i < end && left > 0; i += 1) if (disk[i] !== CHANGED) [disk[i], left] = [CHANGED, left - 1];
+      for (let i = first; i < end && left > 0; i += 1) if (disk[i] !== kind) [disk[i], left] = [kind, left - 1];
     }
   };
   const inBase = Math.floor(Math.min(OVERWRITE_FRACTION * count, base.length / 5));
@@ -72,7 +74,7 @@ export function changedDisk(base: Disk, bytes: number): Disk {
 }
 
 export function countRuns(disk: Disk): number {
-  return disk.reduce((sum, kind, i) => sum + Number(kind === CHANGED && disk[i - 1] !== CHANGED), 0);
+  return disk.reduce((sum, kind, i) => sum + Number(kind >= CHANGED && disk[i - 1] !== kind), 0);
 }
 
 /** Yields the allocated clusters in order. For a disk without holes, this is its raw image file. */

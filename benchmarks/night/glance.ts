@@ -1,9 +1,8 @@
-// A fake Glance and Nova API, served over TLS. It hashes uploads but does not store them, because disk contents can be
-// regenerated.
+// A fake Glance and Nova API. It hashes uploads but does not store them, because disk contents can be regenerated.
 import { createHash, randomUUID } from 'node:crypto';
 import { once } from 'node:events';
-import type { IncomingMessage, ServerResponse } from 'node:http';
-import { createServer } from 'node:https';
+import { createServer, type IncomingMessage, type ServerResponse } from 'node:http';
+import { createServer as createTlsServer } from 'node:https';
 import type { AddressInfo } from 'node:net';
 import { pipeline } from 'node:stream/promises';
 import type { Lifecycle } from '@quarry/runtime';
@@ -19,6 +18,11 @@ export interface Image {
   readonly id: string;
   readonly record: Fields;
   readonly content: Content;
+}
+
+export interface GlanceSetup {
+  readonly scheme: 'http' | 'https';
+  readonly algorithm: 'sha256' | 'sha512';
 }
 
 export interface Glance {
@@ -37,7 +41,7 @@ const DAY_MS = 86_400_000;
 const UNSHELVING = { 'OS-EXT-STS:vm_state': 'shelved_offloaded', 'OS-EXT-STS:task_state': 'spawning' };
 const SHELVING = { 'OS-EXT-STS:vm_state': 'active', 'OS-EXT-STS:task_state': 'shelving_image_uploading' };
 
-export async function startGlance(ca: TestCa, lifecycle: Lifecycle): Promise<Glance> {
+export async function startGlance(ca: TestCa, { scheme, algorithm }: GlanceSetup, lifecycle: Lifecycle): Promise<Glance> {
   const images = new Map<string, Image>();
   const shelving = new Set<string>();
   let sentBytes = 0;
@@ -67,7 +71,7 @@ export async function startGlance(ca: TestCa, lifecycle: Lifecycle): Promise<Gla
   const handle = async (request: IncomingMessage, response: ServerResponse): Promise<Reply | undefined> => {
     const { pathname: path, searchParams } = new URL(request.url ?? '', 'http://glance');
     if (request.headers['x-auth-token'] !== TOKEN) {
-      response.setHeader('www-authenticate', `Keystone uri="https://${request.headers.host}"`);
+      response.setHeader('www-authenticate', `Keystone uri="${scheme}://${request.headers.host}"`);
       return [401, {}];
     }
     if (path === '/v3/auth/tokens') return [200, { token: { expires_at: timeOf(Date.now() + DAY_MS) } }];
@@ -85,11 +89,13 @@ export async function startGlance(ca: TestCa, lifecycle: Lifecycle): Promise<Gla
     const image = images.get(id);
     if (!image) return [404, { message: `No image found with ID ${id}` }];
     if (request.method === 'GET') return file ? await send(request, response, image) : [200, image.record];
-    if (request.method === 'PUT') await store(image, request);
+    if (request.method === 'PUT') await store(image, request, algorithm);
     if (request.method === 'DELETE') images.delete(id);
     return [204];
   };
-  const server = createServer({ ...ca.server, keepAliveTimeout: 0, requestTimeout: 0 }, (request, response) => {
+  const timeouts = { keepAliveTimeout: 0, requestTimeout: 0 };
+  const server = scheme === 'https' ? createTlsServer({ ...ca.server, ...timeouts }) : createServer(timeouts);
+  server.on('request', (request: IncomingMessage, response: ServerResponse) => {
     const finish = ([status, body]: Reply): void =>
       void response.writeHead(status, { 'content-type': 'application/json' }).end(body && JSON.stringify(body));
     handle(request, response).then(
@@ -100,20 +106,20 @@ export async function startGlance(ca: TestCa, lifecycle: Lifecycle): Promise<Gla
   await once(server.listen(0, '127.0.0.1'), 'listening');
   lifecycle.onClose('Glance', () => server.close().closeAllConnections());
   return {
-    url: `https://127.0.0.1:${(server.address() as AddressInfo).port}`,
+    url: `${scheme}://127.0.0.1:${(server.address() as AddressInfo).port}`,
     shelving,
     sentBytes: () => sentBytes,
     create,
-    add: (content, fields) => store(create(content, fields), content.read()),
+    add: (content, fields) => store(create(content, fields), content.read(), algorithm),
   };
 }
 
-async function store(image: Image, bytes: AsyncIterable<Uint8Array> | Iterable<Uint8Array>): Promise<Image> {
-  const hash = createHash('sha512');
+async function store(image: Image, bytes: AsyncIterable<Uint8Array> | Iterable<Uint8Array>, algorithm: string): Promise<Image> {
+  const hash = createHash(algorithm);
   image.record.status = 'saving';
   for await (const part of bytes) hash.update(part);
   const value = hash.digest('hex');
-  const hashes = { os_hash_algo: 'sha512', os_hash_value: value, checksum: value.slice(0, 32) };
+  const hashes = { os_hash_algo: algorithm, os_hash_value: value, checksum: value.slice(0, 32) };
   Object.assign(image.record, { status: 'active', size: image.content.sizeBytes, ...hashes, updated_at: timeOf() });
   return image;
 }

@@ -53,7 +53,7 @@ export const night: Bench = {
   },
 };
 
-function whyNot(): string | undefined {
+export function whyNot(): string | undefined {
   if (!['qemu-img', 'mkfs.xfs', 'openssl'].every((name) => findCommand(name)))
     return 'requires qemu-utils, xfsprogs and openssl';
   if (process.getuid?.() !== 0 || !existsSync('/dev/fuse'))
@@ -96,7 +96,7 @@ async function runCycle(site: Site, disk: Disk, { signal, notify }: BenchOptions
   return steps;
 }
 
-function waitForReplica(host: Host, { signal }: Abortable): Promise<void> {
+export function waitForReplica(host: Host, { signal }: Abortable): Promise<void> {
   const findProblem = async (): Promise<string | undefined> => {
     const metrics = await host.node().client.call(showMetrics, {}, { signal });
     const lines = ['quarry_pins{owner="shelve"} 1\n', 'quarry_incomplete_pins{owner="shelve"} 0\n'];

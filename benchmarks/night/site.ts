@@ -14,7 +14,7 @@ import { startGlanceSeeder } from '../../test/integration/support/glance-seeder.
 import type { Seeder } from '../../test/integration/support/glance-seeder.ts';
 import { createCa } from '../../test/setup/tls-front.ts';
 import { dataOf, qcow2Of, type Disk } from './disks.ts';
-import { startGlance, TOKEN, type Glance } from './glance.ts';
+import { startGlance, TOKEN, type Glance, type GlanceSetup } from './glance.ts';
 
 export interface Host {
   node(): GatewayNode;
@@ -45,6 +45,11 @@ interface SiteOptions extends Abortable {
   readonly command: readonly string[];
   readonly directory: string;
   readonly fileSystem: keyof typeof MKFS;
+  /** An empty block device for the file system. Default: a loop device on a file in `directory`. */
+  readonly device?: string;
+  /** Default: TLS and SHA-512. */
+  readonly glanceSetup?: GlanceSetup;
+  readonly seederFlags?: readonly string[];
   /** The base image's visibility in Glance. */
   readonly visibility: 'public' | 'private';
   /** Closing it stops the processes and deletes their files. */
@@ -67,21 +72,23 @@ export function waitFor(findProblem: () => Promise<string | undefined>, { signal
   return pollUntilSolved({ clock: systemClock, signal }, { everyMs: 250, limitMs: 3_600_000 }, findProblem);
 }
 
-/** Creates and mounts a loop device on a sparse file, with discard enabled so that freed blocks are released. */
+/** Creates and mounts the file system, with discard enabled so that freed blocks are released. */
 export async function mountVolume({
   directory,
   fileSystem,
+  device,
   lifecycle,
   signal,
-}: Pick<SiteOptions, 'directory' | 'fileSystem' | 'lifecycle' | 'signal'>): Promise<string> {
-  const [root, volume] = [join(directory, fileSystem), join(directory, 'volume')];
+}: Pick<SiteOptions, 'directory' | 'fileSystem' | 'device' | 'lifecycle' | 'signal'>): Promise<string> {
+  const [root, volume] = [join(directory, fileSystem), device ?? join(directory, 'volume')];
   await mkdir(root, { recursive: true });
-  await runToEnd(['truncate', '--size=500G', volume], { signal });
+  if (!device) await runToEnd(['truncate', '--size=500G', volume], { signal });
   await runToEnd([...MKFS[fileSystem], volume], { signal });
-  await runToEnd(['mount', '-o', 'loop,discard', volume, root]);
+  await runToEnd(['mount', '-o', device ? 'discard' : 'loop,discard', volume, root]);
   lifecycle.onClose('the volume', async () => void (await runToEnd(['umount', '--lazy', root])));
-  const { stdout: device } = await runToEnd(['findmnt', '-no', 'SOURCE', root]);
-  await runToEnd(['losetup', '--direct-io=on', device.trim()]).catch(() => {}); // data is just cached twice
+  if (device) return root;
+  const { stdout: loop } = await runToEnd(['findmnt', '-no', 'SOURCE', root]);
+  await runToEnd(['losetup', '--direct-io=on', loop.trim()]).catch(() => {}); // data is just cached twice
   await rm(volume);
   return root;
 }
@@ -91,19 +98,19 @@ export async function mountVolume({
  * start.
  */
 export async function startSite(base: Disk, options: SiteOptions): Promise<Site> {
-  const { command, visibility, lifecycle, signal } = options;
+  const { command, visibility, seederFlags = [], lifecycle, signal } = options;
   const cluster = await createCluster({ command, directory: await mountVolume(options) });
   lifecycle.onClose('the daemons', () => cluster.stop());
   const ca = createCa('night');
   const caFile = join(cluster.root, 'ca.pem');
   await writeFile(caFile, ca.pem);
   const trusting = { 'glance-ca-file': caFile };
-  const glance = await startGlance(ca, lifecycle);
+  const glance = await startGlance(ca, options.glanceSetup ?? { scheme: 'https', algorithm: 'sha512' }, lifecycle);
   const { url } = glance;
   const { id: baseImage } = await glance.add(qcow2Of(base), { name: 'base', visibility, owner: 'operator' });
   const seeder = await startGlanceSeeder(cluster, url, {
     token: TOKEN,
-    flags: [...FLAGS, ...flagArgs(trusting), '--watch', '1m'],
+    flags: [...FLAGS, ...flagArgs(trusting), '--watch', '1m', ...seederFlags],
   });
   // A seeder reads a private image only on request.
   if (visibility === 'private') await seeder.seed(baseImage, { getsRawImage: false });

@@ -1,7 +1,9 @@
 // A cluster of one seeder and one host. The benchmark watches their logs, because querying the seeder would add to its
 // CPU time.
-import { readFile, writeFile } from 'node:fs/promises';
+import { createReadStream } from 'node:fs';
+import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { text } from 'node:stream/consumers';
 import { generateClusterKey } from '@quarry/network';
 import { systemClock, systemRandom } from '@quarry/runtime';
 import type { Abortable, Lifecycle } from '@quarry/runtime';
@@ -27,7 +29,6 @@ names = ["*-shelved"]
 name = "others"
 action = "on-request"
 `;
-/** The interval between reads of a log is 50 ms, plus 1 ms for each image being waited for. */
 const POLL = { everyMs: 50, limitMs: 3_600_000 };
 
 export async function startSite(
@@ -62,6 +63,7 @@ export async function startSite(
   const gateway = `127.0.0.1:${await findFreePort()}`;
   const joining = ['--listen=/ip4/127.0.0.1/tcp/0', `--bootstrap=${seeder.address}`];
   await start('host', ['node', ...joining, `--gateway=${gateway}`, `--glance=${glance.url}`]);
+  const logs = { seeder: followLog(pathOf('seeder.log')), host: followLog(pathOf('host.log')) };
   return {
     gatewayUrl: `http://${gateway}`,
     seeder: () => seeder,
@@ -70,11 +72,24 @@ export async function startSite(
       seeder = await start('seeder', seederArgs);
     },
     logged: (daemon, message, images) =>
-      pollUntilSolved({ clock: systemClock, signal }, { ...POLL, everyMs: POLL.everyMs + images.length }, async () => {
-        const log = await readFile(pathOf(`${daemon}.log`), 'latin1');
-        const lines = log.split('\n').filter((line) => line.includes(message));
-        const missing = images.findLast((image) => !lines.some((line) => line.includes(image)));
+      pollUntilSolved({ clock: systemClock, signal }, POLL, async () => {
+        const linesByImage = await logs[daemon]();
+        const missing = images.findLast((image) => !linesByImage.get(image)?.some((line) => line.includes(message)));
         return missing && `the ${daemon} has not logged "${message}" for ${missing}`;
       }),
+  };
+}
+
+/** Returns a function that reads the new lines of a log, and resolves to all lines so far by the IDs in them. */
+function followLog(path: string): () => Promise<ReadonlyMap<string, readonly string[]>> {
+  const linesById = new Map<string, string[]>();
+  let start = 0;
+  return async () => {
+    const lines = (await text(createReadStream(path, { start }))).split('\n').slice(0, -1);
+    for (const line of lines) {
+      start += Buffer.byteLength(line) + 1;
+      for (const [id] of line.matchAll(/[\da-f]{8}-[\da-f-]{27}/g)) linesById.getOrInsert(id, []).push(line);
+    }
+    return linesById;
   };
 }

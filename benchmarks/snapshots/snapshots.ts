@@ -13,6 +13,7 @@ const FEW_SNAPSHOTS = 100;
 const MANY = { snapshots: 3000, records: 20_000 };
 /** Linux accounts CPU time in 10 ms ticks, so each round covers several snapshots. */
 const ROUND_SNAPSHOTS = 8;
+/** The limits on memory and restart time apply to `MANY`, and grow in proportion beyond it. */
 const LIMITS = { ratio: 2, rssMiB: 500, restartSeconds: 30 };
 
 /** The seeder's CPU time per snapshot, in milliseconds. */
@@ -26,6 +27,8 @@ interface Stats {
   readonly records: number;
   readonly few: Costs;
   readonly many: Costs;
+  /** CPU seconds for listing all images, and for reading and signing all snapshots. */
+  readonly fillSeconds: number;
   readonly peakRssMiB: number;
   /** CPU seconds from startup until the seeder has listed Glance's images and signed a new snapshot. */
   readonly restartSeconds: number;
@@ -42,16 +45,18 @@ export const snapshots: Bench = {
       const glance = await startTinyImages(directory, lifecycle, { signal });
       const site = await startSite(directory, glance, lifecycle, { signal });
       const old: string[] = [];
-      const measureAmong = async (total: number): Promise<Costs> => {
+      const fill = async (total: number): Promise<number> => {
         notify(`signing ${total} snapshots`);
         while (old.length < total) old.push(await glance.shelve(glance.url));
         await site.seeder().client.call(listNow, {}, { signal });
         await site.logged('seeder', 'raw image published', old);
-        return await measureCosts(site, glance, options);
+        return (await site.seeder().usage()).cpuSeconds;
       };
-      const few = await measureAmong(Math.min(count, FEW_SNAPSHOTS));
+      await fill(Math.min(count, FEW_SNAPSHOTS));
+      const few = await measureCosts(site, glance, options);
       for (let added = count; added < records; added += 1) await glance.addRecord();
-      const many = await measureAmong(count);
+      const fillSeconds = await fill(count);
+      const many = await measureCosts(site, glance, options);
       await site.seeder().client.call(showStatus, {}, { signal });
       const first = await site.seeder().usage();
 
@@ -61,7 +66,7 @@ export const snapshots: Bench = {
       await shelveOne(site, glance);
       const second = await site.seeder().usage();
       const peakRssMiB = Math.round(Math.max(first.peakRssMiB, second.peakRssMiB));
-      return reportOf({ count, records, few, many, peakRssMiB, restartSeconds: second.cpuSeconds });
+      return reportOf({ count, records, few, many, fillSeconds, peakRssMiB, restartSeconds: second.cpuSeconds });
     } finally {
       await lifecycle.close();
     }
@@ -96,18 +101,21 @@ async function measureCosts(site: Site, glance: TinyImages, { runs }: BenchOptio
 }
 
 function reportOf(stats: Stats): Report {
-  const { count, records, few, many, peakRssMiB, restartSeconds } = stats;
+  const { count, records, few, many, fillSeconds, peakRssMiB, restartSeconds } = stats;
+  const scale = Math.max(1, count / MANY.snapshots);
+  const [maxRssMiB, maxRestartSeconds] = [Math.round(scale * LIMITS.rssMiB), Math.round(scale * LIMITS.restartSeconds)];
   const ratioOf = (cost: keyof Costs): number => many[cost] / few[cost];
   const compare = (cost: keyof Costs): string =>
     `${few[cost].toFixed(0)} → ${many[cost].toFixed(0)} CPU ms, ratio ${ratioOf(cost).toFixed(2)} (limit: ${LIMITS.ratio})`;
   const text = [
     `${Math.min(count, FEW_SNAPSHOTS)} snapshots → ${count} snapshots among ${records} Glance images`,
     '',
+    `all snapshots  ${fillSeconds.toFixed(1)} CPU s`,
     `per signature  ${compare('signMs')}`,
     `per deletion   ${compare('deleteMs')}`,
-    `peak RSS       ${peakRssMiB} MiB (limit: ${LIMITS.rssMiB} MiB)`,
-    `restart        ${restartSeconds.toFixed(1)} CPU s (limit: ${LIMITS.restartSeconds} s)`,
+    `peak RSS       ${peakRssMiB} MiB (limit: ${maxRssMiB} MiB)`,
+    `restart        ${restartSeconds.toFixed(1)} CPU s (limit: ${maxRestartSeconds} s)`,
   ].join('\n');
   const isFlat = Math.max(ratioOf('signMs'), ratioOf('deleteMs')) <= LIMITS.ratio;
-  return { text, stats, isGood: isFlat && peakRssMiB < LIMITS.rssMiB && restartSeconds <= LIMITS.restartSeconds };
+  return { text, stats, isGood: isFlat && peakRssMiB < maxRssMiB && restartSeconds <= maxRestartSeconds };
 }
