@@ -3,9 +3,8 @@
  * are kept apart from its entry in the watch table, which a tenant can reset by changing the image.
  */
 import type { ImageRef } from '@quarry/content';
-import { finite, fromJson, textAs } from '@quarry/runtime/schema';
+import { finite, textAs, type Schema } from '@quarry/runtime/schema';
 import * as v from 'valibot';
-import { encodeImageList } from './encode-image-list.ts';
 import { shareOwnerOf } from './fair-share.ts';
 import { isPrivate, type WatchedImage } from './watch-state.ts';
 
@@ -36,6 +35,8 @@ export interface ReadAllowances {
   /** Forgets the images that are no longer known, once `UNLISTED_MS` have passed since their last read. */
   prune(isKnown: (ref: ImageRef) => boolean, wallMs: number): void;
   state(): readonly AllowanceUse[];
+  /** Returns the entries that have changed since the last call. */
+  takeChanged(): readonly AllowanceUse[];
 }
 
 const ALLOWANCES: readonly Allowance[] = ['private', 'public', 'daily'];
@@ -56,8 +57,10 @@ export function allowancesFor(image: WatchedImage): readonly Allowance[] {
   return shareOwnerOf(image) === undefined && !isPrivate(image) ? ['public', 'daily'] : [scopeAllowanceOf(image)];
 }
 
+/** A later entry of `initial` replaces an earlier one for the same image. */
 export function createReadAllowances(initial: readonly AllowanceUse[] = []): ReadAllowances {
   const uses = new Map(initial.map((use) => [use.ref, use]));
+  const changed = new Set<ImageRef>();
   const find = ({ ref, hash }: Content, wallMs: number): AllowanceUse | undefined => {
     const use = uses.get(ref);
     if (!use || !hash?.value.startsWith(use.hash)) return undefined;
@@ -68,6 +71,7 @@ export function createReadAllowances(initial: readonly AllowanceUse[] = []): Rea
     const hash = image.hash.value.slice(0, HASH_DIGITS);
     const use = find(image, wallMs) ?? { ref: image.ref, hash, private: 0, public: 0, daily: 0, dailyAtMs: 0 };
     const dailyAtMs = allowance === 'daily' ? wallMs : use.dailyAtMs;
+    changed.add(image.ref);
     uses.set(image.ref, {
       ...use,
       [allowance]: Math.min(MAX_STARTS, use[allowance] + starts),
@@ -86,26 +90,16 @@ export function createReadAllowances(initial: readonly AllowanceUse[] = []): Rea
       for (const { ref, atMs } of uses.values()) if (wallMs - atMs > UNLISTED_MS && !isKnown(ref)) uses.delete(ref);
     },
     state: () => [...uses.values()],
+    takeChanged() {
+      const refs = [...changed];
+      changed.clear();
+      return refs.flatMap((ref) => uses.get(ref) ?? []);
+    },
   };
 }
 
-const VERSION = 1;
-
-const fileSchema = v.object({
-  version: v.literal(VERSION),
-  images: v.array(
-    v.object({
-      ref: textAs<ImageRef>(),
-      hash: v.string(),
-      ...v.entriesFromList(['private', 'public', 'daily', 'atMs', 'dailyAtMs'], finite),
-    }),
-  ),
+export const allowanceUseSchema: Schema<AllowanceUse> = v.object({
+  ref: textAs<ImageRef>(),
+  hash: v.string(),
+  ...v.entriesFromList(['private', 'public', 'daily', 'atMs', 'dailyAtMs'], finite),
 });
-
-export function encodeAllowances(images: readonly AllowanceUse[]): Iterable<Uint8Array> {
-  return encodeImageList({ version: VERSION }, images);
-}
-
-export function decodeAllowances(text: string): readonly AllowanceUse[] {
-  return fromJson(fileSchema)(text).images;
-}

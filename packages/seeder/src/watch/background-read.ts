@@ -2,7 +2,7 @@
 import { imageKeyOf } from '@quarry/content';
 import type { ImageKey } from '@quarry/content';
 import type { Abortable, Clock } from '@quarry/runtime';
-import { allowancesFor, scopeAllowanceOf, type Allowance, type AllowanceUse } from '../read-allowances.ts';
+import { allowancesFor, scopeAllowanceOf, type Allowance } from '../read-allowances.ts';
 import { SeederError } from '../seeder-error.ts';
 import type { ReadGate } from '../signing/signing-port.ts';
 import type { WatchedImage } from '../watch-state.ts';
@@ -10,8 +10,8 @@ import type { WatchTable } from '../watch-table.ts';
 
 export interface BackgroundReadDeps {
   readonly table: Pick<WatchTable, 'find' | 'allowances'>;
-  /** `save` resolves once this state or a later one is durable, and never rejects. */
-  readonly allowanceFile: { save(state: () => readonly AllowanceUse[]): Promise<void> };
+  /** `save` resolves once all changes to the table's allowances are durable, and never rejects. */
+  readonly allowanceFile: { save(): Promise<void> };
   /** Returns the allowances that the other seeders have spent. Rejects only with the signal's reason. */
   readonly findSpentElsewhere: (key: ImageKey, options: Abortable) => Promise<readonly string[]>;
   readonly clock: Pick<Clock, 'wallMs'>;
@@ -36,7 +36,6 @@ export function beginBackgroundRead(
   const { allowances } = table;
   const ofScope = scopeAllowanceOf(image);
   const current = (): WatchedImage => table.find(image.ref) ?? image;
-  const save = (): Promise<void> => allowanceFile.save(() => allowances.state());
   let admitted: Allowance | undefined;
   let used: ReadonlySet<Allowance> | undefined;
 
@@ -66,7 +65,7 @@ export function beginBackgroundRead(
       if (used || (!admitted && current().isAwaited)) return;
       used = new Set([ofScope, admitted ?? ofScope]);
       for (const allowance of used) allowances.noteStart(image, allowance, clock.wallMs());
-      await save();
+      await allowanceFile.save();
     },
     async noteSigned() {
       const spent = new Set(used);
@@ -74,7 +73,7 @@ export function beginBackgroundRead(
       // However the seeder obtained a public image, it has now had all of its chunks.
       if (ofScope === 'public') spent.add(ofScope);
       for (const allowance of spent) allowances.spend(image, allowance, clock.wallMs());
-      if (spent.size > 0 && image.hash) await save();
+      if (spent.size > 0 && image.hash) await allowanceFile.save();
     },
   };
 }

@@ -74,7 +74,7 @@ export function createSignRequests(deps: SignRequestsDeps, { signal }: Abortable
   const noteReadElsewhere = async (key: ImageKey): Promise<void> => {
     if (table.allowances.findSpent(key, clock.wallMs()).includes('private')) return;
     table.allowances.spend(key, 'private', clock.wallMs());
-    await deps.allowanceFile.save(() => table.allowances.state());
+    await deps.allowanceFile.save();
   };
 
   const decide = async (request: SignRequest, from: Sender): Promise<Verdict> => {

@@ -8,7 +8,7 @@ import { onTestFinished } from 'vitest';
 import { metadataOf } from '../../../origin/src/glance-image.ts';
 import { glanceId, glanceMetadata } from '../../../origin/test/support/glance-like.ts';
 import { createWatchTable, defaultPolicy, emptyState, type HourSpan, type WatchPolicy } from '../../src/index.ts';
-import { createReadAllowances, decodeAllowances, encodeAllowances, type WatchState } from '../../src/index.ts';
+import { createReadAllowances, type AllowanceUse, type WatchState } from '../../src/index.ts';
 import type { FindPurge } from '../../src/purged-images.ts';
 import { createSeedService, createWatcher, listGlance } from '../../src/watch/index.ts';
 import type { SeedServiceDeps, Watcher, WatcherDeps } from '../../src/watch/index.ts';
@@ -20,7 +20,7 @@ interface WatchSettings {
   /** The state saved by a previous process. */
   readonly saved?: WatchState;
   /** Stands in for the file of read allowances. Pass the same object to simulate a restart. */
-  readonly allowanceFile?: { text?: string };
+  readonly allowanceFile?: { uses?: readonly AllowanceUse[] };
   readonly cacheMaxBytes?: number;
   readonly everyMs?: number;
   readonly findPurge?: FindPurge;
@@ -71,6 +71,7 @@ export function watcherOf(
   }: WatchSettings,
 ): Watcher {
   const peer = 'seeder' as PeerId;
+  const allowances = createReadAllowances(allowanceFile.uses);
   return createWatcher(
     {
       onHidden() {},
@@ -79,13 +80,13 @@ export function watcherOf(
       table: createWatchTable(
         saved,
         policy,
-        createReadAllowances(allowanceFile.text ? decodeAllowances(allowanceFile.text) : []),
+        allowances,
         findPurge,
       ),
       file: { async save() {} },
       allowanceFile: {
-        async save(state) {
-          allowanceFile.text = Buffer.concat([...encodeAllowances(state())]).toString();
+        async save() {
+          allowanceFile.uses = [...(allowanceFile.uses ?? []), ...allowances.takeChanged()];
         },
       },
       self: { peer },

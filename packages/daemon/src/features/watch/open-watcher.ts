@@ -6,12 +6,9 @@ import { isShelvedSnapshot } from '@quarry/pins';
 import { createRateLimit, readSaved, replaceFile } from '@quarry/runtime';
 import type { Logger } from '@quarry/runtime';
 import {
-  createReadAllowances,
   createWatchTable,
-  decodeAllowances,
   decodeWatchState,
   decodeWatchStateInParts,
-  encodeAllowances,
   defaultPolicy,
   emptyState,
   encodeWatchState,
@@ -26,6 +23,7 @@ import type { PinLimits } from '../../config/pins-section.ts';
 import { serveLeases, type LeaseCallsDeps } from '../../images/lease-calls.ts';
 import type { Purges } from '../../images/purges.ts';
 import type { SkippedItems } from '../../images/skipped-items.ts';
+import { openAllowanceFile } from './allowance-file.ts';
 
 /**
  * Concurrency for images that hosts have offered or are waiting for: one per CPU core. The minimum of two lets one
@@ -52,15 +50,11 @@ export async function openWatcher(
   const { origin, glance, pinLimits, clock } = deps;
   const { policy = glance ? defaultPolicy(pinLimits.recentMs) : selectAll, hours } = readWatchRules(watch);
   const file = createWatchFile(deps, join(node.dataDirectory, 'watch', 'state.json'));
-  const allowancePath = join(node.dataDirectory, 'watch', 'background-reads.json');
-  const allowanceFile = { save: createSave(deps, allowancePath, encodeAllowances) };
-  const allowanceUses = await readSaved(allowancePath, decodeAllowances, (details) =>
-    deps.logger.warn('the saved list of background reads is corrupt, so images may be read once more', details),
-  );
+  const allowanceFile = await openAllowanceFile(deps, join(node.dataDirectory, 'watch', 'background-reads.jsonl'));
   const table = createWatchTable(
     await file.load(),
     { ...policy, stores: watch.stores },
-    createReadAllowances(allowanceUses),
+    allowanceFile.allowances,
     deps.purges.find,
   );
   const rate = createRateLimit(clock, watch.bytesPerSecond);
@@ -91,30 +85,29 @@ export function createWatchFile({ logger }: { readonly logger: Logger }, path: s
      * already seeded are not read again.
      */
     load: (): Promise<WatchState> => readFile(path, 'utf8').then(decodeWatchStateInParts).catch(salvage),
-    save: createSave({ logger }, path, encodeWatchState),
+    save: createSave({ logger }, path),
   };
 }
 
 /**
  * The returned function resolves when its state or a later one is durable. It never rejects, because losing the file
- * only costs another listing or read after a restart.
+ * only costs another listing after a restart.
  */
-function createSave<T>(
+function createSave(
   { logger }: { readonly logger: Logger },
   path: string,
-  encode: (state: T) => Iterable<Uint8Array>,
-): (state: () => T) => Promise<void> {
+): (state: () => WatchState) => Promise<void> {
   let writing: Promise<void> | undefined;
   let next: Promise<void> | undefined;
-  const write = async (state: T): Promise<void> => {
+  const write = async (state: WatchState): Promise<void> => {
     try {
       await mkdir(dirname(path), { recursive: true, mode: 0o700 });
-      await replaceFile(path, encode(state));
+      await replaceFile(path, encodeWatchState(state));
     } catch (error) {
       logger.warn('cannot save the image list; it will be rebuilt after a restart', { path, error });
     }
   };
-  const begin = (state: () => T): Promise<void> => {
+  const begin = (state: () => WatchState): Promise<void> => {
     const done = write(state()).finally(() => {
       if (writing === done) writing = undefined;
     });
