@@ -1,4 +1,4 @@
-import { createPrivateKey } from 'node:crypto';
+import { createPrivateKey, sign } from 'node:crypto';
 import { privateKeyFromProtobuf, privateKeyFromRaw, privateKeyToProtobuf } from '@libp2p/crypto/keys';
 import type { Ed25519PrivateKey } from '@libp2p/interface';
 import { peerIdFromPrivateKey } from '@libp2p/peer-id';
@@ -38,7 +38,14 @@ export function identityFromSeed(seed: Uint8Array): Identity {
   // Derive the public key with node:crypto, because libp2p's JavaScript implementation takes 60 ms.
   const key = createPrivateKey({ key: Buffer.concat([PKCS8_HEAD, seed]), format: 'der', type: 'pkcs8' });
   const publicKey = Buffer.from(key.export({ format: 'jwk' }).x ?? '', 'base64url');
-  return identityOf(privateKeyFromRaw(Uint8Array.of(...seed, ...publicKey)) as Ed25519PrivateKey);
+  const privateKey = privateKeyFromRaw(Uint8Array.of(...seed, ...publicKey)) as Ed25519PrivateKey;
+  return {
+    peerId: peerIdOf(peerIdFromPrivateKey(privateKey)),
+    privateKey,
+    publicKey: privateKey.publicKey.raw,
+    // libp2p would import the key again for every signature, which takes as long as signing.
+    sign: async (bytes) => sign(undefined, bytes, key),
+  };
 }
 
 /**
@@ -76,15 +83,6 @@ function decodeIdentity(path: string, bytes: Uint8Array): Identity {
   const identity = identityFromSeed(privateKey.raw.subarray(0, SEED_BYTES));
   if (!identity.privateKey.equals(privateKey)) throw badIdentity(path, 'the key is corrupt', undefined);
   return identity;
-}
-
-function identityOf(privateKey: Ed25519PrivateKey): Identity {
-  return {
-    peerId: peerIdOf(peerIdFromPrivateKey(privateKey)),
-    privateKey,
-    publicKey: privateKey.publicKey.raw,
-    sign: async (bytes) => await privateKey.sign(bytes),
-  };
 }
 
 function badIdentity(path: string, found: string, cause: unknown): SwarmError {
