@@ -54,18 +54,26 @@ export async function* requestLeases(
   }
 }
 
-/** Serves `leases` calls on this seeder for all hosts, including the seeder itself. */
+/**
+ * Serves `leases` calls on this seeder for all hosts, including the seeder itself. After a seeder restart, all hosts
+ * renew their leases at the same time. They poll while `awaitsListing`, because the first listing of Glance answers
+ * nearly all of their requests without individual lookups.
+ */
 export function serveLeases(
   { network, signer, clock }: LeaseCallsDeps & { readonly signer: Signer },
   answer: LeaseHandler,
+  awaitsListing: () => boolean,
 ): void {
   const admits = createRequestLimit(clock, REQUEST_LIMIT);
   network.handle(CALL_NAME, { maxRequestBytes: MAX_MESSAGE_BYTES }, async ({ peer, bytes, signal }) => {
     if (network.certificateOf(peer)?.role !== 'seeder' && !admits(peer))
       throw new SwarmError('SWARM_REFUSED', 'too many requests. Try again later');
     await clock.sleep(0, { signal }); // yield, so that renewing thousands of local leases does not block
+    const wanted = leaseRequest.decode(bytes).leases;
+    // Check no proofs yet, because their signatures would delay the listing.
+    if (awaitsListing()) return leaseAnswer.encode({ leases: wanted.map(() => ({ verdict: 'pending' })) });
     const leases = [];
-    for (const { key, proof } of leaseRequest.decode(bytes).leases) {
+    for (const { key, proof } of wanted) {
       const isProven = isImageProof(proof, await deriveImageSecret(signer, key), peer, network.peerId);
       leases.push({ verdict: answer(key, { isProven }) });
     }

@@ -1,10 +1,10 @@
 // Tests when a host automatically deletes private images. Uses a real seeder, a virtual clock and an in-memory network.
-import { asImage, dedupScope, imageRef, publicScope, signImageRecord } from '@quarry/content';
+import { asImage, authorityOf, dedupScope, imageRef, publicScope, signImageRecord } from '@quarry/content';
 import type { ImageKey, PeerId, Signer } from '@quarry/content';
 import { sampleManifest } from '@quarry/content/conformance';
 import { createMemoryImageCatalog, createMemoryPackCache } from '@quarry/content/memory';
 import { createSeededRandom, silentLogger } from '@quarry/runtime';
-import { expect, onTestFinished, test } from 'vitest';
+import { expect, onTestFinished, test, vi } from 'vitest';
 import { startGlanceSeeder } from '../../../seeder/test/watch/watching-seeder.ts';
 import { createMemoryNetworks } from '../../../tracker/test/support/memory-network.ts';
 import type { LeaseState } from '../../src/images/decide-leases.ts';
@@ -23,13 +23,13 @@ const addressOf = (peer: string) => ({ peer: peer as PeerId, addresses: [] });
 async function createWorld() {
   const seeder = await startGlanceSeeder();
   const { glance, signer, trust } = seeder;
-  const facts = { day: 0, isInUse: false, isPartitioned: false, seeders: ['seeder'] };
+  const facts = { day: 0, isInUse: false, isPartitioned: false, awaitsListing: false, seeders: ['seeder'] };
   const clock = { ...seeder.clock, wallMs: () => seeder.clock.wallMs() + facts.day * DAY_MS };
   const networks = createMemoryNetworks(clock);
   networks.isPartitioned = () => facts.isPartitioned;
   const serve = (name: string, role: 'seeder' | 'node', answer = seeder.watcher.handleLease): void => {
     const network = networks.add(name as PeerId, { role, name, zone: '' });
-    if (answer) serveLeases({ network, signer, clock }, answer);
+    if (answer) serveLeases({ network, signer, clock }, answer, () => facts.awaitsListing);
   };
   serve('seeder', 'seeder');
   const disk = { cache: createMemoryPackCache(), catalog: createMemoryImageCatalog() };
@@ -53,6 +53,7 @@ async function createWorld() {
     glance,
     facts,
     serve,
+    seederKey: authorityOf(signer),
     foundHidden: seeder.foundHidden,
     /** Adds a private image to Glance, and caches the given `parts` of it on the host. */
     add: async (
@@ -181,4 +182,18 @@ test("a lease request without the image's secret reveals nothing about the image
   const verdicts = Array.fromAsync(answers, ([, verdict]) => verdict);
   await world.clock.advance(MINUTE_MS);
   expect([new Set(await verdicts), world.glance.use.presences]).toEqual([new Set(['unknown']), 0]);
+});
+
+test('costs a restarted seeder no signatures or lookups until its first listing has finished', async () => {
+  const { add, restart, facts, clock, seederKey, glance } = await createWorld();
+  await add();
+  await add();
+  const sign = vi.spyOn(seederKey, 'sign');
+  facts.awaitsListing = true;
+  const leases = await restart();
+  expect([sign.mock.calls.length, glance.use.presences]).toEqual([0, 0]);
+  facts.awaitsListing = false;
+  await clock.advance(MINUTE_MS);
+  await leases.settled();
+  expect(glance.use.presences).toBe(2);
 });

@@ -40,9 +40,6 @@ export function createLeaseHandler(watch: Watch, { glance, onHidden }: LeaseHand
   const presences = new PresenceCache({ glance, onDeleted, clock, logger }, watch.closing);
 
   const decide = (key: ImageKey): LeaseVerdict => {
-    // After a seeder restart, all hosts renew their leases at the same time. Wait for the first listing, which answers
-    // nearly all of those requests without individual lookups.
-    if (watch.everyMs > 0 && !watch.lastPass) return 'pending';
     const listed = findFreshlyListed(watch, key.ref);
     if (listed && isOfImage(key)(listed)) return 'renewed';
     const presence = presences.find(key);

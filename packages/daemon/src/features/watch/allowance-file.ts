@@ -54,7 +54,8 @@ async function load(logger: Logger, path: string): Promise<AllowanceUse[]> {
       errors.push(error);
     }
   const [error] = errors;
-  if (error) logger.warn('the saved list of background reads is corrupt, so images may be read once more', { path, error });
+  if (error)
+    logger.warn('the saved list of background reads is corrupt, so images may be read once more', { path, error });
   return uses;
 }
 

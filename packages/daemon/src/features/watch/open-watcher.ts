@@ -70,7 +70,7 @@ export async function openWatcher(
     { store: kind, everyMs: watch.everyMs, maxConcurrent: MAX_CONCURRENT, hours },
   );
   deps.purges.attach(watcher);
-  if (watcher.handleLease) serveLeases(deps, watcher.handleLease);
+  if (watcher.handleLease) serveLeases(deps, watcher.handleLease, () => watch.everyMs > 0 && !watcher.lastPass());
   return watcher;
 }
 
@@ -93,10 +93,7 @@ export function createWatchFile({ logger }: { readonly logger: Logger }, path: s
  * The returned function resolves when its state or a later one is durable. It never rejects, because losing the file
  * only costs another listing after a restart.
  */
-function createSave(
-  { logger }: { readonly logger: Logger },
-  path: string,
-): (state: () => WatchState) => Promise<void> {
+function createSave({ logger }: { readonly logger: Logger }, path: string): (state: () => WatchState) => Promise<void> {
   let writing: Promise<void> | undefined;
   let next: Promise<void> | undefined;
   const write = async (state: WatchState): Promise<void> => {
