@@ -16,6 +16,7 @@ export interface Content {
 }
 
 const BLOCK_CLUSTERS = 16;
+const REUSED_BLOCKS = 4;
 const NOISE_BYTES = 8 * 2 ** 20;
 const SECTOR_BYTES = 512;
 const zeroKey = Buffer.alloc(16);
@@ -77,14 +78,18 @@ export function countRuns(disk: Disk): number {
   return disk.reduce((sum, kind, i) => sum + Number(kind >= CHANGED && disk[i - 1] !== kind), 0);
 }
 
-/** Yields the allocated clusters in order. For a disk without holes, this is its raw image file. */
+/**
+ * Yields the allocated clusters in order. For a disk without holes, this is its raw image file. The blocks are reused,
+ * so the consumer must apply backpressure.
+ */
 export function* dataOf(disk: Disk, clusters = clustersOf(disk)): Generator<Uint8Array> {
+  const blocks: Buffer[] = [];
   for (let at = 0; at < clusters.length; at += BLOCK_CLUSTERS) {
     const inBlock = clusters.subarray(at, at + BLOCK_CLUSTERS);
-    const block = Buffer.allocUnsafeSlow(inBlock.length * CLUSTER_BYTES);
+    const block = (blocks[(at / BLOCK_CLUSTERS) % REUSED_BLOCKS] ??= Buffer.alloc(BLOCK_CLUSTERS * CLUSTER_BYTES));
     for (const [i, cluster] of inBlock.entries())
       fillCluster(block.subarray(i * CLUSTER_BYTES), cluster, disk[cluster] ?? HOLE);
-    yield block;
+    yield block.subarray(0, inBlock.length * CLUSTER_BYTES);
   }
 }
 

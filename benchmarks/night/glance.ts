@@ -41,7 +41,11 @@ const DAY_MS = 86_400_000;
 const UNSHELVING = { 'OS-EXT-STS:vm_state': 'shelved_offloaded', 'OS-EXT-STS:task_state': 'spawning' };
 const SHELVING = { 'OS-EXT-STS:vm_state': 'active', 'OS-EXT-STS:task_state': 'shelving_image_uploading' };
 
-export async function startGlance(ca: TestCa, { scheme, algorithm }: GlanceSetup, lifecycle: Lifecycle): Promise<Glance> {
+export async function startGlance(
+  ca: TestCa,
+  { scheme, algorithm }: GlanceSetup,
+  lifecycle: Lifecycle,
+): Promise<Glance> {
   const images = new Map<string, Image>();
   const shelving = new Set<string>();
   let sentBytes = 0;
@@ -114,7 +118,11 @@ export async function startGlance(ca: TestCa, { scheme, algorithm }: GlanceSetup
   };
 }
 
-async function store(image: Image, bytes: AsyncIterable<Uint8Array> | Iterable<Uint8Array>, algorithm: string): Promise<Image> {
+async function store(
+  image: Image,
+  bytes: AsyncIterable<Uint8Array> | Iterable<Uint8Array>,
+  algorithm: string,
+): Promise<Image> {
   const hash = createHash(algorithm);
   image.record.status = 'saving';
   for await (const part of bytes) hash.update(part);

@@ -11,6 +11,8 @@ import type { TinyImages } from './tiny-images.ts';
 
 const FEW_SNAPSHOTS = 100;
 const MANY = { snapshots: 3000, records: 20_000 };
+/** The number of snapshots that are added to Glance between two listings. */
+const BATCH_SNAPSHOTS = 5000;
 /** Linux accounts CPU time in 10 ms ticks, so each round covers several snapshots. */
 const ROUND_SNAPSHOTS = 8;
 /** The limits on memory and restart time apply to `MANY`, and grow in proportion beyond it. */
@@ -39,17 +41,22 @@ export const snapshots: Bench = {
   parts: [],
   async run(options) {
     const { directory, signal, notify, count = MANY.snapshots } = options;
-    const records = Math.round((count * MANY.records) / MANY.snapshots);
+    const records = count + Math.round((MANY.records - MANY.snapshots) * Math.min(1, count / MANY.snapshots));
     const lifecycle = createLifecycle();
     try {
       const glance = await startTinyImages(directory, lifecycle, { signal });
       const site = await startSite(directory, glance, lifecycle, { signal });
-      const old: string[] = [];
+      let signed = 0;
       const fill = async (total: number): Promise<number> => {
-        notify(`signing ${total} snapshots`);
-        while (old.length < total) old.push(await glance.shelve(glance.url));
-        await site.seeder().client.call(listNow, {}, { signal });
-        await site.logged('seeder', 'raw image published', old);
+        while (signed < total) {
+          const batch: string[] = [];
+          while (batch.length < Math.min(total - signed, BATCH_SNAPSHOTS)) batch.push(await glance.shelve(glance.url));
+          await site.seeder().client.call(listNow, {}, { signal });
+          await site.logged('seeder', 'raw image published', batch);
+          signed += batch.length;
+          const { cpuSeconds, peakRssMiB } = await site.seeder().usage();
+          notify(`${signed} snapshots signed: ${cpuSeconds.toFixed(1)} CPU s, ${peakRssMiB.toFixed(0)} MiB`);
+        }
         return (await site.seeder().usage()).cpuSeconds;
       };
       await fill(Math.min(count, FEW_SNAPSHOTS));

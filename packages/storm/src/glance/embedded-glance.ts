@@ -150,8 +150,8 @@ export function createEmbeddedGlance(
     const server = findServer(path, records, stateOf);
     if (server) return sendJson(response, 200, { server });
     if (path === '/v2/images') {
-      const visible = [...records.values()].filter((each) => isVisible(each, project));
-      if (request.method === 'GET') return sendList(request, response, visible, deleted);
+      const visible = (): ImageJson[] => [...records.values()].filter((each) => isVisible(each, project));
+      if (request.method === 'GET') return sendList(request, response, visible(), deleted);
       const { id = randomUUID(), ...properties } = (await json(request)) as { id?: string };
       return sendJson(response, 201, add(id, properties));
     }
