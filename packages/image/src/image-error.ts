@@ -1,4 +1,4 @@
-import { CodedError, errorCode, isCodedError, messageOf } from '@quarry/runtime';
+import { codesOf, CodedError, errorCode, isCodedError, messageOf } from '@quarry/runtime';
 
 export type ImageErrorCode =
   /** The source could not be read, or changed while it was being read. Nothing was published. */
@@ -62,4 +62,9 @@ export function cacheFailure(doing: string, cause: unknown, signal: AbortSignal 
     cause,
     details: { cacheCode: code },
   });
+}
+
+/** Whether the error, or one of its causes, means that an image is too large or too fragmented for Quarry. */
+export function isTooLarge(error: unknown): boolean {
+  return codesOf(error).some((code) => code === 'IMAGE_TOO_LARGE' || code === 'CONTENT_TOO_LARGE');
 }

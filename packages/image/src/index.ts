@@ -5,7 +5,7 @@ export { checkDestination, checkSpace } from './file/destination.ts';
 export { createPartFile, type PartFile } from './file/part-file.ts';
 export { beginCacheFile, linkCacheFile, type CacheFileOptions } from './file/cache-file.ts';
 export { digestRangesOf, imageRuns, offsetInImage } from './image-runs.ts';
-export { ImageError, cacheFailure, type ImageErrorCode } from './image-error.ts';
+export { ImageError, cacheFailure, isTooLarge, type ImageErrorCode } from './image-error.ts';
 export { dataBytesOf, hasRun, isAllPresent, packsIn, rangeNeeds } from './image-layout.ts';
 export { createDescriptorCache, extentAtOffset, imageSteps, rangeOf } from './image-steps.ts';
 export type { ImageRange, ImageStep, StepPart, VerifiedBlock } from './image-steps.ts';

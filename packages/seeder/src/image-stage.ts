@@ -1,5 +1,6 @@
 /** Stage transitions of an image after a listing of the origin or a failed read. */
-import { isGlanceId } from '@quarry/content';
+import { isGlanceId, limits } from '@quarry/content';
+import { formatBytes } from '@quarry/runtime';
 import { shareOwnerOf } from './fair-share.ts';
 import { createdByMs, PURGED, type FindPurge } from './purged-images.ts';
 import type { ReadAllowances } from './read-allowances.ts';
@@ -45,6 +46,8 @@ export interface ReadFailure {
   readonly awaitsStore?: boolean;
   /** Whether Glance denied this seeder's account access to the image data. */
   readonly isForbidden?: boolean;
+  /** Whether the image exceeds the limits of a manifest, so that another read would fail too. */
+  readonly isTooLarge?: boolean;
   /** Bytes that the origin sent in this attempt. */
   readonly readBytes?: number;
   /** Number of responses that were interrupted and could not be resumed. */
@@ -70,9 +73,14 @@ function problemAfterGivingUp(image: WatchedImage): WatchProblem | undefined {
   return hasWastedImageSize(image) || shareOwnerOf(image) === undefined ? 'read-failed' : undefined;
 }
 
+function skippedAsTooLarge(image: WatchedImage, reason: string): WatchedImage {
+  return { ...image, ...FINISHED, stage: 'skipped', reason, isTooLarge: true, attempts: MAX_ATTEMPTS, notBeforeMs: 0 };
+}
+
 /** `read` is the image's entry at the start of the attempt. */
 export function afterFailure(known: WatchedImage, read: WatchedImage, failure: ReadFailure): WatchedImage {
   const { message, isCausedByImage, awaitsStore = false, isForbidden, wallMs } = failure;
+  if (failure.isTooLarge) return skippedAsTooLarge(known, message);
   const earlierWaste = known.waste ?? 0;
   const waste = earlierWaste + wasteOf(known, failure);
   const image = { ...known, waste };
@@ -224,6 +232,8 @@ export function evaluated(
     const problem = shareOwnerOf(base) === undefined ? 'no-hash' : undefined;
     return { ...base, problem, reason: 'the image has no hash in Glance that Quarry can verify' };
   }
+  if (imageBytes > limits.maxImageBytes)
+    return skippedAsTooLarge(base, `the image is larger than the maximum of ${formatBytes(limits.maxImageBytes)}`);
   const { seeded } = base;
   const isHere = seeded !== undefined && seeded.content === content && seeded.dedupScope === dedupScope;
   if (isHere) return { ...base, stage: 'seeded', attempts: 0 };
@@ -232,6 +242,7 @@ export function evaluated(
   if (isSame && (known.stage === 'queued' || (known.notBeforeMs > wallMs && !asked.isRequested)))
     return { ...known, ...facts, isRequested, isTaken };
   // Do not requeue unchanged data, because the read would fail again.
+  if (isSame && known.isTooLarge) return skippedAsTooLarge(base, known.reason);
   if (isSame && known.attempts >= MAX_ATTEMPTS)
     return { ...base, reason: known.reason, problem: problemAfterGivingUp(base) };
   const needsBackgroundRead = isSame && isPostponed(known) && known.needsBackgroundRead;
@@ -239,5 +250,6 @@ export function evaluated(
 }
 
 export function queuedWith(image: WatchedImage, reason: string, wallMs: number): WatchedImage {
-  return { ...image, stage: 'queued', reason, problem: undefined, queuedAtMs: wallMs, attempts: 0, notBeforeMs: 0 };
+  const cleared = { problem: undefined, isTooLarge: undefined, attempts: 0, notBeforeMs: 0 };
+  return { ...image, ...cleared, stage: 'queued', reason, queuedAtMs: wallMs };
 }

@@ -117,6 +117,8 @@ export interface WatchedImage {
   readonly retryAtMs?: number | undefined;
   /** Number of attempts that timed out because hosts did not send the data they had offered. */
   readonly lateOffers?: number | undefined;
+  /** Whether the image is skipped because it is larger or more fragmented than a manifest can describe. */
+  readonly isTooLarge?: boolean | undefined;
   /** See `ReadFailure`. */
   readonly awaitsStore?: boolean | undefined;
   /** See `ReadFailure`. */
@@ -220,6 +222,7 @@ const imageSchema: Schema<WatchedImage> = v.looseObject({
   backgroundBytes: v.optional(finite),
   waste: v.optional(finite),
   retryAtMs: v.optional(finite),
+  isTooLarge: v.optional(v.boolean()),
   shelvedOn: v.optional(v.object({ host: v.string(), group: v.string() })),
   updatedAtMs: orNone(finite),
   seeded: orNone(v.object({ content: v.string(), dedupScope: orNone(textAs<DedupScope>()), atMs: finite })),

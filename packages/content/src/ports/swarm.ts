@@ -137,6 +137,8 @@ export type SeederObstacle =
   | 'already-read'
   /** The seeder has stopped reading the image, because its failed reads add up to the image's size. */
   | 'read-failed'
+  /** The image is larger or more fragmented than a manifest can describe. */
+  | 'too-large'
   /** The cause is the image's own state or content. */
   | 'image';
 

@@ -70,7 +70,7 @@ const UNSIGNED_WARNING_MS = 3_600_000;
  * Reasons for a missing signature that any cloud user can trigger, by keeping a seeder busy or by deleting or
  * deactivating an image. They must not raise an operator warning.
  */
-const USER_CAUSED_OBSTACLES: readonly unknown[] = ['busy', 'unknown-image', 'image'];
+const USER_CAUSED_OBSTACLES: readonly unknown[] = ['busy', 'unknown-image', 'image', 'too-large'];
 
 type OwnHandlers = Omit<SwarmHandlers, keyof PeerHandlers>;
 

@@ -96,6 +96,7 @@ const PROBLEM_TEXTS: ReadonlyMap<string, string> = new Map([
   ['SWARM_PARTITIONED', LOST_PACKETS],
   ['reaches-no-node', 'this host could not connect to other nodes'],
   ['IMAGE_STALLED', 'the transfer from other hosts stalled'],
+  ['IMAGE_TOO_LARGE', "the image is too large or too fragmented for Quarry, or for this daemon's memory limit"],
   ['no-hash', 'Glance has no hash for the image'],
 ]);
 

@@ -44,17 +44,15 @@ export class PlacementLog {
     const [lastIndex, lastFirst = 0, lastCount = 0, lastLength = 0] = last;
     if (lastIndex === index && lastFirst + lastCount === chunk)
       return last.set([index, lastFirst, lastCount + count, lastLength + length]);
-    if (this.#end === this.#runs.length) this.#grow();
+    if (this.#end >= FIELDS * limits.maxManifestExtents) throw tooFragmented(limits.maxManifestExtents);
+    if (this.#end === this.#runs.length)
+      this.#runs = new Float64Array(this.#runs.buffer.transfer(2 * this.#runs.byteLength));
     this.#runs.set([index, chunk, count, length], this.#end);
     this.#end += FIELDS;
   }
+}
 
-  #grow(): void {
-    const maxExtents = limits.maxManifestExtents;
-    if (this.#end >= FIELDS * maxExtents) {
-      const message = `the image has more than ${maxExtents} separate runs of data or zeros, so Quarry cannot share it`;
-      throw new ImageError('IMAGE_TOO_LARGE', message, { details: { maxExtents } });
-    }
-    this.#runs = new Float64Array(this.#runs.buffer.transfer(2 * this.#runs.byteLength));
-  }
+function tooFragmented(maxExtents: number): ImageError {
+  const message = `the image has more than ${maxExtents} separate runs of data or zeros, so Quarry cannot share it`;
+  return new ImageError('IMAGE_TOO_LARGE', message, { details: { maxExtents } });
 }

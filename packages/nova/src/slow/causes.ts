@@ -104,6 +104,7 @@ const BY_SEEDER: ReadonlyMap<unknown, Kind> = new Map<unknown, Kind>([
   // seeder must be querying a different Glance.
   ['unknown-image', ['seeder-settings', 'at-once']],
   ['image', ['snapshot']],
+  ['too-large', ['snapshot']],
 ]);
 
 const MAY_BE_INHERITED =
@@ -128,6 +129,8 @@ export function slowByDisk({ diskFormat }: Pick<GlanceImage, 'diskFormat'>, reas
   };
 }
 
+const RAISE_MEMORY = 'To prepare disks of this size, raise both limits with "systemctl edit quarry-node".';
+
 /** Classifies an error from a plan or a preparation. */
 export function slowByError(error: unknown): SlowUnshelve {
   if (error instanceof ObstacleError) return error.slow;
@@ -135,6 +138,7 @@ export function slowByError(error: unknown): SlowUnshelve {
     return slowBySeeder(error.details.obstacle, error.message);
   const reason = messageOf(error);
   const codes = codesOf(error);
+  if (codes.includes('IMAGE_TOO_LARGE')) return { ...slowBecause('snapshot', reason), fix: RAISE_MEMORY };
   const [cause, warns] = BY_CODE.find(([pattern]) => codes.some((code) => pattern.test(code)))?.[1] ?? ['other'];
   return slowBecause(cause, reason, warns);
 }
@@ -146,6 +150,7 @@ export function slowByError(error: unknown): SlowUnshelve {
 export function asErrorOfBaseImage(error: unknown): unknown {
   const slow = slowByError(error);
   const reason = `the base image cannot be used: ${slow.reason}`;
+  if (slow.fix === RAISE_MEMORY) return new ObstacleError({ ...slow, reason });
   if (['other', 'snapshot'].includes(slow.cause)) return new ObstacleError(slowBecause('base-image', reason));
   return slow.cause.startsWith('seeder-') ? new ObstacleError({ ...slow, reason, warns: undefined }) : error;
 }

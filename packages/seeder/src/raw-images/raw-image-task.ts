@@ -3,8 +3,8 @@
  */
 import { countChunks, rawImageRef, limits } from '@quarry/content';
 import type { ImageRef, Manifest, OriginImage, PackReference } from '@quarry/content';
-import { isAllPresent, rangeOf } from '@quarry/image';
-import { errorCode, isCodedError, isTimeout } from '@quarry/runtime';
+import { isAllPresent, isTooLarge, rangeOf } from '@quarry/image';
+import { errorCode, isCodedError, isTimeout, messageOf } from '@quarry/runtime';
 import { SeederError } from '../seeder-error.ts';
 import { projectOf, type Project } from './decide-shares.ts';
 import { refusal } from './inspect-image.ts';
@@ -198,7 +198,7 @@ export class RawImageTask {
   #handleFailure(error: unknown): void {
     const { logger } = this.#deps;
     const code = errorCode(error);
-    const refused = isTimeout(error) ? refusal('the conversion timed out') : error;
+    const refused = asRefusal(error) ?? error;
     if (isCodedError(refused) && refused.code === 'SEEDER_IMAGE_REFUSED') {
       const fields = { image: this.ref, reason: refused.message };
       logger.info('skipping raw conversion; hosts will download the original format', fields);
@@ -234,6 +234,12 @@ export class RawImageTask {
 
 function outlineOf({ id, imageBytes, dedupScope, packs }: Manifest): Outline {
   return { id, imageBytes, dedupScope, packs };
+}
+
+/** Converts the errors that another attempt would only repeat. */
+function asRefusal(error: unknown): Error | undefined {
+  if (isTimeout(error)) return refusal('the conversion timed out');
+  return isTooLarge(error) ? refusal(messageOf(error)) : undefined;
 }
 
 function obstacleOf(code = 'no error code'): RawImageObstacle {

@@ -7,7 +7,7 @@ import { createRangeReader, publishRawImage } from '@quarry/image';
 import type { IngestDeps, CachedImageDeps, ReadRange } from '@quarry/image';
 import { errorCode, messageOf } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
-import { INSPECTED_BYTES, inspectConverted, inspectImage, refusal } from './inspect-image.ts';
+import { INSPECTED_BYTES, inspectConverted, inspectImage } from './inspect-image.ts';
 import { reorderChunks } from './reorder-chunks.ts';
 
 /** An image signed by this seeder. The caller protects its packs from eviction. */
@@ -26,7 +26,7 @@ export type Shared = { readonly rawImage: Manifest } | { readonly rawImage?: und
 /**
  * Inspects an image and, if its raw image can reuse the same chunks, publishes the raw image. Reads only the headers,
  * the tables, and the start and end of the virtual disk. `declared` is the format reported by the origin.
- * @throws SeederError SEEDER_IMAGE_REFUSED; ImageError; the signal's reason
+ * @throws SeederError SEEDER_IMAGE_REFUSED; CONTENT_TOO_LARGE; ImageError; the signal's reason
  */
 export async function shareChunks(
   deps: IngestDeps,
@@ -42,7 +42,6 @@ export async function shareChunks(
   try {
     return { rawImage: await publishReordered(deps, source, read, { signal }) };
   } catch (error) {
-    if (errorCode(error) === 'CONTENT_TOO_LARGE') throw refusal(messageOf(error));
     if (errorCode(error) !== 'QCOW2_UNSUPPORTED') throw error;
     deps.logger.debug('image requires conversion with qemu-img', { image: key.ref, reason: messageOf(error) });
     return { format };

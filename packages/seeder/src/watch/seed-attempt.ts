@@ -1,6 +1,7 @@
 /** A single attempt to sign a queued image, which reports its outcome to the watch table. */
 import { imageKeyOf } from '@quarry/content';
 import type { ImageKey, ImageRef, OriginImage } from '@quarry/content';
+import { isTooLarge } from '@quarry/image';
 import { codesOf, errorCode, isCodedError, messageOf } from '@quarry/runtime';
 import type { Abortable, Clock, CodedError, Logger } from '@quarry/runtime';
 import { MAX_OFFER_TIMEOUTS, mayDefer } from '../image-stage.ts';
@@ -90,6 +91,7 @@ export function createSeedAttempts(deps: AttemptDeps): (attempt: SeedAttempt) =>
         isCausedByImage,
         awaitsStore,
         isForbidden,
+        isTooLarge: isTooLarge(error),
         readBytes: attempt.readBytes(),
         lostResponses: isCodedError(error) ? Number(error.details.lostResponses ?? 0) : 0,
         wallMs: clock.wallMs(),

@@ -107,6 +107,7 @@ function canBeBorrowedFrom({ buildsRawImages }: UnsignedDeps, { format = 'raw' }
 function describeImage(deps: UnsignedDeps, image: WatchedImage, peer: PeerId): Verdict {
   const { queue, listed } = deps;
   const { ref, stage, attempts, awaitsStore, reason } = image;
+  if (image.isTooLarge) return { state: 'refused', reason, obstacle: 'too-large' };
   if (stage !== 'queued' && hasWastedImageSize(image)) return { state: 'refused', reason, obstacle: 'read-failed' };
   if (stage !== 'queued') return { state: 'refused', reason, obstacle: listed.has(ref) ? undefined : 'image' };
   if (queue.isReading(ref) || attempts < AWAITED_ATTEMPTS || awaitsStore)

@@ -77,12 +77,7 @@ export function watcherOf(
       onHidden() {},
       needsReplicaHost: () => needsReplicaHost,
       ...deps,
-      table: createWatchTable(
-        saved,
-        policy,
-        allowances,
-        findPurge,
-      ),
+      table: createWatchTable(saved, policy, allowances, findPurge),
       file: { async save() {} },
       allowanceFile: {
         async save() {
