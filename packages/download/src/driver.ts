@@ -1,5 +1,5 @@
 import { NO_BYTES, sumSources, type DownloadProgress, type OriginImage } from '@quarry/content';
-import { ImageError, imageDefaults, type ImageRange, type VerifiedBlock } from '@quarry/image';
+import { ImageError, imageDefaults, isTooLarge, type ImageRange, type VerifiedBlock } from '@quarry/image';
 import { errorCode, unlessAborted, type Clock } from '@quarry/runtime';
 import type { LimitedOrigin } from './direct/limited-origin.ts';
 import { OriginFallback } from './origin-fallback.ts';
@@ -73,7 +73,8 @@ export class Driver {
       onFound: (source) => this.#adopt(source),
       onProblem: (error) => {
         this.#lookupError = error;
-        deps.onProblem?.(error === undefined ? 'unknown-image' : (errorCode(error) ?? 'unknown'));
+        const code = isTooLarge(error) ? 'IMAGE_TOO_LARGE' : errorCode(error);
+        deps.onProblem?.(error === undefined ? 'unknown-image' : (code ?? 'unknown'));
       },
     });
   }

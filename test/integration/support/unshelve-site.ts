@@ -18,6 +18,8 @@ import { startGlanceSeeder } from './glance-seeder.ts';
 interface SiteOptions {
   /** Node.js options for all daemons and the disk writer. */
   readonly nodeFlags: readonly string[];
+  /** The daemon's entry point. Default: the bundle. */
+  readonly script?: string;
   /** Whether to run `quarry fuse`, which requires root. */
   readonly hasFuse?: boolean;
   /** Additional flags for the host that prepares disks. */
@@ -34,7 +36,8 @@ export interface Shelved {
   readonly path: string;
 }
 
-export async function startUnshelveSite({ nodeFlags, hasFuse = false, hostFlags = [], serviceToken }: SiteOptions) {
+export async function startUnshelveSite(options: SiteOptions) {
+  const { nodeFlags, script = daemonScript, hasFuse = false, hostFlags = [], serviceToken } = options;
   const lifecycle = createLifecycle();
   const { signal } = new AbortController();
   const started = <Service extends { stop(): Promise<void> }>(service: Service): Service => {
@@ -49,7 +52,7 @@ export async function startUnshelveSite({ nodeFlags, hasFuse = false, hostFlags 
   const fuse = hasFuse ? await createFuseHost() : undefined;
   lifecycle.onClose('the mounts', () => fuse?.close());
   const prefix = fuse?.prefix ?? [];
-  const command = [...nodeFlags, daemonScript];
+  const command = [...nodeFlags, script];
   const glance = started(await startGlance({ dir: join(root, 'glance'), signal }));
   const nova = started(await startNovaClient(root, {}, prefix));
   const cluster = started(await createCluster({ command, directory: root }));

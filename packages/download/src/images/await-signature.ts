@@ -3,6 +3,7 @@
  * The host stops waiting on its own only if the seeder makes no progress or the client's token is about to expire.
  */
 import type { ImageKey, PeerId, SignatureWait } from '@quarry/content';
+import { ImageError } from '@quarry/image';
 import { SwarmError } from '@quarry/network/messages';
 import { errorCode, formatDuration, messageOf } from '@quarry/runtime';
 import type { Abortable, Clock } from '@quarry/runtime';
@@ -65,6 +66,7 @@ export async function awaitSignature(deps: AwaitSignatureDeps, key: ImageKey, op
 async function awaitSeeders(deps: AwaitSignatureDeps, key: ImageKey, options: Wait): Promise<void> {
   const reasons: string[] = [];
   let obstacle: string | undefined = 'silent';
+  let cause: ImageError | undefined;
   for (const seeder of deps.seedersFor(key.ref)) {
     const name = deps.nameOf(seeder);
     const stopReason = await awaitSeeder(deps, seeder, key, options);
@@ -72,11 +74,13 @@ async function awaitSeeders(deps: AwaitSignatureDeps, key: ImageKey, options: Wa
     if (stopReason.obstacle === 'not-cached') throw new SwarmError('SWARM_CACHE_MISS', stopReason.reason);
     reasons.push(`seeder ${name}: ${stopReason.reason}`);
     if (obstacle === 'silent') obstacle = stopReason.obstacle;
-    if (stopReason.obstacle === 'busy') break; // the seeder has found that Glance is faster
+    if (stopReason.obstacle === 'too-large') cause = new ImageError('IMAGE_TOO_LARGE', stopReason.reason);
+    if (cause || stopReason.obstacle === 'busy') break; // no other seeder would be faster than Glance
   }
   const reason = reasons.join('; ') || 'no seeder is connected';
   throw new SwarmError('SWARM_NOT_SIGNED', `no seeder has signed image ${key.ref} (${reason})`, {
     details: { obstacle },
+    ...(cause && { cause }),
     canRetry: true,
   });
 }
