@@ -10,6 +10,8 @@ export interface BenchOptions {
   readonly only: readonly string[];
   /** Number of snapshots. If undefined, the benchmark uses its own default. */
   readonly count?: number | undefined;
+  /** The part of the image that does not repeat. If undefined, nothing repeats. */
+  readonly distinctBytes?: number | undefined;
   readonly signal: AbortSignal;
   /** Prints a progress message to standard error. */
   readonly notify: (line: string) => void;

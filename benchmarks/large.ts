@@ -1,12 +1,12 @@
 // Shelves and unshelves one very large snapshot, and compares each process's peak memory with the limit in its systemd
-// unit. Every cluster is distinct, so Quarry deduplicates nothing, but the file system is on a zram device, which
-// compresses a cluster to a few bytes. The snapshot can therefore be much larger than the machine's disk.
+// unit. The file system is on a zram device, which compresses each changed cluster to a few bytes, so the snapshot can
+// be much larger than the machine's disk even if all of its clusters are distinct.
 import { readFile } from 'node:fs/promises';
 import { totalmem } from 'node:os';
 import { createLifecycle, formatBytes, parseBytes, systemClock as clock, type Lifecycle } from '@quarry/runtime';
 import { nodeEnvironment, pollUntilSolved, runToEnd } from '@quarry/storm';
 import type { Bench, BenchOptions } from './bench.ts';
-import { baseDisk, changedDisk, checkDisk, countRuns, type Disk } from './night/disks.ts';
+import { baseDisk, changedDisk, checkDisk, countRuns, withRepeats, type Disk } from './night/disks.ts';
 import { emptyPageCache, waitForReplica, whyNot } from './night/night.ts';
 import { destroy, diskPathOf, shelve, unshelve } from './night/nova.ts';
 import { beginStep, tableOf, type Step } from './night/resource-usage.ts';
@@ -28,30 +28,29 @@ export const large: Bench = {
   sizeBytes: 200 * 2 ** 30,
   runs: 1,
   async run(options) {
-    const { directory, sizeBytes, signal } = options;
+    const { directory, sizeBytes, distinctBytes = sizeBytes, signal } = options;
     const why = whyNot();
     if (why !== undefined) return { text: `not run: ${why}`, stats: { notRun: [{ name: 'large', why }] } };
     const command = await bundled(directory, signal, nodeEnvironment);
     const baseBytes = Math.min(BASE.maxBytes, BASE.fraction * sizeBytes);
     const base = baseDisk(baseBytes);
-    const disk = changedDisk(base, sizeBytes - baseBytes, { sparseness: 2, isCompressible: true });
+    const changed = changedDisk(base, sizeBytes - baseBytes, { sparseness: 2, isCompressible: true });
+    const disk = withRepeats(changed, distinctBytes - baseBytes);
     const lifecycle = createLifecycle();
     try {
-      const device = await createZram(3 * sizeBytes + 2 ** 33, lifecycle);
-      // The snapshot does not fit in the seeder's cache, so the seeder verifies it as it arrives.
-      const seederFlags = [`--cache-size=${Math.ceil(8 * baseBytes)}B`];
-      const setup = { fileSystem: 'xfs', visibility: 'public', glanceSetup: GLANCE, device, seederFlags } as const;
+      const device = await createZram(2 * sizeBytes + 3 * distinctBytes + 2 ** 33, lifecycle);
+      const setup = { fileSystem: 'xfs', visibility: 'public', glanceSetup: GLANCE, device } as const;
       const site = await startSite(base, { command, directory, ...setup, lifecycle, signal });
       const steps = await runCycle(site, disk, options);
       const over = steps.filter(({ peakBytes, limitBytes }) => peakBytes > limitBytes);
       const changedRuns = countRuns(disk);
       const text = [
-        `A snapshot of ${formatBytes(sizeBytes)}, with ${changedRuns} extents of changed blocks. Sizes are in MiB.`,
+        `A snapshot of ${formatBytes(sizeBytes)} (${formatBytes(distinctBytes)} distinct) with ${changedRuns} extents of changed blocks. Sizes are in MiB.`,
         tableOf('', steps),
         ...over.map(({ title, limitBytes }) => `${title} exceeded its memory limit of ${formatBytes(limitBytes)}.`),
         ...(over.length === 0 ? ['Every process stayed below the memory limit in its systemd unit.'] : []),
       ].join('\n\n');
-      return { text, stats: { changedRuns, steps }, isGood: over.length === 0 };
+      return { text, stats: { distinctBytes, changedRuns, steps }, isGood: over.length === 0 };
     } finally {
       await lifecycle.close();
     }

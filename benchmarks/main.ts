@@ -69,6 +69,7 @@ Options:
   --size SIZE     image size (default 1GiB; offers: 8MiB; chunks: 64GiB; compact: 20GiB; large: 200GiB;
                   raw-image and dedupe: 256MiB);
                   for night, the size of the changed blocks (default 512MiB)
+  --distinct SIZE for large, how much of the image does not repeat (default: all of it)
   --runs N        number of rounds, of which the median is reported (default 5)
   --dir DIR       directory for temporary files (default: the system's temporary directory)
   --only NAMES    run only these comma-separated parts of a benchmark
@@ -82,6 +83,7 @@ class UsageError extends Error {}
 interface Arguments {
   readonly names: readonly string[];
   readonly sizeBytes: number | undefined;
+  readonly distinctBytes: number | undefined;
   readonly runs: number | undefined;
   readonly dir: string;
   readonly only: readonly string[];
@@ -95,6 +97,7 @@ function parse(args: string[]): Arguments | 'help' {
     allowPositionals: true,
     options: {
       size: { type: 'string' },
+      distinct: { type: 'string' },
       runs: { type: 'string' },
       dir: { type: 'string', default: tmpdir() },
       only: { type: 'string', default: '' },
@@ -103,16 +106,15 @@ function parse(args: string[]): Arguments | 'help' {
       help: { type: 'boolean', short: 'h' },
     },
   });
-  const { size, dir, json } = values;
+  const { size, distinct, dir, json } = values;
   if (values.help === true) return 'help';
   const known = Object.keys(benches).join(', ');
   if (names.length === 0) throw new UsageError(`Specify a benchmark: ${known}.`);
   for (const name of names)
     if (!Object.hasOwn(benches, name))
       throw new UsageError(`Unknown benchmark "${name}". Available benchmarks: ${known}.`);
-  const sizeBytes = size === undefined ? undefined : parseBytes(size);
-  if (size !== undefined && !(Number(sizeBytes) >= 2 ** 22))
-    throw new UsageError(`--size must be at least 4MiB, not "${size}".`);
+  const sizeBytes = size === undefined ? undefined : parseSize('--size', size);
+  const distinctBytes = distinct === undefined ? undefined : parseSize('--distinct', distinct);
   const runs = values.runs === undefined ? undefined : parseCount('--runs', values.runs);
   const count = values.count === undefined ? undefined : parseCount('--count', values.count);
   const only = values.only.split(',').filter((part) => part !== '');
@@ -126,7 +128,13 @@ function parse(args: string[]): Arguments | 'help' {
       throw new UsageError(`${name} has no part "${unknown}". ${known}`);
     }
   }
-  return { names, sizeBytes, runs, dir, only, json, count };
+  return { names, sizeBytes, distinctBytes, runs, dir, only, json, count };
+}
+
+function parseSize(flag: string, text: string): number {
+  const bytes = Number(parseBytes(text));
+  if (!(bytes >= 2 ** 22)) throw new UsageError(`${flag} must be at least 4MiB, not "${text}".`);
+  return bytes;
 }
 
 function parseCount(flag: string, text: string): number {

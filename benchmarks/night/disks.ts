@@ -6,9 +6,11 @@ import { CLUSTER_BYTES, encodeDisk } from '@quarry/qcow2';
 import { createSeededRandom, type Abortable } from '@quarry/runtime';
 import { runToEnd } from '@quarry/storm';
 
-/** One byte per cluster: `HOLE`, `OF_BASE`, `CHANGED` or `COMPRESSIBLE`. */
+/** One byte per cluster: `HOLE`, `OF_BASE`, `CHANGED`, `COMPRESSIBLE` or `REPEATED`. */
 export type Disk = Uint8Array;
-const [HOLE, OF_BASE, CHANGED, COMPRESSIBLE] = [0, 1, 2, 3];
+const [HOLE, OF_BASE, CHANGED, COMPRESSIBLE, REPEATED] = [0, 1, 2, 3, 4];
+/** The number of different `REPEATED` clusters. */
+const PERIOD_CLUSTERS = 4096;
 
 export interface Content {
   readonly sizeBytes: number;
@@ -37,12 +39,13 @@ const OVERWRITE_FRACTION = 0.05;
 const SPARSENESS = 16;
 
 /**
- * Fills a cluster with unique data. Its first sector is mostly zeros, because recent Nova releases reject a random
- * partition table.
+ * Fills a cluster with data that is unique unless it is `REPEATED`. Its first sector is mostly zeros, because recent
+ * Nova releases reject a random partition table.
  */
-function fillCluster(target: Buffer, index: number, kind: number): Buffer {
+function fillCluster(target: Buffer, cluster: number, kind: number): Buffer {
+  const index = kind === REPEATED ? cluster % PERIOD_CLUSTERS : cluster;
   const from = (Math.imul(index, 0x9e3779b1) >>> 0) % NOISE_BYTES;
-  if (kind === COMPRESSIBLE) target.fill(1 + (index % 255), 0, CLUSTER_BYTES);
+  if (kind >= COMPRESSIBLE) target.fill(1 + (index % 255), 0, CLUSTER_BYTES);
   else noise.copy(target, 0, from, from + CLUSTER_BYTES);
   target.fill(0, 0, SECTOR_BYTES).write(`${kind} ${index}`, 128);
   return target;
@@ -72,6 +75,12 @@ export function changedDisk(base: Disk, bytes: number, { sparseness = SPARSENESS
   scatter(inBase, 0, base.length);
   scatter(count - inBase, base.length, disk.length);
   return disk;
+}
+
+/** Makes the compressible clusters repeat each other, except for the first `distinctBytes` of them. */
+export function withRepeats(disk: Disk, distinctBytes: number): Disk {
+  let left = distinctBytes / CLUSTER_BYTES;
+  return disk.map((kind) => (kind === COMPRESSIBLE && (left -= 1) < 0 ? REPEATED : kind));
 }
 
 export function countRuns(disk: Disk): number {

@@ -49,7 +49,6 @@ interface SiteOptions extends Abortable {
   readonly device?: string;
   /** Default: TLS and SHA-512. */
   readonly glanceSetup?: GlanceSetup;
-  readonly seederFlags?: readonly string[];
   /** The base image's visibility in Glance. */
   readonly visibility: 'public' | 'private';
   /** Closing it stops the processes and deletes their files. */
@@ -98,7 +97,7 @@ export async function mountVolume({
  * start.
  */
 export async function startSite(base: Disk, options: SiteOptions): Promise<Site> {
-  const { command, visibility, seederFlags = [], lifecycle, signal } = options;
+  const { command, visibility, lifecycle, signal } = options;
   const cluster = await createCluster({ command, directory: await mountVolume(options) });
   lifecycle.onClose('the daemons', () => cluster.stop());
   const ca = createCa('night');
@@ -110,7 +109,7 @@ export async function startSite(base: Disk, options: SiteOptions): Promise<Site>
   const { id: baseImage } = await glance.add(qcow2Of(base), { name: 'base', visibility, owner: 'operator' });
   const seeder = await startGlanceSeeder(cluster, url, {
     token: TOKEN,
-    flags: [...FLAGS, ...flagArgs(trusting), '--watch', '1m', ...seederFlags],
+    flags: [...FLAGS, ...flagArgs(trusting), '--watch', '1m'],
   });
   // A seeder reads a private image only on request.
   if (visibility === 'private') await seeder.seed(baseImage, { getsRawImage: false });
