@@ -1,5 +1,5 @@
 // A read returns each byte of the image as soon as it has arrived, and never fetches a chunk twice.
-import { chunksOf, countChunks, createChunkSet, addChunk, verifyPiece } from '@quarry/content';
+import { chunksOf, countChunks, createChunkSet, addChunk, rawImageRef, verifyPiece } from '@quarry/content';
 import type { FetchPriority, PackDescriptor, PackId, PackCache, Swarm } from '@quarry/content';
 import type { ImageRange } from '@quarry/image';
 import { CodedError } from '@quarry/runtime';
@@ -71,6 +71,20 @@ test("does not request any descriptors if a file's descriptors would exceed the 
   await using file = openImageFile({ ...node, maxDescriptors: 0.5 }, found);
   await expect(file.fill()).rejects.toMatchObject({ code: 'IMAGE_TOO_LARGE' });
   expect(node.cache.usage().packs).toBe(0);
+});
+
+test('refuses a raw image whose extents would exceed the memory limit, but not the same file', async () => {
+  const source = createTestNode();
+  const alternating = Buffer.alloc(600 * CHUNK);
+  for (let at = 0; at < alternating.length; at += 2 * CHUNK) alternating[at + CHUNK] = 1;
+  alternating.write('55aa', 510, 'hex');
+  const { record, manifest } = await ingestBytes(source, alternating);
+  const deps = { ...createFetchNode(source, [source]), maxDescriptors: 1 };
+  await using rawImage = openImageFile(deps, { manifest, record: { ...record, ref: rawImageRef(record.ref) } });
+  await expect(rawImage.describe()).rejects.toThrow('too fragmented');
+  await using file = openImageFile(deps, { manifest, record });
+  await file.fill();
+  expect(file.has({ from: 0, to: alternating.length })).toBe(true);
 });
 
 test('a read fetches only the chunks of its ranges, in a single fetch', async () => {

@@ -2,7 +2,7 @@
  * Sets up what must exist before an image's first chunk arrives: the pack descriptors, the image record and the cache
  * file.
  */
-import type { PackDescriptor, PackId, PackCache } from '@quarry/content';
+import { isRawImage, type PackDescriptor, type PackId, type PackCache } from '@quarry/content';
 import { beginCacheFile, createDescriptorCache, packsIn, rangeNeeds, rangeOf, cacheFailure } from '@quarry/image';
 import { ImageError, type ImageRange } from '@quarry/image';
 import { unlessAborted, type Abortable } from '@quarry/runtime';
@@ -12,6 +12,12 @@ import type { FoundManifest } from '../resolving/find-image.ts';
 import type { ImageFileDeps, ImageFileOptions } from './file-port.ts';
 
 type DescriptorOf = (pack: PackId) => PackDescriptor;
+
+/**
+ * Building a disk from a raw image takes about 200 bytes of heap per extent, and V8 limits the heap to a part of the
+ * daemon's memory limit. That limit therefore also bounds the extents, in proportion to `maxDescriptors`.
+ */
+const EXTENTS_PER_DESCRIPTOR = 512;
 
 export interface FilePacks {
   /** The descriptors that `describe` has loaded so far. */
@@ -38,6 +44,7 @@ export function createFilePacks(
   const described = new Map<PackId, PackDescriptor>();
   const describedOf: DescriptorOf = (pack) => described.get(pack) as PackDescriptor;
   const cached = createDescriptorCache(deps, manifest, closing);
+  const isTooFragmented = isRawImage(record.ref) && manifest.extents.count > EXTENTS_PER_DESCRIPTOR * maxDescriptors;
   let wasListed = false;
 
   const list = once(async () => {
@@ -59,8 +66,8 @@ export function createFilePacks(
   };
   const describe: FilePacks['describe'] = async (ranges, { signal }) => {
     const packs = packsIn(manifest, ranges).filter((pack) => !described.has(pack) || !cache.present(pack));
-    if (described.size + packs.filter((pack) => !described.has(pack)).length > maxDescriptors) {
-      const message = `image ${record.ref} is too large for this daemon's memory limit. Raise MemoryHigh and MemoryMax in its systemd unit`;
+    if (isTooFragmented || described.size + packs.filter((pack) => !described.has(pack)).length > maxDescriptors) {
+      const message = `image ${record.ref} is too ${isTooFragmented ? 'fragmented' : 'large'} for this daemon's memory limit. Raise MemoryHigh and MemoryMax in its systemd unit`;
       throw new ImageError('IMAGE_TOO_LARGE', message, { details: { packs: manifest.packs.length, maxDescriptors } });
     }
     const fresh = await getDescriptors(deps, { ...manifest, packs }, { searchMs, signal });
