@@ -1,7 +1,7 @@
 // Tests the behavior of `npm run bench` that operators and CI jobs rely on. No test asserts on a measured time.
 import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
@@ -87,6 +87,23 @@ describe('npm run bench', () => {
           expect(commandLines().filter((line) => line.includes(directory))).toEqual([]);
         },
       );
+    },
+  );
+
+  describeIf(
+    [
+      ...missingForFuse,
+      ...(isInstalled('xfsprogs') ? [] : ['xfsprogs']),
+      ...(existsSync('/sys/class/zram-control') ? [] : ['zram']),
+    ],
+    'the large snapshot benchmark',
+    () => {
+      test('shelves and unshelves without reading from the store', () => {
+        const { status, stdout, stderr, left } = run('large', '--size', '64MiB');
+        expect({ status, stderr, left }).toEqual({ status: 0, stderr: expect.not.stringContaining('Error'), left: [] });
+        const { steps } = jsonLine(stdout) as unknown as { steps: readonly Step[] };
+        expect(steps.map(({ storeBytes }) => storeBytes)).toEqual(Array(9).fill(0));
+      });
     },
   );
 
