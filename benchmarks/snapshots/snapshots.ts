@@ -47,13 +47,16 @@ export const snapshots: Bench = {
       const glance = await startTinyImages(directory, lifecycle, { signal });
       const site = await startSite(directory, glance, lifecycle, { signal });
       let signed = 0;
+      const upload = async (left: number): Promise<string[]> => {
+        const batch: string[] = [];
+        while (batch.length < Math.min(left, BATCH_SNAPSHOTS)) batch.push(await glance.shelve(glance.url));
+        return batch;
+      };
       const fill = async (total: number): Promise<number> => {
-        while (signed < total) {
-          const batch: string[] = [];
-          while (batch.length < Math.min(total - signed, BATCH_SNAPSHOTS)) batch.push(await glance.shelve(glance.url));
+        for (let batch = await upload(total - signed); batch.length > 0;) {
           await site.seeder().client.call(listNow, {}, { signal });
-          await site.logged('seeder', 'raw image published', batch);
           signed += batch.length;
+          [batch] = await Promise.all([upload(total - signed), site.logged('seeder', 'raw image published', batch)]);
           const { cpuSeconds, peakRssMiB } = await site.seeder().usage();
           notify(`${signed} snapshots signed: ${cpuSeconds.toFixed(1)} CPU s, ${peakRssMiB.toFixed(0)} MiB`);
         }
