@@ -112,10 +112,28 @@ export function qcow2Of(disk: Disk): Content {
   return {
     sizeBytes: encode().fileBytes,
     *read() {
-      yield* encode().head;
+      yield* withTablesFirst(Buffer.concat([...encode().head]));
       yield* dataOf(disk, data);
     },
   };
+}
+
+/**
+ * Moves the refcount blocks behind the L1 and L2 tables. Quarry chooses the chunker from the tables in a file's first
+ * MiB, where `qemu-img convert` puts them, but the refcount blocks of a large file would fill that space.
+ */
+function withTablesFirst(head: Buffer): readonly Buffer[] {
+  const L1_OFFSET_AT = 40;
+  const blocksAt = 2 * CLUSTER_BYTES;
+  const l1At = Number(head.readBigUInt64BE(L1_OFFSET_AT));
+  const move = (from: number, entries: number, bytes: number): void => {
+    for (let at = from; at < from + 8 * entries; at += 8)
+      if (head.readBigUInt64BE(at) !== 0n) head.writeBigUInt64BE(head.readBigUInt64BE(at) + BigInt(bytes), at);
+  };
+  move(L1_OFFSET_AT, 1, blocksAt - l1At);
+  move(l1At, head.readUInt32BE(L1_OFFSET_AT - 4), blocksAt - l1At);
+  move(CLUSTER_BYTES, CLUSTER_BYTES / 8, head.length - l1At);
+  return [head.subarray(0, blocksAt), head.subarray(l1At), head.subarray(blocksAt, l1At)];
 }
 
 /** An entry in the output of `qemu-img map`. `depth` is 1 for data in the backing file. */

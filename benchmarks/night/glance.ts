@@ -43,8 +43,8 @@ const SHELVING = { 'OS-EXT-STS:vm_state': 'active', 'OS-EXT-STS:task_state': 'sh
 
 export async function startGlance(
   ca: TestCa,
-  { scheme, algorithm }: GlanceSetup,
   lifecycle: Lifecycle,
+  { scheme, algorithm }: GlanceSetup = { scheme: 'https', algorithm: 'sha512' },
 ): Promise<Glance> {
   const images = new Map<string, Image>();
   const shelving = new Set<string>();

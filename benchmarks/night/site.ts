@@ -104,7 +104,7 @@ export async function startSite(base: Disk, options: SiteOptions): Promise<Site>
   const caFile = join(cluster.root, 'ca.pem');
   await writeFile(caFile, ca.pem);
   const trusting = { 'glance-ca-file': caFile };
-  const glance = await startGlance(ca, options.glanceSetup ?? { scheme: 'https', algorithm: 'sha512' }, lifecycle);
+  const glance = await startGlance(ca, lifecycle, options.glanceSetup);
   const { url } = glance;
   const { id: baseImage } = await glance.add(qcow2Of(base), { name: 'base', visibility, owner: 'operator' });
   const seeder = await startGlanceSeeder(cluster, url, {
