@@ -1,6 +1,6 @@
 // A small cloud on one file system: Glance, a seeder, and compute hosts with prepared disks enabled.
 import { existsSync } from 'node:fs';
-import { mkdir, readFile, rm, writeFile } from 'node:fs/promises';
+import { mkdir, readFile, rm, rmdir, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { systemClock } from '@quarry/runtime';
 import type { Abortable, Lifecycle } from '@quarry/runtime';
@@ -84,7 +84,11 @@ export async function mountVolume({
   if (!device) await runToEnd(['truncate', '--size=500G', volume], { signal });
   await runToEnd([...MKFS[fileSystem], volume], { signal });
   await runToEnd(['mount', '-o', device ? 'discard' : 'loop,discard', volume, root]);
-  lifecycle.onClose('the volume', async () => void (await runToEnd(['umount', '--lazy', root])));
+  lifecycle.onClose('the volume', async () => {
+    await runToEnd(['umount', '--lazy', root]);
+    // This also detaches the copies of the mount in other mount namespaces, which would keep the device busy.
+    await rmdir(root);
+  });
   if (device) return root;
   const { stdout: loop } = await runToEnd(['findmnt', '-no', 'SOURCE', root]);
   await runToEnd(['losetup', '--direct-io=on', loop.trim()]).catch(() => {}); // data is just cached twice

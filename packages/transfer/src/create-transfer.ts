@@ -47,11 +47,12 @@ export async function createTransfer(deps: TransferDeps, options: TransferOption
     start: () => ({ keys, listen, rates, hosts, host, allCounters, memory }),
     totalBytes: () => traffic.plainBytes(),
     onMessage(thread, message) {
-      if (message.kind === 'received') {
-        client.handleResult(message.id, message.result);
+      if (message.kind === 'received' || message.kind === 'served') {
         cancelFreeing();
         if (!isClosed) cancelFreeing = clock.after(KEEP_BLOCKS_MS, () => freeBlockMemory(memory));
-      } else if (message.kind === 'connected' || message.kind === 'closed') clients.handle(thread, message);
+      }
+      if (message.kind === 'received') client.handleResult(message.id, message.result);
+      else if (message.kind === 'connected' || message.kind === 'closed') clients.handle(thread, message);
       else server.handle(message);
     },
     onExit(thread) {
