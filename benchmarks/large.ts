@@ -1,6 +1,6 @@
 // Shelves and unshelves one very large snapshot, and compares each process's peak memory with the limit in its systemd
-// unit. The file system is on a zram device, which compresses each changed cluster to a few bytes, so the snapshot can
-// be much larger than the machine's disk even if all of its clusters are distinct.
+// unit. Above 1 GiB, the file system is on a zram device, which compresses each changed cluster to a few bytes, so the
+// snapshot can be much larger than the machine's disk even if all of its clusters are distinct.
 import { readFile } from 'node:fs/promises';
 import { totalmem } from 'node:os';
 import { createLifecycle, formatBytes, parseBytes, systemClock as clock, type Lifecycle } from '@quarry/runtime';
@@ -14,6 +14,7 @@ import { startSite, type Host, type Site } from './night/site.ts';
 import { bundled } from './processes.ts';
 
 const BASE = { fraction: 1 / 16, maxBytes: 2 ** 30 };
+const MAX_ON_DISK_BYTES = 2 ** 30;
 /** TLS and SHA-512 would only add a constant cost per byte, which `night` measures. */
 const GLANCE = { scheme: 'http', algorithm: 'sha256' } as const;
 /** In the order of `Host.pids`. */
@@ -38,7 +39,8 @@ export const large: Bench = {
     const disk = withRepeats(changed, distinctBytes - baseBytes);
     const lifecycle = createLifecycle();
     try {
-      const device = await createZram(2 * sizeBytes + 3 * distinctBytes + 2 ** 33, lifecycle);
+      const volumeBytes = 2 * sizeBytes + 3 * distinctBytes + 2 ** 33;
+      const device = sizeBytes > MAX_ON_DISK_BYTES ? await createZram(volumeBytes, lifecycle) : undefined;
       const setup = { fileSystem: 'xfs', visibility: 'public', glanceSetup: GLANCE, device } as const;
       const site = await startSite(base, { command, directory, ...setup, lifecycle, signal });
       const steps = await runCycle(site, disk, options);

@@ -46,7 +46,7 @@ interface SiteOptions extends Abortable {
   readonly directory: string;
   readonly fileSystem: keyof typeof MKFS;
   /** An empty block device for the file system. Default: a loop device on a file in `directory`. */
-  readonly device?: string;
+  readonly device?: string | undefined;
   /** Default: TLS and SHA-512. */
   readonly glanceSetup?: GlanceSetup;
   /** The base image's visibility in Glance. */

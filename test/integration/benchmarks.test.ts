@@ -1,7 +1,7 @@
 // Tests the behavior of `npm run bench` that operators and CI jobs rely on. No test asserts on a measured time.
 import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
-import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
@@ -91,11 +91,7 @@ describe('npm run bench', () => {
   );
 
   describeIf(
-    [
-      ...missingForFuse,
-      ...(isInstalled('xfsprogs') ? [] : ['xfsprogs']),
-      ...(existsSync('/sys/class/zram-control') ? [] : ['zram']),
-    ],
+    [...missingForFuse, ...(isInstalled('xfsprogs') ? [] : ['xfsprogs'])],
     'the large snapshot benchmark',
     () => {
       test('shelves and unshelves without reading from the store', () => {

@@ -74,6 +74,7 @@ export function createTargetWriter(
         offerChunk(memory, layout, chunk, at);
         at += bytesOf(layout, chunk);
       }
+      increase(counters, PLAIN_BYTES, bytes.length);
       wakeRelays();
       direct.add(extent);
       if (!isDirect) direct.flush();
@@ -82,9 +83,10 @@ export function createTargetWriter(
       if (into) into.set(bytes, position);
       else for (let at = 0; at < bytes.length;) at += writeSync(fd, bytes, at, bytes.length - at, position + at);
       increase(counters, WRITE_MS, clock.now() - startMs);
+      // Count first, because a fetch can finish and report its bytes as soon as the chunks are marked.
+      increase(counters, PLAIN_BYTES, bytes.length);
       markWritten(chunks);
     }
-    increase(counters, PLAIN_BYTES, bytes.length);
   };
   return {
     takeBuffer() {
