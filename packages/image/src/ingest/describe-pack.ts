@@ -27,7 +27,7 @@ export async function describePack(
   };
   const digests = Buffer.concat(sample);
   const scopes = [parts.dedupScope];
-  await cache.findChunks(digests, { scopes, where: count, signal });
+  await cache.findChunks(digests, { scopes, where: count, allowAbsent: true, signal });
   if (counts.size === 0) return withoutSources;
   const ranked = [...counts].sort((a, b) => b[1] - a[1]);
   // Reuse the earlier pack when the same image is ingested again, even if the cache has changed since.
