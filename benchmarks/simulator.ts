@@ -1,4 +1,4 @@
-// Times `npm run simulate` for a large cluster. The alternative is a real cluster, which needs the simulated time.
+// Times `npm run simulate` for a large cluster, and compares its wall time with the simulated time.
 import { join } from 'node:path';
 import { nodeCommand } from '@quarry/storm';
 import { alignColumns, median, rounded, type Bench } from './bench.ts';

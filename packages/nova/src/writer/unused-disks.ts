@@ -166,7 +166,7 @@ function watchState(
   return async () => {
     if (!tokens || clock.now() - askedAtMs < ASK_EVERY_MS) return false;
     const asking = within(clock, NOVA_TIMEOUT_MS, signal, (timed) => api.show(instance, { headers: tokens }, timed));
-    const details = await asking.catch(() => undefined); // the step's timeout still applies
+    const details = await asking.catch(() => undefined); // if Nova does not respond, wait for STEP.timeoutMs
     askedAtMs = clock.now();
     return details !== undefined && details.vmState !== 'shelved_offloaded';
   };

@@ -42,7 +42,7 @@ export interface SegmentResponse {
   wake: () => void;
 }
 
-/** A promise stands for chunks that are being read into memory. */
+/** A promise means that the chunks are being read from disk. Try again once it resolves. */
 type NextBlock = OutgoingBlock | Promise<void> | 'needsChunk' | 'needsGrant';
 
 /** Resolves when the response is complete or its connection closes. */
