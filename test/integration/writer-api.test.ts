@@ -1,7 +1,7 @@
 // The disk writer connects to the Nova API using its own settings, which an operator can change while it is running.
 import { once } from 'node:events';
 import { existsSync } from 'node:fs';
-import { readFile, writeFile } from 'node:fs/promises';
+import { readFile, realpath, writeFile } from 'node:fs/promises';
 import { createServer } from 'node:https';
 import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
@@ -53,7 +53,7 @@ describeWith(['openssl', 'qemu-utils', 'python3'], 'the disk writer', () => {
       { ...placement, tokens: { 'x-auth-token': 'user-token' } },
       { onBuilt: () => void host.download() },
     );
-    expect(await readBackingFile(host.disk)).toBe(host.base(baseImage));
+    expect(await realpath(await readBackingFile(host.disk))).toBe(host.base(baseImage));
     expect(seenTokens).toEqual([undefined, 'user-token']);
   });
 });

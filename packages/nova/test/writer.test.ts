@@ -1,7 +1,7 @@
 // Tests the disk writer's real server and client over a socket, with real files.
 import { execFileSync } from 'node:child_process';
 import { existsSync } from 'node:fs';
-import { chmod, chown } from 'node:fs/promises';
+import { chmod, chown, readlink, truncate } from 'node:fs/promises';
 import { appendFile, mkdir, open as openFile, readFile, rename, rm, stat, symlink, writeFile } from 'node:fs/promises';
 import type { FileHandle } from 'node:fs/promises';
 import type { Server } from 'node:http';
@@ -9,6 +9,7 @@ import { hostname } from 'node:os';
 import { basename, dirname, join } from 'node:path';
 import { createDirectoryOperations, createVirtualClock, silentLogger, systemClock } from '@quarry/runtime';
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from 'vitest';
+import { readBackingFile } from '../../../test/oracle/disk-files.ts';
 import { describeWith } from '../../../test/setup/describe-with.ts';
 import { closeServer, listenOn } from '../../daemon/src/control/sockets.ts';
 import { checkClones } from '../src/doctor/check-clones.ts';
@@ -320,8 +321,10 @@ describeWith(['qemu-utils', 'python3'], 'DiskWriter.place with a disk', () => {
     await writeFile(host.base(baseImage), raw);
     await placeWith({ baseImage, data: NONE, batches: noBatches() });
     await worker.close();
-    const backing = `backing file: /in/container/_base/${basename(host.base(baseImage))}\n`;
-    expect(qemuImg('info', host.disk)).toContain(backing);
+    const link = await readBackingFile(host.disk);
+    expect(dirname(link)).toBe(`/in/container/${instance}`);
+    const target = await readlink(join(dirname(host.disk), basename(link)));
+    expect(target).toBe(`/in/container/_base/${basename(host.base(baseImage))}`);
     await rename(part, host.base(snapshot));
     await advancePastRebase();
     expect(qemuImg('compare', host.disk, host.base(snapshot))).toContain('identical');
@@ -364,33 +367,6 @@ describeWith(['qemu-utils', 'python3'], 'DiskWriter.place with a disk', () => {
     expect(existsSync(host.disk)).toBe(true);
   });
 
-  test.for(['error', 'active'])(
-    'removes the backing file of a failed unshelve once the instance is %s',
-    async (vmState) => {
-      const clock = createVirtualClock();
-      await open({}, clock);
-      await writeFile(host.base(baseImage), raw);
-      const disk = { ...flatDiskOf(raw), baseImage, data: NONE, batches: noBatches() };
-      const placement = { ...(await placementOf(host.nova, raw)), disk, tokens: { 'x-auth-token': 'secret' } };
-      let isPlaced = false;
-      const placing = writer.place(placement, { onBuilt: () => void host.download() }).finally(() => (isPlaced = true));
-      await vi.waitUntil(() => clock.advance(10).then(() => isPlaced), { interval: 10, timeout: 30_000 });
-      await placing;
-      await rename(part, host.base(snapshot));
-      const isBacked = async () => (await clock.advance(1000), (await readFile(host.disk)).readBigUInt64BE(8) !== 0n);
-
-      // While the instance is shelved, the user can try again, and Nova's rebase must find the disk unlocked.
-      let asked = 0;
-      showInstance = async () => ((asked += 1), { ...unshelving, taskState: undefined, hostId: '' });
-      await vi.waitUntil(async () => (await isBacked()) && asked >= 2, { interval: 5, timeout: 30_000 });
-      showInstance = async () => ((asked += 1), { ...unshelving, vmState, taskState: undefined });
-      await vi.waitUntil(async () => !(await isBacked()), { interval: 20, timeout: 30_000 });
-      expect(asked).toBeLessThanOrEqual(4);
-      await expect.poll(async () => (await host.files()).filter((path) => path.includes('disk.quarry'))).toEqual([]);
-      expect(qemuImg('compare', host.disk, host.base(snapshot))).toContain('identical');
-    },
-  );
-
   test.for([false, true])(
     'keeps the user-specified backing file only if Nova rebases the disk (rebased: %s)',
     async (isRebased) => {
@@ -404,8 +380,41 @@ describeWith(['qemu-utils', 'python3'], 'DiskWriter.place with a disk', () => {
       await advancePastRebase();
       expect(qemuImg('info', host.disk).includes('backing file')).toBe(isRebased);
       expect(qemuImg('compare', host.disk, host.base(snapshot))).toContain('identical');
+      expect((await host.files()).filter((path) => path.startsWith(instance))).toEqual([
+        `${instance}/disk`,
+        `${instance}/disk.info`,
+      ]);
     },
   );
+
+  test("gives an unrebased disk a backing file name that a migration cannot confuse with an image's", async () => {
+    await writeFile(host.base(baseImage), raw);
+    await placeWith({ baseImage, data: NONE, batches: noBatches() });
+    await rename(part, host.base(snapshot));
+    await open(); // a restart must keep the link
+    // Nova's `_create_images_and_backing` stores the instance's own image in `_base` under this name.
+    expect(basename(await readBackingFile(host.disk))).not.toMatch(/^[0-9a-f]{40}$/);
+    expect(await writer.findInstances(baseImage)).toEqual([instance]);
+    expect(qemuImg('compare', host.disk, host.base(snapshot))).toContain('identical');
+  });
+
+  test("lets Nova's rebase skip the comparison of the old and new backing files", async () => {
+    await writeFile(host.base(baseImage), raw);
+    await placeWith({ baseImage, data: NONE, batches: noBatches() });
+    await truncate(host.base(baseImage), 2 ** 28);
+    qemuImg('resize', '-q', host.disk, '256M');
+    const script = 'qemu-img rebase -F raw -b "$0" "$1" && cat /proc/$$/io';
+    const counts = execFileSync('sh', ['-c', script, host.base(baseImage), host.disk], { encoding: 'utf8' });
+    expect(Number(/rchar: (\d+)/.exec(counts)[1])).toBeLessThan(raw.length);
+  });
+
+  test('deletes the backing link together with the disk if Nova abandons the download', async () => {
+    await writeFile(host.base(baseImage), raw);
+    await placeWith({ baseImage, data: NONE, batches: noBatches() });
+    await rm(host.base(baseImage));
+    await rm(part);
+    await expectNothingLeft();
+  });
 });
 
 describeWith(['qemu-utils', 'python3'], 'a disk with a backing file chosen by the daemon', () => {

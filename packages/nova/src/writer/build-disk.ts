@@ -1,18 +1,16 @@
 /**
- * A disk must never keep a backing file that the daemon chose. After a live migration, Nova would recreate that base
- * file on the destination host from the instance's own image, and other projects would then boot from the wrong
- * content.
- *
  * The Nova API does not report an instance's base image during an unshelve, so the disk writer cannot verify the
- * daemon's choice. However, in an unshelve Nova rebases the disk onto the base image from its own database before the
- * guest starts. The disk writer therefore confirms with Nova that the current action is an unshelve.
+ * daemon's choice of a backing file. However, in an unshelve Nova rebases the disk onto the base image from its own
+ * database before the guest starts. The disk writer therefore confirms with Nova that the current action is an unshelve.
+ * `backing-links.ts` covers an unshelve that fails before the rebase.
  */
-import { stat } from 'node:fs/promises';
+import { stat, symlink } from 'node:fs/promises';
 import { join, relative } from 'node:path';
 import { isCodedError, messageOf, within, type AbortOptions, type Clock, type Logger } from '@quarry/runtime';
 import { NOVA_TIMEOUT_MS, type NovaApi, type NovaInstance } from '../nova-api.ts';
 import { isNovaBusy } from '../nova-error.ts';
 import { findUnshelveObstacle, maxDiskBytesOf } from '../unshelve-obstacle.ts';
+import { newLinkName } from './backing-links.ts';
 import { baseFilesOf, exists, instanceFilesOf, readDiskInfo, type NovaPaths } from './instance-files.ts';
 import { refused, type NewDisk, type Placement, type PlaceOptions, type Unconfirmed } from './disk-writer.ts';
 import type { UnusedDisks } from './unused-disks.ts';
@@ -36,7 +34,7 @@ interface DiskPlacement extends Placement {
 
 /**
  * Writes the disk under its temporary (`unfinished`) name and creates its marker file. The backing file can only be a
- * raw file in `_base`, and is recorded under the path that Nova uses. If this function rejects, or resolves to
+ * raw file in `_base`, and is linked under the path that Nova uses. If this function rejects, or resolves to
  * `Unconfirmed`, the caller must delete the file.
  * @throws the same errors as `writeDisk`
  */
@@ -51,7 +49,9 @@ export async function buildDisk(
   const info = await readDiskInfo(files);
   if (!info) throw refused('Nova is not creating a disk for this instance');
   const base = disk.baseImage === undefined ? undefined : baseFilesOf(nova, disk.baseImage).base;
-  const backingFile = base && join(info.instancesPath, relative(nova.instancesPath, base));
+  const inNova = (path: string): string => join(info.instancesPath, relative(nova.instancesPath, path));
+  const link = base && { path: join(files.directory, newLinkName(base)), target: inNova(base) };
+  const backingFile = link && inNova(link.path);
   // Nova creates `disk.info` with the same mode as qemu-img uses for a disk, so it reflects Nova's umask and group.
   const permissions = await stat(files.info);
   const file = { path: files.unfinished, virtualBytes: rawBytes, backingFile, permissions, isPreallocated };
@@ -61,6 +61,7 @@ export async function buildDisk(
   const unconfirmed = base === undefined ? undefined : await confirmUnshelve(deps, placement, options);
   if (unconfirmed) return unconfirmed;
   if (base !== undefined && !(await exists(base))) throw refused('Nova has deleted the base image from _base');
+  if (link) await symlink(link.target, link.path);
   await unused.mark(disk.instance, { snapshot, baseImage: disk.baseImage });
   return undefined;
 }

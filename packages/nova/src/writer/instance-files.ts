@@ -149,23 +149,22 @@ export async function listInstances({ instancesPath }: Pick<NovaPaths, 'instance
   return ((await readdir(instancesPath).catch(ignoreMissing)) ?? []).filter((name) => UUID.test(name));
 }
 
+/** Whether a disk exists and its first cluster, where qcow2 stores the backing file's path, mentions this file name. */
+export async function isBackedBy(disk: string, name: string): Promise<boolean> {
+  await using file = await open(disk, 'r').catch(ignoreMissing);
+  return file !== undefined && (await file.read(Buffer.alloc(4096), 0, 4096, 0)).buffer.includes(`/${name}`);
+}
+
 /**
- * Returns the instances that have a disk whose first cluster mentions this base file, which is where qcow2 stores the
- * backing file name. With `countsUnreadable`, instances with an unreadable disk are included too.
+ * Returns the instances that have a disk on this base file. With `countsUnreadable`, instances with an unreadable disk
+ * are included too.
  */
 export async function findInstancesOn(
   { instancesPath }: Pick<NovaPaths, 'instancesPath'>,
   base: string,
   { countsUnreadable }: { readonly countsUnreadable: boolean },
 ): Promise<string[]> {
-  const isOnBase = async (disk: string): Promise<boolean> => {
-    try {
-      await using file = await open(disk, 'r');
-      return (await file.read(Buffer.alloc(4096), 0, 4096, 0)).buffer.includes(`/${basename(base)}`);
-    } catch (error) {
-      return countsUnreadable && errorCode(error) !== 'ENOENT';
-    }
-  };
+  const isOnBase = (disk: string): Promise<boolean> => isBackedBy(disk, basename(base)).catch(() => countsUnreadable);
   const found = new Set<string>();
   for (const name of (await readdir(instancesPath).catch(ignoreMissing)) ?? []) {
     const [, instance] = INSTANCE_DIRECTORY.exec(name) ?? [];

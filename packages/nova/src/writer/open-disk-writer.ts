@@ -60,7 +60,7 @@ export function openDiskWriter(nova: NovaConfig, { api, ...base }: WriterDeps): 
   const running = followNova(nova);
   const rejections = createRejections(nova, logger);
   const placed = createPlacedBases(nova, { ...base, rejections });
-  const unused = createUnusedDisks(nova, { ...base, rejections, api });
+  const unused = createUnusedDisks(nova, { ...base, rejections });
   const deps = { nova, running, api, clock, logger, placed, unused, rejections };
   /**
    * Serializes calls per image, because they share a temporary file name, and per instance, because they compete for

@@ -69,7 +69,7 @@ export async function placeDownload(
     await rm(files.unfinished, { force: true });
     if (ofInstance) await rm(ofInstance.unfinished, { force: true });
     placed.watch(files);
-    if (disk) unused.watch(disk.instance, { service, tokens: placement.tokens });
+    if (disk) unused.watch(disk.instance, service);
   }
 
   // 5. Make the new names durable before Nova continues and deletes the snapshot.

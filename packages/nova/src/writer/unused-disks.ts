@@ -6,18 +6,16 @@
  *    action, when it is stale. A disk is deleted only if it is unchanged since the disk writer wrote it.
  * 2. Once the snapshot has its final name in `_base`, the disk is never deleted, because Nova would replace a missing
  *    disk with an empty overlay on the base image.
- * 3. A disk that Nova does not rebase is flattened, which removes its backing file. The user controls which base image
- *    a snapshot lists, and only Nova's rebase corrects a wrong choice. Left uncorrected, a migration would fill that
- *    image's base file with a different image. Flattening locks the disk, so it waits while the instance is shelved and
- *    another unshelve can still rebase the disk.
+ * 3. A disk that Nova does not rebase is flattened, because Nova's cache manager and migrations do not follow its
+ *    backing link. Flattening locks the disk, so it waits until no rebase is expected.
  * 4. A disk that Nova deletes before rebasing it counts as rejected.
  */
 import { createHash } from 'node:crypto';
 import { open, readFile, rename, rm, writeFile, type FileHandle } from 'node:fs/promises';
-import { within, type Abortable, type Clock, type Logger } from '@quarry/runtime';
+import type { Abortable, Clock, Logger } from '@quarry/runtime';
 import { fromJson } from '@quarry/runtime/schema';
 import * as v from 'valibot';
-import { NOVA_TIMEOUT_MS, type NovaApi, type Tokens } from '../nova-api.ts';
+import { removeUnusedLinks } from './backing-links.ts';
 import { baseFilesOf, exists, ignoreMissing, instanceFilesOf, stateOf } from './instance-files.ts';
 import type { NovaPaths } from './instance-files.ts';
 import type { Rejections } from './rejections.ts';
@@ -42,14 +40,6 @@ interface WatchDeps extends Abortable {
   readonly clock: Clock;
   readonly logger: Logger;
   readonly rejections: Rejections;
-  readonly api: Pick<NovaApi, 'show'>;
-}
-
-/** What is known about the unshelve, unless the disk writer has restarted since. */
-interface Unshelve {
-  /** The nova-compute process against which a rejection would count. */
-  readonly service?: string | undefined;
-  readonly tokens?: Tokens | undefined;
 }
 
 /**
@@ -58,8 +48,6 @@ interface Unshelve {
  */
 const STEP = { minPauseMs: 200, timeoutMs: 15 * 60_000 };
 const MAX_FLATTEN_ATTEMPTS = 4;
-/** How often the Nova API is asked about an overdue rebase, which normally takes place within seconds. */
-const ASK_EVERY_MS = 10_000;
 /**
  * In a qcow2 file created by the disk writer, the header extensions and the backing file name are between these
  * offsets.
@@ -69,8 +57,11 @@ const EXTENSIONS = { from: 104, to: 4096 };
 export interface UnusedDisks {
   /** Writes the marker for an instance's disk. Call this when the disk is complete but still has its temporary name. */
   mark(instance: string, images: { readonly snapshot: string; readonly baseImage: string | undefined }): Promise<void>;
-  /** Applies the rules at the top of this file to the instance's disk, and then deletes the markers. */
-  watch(instance: string, unshelve?: Unshelve): void;
+  /**
+   * Applies the rules at the top of this file to the instance's disk, and then deletes the markers. `service` is the
+   * nova-compute process against which a rejection would count.
+   */
+  watch(instance: string, service?: string): void;
   /** Returns the snapshot that the instance's disk was prepared from, or undefined unless the disk is still unused. */
   snapshotOf(instance: string): Promise<string | undefined>;
   close(): Promise<void>;
@@ -87,8 +78,8 @@ export function createUnusedDisks(nova: NovaPaths, base: Omit<WatchDeps, 'nova' 
       const state = await stateOf(unfinished);
       await writeFile(unusedMark, JSON.stringify({ ...images, state, header }), { flush: true });
     },
-    watch(instance, unshelve = {}) {
-      const watched = follow(deps, instance, unshelve)
+    watch(instance, service) {
+      const watched = follow(deps, instance, service)
         .catch((error: unknown) => {
           if (!closing.signal.aborted) base.logger.error('cannot clean up an unused disk', { instance, error });
         })
@@ -103,14 +94,14 @@ export function createUnusedDisks(nova: NovaPaths, base: Omit<WatchDeps, 'nova' 
   };
 }
 
-async function follow(deps: WatchDeps, instance: string, { service, tokens }: Unshelve): Promise<void> {
+async function follow(deps: WatchDeps, instance: string, service: string | undefined): Promise<void> {
   const { nova, logger, rejections } = deps;
   const { disk } = instanceFilesOf(nova, instance);
   const mark = await findUntouched(nova, instance);
   // The open file shows whether Nova rebased the disk, even if the instance is deleted between two polls.
   await using file = mark?.header === undefined ? undefined : await open(disk, 'r').catch(ignoreMissing);
   await followDownload(deps, instance);
-  await followRebase(deps, instance, tokens);
+  await followRebase(deps, instance);
   if (!mark || !file) return;
   if (mark.header !== (await headerOfFile(file))) return await rejections.noteAccepted({ isDisk: true });
   if (service === undefined || (await exists(disk)) || (await stageOf(nova, mark.snapshot)) !== 'accepted') return;
@@ -133,43 +124,22 @@ async function followDownload({ nova, clock, logger, signal }: WatchDeps, instan
   await rename(unusedMark, placedMark).catch(ignoreMissing);
 }
 
-async function followRebase(deps: WatchDeps, instance: string, tokens: Tokens | undefined): Promise<void> {
-  const { nova, clock, logger, signal } = deps;
+async function followRebase({ nova, clock, logger, signal }: WatchDeps, instance: string): Promise<void> {
   const { disk, placedMark } = instanceFilesOf(nova, instance);
   const { header, baseImage = '' } = (await readMark(placedMark)) ?? {};
   const isPending = async (): Promise<boolean> => header !== undefined && header === (await headerOf(disk));
   for (let attempts = 0; await isPending(); attempts += 1) {
     if (attempts === MAX_FLATTEN_ATTEMPTS) throw new Error("qemu-img failed to remove the disk's backing file");
-    const mayBoot = watchState(deps, instance, attempts === 0 ? tokens : undefined);
-    await waitWhile(clock, async () => (await isPending()) && !(await mayBoot()), { ...STEP, signal });
-    if (!(await isPending())) break;
+    if (await waitWhile(clock, isPending, { ...STEP, signal })) break;
     logger.warn('Nova did not rebase a prepared disk, so the disk writer is removing its backing file', { instance });
     const flattening = flatten(disk, baseFilesOf(nova, baseImage).base, { signal });
     await flattening.catch((error: unknown) =>
       logger.warn('cannot remove the backing file of a prepared disk', { instance, error }),
     );
   }
+  await removeUnusedLinks(instanceFilesOf(nova, instance));
   // If the marker now belongs to a later disk, leave it to that disk's watcher.
   if ((await readMark(placedMark))?.header === header) await rm(placedMark, { force: true });
-}
-
-/**
- * Returns a function that tells whether the instance is no longer shelved. A hard reboot or an evacuation could then boot
- * the disk without a rebase.
- */
-function watchState(
-  { api, clock, signal }: WatchDeps,
-  instance: string,
-  tokens: Tokens | undefined,
-): () => Promise<boolean> {
-  let askedAtMs = clock.now();
-  return async () => {
-    if (!tokens || clock.now() - askedAtMs < ASK_EVERY_MS) return false;
-    const asking = within(clock, NOVA_TIMEOUT_MS, signal, (timed) => api.show(instance, { headers: tokens }, timed));
-    const details = await asking.catch(() => undefined); // if Nova does not respond, wait for STEP.timeoutMs
-    askedAtMs = clock.now();
-    return details !== undefined && details.vmState !== 'shelved_offloaded';
-  };
 }
 
 async function stageOf(nova: NovaPaths, snapshot: string): Promise<'downloading' | 'accepted' | 'failed'> {
