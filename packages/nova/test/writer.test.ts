@@ -405,7 +405,7 @@ describeWith(['qemu-utils', 'python3'], 'DiskWriter.place with a disk', () => {
     qemuImg('resize', '-q', host.disk, '256M');
     const script = 'qemu-img rebase -F raw -b "$0" "$1" && cat /proc/$$/io';
     const counts = execFileSync('sh', ['-c', script, host.base(baseImage), host.disk], { encoding: 'utf8' });
-    expect(Number(/rchar: (\d+)/.exec(counts)[1])).toBeLessThan(raw.length);
+    expect(Number(/rchar: (\d+)/.exec(counts)?.[1])).toBeLessThan(raw.length);
   });
 
   test('deletes the backing link together with the disk if Nova abandons the download', async () => {
