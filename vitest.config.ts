@@ -52,6 +52,7 @@ const slow = [
   'packages/download/test/images/storms.test.ts',
   'packages/runtime/test/{read-over-http,thread-pool}.test.ts',
   'packages/pins/test/shelved.test.ts',
+  'test/check-scripts.test.ts',
   'test/{changing-cloud,dedup/*,threaded-ingest,transfer-threads}.test.ts',
   'packages/daemon/test/{cli/log,program/read-only,damaged-state,newer-data}.test.ts',
   'packages/daemon/test/program/process-exit.test.ts',

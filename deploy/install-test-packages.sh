@@ -18,6 +18,7 @@
 #   prometheus                         promtool, to validate and test the alerting rules (332 MB on disk)
 #   lintian, binutils                  lint the package and strip its binaries
 #   rpm                                rpmbuild and rpm, for the Rocky Linux package
+#   shellcheck                         lints the shell scripts in `npm run check`
 #   ansible-core                       to test the role in deploy/ansible
 #   systemd                            systemd-notify and systemd-analyze
 #   curl, openssl                      an independent HTTP client, and certificates for test servers
@@ -31,6 +32,7 @@ packages=(
   glance-api python3-glanceclient keystone uwsgi-core uwsgi-plugin-python3 python3-nova
   python3-setuptools python3-wheel python3-pip btrfs-progs nginx-light qemu-utils e2fsprogs chromium curl openssl
   prometheus lintian binutils rpm systemd ansible-core aria2 xfsprogs util-linux-extra ceph-mon ceph-osd python3-rbd
+  shellcheck
 )
 [ $# -eq 0 ] || packages=("$@") # benchmarks/install-peers.sh passes a shorter list
 

@@ -1,11 +1,13 @@
 // Runs all static checks, continuing after a failure, and prints a summary. `npm run check -- types lint` runs only the
 // listed steps.
-import { spawn } from 'node:child_process';
+import { spawn, spawnSync } from 'node:child_process';
 
 interface Step {
   readonly script: string;
   readonly args: readonly string[];
   readonly onFailure: string;
+  /** A program that npm does not install. Outside CI, the step is skipped without it. */
+  readonly needs?: string;
 }
 
 const bin = (name: string): string => `node_modules/.bin/${name}`;
@@ -13,6 +15,13 @@ const bin = (name: string): string => `node_modules/.bin/${name}`;
 const steps: Readonly<Record<string, Step>> = {
   types: { script: bin('tsc'), args: ['-b'], onFailure: 'npm run build' },
   lint: { script: bin('oxlint'), args: ['--type-aware', '--deny-warnings'], onFailure: 'npm run lint' },
+  shell: {
+    script: 'tools/check-scripts.ts',
+    args: ['shell'],
+    onFailure: 'npm run check -- shell',
+    needs: 'shellcheck',
+  },
+  python: { script: 'tools/check-scripts.ts', args: ['python'], onFailure: 'npm run check -- python' },
   format: { script: bin('biome'), args: ['format'], onFailure: 'fix with npm run format' },
   unused: { script: bin('knip'), args: ['--no-progress', '--no-config-hints'], onFailure: 'npm run check -- unused' },
   layers: {
@@ -52,6 +61,10 @@ const failed: string[] = [];
 let done = 0;
 for (const [name, step] of Object.entries(steps)) {
   if (requested.length > 0 && !requested.includes(name)) continue;
+  if (step.needs !== undefined && !process.env.CI && spawnSync(step.needs, ['--version']).error) {
+    console.log(`skip    ${name.padEnd(8)} requires ${step.needs}`);
+    continue;
+  }
   const startedAtMs = performance.now();
   const { passed, output } = await run(step);
   const seconds = ((performance.now() - startedAtMs) / 1_000).toFixed(1);

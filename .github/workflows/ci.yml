@@ -25,10 +25,10 @@ jobs:
       - uses: actions/setup-node@v4
         with:
           node-version-file: .node-version
-      - name: Install qemu-img for the tests of the disk writer
+      - name: Install ShellCheck, and qemu-img for the tests of the disk writer
         run: |
           sudo apt-get update
-          sudo apt-get install -y --no-install-recommends qemu-utils
+          sudo apt-get install -y --no-install-recommends qemu-utils shellcheck
       - run: npm run check
       - run: npm test
 

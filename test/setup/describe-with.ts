@@ -29,6 +29,7 @@ const PACKAGES = {
   'qemu-utils': 'qemu-img',
   radosgw: 'radosgw',
   rpm: 'rpmbuild',
+  shellcheck: 'shellcheck',
   systemd: 'systemd-socket-activate',
   'util-linux-extra': 'fincore',
   'uwsgi-core': 'uwsgi',

@@ -4,7 +4,7 @@ PLUG_IN=/opt/quarry-nova
 
 # install_plug_in HOST
 install_plug_in() {
-  rm -rf "$CLOUD/$1$PLUG_IN"
+  rm -rf --one-file-system "${CLOUD:?}/${1:?}${PLUG_IN:?}"
   cp -r "$CHECKOUT/deploy/nova-plugin" "$CLOUD/$1$PLUG_IN"
   on "$1" sh -c "cd $PLUG_IN && python3 setup.py -q egg_info"
 }

@@ -71,7 +71,7 @@ crash_leaves_stale_disk_gateway() {
   start_unshelve "$id" c2
   settle "$id" SHELVED_OFFLOADED
   is_active_image "$snapshot_id" || fail "the snapshot was deleted"
-  on c2 rm -r "$INSTANCES/$id"
+  on c2 rm -r "${INSTANCES:?}/${id:?}"
   unshelve "$id" c2
   check_guest "$id"
 }
