@@ -11,6 +11,7 @@ interface LockEntry {
   readonly version?: string;
   readonly integrity?: string;
   readonly link?: boolean;
+  readonly hasInstallScript?: boolean;
   readonly os?: readonly string[];
   readonly cpu?: readonly string[];
   readonly optionalDependencies?: Readonly<Record<string, string>>;
@@ -67,8 +68,23 @@ test('.node-version matches the Node.js version in package-lock.json', () => {
     expect(read('.node-version')).toBe(`${packages[`node_modules/node-linux-${arch}`]?.version}\n`);
 });
 
+// Install scripts could download binaries that the hashes in package-lock.json do not cover.
+test('package.json denies every install script, for those who run npm install themselves', () => {
+  const { allowScripts } = JSON.parse(read('package.json'));
+  const withScripts = libraries
+    .filter(([, entry]) => entry.hasInstallScript)
+    .map(([path]) => path.split('node_modules/').at(-1) ?? '');
+  expect(withScripts).toContain('koffi');
+  expect(withScripts.filter((name) => allowScripts[name] !== false)).toEqual([]);
+});
+
+test('the npm package depends on the same native libraries as the workspaces, so each is installed once', () => {
+  const { dependencies } = JSON.parse(read('package.json'));
+  for (const name of Object.keys(dependencies))
+    expect(libraries.filter(([path]) => path.endsWith(`node_modules/${name}`))).toHaveLength(1);
+});
+
 test('the installer runs no lifecycle scripts, even if .npmrc and the environment allow them', async () => {
-  expect(read('.npmrc')).toMatch(/^ignore-scripts=true$/m);
   const project = mkdtempSync(join(tmpdir(), 'quarry-install-'));
   onTestFinished(() => rmSync(project, { recursive: true, force: true }));
   const scripts = { preinstall: 'touch ran', postinstall: 'touch ran', prepare: 'touch ran' };

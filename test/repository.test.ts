@@ -1,5 +1,5 @@
 // Repository-wide invariants that must hold in every clone, on any machine.
-import { execFileSync, spawn } from 'node:child_process';
+import { execFileSync, spawn, spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { expect, test } from 'vitest';
@@ -53,4 +53,11 @@ test('terminating npm also terminates the script that it started', async () => {
   await expect.poll(isRunning).toBe(true);
   npm.kill('SIGTERM');
   await expect.poll(isRunning).toBe(false);
+});
+
+test('npm run quarry explains that npm has consumed an option that was not preceded by --', () => {
+  const args = ['run', '-s', 'quarry', 'status', '--data', 'seeder'];
+  const { status, stderr } = spawnSync('npm', args, { cwd: root, encoding: 'utf8' });
+  expect(stderr).toContain('npm consumed the option --data');
+  expect(status).toBe(2);
 });

@@ -144,7 +144,7 @@ function replacing({ module, substitute }: Replacement, used: Set<string>): Plug
   };
 }
 
-function parseReplacement(arg: string): Replacement {
+export function parseReplacement(arg: string): Replacement {
   const [module, substitute] = arg.split('=');
   if (!module || !substitute)
     throw new TypeError(`invalid argument ${JSON.stringify(arg)}: expected MODULE=REPLACEMENT`);

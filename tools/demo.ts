@@ -2,7 +2,6 @@
 // third of the time needed to start from source.
 import { mkdirSync, mkdtempSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
-import type * as Demo from '../packages/storm/src/demo/demo-cli.ts';
 import { makeBundle } from './bundle.ts';
 
 // The bundle is written under node_modules so that it can resolve the native modules.
@@ -10,6 +9,5 @@ const cache = join(import.meta.dirname, '../node_modules/.cache');
 mkdirSync(cache, { recursive: true });
 const directory = mkdtempSync(join(cache, 'quarry-demo-'));
 process.on('exit', () => rmSync(directory, { recursive: true, force: true }));
-await makeBundle(directory, { demo: 'packages/storm/src/demo/demo-cli.ts' });
-const { demoCli } = (await import(join(directory, 'lib/demo.js'))) as typeof Demo;
-await demoCli(process.argv.slice(2), join(directory, 'quarry.mjs'));
+await makeBundle(directory, { demo: 'packages/storm/src/demo/main.ts' });
+await import(join(directory, 'lib/demo.js'));

@@ -17,6 +17,9 @@ const NPM_CI = [
   'ci',
   // Passed on the command line so that it overrides any .npmrc file and the environment.
   '--ignore-scripts',
+  // The `prepare` script inherits the options of `npm install --global` or `npm pack --dry-run`.
+  '--global=false',
+  '--dry-run=false',
   '--no-audit',
   '--no-fund',
   // Suppress warnings about the Node version. They are irrelevant because tasks run on the pinned version.

@@ -61,6 +61,7 @@ const TASKS = {
     command: ['tools/bundle.ts'],
     about: 'build dist/quarry.mjs, the bundle that hosts run, which uses less memory',
   },
+  prepare: { command: ['tools/npm/prepare.ts'], about: 'build dist/ for the npm package, as `npm pack` does' },
   deb: { command: ['tools/package/main.ts', 'deb'], about: 'build the Debian and Ubuntu package in deploy/dist/' },
   rpm: { command: ['tools/package/main.ts', 'rpm'], about: 'build the Rocky Linux and RHEL package in deploy/dist/' },
   image: {

@@ -1,7 +1,7 @@
-// Selects the Node.js binary that runs the development commands. Like run.mjs, this must work on Node 20.
+// Selects the Node.js binary that runs the development commands and the installed command. Like run.mjs, this must work on Node 20.
 import { execFileSync } from 'node:child_process';
 import { existsSync } from 'node:fs';
-import { join } from 'node:path';
+import { basename, dirname, join } from 'node:path';
 import { InstallError } from './install.mjs';
 
 /** The oldest release that is tested. Later major versions are untested. */
@@ -20,8 +20,12 @@ function isSupportedNode(version) {
  */
 export function selectNode(root, system = findSystemNode()) {
   if (isSupportedNode(system.version)) return system.path;
-  const fromNpm = join(root, 'node_modules', `node-${process.platform}-${process.arch}`, 'bin', 'node');
-  if (existsSync(fromNpm)) return fromNpm;
+  // npx and local installations put the dependencies next to the package.
+  const directories = [join(root, 'node_modules'), dirname(root)].filter((path) => basename(path) === 'node_modules');
+  const fromNpm = directories
+    .map((path) => join(path, `node-${process.platform}-${process.arch}/bin/node`))
+    .find(existsSync);
+  if (fromNpm) return fromNpm;
   if (Number(system.version.split('.')[0]) > OLDEST.major) return system.path;
   throw new InstallError(
     `Quarry requires Node ${OLDEST.major}.${OLDEST.minor} or newer, but this is ${system.version}.`,

@@ -6,6 +6,7 @@ export { deltaBytesOf, estimateBusyMs, fileBytesOf, imageBytesOf, unreadImagesOf
 export { describeShelved, shelvedBytesOf } from './bound/shelved-bytes.ts';
 export type { ShelvedBytes } from './bound/shelved-bytes.ts';
 export * from './command-line.ts';
+export { commands } from './commands.ts';
 export { requestCountOf } from './expand/expand-events.ts';
 export { expandScenario } from './expand/expand-scenario.ts';
 export type { ExpandOptions } from './expand/expand-scenario.ts';

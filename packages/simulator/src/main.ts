@@ -1,9 +1,10 @@
 import { closeSync, openSync, writeFileSync } from 'node:fs';
 import { resolve } from 'node:path';
-import { buildReport } from '@quarry/console/build-page';
+import { buildReport } from '@quarry/console/build-report';
 import { CodedError, errorCode, formatDuration, systemClock } from '@quarry/runtime';
 import {
   boundOf,
+  commands,
   createProgressLine,
   exitCodes,
   expandScenario,
@@ -60,11 +61,11 @@ const DEFAULT_SEED = 1;
 
 const examples = `
 Examples:
-  npm run simulate -- --scenario example-cloud --report report.html
-  npm run simulate -- --scenario my-cloud.toml --hosts 200 --json
-  npm run simulate -- --scenario killed --details --trace killed.json  # open it at ui.perfetto.dev
-  npm run simulate -- --chaos --runs 2000                              # search for bugs
-  npm run simulate -- --chaos --seed 1234 --trace 1234.json            # reproduce one of these runs
+  ${commands.simulate} --scenario example-cloud --report report.html
+  ${commands.simulate} --scenario my-cloud.toml --hosts 200 --json
+  ${commands.simulate} --scenario killed --details --trace killed.json  # open it at ui.perfetto.dev
+  ${commands.simulate} --chaos --runs 2000                              # search for bugs
+  ${commands.simulate} --chaos --seed 1234 --trace 1234.json            # reproduce one of these runs
 
 Exit codes: ${Object.values(exitCodes)
   .map(({ code, doc }) => `${code} ${doc}`)

@@ -1,4 +1,5 @@
 /** Process helpers shared by tests and benchmarks. See ../README.md. */
+export { makeDaemonBundle } from './toolkit/daemon-bundle.ts';
 export { memoryOf, usageOfThreads, usageOfTree } from './toolkit/process-usage.ts';
 export type { ThreadUsage } from './toolkit/process-usage.ts';
 export { findCommand, nodeCommand, runToEnd, startProcess } from './toolkit/processes.ts';
@@ -6,7 +7,6 @@ export type { RunningProcess } from './toolkit/processes.ts';
 export {
   daemonEnvironment,
   daemonFlags,
-  makeDaemonBundle,
   nodeEnvironment,
   startDaemon,
 } from './toolkit/start-daemon.ts';

@@ -1,8 +1,9 @@
 import { mkdir, writeFile } from 'node:fs/promises';
 import { resolve } from 'node:path';
-import { buildReport } from '@quarry/console/build-page';
+import { buildReport } from '@quarry/console/build-report';
 import { systemClock } from '@quarry/runtime';
 import {
+  commands,
   createProgressLine,
   exitCodes,
   expandScenario,
@@ -79,17 +80,17 @@ scaled down, by default to ${LINK} and ${SCALE} of the image size. T*, the theor
 with them. If the "idle" column of the results shows that the CPUs were the bottleneck, use a slower --link.
 
 Examples:
-  npm run storm
-  npm run storm -- --hosts 100
-  npm run storm -- --list
-  npm run storm -- --scenario same-image --hosts 20 --against all
-  npm run storm -- --scenario same-image --hosts 4 --link 1Gbit/s --scale 1 --against aria2,direct
-  npm run storm -- --scenario same-image --hosts 4 --link 25Gbit/s --scale 1 --against aria2 --until disk --runs 5
-  npm run storm -- --scenario same-image --hosts 4 --link 1Gbit/s --scale 1 --against aria2 --until disk --compressed
-  npm run storm -- --hosts 20 --json
-  npm run storm -- --scenario my-storm.toml --link file --scale 1
+  ${commands.storm}
+  ${commands.storm} --hosts 100
+  ${commands.storm} --list
+  ${commands.storm} --scenario same-image --hosts 20 --against all
+  ${commands.storm} --scenario same-image --hosts 4 --link 1Gbit/s --scale 1 --against aria2,direct
+  ${commands.storm} --scenario same-image --hosts 4 --link 25Gbit/s --scale 1 --against aria2 --until disk --runs 5
+  ${commands.storm} --scenario same-image --hosts 4 --link 1Gbit/s --scale 1 --against aria2 --until disk --compressed
+  ${commands.storm} --hosts 20 --json
+  ${commands.storm} --scenario my-storm.toml --link file --scale 1
 
-"npm run storm -- month" runs the month test instead: a simulated month of shelves and unshelves that does not require
+"${commands.storm} month" runs the month test instead: a simulated month of shelves and unshelves that does not require
 root. It has its own --help.
 
 Exit codes: ${Object.values(exitCodes)
@@ -126,7 +127,7 @@ function loadTestCommand(): Command {
     .option('--logs <dir>', 'write the logs of all processes to this directory')
     .option('--list', 'list the built-in scenarios')
     .addHelpText('after', text)
-    .showHelpAfterError('Run "npm run storm -- --help" for a list of options.')
+    .showHelpAfterError(`Run "${commands.storm} --help" for a list of options.`)
     .allowExcessArguments(false)
     .exitOverride();
 }

@@ -164,8 +164,7 @@ export async function findInstancesOn(
   base: string,
   { countsUnreadable }: { readonly countsUnreadable: boolean },
 ): Promise<string[]> {
-  const isOnBase = (disk: string): Promise<boolean> =>
-    isBackedBy(disk, basename(base)).catch(() => countsUnreadable); // the caller decides what is safe to assume
+  const isOnBase = (disk: string): Promise<boolean> => isBackedBy(disk, basename(base)).catch(() => countsUnreadable); // the caller decides what is safe to assume
   const found = new Set<string>();
   for (const name of (await readdir(instancesPath).catch(ignoreMissing)) ?? []) {
     const [, instance] = INSTANCE_DIRECTORY.exec(name) ?? [];

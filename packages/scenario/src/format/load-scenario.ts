@@ -11,7 +11,8 @@ import type { Key, Keys } from './scenario-keys.ts';
 import { ScenarioError } from './scenario.ts';
 import type { FaultTable, ImagesTable, Scenario } from './scenario.ts';
 
-const directory = join(import.meta.dirname, '..', '..', 'scenarios');
+/** A bundle has the scenarios next to its `lib` directory. */
+const directory = join(import.meta.dirname, import.meta.url.endsWith('.ts') ? '../../scenarios' : '../scenarios');
 const suffix = '.toml';
 
 /**

@@ -1,6 +1,6 @@
 /** Reports on the scheduler's behavior, for `--details` and `--chaos`. */
 import { formatBytes } from '@quarry/runtime';
-import { bottleneckNameOf, describeShelved } from '@quarry/scenario';
+import { bottleneckNameOf, commands, describeShelved } from '@quarry/scenario';
 import type { Bound } from '@quarry/scenario';
 import type { ChaosOutcome, ChaosSummary } from '../chaos/run-chaos.ts';
 import type { SimulationResult } from '../simulation.ts';
@@ -57,7 +57,7 @@ export function violationLines({ broken }: SimulationResult): readonly string[] 
 
 /** Returns the command that reproduces one `--chaos` run. */
 export function replayOf(seed: number): string {
-  return `npm run simulate -- --chaos --seed ${seed}`;
+  return `${commands.simulate} --chaos --seed ${seed}`;
 }
 
 export function chaosFailureText({ seed, broken, crash }: ChaosOutcome): string {

@@ -1,6 +1,6 @@
 /** Builds the data for `--report`, in the format of the load test's report. */
-import { resample, sampleIntervalMs } from '@quarry/console/build-page';
-import type { LoadTestOutcome, LoadTestReport } from '@quarry/console/build-page';
+import { resample, sampleIntervalMs } from '@quarry/console/build-report';
+import type { LoadTestOutcome, LoadTestReport } from '@quarry/console/build-report';
 import { counted, coveredMs } from '@quarry/runtime';
 import type { HostProgress } from '@quarry/summaries';
 import type { Prediction } from '../predict.ts';

@@ -1,7 +1,7 @@
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import type { LoadTestReport } from '@quarry/console/build-page';
+import type { LoadTestReport } from '@quarry/console/build-report';
 import { exitCodes, scenarioNames } from '@quarry/scenario';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import type { Summary } from '../../src/reports/summary.ts';

@@ -4,7 +4,7 @@ import { createTerminal, openConsole } from '@quarry/daemon';
 import type { Terminal } from '@quarry/daemon';
 import { createLifecycle, parseBytes, parseRate, systemClock, untilAborted } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
-import { exitCodes, reportError, runProgram } from '@quarry/scenario';
+import { commands, exitCodes, reportError, runProgram } from '@quarry/scenario';
 import { Command } from 'commander';
 import { cannotWrite, LoadTestError } from '../load-test-error.ts';
 import type { RunningDaemon } from '../toolkit/start-daemon.ts';
@@ -26,7 +26,7 @@ const DEFAULT_SIZE = '32MiB';
 /** Implements `npm run demo`. `script` is the path of the `quarry` program. */
 export async function demoCli(args: readonly string[], script: string): Promise<void> {
   const terminal = createTerminal({ out: process.stdout, err: process.stderr }, systemClock, { isJson: false });
-  const program = new Command('npm run demo --')
+  const program = new Command(commands.demo)
     .usage('[options] [BASE SNAPSHOT...]')
     .description(
       'Shows what Quarry saves: 3 hosts shelve instances, then unshelve them first without Quarry and then with it.',
@@ -85,7 +85,7 @@ async function serveConsole(terminal: Terminal, seeder: RunningDaemon, { signal 
       '',
       'The cluster is still running. Press Ctrl-C to stop it and delete its files.',
       `  Console   ${url}`,
-      `  Commands  npm run quarry -- status --data ${dirname(seeder.socket)}`,
+      `  Commands  ${commands.quarry} status --data ${dirname(seeder.socket)}`,
       "The console also counts the base image's first download. In this demo, each snapshot has only one replica, and",
       "the hosts share this machine's name and disk, which can cause warnings.",
     ].join('\n'),
@@ -97,6 +97,6 @@ function between(flag: string, text: string, value: number | undefined, least: n
   if (value !== undefined && value >= least && value <= most) return value;
   throw new LoadTestError(
     'STORM_BAD_ARGUMENT',
-    `Invalid value ${JSON.stringify(text)} for ${flag}. Run "npm run demo -- --help".`,
+    `Invalid value ${JSON.stringify(text)} for ${flag}. Run "${commands.demo} --help".`,
   );
 }

@@ -7,6 +7,7 @@ import { basename, join, resolve } from 'node:path';
 import { findFormats, measureQcow2, SIGNATURE_BYTES } from '@quarry/content';
 import { errorCode, messageOf } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
+import { commands } from '@quarry/scenario';
 import { LoadTestError } from '../load-test-error.ts';
 import { makeImages } from '../toolkit/images.ts';
 import { findCommand, runToEnd } from '../toolkit/processes.ts';
@@ -80,7 +81,7 @@ export async function ownImages(paths: readonly string[]): Promise<ImageSource> 
   if (!base || snapshots.length === 0)
     throw new LoadTestError(
       'STORM_BAD_ARGUMENT',
-      'Specify a base image and at least one snapshot of it: npm run demo -- BASE SNAPSHOT...',
+      `Specify a base image and at least one snapshot of it: ${commands.demo} BASE SNAPSHOT...`,
     );
   const qemuImg = base.isCompressed ? requireQemuImg(base) : undefined;
   return {

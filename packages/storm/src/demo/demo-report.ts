@@ -1,6 +1,7 @@
 import type { Terminal } from '@quarry/daemon';
 import { counted, formatBytes } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
+import { commands } from '@quarry/scenario';
 
 /** Received image bytes, by source. Runs of zeros count as `disk`. */
 export interface Sources {
@@ -200,9 +201,9 @@ function snapshotLines(snapshots: readonly SnapshotSummary[]): readonly string[]
 /** The demo's last lines, which lead from generated images to the user's own images, and then to their cloud. */
 export function nextSteps(isGenerated: boolean): string {
   const steps = [
-    ...(isGenerated ? [['Try your own disk images', 'npm run demo -- BASE SNAPSHOT...']] : []),
-    ['Estimate the cache size', 'npm run quarry -- scan BASE SNAPSHOT...'],
-    ['Simulate a large cloud', 'npm run simulate -- --scenario example-cloud --report report.html'],
+    ...(isGenerated ? [['Try your own disk images', `${commands.demo} BASE SNAPSHOT...`]] : []),
+    ['Estimate the cache size', `${commands.quarry} scan BASE SNAPSHOT...`],
+    ['Simulate a large cloud', `${commands.simulate} --scenario example-cloud --report report.html`],
     ['Describe your own cloud', 'docs/load-harness.md'],
     ['Run a pilot on two hosts', 'docs/pilot.md'],
   ];

@@ -1,20 +1,15 @@
 /**
  * A stand-in for Glance. It implements the subset of the Image API v2 that Nova and Quarry use in a load test, plus one
  * Nova API call. Unless `projects` is set, it accepts a single token, which can access every image.
- *
- * When run as a program, it listens in the origin's network namespace and prints a line once it is ready. Each line on
- * standard input sets the failure mode for image downloads and is acknowledged with a line of output.
  */
 import { createHash, randomUUID } from 'node:crypto';
 import { createReadStream, createWriteStream } from 'node:fs';
-import { link, readFile, rename, rm, symlink } from 'node:fs/promises';
+import { rename, rm } from 'node:fs/promises';
 import { createServer } from 'node:http';
 import type { IncomingMessage, Server, ServerResponse } from 'node:http';
 import { join } from 'node:path';
-import { createInterface } from 'node:readline';
 import { json } from 'node:stream/consumers';
 import { pipeline } from 'node:stream/promises';
-import { systemClock } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
 import { activate, newRecord, type ImageJson } from './image-json.ts';
 import { withWorkers } from './worker-pool.ts';
@@ -259,33 +254,3 @@ function sendJson(response: ServerResponse, status: number, body: object | strin
   response.writeHead(status, { 'Content-Type': 'application/json', 'Content-Length': Buffer.byteLength(text) });
   response.end(text);
 }
-
-/** Contents of the JSON file that is passed to the program as its argument. */
-export interface GlancePlan extends EmbeddedGlanceOptions {
-  readonly address: string;
-  readonly port: number;
-  readonly images: readonly (EmbeddedImage & { readonly path: string })[];
-}
-
-/** A command on the program's standard input. The reply is one line with the number of image bytes sent so far. */
-export type GlanceCommand = GlanceFailure | 'count';
-
-async function serve(planFile: string): Promise<void> {
-  const plan = JSON.parse(await readFile(planFile, 'utf8')) as GlancePlan;
-  for (const { id, path } of plan.images) {
-    const stored = join(plan.storeDirectory, id);
-    await link(path, stored).catch(() => symlink(path, stored)); // the store may be on another file system
-  }
-  let sentBytes = 0;
-  const onRead = (_id: string, bytes: number): void => void (sentBytes += bytes);
-  const glance = createEmbeddedGlance({ clock: systemClock }, { ...plan, onRead });
-  glance.server.listen(plan.port, plan.address, 1024, () => console.log('ready'));
-  const commands = createInterface({ input: process.stdin });
-  commands.on('line', (line) => {
-    if (line !== 'count') glance.failing = line as GlanceFailure;
-    console.log(String(sentBytes));
-  });
-  commands.on('close', () => process.exit(0));
-}
-
-if (import.meta.main) await serve(process.argv[2] ?? '');

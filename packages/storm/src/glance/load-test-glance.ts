@@ -1,14 +1,14 @@
 import { randomUUID } from 'node:crypto';
 import { mkdir, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { fileURLToPath } from 'node:url';
 import type { Abortable } from '@quarry/runtime';
 import { visibilities } from '@quarry/scenario';
 import type { Site } from '../site.ts';
 import { LoadTestError } from '../load-test-error.ts';
-import { nodeCommand, startProcess } from '../toolkit/processes.ts';
+import { nodeCommand, SCRIPT_EXTENSION, startProcess } from '../toolkit/processes.ts';
 import { within } from '../toolkit/timeouts.ts';
-import type { GlanceCommand, GlanceFailure, GlancePlan } from './embedded-glance.ts';
+import type { GlanceFailure } from './embedded-glance.ts';
+import type { GlanceCommand, GlancePlan } from './glance-process.ts';
 import { snapshotProperties } from './nova-requests.ts';
 
 /** The Glance stand-in that runs on the origin machine. */
@@ -68,7 +68,7 @@ export async function startLoadTestGlance(context: Site): Promise<LoadTestGlance
   };
   const planFile = join(directory, 'plan.json');
   await writeFile(planFile, JSON.stringify(plan), { mode: 0o600 });
-  const script = fileURLToPath(new URL('embedded-glance.ts', import.meta.url));
+  const script = join(import.meta.dirname, `glance-process.${SCRIPT_EXTENSION}`);
   const glance = startProcess('Glance', nodeCommand(script, planFile), { signal, prefix });
   lifecycle.onClose('Glance', () => glance.stop());
   await within(READY_WITHIN_MS, 'Glance was not ready', context, (timeout) =>

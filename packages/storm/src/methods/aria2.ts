@@ -3,7 +3,7 @@ import { basename, dirname, join } from 'node:path';
 import type { MethodRun, DownloadMethod, RunContext, WatchedProcess } from '../download-method.ts';
 import { placeOf } from '../network/test-network.ts';
 import { LoadTestError } from '../load-test-error.ts';
-import { nodeCommand, startProcess } from '../toolkit/processes.ts';
+import { nodeCommand, SCRIPT_EXTENSION, startProcess } from '../toolkit/processes.ts';
 import type { RunningProcess } from '../toolkit/processes.ts';
 import { createHostClients, faultOnHosts, shelveFromHost } from './host-clients.ts';
 import { writeTorrent } from './torrent.ts';
@@ -37,7 +37,7 @@ async function prepare(context: RunContext): Promise<MethodRun> {
   await writeFile(hook, `#!/bin/sh\necho ${COMPLETE}\n`, { mode: 0o755 });
   // The tracker shares Glance's link, so limit announces to four per second across all hosts.
   const intervalSeconds = Math.max(5, Math.ceil(storm.hosts.length / 4));
-  const script = join(import.meta.dirname, 'torrent.ts');
+  const script = join(import.meta.dirname, `tracker-process.${SCRIPT_EXTENSION}`);
   const command = nodeCommand(script, network.origin.address, String(intervalSeconds));
   const tracker = startProcess('the tracker', command, { signal, prefix: network.origin.prefix });
   lifecycle.onClose('the tracker', () => tracker.kill());

@@ -1,14 +1,8 @@
-/**
- * Writes torrent files and implements a minimal, IPv4-only BitTorrent tracker (BEP 3 and BEP 23). When run as a
- * program, the tracker listens in the origin's network namespace. It prints its URL, and then one line each time a peer
- * completes a torrent.
- */
+/** Writes torrent files and implements a minimal, IPv4-only BitTorrent tracker (BEP 3 and BEP 23). */
 import { createHash } from 'node:crypto';
-import { once } from 'node:events';
 import { open, stat, writeFile } from 'node:fs/promises';
 import { createServer } from 'node:http';
 import type { Server } from 'node:http';
-import type { AddressInfo } from 'node:net';
 import { basename } from 'node:path';
 import { shuffled, systemRandom } from '@quarry/runtime';
 
@@ -93,11 +87,4 @@ export function bencode(value: Bencoded): Buffer {
   const entries = Object.entries(value).sort(([a], [b]) => (a < b ? -1 : 1));
   const parts = entries.flatMap(([key, item]) => [bencode(key), bencode(item)]);
   return Buffer.concat([Buffer.from('d'), ...parts, Buffer.from('e')]);
-}
-
-if (import.meta.main) {
-  const [address = '', intervalSeconds = ''] = process.argv.slice(2);
-  const server = createTracker(Number(intervalSeconds), () => console.log('complete'));
-  await once(server.listen(0, address), 'listening');
-  console.log(`http://${address}:${(server.address() as AddressInfo).port}/announce`);
 }

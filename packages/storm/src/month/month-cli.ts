@@ -1,6 +1,6 @@
 import { mkdir, writeFile } from 'node:fs/promises';
 import { resolve } from 'node:path';
-import { exitCodes, reportError, seedNumber, wholeNumber } from '@quarry/scenario';
+import { commands, exitCodes, reportError, seedNumber, wholeNumber } from '@quarry/scenario';
 import type { CommandContext } from '@quarry/scenario';
 import { Command } from 'commander';
 import { cannotWrite } from '../load-test-error.ts';
@@ -21,9 +21,9 @@ const text = `
 Exits with code 1 if any check in the results table fails. docs/harness-internals.md explains the checks.
 
 Examples:
-  npm run storm -- month
-  npm run storm -- month --seed 2 --json month.json --logs month-logs
-  npm run storm -- month --days 4 --hosts 4`;
+  ${commands.storm} month
+  ${commands.storm} month --seed 2 --json month.json --logs month-logs
+  ${commands.storm} month --days 4 --hosts 4`;
 
 /** Runs `npm run storm -- month` with the given arguments and returns the exit code. */
 export async function monthCli(args: readonly string[], context: CommandContext): Promise<number> {
@@ -39,7 +39,7 @@ export async function monthCli(args: readonly string[], context: CommandContext)
     .option('--report <file>', 'write the results and chart to this HTML file', 'month-report.html')
     .option('--logs <dir>', 'write the logs of all daemons to this directory')
     .addHelpText('after', text)
-    .showHelpAfterError('Run "npm run storm -- month --help" for a list of options.')
+    .showHelpAfterError(`Run "${commands.storm} month --help" for a list of options.`)
     .allowExcessArguments(false)
     .exitOverride()
     .configureOutput({

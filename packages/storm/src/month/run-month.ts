@@ -5,7 +5,7 @@ import { createLifecycle } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import { LoadTestError } from '../load-test-error.ts';
 import { findCommand } from '../toolkit/processes.ts';
-import { makeDaemonBundle } from '../toolkit/start-daemon.ts';
+import { makeDaemonBundle } from '../toolkit/daemon-bundle.ts';
 import { awaitIdle } from './await-idle.ts';
 import { createCalendar } from './calendar.ts';
 import { findPrivateBytes } from './find-private-bytes.ts';

@@ -7,15 +7,10 @@ import type { RunContext, WatchedProcess } from '../download-method.ts';
 import { placeOf } from '../network/test-network.ts';
 import type { Place } from '../network/test-network.ts';
 import { LoadTestError } from '../load-test-error.ts';
+import { makeDaemonBundle } from '../toolkit/daemon-bundle.ts';
 import { runToEnd } from '../toolkit/processes.ts';
 import type { RunningProcess } from '../toolkit/processes.ts';
-import {
-  daemonEnvironment,
-  daemonFlags,
-  makeDaemonBundle,
-  nodeEnvironment,
-  startDaemon,
-} from '../toolkit/start-daemon.ts';
+import { daemonEnvironment, daemonFlags, nodeEnvironment, startDaemon } from '../toolkit/start-daemon.ts';
 import type { RunningDaemon } from '../toolkit/start-daemon.ts';
 import { pollUntilSolved } from '../toolkit/timeouts.ts';
 import { nodeArgs, seederArgs } from './node-flags.ts';

@@ -56,6 +56,9 @@ export function nodeCommand(script: string, ...args: readonly string[]): readonl
   return [process.execPath, '--conditions=source', '--disable-warning=ExperimentalWarning', script, ...args];
 }
 
+/** The extension of the harness's own scripts, which depends on whether it runs from a bundle. */
+export const SCRIPT_EXTENSION: string = import.meta.url.endsWith('.ts') ? 'ts' : 'js';
+
 /** Starts a process in the same process group, so that Ctrl-C reaches it too. The caller must stop it. */
 export function startProcess(
   name: string,

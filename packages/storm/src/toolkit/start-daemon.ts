@@ -1,9 +1,7 @@
-import { symlink } from 'node:fs/promises';
-import { dirname, join } from 'node:path';
 import { createControlClient } from '@quarry/daemon';
 import type { ControlClient } from '@quarry/daemon';
-import { errorCode, type Abortable } from '@quarry/runtime';
-import { nodeCommand, runToEnd, startProcess } from './processes.ts';
+import type { Abortable } from '@quarry/runtime';
+import { startProcess } from './processes.ts';
 import type { RunningProcess, StartProcessOptions } from './processes.ts';
 import { within } from './timeouts.ts';
 
@@ -85,32 +83,3 @@ export const nodeEnvironment: Readonly<Record<string, string>> = {
   MALLOC_TRIM_THRESHOLD_: '16777216',
   MALLOC_MMAP_THRESHOLD_: '4194304',
 };
-
-const root = join(import.meta.dirname, '../../../..');
-const maliciousDirectory = 'packages/storm/src/quarry/malicious';
-
-/** The Quarry modules that are replaced in a malicious daemon, as `original=replacement` pairs. */
-const replacements: readonly string[] = [
-  `packages/transfer/src/thread/read-block.ts=${maliciousDirectory}/read-block.ts`,
-  `packages/transfer/src/thread/send-response.ts=${maliciousDirectory}/send-response.ts`,
-  `packages/tracker/src/segments/segment-sets.ts=${maliciousDirectory}/segment-sets.ts`,
-];
-
-/**
- * Bundles the daemon into `directory`, like `npm run bundle`, and returns the file to run. A malicious daemon starts
- * misbehaving when it receives SIGUSR2, in the way that the QUARRY_MISBEHAVIOR environment variable selects.
- * @throws LoadTestError STORM_PART_FAILED
- */
-export async function makeDaemonBundle(
-  directory: string,
-  { isMalicious = false, signal }: Abortable & { readonly isMalicious?: boolean },
-): Promise<string> {
-  await runToEnd(nodeCommand(join(root, 'tools/bundle.ts'), directory, ...(isMalicious ? replacements : [])), {
-    signal,
-  });
-  // The bundle resolves native modules from this directory.
-  await symlink(join(root, 'node_modules'), join(dirname(directory), 'node_modules')).catch((error: unknown) => {
-    if (errorCode(error) !== 'EEXIST') throw error;
-  });
-  return join(directory, 'quarry.mjs');
-}

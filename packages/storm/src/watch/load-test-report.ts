@@ -1,7 +1,7 @@
 /** Builds the data for `--report` from a load test's results and recordings. */
 import { savingsOf, type HostProgress, type Savings } from '@quarry/summaries';
-import { resample, sampleIntervalMs } from '@quarry/console/build-page';
-import type { Problem, LoadTestOutcome, LoadTestReport } from '@quarry/console/build-page';
+import { resample, sampleIntervalMs } from '@quarry/console/build-report';
+import type { Problem, LoadTestOutcome, LoadTestReport } from '@quarry/console/build-report';
 import { counted, coveredMs, moveToFront } from '@quarry/runtime';
 import { IDLE_LIMIT_PERCENT, textReport } from '../run/reports.ts';
 import type { MethodResult, LoadTestResult } from '../run/load-test-result.ts';
