@@ -10,6 +10,7 @@ import { maliciousModules } from '../../packages/storm/src/toolkit/daemon-bundle
 import { makeBundle, parseReplacement, type Replacement } from '../bundle.ts';
 import { licenseTexts, modulesOf } from '../package/copyright.ts';
 import { root, write } from '../package/stage-files.ts';
+import { undoGlobalLink } from './undo-global-link.ts';
 
 const HARNESS: Readonly<Record<string, string>> = {
   demo: 'packages/storm/src/demo/main.ts',
@@ -25,6 +26,7 @@ const REPLACEMENTS: readonly Replacement[] = [
 ];
 const REPORT_PAGE = 'report-main.tsx';
 
+undoGlobalLink(root);
 const dist = join(root, 'dist');
 const sources = await makeBundle(dist, HARNESS, REPLACEMENTS);
 await makeBundle(join(dist, 'malicious'), {}, maliciousModules.map(parseReplacement));
