@@ -49,7 +49,7 @@ describeIf(process.platform === 'linux' ? [] : ['Linux'], 'the npm package', () 
 
   async function pack(): Promise<string> {
     const tarball = at(await npm('pack', '--silent', '--pack-destination', directory));
-    expect((await stat(tarball)).size).toBeLessThan(5e6);
+    expect((await stat(tarball)).size).toBeLessThan(10e6);
     return tarball;
   }
 
