@@ -61,8 +61,10 @@ async function measure(name: PartName, { signal }: { readonly signal: AbortSigna
   return { command: commandOf(name), ...setup, values: valuesOf(JSON.parse(await readFile(file, 'utf8'))) };
 }
 
+/** Loads the saved results of the parts that still exist. */
 async function load(): Promise<Results> {
-  return JSON.parse(await readFile(RESULTS_FILE, 'utf8')) as Results;
+  const saved = JSON.parse(await readFile(RESULTS_FILE, 'utf8')) as Results;
+  return Object.fromEntries(Object.entries(saved).filter(([name]) => Object.hasOwn(parts, name)));
 }
 
 /** Saves the results and regenerates the tables. Writes nothing if a table is missing a value. */

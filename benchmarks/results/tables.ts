@@ -111,12 +111,30 @@ function replicaRow(label: string, name: string): Row {
   return [label, 'clone', cellsOf];
 }
 
+function stockRow(changedMiB: number): Row {
+  const key = `stock.${changedMiB}.unshelve`;
+  const cellsOf = (value: ValueOf): Cells => [
+    seconds(value(key)),
+    '–',
+    ratio(value(key) / value('volume.unshelve')),
+    '–',
+    '–',
+  ];
+  return [`**For comparison:** stock Nova, ${mebibytes(changedMiB)} changed`, 'clone', cellsOf];
+}
+
 const replicas = tableOf(
   ['XFS, 2 GiB base image', 'Unshelve time', "Quarry's share", 'Time vs. a volume', 'Snapshot size', 'Replica size'],
   replicaRow('Public image, 128 MiB changed', 'public.128'),
   replicaRow('Public image, 2048 MiB changed', 'public.2048'),
   replicaRow('Private golden image, 128 MiB changed', 'private.128'),
+  ...[128, 2048].map(stockRow),
   ['**For comparison:** Cinder volume', 'clone', (value) => [timeRange(value, 'volume.unshelve'), '–', '–', '–', '–']],
+);
+
+const listings = tableOf(
+  ['6 unshelves of 32 MiB each, with 3 Glance workers', 'Without Quarry', 'With Quarry'],
+  ['Slowest `image list` response', 'busy-glance', times('off.listing', 'prepared.listing')],
 );
 
 function downloadRow(label: string, name: string): Row {
@@ -191,12 +209,9 @@ const storms = tableOf(
   ],
   stormRow('300 unshelves arriving within 4 minutes (25 hosts, 20 Mbit/s links)', 'reference-cloud', 'direct'),
   stormRow('Snapshots of one base image, cached only on the seeder (4 hosts, 1 Gbit/s links)', 'distinct', 'direct'),
-  stormRow('Unrelated snapshots, cached only on the seeder (8 hosts, 20 Mbit/s links)', 'unrelated', 'direct'),
   stormRow('24 uncached snapshots (8 hosts, 20 Mbit/s links)', 'uncached', 'direct'),
   stormRow('Same image on all hosts, network-bound (4 hosts, 125 Mbit/s links)', 'network-bound', 'aria2'),
-  stormRow('Same image on all hosts, network-bound (8 hosts, 20 Mbit/s links)', 'slow-links', 'aria2'),
   stormRow('Same image on all hosts, CPU-bound (4 hosts, 1 Gbit/s links)', 'four-hosts', 'aria2'),
-  stormRow('Same image on all hosts, CPU-bound (20 hosts, 100 Mbit/s links)', 'twenty-hosts', 'aria2'),
 );
 
 const simulated = (value: ValueOf): Cells => [
@@ -274,9 +289,9 @@ const memory = tableOf(
 const commands: Table = (results) => {
   const rows = partNames.flatMap((name) => {
     const result = results[name];
-    return result ? [[name, `\`${result.command}\``, result.commit]] : [];
+    return result ? [[name, `\`${result.command}\``]] : [];
   });
-  return markdownOf(['Part', 'Command', 'Commit'], rows);
+  return markdownOf(['Part', 'Command'], rows);
 };
 
 const tables = new Map(
@@ -285,6 +300,7 @@ const tables = new Map(
     losses,
     unshelves,
     replicas,
+    listings,
     downloads,
     debian,
     boot,
@@ -323,18 +339,14 @@ function tableOf(headings: Cells, ...rows: readonly Row[]): Table {
   };
   return (results) => {
     const filled = rows.map((row) => fillRow(row, results));
-    return [markdownOf(headings, filled), '', ...setupsOf(rows, results)].join('\n');
+    return [markdownOf(headings, filled), '', ...machinesOf(rows, results)].join('\n');
   };
 }
 
-/** Returns one line for each machine on which some of the rows were measured, listing the commits. */
-function setupsOf(rows: readonly Row[], results: Results): readonly string[] {
-  const measured = rows.flatMap(([, parts]) => parts).flatMap((name) => results[name] ?? []);
-  return [...Map.groupBy(measured, ({ machine }) => machine)].map(([machine, ofMachine]) => {
-    const commits = new Set(ofMachine.map(({ commit }) => commit));
-    const list = new Intl.ListFormat('en').format(commits);
-    return `Measured with ${commits.size === 1 ? 'commit' : 'commits'} ${list} on ${machine}.`;
-  });
+/** Returns one line for each machine on which some of the rows were measured. */
+function machinesOf(rows: readonly Row[], results: Results): readonly string[] {
+  const machines = rows.flatMap(([, parts]) => parts).flatMap((name) => results[name]?.machine ?? []);
+  return [...new Set(machines)].map((machine) => `Measured on ${machine}.`);
 }
 
 function markdownOf(headings: Cells, rows: readonly Cells[]): string {
