@@ -65,7 +65,7 @@ function block(text: string): string {
  * Builds the error reference from the union members in the sources, which are declared as `/** meaning *\/ | 'CODE'`.
  */
 function errorsPage(): string {
-  const rows = globSync(
+  const errors = globSync(
     'packages/{content,daemon,dedup,download,files,gateway,image,network,nova,origin,seeder,cache,tracker,transfer}/src/**/*.ts',
     {
       cwd: root,
@@ -75,11 +75,17 @@ function errorsPage(): string {
     .flatMap((file) => [
       ...readFileSync(join(root, file), 'utf8').matchAll(/\/\*\* ((?:(?!\*\/).)+) \*\/\s+(?:\| )?'([A-Z_]+)'/g),
     ])
-    .map(([, meaning, code = '']) => {
-      const exit = exitCodeFor(new CodedError(code, ''));
-      return `| \`${code}\` | ${exit === exitCodes.internal.code ? '' : exit} | ${meaning} |`;
-    })
-    .sort();
+    .map(([, meaning, code = '']) => ({
+      exit: exitCodeFor(new CodedError(code, '')),
+      item: `- \`${code}\`: ${meaning}`,
+    }));
+  const sections = [...Map.groupBy(errors, ({ exit }) => exit)]
+    .sort(([a], [b]) => a - b)
+    .map(([exit, group]) => {
+      const title = exit === exitCodes.internal.code ? 'the exit code of their cause' : `exit code ${exit}`;
+      const items = group.map(({ item }) => item).sort();
+      return `## Errors with ${title}\n\n${items.join('\n')}\n`;
+    });
   return `# Errors
 
 Every error message ends with an error code, for example \`[CACHE_DISK_FULL]\`. Error codes are stable, but the wording
@@ -89,14 +95,7 @@ of messages can change. With \`--json\`, errors are printed as \`{"error":{"code
 
 ${exitTable('Exit codes of `quarry` commands (`quarry doctor` exits with 1 for warnings and 2 for errors)', exitCodes)}
 ${exitTable('Exit codes of `npm run simulate` and `npm run storm`', labExitCodes)}
-## Error codes
-
-If no exit code is listed for an error, the exit code is determined by the error's underlying cause.
-
-| Error code | Exit code | Meaning |
-|---|---|---|
-${rows.join('\n')}
-`;
+${sections.join('\n')}`;
 }
 
 function exitTable(title: string, codes: ExitCodes): string {
@@ -107,30 +106,39 @@ function exitTable(title: string, codes: ExitCodes): string {
 interface Alert {
   readonly alert: string;
   readonly labels: { readonly severity: string };
-  readonly annotations: { readonly summary: string; readonly runbook: string; readonly runbook_url: string };
+  readonly annotations: { readonly summary: string; readonly runbook_url: string };
 }
 
 function alertsPage(): string {
   const { groups } = parse(readFileSync(join(root, 'deploy/prometheus/alerts.yml'), 'utf8')) as {
     readonly groups: readonly { readonly rules: readonly Alert[] }[];
   };
-  const sections = groups
-    .flatMap(({ rules }) => rules)
-    .map(({ alert, labels, annotations }) => {
-      const summary = annotations.summary
-        .replace('{{ $labels.job }}', 'the cluster')
-        .replace(/\{\{ \$labels\.(instance|host) \}\}/, 'a host')
-        .replace(/: \{\{ \$labels\.(problem|cause) \}\}/, '');
-      // Including the link means that the link check also covers the runbook URLs in alerts.yml.
-      const link = `See [Troubleshooting](${annotations.runbook_url.replace('docs/', '../')}) for details.`;
-      return `## ${alert}\n\n**${labels.severity}**: ${summary.replace(/^./, (first) => first.toUpperCase())}. ${link}\n\n${annotations.runbook}`;
-    });
+  const alerts = groups.flatMap(({ rules }) => rules);
+  const list = (severity: string): string =>
+    alerts
+      .filter(({ labels }) => labels.severity === severity)
+      .map(({ alert, annotations }) => {
+        const summary = annotations.summary
+          .replace('{{ $labels.job }}', 'the cluster')
+          .replace(/\{\{ \$labels\.(instance|host) \}\}/, 'a host')
+          .replace(/: \{\{ \$labels\.(problem|cause) \}\}/, '')
+          .replace(/^./, (first) => first.toUpperCase());
+        // Including the link means that the link check also covers the runbook URLs in alerts.yml.
+        return `- [${alert}](${annotations.runbook_url.replace('docs/', '../')}): ${summary}.`;
+      })
+      .join('\n');
   return `# Alerts
 
-This page lists the alerts in [alerts.yml](../../deploy/prometheus/alerts.yml) and how to respond to them. An alert with
-severity \`page\` needs immediate attention, and one with severity \`ticket\` should be handled within a day.
+Each alert in [alerts.yml](../../deploy/prometheus/alerts.yml) lists the first steps in its \`runbook\` annotation, and
+links to the details.
 
-${sections.join('\n')}`;
+## Severity \`page\`: respond immediately
+
+${list('page')}
+
+## Severity \`ticket\`: respond within a day
+
+${list('ticket')}`;
 }
 
 function scenariosPage(): string {
