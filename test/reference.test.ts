@@ -6,13 +6,14 @@ import { getDescription } from 'valibot';
 import { expect, test } from 'vitest';
 import { parse } from 'yaml';
 import { metricDocs, settingCatalog } from '../packages/daemon/src/catalogs.ts';
-import { allCommands } from '../packages/daemon/src/cli/command-help.ts';
+import { allCommands, fullName, helpText } from '../packages/daemon/src/cli/command-help.ts';
 import { exitCodeFor, exitCodes } from '../packages/daemon/src/cli/exit-codes.ts';
 import { configDocs } from '../packages/daemon/src/features/config/config-docs.ts';
 import { createProgram } from '../packages/daemon/src/program/run-cli.ts';
 import { exitCodes as labExitCodes } from '../packages/scenario/src/command-line.ts';
 import { faults, tables, topKeys } from '../packages/scenario/src/format/scenario-keys.ts';
 import type { Key } from '../packages/scenario/src/format/scenario-keys.ts';
+import * as values from '../packages/scenario/src/format/value-schemas.ts';
 
 type Command = ReturnType<typeof createProgram>;
 type ExitCodes = Readonly<Record<string, { readonly code: number; readonly doc: string }>>;
@@ -31,6 +32,9 @@ test.for([
   await expect(page, 'run `npm test -- reference -u`').toMatchFileSnapshot(join(root, 'docs/reference', `${name}.md`));
 });
 
+/** The command reference describes these options once, instead of under each command. */
+const commonFlags: readonly string[] = ['--config', '--data', '--set', '--json'];
+
 function commandsPage(): string {
   const program = createProgram({
     clock: createVirtualClock(),
@@ -40,25 +44,50 @@ function commandsPage(): string {
       throw new TypeError('this test must not run a command');
     },
   });
-  const sections = program.commands
-    .flatMap(allCommands)
-    .map((command) => `## ${pathOf(command)}\n\n${block(helpOf(command))}`);
-  return `# Commands\n\nThis page contains the \`--help\` output of every command.\n\n${block(helpOf(program))}\n${sections.join('\n')}`;
+  const commands = program.commands.flatMap(allCommands);
+  const groups = [...Map.groupBy(program.commands, (command) => command.helpGroup())].map(
+    ([title, members]) => `- **${title}** ${members.map(linkTo).join(', ')}`,
+  );
+  const sections = commands.map((command) => `## ${fullName(command)}\n\n\`\`\`text\n${helpOf(command)}\n\`\`\`\n`);
+  return `# Commands
+
+${groups.join('\n')}
+
+\`quarry COMMAND --help\` (or \`-h\`) prints a command's section of this page with examples, and \`quarry --version\` (or
+\`-V\`) prints the version. The sections omit these common options:
+
+| Option | Meaning | Commands |
+|---|---|---|
+${commonFlags.map((flag) => commonOptionRow(flag, commands)).join('\n')}
+
+${sections.join('\n')}`;
 }
 
-function pathOf(command: Command): string {
-  return command.parent ? `${pathOf(command.parent)} ${command.name()}` : command.name();
+function linkTo(command: Command): string {
+  return `[${command.name()}](#quarry-${command.name()})`;
 }
 
+function commonOptionRow(flag: string, commands: readonly Command[]): string {
+  const optionOf = ({ options }: Command) => options.find(({ long }) => long === flag);
+  const namesOf = (some: readonly Command[]): string =>
+    some.map((command) => `\`${fullName(command).replace('quarry ', '')}\``).join(', ');
+  const accepting = commands.filter(optionOf);
+  const others = commands.filter((command) => !optionOf(command));
+  const meanings = new Set(accepting.map(optionOf).map((option) => `\`${option?.flags}\` | ${option?.description}`));
+  expect(meanings.size, `${flag} must mean the same in every command`).toBe(1);
+  const most = others.length === 0 ? 'All' : `All except ${namesOf(others)}`;
+  return `| ${[...meanings].join()} | ${accepting.length > others.length ? most : namesOf(accepting)} |`;
+}
+
+/** Returns the command's `--help` output without the common options and the examples. */
 function helpOf(command: Command): string {
-  let text = '';
-  command.configureOutput({ writeOut: (part) => void (text += part), getOutHelpWidth: () => 100 });
-  command.outputHelp();
-  return text.trim();
-}
-
-function block(text: string): string {
-  return `\`\`\`text\n${text}\n\`\`\`\n`;
+  command.configureHelp({
+    ...command.configureHelp(),
+    visibleOptions: ({ options }) => options.filter(({ hidden, long = '' }) => !hidden && !commonFlags.includes(long)),
+  });
+  return helpText(command)
+    .replace(/\n+Examples:(\n {2}.+)+/, '')
+    .trim();
 }
 
 /**
@@ -141,35 +170,74 @@ ${list('page')}
 ${list('ticket')}`;
 }
 
+type Keys = Readonly<Record<string, Key<unknown>>>;
+
+/** Short names for the value types that the top of the scenario reference explains. */
+const valueNames = new Map<unknown, string>([
+  [values.text, 'string'],
+  [values.flag, 'boolean'],
+  [values.percent, 'percentage'],
+  [values.hostShare, 'hosts'],
+  [values.size, 'size'],
+  [values.linkRate, 'absolute rate'],
+  [values.rate, 'rate'],
+  [values.duration, 'duration'],
+  [values.span, 'duration (F)'],
+  [values.lateSpan, 'duration (F, T)'],
+  [values.endSpan, 'duration (F, T) or "forever"'],
+]);
+
 function scenariosPage(): string {
-  const top = keyTable('Top-level keys', 'These keys must appear before the first table.', topKeys);
   const named = Object.entries(tables).map(([name, { isList, isRequired, doc, keys }]) => {
     const single = isRequired ? 'Required.' : 'Optional.';
     const list = isRequired ? 'At least one is required.' : 'Optional and repeatable.';
-    return keyTable(isList ? `[[${name}]]` : `[${name}]`, `${doc} ${isList ? list : single}`, keys);
+    const body = name === 'shelves' ? `The keys ${keyNames(keys)} are those of \`[[unshelves]]\`.\n` : keyTable(keys);
+    return `## ${isList ? `[[${name}]]` : `[${name}]`}\n\n${doc} ${isList ? list : single}\n\n${body}`;
   });
-  const kinds = Object.entries(faults).map(([kind, { doc, keys }]) =>
-    keyTable(`[[faults]] with kind = "${kind}"`, `${doc} Optional and repeatable.`, keys),
-  );
+  const kinds = Object.entries(faults).map(([kind, { doc, keys }]) => `| \`"${kind}"\` | ${doc} | ${keyNames(keys)} |`);
   return `# Scenario keys
 
-This page lists the keys of a scenario file. An unknown key is an error. See [the load harness](../load-harness.md) for
-an example scenario.
+This page lists the keys of a [scenario file](../load-harness.md). An unknown key is an error.
 
-| Value type | Examples | Notes |
+| Value | Examples | Notes |
 |---|---|---|
-| rate | \`"1Gbit/s"\`, \`"100MiB/s"\`, \`"4x"\`, \`"unlimited"\` | \`4x\` is four times the host link rate |
-| duration | \`"200ms"\`, \`"2s"\`, \`"0.5F"\`, \`"0.5T"\` | F is the time needed to send the largest image over one host link. T is the lower bound on the scenario's completion time without faults |
-| size | \`"20GiB"\`, \`"20GB"\` | Rounded to a multiple of 64 KiB |
-| percentage | \`"25%"\` | A percentage of the hosts always selects at least one host |
+| rate | \`"1Gbit/s"\`, \`"100MiB/s"\`, \`"4x"\`, \`"unlimited"\` | \`4x\` is four times the host link rate. The last two are not absolute rates |
+| duration | \`"200ms"\`, \`"2s"\`, \`"0.5F"\`, \`"0.5T"\` | Marked keys accept the units F, the time to send the largest image over one host link, and T, the lower bound T* on the completion time without faults |
+| size | \`"20GiB"\`, \`"20GB"\` | At least 64 KiB, and rounded to a multiple of that |
+| hosts | \`"25%"\`, \`3\` | A percentage selects at least one host |
 
-${[top, ...named, ...kinds].join('\n')}`;
+## Top-level keys
+
+These keys must appear before the first table.
+
+${keyTable(topKeys)}
+${named.join('\n')}
+## [[faults]]
+
+Optional and repeatable. The key \`kind\` determines which other keys a fault accepts.
+
+| \`kind\` | Effect | Keys |
+|---|---|---|
+${kinds.join('\n')}
+
+${keyTable(...Object.values(faults).map(({ keys }) => keys))}`;
 }
 
-function keyTable(title: string, doc: string, keys: object): string {
-  const rows = Object.entries(keys as Readonly<Record<string, Key<unknown>>>).map(([name, key]) => {
-    const absent = key.default === undefined ? (key.absent ?? 'required') : `\`${JSON.stringify(key.default)}\``;
-    return `| \`${name}\` | ${getDescription(key.schema)} | ${absent} | ${key.doc} |\n`;
-  });
-  return `## ${title}\n\n${doc}\n\n| Key | Value | Default | Meaning |\n|---|---|---|---|\n${rows.join('')}`;
+function keyNames(keys: object): string {
+  return Object.keys(keys)
+    .map((name) => `\`${name}\``)
+    .join(', ');
+}
+
+/** A key that several of the `groups` define identically has one row. */
+function keyTable(...groups: readonly object[]): string {
+  const rows = groups
+    .flatMap((keys) => Object.entries(keys as Keys))
+    .map(([name, key]) => {
+      const value =
+        valueNames.get(key.schema) ?? getDescription(key.schema)?.replace(/^(an integer from|a|one of) /, '');
+      const absent = key.default === undefined ? (key.absent ?? 'required') : `\`${JSON.stringify(key.default)}\``;
+      return `| \`${name}\` | ${value} | ${absent} | ${key.doc} |\n`;
+    });
+  return `| Key | Value | Default | Meaning |\n|---|---|---|---|\n${[...new Set(rows)].join('')}`;
 }

@@ -27,15 +27,15 @@ export const metricCatalog: MetricTable = Object.assign({}, coreMetrics, ...feat
 export function metricDocs(): string {
   const rows = Object.entries(metricCatalog).map(
     ([name, { type, help, labels }]) =>
-      `| \`${name}\` | ${type} | ${labels.map((label) => `\`${label}\``).join(', ')} | ${help} |`,
+      `| \`${name}${labels.length > 0 ? `{${labels.join(', ')}}` : ''}\` | ${type} | ${help} |`,
   );
   return `# Metrics
 
-\`quarry status --metrics\` prints these metrics. See [Monitoring](../monitoring.md#alerts-and-the-dashboard) for how to collect them with
-Prometheus. Byte counts are uncompressed unless the description says otherwise.
+\`quarry status --metrics\` prints these metrics, and [Prometheus can collect them](../monitoring.md#alerts-and-the-dashboard).
+Byte counts are uncompressed unless the description says otherwise.
 
-| Metric | Type | Labels | Description |
-|---|---|---|---|
+| Metric and labels | Type | Description |
+|---|---|---|
 ${rows.join('\n')}
 `;
 }

@@ -30,7 +30,7 @@ const SERVER_ERRORS = Array.from({ length: 12 }, (_, index) => String(500 + inde
 /** The core metrics. Each feature declares its own metrics separately. */
 export const coreMetrics = {
   quarry_info: gauge(
-    'Always 1. The labels report the Quarry version, the role (node, seeder), the zone, the hash library and the Node.js version.',
+    'Always 1. The role is node or seeder, and digest is the hash library.',
     'version',
     'role',
     'zone',
@@ -40,32 +40,30 @@ export const coreMetrics = {
   process_resident_memory_bytes: gauge('Resident memory size of the daemon.'),
   process_cpu_seconds_total: counter('User and system CPU time used by the daemon.'),
   process_start_time_seconds: gauge('Start time of the daemon, in Unix seconds.'),
-  process_open_fds: gauge('Number of open file descriptors.'),
+  process_open_fds: gauge('Open file descriptors.'),
   process_max_fds: gauge('Maximum number of open file descriptors, or +Inf if unlimited.'),
   quarry_heap_used_bytes: gauge('JavaScript heap in use, excluding the transfer thread.'),
   quarry_event_loop_busy_seconds_total: counter(
-    'Time that the event loop has spent busy. Its rate is the utilization of the main thread, from 0 to 1.',
+    "Busy time of the event loop. Its rate is the main thread's utilization.",
   ),
   quarry_event_loop_lag_seconds: gauge(
-    'Longest event loop delay in the last 30 to 60 s. The daemon cannot respond to requests during such a delay.',
+    'Longest event loop delay in the last 30 to 60 s, during which the daemon could not respond.',
   ),
-  quarry_time_seconds: gauge(
-    "This host's wall clock, in Unix seconds. Compare it with Prometheus's clock to detect clock skew.",
-  ),
+  quarry_time_seconds: gauge("This host's wall clock, in Unix seconds, for detecting clock skew."),
   quarry_cache_present_bytes: gauge('Total size of the chunks in the cache.'),
   quarry_cache_stored_bytes: gauge(
     "Size of the cached chunks that count toward cache.maxBytes, which excludes those stored in Nova's base files.",
   ),
   quarry_cache_max_bytes: gauge('Configured limit for quarry_cache_stored_bytes (cache.maxBytes).'),
-  quarry_cache_packs: gauge('Number of packs in the cache.'),
-  quarry_cache_pinned_packs: gauge('Number of pinned packs, which are evicted last or never.'),
+  quarry_cache_packs: gauge('Packs in the cache.'),
+  quarry_cache_pinned_packs: gauge('Pinned packs, which are evicted last or never.'),
   quarry_cache_free_bytes: gauge("Free space available to the daemon on the cache's file system."),
   quarry_cache_filesystem_bytes: gauge("Total size of the cache's file system."),
   quarry_cache_evicted_bytes_total: counter('Bytes evicted from the cache, measured as size on disk.'),
-  quarry_members: gauge('Number of hosts in the cluster, including this one.'),
-  quarry_seeders: gauge('Number of seeders in the cluster, including this host if it is one.'),
+  quarry_members: gauge('Hosts in the cluster, including this one.'),
+  quarry_seeders: gauge('Seeders in the cluster, including this host if it is one.'),
   quarry_host_problem: gauge(
-    '1 for each problem that `quarry status` lists on a seeder, by host, cause (such as writer, nova-bypass, upload, offline, passthrough, cache, shelved, glance-slow, versions, old-version) and fix. Reported only by seeders.',
+    '1 for each problem that `quarry status` lists, by host, cause (such as writer, nova-bypass, upload, offline, passthrough, cache, shelved, glance-slow, versions, old-version) and fix. Reported only by seeders.',
     'host',
     'cause',
     'fix',
@@ -75,58 +73,53 @@ export const coreMetrics = {
     'host',
   ),
   quarry_host_passthrough: gauge(
-    "1 for each connected host that is in passthrough mode and only forwards Nova's requests to Glance, by reason: gateway (the node is not serving Nova), cache (its cache disk is failing). Reported only by seeders.",
+    "1 for each connected host that only forwards Nova's requests to Glance, by reason: gateway (the node is not serving Nova), cache (its cache disk is failing). Reported only by seeders.",
     'host',
     'reason',
   ),
   quarry_is_tracker: gauge(
     '1 if this host uses its own tracker, otherwise 0. A cluster has exactly one tracker unless it is partitioned.',
   ),
-  quarry_tracker_streams: gauge("Number of active streams assigned by this host's tracker."),
+  quarry_tracker_streams: gauge("Active streams assigned by this host's tracker."),
   quarry_tracker_waiting_segments: gauge(
-    "Number of segments that hosts need and for which this host's tracker has no available source.",
+    "Segments that hosts need and for which this host's tracker has no available source.",
   ),
-  quarry_tracker_suspended_hosts: gauge(
-    "Number of hosts that this host's tracker has temporarily suspended as sources.",
-  ),
+  quarry_tracker_suspended_hosts: gauge("Hosts that this host's tracker has temporarily suspended as sources."),
   quarry_tracker_origin_streams_total: counter(
     "Streams from a seeder or Glance that this host's tracker has assigned.",
   ),
   quarry_tracker_repeated_origin_streams_total: counter(
     'Streams from a seeder or Glance whose segment had already been read from the Glance store. Read amplification is total / (total - repeated), where total is quarry_tracker_origin_streams_total.',
   ),
-  quarry_tracker_origin_reads: gauge("Number of active Glance reads that this host's tracker has granted."),
-  quarry_banned_peers: gauge('Number of banned hosts.'),
+  quarry_tracker_origin_reads: gauge("Active Glance reads that this host's tracker has granted."),
+  quarry_banned_peers: gauge('Banned hosts.'),
   quarry_paused: gauge('1 if an operator has paused reads from Glance, otherwise 0.'),
   quarry_lazy_incomplete_files: gauge(
-    'Number of incomplete lazy files. The instances that use them still depend on the cluster.',
+    'Incomplete lazy files. The instances that use them still depend on the cluster.',
   ),
   quarry_lazy_failed_reader: gauge(
     '1 for each instance or program that has had an I/O error on a lazy file, or whose FUSE server has stopped.',
     'reader',
   ),
   quarry_lazy_read_wait_seconds_total: counter('Time that reads from lazy files have spent waiting for other hosts.'),
-  quarry_pins: gauge('Number of pins on this host, by owner: operator, prefetch, shelve, lazy.', 'owner'),
-  quarry_incomplete_pins: gauge(
-    'Number of pins on this host whose download is in progress or has failed, by owner.',
-    'owner',
-  ),
-  quarry_shelved_snapshots: gauge('Number of snapshots of shelved instances known to this seeder.'),
-  quarry_shelved_ready_snapshots: gauge('Number of shelved snapshots whose chunks are all on connected compute hosts.'),
+  quarry_pins: gauge('Pins on this host, by owner: operator, prefetch, shelve, lazy.', 'owner'),
+  quarry_incomplete_pins: gauge('Pins on this host whose download is in progress or has failed, by owner.', 'owner'),
+  quarry_shelved_snapshots: gauge('Snapshots of shelved instances known to this seeder.'),
+  quarry_shelved_ready_snapshots: gauge('Shelved snapshots whose chunks are all on connected compute hosts.'),
   quarry_shelved_store_bytes: gauge(
     'Bytes that would be read from the Glance store if all shelved instances were unshelved now.',
   ),
-  quarry_shelved_recent_snapshots: gauge('Number of shelved snapshots that are no older than `pins.recentMs`.'),
-  quarry_shelved_ready_recent_snapshots: gauge('Number of shelved snapshots that are both recent and ready.'),
+  quarry_shelved_recent_snapshots: gauge('Shelved snapshots that are no older than `pins.recentMs`.'),
+  quarry_shelved_ready_recent_snapshots: gauge('Shelved snapshots that are both recent and ready.'),
   quarry_shelved_unready_snapshots: gauge(
-    'Number of shelved snapshots that are not ready, by reason: replicating, no-capacity, no-host, no-group, replication-off, hosts-offline, already-read, seeder-refused, replication-failed, purged, or old (any snapshot that is not recent).',
+    'Shelved snapshots that are not ready, by reason: replicating, no-capacity, no-host, no-group, replication-off, hosts-offline, already-read, seeder-refused, replication-failed, purged, or old (any snapshot that is not recent).',
     'reason',
   ),
   quarry_shelved_missing_cache_bytes: gauge(
     'Additional cache capacity needed across all hosts to hold one replica of each recent snapshot.',
   ),
   quarry_shelved_background_read_bytes_total: counter(
-    'Bytes of shelved snapshots that this seeder has read from the Glance store in the background, with no download waiting for them.',
+    'Bytes of shelved snapshots that this seeder has read from the Glance store with no download waiting for them.',
   ),
   quarry_shelved_count_is_exact: gauge(
     '1 if the shelved snapshot metrics are exact. 0 if this seeder might not know all shelved snapshots, or if one of their private base images is not on any host.',
@@ -153,9 +146,9 @@ export const coreMetrics = {
   quarry_bad_pieces_total: counter(
     'Streams that ended with a digest mismatch. A peer that repeatedly sends corrupt data is banned.',
   ),
-  quarry_fetches_active: gauge('Number of active image downloads, including those that are waiting for a seeder.'),
-  quarry_unavailable_segments: gauge('Number of segments that active downloads need and that no host has.'),
-  quarry_streams: gauge('Number of active segment streams, by direction: sending, receiving.', 'direction'),
+  quarry_fetches_active: gauge('Active image downloads, including those that are waiting for a seeder.'),
+  quarry_unavailable_segments: gauge('Segments that active downloads need and that no host has.'),
+  quarry_streams: gauge('Active segment streams, by direction: sending, receiving.', 'direction'),
   quarry_received_streams_total: counter(
     'Finished incoming streams, by source (peer, seeder, origin) and outcome: complete, absent (the source was missing chunks), failed (connection failure), corrupt (incorrect data), aborted (replaced or no longer needed).',
     { source: ['peer', 'seeder', 'origin'], outcome: ['complete', 'absent', 'failed', 'corrupt', 'aborted'] },
@@ -168,13 +161,13 @@ export const coreMetrics = {
   ),
   quarry_disk_wait_seconds_total: counter('Time that streams have spent writing to disk, summed over all streams.'),
   quarry_seeder_drain_pending_segments: gauge(
-    'Number of segments that other hosts must fetch before this seeder can stop. 0 if the seeder is not stopping.',
+    'Segments that other hosts must fetch before this seeder can stop. 0 if the seeder is not stopping.',
   ),
   quarry_sent_bytes_total: counter('Chunk bytes sent to other hosts, by encoding: plain, zstd.', { encoding }),
   quarry_sent_uncompressed_bytes_total: counter('Uncompressed size of the chunks sent to other hosts.'),
   quarry_received_bytes_total: counter('Chunk bytes received from other hosts, by encoding.', { encoding }),
   quarry_received_uncompressed_bytes_total: counter(
-    'Uncompressed size of the chunks that were received from other hosts and passed verification.',
+    'Uncompressed size of the verified chunks received from other hosts.',
   ),
   quarry_rate_limit_bytes_per_second: gauge(
     "This host's transfer rate limit, by direction: sending, receiving. +Inf if unlimited.",
@@ -192,19 +185,15 @@ export const coreMetrics = {
     '1 for the data transfer problem detected by probing other hosts: receives-nothing, sends-nothing, reaches-no-node, reaches-no-port, port-closed.',
     'problem',
   ),
-  quarry_bulk_connections: gauge('Number of open data port connections, both incoming and outgoing.'),
+  quarry_bulk_connections: gauge('Open data port connections, both incoming and outgoing.'),
   quarry_bulk_fallbacks_total: counter(
     'Streams that fell back to the slower control port because the data port was unreachable.',
   ),
   quarry_bulk_refused_connections_total: counter('Connections to the data port that failed to authenticate.'),
   quarry_cross_zone_sent_bytes_total: counter('Chunk bytes sent to hosts in other zones.'),
   quarry_cross_zone_received_bytes_total: counter('Chunk bytes received from hosts in other zones.'),
-  quarry_origin_budget_bytes_per_second: gauge(
-    'Cluster-wide limit on reads from Glance, in bytes per second. +Inf if unlimited.',
-  ),
-  quarry_origin_budget_reads: gauge(
-    'Cluster-wide limit on the number of concurrent reads from Glance. +Inf if unlimited.',
-  ),
+  quarry_origin_budget_bytes_per_second: gauge('Cluster-wide rate limit on reads from Glance. +Inf if unlimited.'),
+  quarry_origin_budget_reads: gauge('Cluster-wide limit on concurrent reads from Glance. +Inf if unlimited.'),
   quarry_origin_budget_granting_ratio: gauge(
     "Fraction of the Glance read limit that this host's tracker can grant, from 0 to 1. 0 if this host uses another host's tracker.",
   ),
@@ -227,7 +216,7 @@ export const coreMetrics = {
   ),
   quarry_gateway_request_seconds: histogram('Duration of Glance API requests to the gateway, by route.', 'route'),
   quarry_gateway_served_images_total: counter(
-    "Image downloads by Nova, by how they were served: quarry (from chunks), passed (directly from Glance), prepared (no data was sent, because the instance's disk was prepared), interrupted.",
+    'Image downloads by Nova, by how they were served: quarry (from chunks), passed (directly from Glance), prepared (as a prepared disk, with no data sent), interrupted.',
     { served },
   ),
   quarry_gateway_first_byte_seconds: histogram('Time to first byte for image downloads through the gateway.', 'served'),

@@ -69,6 +69,7 @@ const hosts: Keys<s.HostsTable> = {
   },
   cpuPerGB: {
     schema: duration,
+    // The average of 1.3 s to send and 3.2 s to receive, on an AMD EPYC. docs/load-harness.md names the benchmarks.
     default: '2.2s',
     doc: 'CPU time for each GB that a host sends or receives. Copying a GB costs a third of this, and verifying it a sixth. The load test ignores this key.',
   },
@@ -105,7 +106,7 @@ const zones: Keys<s.ZonesTable> = {
   oversubscription: {
     schema: positive,
     default: 1,
-    doc: "Oversubscription ratio: a zone's uplink has the combined bandwidth of its hosts divided by this number.",
+    doc: "A zone's uplink has the combined bandwidth of its hosts divided by this number.",
   },
 };
 
@@ -170,8 +171,8 @@ const images: Keys<s.ImagesTable> = {
   },
 };
 
-const wave = (what: string): Keys<s.WaveTable> => ({
-  images: { schema: text, doc: `Name of the image set whose images are ${what}.` },
+const wave: Keys<s.WaveTable> = {
+  images: { schema: text, doc: 'Name of the image set.' },
   choose: {
     schema: choice('first', 'own', 'each', 'uniform', 'zipf'),
     default: 'each',
@@ -191,17 +192,17 @@ const wave = (what: string): Keys<s.WaveTable> => ({
   over: {
     schema: span,
     default: '0s',
-    doc: 'Length of the period in which the requests arrive. With 0, they all arrive simultaneously.',
+    doc: 'Length of the period in which the requests arrive.',
   },
   arrival: {
     schema: choice('uniform', 'poisson'),
     default: 'uniform',
-    doc: 'Distribution of arrival times. "uniform": uniformly at random. "poisson": exponentially distributed intervals with a mean of `over` divided by `count`.',
+    doc: 'Distribution of arrival times. "poisson": exponentially distributed intervals with a mean of `over` divided by `count`.',
   },
-});
+};
 
 const unshelves: Keys<s.UnshelvesTable> = {
-  ...wave('unshelved'),
+  ...wave,
   onReplicaHost: {
     schema: percent,
     default: '0%',
@@ -232,7 +233,7 @@ export const tables = {
   images: { keys: images, isList: true, isRequired: true, doc: 'Image sets.' },
   unshelves: { keys: unshelves, isList: true, isRequired: true, doc: 'Downloads.' },
   shelves: {
-    keys: wave('shelved'),
+    keys: wave,
     isList: true,
     isRequired: false,
     doc: 'Uploads. After a shelve, the host has the entire image cached.',
@@ -271,7 +272,7 @@ const until: Keys<s.StallTable>['until'] = {
 const stall: Keys<s.StallTable> = { hosts: faultHosts, at, until };
 const factor: Keys<s.SlowTable>['factor'] = {
   schema: positive,
-  doc: 'Fraction of normal speed that remains. For example, 0.25 is quarter speed.',
+  doc: 'Fraction of normal speed that remains, such as 0.25.',
 };
 
 export interface FaultKeys<T> {
@@ -311,7 +312,7 @@ export const faults: AllFaults = {
     },
   },
   stall: { doc: 'Hosts freeze, but their connections stay open.', keys: stall },
-  slowLink: { doc: "The bandwidth of the hosts' links is reduced.", keys: { ...stall, factor } },
+  slowLink: { doc: "The hosts' links slow down.", keys: { ...stall, factor } },
   slowCpu: {
     doc: "The hosts' CPUs slow down, so message handling and chunk verification take longer.",
     keys: { ...stall, factor },
@@ -338,7 +339,7 @@ export const faults: AllFaults = {
       isOrderly: {
         schema: flag,
         default: false,
-        doc: 'Whether the shutdown is graceful: each seeder first sends the data that no other host has.',
+        doc: 'Whether each seeder first sends the data that no other host has.',
       },
     },
   },
