@@ -93,6 +93,12 @@ test.for(withCommands)('%s mentions only documented commands and existing option
   expect(wrong).toEqual([]);
 });
 
+test('the manual, including its generated pages, has fewer than 46,600 words as `wc -w` counts them', () => {
+  const words = [...pages].flatMap(([page, text]) => (page.startsWith('docs/') ? (text.match(/\S+/g) ?? []) : []));
+  expect(words.length).toBeGreaterThan(0);
+  expect(words.length).toBeLessThan(46_600);
+});
+
 test('every heading in the message reference is a message that Quarry prints', () => {
   const code = files
     .filter((file) => /^packages\/\w+\/src\//.test(file))
