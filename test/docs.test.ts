@@ -49,9 +49,21 @@ function isListed(command: Command, parent: Command): boolean {
   return isInHelp && pages.get('docs/reference/commands.md')?.includes(`\n## ${fullName(command)}\n`) === true;
 }
 
+/** The commands that only the npm package has, and the files that define their options. */
+const HARNESS = new Map([
+  ['demo', 'packages/storm/src/demo/demo-cli.ts'],
+  ['simulate', 'packages/simulator/src/main.ts'],
+  ['storm', 'packages/storm/src/main.ts'],
+]);
+
 /** Validates the arguments after `quarry`. Returns the first error, or undefined if there is none. */
 function errorIn(text: string): string | undefined {
   const words = text.match(/"[^"]*"|\S+/g) ?? [];
+  const harness = HARNESS.get(words[0] ?? '');
+  if (harness !== undefined) {
+    const flag = words.find((word) => word.startsWith('--') && !new RegExp(`'${word}[ ']`).test(read(harness)));
+    return flag && `${words[0]} has no option ${flag}`;
+  }
   const lineage = [program];
   let given = 0;
   for (let word = words.shift(); word !== undefined; word = words.shift()) {
