@@ -118,7 +118,7 @@ export async function startScriptedHost(options: { credentials: Credentials; add
       finished.resolve();
     },
   });
-  const hello = { member: memberOf(network.peerId, 'node'), wallMs: clock.wallMs() };
+  const hello = { member: memberOf(network.peerId, 'node') };
   sendParts({ channel: memberChannel.number, body: memberChannel.update.encode(hello) });
   tick();
   return {

@@ -34,7 +34,7 @@ afterEach(() => cluster.stop());
  * Returns what a seeder reports about a peer. All test daemons share one host name, so the warnings include peer IDs.
  */
 async function viewOf({ client }: Member, peer: string) {
-  const { outages = [] } = await client.call(showStatus);
+  const { outages } = await client.call(showStatus);
   const { findings } = await client.call(showHealth);
   const { members } = await client.call(query<ClusterSummary>(summaryPaths.cluster));
   return {

@@ -26,7 +26,14 @@ const usual = {
   instance,
   disks: { isSpawning: true, suspects: [] },
   inspection: { stage: 'locked', baseDirectory, host: 'c1' },
-  status: { instancesPath: '/instances', baseDirectory, problems: [], lazyProblems: [] },
+  status: {
+    instancesPath: '/instances',
+    baseDirectory,
+    host: 'c1',
+    preallocates: false,
+    problems: [],
+    lazyProblems: [],
+  },
   isDiskNew: true,
 } as const;
 const noDisk = { disks: { isSpawning: false, suspects: [] } };

@@ -38,8 +38,6 @@ export const batchMessage: Message<Batch> = pb.message<Batch>('Batch', { parts: 
 /** A host's first update. It is resent whenever the host's description changes. */
 export interface Hello {
   readonly member: Member;
-  /** Unix time in milliseconds. Only the previous version reads it, and would report clock skew without it. */
-  readonly wallMs: number;
   /**
    * Set by a seeder when `member` describes another host from its roster. A new tracker would otherwise not count that
    * host as a member.
@@ -60,7 +58,7 @@ export const memberChannel: Channel<Hello, MemberNotice> = {
   number: channelNumbers.members,
   update: pb.message<Hello>('Hello', {
     member: [1, memberMessage],
-    wallMs: [2, pb.uint()],
+    // Do not reuse field 2, in which 0.1.0 sends its time.
     isOther: [3, pb.optional(pb.bool)],
   }),
   notice: pb.message<MemberNotice>('MemberNotice', {

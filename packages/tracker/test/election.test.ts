@@ -220,7 +220,7 @@ describe('a second seeder', () => {
     await clock.advance(10_000);
     const member = memberOf('invented', 'node');
     const send = a?.client.open(memberChannel, { onNotice() {} });
-    send?.({ member, wallMs: 0, isOther: true });
+    send?.({ member, isOther: true });
     await clock.advance(1000);
     expect(shareOf('s')).toBe(3 / 6);
     networks.isPartitioned = () => true;

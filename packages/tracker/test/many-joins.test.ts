@@ -16,7 +16,7 @@ test('batches join notices into one message per second per member in a large clu
     server.accept(peer, { role: 'node', name: peer, zone: '' }, otherEnd);
     const place = { zone: '', addresses: [], dataAddresses: [] };
     const member = { peer, role: 'node', host: peer, version: '0', ...place } as const;
-    const body = memberChannel.update.encode({ member, wallMs: clock.wallMs() });
+    const body = memberChannel.update.encode({ member });
     stream.send(batchMessage.encode({ parts: [{ channel: memberChannel.number, body }] }));
     return stream;
   };

@@ -99,6 +99,6 @@ export const floods: Record<string, (host: HostileHost & Session) => void> = {
   },
   hellos(host) {
     const member = { ...host.member, addresses: range(16).map(() => 'x'.repeat(255)) };
-    host.update(memberChannel, ...range(200).map((wallMs) => ({ member, wallMs })));
+    host.update(memberChannel, ...range(200).map(() => ({ member })));
   },
 };

@@ -113,7 +113,7 @@ async function startIdentity(clusterKey: ClusterKey, options: HostileOptions, on
         if (joined) members.set(joined.peer, joined);
         if (isComplete) ready.resolve();
       });
-      session.update(tracker.memberChannel, { member, wallMs: clock.wallMs() });
+      session.update(tracker.memberChannel, { member });
       await Promise.race([ready.promise, session.closed]);
       return { ...session, members };
     },

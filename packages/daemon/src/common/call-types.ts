@@ -163,8 +163,8 @@ export interface DaemonStatus {
   readonly today: TotalsOfToday;
   /** Current problems with this daemon or its host. */
   readonly warnings: readonly Warning[];
-  /** Empty on a node. Older daemons omit this field. */
-  readonly outages?: readonly HostOutage[];
+  /** Empty on a node. */
+  readonly outages: readonly HostOutage[];
   readonly addresses: readonly string[];
   readonly digest: string;
   readonly origin: string;

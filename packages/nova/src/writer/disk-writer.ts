@@ -229,10 +229,10 @@ export const NEXT = 'next';
 export interface WriterStatus {
   readonly instancesPath: string;
   readonly baseDirectory: string;
-  /** This host's name in Nova. Older versions of the disk writer do not report it. */
-  readonly host?: string;
-  /** Whether Nova preallocates disks, so that they are never cloned. Older versions of the disk writer omit it. */
-  readonly preallocates?: boolean;
+  /** This host's name in Nova. */
+  readonly host: string;
+  /** Whether Nova preallocates disks, so that they are never cloned. */
+  readonly preallocates: boolean;
   /** Omitted if nova-compute is not running. */
   readonly route?: NovaRoute;
   /** Problems that prevent the disk writer from writing any base files or disks on this host. */

@@ -136,10 +136,7 @@ async function openChannel(connection: Connection, options: AbortOptions): Promi
   const upgrade = (request: ClientRequest): Promise<number> =>
     new Promise<Socket>((resolve, reject) => {
       request.on('upgrade', (_, socket) => resolve(socket)).on('error', reject);
-      request.on('response', () =>
-        reject(new Error('the disk writer is running an older version. Restart quarry-writer.service')),
-      );
-      request.end();
+      request.on('close', () => reject(new Error('the connection was closed'))).end();
     }).then(detachSocket);
   const socketFd = await withRequest(connection, head, upgrade, options);
   let isOpen = true;

@@ -89,8 +89,7 @@ export function openConnection(
     const text = JSON.stringify(member);
     if (text === described) return;
     described = text;
-    const body = memberChannel.update.encode({ member, wallMs: clock.wallMs() });
-    send({ channel: memberChannel.number, body });
+    send({ channel: memberChannel.number, body: memberChannel.update.encode({ member }) });
   };
   const close: Connection['close'] = () => {
     if (isClosed) return;

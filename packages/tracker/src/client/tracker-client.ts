@@ -294,7 +294,7 @@ export class Client implements TrackerClient {
     if (trackerRole === 'seeder' && this.#own.role === 'node') roster.retain(isListed);
     for (const member of this.#own.role === 'seeder' ? roster.members.values() : []) {
       if (isListed(member.peer)) continue;
-      const body = memberChannel.update.encode({ member, wallMs: 0, isOther: true });
+      const body = memberChannel.update.encode({ member, isOther: true });
       connection.send({ channel: memberChannel.number, body });
     }
     for (const member of [...absent.values(), ...members.values()]) roster.add(member);

@@ -39,7 +39,7 @@ export interface Member {
   readonly dataAddresses: readonly string[];
   /** The problem found by the host's latest connectivity probes. Shown to operators. */
   readonly dataProblem?: DataProblem | undefined;
-  /** Shown to operators. Hosts with an older version do not send this field, and drop it when they are the tracker. */
+  /** Shown to operators. */
   readonly passthroughReason?: PassthroughReason | undefined;
 }
 
@@ -83,7 +83,6 @@ export const memberMessage: Message<Member> = pb.message<Member>('Member', {
   version: [5, pb.text(64)],
   addresses: [6, pb.repeated(pb.text(255), MAX_ADDRESSES)],
   dataAddresses: [7, pb.repeated(pb.text(255), 4)],
-  // Do not reuse field 9, which the previous version reads as a clock offset.
   dataProblem: [12, noneOrOneOf(dataProblems)],
   passthroughReason: [13, noneOrOneOf(passthroughReasons)],
 });

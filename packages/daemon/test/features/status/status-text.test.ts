@@ -21,6 +21,7 @@ const newNode: DaemonStatus = {
   lazyFiles: [],
   lazyReaders: { open: [], unserved: [], failed: [] },
   lazyHosts: [],
+  outages: [],
   version: '0.1.0',
   host: 'compute-07',
   nodeId: ownId,
