@@ -4,7 +4,7 @@
  */
 import { NO_BYTES, receivedOf, totalOf, type DownloadProgress, type OriginImage, type PackId } from '@quarry/content';
 import { createDescriptorCache, type ImageRange, type VerifiedBlock } from '@quarry/image';
-import { unlessAborted, type Abortable } from '@quarry/runtime';
+import { backoffMs, unlessAborted, type Abortable } from '@quarry/runtime';
 import type { LimitedOrigin } from './direct/limited-origin.ts';
 import { DOES_NOT_FIT } from './file/file-fetches.ts';
 import { isDiscarded } from './file/file-packs.ts';
@@ -162,15 +162,15 @@ export class ClusterRead implements ClusterSource {
     const isDamaged = (pack: PackId): boolean => this.#file.manifest.packs.includes(pack) && !isDiscarded(cache, pack);
     const stopListening = cache.onAbsent((pack) => isDamaged(pack) && onLoss());
     try {
-      for (let pauseMs = 4 * tuning.retryMs; ;) {
+      for (let failures = 0; ;) {
         const loss = new Promise<void>((resolve) => (onLoss = resolve));
         this.#filling = this.#fillOnce();
         await this.#filling;
         if (this.#failure?.error === DOES_NOT_FIT) return this.#bypassCache();
         if (this.#failure) {
           onChange();
-          await clock.sleep(pauseMs, { signal });
-          pauseMs = Math.min(2 * pauseMs, tuning.idleTimeoutMs);
+          await clock.sleep(backoffMs(failures, 4 * tuning.retryMs, tuning.idleTimeoutMs), { signal });
+          failures += 1;
         } else await unlessAborted(loss, { signal });
       }
     } finally {

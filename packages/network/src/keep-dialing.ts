@@ -1,5 +1,5 @@
 import type { PeerId } from '@quarry/content';
-import { errorCode, isCodedError } from '@quarry/runtime';
+import { backoffMs, errorCode, isCodedError } from '@quarry/runtime';
 import type { Clock, Logger, Random } from '@quarry/runtime';
 import { SwarmError } from './swarm-error.ts';
 
@@ -53,7 +53,7 @@ export async function keepDialing(deps: KeepDialingDeps, address: string, option
       if (failures === 1 && !isIntended) deps.logger.warn('cannot connect to a bootstrap address', fields);
       else deps.logger.debug('cannot connect to a bootstrap address', fields);
     }
-    const pauseMs = Math.min(redialMaxMs, redialFirstMs * 2 ** Math.max(0, failures - 1));
+    const pauseMs = backoffMs(Math.max(0, failures - 1), redialFirstMs, redialMaxMs);
     try {
       await clock.sleep(pauseMs * (0.5 + deps.random.next() / 2), { signal });
     } catch {

@@ -1,6 +1,14 @@
 /** The only place that decides whether and when a failed read from an origin is repeated. */
 import type { Origin, OriginImage } from '@quarry/content';
-import { errorCode, formatBytes, formatDuration, isCodedError, type Clock, type CodedError } from '@quarry/runtime';
+import {
+  backoffMs,
+  errorCode,
+  formatBytes,
+  formatDuration,
+  isCodedError,
+  type Clock,
+  type CodedError,
+} from '@quarry/runtime';
 import { OriginError } from './options.ts';
 
 export interface RetryLimits {
@@ -108,7 +116,7 @@ class RetryBudget {
     // Keep the last interruption in any case, because only the next request may show that ranges are unsupported.
     if (receivedBytes > 0) this.#lost = canRange ? [failure] : [...this.#lost, failure];
     if (!canRange) this.checkLosses(image);
-    const pauseMs = Math.min(MAX_PAUSE_MS, FIRST_PAUSE_MS * 2 ** this.#failures);
+    const pauseMs = backoffMs(this.#failures, FIRST_PAUSE_MS, MAX_PAUSE_MS);
     this.#failures += 1;
     this.#spentMs += pauseMs + (receivedBytes > 0 ? 0 : durationMs);
     this.#retryAtMs = this.#clock.now() + pauseMs;

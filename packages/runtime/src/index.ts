@@ -1,5 +1,6 @@
 /** Domain-independent utilities for time, randomness, errors, concurrency and I/O. See ../README.md. */
 export { allocateBlock, BLOCK_OFFSET_BYTES, createBufferAllocator } from './buffer-pool.ts';
+export { backoffMs } from './backoff.ts';
 export { copyBytes } from './copy-bytes.ts';
 export type { BufferPool, BufferAllocator } from './buffer-pool.ts';
 export { createClientConnections } from './client-connections.ts';

@@ -1,3 +1,5 @@
+import { backoffMs } from './backoff.ts';
+
 /** The status line and headers of an HTTP response. `name` is lowercase. */
 interface ResponseHead {
   readonly status: number;
@@ -24,6 +26,6 @@ export function throttleDelayMs(response: ResponseHead, wallMs: number, earlierR
   const serverMs = Date.parse(response.header('date') ?? '') || wallMs;
   const isSeconds = /^\d+(\.\d+)?$/.test(retryAfter ?? '');
   const askedMs = isSeconds ? 1000 * Number(retryAfter) : Date.parse(retryAfter ?? '') - serverMs;
-  const backoffMs = Math.min(MAX_BACKOFF_MS, FIRST_BACKOFF_MS * 2 ** earlierRefusals);
-  return Math.min(MAX_RETRY_AFTER_MS, Math.max(askedMs || 0, backoffMs));
+  const leastMs = backoffMs(earlierRefusals, FIRST_BACKOFF_MS, MAX_BACKOFF_MS);
+  return Math.min(MAX_RETRY_AFTER_MS, Math.max(askedMs || 0, leastMs));
 }

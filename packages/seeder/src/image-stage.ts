@@ -1,6 +1,6 @@
 /** Stage transitions of an image after a listing of the origin or a failed read. */
 import { isGlanceId, limits } from '@quarry/content';
-import { formatBytes } from '@quarry/runtime';
+import { backoffMs, formatBytes } from '@quarry/runtime';
 import { shareOwnerOf } from './fair-share.ts';
 import { createdByMs, PURGED, type FindPurge } from './purged-images.ts';
 import type { ReadAllowances } from './read-allowances.ts';
@@ -108,7 +108,7 @@ export function afterFailure(known: WatchedImage, read: WatchedImage, failure: R
   // Attempts made during a store outage do not count against the reads that follow it.
   const earlier = image.awaitsStore && isCausedByImage ? ownFailures - 1 : image.attempts;
   const attempts = Math.min(MAX_ATTEMPTS - 1, earlier + 1);
-  const usualMs = Math.min(MAX_BACK_OFF_MS, FIRST_BACK_OFF_MS * 2 ** (attempts - 1));
+  const usualMs = backoffMs(attempts - 1, FIRST_BACK_OFF_MS, MAX_BACK_OFF_MS);
   const doHostsWait = awaitsStore || (image.isAwaited && attempts < AWAITED_ATTEMPTS);
   const delayMs = doHostsWait ? attempts * AWAITED_BACK_OFF_MS : usualMs;
   return {

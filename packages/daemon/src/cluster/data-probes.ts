@@ -2,7 +2,7 @@
 import type { PeerId } from '@quarry/content';
 import type { Network } from '@quarry/network';
 import { createRequestLimit, SwarmError } from '@quarry/network/messages';
-import { within } from '@quarry/runtime';
+import { backoffMs, within } from '@quarry/runtime';
 import type { Abortable, Clock, Logger, Random } from '@quarry/runtime';
 import type { Member } from '@quarry/tracker';
 import type { ProbeResult, TransferStats, TransferService } from '@quarry/transfer';
@@ -84,7 +84,7 @@ export function createDataProbes(deps: DataProbesDeps): DataProbes {
   const run = async (): Promise<void> => {
     let endedAtMs = -Infinity;
     let pauseMs = 0;
-    let retryMs = RETRY.firstMs;
+    let failures = 0;
     let last = transfer.stats();
     let fallbacksAtLastRound = last.fallbacks;
     for (;;) {
@@ -103,8 +103,8 @@ export function createDataProbes(deps: DataProbesDeps): DataProbes {
       });
       endedAtMs = clock.now();
       fallbacksAtLastRound = now.fallbacks;
-      pauseMs = isGood ? PAUSE_MS * (0.5 + random.next()) : retryMs;
-      retryMs = isGood ? RETRY.firstMs : Math.min(RETRY.maxMs, 2 * retryMs);
+      pauseMs = isGood ? PAUSE_MS * (0.5 + random.next()) : backoffMs(failures, RETRY.firstMs, RETRY.maxMs);
+      failures = isGood ? 0 : failures + 1;
     }
   };
   return {

@@ -2,7 +2,7 @@
 import { asImage, digestHex, imageKeyOf, isOfImage, publicScope } from '@quarry/content';
 import type { ImageCatalog, ImageKey, ImageRecord, ImageRef } from '@quarry/content';
 import { isTrusted, type Trust } from '@quarry/download';
-import { errorCode } from '@quarry/runtime';
+import { backoffMs, errorCode } from '@quarry/runtime';
 import type { Abortable, Logger } from '@quarry/runtime';
 import { decideLeases, type LeaseState } from './decide-leases.ts';
 import type { ImageLifecycle } from './image-lifecycle.ts';
@@ -121,8 +121,7 @@ export class Leases {
     const { isInUse, clock } = this.#deps;
     const untilMs = clock.now() + MAX_PENDING_MS;
     const pending = new Set(undecided);
-    let pauseMs = FIRST_POLL_MS;
-    while (pending.size > 0 && clock.now() < untilMs) {
+    for (let polls = 0; pending.size > 0 && clock.now() < untilMs; polls += 1) {
       for await (const [image, verdict] of requestLeases(this.#deps, seeder, [...pending], this.#options)) {
         if (verdict === 'pending' || (verdict === 'refused' && isInUse(image.key.ref))) continue;
         pending.delete(image);
@@ -130,8 +129,7 @@ export class Leases {
         if (verdict === 'renewed') this.#renewed.add(nameOf(image.key));
         if (verdict === 'refused') await this.#delete(image.key, 'deleted');
       }
-      if (pending.size > 0) await clock.sleep(pauseMs, this.#options);
-      pauseMs = Math.min(MAX_POLL_MS, 2 * pauseMs);
+      if (pending.size > 0) await clock.sleep(backoffMs(polls, FIRST_POLL_MS, MAX_POLL_MS), this.#options);
     }
   }
 

@@ -1,4 +1,12 @@
-import { codesOf, createLifecycle, isCodedError, isDiskFault, messageOf, systemClock } from '@quarry/runtime';
+import {
+  backoffMs,
+  codesOf,
+  createLifecycle,
+  isCodedError,
+  isDiskFault,
+  messageOf,
+  systemClock,
+} from '@quarry/runtime';
 import type { Lifecycle } from '@quarry/runtime';
 import type { CliContext } from '../cli/feature-cli.ts';
 import { DaemonError } from '../common/daemon-error.ts';
@@ -57,7 +65,7 @@ export async function startWithGateway(
   waiting.onClose('the startup timer', cancelSlow);
   try {
     const { startDaemon } = await import('../compose.ts');
-    for (let pauseMs = 100; ; pauseMs = Math.min(2 * pauseMs, MAX_PAUSE_MS)) {
+    for (let failures = 0; ; failures += 1) {
       try {
         const daemon = await whileLocked(context, () => startDaemon(config, { ...options, gateway }));
         await ownAsRoot(config.node.dataDirectory).catch((error: unknown) =>
@@ -68,7 +76,7 @@ export async function startWithGateway(
         if (!gateway || !isDiskProblem(error)) throw error;
         cancelSlow();
         report(messageOf(error));
-        await context.clock.sleep(pauseMs, context);
+        await context.clock.sleep(backoffMs(failures, 100, MAX_PAUSE_MS), context);
       }
     }
   } catch (error) {

@@ -5,7 +5,7 @@
 import type { ImageKey, PeerId, SignatureWait } from '@quarry/content';
 import { ImageError } from '@quarry/image';
 import { SwarmError } from '@quarry/network/messages';
-import { errorCode, formatDuration, messageOf } from '@quarry/runtime';
+import { backoffMs, errorCode, formatDuration, messageOf } from '@quarry/runtime';
 import type { Abortable, Clock } from '@quarry/runtime';
 import type { SeederCalls } from './images-port.ts';
 import { firstProgress, nextProgress, type SeederProgress } from './seeder-progress.ts';
@@ -101,7 +101,7 @@ async function awaitSeeder(
   let hasWaited = false;
   const maxPauseMs = isPrefetch ? MAX_PREFETCH_PAUSE_MS : MAX_PAUSE_MS;
   try {
-    for (let pauseMs = FIRST_PAUSE_MS; !stopReason; pauseMs = Math.min(maxPauseMs, 2 * pauseMs)) {
+    for (let polls = 0; !stopReason; polls += 1) {
       let reason = `no progress for ${formatDuration(stallMs)}`;
       try {
         const download = kind !== 'follow' && describeDownload?.();
@@ -127,7 +127,7 @@ async function awaitSeeder(
       }
       if (clock.now() - progress.movedAtMs >= stallMs && !isStoreSilent(progress))
         stopReason = { reason, obstacle: 'silent' };
-      if (!stopReason) await clock.sleep(pauseMs, { signal });
+      if (!stopReason) await clock.sleep(backoffMs(polls, FIRST_PAUSE_MS, maxPauseMs), { signal });
     }
     return stopReason;
   } finally {

@@ -9,7 +9,7 @@
 import { findFormats } from '@quarry/content';
 import { isTrusted } from '@quarry/download';
 import type { ImageRange } from '@quarry/image';
-import { codesOf, exists, messageOf, syncDirectory, type Abortable } from '@quarry/runtime';
+import { backoffMs, codesOf, exists, messageOf, syncDirectory, type Abortable } from '@quarry/runtime';
 import { lazyHeadPath, lazyInfoPath, lazyPacksPath, lazyRawPath } from '../protocol/lazy-protocol.ts';
 import type { LazyFileInfo } from '../protocol/lazy-protocol.ts';
 import { confirmRawImage } from './confirm-raw-image.ts';
@@ -192,7 +192,7 @@ export class LazyFile {
 
   async #run(): Promise<void> {
     const { signal } = this.#stop;
-    for (let pauseMs = MIN_PAUSE_MS; ; pauseMs = Math.min(MAX_PAUSE_MS, 2 * pauseMs)) {
+    for (let pauses = 0; ;) {
       this.#waking = new AbortController();
       try {
         await this.#round({ signal });
@@ -202,8 +202,9 @@ export class LazyFile {
         await this.#handleFailure(error, { signal });
       }
       const waking = { signal: AbortSignal.any([signal, this.#waking.signal]) };
+      const pauseMs = backoffMs(pauses, MIN_PAUSE_MS, MAX_PAUSE_MS);
       await this.#deps.clock.sleep(pauseMs, waking).catch(() => signal.throwIfAborted());
-      if (waking.signal.aborted) pauseMs = MIN_PAUSE_MS / 2;
+      pauses = waking.signal.aborted ? 0 : pauses + 1;
     }
   }
 

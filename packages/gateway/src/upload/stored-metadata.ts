@@ -3,7 +3,7 @@
  * overloaded Glance resets requests, a database replica can lag, and the tokens of a long upload can have expired.
  */
 import type { ImageRef } from '@quarry/content';
-import { messageOf, type Abortable } from '@quarry/runtime';
+import { backoffMs, messageOf, type Abortable } from '@quarry/runtime';
 import type { Exchange, HandlerDeps } from '../exchange.ts';
 import { GatewayError } from '../gateway-error.ts';
 import { isBusy, showImage, type GlanceMetadata } from '../glance/image-metadata.ts';
@@ -60,7 +60,7 @@ export function watchStoredMetadata(
   const poll = async ({ signal }: Abortable): Promise<GlanceMetadata> => {
     if (isNovaSnapshot) await Promise.race([lagging.promise, clock.sleep(NOVA_SHOW_MS, { signal })]);
     const beganMs = clock.now();
-    for (let pauseMs = FIRST_PAUSE_MS; ; pauseMs = Math.min(MAX_PAUSE_MS, 2 * pauseMs)) {
+    for (let polls = 0; ; polls += 1) {
       let why: string;
       // By default, allow the long timeout, because a mass shelve can overload Glance for a long time. Once Glance
       // responds normally, only database replication lag remains, so the shorter timeout applies.
@@ -75,7 +75,7 @@ export function watchStoredMetadata(
         why = messageOf(error);
       }
       if (clock.now() - beganMs >= limitMs) throw notShared(ref, why);
-      await clock.sleep(pauseMs, { signal });
+      await clock.sleep(backoffMs(polls, FIRST_PAUSE_MS, MAX_PAUSE_MS), { signal });
     }
   };
 

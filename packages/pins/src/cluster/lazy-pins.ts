@@ -1,6 +1,6 @@
 /** Pins the raw image of each incomplete lazy file on the seeders, and renews those pins periodically. */
 import { publicScope, type ImageRecord, type PeerId } from '@quarry/content';
-import { createKeyedSemaphore, errorCode, unlessAborted } from '@quarry/runtime';
+import { backoffMs, createKeyedSemaphore, errorCode, unlessAborted } from '@quarry/runtime';
 import type { Abortable, AbortOptions } from '@quarry/runtime';
 import { MAX_MEMBER_LIFETIME_MS, nameOfPin } from '../pin.ts';
 import type { WantedPin } from '../pin.ts';
@@ -122,7 +122,7 @@ async function renewUntilReleased(deps: LazyPinsDeps, rawImage: PinnedRawImage, 
     mayReport = true;
     firstAnswer.resolve();
   };
-  for (let pauseMs = MIN_PAUSE_MS; !signal.aborted;) {
+  for (let failures = 0; !signal.aborted;) {
     const isAnswered = await requestFromSeeders(deps, renew);
     const isKept = deps.seeders().some((seeder) => keepingSeeders.has(seeder));
     // A seeder may have the raw image under a different manifest. The report makes it cache the chunks of this
@@ -130,8 +130,8 @@ async function renewUntilReleased(deps: LazyPinsDeps, rawImage: PinnedRawImage, 
     if (!isKept && mayReport && !signal.aborted) deps.reportNoSource(pin.record);
     if (isAnswered || clock.now() >= answerByMs) firstAnswer.resolve();
     const isDone = isAnswered && isKept;
-    await sleepUnlessAborted(clock, isDone ? RENEW_MS : pauseMs, { signal });
-    pauseMs = isDone ? MIN_PAUSE_MS : Math.min(RENEW_MS, 2 * pauseMs);
+    await sleepUnlessAborted(clock, isDone ? RENEW_MS : backoffMs(failures, MIN_PAUSE_MS, RENEW_MS), { signal });
+    failures = isDone ? 0 : failures + 1;
   }
 }
 

@@ -3,7 +3,7 @@ import { imageKeyOf, isOfImage, possibleRawImageRef } from '@quarry/content';
 import type { ImageKey, ImageRecord, PeerId } from '@quarry/content';
 import { findRawImage, usableRecords } from '@quarry/download';
 import type { FoundManifest, ManifestDeps, SeederCalls, SignAnswer, SignRequest } from '@quarry/download';
-import { createSemaphore, errorCode, type Abortable } from '@quarry/runtime';
+import { backoffMs, createSemaphore, errorCode, type Abortable } from '@quarry/runtime';
 
 export type RawImageSearchDeps = ManifestDeps & { readonly swarm: Pick<SeederCalls, 'seedersFor' | 'askSeeder'> };
 
@@ -50,10 +50,11 @@ export function createRawImageSearch(deps: RawImageSearchDeps): RawImageSearch {
       await askSeeder(deps, signer, { kind: 'offer', key }, { signal });
       return 'working';
     };
-    for (let pauseMs = FIRST_PAUSE_MS; ; pauseMs = Math.min(MAX_PAUSE_MS, 2 * pauseMs)) {
+    for (let polls = 0; ; polls += 1) {
       const outcome = await polling.run(poll, { signal });
       if (outcome === undefined) throw new Error('no seeder has built the raw image');
       if (outcome !== 'working') return outcome;
+      const pauseMs = backoffMs(polls, FIRST_PAUSE_MS, MAX_PAUSE_MS);
       if (clock.now() + pauseMs > untilMs) throw new Error('a seeder is still building the raw image');
       await clock.sleep(pauseMs, { signal });
     }

@@ -1,6 +1,6 @@
 /** The state machine of a single pin on its host, from request to removal. */
 import type { ImageRecord, PackId } from '@quarry/content';
-import { codesOf, errorCode, messageOf } from '@quarry/runtime';
+import { backoffMs, codesOf, errorCode, messageOf } from '@quarry/runtime';
 import type { Clock, Logger } from '@quarry/runtime';
 import { renewedHome } from '../groups.ts';
 import type { PinProgress, PinState, PinStatus } from '../pin.ts';
@@ -187,7 +187,7 @@ export class RunningPin {
   }
 
   #planRetry(): void {
-    this.retryAtMs = this.#deps.clock.now() + Math.min(MAX_RETRY_MS, FIRST_RETRY_MS * 2 ** this.#failures);
+    this.retryAtMs = this.#deps.clock.now() + backoffMs(this.#failures, FIRST_RETRY_MS, MAX_RETRY_MS);
     this.#failures += 1;
   }
 

@@ -1,6 +1,7 @@
 /** Asks the seeders to cache snapshots, one at a time, so that hosts can replicate them from a seeder. */
 import type { ImageKey, ImageRef } from '@quarry/content';
 import type { SeederCalls, SignAnswer } from '@quarry/download';
+import { backoffMs } from '@quarry/runtime';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
 import { sleepUnlessAborted } from '../sleep-unless-aborted.ts';
 import type { Unready } from './forecast.ts';
@@ -88,8 +89,8 @@ export class SeederReads {
 
   /** Runs the read loop until the signal aborts. */
   async run({ signal }: Abortable): Promise<void> {
-    let pauseMs = MAX_POLL_MS;
-    while (await sleepUnlessAborted(this.#deps.clock, pauseMs, { signal })) {
+    let polls = Infinity; // since the last read ended
+    while (await sleepUnlessAborted(this.#deps.clock, backoffMs(polls, FIRST_POLL_MS, MAX_POLL_MS), { signal })) {
       const key = this.#next();
       const isFirstRequest = key?.ref !== this.current;
       this.current = key?.ref;
@@ -97,7 +98,7 @@ export class SeederReads {
       if (hasEnded) this.current = undefined;
       else if (key && isFirstRequest)
         this.#nextReadAtMs = this.#deps.clock.now() + key.imageBytes / AVERAGE_BYTES_PER_MS;
-      pauseMs = hasEnded ? FIRST_POLL_MS : Math.min(MAX_POLL_MS, 2 * pauseMs);
+      polls = hasEnded ? 0 : polls + 1;
     }
   }
 

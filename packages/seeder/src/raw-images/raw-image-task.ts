@@ -4,7 +4,7 @@
 import { countChunks, rawImageRef, limits } from '@quarry/content';
 import type { ImageRef, Manifest, OriginImage, PackReference } from '@quarry/content';
 import { isAllPresent, isTooLarge, rangeOf } from '@quarry/image';
-import { errorCode, isCodedError, isTimeout, messageOf } from '@quarry/runtime';
+import { backoffMs, errorCode, isCodedError, isTimeout, messageOf } from '@quarry/runtime';
 import { SeederError } from '../seeder-error.ts';
 import { projectOf, type Project } from './decide-shares.ts';
 import { refusal } from './inspect-image.ts';
@@ -114,7 +114,7 @@ export class RawImageTask {
     if (isDeleted) this.#retain(undefined);
     this.rawImage = undefined;
     this.#cancelRetry?.();
-    const delayMs = Math.min(MAX_RETRY_MS, FIRST_RETRY_MS * 4 ** this.#retries);
+    const delayMs = backoffMs(2 * this.#retries, FIRST_RETRY_MS, MAX_RETRY_MS); // quadruples with each retry
     this.#cancelRetry = this.#deps.clock.after(delayMs, () => this.#begin());
     this.#retries += 1;
   }

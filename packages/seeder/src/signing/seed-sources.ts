@@ -1,6 +1,6 @@
 import { imageRef } from '@quarry/content';
 import type { ImageRef, ManifestId, Origin, OriginImage, PackId, PackReference } from '@quarry/content';
-import { errorCode, messageOf } from '@quarry/runtime';
+import { backoffMs, errorCode, messageOf } from '@quarry/runtime';
 import type { AbortOptions } from '@quarry/runtime';
 import { SeederError, type SeederErrorCode } from '../seeder-error.ts';
 import type { Signing, SigningDeps } from './signing-port.ts';
@@ -139,8 +139,7 @@ export function createSeeding(deps: SeedDeps): Seeding {
   const readLater = (image: Seeded): void => {
     if (image.isLost) return;
     image.isLost = true;
-    const delayMs = Math.min(MAX_READ_AGAIN_MS, READ_AGAIN_AFTER_MS * 2 ** image.losses);
-    clock.after(delayMs, () => void readAgain(image));
+    clock.after(backoffMs(image.losses, READ_AGAIN_AFTER_MS, MAX_READ_AGAIN_MS), () => void readAgain(image));
   };
   cache.onAbsent((pack) => {
     for (const image of seeded.values()) if (image.packs.has(pack)) readLater(image);

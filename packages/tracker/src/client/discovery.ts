@@ -1,5 +1,6 @@
 import type { PeerId } from '@quarry/content';
 import type { Network } from '@quarry/network';
+import { backoffMs } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
 import type { Member } from '../members/member.ts';
 import type { Roster } from '../members/roster.ts';
@@ -20,7 +21,8 @@ const MAX_DIALED = 32;
 interface Neighbor {
   found: readonly Member[];
   queryAtMs: number;
-  pauseMs: number;
+  /** The number of answered queries. Each one doubles the pause before the next. */
+  answers: number;
 }
 
 /**
@@ -58,13 +60,13 @@ export function createDiscovery(deps: {
       neighbor.found = [...(tracker ? [tracker] : []), { ...member, peer }];
       // Connect to the reported seeder, because only its certificate proves its role.
       if (tracker?.role === 'seeder' && !isSeeder(tracker.peer)) dialQuietly(network, tracker, signal);
-      neighbor.pauseMs = Math.min(MAX_PAUSE_MS, 2 * neighbor.pauseMs);
+      neighbor.answers += 1;
       deps.onFound();
     } catch {
       // The peer is starting up or has left. The query is retried for as long as the peer is connected.
     } finally {
       running -= 1;
-      neighbor.queryAtMs = clock.now() + neighbor.pauseMs;
+      neighbor.queryAtMs = clock.now() + backoffMs(neighbor.answers, FIRST_PAUSE_MS / 4, MAX_PAUSE_MS);
     }
   };
   return {
@@ -73,7 +75,7 @@ export function createDiscovery(deps: {
       for (const peer of neighbors.keys()) if (!connected.has(peer)) neighbors.delete(peer);
       for (const peer of connected) {
         if (members.has(peer) && !isSeeder(peer)) continue;
-        const neighbor = neighbors.get(peer) ?? { found: [], queryAtMs: 0, pauseMs: FIRST_PAUSE_MS / 4 };
+        const neighbor = neighbors.get(peer) ?? { found: [], queryAtMs: 0, answers: 0 };
         neighbors.set(peer, neighbor);
         // Query seeders even if they are listed as members, because a malicious tracker can list a seeder that does not
         // use it. Seeders are also exempt from the concurrency limit, which other peers could exhaust by not

@@ -1,5 +1,6 @@
 /** Tracker election: every host ranks the candidates in the same order and uses the first one that responds. */
 import type { PeerId } from '@quarry/content';
+import { backoffMs } from '@quarry/runtime';
 import type { Member } from '../members/member.ts';
 
 export interface Candidate extends Pick<Member, 'peer' | 'role' | 'addresses'> {
@@ -67,5 +68,5 @@ export function nextCandidate(state: ElectionState, nowMs: number): Candidate | 
  * would keep dialing it.
  */
 export function retryAfterMs({ role }: Pick<Candidate, 'role'>, failures: number): number {
-  return role === 'seeder' ? 1000 : Math.min(30_000, 500 * 2 ** failures);
+  return role === 'seeder' ? 1000 : backoffMs(failures, 500, 30_000);
 }
