@@ -1,6 +1,6 @@
 /** Adapts the runtime's HTTP requests to an origin's timeouts and error codes. */
 import type { Readable } from 'node:stream';
-import { createConnectionPool, decompressed, errorCode, isCompression, messageOf } from '@quarry/runtime';
+import { createConnectionPool, decompressed, errorCode, isCompression, messageOf, parseBaseUrl } from '@quarry/runtime';
 import { resolveInAdvance, withShortStrings, type HttpResponse as ReceivedResponse } from '@quarry/runtime';
 import type { Call } from './call-scope.ts';
 import { originDefaults, OriginError } from './options.ts';
@@ -46,7 +46,7 @@ const TLS_ERROR = /CERT|TLS|SSL|SELF_SIGNED|UNABLE_TO/;
 
 /** `caFile` is a file or directory of PEM CA certificates. Default: the host's trust store. */
 export function createHttpClient(baseUrl: string, { caFile }: { readonly caFile: string | undefined }): HttpClient {
-  const server = { url: parseBaseUrl(baseUrl), caFile };
+  const server = { url: parseUrl(baseUrl), caFile };
   const { origin, pathname } = server.url;
   const prefix = pathname.replace(/\/+$/, '');
   resolveInAdvance(server);
@@ -105,23 +105,15 @@ function requestError(cause: unknown, origin: string, what: string): OriginError
   return new OriginError('ORIGIN_UNAVAILABLE', message, { details, cause, canRetry: true });
 }
 
-function parseBaseUrl(text: string): URL {
-  const bad = (why: string): OriginError =>
-    // Leave the URL out of the message, because it could contain a password.
-    new OriginError('ORIGIN_BAD_URL', `the origin URL ${why}`);
-  let url: URL;
-  try {
-    url = new URL(text);
-  } catch {
-    throw bad('is not valid. Example: http://controller:9292');
-  }
-  if (url.protocol !== 'http:' && url.protocol !== 'https:')
-    throw bad(`starts with ${url.protocol} instead of http: or https:`);
-  if (url.username !== '' || url.password !== '')
-    throw bad('contains a user name or password, which would appear in logs. Remove them');
-  if (url.search !== '' || url.hash !== '')
-    throw bad('contains a query or a fragment. Remove everything from "?" or "#" onward');
-  return url;
+function parseUrl(url: string): URL {
+  // Leave the URL out of the message, because it could contain a password.
+  const why = {
+    syntax: 'is not valid. Example: http://controller:9292',
+    scheme: `starts with ${URL.parse(url)?.protocol} instead of http: or https:`,
+    credentials: 'contains a user name or password, which would appear in logs. Remove them',
+    query: 'contains a query or a fragment. Remove everything from "?" or "#" onward',
+  };
+  return parseBaseUrl(url, (problem) => new OriginError('ORIGIN_BAD_URL', `the origin URL ${why[problem]}`));
 }
 
 /** Returns the error for an unsuccessful response, and discards the body so that the connection can be reused. */

@@ -12,6 +12,7 @@ import { secureContextOf } from './ca-certificates.ts';
 import { systemClock } from './clock.ts';
 import type { AbortOptions } from './concurrency.ts';
 import { resolveName, withAddresses } from './resolve-name.ts';
+import { hostOfUrl } from './urls.ts';
 import { within } from './within.ts';
 
 export interface HttpServer {
@@ -57,7 +58,7 @@ export function withServerAddresses<T>(
   { signal }: AbortOptions,
   open: (addresses: readonly LookupAddress[], attempt: AbortOptions) => Promise<T>,
 ): Promise<T> {
-  const host = hostOf(url);
+  const host = hostOfUrl(url);
   // DNS results are shared by the whole process, so they cannot follow the clock of any one caller.
   if (!isIP(host)) return withAddresses(systemClock, host, open, { signal });
   return open([{ address: host, family: isIP(host) }], { signal });
@@ -74,7 +75,7 @@ export async function connectToAddresses(
   { url, addresses, secureContext }: ResolvedServer,
   { signal, ...more }: Omit<ConnectOptions, 'timeoutMs'>,
 ): Promise<Socket> {
-  const host = hostOf(url);
+  const host = hostOfUrl(url);
   const isTls = url.protocol === 'https:';
   const port = Number(url.port) || (isTls ? 443 : 80);
   const connectTo = (address: LookupAddress): Socket => {
@@ -141,7 +142,7 @@ async function connectFirst(
 
 /** Resolves the server's name in the background, so that even the first connection has addresses to fall back on. */
 export function resolveInAdvance({ url }: HttpServer): void {
-  const host = hostOf(url);
+  const host = hostOfUrl(url);
   if (!isIP(host)) resolveName(host, { isConfigured: true }).catch(() => {}); // the first connection reports the error
 }
 
@@ -170,10 +171,6 @@ export function poolPerTrustStore<Pool>(
     current = { pool: create(), trust };
     return current.pool;
   };
-}
-
-function hostOf(url: URL): string {
-  return url.hostname.replace(/^\[|\]$/g, '');
 }
 
 function lookupOf({ address, family }: LookupAddress): LookupFunction {

@@ -65,5 +65,6 @@ export { isSameName, printable, printableData } from './text.ts';
 export { createThreadPool } from './thread-pool.ts';
 export type { RunOptions, ThreadPool, ThreadPoolOptions } from './thread-pool.ts';
 export { counted, formatBytes, formatDuration, formatRate, parseBytes, parseDuration, parseRate } from './units.ts';
+export { hostOfUrl, parseBaseUrl } from './urls.ts';
 export { createDirectoryOperations, type DirectoryOperations } from './directory-operations.ts';
 export { isTimeout, within } from './within.ts';

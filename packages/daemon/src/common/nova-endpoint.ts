@@ -2,7 +2,7 @@
 import { readFile, stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import { findNovaProcesses, type NovaProcess } from '@quarry/nova/host';
-import { requestOverHttp, within, type Abortable, type Clock, type HttpServer } from '@quarry/runtime';
+import { hostOfUrl, requestOverHttp, within, type Abortable, type Clock, type HttpServer } from '@quarry/runtime';
 
 export interface Address {
   readonly host: string;
@@ -41,7 +41,7 @@ export async function hasNewerSettings(root: string, { directory, startTicks }: 
 }
 
 export function isAddressOf({ host, port }: Address, url: URL): boolean {
-  const named = url.hostname.replace(/^\[|\]$/g, '');
+  const named = hostOfUrl(url);
   const isLocal = (name: string): boolean => ['localhost', '127.0.0.1', '::1'].includes(name);
   const isHost = named === host || (isLocal(named) && isLocal(host) && [named, host].includes('localhost'));
   const isAny = isLocal(named) && ANY_ADDRESS.has(host) && (named !== '::1' || host === '::');

@@ -3,6 +3,7 @@
  * its environment even for loopback addresses, unless `no_proxy` lists them.
  */
 import { BlockList, isIPv4 } from 'node:net';
+import { hostOfUrl } from '@quarry/runtime';
 
 type Environment = Readonly<Record<string, string>>;
 
@@ -14,7 +15,7 @@ export function findProxyProblem(
 ): { readonly message: string; readonly advice: string } | undefined {
   const variable = findProxyVariable(environment, gateway);
   if (variable === undefined) return undefined;
-  const host = hostOf(gateway);
+  const host = hostOfUrl(gateway);
   const exceptions = variableFor('no', environment) ?? 'no_proxy';
   // The proxy's URL is left out, because it can contain a password.
   const cause = `nova-compute has ${variable} in its environment, and its ${exceptions} does not cover the gateway's address ${host}`;
@@ -29,17 +30,13 @@ export function findProxyProblem(
 
 /** Returns the name of the variable whose proxy requests would use for `url`, or undefined for a direct connection. */
 export function findProxyVariable(environment: Environment, url: URL): string | undefined {
-  const host = hostOf(url);
+  const host = hostOfUrl(url);
   // requests applies its own rules, and then those of urllib.
   const isDirect =
     isExemptInRequests(environment.no_proxy || environment.NO_PROXY || '', host, url.port) ||
     isExemptInUrllib(environment[variableFor('no', environment) ?? ''] ?? '', host);
   if (isDirect) return undefined;
   return variableFor(url.protocol.slice(0, -1), environment) ?? variableFor('all', environment);
-}
-
-function hostOf(url: URL): string {
-  return url.hostname.replace(/^\[|\]$/g, '');
 }
 
 /** Finds `SCHEME_proxy` in any letter case. A name with a lowercase suffix takes precedence, even if it is empty. */

@@ -1,5 +1,6 @@
 import http, { type ClientRequest, type IncomingMessage } from 'node:http';
 import {
+  parseBaseUrl,
   requestOverHttp,
   connectToServer,
   createStallWatch,
@@ -252,18 +253,13 @@ function describeUnreachable(error: Error): string {
 }
 
 function parseUrl(url: string): URL {
-  const bad = (why: string, cause?: unknown): GatewayError =>
-    new GatewayError('GATEWAY_BAD_ADDRESS', `the Glance URL ${why}`, { cause });
-  let parsed: URL;
-  try {
-    parsed = new URL(url);
-  } catch (error) {
-    throw bad(`is not valid: ${JSON.stringify(url)}. Example: http://HOST:9292`, error);
-  }
-  if (parsed.protocol !== 'http:' && parsed.protocol !== 'https:') throw bad('must start with http:// or https://');
-  if (parsed.username !== '' || parsed.password !== '') throw bad('must not contain a user name or password');
-  if (parsed.search !== '' || parsed.hash !== '') throw bad('must not contain a query or a fragment');
-  return parsed;
+  const why = {
+    syntax: `is not valid: ${JSON.stringify(url)}. Example: http://HOST:9292`,
+    scheme: 'must start with http:// or https://',
+    credentials: 'must not contain a user name or password',
+    query: 'must not contain a query or a fragment',
+  };
+  return parseBaseUrl(url, (problem) => new GatewayError('GATEWAY_BAD_ADDRESS', `the Glance URL ${why[problem]}`));
 }
 
 function checkCaCertificates(caFile: string | undefined): void {
