@@ -20,7 +20,7 @@
 #   rpm                                rpmbuild and rpm, for the Rocky Linux package
 #   shellcheck                         lints the shell scripts in `npm run check`
 #   ansible-core                       to test the role in deploy/ansible
-#   systemd                            systemd-notify and systemd-analyze
+#   systemd                            systemd-analyze
 #   curl, openssl                      an independent HTTP client, and certificates for test servers
 #   iproute2                           ip, tc and bridge: network namespaces with shaped links for the load test
 #

@@ -3,7 +3,8 @@
 import { execFileSync, spawnSync } from 'node:child_process';
 import { createHash, randomBytes } from 'node:crypto';
 import { once } from 'node:events';
-import { readdir, readFile, writeFile } from 'node:fs/promises';
+import { closeSync } from 'node:fs';
+import { readdir, readFile } from 'node:fs/promises';
 import { createServer } from 'node:http';
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import type { AddressInfo } from 'node:net';
@@ -11,6 +12,7 @@ import { join } from 'node:path';
 import { buffer } from 'node:stream/consumers';
 import { fileURLToPath } from 'node:url';
 import { gzipSync } from 'node:zlib';
+import { callLibc, native } from '@quarry/runtime/linux';
 import { expect, onTestFinished, test } from 'vitest';
 import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
 import { describeIf } from '../setup/describe-with.ts';
@@ -49,6 +51,27 @@ async function startProxy(glanceUrl: string): Promise<string> {
   return `http://localhost:${(server.address() as AddressInfo).port}`;
 }
 
+/** Binds a Unix datagram socket, as systemd does for notifications. Returns a list that grows as messages arrive. */
+function receiveDatagrams(path: string): readonly string[] {
+  const [AF_UNIX, SOCK_DGRAM, MSG_DONTWAIT] = [1, 2, 0x40];
+  const address = Buffer.from(`\0\0${path}`);
+  address.writeUInt16LE(AF_UNIX);
+  const socket = callLibc('int socket(int, int, int)', AF_UNIX, SOCK_DGRAM, 0);
+  callLibc('int bind(int, void *, int)', socket, address, address.length);
+  const receive = native().libc.func('long recv(int, void *, size_t, int)');
+  const messages: string[] = [];
+  const timer = setInterval(() => {
+    const bytes = Buffer.alloc(4096);
+    const length = Number(receive(socket, bytes, bytes.length, MSG_DONTWAIT));
+    if (length > 0) messages.push(bytes.toString('utf8', 0, length));
+  }, 50);
+  onTestFinished(() => {
+    clearInterval(timer);
+    closeSync(socket);
+  });
+  return messages;
+}
+
 async function startHost({ poolThreads }: { readonly poolThreads: number }) {
   const cluster = await createCluster();
   onTestFinished(() => cluster.stop());
@@ -58,9 +81,8 @@ async function startHost({ poolThreads }: { readonly poolThreads: number }) {
   const glance = await startSmallGlance([]);
   onTestFinished(() => glance.stop());
 
-  const notifications = join(cluster.root, 'notifications');
-  await writeFile(join(cluster.root, 'systemd-notify'), `#!/bin/sh\necho "$@" >> ${notifications}\n`, { mode: 0o755 });
-  const systemd = { PATH: `${cluster.root}:${process.env.PATH}`, NOTIFY_SOCKET: 'unused', WATCHDOG_USEC: '2000000' };
+  const systemd = { NOTIFY_SOCKET: join(cluster.root, 'notify.sock'), WATCHDOG_USEC: '2000000' };
+  const notifications = receiveDatagrams(systemd.NOTIFY_SOCKET);
   const env = { ...process.env, ...systemd, UV_THREADPOOL_SIZE: `${poolThreads}` };
   const gateway = `127.0.0.1:${await findFreePort()}`;
   // With this stall timeout, the node keeps using the cache although its disk hangs.
@@ -96,8 +118,8 @@ async function startHost({ poolThreads }: { readonly poolThreads: number }) {
       const read = (id: string) => readFile(join(tasks, id, 'stat'), 'utf8').catch(() => ''); // the thread has exited
       return (await Promise.all((await readdir(tasks)).map(read))).some((stat) => stat.includes(') D '));
     },
-    countWatchdogPings: async (): Promise<number> => (await readFile(notifications, 'utf8')).split('WATCHDOG=1').length,
-    hasNotified: async (text: string): Promise<boolean> => (await readFile(notifications, 'utf8')).includes(text),
+    countWatchdogPings: (): number => notifications.filter((message) => message === 'WATCHDOG=1').length,
+    hasNotified: (line: string): boolean => notifications.some((message) => message.split('\n').includes(line)),
   };
 }
 
@@ -119,12 +141,13 @@ describeIf(hasLoopDevice ? [] : ['permission to attach a loop device'], 'a froze
 
   test('does not fail a shelve or stop the watchdog pings after it has exhausted the thread pool', async () => {
     const host = await startHost({ poolThreads: 1 });
+    await until(() => host.hasNotified('READY=1'));
     await host.shelve(2 ** 21);
     host.freeze();
     await until(() => host.hasBlockedThread());
     await host.shelve(LARGE_BYTES);
-    const pings = await host.countWatchdogPings();
-    await until(async () => (await host.countWatchdogPings()) > pings + 1);
+    const pings = host.countWatchdogPings();
+    await until(() => host.countWatchdogPings() > pings + 1);
   });
 
   test('does not block a node that is asked to stop, although its control socket is on that disk', async () => {

@@ -3,7 +3,7 @@ import type { LogFields, Logger } from '@quarry/runtime';
 import { pino } from 'pino';
 import type { Logger as PinoLogger } from 'pino';
 import { unblockOutput } from '../common/daemon-output.ts';
-import { isLoggingToJournal, withPriority } from '../common/systemd.ts';
+import { isLoggingToJournal, withPriority } from '../common/journal.ts';
 import type { Config } from '../config/config.ts';
 import { redact, withoutSecrets } from './without-secrets.ts';
 

@@ -7,7 +7,7 @@ import type { Cli, CliContext, Names, Session } from '../cli/feature-cli.ts';
 import { createTerminal, printableLines } from '../cli/terminal.ts';
 import { redact } from '../cli/without-secrets.ts';
 import type { Progress } from '../common/call-types.ts';
-import { isLoggingToJournal, withPriority } from '../common/systemd.ts';
+import { isLoggingToJournal, withPriority } from '../common/journal.ts';
 import { showNames } from '../control/control-api.ts';
 import type { ControlCall } from '../control/control-call.ts';
 import type { ControlClient, SendCall } from '../control/control-client.ts';

@@ -36,13 +36,13 @@ export async function runDaemon(
   try {
     reloadOnHangup(daemon, readConfig, logger);
     announceReady(daemon, config, context.terminal());
-    void service.ready('ready');
+    service.ready('ready');
     await onReady?.(daemon);
     await untilAborted(context.signal);
   } finally {
     // Give the gateway's in-flight downloads and uploads time to finish.
     const drainMs = !isSeeder && config.gateway.glance !== '' ? config.gateway.drainMs : 0;
-    void service.stopping(drainMs);
+    service.stopping(drainMs);
     if (drainMs > 0) context.extendShutdownTimeout(drainMs);
     if (isSeeder && context.signal.aborted && config.seeder.drainMs > 0)
       await drain(daemon, config.seeder.drainMs, logger, context);

@@ -57,7 +57,7 @@ export async function startWithGateway(
     if (!isFirst) return;
     gateway.stopWaiting();
     logger.warn(WAITING, { reason });
-    void service.ready('waiting for the disk'); // otherwise systemd would kill the daemon
+    service.ready('waiting for the disk'); // otherwise systemd would kill the daemon
     serveStartupStatus(config, () => problem ?? '', waiting).catch(() => {}); // the reason is also logged
   };
   const slow = `startup has taken more than ${SLOW_START_MS / 1000} s. Check ${config.node.dataDirectory}`;

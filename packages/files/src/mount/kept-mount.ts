@@ -8,6 +8,7 @@ import { basename } from 'node:path';
 import process from 'node:process';
 import { CodedError, messageOf, parseListenFds } from '@quarry/runtime';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
+import { notifySystemd } from '@quarry/runtime/linux';
 import { fromJson } from '@quarry/runtime/schema';
 import * as v from 'valibot';
 import { createFuseJournal, openFuseJournal } from '../fuse/fuse-journal.ts';
@@ -15,7 +16,6 @@ import type { FuseJournal } from '../fuse/fuse-journal.ts';
 import { mountFuse } from '../fuse/fuse-mount.ts';
 import { serveFuse } from '../fuse/serve-fuse.ts';
 import { openLazyDirectory } from './lazy-directory.ts';
-import { notifySystemd } from './notify-systemd.ts';
 import { createRangeClient } from './range-client.ts';
 import { openReaderTable } from './reader-table.ts';
 
@@ -57,7 +57,7 @@ export interface KeptMount {
 export const isUnderSystemd = (): boolean => (process.env.NOTIFY_SOCKET ?? '') !== '';
 
 export function notify(message: string, fd?: number): void {
-  if (isUnderSystemd()) notifySystemd(process.env.NOTIFY_SOCKET ?? '', message, fd);
+  if (isUnderSystemd()) notifySystemd(process.env.NOTIFY_SOCKET ?? '', message, { fd, mayBlock: true });
 }
 
 /** @throws MountError MOUNT_UNUSABLE */

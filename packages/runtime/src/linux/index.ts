@@ -8,6 +8,7 @@ export { findHoles } from './find-holes.ts';
 export { isOpenForWriting } from './is-open-for-writing.ts';
 export { callLibc, native } from './libc.ts';
 export { listExtents, listSelfSharedRanges, type DiskExtent } from './list-extents.ts';
+export { notifySystemd } from './notify-systemd.ts';
 export { detachSocket, receiveDescriptor, sendMessage } from './pass-descriptors.ts';
 export { readMounts, type Mount } from './read-mounts.ts';
 export { denyReading } from './sandbox/deny-reading.ts';

@@ -48,7 +48,7 @@ async function serveUntilOutdated({ clock, signal, extendShutdownTimeout }: Sess
   const { startStandby } = await import('../../gateway/standby.ts');
   const standby = await startStandby({ clock, logger });
   const service = createServiceManager({ clock, logger, environment: process.env, isAlive: async () => {} });
-  void service.ready('ready');
+  service.ready('ready');
   extendShutdownTimeout(coreSettings['gateway.drainMs'].default);
   let busyAtMs = Infinity;
   while (!signal.aborted) {
