@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { joinedSettings } from '../../../src/features/join/join-cluster.ts';
+import { joinedSettings } from '../../../src/features/join/join-file.ts';
 
 const token = { seeder: 'B', addresses: ['/ip4/10.0.0.2/tcp/4747/p2p/B'] };
 

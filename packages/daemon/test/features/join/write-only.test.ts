@@ -15,7 +15,7 @@ import { startDaemon } from '../../../src/compose.ts';
 import { openGateway } from '../../../src/gateway/open-gateway.ts';
 import { loadConfig } from '../../../src/load-config.ts';
 import { createProgram } from '../../../src/program/run-cli.ts';
-import { readJoinedSettings } from '../../../src/features/join/join-cluster.ts';
+import { readJoinedSettings } from '../../../src/features/join/join-file.ts';
 
 async function createHost() {
   const directory = await mkdtemp(join(tmpdir(), 'quarry-join-'));
