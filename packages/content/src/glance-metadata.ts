@@ -1,6 +1,7 @@
 /** The only parser for Glance image metadata. Most fields are user-controlled, so they must be treated as untrusted. */
 import { dedupScope, imageRef, publicScope, type DedupScope, type ImageRef } from './ids.ts';
 import { parseGlanceHash, type ImageHash } from './image-key.ts';
+import type { OriginImage } from './ports/origin.ts';
 
 /** The metadata of an image, as returned by `GET /v2/images/{id}`. */
 export interface GlanceMetadata {
@@ -142,4 +143,12 @@ function dedupScopeOf(visibility: string | undefined, owner: string | undefined)
 
 function baseImageOf(id: string | undefined): ImageRef | undefined {
   return id !== undefined && isGlanceId(id) && id === id.toLowerCase() ? imageRef(id) : undefined;
+}
+
+type HashedImage = Pick<OriginImage, 'ref' | 'imageBytes' | 'dedupScope'> & { readonly hash: ImageHash };
+
+/** Describes an image whose hash Glance has reported, so that it can be read from the origin. */
+export function originImageOf(image: HashedImage): OriginImage {
+  const { ref, imageBytes, hash } = image;
+  return { ref, name: ref, imageBytes, hash, dedupScope: image.dedupScope, format: undefined, version: hash.value };
 }

@@ -1,5 +1,6 @@
 /** Connects the gateway to the node, which opens, ingests and deletes images based on fresh metadata from Glance. */
-import type { OriginReadLimiter, ImageRef, OriginImage, PackId, PackReference } from '@quarry/content';
+import { originImageOf } from '@quarry/content';
+import type { OriginReadLimiter, ImageRef, PackId, PackReference } from '@quarry/content';
 import { createDownload, findManifest, findPublicRawImage, limitedBytes, openImageFile } from '@quarry/download';
 import type { DownloadDeps, GlanceTokens } from '@quarry/download';
 import type { Downloads } from '@quarry/download/history';
@@ -174,11 +175,6 @@ async function findRawImagePacks(
   await using file = openImageFile(deps, rawImage);
   await file.describe(undefined, abortOptions);
   return new Set(rawImage.manifest.packs);
-}
-
-/** Converts Glance's image metadata to an `OriginImage`. */
-function originImageOf({ ref, imageBytes, hash, dedupScope }: GlanceImage): OriginImage {
-  return { ref, name: ref, imageBytes, hash, dedupScope, format: undefined, version: hash.value };
 }
 
 /**

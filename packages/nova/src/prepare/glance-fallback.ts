@@ -3,8 +3,8 @@
  * chunks as Glance's file, in a different order. This host can therefore download Glance's file and then find the raw
  * image's chunks in its cache.
  */
-import { chunksOf, fixed64k, NO_BYTES } from '@quarry/content';
-import type { BytesBySource, FetchProgress, Manifest, OriginImage, PackWant, Swarm } from '@quarry/content';
+import { chunksOf, fixed64k, NO_BYTES, originImageOf } from '@quarry/content';
+import type { BytesBySource, FetchProgress, Manifest, PackWant, Swarm } from '@quarry/content';
 import type { ProgressSource, SignatureWait } from '@quarry/content';
 import { findManifest, limitedOrigin, openImageFile, type FetchByteCounts, type FetchListener } from '@quarry/download';
 import type { GlanceImage, GlanceOrigin } from '@quarry/gateway';
@@ -159,10 +159,6 @@ async function fillFile(
 function outsideOf(file: Manifest, wants: readonly PackWant[]): PackWant[] {
   const isInFile = chunksInImage(file);
   return wants.filter(({ pack, chunks }) => chunksOf(chunks).some((chunk) => !isInFile(pack, chunk)));
-}
-
-function originImageOf({ ref, imageBytes, hash, dedupScope }: GlanceImage): OriginImage {
-  return { ref, name: ref, imageBytes, hash, dedupScope, format: undefined, version: hash.value };
 }
 
 function sumOf(a: BytesBySource, b: BytesBySource): BytesBySource {
