@@ -95,12 +95,13 @@ describeWithOpenStack('deletions in a real Glance', () => {
     expect([suspended?.reason, counts.skipped]).toEqual([expect.stringContaining('lost its role'), skipped - 12]);
   });
 
-  test.for([
+  // The cases run concurrently, because each idles for the minute in which a host keeps offering a deleted upload.
+  test.concurrent.for([
     ['signed by the seeder', 'nova'],
     ['that the seeder is not allowed to read', 'bob'],
-  ] as const)('removes deleted snapshots %s from all hosts, including hosts that were down', async ([, account]) => {
+  ] as const)('removes deleted snapshots %s from all hosts, including hosts that were down', async ([, account], t) => {
     const cluster = await createCluster();
-    onTestFinished(() => cluster.stop());
+    t.onTestFinished(() => cluster.stop());
     const flags = ['--watch', '1h', '--raw-images', 'false'];
     const seeder = await startGlanceSeeder(cluster, cloud.glance.url, { token: cloud[account].token, flags });
     const startHost = (name: string) => startGatewayNode(cluster, name, cloud.glance.url, seeder.joining);
