@@ -3,12 +3,11 @@
 import { randomBytes, randomUUID } from 'node:crypto';
 import { once } from 'node:events';
 import { createServer } from 'node:http';
-import type { ServerResponse } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { buffer } from 'node:stream/consumers';
 import { imageRef } from '@quarry/content';
 import type { ImageKey } from '@quarry/content';
-import { glanceMetadata } from '../../../packages/origin/test/support/glance-like.ts';
+import { createGlanceLike, glanceMetadata } from '../../../packages/origin/test/support/glance-like.ts';
 import { digestOf, serveBytes } from '../../../packages/origin/test/support/serve-bytes.ts';
 
 export interface GlanceImage {
@@ -36,63 +35,47 @@ export function newImage(mebibytes: number, visibility: GlanceImage['visibility'
 
 /** `onUpload` can modify the uploaded data before Glance hashes it. */
 export async function startSmallGlance(images: readonly GlanceImage[], onUpload?: (bytes: Buffer) => void) {
-  const entries = new Map(
-    images.map(({ id, bytes, visibility, fields }) => {
-      const record = { ...glanceMetadata(id, bytes), visibility, owner: 'a', ...fields };
-      return [id, { bytes, record, reads: 0 }];
-    }),
-  );
-  const deleted = new Set<string>();
-  const sendJson = (response: ServerResponse, body: unknown): void =>
-    void response.setHeader('content-type', 'application/json').end(JSON.stringify(body));
-  const list = (query: URLSearchParams, response: ServerResponse): void => {
-    const marker = query.get('marker');
-    if (marker !== null && !entries.has(marker) && !deleted.has(marker)) return void response.writeHead(400).end();
-    const records = marker === null ? Array.from(entries.values(), ({ record }) => record) : [];
-    const wanted = query.get('visibility') ?? 'all';
-    sendJson(response, { images: records.filter(({ visibility }) => [visibility, 'all'].includes(wanted)) });
+  const glance = createGlanceLike();
+  const reads = new Map<string, number>();
+  const change = ({ id }: Pick<GlanceImage, 'id'>, fields: object | undefined): void =>
+    void glance.fields.set(id, { ...glance.fields.get(id), ...fields });
+  const store = (id: string, bytes: Buffer, fields: object): void => {
+    glance.images.set(id, bytes);
+    change({ id }, { ...glanceMetadata(id, bytes), ...fields });
   };
+  for (const { id, bytes, visibility, fields } of images) store(id, bytes, { visibility, owner: 'a', ...fields });
   const server = createServer((request, response) => {
-    const { pathname, searchParams } = new URL(request.url ?? '', 'http://glance');
-    if (pathname === '/') return void response.writeHead(300).end('{"versions": [{"id": "v2.0"}]}');
-    if (pathname === '/v2/images') return list(searchParams, response);
-    const [, id = '', isFile] = /^\/v2\/images\/([^/]+)(\/file)?/.exec(pathname) ?? [];
-    const entry = entries.get(id);
-    if (!entry) return void response.writeHead(404).end();
-    if (!isFile) return sendJson(response, entry.record);
+    if (request.url === '/') return void response.writeHead(300).end('{"versions": [{"id": "v2.0"}]}');
+    const [, id = ''] = /^\/v2\/images\/([^/]+)\/file/.exec(request.url ?? '') ?? [];
+    const stored = glance.images.get(id);
+    if (!stored) return glance.answer(request, response);
     if (request.method === 'PUT')
       return void buffer(request).then((bytes) => {
         onUpload?.(bytes);
-        entry.bytes = bytes;
-        Object.assign(entry.record, glanceMetadata(id, bytes), { disk_format: 'raw' });
+        if (glance.images.has(id)) store(id, bytes, { disk_format: 'raw' });
         response.writeHead(204).end();
       });
     if (request.headers['x-auth-token'] === LISTING_TOKEN) return void response.writeHead(403).end();
     // The gateway requests this range to check whether the caller is allowed to read the image.
-    if (request.headers.range === `bytes=${entry.bytes.length}-`) return void response.writeHead(416).end();
-    entry.reads += 1;
-    serveBytes(request, response, entry.bytes, {});
+    if (request.headers.range === `bytes=${stored.length}-`) return void response.writeHead(416).end();
+    reads.set(id, (reads.get(id) ?? 0) + 1);
+    serveBytes(request, response, stored);
   });
   await once(server.listen(0, '127.0.0.1'), 'listening');
   return {
     url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`,
     /** Returns the number of requests for an image's data. */
-    readsOf: ({ id }: Pick<GlanceImage, 'id'>): number => entries.get(id)?.reads ?? 0,
+    readsOf: ({ id }: Pick<GlanceImage, 'id'>): number => reads.get(id) ?? 0,
     /** Adds a shelved instance's private snapshot in the `queued` state, and returns its ID. */
     queueSnapshot(): string {
       const id = randomUUID();
-      const bytes = Buffer.alloc(0);
       const queued = { status: 'queued', size: null, checksum: null, os_hash_algo: null, os_hash_value: null };
       const fields = { visibility: 'private', owner: 'a', disk_format: 'raw', image_type: 'snapshot' } as const;
-      entries.set(id, { bytes, record: { ...glanceMetadata(id, bytes), ...queued, ...fields }, reads: 0 });
+      store(id, Buffer.alloc(0), { ...queued, ...fields });
       return id;
     },
-    change: ({ id }: Pick<GlanceImage, 'id'>, fields: GlanceImage['fields']): void =>
-      void Object.assign(entries.get(id)?.record ?? {}, fields),
-    delete({ id }: Pick<GlanceImage, 'id'>): void {
-      entries.delete(id);
-      deleted.add(id);
-    },
+    change,
+    delete: ({ id }: Pick<GlanceImage, 'id'>): void => void glance.images.delete(id),
     stop: (): void => server.close().closeAllConnections(),
   };
 }

@@ -24,6 +24,8 @@ export function glanceMetadata(id: string, bytes: Uint8Array): Record<string, un
 
 export interface GlanceLike {
   readonly images: Map<string, Uint8Array>;
+  /** Overrides for an image's metadata. An ID that is here but not in `images` is that of a deleted image. */
+  readonly fields: Map<string, Record<string, unknown>>;
   readonly answer: (request: IncomingMessage, response: ServerResponse) => void;
 }
 
@@ -33,17 +35,28 @@ export interface GlanceLike {
  */
 export function createGlanceLike({ hasRanges = true }: { readonly hasRanges?: boolean } = {}): GlanceLike {
   const images = new Map<string, Uint8Array>();
+  const fields: GlanceLike['fields'] = new Map();
+  const recordOf = (id: string, bytes: Uint8Array) => ({ ...glanceMetadata(id, bytes), ...fields.get(id) });
+  const sendJson = (response: ServerResponse, body: unknown): void =>
+    void response.setHeader('content-type', 'application/json').end(JSON.stringify(body));
+  const list = (query: URLSearchParams, response: ServerResponse): void => {
+    const marker = query.get('marker');
+    if (marker !== null && !images.has(marker) && !fields.has(marker)) return void response.writeHead(400).end();
+    const records = marker === null ? Array.from(images, ([id, bytes]) => recordOf(id, bytes)) : [];
+    const wanted = query.get('visibility') ?? 'all';
+    const listed = records.filter(({ visibility }) => [visibility, 'all'].includes(wanted));
+    sendJson(response, { images: listed, first: '/v2/images' });
+  };
   return {
     images,
+    fields,
     answer(request, response) {
-      const [, id = '', isFile] = /^\/v2\/images\/([^/?]+)(\/file)?$/.exec(request.url ?? '') ?? [];
-      if (request.url?.startsWith('/v2/images?')) {
-        const listings = [...images].map(([each, bytes]) => glanceMetadata(each, bytes));
-        return void response.end(JSON.stringify({ images: listings, first: '/v2/images' }));
-      }
+      const { pathname, searchParams } = new URL(request.url ?? '', 'http://glance');
+      if (pathname === '/v2/images') return list(searchParams, response);
+      const [, id = '', isFile] = /^\/v2\/images\/([^/]+)(\/file)?$/.exec(pathname) ?? [];
       const bytes = images.get(id);
       if (!bytes) return void response.writeHead(404).end();
-      if (isFile === undefined) return void response.end(JSON.stringify(glanceMetadata(id, bytes)));
+      if (isFile === undefined) return sendJson(response, recordOf(id, bytes));
       if (!hasRanges && request.headers.range !== undefined) return void response.writeHead(400).end();
       const headers = { 'content-md5': digestOf('md5', bytes) };
       serveBytes(request, response, bytes, { headers });
