@@ -2,6 +2,7 @@
 // down.
 import { randomUUID } from 'node:crypto';
 import { rm } from 'node:fs/promises';
+import type { Socket } from 'node:net';
 import { availableParallelism } from 'node:os';
 import { join } from 'node:path';
 import { createLifecycle, formatBytes, systemClock } from '@quarry/runtime';
@@ -9,6 +10,7 @@ import { pollUntilSolved, runToEnd } from '@quarry/storm';
 import { showMetrics } from '../packages/daemon/src/control/control-api.ts';
 import { listNow } from '../packages/daemon/src/features/watch/api.ts';
 import { shelveSnapshot } from '../packages/storm/src/glance/nova-requests.ts';
+import { serveGlance } from '../packages/storm/src/glance/serve-glance.ts';
 import { createCluster } from '../test/integration/support/cluster.ts';
 import type { Member } from '../test/integration/support/cluster.ts';
 import { awaitListed, startGatewayNode } from '../test/integration/support/gateway-node.ts';
@@ -19,11 +21,10 @@ import { rounded } from './bench.ts';
 import type { Bench, BenchOptions, Report } from './bench.ts';
 import { writeRandomDisk } from './files.ts';
 import { bundled } from './processes.ts';
-import { serveGlance } from './serve-glance.ts';
-import type { Glance } from './serve-glance.ts';
 
 const DEFAULT_OFFERS = 300;
 const HOSTS = 4;
+const token = randomUUID();
 /** The seeder's memory requirement, as documented in README.md. */
 const MAX_RSS_MIB = 400;
 const POLL = { everyMs: 250, limitMs: 1_800_000 };
@@ -38,10 +39,13 @@ export const offers: Bench = {
     try {
       const cluster = await createCluster({ command: await bundled(directory, signal), directory });
       lifecycle.onClose('the daemons', () => cluster.stop());
-      const glance = await serveGlance(join(cluster.root, 'glance'), lifecycle);
+      const glance = await serveGlance({ token, storeDirectory: join(cluster.root, 'glance') }, lifecycle);
+      const sockets: Socket[] = [];
+      glance.server.on('connection', (socket) => sockets.push(socket));
+      const countSentBytes = (): number => sockets.reduce((sum, { bytesWritten }) => sum + bytesWritten, 0);
       const flags = ['--watch', '1m'];
       // Start the seeder once before the hosts, because they need to know its peer ID.
-      const seeder = await startGlanceSeeder(cluster, glance.url, { token: glance.token, flags });
+      const seeder = await startGlanceSeeder(cluster, glance.url, { token, flags });
       await seeder.member().client.call(listNow);
       await seeder.kill('SIGTERM');
       const hosts: GatewayNode[] = [];
@@ -50,10 +54,10 @@ export const offers: Bench = {
 
       notify(`shelving ${offerCount} instances on ${hosts.length} hosts`);
       const shareOf = (index: number): number => Math.ceil((offerCount - index) / hosts.length);
-      await Promise.all(hosts.map((host, index) => shelve(host, shareOf(index), glance, options)));
+      await Promise.all(hosts.map((host, index) => shelve(host, shareOf(index), glance.url, options)));
       await runToEnd(['sync'], { signal }); // flush the writes of the hosts and Glance
       notify('starting the seeder');
-      return reportOf(await measure(seeder, glance, options), options);
+      return reportOf(await measure(seeder, countSentBytes, options), options);
     } finally {
       await lifecycle.close();
     }
@@ -64,7 +68,7 @@ export const offers: Bench = {
 async function shelve(
   host: GatewayNode,
   count: number,
-  { url: glanceUrl, token }: Glance,
+  glanceUrl: string,
   { sizeBytes, signal }: BenchOptions,
 ): Promise<void> {
   const file = `${host.directory}.raw`;
@@ -92,10 +96,10 @@ interface Stats {
   readonly usedCores: number;
 }
 
-async function measure(seeder: Seeder, glance: Glance, options: BenchOptions): Promise<Stats> {
+async function measure(seeder: Seeder, countSentBytes: () => number, options: BenchOptions): Promise<Stats> {
   const { count: offerCount = DEFAULT_OFFERS, sizeBytes, signal } = options;
   const polling = { clock: systemClock, signal };
-  const sentBefore = glance.sentBytes();
+  const sentBefore = countSentBytes();
   await seeder.start();
   const member = seeder.member();
   await pollUntilSolved(polling, { ...POLL, everyMs: 50 }, async () => {
@@ -118,7 +122,7 @@ async function measure(seeder: Seeder, glance: Glance, options: BenchOptions): P
     offered,
     chunked,
     maxQueued,
-    glanceBytes: glance.sentBytes() - sentBefore,
+    glanceBytes: countSentBytes() - sentBefore,
     seconds: rounded(seconds),
     peakRssMiB: Math.round(after.peakRssMiB),
     cpuSecondsPerGb: rounded(cpuSeconds / ((offerCount * sizeBytes) / 1e9)),

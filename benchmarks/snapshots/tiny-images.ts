@@ -2,18 +2,16 @@
 // most expensive case for a seeder.
 import { randomUUID } from 'node:crypto';
 import { once } from 'node:events';
-import { mkdir, readFile, writeFile } from 'node:fs/promises';
+import { readFile, writeFile } from 'node:fs/promises';
 import { Agent, request } from 'node:http';
 import type { IncomingMessage } from 'node:http';
-import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
 import { CLUSTER_BYTES } from '@quarry/qcow2';
-import { systemClock } from '@quarry/runtime';
 import type { Abortable, Lifecycle } from '@quarry/runtime';
 import { runToEnd } from '@quarry/storm';
-import { createEmbeddedGlance } from '../../packages/storm/src/glance/embedded-glance.ts';
 import { snapshotProperties } from '../../packages/storm/src/glance/nova-requests.ts';
+import { serveGlance } from '../../packages/storm/src/glance/serve-glance.ts';
 
 export interface TinyImages {
   readonly url: string;
@@ -34,16 +32,8 @@ export async function startTinyImages(
   { signal }: Abortable,
 ): Promise<TinyImages> {
   const template = await makeTemplate(directory, { signal });
-  const storeDirectory = join(directory, 'glance');
-  await mkdir(storeDirectory);
   const token = randomUUID();
-  const { server } = createEmbeddedGlance(
-    { clock: systemClock },
-    { token, storeDirectory, readDelayMs: 0, images: [] },
-  );
-  await once(server.listen(0, '127.0.0.1'), 'listening');
-  lifecycle.onClose('Glance', () => server.close().closeAllConnections());
-  const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+  const { url } = await serveGlance({ token, storeDirectory: join(directory, 'glance') }, lifecycle);
 
   // Like Nova, read the image metadata and upload the data over the same connection.
   const agent = new Agent({ keepAlive: true, maxSockets: 1 });

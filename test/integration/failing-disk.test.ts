@@ -1,15 +1,12 @@
 // Whatever fault a node's cache suffers, Nova must receive the correct image and the daemon must keep running.
 import { createHash, randomUUID } from 'node:crypto';
-import { once } from 'node:events';
 import { mkdir, readFile, writeFile } from 'node:fs/promises';
-import type { Server } from 'node:http';
-import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { createSeededRandom, systemClock } from '@quarry/runtime';
+import { createLifecycle, createSeededRandom } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 import { showStatus } from '../../packages/daemon/src/control/control-api.ts';
-import { createEmbeddedGlance } from '../../packages/storm/src/glance/embedded-glance.ts';
+import { serveGlance } from '../../packages/storm/src/glance/serve-glance.ts';
 import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
 import { createCluster, daemonScript } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
@@ -22,8 +19,8 @@ const random = createSeededRandom(Number(process.env.QUARRY_FAULT_SEED ?? 1));
 const below = (end: number): number => Math.floor(random.next() * end);
 const sha512 = (bytes: Uint8Array): string => createHash('sha512').update(bytes).digest('hex');
 
+const lifecycle = createLifecycle();
 let cluster: Cluster;
-let glance: Server;
 let flags: string[];
 let url: string;
 /** The seeder holds the images with an even index and refuses to seed the others. */
@@ -41,27 +38,23 @@ beforeAll(async () => {
     images.push({ id, name, sizeBytes: bytes.length, sha512: sha512(bytes), visibility: 'public' });
     await writeFile(at('glance', id), bytes);
   }
-  const options = { token: 'token', storeDirectory: at('glance'), readDelayMs: 0, images };
-  glance = createEmbeddedGlance({ clock: systemClock }, options).server.listen(0, '127.0.0.1');
-  glance.on(
+  const glance = await serveGlance({ token: 'token', storeDirectory: at('glance'), images }, lifecycle);
+  glance.server.on(
     'request',
     ({ url = '', headers }) => void (url.endsWith('/file') && !headers.range && readFromGlance.add(url)),
   );
-  await once(glance, 'listening');
-  const glanceUrl = `http://127.0.0.1:${(glance.address() as AddressInfo).port}`;
   await writeFile(at('token'), 'token', { mode: 0o600 });
   await writeFile(at('policy.toml'), '[[rule]]\nname = "seeded"\nnames = ["seeded"]\n');
   const seeded = images.filter(({ name }) => name === 'seeded').map(({ id }) => id);
-  const origin = ['--origin', 'glance', '--origin-url', glanceUrl, '--origin-token-file', at('token')];
+  const origin = ['--origin', 'glance', '--origin-url', glance.url, '--origin-token-file', at('token')];
   const seeder = await cluster.startSeeder(seeded, [...origin, '--watch-policy', at('policy.toml'), '--drain', '0s']);
   const address = `127.0.0.1:${await findFreePort()}`;
   url = `http://${address}`;
-  flags = ['--gateway', address, '--glance', glanceUrl, '--bootstrap', seeder.address];
+  flags = ['--gateway', address, '--glance', glance.url, '--bootstrap', seeder.address];
 });
 afterAll(async () => {
   await cluster.stop();
-  glance.closeAllConnections();
-  glance.close();
+  await lifecycle.close();
 });
 
 async function startNode(name: string, fault = 'EIO 0 0', more: readonly string[] = []): Promise<Member> {

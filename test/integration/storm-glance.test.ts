@@ -1,13 +1,12 @@
 // Runs the origin conformance tests against the load test's embedded Glance, using the daemon's Glance client.
 import { mkdtemp, rm } from 'node:fs/promises';
-import type { AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { imageRef } from '@quarry/content';
 import { originSuite } from '@quarry/content/conformance';
 import { createGlanceOrigin } from '@quarry/origin';
-import { systemClock } from '@quarry/runtime';
-import { createEmbeddedGlance } from '../../packages/storm/src/glance/embedded-glance.ts';
+import { createLifecycle, systemClock } from '@quarry/runtime';
+import { serveGlance } from '../../packages/storm/src/glance/serve-glance.ts';
 import { createGlanceClient } from '../glance/glance-client.ts';
 
 const token = 'secret';
@@ -16,10 +15,8 @@ originSuite('the embedded Glance over HTTP', {
   capabilities: { hasRanges: true, hasHashes: true, isReplaceable: false },
   async create() {
     const storeDirectory = await mkdtemp(join(tmpdir(), 'quarry-embedded-'));
-    const options = { token, storeDirectory, readDelayMs: 0, images: [] };
-    const { server } = createEmbeddedGlance({ clock: systemClock }, options);
-    await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve));
-    const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+    const lifecycle = createLifecycle();
+    const { url } = await serveGlance({ token, storeDirectory }, lifecycle);
     const client = createGlanceClient(url, token);
     const origin = createGlanceOrigin({ clock: systemClock, token: async () => token }, { url });
     return {
@@ -28,8 +25,7 @@ originSuite('the embedded Glance over HTTP', {
       remove: (ref) => client.delete(ref),
       async dispose() {
         await origin.close();
-        server.closeAllConnections();
-        await new Promise((resolve) => server.close(resolve));
+        await lifecycle.close();
         await rm(storeDirectory, { recursive: true });
       },
     };

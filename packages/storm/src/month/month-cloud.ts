@@ -3,15 +3,13 @@
  * guests.
  */
 import { randomUUID } from 'node:crypto';
-import { once } from 'node:events';
-import { mkdir, rm, stat, writeFile } from 'node:fs/promises';
-import type { AddressInfo } from 'node:net';
+import { rm, stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { systemClock } from '@quarry/runtime';
 import type { Abortable, Lifecycle } from '@quarry/runtime';
-import { createEmbeddedGlance } from '../glance/embedded-glance.ts';
 import { createImageClient } from '../glance/image-client.ts';
 import { instanceOf } from '../glance/nova-requests.ts';
+import { serveGlance } from '../glance/serve-glance.ts';
 import { LoadTestError } from '../load-test-error.ts';
 import { runToEnd } from '../toolkit/processes.ts';
 import { DAY_MS, type Calendar } from './calendar.ts';
@@ -68,7 +66,6 @@ export class MonthCloud {
   async start(): Promise<string> {
     const { calendar, lifecycle } = this.#site;
     const { token, storeDirectory } = this;
-    await mkdir(storeDirectory);
     const onRead = (id: string, bytes: number): void => {
       const { storeBytes } = this.#traffic;
       storeBytes.set(id, (storeBytes.get(id) ?? 0) + bytes);
@@ -82,11 +79,8 @@ export class MonthCloud {
       Array.from({ length: this.#site.projects }, (_, project) => [this.#tokenOf(project), projectIdOf(project)]),
     );
     const clock = { ...systemClock, wallMs: () => calendar.wallMs() };
-    const options = { token, projects, storeDirectory, readDelayMs: 0, hasRanges: false, onRead, stateOf, images: [] };
-    const { server } = createEmbeddedGlance({ clock }, options);
-    await once(server.listen(0, '127.0.0.1'), 'listening');
-    lifecycle.onClose('Glance', () => server.close().closeAllConnections());
-    this.#url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+    const options = { clock, token, projects, storeDirectory, hasRanges: false, onRead, stateOf };
+    this.#url = (await serveGlance(options, lifecycle)).url;
     return this.#url;
   }
 

@@ -1,11 +1,10 @@
 import { createHash } from 'node:crypto';
 import { mkdtemp, rm, writeFile } from 'node:fs/promises';
-import type { AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { systemClock, type Clock } from '@quarry/runtime';
-import { createEmbeddedGlance } from '../../src/glance/embedded-glance.ts';
+import { createLifecycle, systemClock, type Clock } from '@quarry/runtime';
 import type { EmbeddedGlance } from '../../src/glance/embedded-glance.ts';
+import { serveGlance as serve } from '../../src/glance/serve-glance.ts';
 
 export const ID = '3f1e2d4c-0000-4000-8000-00000000000a';
 export const TOKEN = 'secret';
@@ -35,17 +34,15 @@ export async function serveGlance(
   const sha512 = createHash('sha512').update(bytes).digest('hex');
   const images = [{ id: ID, name: 'base', sizeBytes: bytes.length, sha512, visibility: 'public' }] as const;
   const projects = new Map([[TENANT.token, TENANT.project]]);
-  const options = { token: TOKEN, projects, storeDirectory: directory, readDelayMs: 0, workers, images };
-  const glance = createEmbeddedGlance({ clock }, options);
-  await new Promise<void>((resolve) => glance.server.listen(0, '127.0.0.1', resolve));
-  const url = `http://127.0.0.1:${(glance.server.address() as AddressInfo).port}`;
+  const lifecycle = createLifecycle();
+  const glance = await serve({ clock, token: TOKEN, projects, storeDirectory: directory, workers, images }, lifecycle);
+  const { url } = glance;
   return {
     glance,
     url,
     request: (path, init) => fetch(`${url}${path}`, { ...init, headers: { 'x-auth-token': TOKEN, ...init?.headers } }),
     async stop() {
-      glance.server.closeAllConnections();
-      await new Promise((resolve) => glance.server.close(resolve));
+      await lifecycle.close();
       await rm(directory, { recursive: true });
     },
   };
