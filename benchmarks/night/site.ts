@@ -1,17 +1,16 @@
 // A small cloud on one file system: Glance, a seeder, and compute hosts with prepared disks enabled.
-import { existsSync } from 'node:fs';
 import { mkdir, readFile, rm, rmdir, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { systemClock } from '@quarry/runtime';
 import type { Abortable, Lifecycle } from '@quarry/runtime';
 import { pollUntilSolved, runToEnd, startProcess } from '@quarry/storm';
-import type { RunningProcess } from '@quarry/storm';
 import { basePathOf } from '../../packages/storm/src/nova-compute.ts';
-import { createCluster, flagArgs } from '../../test/integration/support/cluster.ts';
+import { createCluster } from '../../test/integration/support/cluster.ts';
 import { startGatewayNode } from '../../test/integration/support/gateway-node.ts';
 import type { GatewayNode } from '../../test/integration/support/gateway-node.ts';
 import { startGlanceSeeder } from '../../test/integration/support/glance-seeder.ts';
 import type { Seeder } from '../../test/integration/support/glance-seeder.ts';
+import { startWriter } from '../../test/integration/support/start-writer.ts';
 import { createCa } from '../../test/setup/tls-front.ts';
 import { dataOf, qcow2Of, type Disk } from './disks.ts';
 import { startGlance, TOKEN, type Glance, type GlanceSetup } from './glance.ts';
@@ -107,13 +106,13 @@ export async function startSite(base: Disk, options: SiteOptions): Promise<Site>
   const ca = createCa('night');
   const caFile = join(cluster.root, 'ca.pem');
   await writeFile(caFile, ca.pem);
-  const trusting = { 'glance-ca-file': caFile };
+  const trusting = ['--glance-ca-file', caFile];
   const glance = await startGlance(ca, lifecycle, options.glanceSetup);
   const { url } = glance;
   const { id: baseImage } = await glance.add(qcow2Of(base), { name: 'base', visibility, owner: 'operator' });
   const seeder = await startGlanceSeeder(cluster, url, {
     token: TOKEN,
-    flags: [...FLAGS, ...flagArgs(trusting), '--watch', '1m'],
+    flags: [...FLAGS, ...trusting, '--watch', '1m'],
   });
   // A seeder reads a private image only on request.
   if (visibility === 'private') await seeder.seed(baseImage, { getsRawImage: false });
@@ -128,11 +127,6 @@ export async function startSite(base: Disk, options: SiteOptions): Promise<Site>
   lifecycle.onClose('the mounts', () => namespace.stop());
   await namespace.findLine((line) => line === 'ready', { signal });
   const prefix = ['nsenter', `--mount=/proc/${namespace.pid}/ns/mnt`];
-  const startService = (name: string, flags: Readonly<Record<string, string>>): RunningProcess => {
-    const service = startProcess(name, [process.execPath, ...command, name, ...flagArgs(flags)], { prefix, signal });
-    lifecycle.onClose(name, () => service.stop());
-    return service;
-  };
 
   const startHost: Site['startHost'] = async (name, { hasBaseFile }) => {
     const instances = join(cluster.root, `${name}-instances`);
@@ -140,16 +134,17 @@ export async function startSite(base: Disk, options: SiteOptions): Promise<Site>
     const baseFile = basePathOf(instances, baseImage);
     await mkdir(join(instances, '_base'), { recursive: true });
     if (hasBaseFile) await writeFile(baseFile, dataOf(base));
-    const nova = { ...trusting, 'unshelve-nova': `${url}/v2.1` };
-    const writer = startService('writer', { ...nova, listen: socket, 'nova-set': `instances_path=${instances}` });
-    const flags = flagArgs({ ...nova, 'unshelve-instances': instances, 'unshelve-writer': socket });
-    const node = await startGatewayNode(cluster, name, url, [...seeder.joining, ...FLAGS, ...flags]);
-    const files = startService('fuse', { data: node.directory, 'unshelve-instances': instances });
+    const writerOptions = { socket, instances, novaUrl: `${url}/v2.1`, flags: trusting, prefix, signal };
+    const writer = await startWriter(writerOptions, command);
+    lifecycle.onClose('the disk writer', () => writer.stop());
+    const flags = [...seeder.joining, ...FLAGS, ...trusting, ...writer.nodeFlags];
+    const node = await startGatewayNode(cluster, name, url, flags);
+    const args = ['fuse', '--data', node.directory, '--unshelve-instances', instances];
+    const files = startProcess('fuse', [process.execPath, ...command, ...args], { prefix, signal });
+    lifecycle.onClose('fuse', () => files.stop());
     const findProblem = async (): Promise<string | undefined> => {
       const mounts = await readFile(`/proc/${namespace.pid}/mounts`, 'utf8');
-      return mounts.includes(`/${name}-instances/`) && existsSync(socket)
-        ? undefined
-        : 'the disk writer or the FUSE server has not started';
+      return mounts.includes(`/${name}-instances/`) ? undefined : 'the FUSE server has not started';
     };
     await Promise.race([waitFor(findProblem, { signal }), writer.fails, files.fails]);
     return {

@@ -3,12 +3,11 @@ import { createHash, randomBytes, randomUUID } from 'node:crypto';
 import { existsSync } from 'node:fs';
 import { lstat, mkdir, mkdtemp, readdir, readFile, realpath, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { runToEnd, startProcess } from '@quarry/storm';
-import type { RunningProcess } from '@quarry/storm';
+import { runToEnd } from '@quarry/storm';
+import type { RunningWriter } from '@quarry/storm';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 import { listImages, showMetrics } from '../../packages/daemon/src/control/control-api.ts';
 import { pinImage } from '../../packages/daemon/src/features/pins/api.ts';
-import { createWriterClient } from '../../packages/nova/src/writer/writer-client.ts';
 import { readAccessLog, readsOfImageData } from '../openstack/access-log.ts';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
 import { installNovaPlugin } from '../openstack/install-nova-plugin.ts';
@@ -19,11 +18,12 @@ import type { Cloud } from '../openstack/start-cloud.ts';
 import { describeIf } from '../setup/describe-with.ts';
 import { createCluster } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
-import { createFuseHost, missingForFuse, quarry } from './support/fuse-host.ts';
+import { createFuseHost, missingForFuse } from './support/fuse-host.ts';
 import type { FuseHost } from './support/fuse-host.ts';
 import { startGatewayNode } from './support/gateway-node.ts';
 import type { GatewayNode } from './support/gateway-node.ts';
 import { expectSameBytesEverywhere } from './support/reported-bytes.ts';
+import { startWriter } from './support/start-writer.ts';
 import { until } from './support/until.ts';
 
 const MIB = 2 ** 20;
@@ -48,7 +48,7 @@ describeWithOpenStack('base files', () => {
   let nova: NovaClient;
   let seeder: Member;
   let node: GatewayNode;
-  let writer: RunningProcess;
+  let writer: RunningWriter;
   let fuse: FuseHost | undefined;
   let instances: string;
   const images = {} as Record<Name, { readonly id: string; readonly path: string; readonly raw: Buffer }>;
@@ -62,8 +62,7 @@ describeWithOpenStack('base files', () => {
     on.spawnDisk({ instance: randomUUID(), image: images[name].id });
   const startNode = async (mode: string, ...more: readonly string[]): Promise<void> => {
     await node?.kill('SIGTERM');
-    const flags = ['--bootstrap', seeder.address];
-    flags.push('--unshelve-base-files', mode, '--unshelve-instances', instances, '--unshelve-writer', at('writer'));
+    const flags = ['--bootstrap', seeder.address, '--unshelve-base-files', mode, ...writer.nodeFlags];
     node = await startGatewayNode(cluster, 'node', cloud.glance.url, [...flags, ...more]);
   };
   const count = async (result: string): Promise<number> => {
@@ -92,8 +91,7 @@ describeWithOpenStack('base files', () => {
     instances = join(await realpath(cluster.root), 'instances');
     await mkdir(instances);
     fuse = missingForFuse.length === 0 ? await createFuseHost() : undefined;
-    const args = ['writer', '--listen', at('writer'), '--nova-set', `instances_path=${instances}`];
-    writer = startProcess('writer', [...(fuse?.prefix ?? []), ...quarry, ...args]);
+    writer = await startWriter({ socket: at('writer'), instances, prefix: fuse?.prefix ?? [] });
     [cloud, nova] = await Promise.all([
       startCloud({ dir: cluster.root }),
       startNovaClient(cluster.root, {}, fuse?.prefix),
@@ -112,7 +110,6 @@ describeWithOpenStack('base files', () => {
         listed.some((each) => each.image === `raw-image:${id}` || (each.image === id && 'rawImageBytes' in each));
       return NAMES.every((name) => name === 'signed' || hasRawImage(images[name].id));
     });
-    await until(async () => (await createWriterClient({ socketPath: at('writer') }).status()) !== undefined);
   });
 
   afterAll(async () => {

@@ -4,13 +4,12 @@
 import { execFileSync, spawn } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import { once } from 'node:events';
-import { existsSync, readFileSync } from 'node:fs';
+import { readFileSync } from 'node:fs';
 import * as fs from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { findFormats } from '@quarry/content';
 import { createSeededRandom, systemClock } from '@quarry/runtime';
-import { startProcess } from '@quarry/storm';
 import { expect, onTestFinished, test } from 'vitest';
 import { createWriterClient } from '../../packages/nova/src/writer/writer-client.ts';
 import type { DiskWriter } from '../../packages/nova/src/writer/disk-writer.ts';
@@ -20,7 +19,7 @@ import type { Identity } from '../openstack/keystone-client.ts';
 import { readBackingFile } from '../oracle/disk-files.ts';
 import { startServersApi, type Server } from '../oracle/start-servers-api.ts';
 import { describeIf, isInstalled } from '../setup/describe-with.ts';
-import { daemonScript } from './support/cluster.ts';
+import { startWriter } from './support/start-writer.ts';
 import { until } from './support/until.ts';
 
 const DAEMON = 65_534;
@@ -87,13 +86,10 @@ async function startHost(): Promise<{ readonly host: NovaHost; readonly writer: 
   execFileSync('chown', ['-R', `${NOVA}:${NOVA}`, instancesPath]);
 
   const socketPath = join(instancesPath, 'writer.sock');
-  const args = ['writer', '--listen', socketPath, '--unshelve-nova', api.url];
-  const quarry = [process.execPath, daemonScript, ...args, '--nova-set', `instances_path=${instancesPath}`];
   // Grant read access, because the checkout may be in a private directory.
   const prefix = [...asUser(NOVA), '--inh-caps=+dac_read_search', '--ambient-caps=+dac_read_search'];
-  const running = startProcess('writer', quarry, { prefix });
+  const running = await startWriter({ socket: socketPath, instances: instancesPath, novaUrl: api.url, prefix });
   onTestFinished(() => running.kill());
-  await Promise.race([until(() => existsSync(socketPath)), running.fails]);
   return { host, writer: createWriterClient({ socketPath }) };
 }
 

@@ -8,36 +8,28 @@ import { ingestImage } from '@quarry/image';
 import { generateClusterKey, loadClusterKey, loadIdentity } from '@quarry/network';
 import { systemRandom } from '@quarry/runtime';
 import { createDiskCache } from '@quarry/cache';
-import { runToEnd, startProcess } from '@quarry/storm';
+import { runToEnd } from '@quarry/storm';
 import type { HealthSummary } from '@quarry/summaries';
-import { expect, onTestFinished, test } from 'vitest';
+import { expect, test } from 'vitest';
 import { showMetrics } from '../../packages/daemon/src/control/control-api.ts';
 import { streamOf } from '../../packages/image/test/support/streams.ts';
 import { createTestNode } from '../../packages/image/test/support/test-node.ts';
 import { baseFilesOf } from '../../packages/nova/src/writer/instance-files.ts';
-import { startGlance } from '../glance/start-glance.ts';
 import { readAccessLog, readsOfImageData } from '../openstack/access-log.ts';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
-import { startNovaClient } from '../openstack/nova-client.ts';
-import { startNovaApi } from '../openstack/start-nova-api.ts';
-import { createCluster, daemonScript, type Cluster, type Member } from './support/cluster.ts';
+import { createCluster, type Cluster, type Member } from './support/cluster.ts';
 import { hasSigned, startGatewayNode } from './support/gateway-node.ts';
 import { startGlanceSeeder, type Seeder } from './support/glance-seeder.ts';
 import { BOOT_SECTOR } from './support/lazy-host.ts';
 import { writeRandom } from './support/unshelve-site.ts';
+import { startOpenStack, stoppedLater } from './support/start-openstack.ts';
+import { startWriter } from './support/start-writer.ts';
 import { until } from './support/until.ts';
 
 const MIB = 2 ** 20;
 const DISK_BYTES = 4 * MIB;
-const { signal } = new AbortController();
-const identity = { userId: 'user', projectId: 'project', token: randomUUID() };
 
 const newDisk = (): Buffer => Buffer.concat([BOOT_SECTOR, randomBytes(2 * MIB)], DISK_BYTES);
-
-function stoppedLater<Service extends { stop(): Promise<void> }>(service: Service): Service {
-  onTestFinished(() => service.stop());
-  return service;
-}
 
 async function readMetric({ client }: Member, name: string): Promise<number> {
   const lines = (await client.call(showMetrics)).split('\n');
@@ -77,21 +69,18 @@ async function joinAgain(cluster: Cluster, { directory }: Member, seeder: Seeder
 async function startSite() {
   const cluster = stoppedLater(await createCluster());
   const at = (name: string): string => join(cluster.root, name);
-  const glance = stoppedLater(await startGlance({ dir: at('glance'), signal }));
-  const nova = stoppedLater(await startNovaClient(cluster.root));
-  const snapshots = new Map<string, string>();
-  const api = stoppedLater(await startNovaApi((instance) => snapshots.get(instance)));
+  const { glance, nova, api, identity, snapshots } = await startOpenStack(cluster.root);
   const baseDirectory = at('instances/_base');
   await mkdir(baseDirectory, { recursive: true });
-  const ofNova = ['--unshelve-nova', api.url];
-  const args = ['writer', '--listen', at('writer'), '--nova-set', `instances_path=${at('instances')}`, ...ofNova];
-  stoppedLater(startProcess('the disk writer', [process.execPath, daemonScript, ...args]));
+  const writer = stoppedLater(
+    await startWriter({ socket: at('writer'), instances: at('instances'), novaUrl: api.url }),
+  );
   return {
     cluster,
     glance,
     at,
     snapshots,
-    preparing: [...ofNova, '--unshelve-instances', at('instances'), '--unshelve-writer', at('writer')],
+    preparing: writer.nodeFlags,
     baseOf: (image: string): string => baseFilesOf({ baseDirectory }, image).base,
     novaOn: ({ url }: { url: string }) => nova.at(url, identity, { DEFAULT: { instances_path: at('instances') } }),
     startSeeder: () => startGlanceSeeder(cluster, glance.url, { token: identity.token }),

@@ -3,14 +3,13 @@
 import { randomBytes, randomUUID } from 'node:crypto';
 import { mkdir, realpath, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { runToEnd, startProcess } from '@quarry/storm';
-import type { RunningProcess } from '@quarry/storm';
+import { runToEnd } from '@quarry/storm';
+import type { RunningWriter } from '@quarry/storm';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { showPins } from '../../packages/daemon/src/features/pins/api.ts';
 import type { PopularImage, PrefetchReport } from '../../packages/daemon/src/features/prefetch/api.ts';
 import type { ShownPopular } from '../../packages/daemon/src/features/prefetch/popular-text.ts';
-import { createWriterClient } from '../../packages/nova/src/writer/writer-client.ts';
 import { readAccessLog, readsOfImageData } from '../openstack/access-log.ts';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
 import { startNovaClient } from '../openstack/nova-client.ts';
@@ -19,11 +18,11 @@ import { startCloud } from '../openstack/start-cloud.ts';
 import type { Cloud } from '../openstack/start-cloud.ts';
 import { createCluster } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
-import { quarry } from './support/fuse-host.ts';
 import { startGatewayNode } from './support/gateway-node.ts';
 import type { GatewayNode } from './support/gateway-node.ts';
 import { startGlanceSeeder } from './support/glance-seeder.ts';
 import type { Seeder } from './support/glance-seeder.ts';
+import { startWriter } from './support/start-writer.ts';
 import { until } from './support/until.ts';
 
 const MIB = 2 ** 20;
@@ -49,7 +48,7 @@ describeWithOpenStack('quarry prefetch --popular', () => {
   let cloud: Cloud;
   let nova: NovaClient;
   let seeder: Seeder;
-  let writer: RunningProcess;
+  let writer: RunningWriter;
   let instances: string;
   /** Only `c3` writes base files, as after `quarry join --fast-unshelve`. */
   const hosts = {} as Record<'c1' | 'c2' | 'c3', GatewayNode>;
@@ -109,22 +108,19 @@ describeWithOpenStack('quarry prefetch --popular', () => {
     cluster = await createCluster();
     instances = join(await realpath(cluster.root), 'instances');
     await mkdir(instances);
-    const args = ['writer', '--listen', at('writer'), '--nova-set', `instances_path=${instances}`];
-    writer = startProcess('writer', [...quarry, ...args]);
+    writer = await startWriter({ socket: at('writer'), instances });
     [cloud, nova] = await Promise.all([startCloud({ dir: cluster.root }), startNovaClient(cluster.root)]);
     const names = Object.keys(IMAGES) as Name[];
     await Promise.all(names.map(createImage));
     seeder = await startGlanceSeeder(cluster, cloud.glance.url, { token: cloud.nova.token });
     for (const name of names)
       await seeder.seed(images[name].id, { getsRawImage: IMAGES[name].visibility === 'public' });
-    const placing = ['--unshelve-base-files', 'whole', '--unshelve-instances', instances];
     await Promise.all([
       startHost('c1', 'a'),
       startHost('c2', 'a'),
-      startHost('c3', 'b', ...placing, '--unshelve-writer', at('writer')),
+      startHost('c3', 'b', '--unshelve-base-files', 'whole', ...writer.nodeFlags),
     ]);
     await until(() => hasMembers(4));
-    await until(async () => (await createWriterClient({ socketPath: at('writer') }).status()) !== undefined);
   });
 
   afterAll(async () => {

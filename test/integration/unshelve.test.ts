@@ -4,7 +4,7 @@ import { existsSync } from 'node:fs';
 import { mkdir, mkdtemp, readdir, readFile, realpath, rm, stat, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { systemClock } from '@quarry/runtime';
-import { runToEnd, startProcess } from '@quarry/storm';
+import { runToEnd } from '@quarry/storm';
 import type { RunningProcess } from '@quarry/storm';
 import { afterAll, beforeAll, beforeEach, expect, onTestFinished, test } from 'vitest';
 import { makeGuestDisks } from './support/guest-disks.ts';
@@ -12,7 +12,6 @@ import type { GuestDisks } from './support/guest-disks.ts';
 import { showHealth, showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { examineHost } from '../../packages/daemon/src/features/doctor/index.ts';
 import { explainFetch, listFetches } from '../../packages/daemon/src/features/explain/index.ts';
-import { createWriterClient } from '../../packages/nova/src/writer/writer-client.ts';
 import { acquireLock } from '../../packages/storm/src/nova-compute.ts';
 import { readAccessLog, readsOfImageData } from '../openstack/access-log.ts';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
@@ -29,6 +28,7 @@ import { hasSigned, startGatewayNode } from './support/gateway-node.ts';
 import type { GatewayNode } from './support/gateway-node.ts';
 import { startGlanceSeeder, type Seeder } from './support/glance-seeder.ts';
 import { expectSameBytesEverywhere } from './support/reported-bytes.ts';
+import { startWriter } from './support/start-writer.ts';
 import { until } from './support/until.ts';
 
 const diskBytes = 64 * 2 ** 20;
@@ -53,28 +53,17 @@ describeWithOpenStack('disk preparation for an unshelve', () => {
   let counted: Readonly<Record<'prepared' | 'downloaded', number>>;
 
   const socket = (): string => join(cluster.root, 'writer.sock');
-  const startWriter = async (
+  const restartWriter = async (
     imagesType: string,
     lastStep?: string,
     more: readonly string[] = [],
   ): Promise<RunningProcess> => {
     await writer?.stop();
-    const settings = [`instances_path=${instances}`, `libvirt.images_type=${imagesType}`, ...more];
-    const args = ['writer', '--listen', socket(), '--unshelve-nova', novaApi.url];
-    args.push(...settings.flatMap((setting) => ['--nova-set', setting]));
-    const preloaded = lastStep === undefined ? [] : ['--import', dyingWriter];
-    const started = startProcess('writer', [process.execPath, ...preloaded, daemonScript, ...args], {
-      env: { ...process.env, QUARRY_LAST_STEP: lastStep },
-    });
-    writer = started;
-    const client = createWriterClient({ socketPath: socket() });
-    await until(() =>
-      client.status().then(
-        () => true,
-        () => false,
-      ),
-    );
-    return started;
+    const flags = [`libvirt.images_type=${imagesType}`, ...more].flatMap((setting) => ['--nova-set', setting]);
+    const env = { ...process.env, QUARRY_LAST_STEP: lastStep };
+    const command = lastStep === undefined ? [daemonScript] : ['--import', dyingWriter, daemonScript];
+    writer = await startWriter({ socket: socket(), instances, novaUrl: novaApi.url, flags, env }, command);
+    return writer;
   };
   const hosts = (): readonly [GatewayNode, GatewayNode] => {
     if (!first || !second) throw new Error('the hosts did not start');
@@ -177,7 +166,7 @@ describeWithOpenStack('disk preparation for an unshelve', () => {
     await startSecond(novaApi.url);
     const baseImage = { name: 'baseImage', diskFormat: 'qcow2', path: disks.baseImage } as const;
     base = (await cloud.as(cloud.nova).createImage({ ...baseImage, more: { visibility: 'public' } })).id;
-    await startWriter('qcow2');
+    await restartWriter('qcow2');
   });
 
   beforeEach(async () => {
@@ -247,13 +236,13 @@ describeWithOpenStack('disk preparation for an unshelve', () => {
   test.for(['replace the download', 'link the disk', 'respond'])(
     'leaves no disk if the disk writer dies before it can %s, and the next unshelve succeeds',
     async (lastStep) => {
-      const dying = await startWriter('qcow2', lastStep);
+      const dying = await restartWriter('qcow2', lastStep);
       const { instance, snapshot } = await shelve();
       const unshelving = novaOn(hosts()[1]).unshelveDisk({ instance, snapshot, base, diskBytes });
       await expect(unshelving).rejects.toThrow('Connection');
       await expect(dying.ended).rejects.toThrow('SIGKILL');
 
-      await startWriter('qcow2');
+      await restartWriter('qcow2');
       await expect.poll(() => readdir(join(instances, instance))).toEqual(['disk.info']);
       expect(await readdir(join(instances, '_base'))).not.toContainEqual(expect.stringMatching(nameInBase(snapshot)));
       const { path } = await novaOn(hosts()[1]).unshelveDisk({ instance, snapshot, base, diskBytes });
@@ -279,12 +268,12 @@ describeWithOpenStack('disk preparation for an unshelve', () => {
 
   test('keeps the disk if the disk writer dies before it can respond and Nova has the plug-in', async () => {
     const here = await startNovaWithPlugin();
-    const dying = await startWriter('qcow2', 'respond');
+    const dying = await restartWriter('qcow2', 'respond');
     const shelved = await shelve();
     const { path } = await here.unshelveDisk({ ...shelved, base, diskBytes });
     await expect(dying.ended).rejects.toThrow('SIGKILL');
     expect(await count()).toEqual({ ...counted, downloaded: counted.downloaded + 1 });
-    await startWriter('qcow2');
+    await restartWriter('qcow2');
     await expect.poll(async () => (await readdir(dirname(path))).toSorted()).toEqual(['disk', 'disk.info']);
     await isSame(path, disks.snapshot);
     await rm(join(instances, '_base', nameInBase(shelved.snapshot)));
@@ -370,7 +359,7 @@ describeWithOpenStack('disk preparation for an unshelve', () => {
     }
     expect(await count()).toEqual({ ...counted, downloaded: counted.downloaded + 2 });
 
-    await startWriter('qcow2');
+    await restartWriter('qcow2');
     await startSecond(novaApi.url);
     await expectStopped(true);
     const status = await cluster.run('status', '--socket', join(hosts()[1].directory, 'control.sock'));
@@ -419,7 +408,7 @@ describeWithOpenStack('disk preparation for an unshelve', () => {
     ["Nova's images_type is flat", 'flat'],
     ['the disk writer is not running', undefined],
   ] as const)('does not prepare a disk if %s', async ([, imagesType]) => {
-    if (imagesType !== undefined) await startWriter(imagesType);
+    if (imagesType !== undefined) await restartWriter(imagesType);
     else await writer?.stop();
     const { instance, snapshot } = await shelve();
     const directory = await beginSpawn(instance);
@@ -433,7 +422,7 @@ describeWithOpenStack('disk preparation for an unshelve', () => {
   });
 
   test('reports a slow unshelve if raw images are disabled on the seeder', async () => {
-    await startWriter('qcow2');
+    await restartWriter('qcow2');
     await seeder.kill('SIGTERM');
     await seeder.start(['--raw-images', 'false']);
     await until(async () => (await hosts()[1].client.call(showStatus)).tracker?.peer === seeder.id);
@@ -441,7 +430,7 @@ describeWithOpenStack('disk preparation for an unshelve', () => {
   });
 
   test('reports a slow unshelve due to a wrong host name, which a seeder can explain after the host restarts', async () => {
-    await startWriter('qcow2');
+    await restartWriter('qcow2');
     apiChanges.server = { tenant_id: 'p', hostId: createHash('sha224').update('pc1.example').digest('hex') };
     const snapshot = await shelveAndUnshelve();
     await expectSlow(snapshot, 'host-name', 'whose name is not');
@@ -449,7 +438,7 @@ describeWithOpenStack('disk preparation for an unshelve', () => {
     expect(await findWarnings()).toContainEqual(expect.stringContaining('whose name is not'));
     const args = ['explain', `${snapshot}@${hosts()[1].id}`, '--socket', join(seeder.directory, 'control.sock')];
     await until(async () => (await cluster.run(...args)).out.includes('Fix: Start the disk writer with'));
-    await startWriter('qcow2', undefined, ['host=c1.example']);
+    await restartWriter('qcow2', undefined, ['host=c1.example']);
     const { findings } = await hosts()[1].client.call(examineHost, { isThorough: false });
     expect(JSON.stringify(findings)).not.toContain('whose name is not');
   });

@@ -1,19 +1,17 @@
 // The disk writer connects to the Nova API using its own settings, which an operator can change while it is running.
 import { once } from 'node:events';
-import { existsSync } from 'node:fs';
 import { readFile, realpath, writeFile } from 'node:fs/promises';
 import { createServer } from 'node:https';
 import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
-import { runToEnd, startProcess } from '@quarry/storm';
+import { runToEnd } from '@quarry/storm';
 import { expect, onTestFinished, test } from 'vitest';
 import { createWriterClient } from '../../packages/nova/src/writer/writer-client.ts';
 import { createNovaHost, flatDiskOf, baseImage, placementOf } from '../../packages/nova/test/support/nova-host.ts';
 import { snapshot } from '../../packages/nova/test/support/nova-host.ts';
 import { readBackingFile } from '../oracle/disk-files.ts';
 import { describeWith } from '../setup/describe-with.ts';
-import { daemonScript } from './support/cluster.ts';
-import { until } from './support/until.ts';
+import { startWriter } from './support/start-writer.ts';
 
 const states = { 'OS-EXT-STS:vm_state': 'shelved_offloaded', 'OS-EXT-STS:task_state': 'spawning' };
 const answer = JSON.stringify({ version: { id: 'v2.1' }, server: { ...states, image: { id: snapshot } } });
@@ -34,10 +32,9 @@ describeWith(['openssl', 'qemu-utils', 'python3'], 'the disk writer', () => {
     await once(api.listen(0, '127.0.0.1'), 'listening');
 
     await writeFile(at('quarry.toml'), '');
-    const args = ['--listen', at('socket'), '--config', at('quarry.toml'), '--nova-set', `instances_path=${at('')}`];
-    const running = startProcess('writer', [process.execPath, daemonScript, 'writer', ...args]);
+    const flags = ['--config', at('quarry.toml')];
+    const running = await startWriter({ socket: at('socket'), instances: at(''), flags });
     onTestFinished(() => running.kill());
-    await Promise.race([until(() => existsSync(at('socket'))), running.fails]);
     const writer = createWriterClient({ socketPath: at('socket') });
     await expect(writer.checkApi()).rejects.toThrow('nova.url is not set');
     const url = `nova.url = "https://127.0.0.1:${(api.address() as AddressInfo).port}/v2.1"`;

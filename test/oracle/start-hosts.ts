@@ -1,16 +1,15 @@
 import { mkdir, realpath, writeFile } from 'node:fs/promises';
-import { connect } from 'node:net';
 import { join } from 'node:path';
-import { startProcess } from '@quarry/storm';
 import type { RunningProcess } from '@quarry/storm';
 import { listImages, showMetrics } from '../../packages/daemon/src/control/control-api.ts';
 import { listFetches } from '../../packages/daemon/src/features/explain/index.ts';
-import { daemonScript, flagArgs } from '../integration/support/cluster.ts';
+import { flagArgs } from '../integration/support/cluster.ts';
 import type { Cluster } from '../integration/support/cluster.ts';
 import type { FuseHost, FuseService } from '../integration/support/fuse-host.ts';
 import type { GatewayNode } from '../integration/support/gateway-node.ts';
 import type { Seeder } from '../integration/support/glance-seeder.ts';
 import { createStandbyHost } from '../integration/support/standby-host.ts';
+import { startWriter } from '../integration/support/start-writer.ts';
 import { until } from '../integration/support/until.ts';
 import type { NovaOptions } from './start-nova-compute.ts';
 
@@ -108,19 +107,16 @@ export async function createQuarryHost(cluster: Cluster, name: string, options: 
   const socket = join(cluster.root, `${name}.sock`);
   const gateway = await createStandbyHost(cluster, name);
   let settled: GatewayNode | undefined;
-  let writer: RunningProcess | undefined;
+  let writer: Promise<RunningProcess> | undefined;
   let node: GatewayNode | undefined;
   let files: FuseService | undefined;
   const daemon = (): GatewayNode => {
     if (!node) throw new Error(`the daemon on ${name} is not running`);
     return node;
   };
-  const startWriter = async (): Promise<void> => {
-    const args = ['writer', '--listen', socket, '--nova-set', `instances_path=${instancesPath}`];
-    args.push('--unshelve-nova', novaUrl);
-    if (novaOptions.preallocates) args.push('--nova-set', 'preallocate_images=space');
-    writer = startProcess('writer', [process.execPath, daemonScript, ...args], { prefix: fuse?.prefix ?? [] });
-    await Promise.race([until(() => isListening(socket)), writer.fails]);
+  const startOwnWriter = (): Promise<RunningProcess> => {
+    const flags = novaOptions.preallocates ? ['--nova-set', 'preallocate_images=space'] : [];
+    return startWriter({ socket, instances: instancesPath, novaUrl, flags, prefix: fuse?.prefix ?? [] });
   };
   const startDaemon = async (moreFlags: readonly string[]): Promise<void> => {
     const flags = flagArgs({
@@ -145,7 +141,7 @@ export async function createQuarryHost(cluster: Cluster, name: string, options: 
     isLazy: mode === 'lazy',
     async kill(victim) {
       if (victim === 'fuse' && files) return await files.restart('SIGKILL');
-      await (victim === 'daemon' ? daemon().kill() : writer?.kill());
+      await (victim === 'daemon' ? daemon().kill() : (await writer)?.kill());
       if (victim === 'daemon') node = undefined;
       else writer = undefined;
     },
@@ -160,7 +156,8 @@ export async function createQuarryHost(cluster: Cluster, name: string, options: 
       await until(async () => (await gateway.findReason()) === undefined);
     },
     async start(flags = []) {
-      await Promise.all([writer ?? startWriter(), node ?? startDaemon(flags)]);
+      writer ??= startOwnWriter();
+      await Promise.all([writer, node ?? startDaemon(flags)]);
       if (mode !== 'whole' && !files) await startFiles();
     },
     cached: (id) => until(async () => (await daemon().client.call(listImages, {})).some(({ image }) => image === id)),
@@ -179,16 +176,8 @@ export async function createQuarryHost(cluster: Cluster, name: string, options: 
       const [whole, lazy] = [count('base_files', 'whole'), count('base_files', 'lazy')];
       return { prepared: count('unshelve_disks', 'prepared'), whole, lazy };
     },
-    stop: async () => void (await Promise.all([writer?.stop(), files?.stop(), gateway[Symbol.asyncDispose]()])),
+    async stop() {
+      await Promise.all([writer?.then((running) => running.stop()), files?.stop(), gateway[Symbol.asyncDispose]()]);
+    },
   };
-}
-
-function isListening(path: string): Promise<boolean> {
-  return new Promise((resolve) => {
-    const socket = connect(path, () => {
-      socket.destroy();
-      resolve(true);
-    });
-    socket.on('error', () => resolve(false));
-  });
 }

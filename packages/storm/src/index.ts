@@ -4,6 +4,7 @@ export { memoryOf, usageOfThreads, usageOfTree } from './toolkit/process-usage.t
 export type { ThreadUsage } from './toolkit/process-usage.ts';
 export { findCommand, nodeCommand, runToEnd, startProcess } from './toolkit/processes.ts';
 export type { RunningProcess } from './toolkit/processes.ts';
+export { spawnWriter, type RunningWriter, type WriterOptions } from './toolkit/spawn-writer.ts';
 export {
   daemonEnvironment,
   daemonFlags,

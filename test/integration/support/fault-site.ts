@@ -7,17 +7,16 @@ import { createServer, request as forward } from 'node:http';
 import type { IncomingMessage } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
-import { runToEnd, startProcess } from '@quarry/storm';
+import { runToEnd } from '@quarry/storm';
 import { expect, onTestFinished } from 'vitest';
 import { showJoinToken } from '../../../packages/daemon/src/control/control-api.ts';
 import { findFreePort } from '../../../packages/storm/src/toolkit/free-port.ts';
-import { startGlance } from '../../glance/start-glance.ts';
-import { startNovaClient } from '../../openstack/nova-client.ts';
-import { startNovaApi, type NovaApiChanges } from '../../openstack/start-nova-api.ts';
 import { createCluster, daemonScript, runQuarry } from './cluster.ts';
 import { startGatewayNode } from './gateway-node.ts';
 import { startGlanceSeeder } from './glance-seeder.ts';
 import { runOn } from './named-hosts.ts';
+import { startOpenStack, stoppedLater } from './start-openstack.ts';
+import { startWriter } from './start-writer.ts';
 import { until } from './until.ts';
 
 const BASE_BYTES = 2 * 2 ** 20;
@@ -29,14 +28,7 @@ export async function startFaultSite() {
   const nodeCluster = stoppedLater(await createCluster());
   await rm(nodeCluster.keyFile); // a node with the cluster key has a problem
   const root = await realpath(nodeCluster.root);
-  const snapshots = new Map<string, string>();
-  const apiChanges: NovaApiChanges = {};
-  const [glance, nova, api] = await Promise.all([
-    startGlance({ dir: join(root, 'glance') }).then(stoppedLater),
-    startNovaClient(root).then(stoppedLater),
-    startNovaApi((instance) => snapshots.get(instance), apiChanges).then(stoppedLater),
-  ]);
-  const identity = { userId: 'user', projectId: 'project', token: randomUUID() };
+  const { glance, nova, api, identity, snapshots, apiChanges } = await startOpenStack(root);
   const metrics = new Map<string, string>();
   const metricsFlags = async (name: string): Promise<string[]> => {
     const address = `127.0.0.1:${await findFreePort()}`;
@@ -84,15 +76,12 @@ export async function startFaultSite() {
     expect(await runQuarry(joining, { env: { ...process.env, NODE_OPTIONS: renaming(name) } })).toMatchObject({
       code: 0,
     });
-    const startWriter = () => {
-      const args = ['--listen', socket, '--nova-set', `instances_path=${instances}`, '--unshelve-nova', api.url];
-      return stoppedLater(startProcess('the disk writer', [process.execPath, daemonScript, 'writer', ...args]));
-    };
+    const startOwnWriter = () => startWriter({ socket, instances, novaUrl: api.url }).then(stoppedLater);
     const flags = [...s1.joining, ...s2.joining, '--drain', '0s', ...(await metricsFlags(name))];
     flags.push('--unshelve-instances', instances, '--unshelve-writer', socket);
     const startNode = (novaUrl: string) =>
       startGatewayNode(nodeCluster, name, proxy.url, [...flags, '--unshelve-nova', novaUrl]);
-    let writer = startWriter();
+    let writer = await startOwnWriter();
     let node = await startNode(api.url);
     const novaAt = (url = node.url) => nova.at(url, identity, { DEFAULT: { instances_path: instances } });
     return {
@@ -102,7 +91,7 @@ export async function startFaultSite() {
       run: (...args: string[]) => runQuarry([...args, '--data', directory]),
       kill: () => node.kill(),
       stopWriter: () => writer.stop(),
-      startWriter: () => void (writer = startWriter()),
+      startWriter: async () => void (writer = await startOwnWriter()),
       async restart(novaUrl = api.url): Promise<void> {
         await node.kill('SIGTERM');
         node = await startNode(novaUrl);
@@ -165,9 +154,4 @@ function renaming(name: string): string {
   const script = `process.getBuiltinModule('os').hostname = () => '${name}';
     process.getBuiltinModule('module').syncBuiltinESMExports();`;
   return `--import=data:text/javascript,${encodeURIComponent(script)}`;
-}
-
-function stoppedLater<Service extends { stop(): Promise<void> }>(service: Service): Service {
-  onTestFinished(() => service.stop());
-  return service;
 }

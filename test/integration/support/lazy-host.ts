@@ -1,16 +1,16 @@
 // Runs a disk writer and `quarry fuse`, so that a node can create lazy base files. The test process sends Nova's
 // requests.
 import { randomUUID } from 'node:crypto';
-import { existsSync } from 'node:fs';
 import { lstat, mkdir, readFile, readlink, rename } from 'node:fs/promises';
 import { basename, join } from 'node:path';
 import { lazySocketPath } from '@quarry/files/protocol';
 import { systemClock } from '@quarry/runtime';
 import { acquireLock, basePathOf, openLikeNova } from '../../../packages/storm/src/nova-compute.ts';
 import type { Cluster } from './cluster.ts';
-import { createFuseHost, quarry } from './fuse-host.ts';
+import { createFuseHost } from './fuse-host.ts';
 import type { GatewayNode } from './gateway-node.ts';
 import { imageOfBytes, type GlanceImage } from './small-glance.ts';
+import { startWriter } from './start-writer.ts';
 import { until } from './until.ts';
 
 export interface LazyHost extends AsyncDisposable {
@@ -48,15 +48,13 @@ export function rawImageOf(bytes: Buffer): GlanceImage {
 export async function startLazyHost({ root }: Pick<Cluster, 'root'>, name: string): Promise<LazyHost> {
   const data = join(root, name);
   const instances = `${data}-instances`;
-  const writer = `${data}-writer.sock`;
   await mkdir(data, { recursive: true, mode: 0o700 });
   await mkdir(join(instances, '_base'), { recursive: true });
   const fuse = await createFuseHost();
-  fuse.spawn(...quarry, 'writer', '--listen', writer, '--nova-set', `instances_path=${instances}`).stderr?.resume();
+  const writer = await startWriter({ socket: `${data}-writer.sock`, instances, prefix: fuse.prefix });
   await fuse.startService('fuse', '--data', data, '--unshelve-instances', instances);
-  await until(() => existsSync(writer));
   return {
-    flags: ['--unshelve-base-files', 'lazy', '--unshelve-instances', instances, '--unshelve-writer', writer],
+    flags: ['--unshelve-base-files', 'lazy', ...writer.nodeFlags],
     async open(node, image) {
       const base = basePathOf(instances, image);
       const lazyName = await fetchLink(`${node.url}/v2/images/${image}`, base);
@@ -66,7 +64,7 @@ export async function startLazyHost({ root }: Pick<Cluster, 'root'>, name: strin
       };
       return { socket: lazySocketPath(node.process.socket), name: lazyName, path: fuse.path(base), readComplete };
     },
-    [Symbol.asyncDispose]: () => fuse.close(),
+    [Symbol.asyncDispose]: () => writer.kill().finally(() => fuse.close()),
   };
 }
 

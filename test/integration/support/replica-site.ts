@@ -3,17 +3,16 @@
 import { createHash, randomBytes, randomUUID } from 'node:crypto';
 import { mkdir, realpath, rm, stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { runToEnd, startProcess } from '@quarry/storm';
-import { expect, onTestFinished } from 'vitest';
+import { runToEnd } from '@quarry/storm';
+import { expect } from 'vitest';
 import { showMetrics } from '../../../packages/daemon/src/control/control-api.ts';
 import { showPins } from '../../../packages/daemon/src/features/pins/api.ts';
-import { startGlance } from '../../glance/start-glance.ts';
 import { readAccessLog, readsOfImageData } from '../../openstack/access-log.ts';
-import { startNovaClient } from '../../openstack/nova-client.ts';
-import { startNovaApi } from '../../openstack/start-nova-api.ts';
-import { createCluster, daemonScript, type Cluster, type Member } from './cluster.ts';
+import { createCluster, type Cluster, type Member } from './cluster.ts';
 import { startGatewayNode } from './gateway-node.ts';
 import { startGlanceSeeder } from './glance-seeder.ts';
+import { startOpenStack, stoppedLater } from './start-openstack.ts';
+import { startWriter } from './start-writer.ts';
 
 /**
  * The gateway passes images smaller than 1 MiB through without caching them, so the compressed base image must be
@@ -49,14 +48,7 @@ export interface Snapshot {
 export async function startReplicaSite() {
   const cluster = stoppedLater(await createCluster());
   const root = await realpath(cluster.root);
-  const snapshots = new Map<string, string>();
-  const shelving = new Map<string, string>();
-  const [glance, nova, api] = await Promise.all([
-    startGlance({ dir: join(root, 'glance') }).then(stoppedLater),
-    startNovaClient(root).then(stoppedLater),
-    startNovaApi((instance) => snapshots.get(instance), { shelving }).then(stoppedLater),
-  ]);
-  const identity = { userId: 'user', projectId: 'project', token: randomUUID() };
+  const { glance, nova, api, identity, snapshots, shelving } = await startOpenStack(root);
   const novaOn = (host: ReplicaHost | 'without Quarry') =>
     host === 'without Quarry'
       ? nova.at(glance.url, identity)
@@ -126,10 +118,9 @@ export async function startHost(
   const instances = join(root, `${name}-instances`);
   const socket = join(root, `${name}-writer`);
   await mkdir(join(instances, '_base'), { recursive: true });
-  const args = ['writer', '--listen', socket, '--nova-set', `instances_path=${instances}`, '--unshelve-nova', novaUrl];
-  stopLater(startProcess('the disk writer', [process.execPath, daemonScript, ...args]));
-  const flags = ['--unshelve-nova', novaUrl, '--unshelve-instances', instances, '--unshelve-writer', socket];
-  const startNode = () => startGatewayNode(cluster, name, glanceUrl, [...joining, ...flags]);
+  const writer = await startWriter({ socket, instances, novaUrl });
+  stopLater(writer);
+  const startNode = () => startGatewayNode(cluster, name, glanceUrl, [...joining, ...writer.nodeFlags]);
   let node = await startNode();
   return {
     instances,
@@ -156,9 +147,4 @@ export async function countPrepared({ client }: Member): Promise<number> {
 /** Only four bits of each byte are random, so that qemu-img can compress the clusters. */
 function compressibleBytes(length: number): Uint8Array {
   return randomBytes(length).map((byte) => byte & 0x0f);
-}
-
-function stoppedLater<Service extends { stop(): Promise<void> }>(service: Service): Service {
-  onTestFinished(() => service.stop());
-  return service;
 }

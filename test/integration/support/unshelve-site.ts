@@ -5,15 +5,14 @@ import { mkdir, mkdtemp, realpath, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { createLifecycle } from '@quarry/runtime';
-import { runToEnd, startProcess } from '@quarry/storm';
+import { runToEnd } from '@quarry/storm';
 import { onTestFinished } from 'vitest';
-import { startGlance } from '../../glance/start-glance.ts';
-import { startNovaClient } from '../../openstack/nova-client.ts';
-import { startNovaApi, type NovaApiChanges } from '../../openstack/start-nova-api.ts';
 import { createCluster, daemonScript } from './cluster.ts';
 import { createFuseHost } from './fuse-host.ts';
 import { startGatewayNode } from './gateway-node.ts';
 import { startGlanceSeeder } from './glance-seeder.ts';
+import { startOpenStack } from './start-openstack.ts';
+import { startWriter } from './start-writer.ts';
 
 interface SiteOptions {
   /** Node.js options for all daemons and the disk writer. */
@@ -53,13 +52,9 @@ export async function startUnshelveSite(options: SiteOptions) {
   lifecycle.onClose('the mounts', () => fuse?.close());
   const prefix = fuse?.prefix ?? [];
   const command = [...nodeFlags, script];
-  const glance = started(await startGlance({ dir: join(root, 'glance'), signal }));
-  const nova = started(await startNovaClient(root, {}, prefix));
+  const { glance, nova, api, snapshots, apiChanges, ...openStack } = await startOpenStack(root, prefix, started);
   const cluster = started(await createCluster({ command, directory: root }));
-  const snapshots = new Map<string, string>();
-  const apiChanges: NovaApiChanges = {};
-  const api = started(await startNovaApi((instance) => snapshots.get(instance), apiChanges));
-  const identity = { userId: 'user', projectId: 'project', token: randomUUID(), serviceToken };
+  const identity = { ...openStack.identity, serviceToken };
   // Keep a single replica, so that the unshelving host does not receive the snapshot in advance.
   const seeder = await startGlanceSeeder(cluster, glance.url, {
     token: identity.token,
@@ -72,11 +67,9 @@ export async function startUnshelveSite(options: SiteOptions) {
     const instances = join(directory, 'instances');
     const socket = join(directory, 'writer.sock');
     await mkdir(join(instances, '_base'), { recursive: true });
-    const args = ['writer', '--listen', socket, '--nova-set', `instances_path=${instances}`];
-    args.push('--unshelve-nova', api.url);
-    const writer = started(startProcess('the disk writer', [process.execPath, ...command, ...args], { prefix }));
-    const flags = ['--unshelve-nova', api.url, '--unshelve-instances', instances, '--unshelve-writer', socket];
-    const node = await startGatewayNode(cluster, name, glance.url, [...seeder.joining, ...flags, ...moreFlags]);
+    const writer = started(await startWriter({ socket, instances, novaUrl: api.url, prefix }, command));
+    const flags = [...seeder.joining, ...writer.nodeFlags, ...moreFlags];
+    const node = await startGatewayNode(cluster, name, glance.url, flags);
     await fuse?.startService('fuse', '--data', node.directory, '--unshelve-instances', instances);
     return { node, writer, compute: nova.at(node.url, identity, { DEFAULT: { instances_path: instances } }) };
   };

@@ -8,7 +8,8 @@ import { instanceOf } from '../glance/nova-requests.ts';
 import { placeOf } from '../network/test-network.ts';
 import { acceptDownload, basePathOf, acquireLock, makeDisk, openLikeNova } from '../nova-compute.ts';
 import { downloadsOf, hasRuns } from '../workload.ts';
-import { runToEnd, startProcess } from '../toolkit/processes.ts';
+import { runToEnd } from '../toolkit/processes.ts';
+import { spawnWriter } from '../toolkit/spawn-writer.ts';
 import { daemonEnvironment, daemonFlags } from '../toolkit/start-daemon.ts';
 
 /**
@@ -140,28 +141,23 @@ function createWriters(context: RunContext): {
 } {
   const { network, glance, directory, lifecycle, signal } = context;
   const processes: WatchedProcess[] = [];
+  const flagsByHost = new Map<number, readonly string[]>();
   return {
     processes,
-    nodeFlags(host, script) {
-      const socket = join(directory, `p${host}`);
-      const instances = instancesPath(context, host);
-      const api = ['--unshelve-nova', `${glance.url}/v2.1`];
-      if (!processes.some((writer) => writer.host === host)) {
-        const args = ['writer', '--listen', socket, ...api, '--nova-set', `instances_path=${instances}`];
-        const writer = startProcess(
-          `the disk writer on host ${host}`,
-          [process.execPath, ...daemonFlags, script, ...args],
-          {
-            signal,
-            prefix: placeOf(network, host).prefix,
-            env: { PATH: process.env.PATH, ...daemonEnvironment },
-            logFile: join(directory, `writer-${host}.log`),
-          },
-        );
+    nodeFlags: (host, script) =>
+      flagsByHost.getOrInsertComputed(host, () => {
+        const writer = spawnWriter(`the disk writer on host ${host}`, [process.execPath, ...daemonFlags, script], {
+          socket: join(directory, `p${host}`),
+          instances: instancesPath(context, host),
+          novaUrl: `${glance.url}/v2.1`,
+          signal,
+          prefix: placeOf(network, host).prefix,
+          env: { PATH: process.env.PATH, ...daemonEnvironment },
+          logFile: join(directory, `writer-${host}.log`),
+        });
         processes.push({ pid: writer.pid, host });
         lifecycle.onClose('a disk writer', () => writer.kill());
-      }
-      return [...api, '--unshelve-instances', instances, '--unshelve-writer', socket];
-    },
+        return writer.nodeFlags;
+      }),
   };
 }

@@ -9,8 +9,9 @@ import { systemClock as clock } from '@quarry/runtime';
 import type { Abortable, Lifecycle } from '@quarry/runtime';
 import { LoadTestError } from '../load-test-error.ts';
 import { findFreePort } from '../toolkit/free-port.ts';
-import { runToEnd, startProcess } from '../toolkit/processes.ts';
+import { runToEnd } from '../toolkit/processes.ts';
 import type { RunningProcess } from '../toolkit/processes.ts';
+import { spawnWriter } from '../toolkit/spawn-writer.ts';
 import { daemonEnvironment, daemonFlags, nodeEnvironment, startDaemon } from '../toolkit/start-daemon.ts';
 import type { RunningDaemon } from '../toolkit/start-daemon.ts';
 import { pollUntilSolved } from '../toolkit/timeouts.ts';
@@ -125,14 +126,13 @@ export class Machine {
 
   #startWriter(): void {
     const { glanceUrl, logs, lifecycle } = this.#site;
-    const args = [
-      `--listen=${this.#writerSocket()}`,
-      `--unshelve-nova=${glanceUrl}/v2.1`,
-      `--nova-set=instances_path=${this.instancesPath}`,
-    ];
     const name = `the disk writer on ${this.name}`;
-    const logFile = join(logs, `${this.name}-writer.log`);
-    const writer = startProcess(name, this.#commandOf('writer', ...args), { logFile });
+    const writer = spawnWriter(name, this.#commandOf(), {
+      socket: this.#writerSocket(),
+      instances: this.instancesPath,
+      novaUrl: `${glanceUrl}/v2.1`,
+      logFile: join(logs, `${this.name}-writer.log`),
+    });
     lifecycle.onClose(name, () => writer.kill());
     this.#writer = writer;
   }
