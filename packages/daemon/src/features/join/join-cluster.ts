@@ -40,13 +40,8 @@ export async function joinCluster(
   const found = options.fastUnshelve === true ? await findNova(session, before) : {};
   const chosen = { ...chosenSettings(session.flags(), before), ...found };
   const needsFreePorts = options.start && running === undefined;
-  const isChanged = await redeemToken(session, token, {
-    file,
-    before,
-    chosen,
-    isForced: options.force === true,
-    needsFreePorts,
-  });
+  const request = { file, before, chosen, isForced: options.force === true, needsFreePorts };
+  const isChanged = await redeemToken(session, token, request);
   const warnings = await findProxyWarnings(session.configIn(file));
   for (const warning of warnings) terminal.note(`WARNING: ${warning}`);
   const needsWriter = writesNovaFiles(novaSectionOf(before)) || options.fastUnshelve === true;
@@ -70,13 +65,8 @@ async function joinAsSeeder(session: Session, token: JoinToken, options: JoinOpt
   const file = options.config ?? packagedConfig.seeder;
   const before = session.configIn(file);
   const chosen = chosenSettings(session.flags(), before);
-  const isChanged = await redeemToken(session, token, {
-    file,
-    before,
-    chosen,
-    isForced: options.force === true,
-    needsFreePorts: false,
-  });
+  const request = { file, before, chosen, isForced: options.force === true, needsFreePorts: false };
+  const isChanged = await redeemToken(session, token, request);
   const command =
     file === packagedConfig.seeder
       ? 'systemctl enable quarry-seeder && systemctl restart quarry-seeder'

@@ -10,22 +10,17 @@ import { hasService, NODE_SERVICE, startNovaServices, startService } from './sta
 /** How long to wait for the newly started daemon to connect to a seeder. */
 const CONNECTED_WITHIN_MS = 15_000;
 
+interface Joined {
+  readonly file: string;
+  readonly isChanged: boolean;
+  readonly needsWriter: boolean;
+  readonly warnings: readonly string[];
+}
+
 /** Starts the daemon as a systemd service if possible, and otherwise runs it in this process until it is stopped. */
-export async function startNode(
-  session: Session,
-  {
-    file,
-    isChanged,
-    needsWriter,
-    warnings,
-  }: {
-    readonly file: string;
-    readonly isChanged: boolean;
-    readonly needsWriter: boolean;
-    readonly warnings: readonly string[];
-  },
-): Promise<void> {
+export async function startNode(session: Session, joined: Joined): Promise<void> {
   const { terminal } = session;
+  const { file, isChanged, needsWriter, warnings } = joined;
   const isRunning = (await findStatus(session)) !== undefined;
   if (file === packagedConfig.node && (await hasService())) {
     terminal.note(`Starting ${NODE_SERVICE} ...`);
