@@ -61,6 +61,7 @@ export { recycleBlock } from './received-blocks.ts';
 export { createSharedThreads, serveJobs } from './shared-threads.ts';
 export { createStallWatch } from './stall-watch.ts';
 export type { StallWatch } from './stall-watch.ts';
+export { sumBy } from './sum-by.ts';
 export { isSameName, printable, printableData } from './text.ts';
 export { createThreadPool } from './thread-pool.ts';
 export type { RunOptions, ThreadPool, ThreadPoolOptions } from './thread-pool.ts';

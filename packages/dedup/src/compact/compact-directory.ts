@@ -5,7 +5,7 @@
 import type { BigIntStats } from 'node:fs';
 import { constants, lstat, open, readdir, statfs } from 'node:fs/promises';
 import { join } from 'node:path';
-import { createRateLimit, errorCode, type Abortable, type Clock } from '@quarry/runtime';
+import { createRateLimit, errorCode, sumBy, type Abortable, type Clock } from '@quarry/runtime';
 import { hasReflinks } from '@quarry/runtime/linux';
 import type { Progressing } from '../progress.ts';
 import { BLOCK_BYTES, stampOf } from './block-files.ts';
@@ -89,7 +89,7 @@ export async function compactDirectory(
     isStopped: signal.aborted,
     files: all.length,
     earlierFiles,
-    restoreBytes: sumOfBytes(await listFiles(directory)),
+    restoreBytes: sumBy(await listFiles(directory), ({ bytes }) => bytes),
     usedBytes: (blocks - bfree) * bsize,
     totalBytes: blocks * bsize,
   };
@@ -110,8 +110,4 @@ async function listFiles(directory: string): Promise<(ListedFile & { readonly st
       byInode.set(stats.ino, { name, stamp: stampOf(stats), bytes: Number(stats.size), stats });
   }
   return [...byInode.values()].sort((a, b) => Number(a.stats.mtimeNs - b.stats.mtimeNs));
-}
-
-function sumOfBytes(files: readonly ListedFile[]): number {
-  return files.reduce((sum, { bytes }) => sum + bytes, 0);
 }

@@ -1,3 +1,4 @@
+import { sumBy } from '@quarry/runtime';
 import { scenarioImagesOf, type ScenarioImage } from './scenario-images.ts';
 
 export interface ScanFailure {
@@ -60,7 +61,7 @@ export function summarize(images: readonly ScannedImage[], snapshotCount: number
     snapshots: snapshotCount,
     deltaBytes: Math.round(meanOf(deltas)),
     deltaErrorBytes: standardErrorOf(deltas, snapshotCount),
-    baseImageBytes: sumOf(bases.map(({ storedBytes }) => storedBytes)),
+    baseImageBytes: sumBy(bases, ({ storedBytes }) => storedBytes),
   };
   const sharedBytes = meanOf(snapshots.map((snapshot) => snapshot.sharedBytes));
   const fileBytes = meanOf(snapshots.map(({ imageBytes }) => imageBytes));
@@ -78,14 +79,10 @@ function standardErrorOf(sample: readonly number[], population: number): number 
   if (length === population) return 0;
   if (length === 1) return null;
   const mean = meanOf(sample);
-  const variance = sumOf(sample.map((value) => (value - mean) ** 2)) / (length - 1);
+  const variance = sumBy(sample, (value) => (value - mean) ** 2) / (length - 1);
   return Math.round(Math.sqrt((variance / length) * (1 - length / population)));
 }
 
 function meanOf(values: readonly number[]): number {
-  return sumOf(values) / values.length;
-}
-
-function sumOf(values: readonly number[]): number {
-  return values.reduce((sum, value) => sum + value, 0);
+  return sumBy(values, (value) => value) / values.length;
 }

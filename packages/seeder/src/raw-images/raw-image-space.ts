@@ -1,6 +1,6 @@
 /** Finds cache space for conversions and for images, evicting raw images in the order chosen by `evictedFor`. */
 import type { PackCache } from '@quarry/content';
-import { createSemaphore, formatBytes } from '@quarry/runtime';
+import { createSemaphore, formatBytes, sumBy } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import { SeederError } from '../seeder-error.ts';
 import type { NeededSpace } from './convert-raw-image.ts';
@@ -59,11 +59,11 @@ export function createRawImageSpace(
    */
   const missingForRawImage = async (space: NeededSpace): Promise<number> => {
     const all = [space, ...reservations()];
-    const freeBytes = await deps.freeBytes(sumOf(all, ({ temporaryBytes }) => temporaryBytes));
-    return sumOf(all, ({ cachedBytes }) => cachedBytes) + deps.arrivingBytes() - freeBytes;
+    const freeBytes = await deps.freeBytes(sumBy(all, ({ temporaryBytes }) => temporaryBytes));
+    return sumBy(all, ({ cachedBytes }) => cachedBytes) + deps.arrivingBytes() - freeBytes;
   };
   const missingForImage = async (imageBytes: number): Promise<number> => {
-    const neededBytes = imageBytes + sumOf(reservations(), ({ cachedBytes }) => cachedBytes);
+    const neededBytes = imageBytes + sumBy(reservations(), ({ cachedBytes }) => cachedBytes);
     const freeBytes = await deps.freeBytes();
     if (freeBytes >= neededBytes) return 0;
     const { keptBytes, protectedBytes } = await deps.cache.evict(Infinity); // evicts nothing, only reports usage
@@ -74,7 +74,7 @@ export function createRawImageSpace(
     if (missingBytes <= 0) return;
     const bytes = space.temporaryBytes + space.cachedBytes;
     const findEvicted = (): readonly Holder[] => evictedFor({ kind: 'rawImage', project, bytes }, holders());
-    const evictedBytes = sumOf(findEvicted(), ({ rawImageBytes }) => rawImageBytes);
+    const evictedBytes = sumBy(findEvicted(), ({ rawImageBytes }) => rawImageBytes);
     const { keptBytes, protectedBytes } = await deps.cache.evict(Infinity); // evicts nothing, only reports usage
     if (missingBytes <= keptBytes - protectedBytes + evictedBytes) {
       await deps.cache.evict(Math.max(0, keptBytes - missingBytes));
@@ -108,7 +108,7 @@ export function createRawImageSpace(
  * size of the remaining raw images.
  */
 async function evict(holders: readonly Holder[], findMissingBytes: () => Promise<number>): Promise<number> {
-  let leftBytes = sumOf(holders, ({ rawImageBytes }) => rawImageBytes);
+  let leftBytes = sumBy(holders, ({ rawImageBytes }) => rawImageBytes);
   for (const holder of holders) {
     const missingBytes = await findMissingBytes();
     if (missingBytes <= 0 || missingBytes > leftBytes) break;
@@ -116,8 +116,4 @@ async function evict(holders: readonly Holder[], findMissingBytes: () => Promise
     await holder.evict();
   }
   return leftBytes;
-}
-
-function sumOf<T>(items: readonly T[], bytesOf: (item: T) => number): number {
-  return items.reduce((sum, item) => sum + bytesOf(item), 0);
 }

@@ -2,7 +2,7 @@
 import { isSuccess, receivedOf, sumSources, totalOf, type BytesBySource } from '@quarry/content';
 import { isDelivery, isFailure } from '@quarry/download/history';
 import type { HistoryEntry, DownloadTable } from '@quarry/download/history';
-import { coveredMs, mergePeriods, type Clock, type Period } from '@quarry/runtime';
+import { coveredMs, mergePeriods, sumBy, type Clock, type Period } from '@quarry/runtime';
 import type { RunningSummary } from '@quarry/summaries';
 import { STORM_GAP_MS } from './report-messages.ts';
 import type { Progress, Traffic } from './report-messages.ts';
@@ -88,7 +88,7 @@ export function createDownloadMeter({ clock, downloads, originBytes, onStoreByte
       const ended = unsampled.splice(0);
       const sampled = new Map(running.map(({ fetch, bytesBySource }) => [fetch, receivedOf(bytesBySource)]));
       const newBytesOf = (some: readonly (RunningSummary | Ended)[], measure = totalOf): number =>
-        sumOf(some, ({ fetch, bytesBySource }) => Math.max(0, measure(bytesBySource) - (sampled.get(fetch) ?? 0)));
+        sumBy(some, ({ fetch, bytesBySource }) => Math.max(0, measure(bytesBySource) - (sampled.get(fetch) ?? 0)));
       running = downloads.running();
 
       const rate = newBytesOf([...running, ...ended], receivedOf) / Math.max(1, grown('atMs'));
@@ -110,7 +110,7 @@ export function createDownloadMeter({ clock, downloads, originBytes, onStoreByte
       if (!burst) return undefined;
       const { done, failed, cause, bottleneck, beganMs, endedMs } = burst;
       const bytesBySource = bytesOf(burst);
-      const missingBytes = sumOf(running, ({ totalBytes, doneBytes }) => Math.max(0, (totalBytes ?? 0) - doneBytes));
+      const missingBytes = sumBy(running, ({ totalBytes, doneBytes }) => Math.max(0, (totalBytes ?? 0) - doneBytes));
       const elapsedMs = burst.earlierMs + coveredMs(burst.periods);
       const averagePerMs = receivedOf(bytesBySource) / Math.max(1, elapsedMs);
       return {
@@ -169,8 +169,4 @@ function continued(
     failed: (earlier?.failed ?? 0) + ended.filter(isFailure).length,
     endedBytes: sumSources([...(earlier ? [earlier.endedBytes] : []), ...ended.map((one) => one.bytesBySource)]),
   };
-}
-
-function sumOf<T>(items: readonly T[], amountOf: (item: T) => number): number {
-  return items.reduce((sum, item) => sum + amountOf(item), 0);
 }

@@ -1,5 +1,6 @@
 import { asImage, publicScope } from '@quarry/content';
 import type { ImageCatalog, PackCache } from '@quarry/content';
+import { sumBy } from '@quarry/runtime';
 import type { AbortOptions } from '@quarry/runtime';
 import type { CacheByProject } from './api.ts';
 
@@ -13,17 +14,13 @@ export async function usageByProject(
   const projects = Array.from(packs, ([scope, own]) => ({
     project: scope === publicScope ? null : scope.slice('project:'.length),
     images: new Set(records.get(scope)?.map(({ ref }) => ref)).size,
-    cachedBytes: sumOf(own, 'cachedBytes'),
-    presentBytes: sumOf(own, 'presentBytes'),
+    cachedBytes: sumBy(own, ({ cachedBytes }) => cachedBytes),
+    presentBytes: sumBy(own, ({ presentBytes }) => presentBytes),
   }));
   return {
     projects: projects.sort((a, b) => b.cachedBytes - a.cachedBytes || b.presentBytes - a.presentBytes),
-    images: sumOf(projects, 'images'),
-    cachedBytes: sumOf(projects, 'cachedBytes'),
-    presentBytes: sumOf(projects, 'presentBytes'),
+    images: sumBy(projects, ({ images }) => images),
+    cachedBytes: sumBy(projects, ({ cachedBytes }) => cachedBytes),
+    presentBytes: sumBy(projects, ({ presentBytes }) => presentBytes),
   };
-}
-
-function sumOf<Key extends string>(items: readonly Readonly<Record<Key, number>>[], key: Key): number {
-  return items.reduce((sum, item) => sum + item[key], 0);
 }

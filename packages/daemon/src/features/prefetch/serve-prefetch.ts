@@ -4,7 +4,7 @@ import type { Manifest, PackDescriptor, PackCache } from '@quarry/content';
 import type { FoundManifest } from '@quarry/download';
 import { chooseHosts, countReplicas, createTask, followPins, isOpenTask, nameOfPin, removePins } from '@quarry/pins';
 import type { PinTask, RequestPins } from '@quarry/pins';
-import { createSemaphore, errorCode } from '@quarry/runtime';
+import { createSemaphore, errorCode, sumBy } from '@quarry/runtime';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
 import type { HostList } from '../../cluster/host-list.ts';
 import { findMember, withoutIpAddresses } from '../../cluster/member-names.ts';
@@ -57,8 +57,8 @@ export function createPrefetch(deps: PrefetchDeps) {
       const onAnswer = (): void =>
         onProgress?.({
           step: 'prefetching',
-          doneBytes: sum(tasks, 'presentBytes'),
-          totalBytes: sum(tasks, 'wantedBytes'),
+          doneBytes: sumBy(tasks, (one) => one.presentBytes),
+          totalBytes: sumBy(tasks, (one) => one.wantedBytes),
         });
       await followPins(deps, tasks, { until: isWatched ? 'ended' : 'requested', onAnswer, signal });
       const nodes = tasks.map(({ host, pin, state, reason, wantedBytes, presentBytes }): PrefetchedNode => {
@@ -201,11 +201,7 @@ function stateOf(tasks: readonly PinTask[]): PrefetchReport['state'] {
 
 type Bytes = Pick<PinTask, 'presentBytes' | 'wantedBytes'>;
 
-function sum(all: readonly Bytes[], field: keyof Bytes): number {
-  return all.reduce((total, one) => total + one[field], 0);
-}
-
 function fractionOf(all: readonly Bytes[]): number {
-  const wantedBytes = sum(all, 'wantedBytes');
-  return wantedBytes === 0 ? 1 : sum(all, 'presentBytes') / wantedBytes;
+  const wantedBytes = sumBy(all, (one) => one.wantedBytes);
+  return wantedBytes === 0 ? 1 : sumBy(all, (one) => one.presentBytes) / wantedBytes;
 }

@@ -1,5 +1,5 @@
 import type { ScannedImage, ScanReport } from '@quarry/dedup';
-import { counted, formatBytes, formatDuration } from '@quarry/runtime';
+import { counted, formatBytes, formatDuration, sumBy } from '@quarry/runtime';
 import { shortened, shortId, textTable } from '../../cli/terminal.ts';
 
 /** The maximum number of base images, snapshots and problems of each kind to list. */
@@ -12,7 +12,7 @@ export function scanText(report: ScanReport & { readonly isStopped: boolean }): 
   const bases = report.images.filter(({ role }) => role !== 'snapshot');
   const all = counted(report.sizing.snapshots, 'snapshot');
   const read = snapshots.length < report.sizing.snapshots ? `${snapshots.length} of ${all}` : all;
-  const readBytes = formatBytes(sumOfSizes(report.images));
+  const readBytes = formatBytes(sumBy(report.images, ({ imageBytes }) => imageBytes));
   const duration = formatDuration(report.seconds * 1000);
   const blocks = [
     `${report.isStopped ? 'Stopped. ' : ''}Read ${counted(bases.length, 'base image')} and ${read} (${readBytes}) in ${duration}.`,
@@ -86,8 +86,4 @@ function limited(lines: readonly string[]): readonly string[] {
 
 function labelOf({ image, name }: ScannedImage): string {
   return image === name ? name : `${name} (${image})`;
-}
-
-function sumOfSizes(images: readonly ScannedImage[]): number {
-  return images.reduce((sum, { imageBytes }) => sum + imageBytes, 0);
 }
