@@ -14,7 +14,8 @@ const END_PORT = 32_000;
  */
 export async function findFreePort(): Promise<number> {
   for (let attempt = 0; attempt < 50; attempt += 1) {
-    const port = randomInt(FIRST_PORT, END_PORT);
+    // Only even ports are returned, because a daemon also listens on the next port, for image data.
+    const port = 2 * randomInt(FIRST_PORT / 2, END_PORT / 2);
     // The UDP port with the same number serves as a lock, which the kernel releases when this process exits.
     const lock = createSocket('udp4').unref();
     const server = createServer();
