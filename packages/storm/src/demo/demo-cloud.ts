@@ -1,12 +1,10 @@
 import { randomUUID } from 'node:crypto';
-import { once } from 'node:events';
-import { mkdir, writeFile } from 'node:fs/promises';
-import type { AddressInfo } from 'node:net';
+import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { showStatus } from '@quarry/daemon';
 import { systemClock as clock } from '@quarry/runtime';
 import type { Lifecycle } from '@quarry/runtime';
-import { createEmbeddedGlance } from '../glance/embedded-glance.ts';
+import { serveGlance } from '../glance/serve-glance.ts';
 import { glanceSeederArgs } from '../quarry/glance-seeder.ts';
 import { findFreePort } from '../toolkit/free-port.ts';
 import { nodeCommand, runToEnd } from '../toolkit/processes.ts';
@@ -128,11 +126,8 @@ export async function startDemoCloud(plan: CloudPlan, lifecycle: Lifecycle): Pro
 
 /** Starts an embedded Glance that contains no images. */
 async function startGlance(storeDirectory: string, token: string, lifecycle: Lifecycle) {
-  await mkdir(storeDirectory);
   let sentBytes = 0;
   const onRead = (_id: string, bytes: number): void => void (sentBytes += bytes);
-  const { server } = createEmbeddedGlance({ clock }, { token, storeDirectory, readDelayMs: 0, onRead, images: [] });
-  await once(server.listen(0, '127.0.0.1'), 'listening');
-  lifecycle.onClose('Glance', () => server.close().closeAllConnections());
-  return { port: (server.address() as AddressInfo).port, storeBytes: () => sentBytes };
+  const { url } = await serveGlance({ token, storeDirectory, onRead }, lifecycle);
+  return { port: Number(new URL(url).port), storeBytes: () => sentBytes };
 }
