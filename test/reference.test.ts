@@ -123,7 +123,7 @@ of messages can change. With \`--json\`, errors are printed as \`{"error":{"code
 ## Exit codes
 
 ${exitTable('Exit codes of `quarry` commands (`quarry doctor` exits with 1 for warnings and 2 for errors)', exitCodes)}
-${exitTable('Exit codes of `npm run simulate` and `npm run storm`', labExitCodes)}
+${exitTable('Exit codes of `quarry simulate` and `quarry storm`', labExitCodes)}
 ${sections.join('\n')}`;
 }
 

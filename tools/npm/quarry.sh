@@ -11,7 +11,7 @@ demo | simulate | storm)
   script=lib/$1.js
   shift
   ;;
--h | --help)
+-h | --help | '')
   "$node" "$root/dist/$script" --help
   exec cat <<'HELP'
 

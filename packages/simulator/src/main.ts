@@ -74,7 +74,7 @@ docs/load-harness.md explains the results and how to write a scenario.`;
 
 function simulateCommand(): Command {
   const count = wholeNumber(1, 1e9);
-  return new Command('simulate')
+  return new Command(commands.simulate)
     .description(
       'Predict how long a mass unshelve takes and how much it reads from the Glance store, with and without Quarry',
     )

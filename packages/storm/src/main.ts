@@ -99,7 +99,7 @@ Exit codes: ${Object.values(exitCodes)
 See docs/load-harness.md for how to read the results and write a scenario.`;
 
 function loadTestCommand(): Command {
-  return new Command('storm')
+  return new Command(commands.storm)
     .description('Runs an unshelve storm load test with real daemons over rate-limited links. Requires Linux and root.')
     .option('--scenario <name|file>', 'a scenario name from --list, or a TOML file (see docs/load-harness.md)')
     .option('--hosts <n>', 'number of hosts (default: from the scenario)', wholeNumber(1, 250))

@@ -28,7 +28,7 @@ Examples:
 /** Runs `npm run storm -- month` with the given arguments and returns the exit code. */
 export async function monthCli(args: readonly string[], context: CommandContext): Promise<number> {
   const { out, err } = context;
-  const program = new Command('storm month')
+  const program = new Command(`${commands.storm} month`)
     .description(
       'Runs a soak test: a month of shelves and unshelves with real daemons and a simulated calendar. Does not require root.',
     )

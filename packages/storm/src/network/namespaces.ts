@@ -122,7 +122,7 @@ const TRIAL = [
 /** Returns why this machine cannot create a test network and how to fix that, or undefined if it can. */
 export function whyNoTestNetwork(): string | undefined {
   if (process.platform !== 'linux') return 'network namespaces require Linux: use a Linux machine or VM';
-  if (process.getuid?.() !== 0) return 'network namespaces require root: run the command with sudo';
+  if (process.getuid?.() !== 0) return 'network namespaces require root: put sudo env "PATH=$PATH" before the command';
   const missing = Object.entries(NEEDED).filter(([command]) => findCommand(command) === undefined);
   if (missing.length > 0) {
     const packages = new Set(missing.map(([, name]) => name));

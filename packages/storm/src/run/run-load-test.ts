@@ -48,7 +48,7 @@ export async function runLoadTest(site: Site, { methods, logs, runs = 1 }: RunOp
   const results = methods.map((method) => {
     const { name } = method;
     if (usable.includes(method)) return summarizeRuns(allRuns.filter((run) => run.name === name));
-    return { name, whyNot: `${missingFor(method)} is not installed; install it with benchmarks/install-peers.sh` };
+    return { name, whyNot: `${missingFor(method)} is not installed; install your distribution's package` };
   });
   const sizes = site.images.files.map(({ sizeBytes }) => sizeBytes);
   return {
