@@ -1,5 +1,6 @@
 import { availableParallelism } from 'node:os';
 import { defineConfig } from 'vitest/config';
+import { BaseSequencer, type TestSpecification } from 'vitest/node';
 
 // The packages export their TypeScript sources under the `source` condition, so tests need no build step.
 const conditions = ['source', 'node', 'import', 'module', 'default'];
@@ -79,8 +80,17 @@ const projects = [
   },
 ];
 
+/** In a fresh clone, vitest runs small files last. The simulator's take minutes, and would leave a core idle at the end. */
+class SimulatorFirst extends BaseSequencer {
+  override async sort(files: TestSpecification[]): Promise<TestSpecification[]> {
+    const rankOf = ({ moduleId }: TestSpecification): number => (moduleId.includes('/packages/simulator/') ? 0 : 1);
+    return (await super.sort(files)).toSorted((a, b) => rankOf(a) - rankOf(b));
+  }
+}
+
 export default defineConfig({
   test: {
+    sequence: { sequencer: SimulatorFirst },
     coverage: {
       // Include sources that no test loads. Exclude the simulation and load test tools, which are not shipped.
       include: ['packages/*/src/**/*.{ts,tsx}'],

@@ -80,8 +80,12 @@ test('reports an unknown node or zone, and lists the known ones', async () => {
 test('a seeder counts node requests but not prefetches as demand, and lists the pins of all hosts', async () => {
   const [, n2] = nodes as [Member, Member, Member];
   for (const member of [n2, seeder]) {
-    const images = JSON.parse((await quarry(member, 'images', '--by-demand')).out);
-    expect(images.map((image: { image: string; perDay: number }) => [image.image, image.perDay > 0])).toEqual([
+    const listDemand = async () =>
+      JSON.parse((await quarry(member, 'images', '--by-demand')).out).map(
+        (image: { image: string; perDay: number }) => [image.image, image.perDay > 0],
+      );
+    // A node reports its requests to the seeder in the background.
+    await expect.poll(listDemand, REFRESH).toEqual([
       ['base', true],
       ['other', false],
     ]);

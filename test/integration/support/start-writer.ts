@@ -1,8 +1,8 @@
 import { once } from 'node:events';
 import { connect } from 'node:net';
-import { spawnWriter, type RunningWriter, type WriterOptions } from '@quarry/storm';
+import { messageOf, systemClock } from '@quarry/runtime';
+import { pollUntilSolved, spawnWriter, type RunningWriter, type WriterOptions } from '@quarry/storm';
 import { daemonScript } from './cluster.ts';
-import { until } from './until.ts';
 
 /**
  * Starts a disk writer, and resolves once it is listening. `command` is the Node.js arguments that run Quarry. The
@@ -14,13 +14,16 @@ export async function startWriter(
 ): Promise<RunningWriter> {
   const writer = spawnWriter('the disk writer', [process.execPath, ...command], options);
   // A killed disk writer leaves its socket file behind, so only a connection shows that the new one is listening.
-  const isListening = async (): Promise<boolean> => {
+  const findProblem = async (): Promise<string | undefined> => {
     const socket = connect(options.socket);
-    await once(socket, 'connect'); // `until` retries after an error
-    socket.destroy();
-    return true;
+    return await once(socket, 'connect').then(() => void socket.destroy(), messageOf);
   };
-  await Promise.race([until(isListening), writer.fails]).catch(async (error: unknown) => {
+  // The benchmarks use this too, so it cannot wait with vitest.
+  const failed = new AbortController();
+  const polling = { everyMs: 50, limitMs: 120_000 };
+  const listening = pollUntilSolved({ clock: systemClock, signal: failed.signal }, polling, findProblem);
+  await Promise.race([listening, writer.fails]).catch(async (error: unknown) => {
+    failed.abort();
     await writer.kill();
     throw error;
   });
