@@ -94,7 +94,12 @@ test('a seeder counts node requests but not prefetches as demand, and lists the 
   const { pins } = JSON.parse((await quarry(seeder, 'pin')).out) as PinsReport;
   const whole = { image: 'base', state: 'complete', presentBytes: IMAGE_BYTES, wantedBytes: IMAGE_BYTES };
   const prefetched = { ...whole, owner: 'prefetch', untilMs: expect.any(Number) };
-  expect(pins).toMatchObject([{ ...whole, owner: 'operator', host: seeder.id, untilMs: null }, prefetched, prefetched]);
+  const byOwner = pins.toSorted((a, b) => a.owner.localeCompare(b.owner)); // hosts are in no particular order
+  expect(byOwner).toMatchObject([
+    { ...whole, owner: 'operator', host: seeder.id, untilMs: null },
+    prefetched,
+    prefetched,
+  ]);
   const { out } = await runQuarry(['pin', '--socket', join(seeder.directory, 'control.sock')]);
   expect(out).toMatch(/^base +prefetch +\S+, \S+ +100% of 6(\.0+)? MiB +\d{4}-\d\d-\d\dT/m);
   expect((await quarry(seeder, 'prefetch')).code).toBe(2);
