@@ -11,10 +11,10 @@ export type { Problem, LoadTestOutcome, LoadTestReport } from './report.ts';
  */
 export async function buildReport(report: LoadTestReport): Promise<string> {
   const files = await compilePage('report-main.tsx');
-  const [script, style] = ['page.js', 'look.css'].map((wanted) =>
-    new TextDecoder().decode(files.find(({ name }) => name === wanted)?.bytes),
-  );
-  const hash = (text = ''): string => `'sha256-${createHash('sha256').update(text).digest('base64')}'`;
+  const textOf = (file: string): string => new TextDecoder().decode(files.find(({ name }) => name === file)?.bytes);
+  const script = textOf('page.js');
+  const style = textOf('look.css');
+  const hash = (text: string): string => `'sha256-${createHash('sha256').update(text).digest('base64')}'`;
   // Escape "<" so that text in the data cannot close the enclosing script element.
   const data = JSON.stringify(report).replaceAll('<', String.raw`\u003c`);
   return `<!doctype html>

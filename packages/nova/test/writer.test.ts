@@ -387,7 +387,7 @@ describeWith(['qemu-utils', 'python3'], 'DiskWriter.place with a disk', () => {
     },
   );
 
-  test("gives an unrebased disk a backing file name that a migration cannot confuse with an image's", async () => {
+  test('uses a unique backing file name until Nova rebases the disk', async () => {
     await writeFile(host.base(baseImage), raw);
     await placeWith({ baseImage, data: NONE, batches: noBatches() });
     await rename(part, host.base(snapshot));
