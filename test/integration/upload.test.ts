@@ -110,10 +110,12 @@ describeWithGlance('an upload through the gateway', () => {
       const id = await createQueued();
       // Glance rejects an invalid Content-Type without reading the body. Omit the body to avoid EPIPE.
       const wrongTypeBytes = to === glance.url ? 0 : MIB;
+      // For the same reason, exceed Glance's own limit only with the last byte.
+      const oversizedBytes = to === glance.url ? 16 * MIB + 1 : 40 * MIB;
       const all = [
         await put(to, id, wrongTypeBytes, { 'Content-Type': 'text/plain' }),
         await put(to, nobody, MIB),
-        await put(to, id, 40 * MIB), // exceeds image_size_cap partway through
+        await put(to, id, oversizedBytes), // exceeds image_size_cap
         await put(to, id, MIB),
         await put(to, id, MIB),
       ];
