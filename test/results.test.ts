@@ -66,7 +66,7 @@ test.for([
 describe('load test result tables', () => {
   const fill = (...contestants: readonly object[]): string => {
     const result = { ...setup, command: '', values: valuesOf({ contestants }) };
-    return fillTables('<!-- results: losses -->\nold\n<!-- end -->', { 'four-hosts': result });
+    return fillTables('<!-- results: losses -->\nold\n<!-- end -->', { 'twenty-hosts': result });
   };
   const quarry = { name: 'quarry', makespanSeconds: 48.2 };
 

@@ -8,6 +8,8 @@ export interface Part {
 }
 
 const storm = (args: string): Part => ({ script: 'storm', args: `--scenario ${args}` });
+/** Both contestants end with the image in one synced file on each host. */
+const againstAria2 = (args: string): Part => storm(`same-image ${args} --until disk --against aria2`);
 const simulation = (args: string): Part => ({ script: 'simulate', args: `--scenario ${args}` });
 const validated = (name: string): string => `benchmarks/results/validation/${name}.toml`;
 const validation = (name: string): Part => storm(`${validated(name)} --link file --scale 1 --until disk`);
@@ -22,8 +24,10 @@ export const parts = {
   'busy-glance': { script: 'test:cloud', args: 'busy-day' },
   boot: { script: 'test:cloud', args: '--boot-timings=cold' },
   debian: { script: 'bench', args: 'debian' },
-  'network-bound': storm('same-image --hosts 4 --link 125Mbit/s --scale 1/4 --against aria2'),
-  'four-hosts': storm('same-image --hosts 4 --link 1Gbit/s --scale 1 --against aria2'),
+  'network-bound': againstAria2('--hosts 4 --link 125Mbit/s --scale 1/4'),
+  'four-hosts': againstAria2('--hosts 4 --link 1Gbit/s --scale 1 --runs 5'),
+  'fast-links': againstAria2('--hosts 4 --link 25Gbit/s --scale 1 --runs 5'),
+  'twenty-hosts': againstAria2('--hosts 20 --link 100Mbit/s --scale 1/8'),
   distinct: storm('distinct-snapshots --hosts 4 --link 1Gbit/s --scale 1/2 --until disk --against direct'),
   'busy-host': storm('one-host --until disk --link 1Gbit/s'),
   'idle-host': { script: 'bench', args: 'memory' },

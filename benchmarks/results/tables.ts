@@ -81,8 +81,8 @@ const losses = tableOf(
     versus('direct', 'makespanSeconds', seconds),
   ],
   [
-    'Time for 4 CPU-bound hosts to download a 1 GiB image, compared with BitTorrent',
-    'four-hosts',
+    'Time for 20 hosts that share two cores to download a 128 MiB image, compared with BitTorrent',
+    'twenty-hosts',
     versus('aria2', 'makespanSeconds', seconds),
   ],
 );
@@ -212,6 +212,8 @@ const storms = tableOf(
   stormRow('24 uncached snapshots (8 hosts, 20 Mbit/s links)', 'uncached', 'direct'),
   stormRow('Same image on all hosts, network-bound (4 hosts, 125 Mbit/s links)', 'network-bound', 'aria2'),
   stormRow('Same image on all hosts, CPU-bound (4 hosts, 1 Gbit/s links)', 'four-hosts', 'aria2'),
+  stormRow('Same image on all hosts, CPU-bound (4 hosts, 25 Gbit/s links)', 'fast-links', 'aria2'),
+  stormRow('Same image on all hosts, CPU-bound (20 hosts, 100 Mbit/s links)', 'twenty-hosts', 'aria2'),
 );
 
 const simulated = (value: ValueOf): Cells => [
