@@ -1,6 +1,5 @@
 import { availableParallelism } from 'node:os';
 import { defineConfig } from 'vitest/config';
-import { BaseSequencer, type TestSpecification } from 'vitest/node';
 
 // The packages export their TypeScript sources under the `source` condition, so tests need no build step.
 const conditions = ['source', 'node', 'import', 'module', 'default'];
@@ -60,6 +59,17 @@ const slow = [
   'packages/dedup/test/{compact/compact-files,scan/scan-images}.test.ts',
 ];
 
+/** Tests that take minutes each. `.ci/run` omits them to stay within an hour, so run them before a release. */
+const long = [
+  'packages/simulator/test/{predict,simulator-page}.test.ts',
+  'test/integration/{hostile-delay,month,openstack-recordings,packages,stores,storm-until-disk}.test.ts',
+];
+const withKeystone = {
+  ...withProcesses,
+  globalSetup: [...withProcesses.globalSetup, 'test/setup/shared-keystone.ts'],
+  sequence: { groupOrder: 1 },
+};
+
 /** `npm test` runs the `unit` and `essentials` projects. `npm run test:all` runs all projects. */
 const projects = [
   {
@@ -68,29 +78,19 @@ const projects = [
     include: ['packages/*/test/**/*.test.ts', 'test/*.test.ts'],
     exclude: [...clusters, ...slow],
   },
-  { ...common, name: 'slow', include: slow, exclude: clusters },
+  { ...common, name: 'slow', include: slow, exclude: [...clusters, ...long] },
   { ...withProcesses, name: 'essentials', include: essentials },
   {
-    ...withProcesses,
+    ...withKeystone,
     name: 'integration',
     include: ['test/integration/**/*.test.ts', ...clusters],
-    exclude: essentials,
-    globalSetup: [...withProcesses.globalSetup, 'test/setup/shared-keystone.ts'],
-    sequence: { groupOrder: 1 },
+    exclude: [...essentials, ...long],
   },
+  { ...withKeystone, name: 'long', include: long },
 ];
-
-/** In a fresh clone, vitest runs small files last. The simulator's take minutes, and would leave a core idle at the end. */
-class SimulatorFirst extends BaseSequencer {
-  override async sort(files: TestSpecification[]): Promise<TestSpecification[]> {
-    const rankOf = ({ moduleId }: TestSpecification): number => (moduleId.includes('/packages/simulator/') ? 0 : 1);
-    return (await super.sort(files)).toSorted((a, b) => rankOf(a) - rankOf(b));
-  }
-}
 
 export default defineConfig({
   test: {
-    sequence: { sequencer: SimulatorFirst },
     coverage: {
       // Include sources that no test loads. Exclude the simulation and load test tools, which are not shipped.
       include: ['packages/*/src/**/*.{ts,tsx}'],

@@ -54,3 +54,4 @@ jobs:
         with:
           node-version-file: .node-version
       - run: .ci/run
+      - run: npm run test:all -- --project long
