@@ -76,11 +76,6 @@ const losses = tableOf(
     (value) => ['off.download', 'unseeded.download'].map((key) => timeRange(value, key)),
   ],
   [
-    'Time for 8 hosts to download 24 uncached snapshots in a mass unshelve',
-    'uncached',
-    versus('direct', 'makespanSeconds', seconds),
-  ],
-  [
     'Time for 20 hosts that share two cores to download a 128 MiB image, compared with BitTorrent',
     'twenty-hosts',
     versus('aria2', 'makespanSeconds', seconds),
