@@ -59,7 +59,7 @@ const slow = [
   'packages/dedup/test/{compact/compact-files,scan/scan-images}.test.ts',
 ];
 
-/** Tests that take minutes each. `.ci/run` omits them to stay within an hour, so run them before a release. */
+/** Tests that take minutes each. `.ci/run` omits them to limit its run time, so run them before a release. */
 const long = [
   'packages/simulator/test/{predict,simulator-page}.test.ts',
   'test/integration/{hostile-delay,month,openstack-recordings,packages,stores,storm-until-disk}.test.ts',

@@ -8,7 +8,7 @@ export interface Part {
 }
 
 const storm = (args: string): Part => ({ script: 'storm', args: `--scenario ${args}` });
-/** Both contestants end with the image in one synced file on each host. */
+/** For a fair comparison, both tools write the image to one file on each host and sync it. */
 const againstAria2 = (args: string): Part => storm(`same-image ${args} --until disk --against aria2`);
 const simulation = (args: string): Part => ({ script: 'simulate', args: `--scenario ${args}` });
 const validated = (name: string): string => `benchmarks/results/validation/${name}.toml`;

@@ -110,7 +110,7 @@ describeWithGlance('an upload through the gateway', () => {
       const id = await createQueued();
       // Glance rejects an invalid Content-Type without reading the body. Omit the body to avoid EPIPE.
       const wrongTypeBytes = to === glance.url ? 0 : MIB;
-      // For the same reason, exceed Glance's own limit only with the last byte.
+      // Glance resets the connection if much of a rejected body is unread, so exceed its limit by only one byte.
       const oversizedBytes = to === glance.url ? 16 * MIB + 1 : 40 * MIB;
       const all = [
         await put(to, id, wrongTypeBytes, { 'Content-Type': 'text/plain' }),
