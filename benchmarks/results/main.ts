@@ -22,7 +22,7 @@ const usage = `Usage: npm run results -- [PART…] [--list] [--tables]
 
 Runs the benchmarks quoted in ${pages.join(', ')}, and updates their tables and screenshots.
 Runs all parts by default. Each result is saved immediately, so after an interruption, specify only the remaining parts.
-A full run requires root, deploy/install-test-packages.sh, 60 GiB of disk space, and two hours on an idle machine.
+A full run requires root, deploy/install-test-packages.sh, 60 GiB of disk space, and about four hours on an idle machine.
 
   --list     list the parts and their commands
   --tables   run nothing, and only regenerate the tables from ${RESULTS_FILE}`;

@@ -18,6 +18,7 @@ const validation = (name: string): Part => storm(`${validated(name)} --link file
 export const parts = {
   'reference-cloud': { script: 'screenshots', args: '' },
   month: { script: 'storm', args: 'month --seed 3' },
+  shelve: { script: 'test:cloud', args: '--shelve-timings' },
   unshelve: { script: 'test:cloud', args: '--timings' },
   clone: { script: 'test:cloud', args: '--replica-timings' },
   'fast-store': { script: 'test:cloud', args: '--download-timings' },

@@ -63,13 +63,17 @@ const gains = tableOf(
   ],
 );
 
+const shelveRow: Row = [
+  'Time to shelve an instance with 2 GiB of changed blocks, when Nova, Glance and Quarry share two cores',
+  'shelve',
+  (value) => ['off.shelve', 'prepared.shelve'].map((key) => timeRange(value, key)),
+];
+
+const shelves = tableOf(['ext4, 2 GiB base image', 'Without Quarry', 'With Quarry'], shelveRow);
+
 const losses = tableOf(
   ['Case', 'Without Quarry', 'With Quarry'],
-  [
-    'Time to shelve an instance with 2 GiB of changed blocks, when Nova, Glance and Quarry share two cores',
-    'unshelve',
-    times('off.2048.shelve', 'prepared.2048.shelve'),
-  ],
+  shelveRow,
   [
     'Time for Nova to download an uncached 1 GiB image from a fast Glance store',
     'fast-store',
@@ -82,18 +86,20 @@ const losses = tableOf(
   ],
 );
 
-function unshelveRows(changedMiB: number): readonly Row[] {
-  const shelveAndUnshelve = (way: string) => times(`${way}.${changedMiB}.shelve`, `${way}.${changedMiB}.unshelve`);
-  return [
-    [`**${mebibytes(changedMiB)} changed by the guest:** without Quarry`, 'unshelve', shelveAndUnshelve('off')],
-    ['With Quarry: host has a replica', 'unshelve', shelveAndUnshelve('prepared')],
-    ['With Quarry: host has neither a replica nor the base image', 'unshelve', shelveAndUnshelve('lacking')],
-  ];
-}
-
 const unshelves = tableOf(
-  ['ext4, 2 GiB base image', 'Shelve time', 'Unshelve time'],
-  ...[128, 2048].flatMap(unshelveRows),
+  [
+    'Unshelve time on ext4, 2 GiB base image',
+    'Without Quarry',
+    'Host has a replica',
+    'Host has neither a replica nor the base image',
+  ],
+  ...[128, 2048].map(
+    (changedMiB): Row => [
+      `${mebibytes(changedMiB)} changed by the guest`,
+      'unshelve',
+      times(...['off', 'prepared', 'lacking'].map((way) => `${way}.${changedMiB}.unshelve`)),
+    ],
+  ),
 );
 
 function replicaRow(label: string, name: string): Row {
@@ -295,6 +301,7 @@ const tables = new Map(
   Object.entries({
     gains,
     losses,
+    shelves,
     unshelves,
     replicas,
     listings,

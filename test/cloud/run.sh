@@ -30,6 +30,8 @@ Requires root on Debian 12. Runs all scenarios by default. SCENARIO can be a glo
   --replica-timings[=MIB,...]
               compare unshelves on a host that holds a replica, for a public and a private base image, with unshelves
               of a boot-from-volume instance. Implies --xfs
+  --shelve-timings
+              compare shelves with and without Quarry in alternating rounds
   --download-timings
               compare Nova's downloads from a fast Glance store with and without the gateway
   --boot-timings[=PART,...]
@@ -137,7 +139,7 @@ while [ $# -gt 0 ]; do
       export TIMING_SIZES=${1#*=}
       [[ $TIMING_SIZES =~ ^[0-9]+(,[0-9]+)*$ ]] || die "--timings takes sizes in MiB, such as 128,2048."
       if [[ $1 == --replica-* ]]; then selected+=(replica-timings) instances=xfs; else selected+=(timings); fi ;;
-    --download-timings) selected+=(download-timings) ;;
+    --shelve-timings | --download-timings) selected+=("${1#--}") ;;
     --boot-timings) selected+=(boot-timings) ;;
     --boot-timings=*) selected+=(boot-timings); select_boot_parts "${1#*=}" ;;
     --kolla)

@@ -301,6 +301,44 @@ replica_timings() {
   measure_stock_nova "$public"
 }
 
+SHELVE_MIB=2048
+
+# seeded_uploads HOST: prints how many uploads the node has chunked and shared since it started.
+seeded_uploads() {
+  on "$1" quarry status --metrics | awk '/^quarry_gateway_uploads_total.*"seeded"/ { sum += $NF } END { print sum + 0 }'
+}
+
+# measure_shelve NAME HOST IMAGE SEEDED: samples the time of a shelve, in which the node must share SEEDED uploads.
+measure_shelve() {
+  local id ms expected
+  expected=$(($(seeded_uploads "$2") + $4))
+  id=$(create "$3" "$2" big)
+  stop_guest "$id"
+  change_disk "$id" "$2" $SHELVE_MIB
+  ms=$(time_task "$id" shelve "$id")
+  add_sample "$1" "$ms"
+  wait_until 120 has_seeded_uploads "$2" $expected
+  delete_server "$id"
+}
+
+has_seeded_uploads() { [ "$(seeded_uploads "$1")" = "$2" ]; }
+
+# Shelve times vary with the disk's speed, so the rounds alternate between c1, which uses Glance directly, and c2.
+shelve_timings() {
+  local image
+  local -A samples
+  build_large_image large
+  image=$(new_image large.qcow2)
+  await_raw_image "$image"
+  set_mode c1 off
+  wait_for_node c1
+  for _ in $(seq "$TIMING_ROUNDS"); do
+    measure_shelve off.shelve c1 "$image" 0
+    measure_shelve prepared.shelve c2 "$image" 1
+  done
+  record_samples
+}
+
 DOWNLOAD_MIB=1024
 
 write_random_disk() {
