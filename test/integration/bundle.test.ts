@@ -58,13 +58,14 @@ test('a bundled node downloads an image from Glance', async () => {
   }
 });
 
-// An idle node was measured at 51 MiB, including 12 MiB for the transfer thread. Shared memory is excluded, because it
-// depends on other processes. The test is skipped with coverage, where daemons run from source and need more memory.
+// An idle node uses 60 to 63 MiB, including about 10 MiB each for the transfer thread and the LevelDB thread, so the
+// limit detects another thread. Shared memory is excluded, because it depends on other processes. The test is skipped
+// with coverage, where daemons run from source and need more memory.
 const canMeasure = process.platform === 'linux' && script !== mainScript;
 
-test.runIf(canMeasure)('an idle bundled node uses less than 62 MiB of private memory', async () => {
+test.runIf(canMeasure)('an idle bundled node uses less than 68 MiB of private memory', async () => {
   cluster = await createCluster({ command: [...daemonFlags, script] });
   const node = await cluster.startNode('node');
   await node.client.call(showStatus);
-  expect((await memoryOf(node.process.pid)).privateMiB).toBeLessThan(62);
+  expect((await memoryOf(node.process.pid)).privateMiB).toBeLessThan(68);
 });
