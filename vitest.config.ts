@@ -62,6 +62,7 @@ const slow = [
 /** Tests that take minutes each. `.ci/run` omits them to limit its run time, so run them before a release. */
 const long = [
   'packages/simulator/test/{predict,simulator-page}.test.ts',
+  'test/integration/{benchmarks,private-base-pool,storm-quarry,unshelve-memory}.test.ts',
   'test/integration/{hostile-delay,month,openstack-recordings,packages,stores,storm-until-disk}.test.ts',
 ];
 const withKeystone = {

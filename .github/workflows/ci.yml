@@ -55,3 +55,4 @@ jobs:
           node-version-file: .node-version
       - run: .ci/run
       - run: npm run test:all -- --project long
+      - run: npm run test:all -- nova-oracle
