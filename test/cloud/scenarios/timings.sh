@@ -308,8 +308,8 @@ seeded_uploads() {
   on "$1" quarry status --metrics | awk '/^quarry_gateway_uploads_total.*"seeded"/ { sum += $NF } END { print sum + 0 }'
 }
 
-# measure_shelve NAME HOST IMAGE SEEDED: samples the time of a shelve, in which the node must share SEEDED uploads.
-measure_shelve() {
+# sample_shelve NAME HOST IMAGE SEEDED: samples the time of a shelve, in which the node must share SEEDED uploads.
+sample_shelve() {
   local id ms expected
   expected=$(($(seeded_uploads "$2") + $4))
   id=$(create "$3" "$2" big)
@@ -333,8 +333,8 @@ shelve_timings() {
   set_mode c1 off
   wait_for_node c1
   for _ in $(seq "$TIMING_ROUNDS"); do
-    measure_shelve off.shelve c1 "$image" 0
-    measure_shelve prepared.shelve c2 "$image" 1
+    sample_shelve off.shelve c1 "$image" 0
+    sample_shelve prepared.shelve c2 "$image" 1
   done
   record_samples
 }
