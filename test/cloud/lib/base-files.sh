@@ -1,6 +1,6 @@
 # Helpers for seeded images and their base files.
 
-has_raw_image() { on controller journalctl -u quarry-seeder -o cat | grep -q "$1.*raw image published"; }
+has_raw_image() { on controller journalctl -u quarry-seeder -o cat | grep 'raw image published' | grep -q "$1"; }
 
 # seeded_image FILE: uploads a public image, waits for the seeder to publish its raw image, and prints the image ID.
 seeded_image() {

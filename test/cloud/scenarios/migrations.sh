@@ -5,8 +5,6 @@ for kind in prepared whole lazy; do
   scenario $kind-evacuation evacuation $kind
 done
 
-other_host() { if [ "$1" = c1 ]; then echo c2; else echo c1; fi; }
-
 # image_to_move KIND: prints the ID of an image that no host has in _base. Saves the raw contents as padded.raw.
 image_to_move() { if [ "$1" = lazy ]; then image_for_slow_hosts c1 c2; else padded_image tiny; fi; }
 

@@ -8,7 +8,6 @@ TIMING_VARIANTS=${QUARRY_TIMING_VARIANTS:-prepared lacking}
 
 # Polls the database, because frequent Nova API requests would slow down the unshelve.
 has_no_task() { [ "$(sql "select task_state from nova.instances where uuid = '$1'")" = NULL ]; }
-has_raw_image() { on controller journalctl -u quarry-seeder -o cat | grep 'raw image published' | grep -q "$1"; }
 await_raw_image() { on controller quarry watch now > /dev/null; POLL_SECONDS=2 wait_until 600 has_raw_image "$1"; }
 
 # sign_private_image IMAGE: makes the seeder read and sign a private image, which a lone download does not do.
