@@ -58,9 +58,8 @@ test('a bundled node downloads an image from Glance', async () => {
   }
 });
 
-// An idle node uses 60 to 63 MiB, including about 10 MiB each for the transfer thread and the LevelDB thread, so the
-// limit detects another thread. Shared memory is excluded, because it depends on other processes. The test is skipped
-// with coverage, where daemons run from source and need more memory.
+// The limit is low enough to detect an additional worker thread. Shared memory is excluded, because it depends on other
+// processes. The test is skipped with coverage, where daemons run from source and need more memory.
 const canMeasure = process.platform === 'linux' && script !== mainScript;
 
 test.runIf(canMeasure)('an idle bundled node uses less than 68 MiB of private memory', async () => {

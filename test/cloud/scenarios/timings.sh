@@ -307,7 +307,7 @@ seeded_uploads() {
   on "$1" quarry status --metrics | awk '/^quarry_gateway_uploads_total.*"seeded"/ { sum += $NF } END { print sum + 0 }'
 }
 
-# sample_shelve NAME HOST IMAGE SEEDED: samples the time of a shelve, in which the node must share SEEDED uploads.
+# sample_shelve NAME HOST IMAGE SEEDED: samples the shelve time. SEEDED is 1 if the node must share the snapshot, or else 0.
 sample_shelve() {
   local id ms expected
   expected=$(($(seeded_uploads "$2") + $4))
@@ -322,7 +322,7 @@ sample_shelve() {
 
 has_seeded_uploads() { [ "$(seeded_uploads "$1")" = "$2" ]; }
 
-# Shelve times vary with the disk's speed, so the rounds alternate between c1, which uses Glance directly, and c2.
+# c1 uses Glance directly, and c2 uses Quarry. Shelve times drift, so each round measures both hosts.
 shelve_timings() {
   local image
   local -A samples
