@@ -87,6 +87,13 @@ describe('with Quarry', () => {
     expectWithin(0.01, summary.completionSeconds, (3 * 10_000) / 500 + 7);
   });
 
+  test('a host also reads the deltas that it has downloaded, to verify them', async () => {
+    const hosts = 'cloneDisks = true\nnovaTime = "0s"\ndiskRead = "10MB/s"\nlink = "25Gbit/s"\ncores = 64';
+    const summary = await summaryOf({ hosts, baseMB: 10_000 });
+    expect(summary.peerBytes).toBeGreaterThan(0);
+    expectWithin(0.05, summary.completionSeconds, (3 * 10_000) / 10);
+  });
+
   test('without cloning, each host copies two deltas and the base image', async () => {
     const cloud = { hosts: 'diskWrite = "100MB/s"', unshelves: 'onReplicaHost = "100%"', baseMB: 10_000 };
     const summary = await summaryOf(cloud);
@@ -114,8 +121,9 @@ describe('with Quarry', () => {
       { bytes: 100, time: 1 },
     );
     expect(summary.bottleneck).toBe('seederCpu');
-    // The seeder reads 20 GB at 3.2 CPU seconds per GiB, and then sends them over the host's link.
-    expectWithin(0.1, summary.completionSeconds, (20e9 / 2 ** 30) * 3.2 + 20e9 / (25e9 / 8));
+    // The seeder reads 20 GB at 3.2 CPU seconds per GiB, and sends them over the host's link. The host
+    // then reads them from its disk at 3 GB/s.
+    expectWithin(0.1, summary.completionSeconds, (20e9 / 2 ** 30) * 3.2 + 20e9 / (25e9 / 8) + 20 / 3);
   });
 
   test("the rate limit covers the seeders' reads and the hosts' streams together", async () => {

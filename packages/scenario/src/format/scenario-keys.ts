@@ -50,7 +50,7 @@ const hosts: Keys<s.HostsTable> = {
   diskRead: {
     schema: rate,
     default: '3GB/s',
-    doc: 'Disk read throughput of each host. Every unshelve verifies the base file, and the delta if the host holds a replica. The load test ignores this key.',
+    doc: 'Disk read throughput of each host. Every unshelve reads the base file and the delta to verify them. The load test ignores this key.',
   },
   diskWrite: {
     schema: rate,
@@ -71,7 +71,7 @@ const hosts: Keys<s.HostsTable> = {
     schema: duration,
     // The average of 1.3 s to send and 3.2 s to receive, on an AMD EPYC. docs/load-harness.md names the benchmarks.
     default: '2.2s',
-    doc: 'CPU time for each GB that a host sends or receives. Copying a GB costs a third of this, and verifying it a sixth. The load test ignores this key.',
+    doc: 'CPU time for each GB that a host sends or receives. Copying a GB costs a third of this, and verifying it half. The load test ignores this key.',
   },
   novaTime: {
     schema: duration,

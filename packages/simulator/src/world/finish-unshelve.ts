@@ -5,10 +5,10 @@ import type { Host } from './world.ts';
 
 /**
  * The CPU time for copying and for verifying a byte, relative to that for sending or receiving it. `npm run bench --
- * night` measured 0.7 s per GB for a copy on ext4, and 0.4 s for verification.
+ * night` measured 0.7 s per GB for a copy on ext4, and 1.1 s for verification.
  */
 const COPY_CPU_FACTOR = 1 / 3;
-const VERIFY_CPU_FACTOR = 1 / 6;
+const VERIFY_CPU_FACTOR = 1 / 2;
 
 /** Work on a host's disk and CPUs, which run in parallel. */
 interface Job {
@@ -52,7 +52,8 @@ function startJobs(host: Host, image: number): Job[] {
     startJob(host, deltaBytesOf(storm, part), topology.diskReads[endpoint], VERIFY_CPU_FACTOR);
   const jobs: Job[] = [];
   if (!cloneDisks) jobs.push(startJob(host, takeBytesToCopy(host, image), topology.disks[endpoint], COPY_CPU_FACTOR));
-  if (diskReadBytesPerSecond !== undefined && replicaHosts?.includes(endpoint)) jobs.push(verify(image));
+  const isSnapshot = base !== undefined || replicaHosts !== undefined;
+  if (diskReadBytesPerSecond !== undefined && isSnapshot) jobs.push(verify(image));
   if (diskReadBytesPerSecond !== undefined && base !== undefined) {
     const scans = baseScans.get(host) ?? new Map<number, Job>();
     const last = scans.get(base);
