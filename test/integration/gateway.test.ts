@@ -3,10 +3,9 @@
 import { createHash, randomUUID } from 'node:crypto';
 import { once } from 'node:events';
 import { mkdtemp, rm, truncate } from 'node:fs/promises';
-import { connect, createServer, type AddressInfo } from 'node:net';
+import { createServer, type AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { pipeline } from 'node:stream';
 import { openSpool } from '@quarry/gateway';
 import { silentLogger, systemClock } from '@quarry/runtime';
 import { afterAll, afterEach, beforeAll, expect, onTestFinished, test } from 'vitest';
@@ -24,6 +23,7 @@ import {
 } from '../../packages/gateway/test/support/start-gateway.ts';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
 import { startCloud, type Cloud } from '../openstack/start-cloud.ts';
+import { relay } from '../setup/tls-front.ts';
 import { until } from './support/until.ts';
 
 const MIB = 2 ** 20;
@@ -176,7 +176,7 @@ describeWithOpenStack('the gateway in front of a real Glance', () => {
     let hasExpired = false;
     await using proxy = createServer((client) => {
       if (hasExpired) return void client.resume().end('HTTP/1.1 401 Unauthorized\r\nContent-Length: 0\r\n\r\n');
-      pipeline(client, connect(glancePort(), '127.0.0.1'), client, () => {});
+      relay(client, glancePort());
     });
     await once(proxy.listen(0, '127.0.0.1'), 'listening');
     const limits = { fileBytes: MIB, maxBytes: Infinity, minFree: 0, reserveBytes: 0 };

@@ -5,7 +5,6 @@ import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { connect, type AddressInfo, type Socket } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { pipeline } from 'node:stream';
 import { createServer } from 'node:tls';
 
 /** A hostname that never resolves. The server certificates are valid for this name and for 127.0.0.1. */
@@ -33,13 +32,23 @@ export function createCa(name: string): TestCa {
   }
 }
 
+/**
+ * Connects a client to a loopback port. `pipeline` would destroy the client's socket as soon as the server has closed,
+ * and so drop the end of a response to a slow client.
+ */
+export function relay(client: Socket, port: number): void {
+  const server = connect(port, '127.0.0.1').setNoDelay(true);
+  client.pipe(server).pipe(client);
+  server.on('error', () => client.destroy());
+  client.on('error', () => {}).on('close', () => server.destroy());
+}
+
 export async function startTlsFront(targetUrl: string, first: TestCa) {
   const sockets = new Set<Socket>();
   const listen = async ({ server: keys }: TestCa, port: number, host: string) => {
-    const started = createServer({ ...keys, noDelay: true }, (outer) => {
-      const inner = connect(Number(new URL(targetUrl).port), '127.0.0.1').setNoDelay(true);
-      pipeline(outer, inner, outer, () => {}); // either side may close first
-    });
+    const started = createServer({ ...keys, noDelay: true }, (client) =>
+      relay(client, Number(new URL(targetUrl).port)),
+    );
     started.on('connection', (socket: Socket) => sockets.add(socket));
     await once(started.listen(port, host), 'listening');
     return started;
