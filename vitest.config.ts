@@ -65,6 +65,14 @@ const long = [
   'test/integration/{benchmarks,private-base-pool,storm-quarry,unshelve-memory}.test.ts',
   'test/integration/{hostile-delay,month,openstack-recordings,packages,stores,storm-until-disk}.test.ts',
 ];
+/** Integration tests that `.ci/run` runs last, and omits on a machine that is too slow to finish them within the hour. */
+const extra = [
+  'test/integration/{compact,console,demo,edge-sites,explain,hosts,instance-history,join,new-cluster-key}.test.ts',
+  'test/integration/{faults,hostile-sources,hostile-tracker,openstack-faults,oversized-images,standby}.test.ts',
+  'test/integration/{lazy-files-service,prefetch-popular,private-base,raw-image-oracle,savings,seeder-account}.test.ts',
+  'test/integration/{shelved-before-install,shelved-readiness,two-seeders}.test.ts',
+  'test/integration/unshelve-{costs,tokens,without-seeder}.test.ts',
+];
 const withKeystone = {
   ...withProcesses,
   globalSetup: [...withProcesses.globalSetup, 'test/setup/shared-keystone.ts'],
@@ -85,8 +93,9 @@ const projects = [
     ...withKeystone,
     name: 'integration',
     include: ['test/integration/**/*.test.ts', ...clusters],
-    exclude: [...essentials, ...long],
+    exclude: [...essentials, ...extra, ...long],
   },
+  { ...withKeystone, name: 'extra', include: extra },
   { ...withKeystone, name: 'long', include: long },
 ];
 

@@ -54,5 +54,5 @@ jobs:
         with:
           node-version-file: .node-version
       - run: .ci/run
-      - run: npm run test:all -- --project long
+      - run: npm run test:all -- --project extra --project long
       - run: npm run test:all -- nova-oracle
