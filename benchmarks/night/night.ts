@@ -109,5 +109,7 @@ export function waitForReplica(host: Host, { signal }: Abortable): Promise<void>
 export async function emptyPageCache(root: string, options: Abortable): Promise<void> {
   await runToEnd(['sync', '--file-system', root], options);
   const drop = ['dd', 'if={}', 'iflag=nocache', 'count=0', 'status=none'];
-  await runToEnd(['find', root, '-xdev', '-type', 'f', '-size', '+1M', '-exec', ...drop, ';'], options);
+  // The daemons delete temporary files during the search.
+  const largeFiles = ['-ignore_readdir_race', '-xdev', '-type', 'f', '-size', '+1M'];
+  await runToEnd(['find', root, ...largeFiles, '-exec', ...drop, ';'], options);
 }
