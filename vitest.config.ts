@@ -65,7 +65,7 @@ const long = [
   'test/integration/{benchmarks,private-base-pool,storm-quarry,unshelve-memory}.test.ts',
   'test/integration/{hostile-delay,month,openstack-recordings,packages,stores,storm-until-disk}.test.ts',
 ];
-/** Integration tests that `.ci/run` runs last, and omits on a machine that is too slow to finish them within the hour. */
+/** `.ci/run` runs these integration tests last, and skips them if they would exceed its one-hour budget. */
 const extra = [
   'test/integration/{compact,console,demo,edge-sites,explain,hosts,instance-history,join,new-cluster-key}.test.ts',
   'test/integration/{faults,hostile-sources,hostile-tracker,openstack-faults,oversized-images,standby}.test.ts',

@@ -33,8 +33,8 @@ export function createCa(name: string): TestCa {
 }
 
 /**
- * Connects a client to a loopback port. `pipeline` would destroy the client's socket as soon as the server has closed,
- * and so drop the end of a response to a slow client.
+ * Forwards a connection to a loopback port. This avoids `pipeline`, which destroys the client's socket when the server
+ * closes, and so can truncate the response to a slow client.
  */
 export function relay(client: Socket, port: number): void {
   const server = connect(port, '127.0.0.1').setNoDelay(true);

@@ -87,7 +87,7 @@ describe('with Quarry', () => {
     expectWithin(0.01, summary.completionSeconds, (3 * 10_000) / 500 + 7);
   });
 
-  test('a host also reads the deltas that it has downloaded, to verify them', async () => {
+  test('a host verifies downloaded deltas by reading them from its disk', async () => {
     const hosts = 'cloneDisks = true\nnovaTime = "0s"\ndiskRead = "10MB/s"\nlink = "25Gbit/s"\ncores = 64';
     const summary = await summaryOf({ hosts, baseMB: 10_000 });
     expect(summary.peerBytes).toBeGreaterThan(0);

@@ -69,7 +69,7 @@ const hosts: Keys<s.HostsTable> = {
   },
   cpuPerGB: {
     schema: duration,
-    // The average of 1.3 s to send and 3.2 s to receive, on an AMD EPYC. docs/load-harness.md names the benchmarks.
+    // Based on "CPU time and verification" in benchmarks/README.md.
     default: '2.2s',
     doc: 'CPU time for each GB that a host sends or receives. Copying a GB costs a third of this, and verifying it half. The load test ignores this key.',
   },

@@ -4,8 +4,8 @@ import { Transfer } from '../engine/transfer.ts';
 import type { Host } from './world.ts';
 
 /**
- * The CPU time for copying and for verifying a byte, relative to that for sending or receiving it. `npm run bench --
- * night` measured 0.7 s per GB for a copy on ext4, and 1.1 s for verification.
+ * The CPU cost of copying and of verifying data, relative to `cpuPerGB`. To measure it, compare the unshelves on a
+ * replica host in `npm run bench -- night`.
  */
 const COPY_CPU_FACTOR = 1 / 3;
 const VERIFY_CPU_FACTOR = 1 / 2;
