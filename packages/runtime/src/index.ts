@@ -55,6 +55,7 @@ export { connectToServer, poolPerTrustStore, resolveInAdvance, type HttpServer }
 export { resolveName } from './resolve-name.ts';
 export { createConnectionPool, requestOverHttp, loadUndici, type HttpResponse } from './request-over-http.ts';
 export { readOverHttp } from './read-over-http.ts';
+export { readTextFile, readTextStream } from './read-text-file.ts';
 export type { DataRequest } from './read-over-http.ts';
 export type { DataResponse } from './read-response.ts';
 export { recycleBlock } from './received-blocks.ts';
