@@ -1,7 +1,8 @@
 """A nova-scheduler weigher that prefers to unshelve an instance on the host that shelved it.
 
 That host caches the changed blocks and the base image, so the unshelve needs no network transfer. The weigher reads
-only Nova's database. It never sees full or disabled hosts, because Placement and the filters exclude them first.
+only Nova's database. It never sees full or disabled hosts, or those that a server group's strict policy rules out,
+because Placement and the filters exclude them first.
 """
 from nova import context as nova_context
 from nova import objects
@@ -13,6 +14,7 @@ from oslo_log import log as logging
 
 LOG = logging.getLogger(__name__)
 MULTIPLIER = 'shelved_host_weight_multiplier'
+SOFT_POLICIES = ('soft-affinity', 'soft-anti-affinity')
 
 cfg.CONF.register_opt(
     # The default outweighs Nova's standard weighers combined (1 each), but not the build failure weigher.
@@ -32,7 +34,7 @@ class ShelvedHostWeigher(weights.BaseHostWeigher):
     def weigh_objects(self, weighed_hosts, request_spec):
         """Queries the database once for all hosts. If the query fails, all hosts receive the same weight."""
         try:
-            shelved_host = find_shelved_host(request_spec)
+            shelved_host = None if has_soft_policy(request_spec) else find_shelved_host(request_spec)
         except Exception:
             LOG.exception('Quarry cannot find the host that shelved instance %s', request_spec.instance_uuid)
             shelved_host = None
@@ -40,6 +42,18 @@ class ShelvedHostWeigher(weights.BaseHostWeigher):
 
     def _weigh_object(self, host_state, shelved_host):
         return 1 if host_state.host == shelved_host else 0
+
+
+def has_soft_policy(request_spec):
+    """Whether Nova's weighers place the instance relative to other members of its server group.
+
+    Any preference could outweigh theirs. Even one that only breaks ties could reunite an anti-affinity pair, because
+    members that are unshelved at the same time are not on any host yet.
+    """
+    group = request_spec.instance_group if 'instance_group' in request_spec else None
+    if group is None or group.policy not in SOFT_POLICIES:
+        return False
+    return any(member != request_spec.instance_uuid for member in group.members or [])
 
 
 def find_shelved_host(request_spec):

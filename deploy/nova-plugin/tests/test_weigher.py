@@ -52,10 +52,10 @@ class WeigherTest(unittest.TestCase):
             instance.create()
         return self.make_request(instance.uuid)
 
-    def choose(self, request_spec, hosts=None):
+    def choose(self, request_spec, hosts=None, classes=CLASSES):
         """Returns the name of the top-weighted host. Of the default hosts, stock Nova would choose the last."""
         handler = weights.HostWeightHandler()
-        weighers = [weigher() for weigher in handler.get_matching_classes(CLASSES)]
+        weighers = [weigher() for weigher in handler.get_matching_classes(classes)]
         hosts = hosts or [make_host(name, capacity) for capacity, name in enumerate(NAMES, 1)]
         return handler.get_weighed_objects(weighers, hosts, request_spec)[0].obj.host
 
@@ -64,6 +64,28 @@ class WeigherTest(unittest.TestCase):
             request_spec = self.add_instance('shelved_offloaded', {'shelved_host': name})
             for capacities in itertools.product([1, 5, 10], repeat=len(NAMES)):
                 self.assertEqual(name, self.choose(request_spec, list(map(make_host, NAMES, capacities))))
+
+    def test_chooses_the_same_host_as_stock_nova_under_a_soft_server_group_policy(self):
+        request_spec = self.add_instance('shelved_offloaded', {'shelved_host': 'a'})
+        partner = str(uuid.uuid4())
+        policies = ['soft-affinity', 'soft-anti-affinity']
+        # A partner without a host is shelved too, or is being unshelved at the same time.
+        for policy, partner_host in itertools.product(policies, [*NAMES, None]):
+            members = [request_spec.instance_uuid, partner]
+            request_spec.instance_group = objects.InstanceGroup(policy=policy, members=members)
+            for capacities in itertools.product([1, 10], repeat=len(NAMES)):
+                hosts = list(map(make_host, NAMES, capacities))
+                for host in hosts:
+                    host.instances = {partner: objects.Instance(uuid=partner)} if host.host == partner_host else {}
+                with self.subTest(policy=policy, partner_host=partner_host, capacities=capacities):
+                    self.assertEqual(self.choose(request_spec, hosts, CLASSES[:1]), self.choose(request_spec, hosts))
+
+    def test_prefers_the_shelving_host_if_the_server_group_leaves_nothing_to_weigh(self):
+        request_spec = self.add_instance('shelved_offloaded', {'shelved_host': 'a'})
+        for policy, others in ('anti-affinity', [str(uuid.uuid4())]), ('soft-anti-affinity', []):
+            members = [request_spec.instance_uuid, *others]
+            request_spec.instance_group = objects.InstanceGroup(policy=policy, members=members)
+            self.assertEqual('a', self.choose(request_spec))
 
     def test_has_no_effect_if_the_shelving_host_is_not_a_candidate(self):
         self.assertEqual('c', self.choose(self.add_instance('shelved_offloaded', {'shelved_host': 'full'})))
