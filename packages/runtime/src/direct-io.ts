@@ -1,6 +1,7 @@
 /** Reads and buffers for direct I/O, which bypasses the page cache. See O_DIRECT in open(2). */
 import { closeSync, constants, openSync, readSync } from 'node:fs';
 import { errorCode } from './coded-error.ts';
+import { evictPages } from './linux/evict-pages.ts';
 
 /** The alignment of offsets, lengths and buffers that is valid on every device. */
 export const PAGE_BYTES = 4096;
@@ -14,7 +15,8 @@ export function allocateAligned(bytes: number): Uint8Array {
 export interface DeviceReader extends Disposable {
   /**
    * Returns the bytes of a range at any offset, or fewer at the end of the file. They are valid until this thread's next
-   * read. The kernel first writes any dirty pages of the range to the device.
+   * read. The range is first written to the device and evicted from the page cache, so that a later buffered read does not
+   * find an older copy either.
    * @throws system errors
    */
   read(position: number, length: number): Uint8Array;
@@ -37,6 +39,9 @@ export function openDeviceReader(fd: number): DeviceReader {
       const skipped = position % PAGE_BYTES;
       const alignedBytes = Math.ceil((skipped + length) / PAGE_BYTES) * PAGE_BYTES;
       if (buffer.length < alignedBytes) buffer = allocateAligned(alignedBytes);
+      // Some file systems accept O_DIRECT but still read the page cache, such as btrfs for compressed data and ext4 with
+      // `data=journal`.
+      evictPages(direct ?? fd, position, length);
       let done = 0;
       // A direct read can continue only at a page boundary, and it ends elsewhere only at the end of the file.
       while (done < alignedBytes && done % PAGE_BYTES === 0) {
