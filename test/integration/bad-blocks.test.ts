@@ -1,5 +1,6 @@
 // Changes blocks below a host's file system while its instances are shelved. The page cache keeps the good data, so only
 // a read from the device finds the damage. btrfs has checksums, and so turns a changed block into an unreadable one.
+// The opposite case is a bad copy in the page cache of a block that is intact on the device.
 import { randomBytes, randomUUID } from 'node:crypto';
 import { copyFile, mkdir, open, readdir, readFile, rm, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
@@ -20,6 +21,7 @@ import { until } from './support/until.ts';
 const MIB = 2 ** 20;
 const DISK_MIB = 64;
 const DEVICE_MIB = 1024;
+const ROT = 'rot!';
 const DROP_PAGES = ['dd', 'if={}', 'iflag=nocache', 'count=0', 'status=none'];
 const FILE_SYSTEMS = ['xfs', 'ext4', 'btrfs'];
 const mountable = await Promise.all(FILE_SYSTEMS.map((name) => canMount(onLoopDevice(`mkfs.${name}`))));
@@ -39,27 +41,42 @@ async function startHostOn(site: Site, fileSystem: string) {
   onTestFinished(async () => void (await runToEnd([...site.prefix, 'umount', '--lazy', directory])));
   const host = await site.startCompute(fileSystem, directory);
   onTestFinished(() => host.node.kill());
+  const readPages = async (): Promise<void> => {
+    for (const entry of await readdir(directory, { recursive: true, withFileTypes: true }))
+      if (entry.isFile() && /\.(pack|image)$|^[\da-f]{40}$/.test(entry.name))
+        await readFile(join(entry.parentPath, entry.name));
+  };
+  /** Overwrites the start of every block on the device that begins with `text`. */
+  const overwrite = async (text: string, replacement: string): Promise<void> => {
+    await using file = await open(image, 'r+');
+    const block = Buffer.alloc(MIB);
+    let copies = 0;
+    for (let offset = 0; offset < DEVICE_MIB * MIB; offset += MIB) {
+      await file.read(block, 0, MIB, offset);
+      for (let at = 0; at < MIB; at += 4096) {
+        if (block[at] === 0 || block.toString('latin1', at, at + text.length) !== text) continue;
+        await file.write(replacement, offset + at);
+        copies += 1;
+      }
+    }
+    expect(copies).toBeGreaterThan(0);
+  };
   return {
     ...host,
     instances: join(directory, 'instances'),
     /** Overwrites every copy of `marker` on the device. */
     async damage(marker: string): Promise<void> {
       await runToEnd(['sync', '--file-system', directory]);
-      for (const entry of await readdir(directory, { recursive: true, withFileTypes: true }))
-        if (entry.isFile() && /\.(pack|image)$|^[\da-f]{40}$/.test(entry.name))
-          await readFile(join(entry.parentPath, entry.name));
-      await using file = await open(image, 'r+');
-      const block = Buffer.alloc(MIB);
-      let copies = 0;
-      for (let offset = 0; offset < DEVICE_MIB * MIB; offset += MIB) {
-        await file.read(block, 0, MIB, offset);
-        for (let at = 0; at < MIB; at += 4096) {
-          if (block[at] === 0 || block.toString('latin1', at, at + marker.length) !== marker) continue;
-          await file.write('rot!', offset + at);
-          copies += 1;
-        }
-      }
-      expect(copies).toBeGreaterThan(0);
+      await readPages();
+      await overwrite(marker, ROT);
+    },
+    /** Leaves a bad copy in the page cache of every block with `marker`, as a device does that misreads them once. */
+    async misread(marker: string): Promise<void> {
+      await runToEnd(['sync', '--file-system', directory]);
+      await runToEnd(['find', directory, '-xdev', '-type', 'f', '-size', '+1M', '-exec', ...DROP_PAGES, ';']);
+      await overwrite(marker, ROT);
+      await readPages();
+      await overwrite(ROT + marker.slice(ROT.length), marker);
     },
   };
 }
@@ -111,6 +128,7 @@ describeWithOpenStack('an unshelve', () => {
         await runToEnd(['qemu-img', 'compare', '-T', 'none', disk.path, path], { prefix: site.prefix });
       };
 
+      if (fileSystem === 'ext4') await host.misread(healthy.marker);
       await unshelve(healthy);
       expect(await warningsOf(host.node)).not.toContain('corrupt');
 

@@ -3,6 +3,7 @@ import { spawnSync } from 'node:child_process';
 import { mkdtemp, open, readdir, readFile, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { digestOf, digestRangesSync } from '@quarry/content';
 import { syncDirectory, systemClock } from '@quarry/runtime';
 import { createRangeCopier } from '@quarry/runtime/linux';
 import { afterEach, beforeEach, expect, test } from 'vitest';
@@ -10,11 +11,11 @@ import { CHUNK, numbers, openRawFileHost, publishRawImage } from '../../packages
 import { publishRelatedRawImages, type RawFileHost } from '../../packages/daemon/test/support/raw-file-host.ts';
 import { createTestNode } from '../../packages/image/test/support/test-node.ts';
 import { writeDisk } from '../../packages/nova/src/writer/write-disk.ts';
-import { flatDiskOf, qcow2Of } from '../../packages/nova/test/support/nova-host.ts';
+import { diskFileDeps, flatDiskOf, qcow2Of } from '../../packages/nova/test/support/nova-host.ts';
 import { nodeCommand, runToEnd, startProcess } from '../../packages/storm/src/toolkit/processes.ts';
 import { describeFile } from '../oracle/file-traits.ts';
 import { describeIf, isInstalled } from '../setup/describe-with.ts';
-import { canMount, POWER_FAILURE, mountPrivately, REMOUNT, XFS } from './support/private-mount.ts';
+import { canMount, onLoopDevice, POWER_FAILURE, mountPrivately, REMOUNT, XFS } from './support/private-mount.ts';
 
 const MIB = 2 ** 20;
 const seeder = createTestNode();
@@ -58,7 +59,7 @@ async function writeChanges(
     for await (const { ranges } of file.readFiles([{ from: 0, to: virtualBytes }])) yield ranges;
   }
   const disk = { ...flatDiskOf(Buffer.from(rawImage.bytes)), batches: batches() };
-  return await writeDisk({ path, virtualBytes, backingFile: undefined, isPreallocated }, disk, {});
+  return await writeDisk(diskFileDeps, { path, virtualBytes, backingFile: undefined, isPreallocated }, disk, {});
 }
 
 describeIf(
@@ -135,7 +136,7 @@ describeIf(
       }
       const raw = Buffer.concat([bytes.subarray(shift, shift + 8 * CHUNK), bytes]);
       const file = { path: join(base, 'disk'), virtualBytes: raw.length, backingFile: undefined };
-      await writeDisk(file, { ...flatDiskOf(raw), batches: batches() }, {});
+      await writeDisk(diskFileDeps, file, { ...flatDiskOf(raw), batches: batches() }, {});
       expect((await readFile(file.path)).equals(qcow2Of(raw))).toBe(true);
       expect(await describeFile(file.path)).toMatchObject({ selfSharedBytes: 0, sharedBytes: bytes.length });
     });
@@ -166,6 +167,27 @@ describeIf(
     );
   },
 );
+
+const JOURNALED = onLoopDevice('mkfs.ext4', '32M').replace('-o loop', '-o loop,data=journal');
+
+describeIf((await canMount(JOURNALED)) ? [] : ['root'], 'a file system whose direct reads use the page cache', () => {
+  test('does not hide a bad block from verification', async () => {
+    const disk = await mountPrivately(JOURNALED, join(root, 'disk'));
+    closers.push(disk.close);
+    const bytes = Buffer.alloc(4 * MIB, 'data').fill('mark', MIB, MIB + 4096);
+    await writeFile(join(disk.path, 'file'), bytes);
+    await disk.run('umount "$0" && mount -o loop,data=journal "$0.img" "$0"');
+    await using file = await open(join(disk.path, 'file'));
+    await file.readFile();
+    await using device = await open(join(root, 'disk.img'), 'r+');
+    const image = await device.readFile();
+    // The journal has another copy.
+    for (let at = 0; at < image.length; at += 1024)
+      if (image.toString('latin1', at, at + 4) === 'mark') await device.write(Buffer.alloc(1024, 'rot!'), 0, 1024, at);
+    const found = digestRangesSync([{ fd: file.fd, position: MIB, length: 4096 }]);
+    expect(Buffer.from(found)).toEqual(digestOf(Buffer.alloc(4096, 'rot!')));
+  });
+});
 
 describeIf((await canMount(TMPFS)) ? [] : ['root'], 'base files on a small, separate file system', () => {
   test('leaves no files behind if an image does not fit, and reclaims space when Nova deletes a base file', async () => {

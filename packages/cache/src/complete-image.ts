@@ -3,7 +3,7 @@ import { open } from 'node:fs/promises';
 import type { FileHandle } from 'node:fs/promises';
 import { addChunk, chunkLength, createChunkSet, digestRangesSync, findDiffering } from '@quarry/content';
 import { isEmpty, isZero, limits } from '@quarry/content';
-import type { DigestRanges, ImageRun, PackId, CachedImage } from '@quarry/content';
+import type { DigestRanges, ImageRun, PackDescriptor, PackId, CachedImage } from '@quarry/content';
 import { allFinished, errorCode, type FileRange } from '@quarry/runtime';
 import { createRangeCopier, type RangeCopy } from '@quarry/runtime/linux';
 import { CacheError } from './errors.ts';
@@ -74,9 +74,9 @@ export function lostChunksError({ image: { name } }: ImageJob): CacheError {
 }
 
 /**
- * Verifies the image's chunks, and copies or clones those that are stored elsewhere into the image file. If this process
- * created the file (`isOwnFile`), the chunks that have just arrived in it are not read again. Continues after a corrupt
- * chunk, so that a single call finds all of them.
+ * Copies or clones the chunks that are stored elsewhere into the image file, and verifies that file on the device. If
+ * this process created the file (`isOwnFile`), the chunks that have just arrived in it are not read again. Continues after
+ * a corrupt chunk, so that a single call finds all of them.
  * @throws CacheError CACHE_CHUNK_ABSENT if a chunk to be read is absent or corrupt. Corrupt chunks are marked absent
  */
 export async function completeImage(
@@ -88,21 +88,28 @@ export async function completeImage(
   const { isOld = () => true } = job.image;
   const isVerified = (step: Step): boolean =>
     isOwnFile && isPlaced(step, path) && !chunksOfRun(step).some((chunk) => isOld(step.pack.id, chunk));
-  const copier = createRangeCopier();
+  const copier = createRangeCopier({ skipsBadBlocks: true });
   let hasLostChunks = false;
   /**
-   * Verifies the given chunk ranges of one pack and copies them into the image file. Resolves to false if a chunk is
+   * Copies the given chunk ranges of one pack into the image file and verifies them there. Resolves to false if a chunk is
    * absent or corrupt.
    */
   const take = async (steps: readonly Step[]): Promise<boolean> => {
     const { pack, descriptor } = steps[0] as Step;
     await using opened = await openChunks(parts, pack, descriptor, steps).catch(ignoreAbsent);
     if (!opened) return false;
+    const copies = copiesOf(steps, opened.ranges, path);
+    const copyAndVerify = async (): Promise<boolean> => {
+      await copier.copy(file.fd, copies);
+      if (copies.length > 0) await file.datasync();
+      return await hasSteps(job, file.fd, steps);
+    };
+    if (!hasLostChunks && (await copyAndVerify())) return opened.isIntact();
     const damaged = createChunkSet(descriptor.chunkCount);
     for (const chunk of await opened.findDamaged(digestRanges)) addChunk(damaged, chunk);
     if (!isEmpty(damaged)) await parts.marks.dropDamaged(pack, descriptor, damaged);
-    else if (!hasLostChunks) await copier.copy(file.fd, copiesOf(steps, opened.ranges, path));
-    return isEmpty(damaged) && opened.isIntact();
+    // If the source is intact, the copy went wrong, for example because of a bad page that `findDamaged` has now evicted.
+    return isEmpty(damaged) && !hasLostChunks && (await copyAndVerify()) && opened.isIntact();
   };
   const unverified = stepsOf(job).filter((step) => !isVerified(step));
   for (const steps of batchesOf(unverified, ({ count }) => count)) {
@@ -155,23 +162,30 @@ export async function hasImageBytes(job: ImageJob, path: string): Promise<boolea
   await using file = await open(path);
   const digestRanges = digestRangesOf(job);
   const { fd } = file;
-  const matches = async ({ descriptor, first, count, offset }: Step): Promise<boolean> => {
-    const chunks = chunksOfRun({ first, count });
-    const ranges = chunks.map((chunk) => {
-      const position = offset + bytesBetween(descriptor, first, chunk);
-      return { fd, position, length: chunkLength(descriptor, chunk) };
-    });
-    return findDiffering(descriptor, chunks, await digestRanges(ranges)).length === 0;
-  };
   for (const steps of batchesOf(stepsOf(job), ({ count }) => count)) {
     job.check();
-    if ((await allFinished(steps.map(matches))).includes(false)) return false;
+    if (!(await hasSteps(job, fd, steps))) return false;
   }
   for (const ranges of batchesOf(zeroRangesOf(job.image, fd), () => 1)) {
     job.check();
     if (!isZero(await digestRanges(ranges))) return false;
   }
   return true;
+}
+
+/** Whether the device has the right chunks at the steps' offsets in the file. */
+async function hasSteps(job: ImageJob, fd: number, steps: readonly Step[]): Promise<boolean> {
+  const matches = async ([descriptor, ofPack]: readonly [PackDescriptor, readonly Step[]]): Promise<boolean> => {
+    const ranges = ofPack.flatMap((step) =>
+      chunksOfRun(step).map((chunk) => {
+        const position = step.offset + bytesBetween(descriptor, step.first, chunk);
+        return { fd, position, length: chunkLength(descriptor, chunk) };
+      }),
+    );
+    const chunks = ofPack.flatMap((step) => chunksOfRun(step));
+    return findDiffering(descriptor, chunks, await digestRangesOf(job)(ranges)).length === 0;
+  };
+  return !(await allFinished([...Map.groupBy(steps, ({ descriptor }) => descriptor)].map(matches))).includes(false);
 }
 
 /** Yields the ranges between the image's chunks, each at most as large as a chunk. */

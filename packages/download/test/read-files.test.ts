@@ -1,11 +1,11 @@
-// The file ranges that `readFiles` yields must contain the image's data. Otherwise the read must fail.
+// After `verifyCached`, the file ranges that `readFiles` yields must contain the image's data, as must a linked file.
 import { execSync } from 'node:child_process';
 import { existsSync, readdirSync, readlinkSync, writeSync } from 'node:fs';
 import { mkdtemp, open, readdir, readFile, rm, truncate, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { digestRangesSync, fullChunkSet, type DigestRanges, type PackId } from '@quarry/content';
-import { createCompute, type ImageRange } from '@quarry/image';
+import { digestRangesSync, type DigestRanges } from '@quarry/content';
+import { createCompute, verifyCached, type ImageRange } from '@quarry/image';
 import { systemClock } from '@quarry/runtime';
 import { createDiskCache } from '@quarry/cache';
 import * as fc from 'fast-check';
@@ -44,6 +44,10 @@ async function start(image: Uint8Array) {
     node,
     file,
     damaged,
+    async verifyAndRead(wanted: readonly ImageRange[]): Promise<Buffer> {
+      await verifyCached({ ...node, compute }, found.manifest, { descriptorOf: await file.describe() });
+      return await readAll(file, wanted);
+    },
     open: (options: ImageFileOptions) => openImageFile({ ...node, compute, clock: systemClock }, found, options),
     async packFiles(): Promise<string[]> {
       const entries = await readdir(join(root, 'packs'), { recursive: true, withFileTypes: true });
@@ -78,7 +82,7 @@ const DAMAGES: Readonly<Record<string, (path: string, share: number) => Promise<
   truncated: (path, share) => truncate(path, Math.floor(share * CHUNK)),
 };
 
-test('readFiles yields correct data even if the cache files are corrupted or truncated between reads', async () => {
+test('readFiles yields correct data after verifyCached, even if the cache files were corrupted or truncated', async () => {
   const share = fc.double({ min: 0, max: 1, noNaN: true });
   const round = fc.record({
     shares: fc.array(fc.tuple(share, share), { maxLength: 4 }),
@@ -91,7 +95,7 @@ test('readFiles yields correct data even if the cache files are corrupted or tru
       const ends = shares.map((pair) => pair.map((part) => Math.floor(part * image.length)).sort((a, b) => a - b));
       const wanted = ends.map(([from = 0, to = 0]) => ({ from, to }));
       const expected = Buffer.concat(wanted.map(({ from, to }) => image.subarray(from, to)));
-      expect((await readAll(host.file, wanted)).equals(expected)).toBe(true);
+      expect((await host.verifyAndRead(wanted)).equals(expected)).toBe(true);
       await host.node.cache.sync();
       for (const path of await host.packFiles()) await DAMAGES[damage]?.(path, at);
     }
@@ -110,26 +114,51 @@ describe('verification of cached chunks', () => {
       await host.file.fill();
       await host.node.cache.sync();
       host.state.hashedBytes = 0;
-      expect((await readAll(host.file, [{ from: 0, to: image.length }])).equals(image)).toBe(true);
+      expect((await host.verifyAndRead([{ from: 0, to: image.length }])).equals(image)).toBe(true);
       return host.state.hashedBytes / image.length;
     };
     return { ...host, path, read };
   }
 
-  test('hashes every cached chunk in every read', async () => {
+  test('hashes every cached chunk once, and not again in readFiles', async () => {
     await using host = await startWithHalf();
     expect([await host.read(), await host.read()]).toEqual([1, 1]);
     expect(host.damaged).toEqual([]);
   });
 
-  test('fails instead of yielding a chunk that arrives on a block that corrupts every write', async () => {
-    await using host = await start(image);
+  test('readFiles finds and replaces a truncated pack file by itself', async () => {
+    await using host = await startWithHalf();
+    await truncate(host.path, 3 * CHUNK);
+    expect(
+      (await readAll(host.file, [{ from: 0, to: image.length / 2 }])).equals(image.subarray(0, image.length / 2)),
+    ).toBe(true);
+    expect(host.damaged).toEqual([host.path]);
+  });
+
+  test.for([
+    ['repairs a copy that went wrong once', 1],
+    ['fails if every copy goes wrong', Infinity],
+  ] as const)('linking a whole file %s', async ([, times]) => {
+    await using host = await startWithHalf();
+    await using file = host.open({ cacheFile: { directory: undefined } });
+    let damages = 0;
     host.state.beforeHashing = async () => {
-      for (const path of await host.packFiles()) await DAMAGES.flipped?.(path, 0);
+      const [name = ''] = await readdir(join(host.root, 'images'));
+      if (damages < times) await DAMAGES.flipped?.(join(host.root, 'images', name), 0.25);
+      damages += 1;
     };
-    await expect(readAll(host.file, [{ from: 0, to: image.length }])).rejects.toMatchObject({
-      code: 'IMAGE_CHUNK_BAD',
-    });
+    if (times === 1) expect((await readFile(await file.link())).equals(image)).toBe(true);
+    else await expect(file.link()).rejects.toMatchObject({ code: 'IMAGE_CHUNKS_ABSENT' });
+    expect(host.damaged).toEqual([]);
+  });
+
+  test('hashes the chunks that it copies into a whole file only once', async () => {
+    await using host = await startWithHalf();
+    await using file = host.open({ cacheFile: { directory: undefined } });
+    expect((await readFile(await file.link())).equals(image)).toBe(true);
+    // The cached half is rounded up to whole chunks.
+    expect(host.state.hashedBytes / image.length).toBeGreaterThanOrEqual(0.5);
+    expect(host.state.hashedBytes / image.length).toBeLessThan(0.75);
   });
 
   test('does not hash the chunks again that arrive while a whole file is linked', async () => {
@@ -152,7 +181,7 @@ describe('verification of cached chunks', () => {
   test('hashes a repeated chunk once', async () => {
     await using host = await start(Buffer.alloc(200 * CHUNK, 0xff));
     await host.file.fill();
-    await readAll(host.file, [{ from: 0, to: 200 * CHUNK }]);
+    await host.verifyAndRead([{ from: 0, to: 200 * CHUNK }]);
     expect(host.state.hashedBytes).toBeGreaterThan(0);
     expect(host.state.hashedBytes).toBeLessThanOrEqual(8 * CHUNK);
   });
@@ -197,14 +226,6 @@ test('readFiles yields scattered chunks in one batch with read-only file descrip
     for (const { fd } of ranges) expect(() => writeSync(fd, 'x')).toThrow('EBADF');
   }
   expect(lengths).toEqual([20 * CHUNK]);
-});
-
-test('readFiles fails if the cache loses chunks while the caller is copying them', async () => {
-  await using host = await start(noise(4 * CHUNK, 2));
-  const batches = host.file.readFiles([{ from: 0, to: 4 * CHUNK }]);
-  await batches.next();
-  await host.node.cache.dropChunks(host.file.manifest.packs[0] as PackId, fullChunkSet(4));
-  await expect(batches.next()).rejects.toMatchObject({ code: 'IMAGE_CHUNK_BAD' });
 });
 
 test('fillFromLocalFile caches data from a local file only if it matches the image', async () => {

@@ -1,8 +1,9 @@
-// Resolves ranges of a cached image to verified ranges of the cache's files. No image data passes through the calling
-// thread.
+// Resolves ranges of a cached image to ranges of the cache's files, and verifies them. No image data passes through the
+// calling thread.
 import { endOfGap, endOfRun, limits } from '@quarry/content';
 import type { ChunkRun, ChunkSet, Manifest, OpenChunks, PackDescriptor, PackId } from '@quarry/content';
 import { allFinished, errorCode, type AbortOptions, type FileRange } from '@quarry/runtime';
+import { areInRegularFiles } from '@quarry/runtime/linux';
 import { dropDamaged, type BlockReaderDeps } from './block-reader.ts';
 import { cacheFailure } from './image-error.ts';
 import { digestRangesOf, imageRuns, offsetInImage, type WantedRun } from './image-runs.ts';
@@ -23,7 +24,7 @@ export interface RangeReaderOptions extends AbortOptions {
   readonly descriptorOf: (pack: PackId) => PackDescriptor | Promise<PackDescriptor>;
   /**
    * Selects the chunks to verify. Default: all, including those that have just arrived, because a chunk that was dropped
-   * for a bad block returns to the same place on the disk.
+   * for a bad block returns to the same place on the disk. A batch is always verified if one of its files is too short.
    */
   readonly isOld?: ChunkTest;
 }
@@ -57,27 +58,35 @@ export async function openBatch(
     opened.set(descriptor, open);
     for (const [i, run] of ofPack.entries()) places.set(run, clipTo(run, open.ranges[i] ?? []));
   }
-  const verified = await allFinished([...opened].map(([descriptor, open]) => verify(deps, descriptor, open, options)));
+  const fileRanges = runs.flatMap((run) => places.get(run) ?? []);
+  const isTruncated = !(await areInRegularFiles(fileRanges).catch((cause: unknown) => {
+    throw cacheFailure('reading an image', cause, options.signal);
+  }));
+  const verifying = isTruncated ? { ...options, isOld: () => true } : options;
+  const verified = await allFinished(
+    [...opened].map(([descriptor, open]) => verify(deps, descriptor, open, verifying)),
+  );
   if (verified.includes(false) || runs.length === 0) return undefined;
   const kept = files.move();
   return {
     length: runs.reduce((sum, { wanted }) => sum + wanted.to - wanted.from, 0),
-    ranges: runs.flatMap((run) => places.get(run) ?? []),
+    ranges: fileRanges,
     isIntact: () => opened.values().every((open) => open.isIntact()),
     [Symbol.asyncDispose]: () => kept.disposeAsync(),
   };
 }
 
 /**
- * Verifies the cached chunks of an image that `isOld` selects, and marks corrupt ones as absent. Fetches nothing. The
- * caller must hold a reference to the packs.
+ * Verifies the cached chunks of the packs that `isOld` selects, marks corrupt ones as absent, and resolves to whether
+ * there were none. Fetches nothing. The caller must hold a reference to the packs.
  * @throws the same errors as `openBatch`
  */
 export async function verifyCached(
   deps: BlockReaderDeps,
-  { packs }: Manifest,
+  { packs }: Pick<Manifest, 'packs'>,
   options: RangeReaderOptions,
-): Promise<void> {
+): Promise<boolean> {
+  let isIntact = true;
   for (const pack of packs) {
     const descriptor = await options.descriptorOf(pack);
     for (;;) {
@@ -85,10 +94,11 @@ export async function verifyCached(
       if (runs.length === 0) break;
       await using open = await openPack(deps, descriptor, runs, options);
       if (!open) continue; // the pack has just lost chunks
-      await verify(deps, descriptor, open, options);
+      if (!(await verify(deps, descriptor, open, options))) isIntact = false;
       break;
     }
   }
+  return isIntact;
 }
 
 function runsIn(set: ChunkSet | undefined): ChunkRun[] {

@@ -13,11 +13,12 @@ import * as fc from 'fast-check';
 import { expect, onTestFinished, test } from 'vitest';
 import { propertyRuns } from '../../../test/setup/property-runs.ts';
 import { noise } from '../../image/test/support/any-image.ts';
+import { END_OF_BATCHES } from '../src/writer/disk-messages.ts';
 import { lockPathOf, withNovaLock } from '../src/writer/nova-locks.ts';
 import { createWriterServer } from '../src/writer/writer-server.ts';
 import type { DiskWriter } from '../src/writer/disk-writer.ts';
 import { writeDisk } from '../src/writer/write-disk.ts';
-import { createNovaHost, qcow2Of, snapshot } from './support/nova-host.ts';
+import { createNovaHost, diskFileDeps, flatDiskOf, qcow2Of, snapshot } from './support/nova-host.ts';
 
 const CLUSTER = 65536;
 const CLUSTERS = 3;
@@ -31,7 +32,8 @@ async function start() {
   const host = await createNovaHost();
   const at = (name: string): string => join(host.nova.instancesPath, name);
   const place: DiskWriter['place'] = async ({ rawBytes, disk }) => {
-    if (disk) await writeDisk({ path: at('disk'), virtualBytes: rawBytes, backingFile: undefined }, disk, {});
+    if (disk)
+      await writeDisk(diskFileDeps, { path: at('disk'), virtualBytes: rawBytes, backingFile: undefined }, disk, {});
     return undefined;
   };
   const server = createWriterServer({ place } as DiskWriter, silentLogger);
@@ -40,17 +42,24 @@ async function start() {
   const post = (path: string, headers = {}) =>
     httpRequest({ socketPath: at('socket'), method: 'POST', path, headers, agent: false }).on('error', () => {});
 
-  /** Sends one batch with an arbitrary table. Resolves to the error code, if any. */
-  const send = async (fds: readonly number[], table: readonly number[]): Promise<string | undefined> => {
+  /** Sends one batch with an arbitrary table, and the digests of `data`. Resolves to the error code, if any. */
+  const send = async (
+    fds: readonly number[],
+    table: readonly number[],
+    data: Buffer = own,
+    path = '/place-disk',
+  ): Promise<string | undefined> => {
     const upgrading = post('/c', { connection: 'upgrade', upgrade: 'descriptors' }).end();
     const channel = detachSocket((await once(upgrading, 'upgrade'))[1] as Socket);
     using _closing = { [Symbol.dispose]: () => closeSync(channel) };
     const query = `instance=i&rawBytes=${DISK_BYTES}&dataCount=${CLUSTERS}&zeroedCount=0&channel=c`;
-    const placing = post(`/place?${query}`, { connection: 'keep-alive' });
+    const placing = post(`${path}?${query}`, { connection: 'keep-alive' });
     placing.write(new Uint8Array(Uint32Array.of(0, 1, 2).buffer));
     const [response] = (await once(placing, 'response')) as [IncomingMessage];
     for (const fd of fds) sendMessage(channel, { data: Buffer.alloc(1), fd });
-    placing.end(new Uint8Array(Float64Array.from(table).buffer));
+    placing.write(new Uint8Array(Float64Array.from(table).buffer));
+    placing.write(END_OF_BATCHES);
+    placing.end(await flatDiskOf(data).digestsOf(Uint32Array.of(0, 1, 2)));
     const lines = await Array.fromAsync(createInterface({ input: response }));
     placing.destroy();
     return (JSON.parse(lines.at(-1) ?? '') as { error?: { code: string } }).error?.code;
@@ -94,17 +103,23 @@ test("writes only the disk writer's own header and tables, plus data that the da
   let writtenCount = 0;
   const property = fc.property(batch, async ({ fds, ranges, extraFiles }) => {
     await rm(at('disk'), { force: true });
-    const error = await send(fds, [fds.length + extraFiles, ranges.length, ...ranges.flat()]);
+    const data = Buffer.concat(ranges.map(([, position, length]) => own.subarray(position, position + length)));
+    const error = await send(fds, [fds.length + extraFiles, ranges.length, ...ranges.flat()], data);
     expect(countOpen(at('own'))).toBe(1);
     expect((await readFile(at('own'))).equals(own)).toBe(true);
     expect((await readFile(at('secret'))).equals(secret)).toBe(true);
     if (error !== undefined) return;
     writtenCount += 1;
-    const data = Buffer.concat(ranges.map(([, position, length]) => own.subarray(position, position + length)));
     expect((await readFile(at('disk'))).equals(qcow2Of(data))).toBe(true);
   });
   await fc.assert(property, { numRuns: propertyRuns(150), examples: opened.map((fd) => [only(fd)]) });
   expect(writtenCount).toBeGreaterThan(0);
+});
+
+test('refuses a disk from a node that sends no digests', async () => {
+  const { at, send } = await start();
+  expect(await send([], [], own, '/place')).toBe('WRITER_REFUSED');
+  expect(existsSync(at('disk'))).toBe(false);
 });
 
 test("keeps the disk writer's lock when the daemon sends a descriptor for Nova's lock file", async () => {

@@ -9,7 +9,7 @@ import type { FetchByteCounts } from './run-fetch.ts';
 
 /**
  * An image, or its raw image, exposed as a file that is filled on demand. Contract:
- * - A read either returns data that matches the signed manifest or fails. A verified chunk becomes readable when the
+ * - `read` either returns data that matches the signed manifest or fails. A verified chunk becomes readable when the
  *   cache announces it: within 20 ms for urgent reads, and within 500 ms otherwise.
  * - Chunks come from other local packs first, then from other hosts, and then from the origin if the file has one.
  * - Calls made in file order read each byte of the origin at most once, in a single request if the origin does not
@@ -33,8 +33,8 @@ export interface ImageFile extends FoundManifest {
   read(ranges: readonly ImageRange[], options?: ReadOptions): AsyncGenerator<Uint8Array, void, undefined>;
   /**
    * Like `read`, but yields locations in the cache's files instead of data, so it requires a file-backed cache. The
-   * file descriptors are valid until the caller requests the next batch. Data copied from a batch can be trusted only
-   * if that next request succeeds.
+   * file descriptors are valid until the caller requests the next batch. The data is not verified, so the caller must
+   * verify its copy. `verifyCached` removes corrupt chunks, which the next call then fetches again.
    */
   readFiles(ranges: readonly ImageRange[], options?: FileReadOptions): AsyncGenerator<FileBatch, void, undefined>;
   /** Resolves once every chunk of the ranges has been in the cache at some point. Default: the entire file. */
@@ -42,6 +42,7 @@ export interface ImageFile extends FoundManifest {
   /**
    * Fills, verifies and syncs the file, and resolves to the path of a new hard link to it, with mode 0644. The caller
    * must rename or remove that path within a minute, and must never write to the file. Requires the `cacheFile` option.
+   * The file is read back from the device, except for chunks that arrive in it during this call.
    */
   link(options?: AbortOptions): Promise<string>;
   /**

@@ -1,7 +1,7 @@
 /** Implements `ImageFile`. The design follows desync's sparse file and stargz-snapshotter's blobs. */
 import type { FetchProgress } from '@quarry/content';
 import { freeBytes } from '@quarry/content/chunk-bytes';
-import { imageDefaults, ImageError, isAllPresent, linkCacheFile, openBatch, openBlockReader } from '@quarry/image';
+import { imageDefaults, isAllPresent, linkCacheFile, openBatch, openBlockReader } from '@quarry/image';
 import { packsIn, rangeOf, selectOldChunks } from '@quarry/image';
 import type { FileBatch, ImageRange, OpenBatch, VerifiedBlock } from '@quarry/image';
 import { errorCode, type Abortable, type AbortOptions } from '@quarry/runtime';
@@ -96,17 +96,12 @@ class OpenFile implements ImageFile {
         ranges,
         { ...options, signal },
         () => (range, following) =>
-          openBatch(this.#deps, this.manifest, chain(range, following), { descriptorOf, signal }),
+          openBatch(this.#deps, this.manifest, chain(range, following), { descriptorOf, isOld: () => false, signal }),
       );
-    // The next batch is verified while the caller clones or copies this one.
+    // The next batch is opened while the caller clones or copies this one.
     for await (const opened of oneAhead(openBatches, this.#untilClosed(options))) {
       await using batch = opened;
       yield batch;
-      if (!batch.isIntact())
-        throw new ImageError(
-          'IMAGE_CHUNK_BAD',
-          'the cache lost chunks while they were being copied. Check the cache disk',
-        );
     }
   }
 

@@ -106,6 +106,13 @@ export function digestAt(disk: DiskDigests, cluster: number): Uint8Array | undef
   return at < run.digests.length ? run.digests.subarray(at, at + digestBytes) : undefined;
 }
 
+/** Returns the concatenated digests of the clusters. */
+export function selectDigests(disk: DiskDigests, clusters: Uint32Array): Uint8Array {
+  const selected = new Uint8Array(clusters.length * digestBytes);
+  for (const [i, cluster] of clusters.entries()) selected.set(digestAt(disk, cluster) ?? [], i * digestBytes);
+  return selected;
+}
+
 export function* eachDigest(disk: DiskDigests): Generator<Uint8Array> {
   for (const { digests } of disk)
     for (let at = 0; at < digests.length; at += digestBytes) yield digests.subarray(at, at + digestBytes);

@@ -5,15 +5,16 @@
 import { receivedOf } from '@quarry/content';
 import { fillFromLocalFile, openImageFile, type ImageFile } from '@quarry/download';
 import type { RunningDownload } from '@quarry/download/history';
-import { bytesInRanges, chunksInImage, dataBytesOf, findAbsentRanges } from '@quarry/image';
+import { bytesInRanges, chunksInImage, dataBytesOf, findAbsentRanges, ImageError, verifyCached } from '@quarry/image';
 import type { ChunkTest, ImageRange } from '@quarry/image';
 import type { Abortable, FileRange } from '@quarry/runtime';
 import { slowByUnconfirmed } from '../slow/causes.ts';
 import type { UnshelveNotes } from '../slow/unshelve-notes.ts';
+import type { BaseFile, NewDisk } from '../writer/disk-writer.ts';
 import { ensureBackingFile, scanBackingFile, type Backing } from './backing-file.ts';
 import { openBase } from './base-digests.ts';
 import type { BaseImages } from './base-images.ts';
-import { digestsOfRawImage } from './compare-disks.ts';
+import { digestsOfRawImage, rangesOf, selectDigests, type DiskDigests } from './compare-disks.ts';
 import { findChanges, type Changes } from './find-changes.ts';
 import { freeingSpace } from './free-space.ts';
 import { openGlanceFallback, type GlanceFile } from './glance-fallback.ts';
@@ -46,6 +47,8 @@ export interface PlacedDisk {
 
 /** How the snapshot differs from its backing file. */
 interface Delta extends Changes {
+  /** The snapshot's signed digests. */
+  readonly digests: DiskDigests;
   /** Undefined for a flat disk, and if Nova creates the disk. */
   readonly backing: Backing | undefined;
   /** Why the snapshot's base file must be whole. Undefined if it can be lazy. */
@@ -106,8 +109,8 @@ async function runSteps(
     download.follow(fallback);
     const sources = { ...deps, swarm: fallback.swarm };
 
-    // 4. Have the disk writer build both files and move them into place. The changed clusters are fetched as the disk
-    //    writer requests them.
+    // 4. Have the disk writer build both files, verify the disk and move them into place. The changed clusters are
+    //    fetched as the disk writer requests them.
     let placed: HandoverResult;
     try {
       placed = isLeftToNova
@@ -142,7 +145,7 @@ async function diffAgainstBacking(
   const prefetch = { rawImage, digests, isWhole: unshelve.lazyObstacle !== undefined };
   const scan = await scanBackingFile(deps, backing, prefetch, { follow: download.follow, signal });
   const changes = await findChanges(deps, { manifest, digests }, backing?.image, scan.digests, { signal });
-  return { ...changes, backing, lazyObstacle: scan.hasCacheSpace ? unshelve.lazyObstacle : NO_SPACE };
+  return { ...changes, digests, backing, lazyObstacle: scan.hasCacheSpace ? unshelve.lazyObstacle : NO_SPACE };
 }
 
 /** Selects the chunks that the base image can supply, so that a read from Glance can skip them. */
@@ -161,7 +164,7 @@ async function writeFiles(
   { download, signal }: StepOptions,
 ): Promise<HandoverResult> {
   const { image, rawImage, instance, mayBeLinked } = unshelve;
-  const { backing, base, data, zeroed, changed, unchanged } = delta;
+  const { backing, base, data, zeroed, digests, changed, unchanged } = delta;
   await using snapshot = download.follow(openImageFile(deps, rawImage));
 
   const missing = findAbsentRanges(deps.cache, rawImage.manifest, changed);
@@ -174,11 +177,19 @@ async function writeFiles(
 
   const idle = { arriving: changed, base, copy: backing?.path };
   const prefill = (file: ImageFile) => cacheFromBacking(deps, file, { backing, ranges: unchanged }, { signal });
-  const disk = { instance, baseImage: backing?.ref, data, zeroed };
+  const diskFor = (file: BaseFile): NewDisk => ({
+    instance,
+    baseImage: backing?.ref,
+    data,
+    zeroed,
+    batches: readClusters(snapshot, changed, { signal }),
+    digestsOf: async (clusters) => selectDigests(digests, clusters),
+    reread: (clusters) => rereadClusters(deps, { snapshot, file }, clusters, { signal }),
+  });
   const provided = await provideBaseFile(
     deps,
     { image, rawImage, lazyObstacle, idle, prefill, download, mayBeLinked },
-    (file) => handover(file, { ...disk, batches: readClusters(snapshot, changed, { signal }) }),
+    (file) => handover(file, diskFor(file)),
     { signal },
   );
   return provided.placed;
@@ -215,13 +226,33 @@ async function cacheForLazyFile(
   await snapshot.fill(head, options);
 }
 
-/** Fetches and verifies the clusters, and yields their locations in the cache's files. */
+/** Fetches the clusters, and yields their locations in the cache's files. */
 async function* readClusters(
   snapshot: ImageFile,
   changed: readonly ImageRange[],
   options: Abortable,
 ): AsyncGenerator<readonly FileRange[], void, undefined> {
   for await (const { ranges } of snapshot.readFiles(changed, options)) yield ranges;
+}
+
+/**
+ * Like `readClusters`, for clusters that turned out wrong in the disk. Their chunks are verified first, which reports and
+ * replaces corrupt ones, and evicts a bad copy of an intact one from the page cache.
+ */
+async function* rereadClusters(
+  deps: PreparerDeps,
+  { snapshot, file }: { readonly snapshot: ImageFile; readonly file: BaseFile },
+  clusters: Uint32Array,
+  { signal }: Abortable,
+): AsyncGenerator<readonly FileRange[], void, undefined> {
+  const { manifest } = snapshot;
+  const ranges = rangesOf(clusters, manifest.imageBytes);
+  const descriptorOf = await snapshot.describe(undefined, { signal });
+  const isIntact = await verifyCached(deps, manifest, { descriptorOf, isOld: chunksInImage(manifest, ranges), signal });
+  // A whole base file stores chunks or shares their blocks, and can no longer be written.
+  if (!isIntact && !file.isLazy)
+    throw new ImageError('IMAGE_CHUNK_BAD', "the snapshot's new base file may have corrupt blocks. Check the disk");
+  yield* readClusters(snapshot, ranges, { signal });
 }
 
 /** Copies ranges from the backing file into the cache. Does nothing if the backing file is lazy or there is none. */

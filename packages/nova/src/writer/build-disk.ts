@@ -6,7 +6,7 @@
  */
 import { stat, symlink } from 'node:fs/promises';
 import { join, relative } from 'node:path';
-import { isCodedError, messageOf, within, type AbortOptions, type Clock, type Logger } from '@quarry/runtime';
+import { isCodedError, messageOf, within, type AbortOptions, type Clock } from '@quarry/runtime';
 import { NOVA_TIMEOUT_MS, type NovaApi, type NovaInstance } from '../nova-api.ts';
 import { isNovaBusy } from '../nova-error.ts';
 import { findUnshelveObstacle, maxDiskBytesOf } from '../unshelve-obstacle.ts';
@@ -14,13 +14,12 @@ import { newLinkName } from './backing-links.ts';
 import { baseFilesOf, exists, instanceFilesOf, readDiskInfo, type NovaPaths } from './instance-files.ts';
 import { refused, type NewDisk, type Placement, type PlaceOptions, type Unconfirmed } from './disk-writer.ts';
 import type { UnusedDisks } from './unused-disks.ts';
-import { writeDisk } from './write-disk.ts';
+import { writeDisk, type DiskFileDeps } from './write-disk.ts';
 
-export interface DiskDeps {
+export interface DiskDeps extends DiskFileDeps {
   readonly nova: NovaPaths;
   readonly api: Pick<NovaApi, 'show'>;
   readonly clock: Clock;
-  readonly logger: Logger;
   readonly unused: UnusedDisks;
 }
 
@@ -33,7 +32,7 @@ interface DiskPlacement extends Placement {
 }
 
 /**
- * Writes the disk under its temporary (`unfinished`) name and creates its marker file. The backing file can only be a
+ * Writes and verifies the disk under its temporary (`unfinished`) name and creates its marker file. The backing file can only be a
  * raw file in `_base`, and is linked under the path that Nova uses. If this function rejects, or resolves to
  * `Unconfirmed`, the caller must delete the file.
  * @throws the same errors as `writeDisk`
@@ -55,7 +54,7 @@ export async function buildDisk(
   // Nova creates `disk.info` with the same mode as qemu-img uses for a disk, so it reflects Nova's umask and group.
   const permissions = await stat(files.info);
   const file = { path: files.unfinished, virtualBytes: rawBytes, backingFile, permissions, isPreallocated };
-  if (await writeDisk(file, disk, options)) options.onCloned?.();
+  if (await writeDisk(deps, file, disk, options)) options.onCloned?.();
   // Query Nova only after the last byte is written. Otherwise a compromised daemon could pass the check and then
   // withhold the last byte until Nova has moved on to an action that does not rebase the disk.
   const unconfirmed = base === undefined ? undefined : await confirmUnshelve(deps, placement, options);

@@ -6,13 +6,16 @@
  * 2. The request body starts with the two cluster lists (data and zeroed), as 32-bit numbers.
  * 3. The disk writer responds with the line `NEXT`. The daemon sends the descriptors of one batch over the channel
  *    first, and then a table in the body, so the disk writer never has to wait on the channel.
- * 4. Step 3 repeats until the daemon ends the body.
+ * 4. Step 3 repeats until the daemon sends `END_OF_BATCHES`. The digests of the clusters follow.
+ * 5. The disk writer reads the disk back. If clusters do not match, it sends a `DIFFERS` line for each, and steps 3 to 5
+ *    repeat for these clusters. The body therefore stays open until the response ends.
  *
  * A table consists of 64-bit floats: the number of files and the number of ranges, followed by the file index, position
  * and length of each range.
  */
 import { close } from 'node:fs';
 import { promisify } from 'node:util';
+import { limits } from '@quarry/content';
 import type { FileRange } from '@quarry/runtime';
 import { receiveDescriptor } from '@quarry/runtime/linux';
 import { badRequest, type NewDisk } from './disk-writer.ts';
@@ -21,6 +24,10 @@ import { badRequest, type NewDisk } from './disk-writer.ts';
  * The value of the `Upgrade` header that opens a channel. The request path is a slash followed by the channel's name.
  */
 export const CHANNEL_PROTOCOL = 'descriptors';
+
+const END_RANGE_COUNT = -1;
+/** The table that follows the last batch. */
+export const END_OF_BATCHES: Uint8Array = new Uint8Array(Float64Array.of(0, END_RANGE_COUNT).buffer);
 
 const MAX_FILES = 64;
 const MAX_RANGES = 4096;
@@ -38,16 +45,17 @@ export interface DiskRequest {
   readonly clusterCount: number;
   readonly dataCount: number;
   readonly zeroedCount: number;
-  /** Returns the channel's file descriptor, which the caller must close. */
-  readonly takeChannel: () => number;
+  /** Returns the channel's file descriptor. */
+  readonly channel: () => number;
   readonly requestBatch: () => void;
+  readonly reportDiffering: (clusters: Uint32Array) => void;
 }
 
 /**
- * Reads the cluster lists. The batches are read on demand.
+ * Reads the cluster lists. The batches and digests are read on demand.
  * @throws WriterError WRITER_BAD_REQUEST
  */
-export async function decodeDisk(request: DiskRequest): Promise<Pick<NewDisk, 'data' | 'zeroed' | 'batches'>> {
+export async function decodeDisk(request: DiskRequest): Promise<Omit<NewDisk, 'instance' | 'baseImage'>> {
   const body = createReader(request.body);
   const readList = async (count: number): Promise<Uint32Array> => {
     if (!isCount(count, request.clusterCount))
@@ -56,14 +64,24 @@ export async function decodeDisk(request: DiskRequest): Promise<Pick<NewDisk, 'd
   };
   const data = await readList(request.dataCount);
   const zeroed = await readList(request.zeroedCount);
-  return { data, zeroed, batches: readBatches(body, request) };
+  return {
+    data,
+    zeroed,
+    batches: readBatches(body, request),
+    digestsOf: ({ length }) => body.fill(new Uint8Array(length * limits.digestBytes)),
+    reread(clusters) {
+      request.reportDiffering(clusters);
+      return readBatches(body, request);
+    },
+  };
 }
 
-async function* readBatches(body: Reader, { takeChannel, requestBatch }: DiskRequest): AsyncGenerator<FileRange[]> {
-  await using channel = new AsyncDisposableStack();
-  const channelFd = channel.adopt(takeChannel(), closeFile);
-  for (requestBatch(); await body.hasMore(); requestBatch()) {
+async function* readBatches(body: Reader, { channel, requestBatch }: DiskRequest): AsyncGenerator<FileRange[]> {
+  const channelFd = channel();
+  for (;;) {
+    requestBatch();
     const [fileCount = 0, rangeCount = 0] = await body.fill(new Float64Array(2));
+    if (rangeCount === END_RANGE_COUNT) return;
     if (!isCount(fileCount, MAX_FILES) || !isCount(rangeCount, MAX_RANGES))
       throw badRequest(`invalid batch of ${rangeCount} ranges in ${fileCount} files`);
     const table = await body.fill(new Float64Array(rangeCount * FIELDS_PER_RANGE));
@@ -90,15 +108,14 @@ function rangeOf([file = -1, position = -1, length = -1]: Float64Array, fds: rea
 }
 
 /** Closes on the thread pool, because a descriptor from the daemon may belong to a file system that hangs. */
-const closeFile: (fd: number) => Promise<void> = promisify(close);
+export const closeFile: (fd: number) => Promise<void> = promisify(close);
 
 function isCount(count: number, max: number): boolean {
   return Number.isInteger(count) && count >= 0 && count <= max;
 }
 
 interface Reader {
-  hasMore(): Promise<boolean>;
-  fill<Target extends Uint32Array | Float64Array>(target: Target): Promise<Target>;
+  fill<Target extends Uint8Array | Uint32Array | Float64Array>(target: Target): Promise<Target>;
 }
 
 function createReader(bytes: AsyncIterable<Uint8Array>): Reader {
@@ -113,7 +130,6 @@ function createReader(bytes: AsyncIterable<Uint8Array>): Reader {
     return true;
   };
   return {
-    hasMore,
     async fill(numbers) {
       const target = new Uint8Array(numbers.buffer);
       for (let filled = 0; filled < target.length;) {

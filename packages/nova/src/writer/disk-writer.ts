@@ -25,7 +25,7 @@ export interface DiskWriter {
   inspectBase(download: BaseDownload, abortOptions?: AbortOptions): Promise<BaseInspection>;
   /**
    * Replaces Nova's download with a base file. For an unshelve, also writes the disk to the instance's directory. Both
-   * are synced by the time this resolves.
+   * are synced by the time this resolves. The disk is read back from the device and repaired before `onBuilt`.
    *
    * A disk with a backing file is refused unless the Nova API confirms the unshelve. If the API cannot be queried, the
    * disk writer writes only the base file and resolves to the reason, and Nova creates the disk as usual.
@@ -168,6 +168,13 @@ export interface NewDisk {
    * caller can read. It finishes copying each batch before it requests the next.
    */
   readonly batches: AsyncIterable<readonly FileRange[]>;
+  /**
+   * Resolves to the concatenated digests that these clusters must have. After the last batch, the disk writer calls this
+   * for all clusters of those batches, in order and one call at a time.
+   */
+  readonly digestsOf: (clusters: Uint32Array) => Promise<Uint8Array>;
+  /** Returns new batches for clusters that did not match their digests when the disk was read back. */
+  readonly reread: (clusters: Uint32Array) => NewDisk['batches'];
 }
 
 export type BaseImageState =
@@ -225,6 +232,8 @@ export const CLONED = 'cloned';
 export const BUILT = 'built';
 /** The response line that requests the next batch of a disk. */
 export const NEXT = 'next';
+/** The response line that reports a cluster for `NewDisk.reread`. A space and the cluster's number follow. */
+export const DIFFERS = 'differs';
 
 export interface WriterStatus {
   readonly instancesPath: string;

@@ -1,5 +1,6 @@
 import { lstat } from 'node:fs/promises';
 import { createBaseDirectory } from '@quarry/files/protocol';
+import { createCompute } from '@quarry/image/compute';
 import { createKeyedSemaphore, createSemaphore, messageOf } from '@quarry/runtime';
 import type { AbortOptions, Clock, Logger } from '@quarry/runtime';
 import type { NovaApi } from '../nova-api.ts';
@@ -61,7 +62,8 @@ export function openDiskWriter(nova: NovaConfig, { api, ...base }: WriterDeps): 
   const rejections = createRejections(nova, logger);
   const placed = createPlacedBases(nova, { ...base, rejections });
   const unused = createUnusedDisks(nova, { ...base, rejections });
-  const deps = { nova, running, api, clock, logger, placed, unused, rejections };
+  const compute = createCompute({ clock });
+  const deps = { nova, running, api, clock, logger, compute, placed, unused, rejections };
   /**
    * Serializes calls per image, because they share a temporary file name, and per instance, because they compete for
    * the new name of a stale disk.
@@ -144,7 +146,7 @@ export function openDiskWriter(nova: NovaConfig, { api, ...base }: WriterDeps): 
       for (const instance of await listInstances(nova)) unused.watch(instance);
     },
 
-    close: async () => void (await Promise.all([unused.close(), placed.close()])),
+    close: async () => void (await Promise.all([unused.close(), placed.close(), compute.close()])),
   };
 }
 

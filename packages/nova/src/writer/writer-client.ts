@@ -6,8 +6,8 @@ import type { Socket } from 'node:net';
 import process from 'node:process';
 import { formatDuration, messageOf, unlessAborted, type Abortable, type AbortOptions } from '@quarry/runtime';
 import { detachSocket, sendMessage } from '@quarry/runtime/linux';
-import { CHANNEL_PROTOCOL, encodeBatch } from './disk-messages.ts';
-import { BUILT, CLONED, NEXT, WriterError, SILENCE_MS } from './disk-writer.ts';
+import { CHANNEL_PROTOCOL, encodeBatch, END_OF_BATCHES } from './disk-messages.ts';
+import { BUILT, CLONED, DIFFERS, NEXT, WriterError, SILENCE_MS } from './disk-writer.ts';
 import type { NewDisk, PlaceOptions, DiskWriter, WriterErrorCode } from './disk-writer.ts';
 
 /** An `import` of node:http would also load the undici bundled with Node.js. */
@@ -15,10 +15,14 @@ const http = process.getBuiltinModule('node:http');
 
 type Parts = AsyncIterable<Uint8Array> | Iterable<Uint8Array>;
 /**
- * Produces a request body. `next` resolves when the disk writer sends another `NEXT` line, and rejects when the call
- * has ended.
+ * Resolves when the disk writer sends another `NEXT` line, to the clusters of the `DIFFERS` lines before it. Rejects when
+ * the call has ended.
  */
-type Body = (next: () => Promise<void>) => Parts;
+type NextRequest = () => Promise<Uint32Array>;
+type Body = (next: NextRequest) => Parts;
+
+/** Number of clusters whose digests are sent in one write. */
+const DIGESTS_PER_WRITE = 4096;
 
 interface Connection {
   readonly socketPath: string;
@@ -49,7 +53,8 @@ export function createWriterClient(settings: { readonly socketPath: string; read
         if (!ending.signal.aborted) unreadable = { error };
         request.destroy();
       });
-      return await readResponse<Result>(request, { [BUILT]: onBuilt, [CLONED]: onCloned, [NEXT]: credits.give });
+      const listeners = { [BUILT]: onBuilt, [CLONED]: onCloned, [NEXT]: credits.give, [DIFFERS]: credits.addDiffering };
+      return await readResponse<Result>(request, listeners);
     };
     return await withRequest(connection, head, exchange, { signal }).catch((error: unknown) => {
       throw unreadable && !signal?.aborted ? unreadable.error : error;
@@ -64,7 +69,7 @@ export function createWriterClient(settings: { readonly socketPath: string; read
       const { data, zeroed, instance, baseImage } = disk;
       using channel = await openChannel(connection, options);
       const fields = { instance, baseImage, dataCount: data.length, zeroedCount: zeroed.length, channel: channel.name };
-      return await call('/place', { ...tokens, ...placement, ...fields }, options, (next) =>
+      return await call('/place-disk', { ...tokens, ...placement, ...fields }, options, (next) =>
         bodyOf(disk, channel, next),
       );
     },
@@ -158,36 +163,47 @@ async function openChannel(connection: Connection, options: AbortOptions): Promi
   };
 }
 
-/**
- * Yields the request body for a disk. Starts reading the first batch without waiting for `NEXT`, so that the batch is
- * fetched while the disk writer checks the base file.
- */
-async function* bodyOf(disk: NewDisk, channel: Channel, next: () => Promise<void>): AsyncGenerator<Uint8Array> {
+/** Yields the request body for a disk, and then serves the disk writer's repairs until the call ends. */
+async function* bodyOf(disk: NewDisk, channel: Channel, next: NextRequest): AsyncGenerator<Uint8Array> {
   for (const { buffer, byteOffset, byteLength } of [disk.data, disk.zeroed])
     yield new Uint8Array(buffer, byteOffset, byteLength);
+  let { data: clusters, batches } = disk;
+  // The first batch is read without waiting for `NEXT`, so that it is fetched while the disk writer checks the base file.
   let isRequested = false;
-  for await (const ranges of disk.batches) {
-    const { fds, table } = encodeBatch(ranges);
+  for (;;) {
+    for await (const ranges of batches) {
+      const { fds, table } = encodeBatch(ranges);
+      if (!isRequested) await next();
+      for (const fd of fds) channel.send(fd);
+      yield table;
+      await next();
+      isRequested = true;
+    }
     if (!isRequested) await next();
-    for (const fd of fds) channel.send(fd);
-    yield table;
-    await next();
+    yield END_OF_BATCHES;
+    for (let first = 0; first < clusters.length; first += DIGESTS_PER_WRITE)
+      yield await disk.digestsOf(clusters.subarray(first, first + DIGESTS_PER_WRITE));
+    clusters = await next();
     isRequested = true;
+    batches = disk.reread(clusters);
   }
 }
 
 /** Counts the `NEXT` lines that the request body has not consumed yet. Each one permits one batch. */
-function createCredits(ending: Abortable): { readonly give: () => void; readonly take: () => Promise<void> } {
+function createCredits(ending: Abortable) {
   let count = 0;
   let wake = (): void => {};
+  const differing: number[] = [];
   return {
-    give() {
+    addDiffering: (cluster: string): void => void differing.push(Number(cluster)),
+    give: (): void => {
       count += 1;
       wake();
     },
-    async take() {
+    take: async (): Promise<Uint32Array> => {
       if (count === 0) await unlessAborted(new Promise<void>((resolve) => (wake = resolve)), ending);
       count -= 1;
+      return Uint32Array.from(differing.splice(0));
     },
   };
 }
@@ -201,13 +217,14 @@ async function send(request: ClientRequest, bytes: Parts, ending: Abortable): Pr
 /** Reads the response and calls the listener for each intermediate line. The last line contains the result. */
 async function readResponse<Result>(
   request: ClientRequest,
-  listeners: Readonly<Record<string, (() => void) | undefined>>,
+  listeners: Readonly<Record<string, ((argument: string) => void) | undefined>>,
 ): Promise<Result> {
   const [response] = (await once(request, 'response')) as [IncomingMessage];
   let text = '';
   for await (const part of response.setEncoding('utf8')) {
     text += String(part);
-    for (let line; (line = /^ *(\w+)\n/.exec(text)); text = text.slice(line[0].length)) listeners[line[1] ?? '']?.();
+    for (let line; (line = /^ *(\w+) ?(\d*)\n/.exec(text)); text = text.slice(line[0].length))
+      listeners[line[1] ?? '']?.(line[2] ?? '');
   }
   const { result, error } = JSON.parse(text) as {
     readonly result: Result;

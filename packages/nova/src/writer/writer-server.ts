@@ -4,9 +4,9 @@ import process from 'node:process';
 import { errorCode, messageOf, type Logger } from '@quarry/runtime';
 import { detachSocket } from '@quarry/runtime/linux';
 import { tokensIn } from '../nova-api.ts';
-import { CHANNEL_PROTOCOL, decodeDisk } from './disk-messages.ts';
-import { badRequest, BUILT, CLONED, NEXT, WriterError, SILENCE_MS } from './disk-writer.ts';
-import type { BaseFile, NewDisk, PlaceOptions, DiskWriter } from './disk-writer.ts';
+import { CHANNEL_PROTOCOL, closeFile, decodeDisk } from './disk-messages.ts';
+import { badRequest, BUILT, CLONED, DIFFERS, NEXT, refused, WriterError, SILENCE_MS } from './disk-writer.ts';
+import type { BaseFile, PlaceOptions, DiskWriter } from './disk-writer.ts';
 import { countClusters } from './write-disk.ts';
 
 /** An `import` of node:http would also load the undici bundled with Node.js. */
@@ -21,21 +21,24 @@ interface Exchange {
   readonly body: IncomingMessage;
   readonly takeChannel: (name: string) => number;
   readonly requestBatch: () => void;
+  readonly reportDiffering: (clusters: Uint32Array) => void;
 }
 
 /**
- * Request handlers by path, such as `/add-base?image=…`. The response is one line of JSON. For `/place`, progress lines
- * come before it.
+ * Request handlers by path, such as `/add-base?image=…`. The response is one line of JSON. For `/place` and
+ * `/place-disk`, progress lines come before it.
  */
 const calls: Readonly<Record<string, Call>> = {
   '/look-at-disks': (writer, { snapshot = '', instance }) => writer.inspectDisks({ snapshot, instance }),
   '/set-aside': (writer, { instance = '', ...tokens }, _, options) => writer.setAside(instance, tokens, options),
   '/look-at-base': (writer, { image = '', request = '', instance, diskFormat }) =>
     writer.inspectBase({ image, request, instance, diskFormat }),
-  '/place': async (writer, fields, exchange, options) => {
-    const download = { request: fields.request ?? '', tokens: tokensIn(fields) };
-    return await writer.place({ ...baseFileOf(fields), ...download, disk: await diskOf(fields, exchange) }, options);
+  '/place': async (writer, fields, _, options) => {
+    if (fields.instance !== undefined)
+      throw refused('the node sent a disk without digests. Restart the node, because it is older than the disk writer');
+    return await writer.place({ ...baseFileOf(fields), request: fields.request ?? '' }, options);
   },
+  '/place-disk': placeDisk,
   '/find-verdict': (writer, { image = '', request = '' }) => writer.findVerdict({ image, request }),
   '/count-rejection': (writer, { image = '', request = '' }) => writer.countRejection({ image, request }),
   '/look-at-base-image': (writer, { image = '', diskFormat }, _, options) =>
@@ -59,17 +62,19 @@ function baseFileOf({ image = '', name = '', isLazy, rawBytes }: Fields): BaseFi
   return { image, name, isLazy: isLazy === 'true', rawBytes: Number(rawBytes) };
 }
 
-async function diskOf(fields: Fields, exchange: Exchange): Promise<NewDisk | undefined> {
-  const { instance, baseImage, rawBytes, dataCount, zeroedCount, channel = '' } = fields;
-  if (instance === undefined) return undefined;
+async function placeDisk(...[writer, fields, exchange, options]: Parameters<Call>): Promise<unknown> {
+  const { request = '', instance = '', baseImage, rawBytes, dataCount, zeroedCount, channel = '' } = fields;
+  await using opened = new AsyncDisposableStack();
+  let channelFd: number | undefined;
   const content = await decodeDisk({
     ...exchange,
     clusterCount: countClusters(Number(rawBytes)),
     dataCount: Number(dataCount),
     zeroedCount: Number(zeroedCount),
-    takeChannel: () => exchange.takeChannel(channel),
+    channel: () => (channelFd ??= opened.adopt(exchange.takeChannel(channel), closeFile)),
   });
-  return { instance, baseImage, ...content };
+  const disk = { instance, baseImage, ...content };
+  return await writer.place({ ...baseFileOf(fields), request, tokens: tokensIn(fields), disk }, options);
 }
 
 /** Holds each channel until a request claims it or the daemon closes it. */
@@ -105,7 +110,9 @@ export function createWriterServer(writer: DiskWriter, logger: Logger, heartbeat
     const [path = '', query = ''] = (request.url ?? '').split('?');
     const sending = (line: string) => (): void => void response.write(`${line}\n`);
     const options = { signal: left.signal, onBuilt: sending(BUILT), onCloned: sending(CLONED) };
-    const exchange = { body: request, takeChannel: channels.take, requestBatch: sending(NEXT) };
+    const reportDiffering = (clusters: Uint32Array): void =>
+      void response.write(Array.from(clusters, (cluster) => `${DIFFERS} ${cluster}\n`).join(''));
+    const exchange = { body: request, takeChannel: channels.take, requestBatch: sending(NEXT), reportDiffering };
     try {
       const call = Object.hasOwn(calls, path) ? calls[path] : undefined;
       if (!call) throw badRequest(`unknown request ${path}`);

@@ -4,11 +4,13 @@ import { once } from 'node:events';
 import { chmod, mkdir, mkdtemp, open, readdir, rm, writeFile } from 'node:fs/promises';
 import { hostname, tmpdir } from 'node:os';
 import { basename, dirname, join } from 'node:path';
+import { createCompute } from '@quarry/image/compute';
 import { encodeDisk } from '@quarry/qcow2';
 import { silentLogger, systemClock, type FileRange } from '@quarry/runtime';
 import type { NovaInstance } from '../../src/nova-api.ts';
 import type { WriterDeps } from '../../src/writer/open-disk-writer.ts';
 import type { NewDisk, Placement } from '../../src/writer/disk-writer.ts';
+import type { DiskFileDeps } from '../../src/writer/write-disk.ts';
 import { parseNovaConfig } from '../../src/writer/nova-config.ts';
 import type { NovaConfig } from '../../src/writer/nova-config.ts';
 
@@ -100,6 +102,8 @@ export async function createNovaHost(parent = tmpdir()): Promise<NovaHost> {
 
 const CLUSTER = 65536;
 
+export const diskFileDeps: DiskFileDeps = { compute: createCompute({ maxThreads: 0 }), logger: silentLogger };
+
 /** Returns a qcow2 file whose disk starts with `raw`. The length of `raw` must be a multiple of 64 KiB. */
 export function qcow2Of(raw: Buffer): Buffer {
   return Buffer.concat([...encodeDisk({ virtualBytes: raw.length, data: allClustersOf(raw) }).head, raw]);
@@ -111,12 +115,16 @@ function allClustersOf(raw: Buffer): Uint32Array<ArrayBuffer> {
 
 /** Returns a disk that contains all of `raw` and has no backing file. */
 export function flatDiskOf(raw: Buffer): NewDisk {
+  const select = (clusters: Uint32Array): Buffer[] =>
+    Array.from(clusters, (cluster) => raw.subarray(cluster * CLUSTER, (cluster + 1) * CLUSTER));
   return {
     instance,
     baseImage: undefined,
     data: allClustersOf(raw),
     zeroed: new Uint32Array(),
     batches: batchesOf(raw),
+    digestsOf: (clusters) => diskFileDeps.compute.digests(select(clusters)),
+    reread: (clusters) => batchesOf(Buffer.concat(select(clusters))),
   };
 }
 

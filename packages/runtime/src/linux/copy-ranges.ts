@@ -5,7 +5,7 @@
 import { fstat, read, write } from 'node:fs';
 import { promisify } from 'node:util';
 import { allFinished, type AbortOptions } from '../concurrency.ts';
-import { allocateAligned, PAGE_BYTES } from '../direct-io.ts';
+import { allocateAligned, isBadBlock, PAGE_BYTES } from '../direct-io.ts';
 import type { FileRange } from '../files.ts';
 import { tryIoctl } from './libc.ts';
 import { RangeSet } from './range-set.ts';
@@ -36,6 +36,11 @@ interface CopierOptions {
   readonly isDirect?: boolean;
   /** If false, the targets share no blocks with the sources. Default: true. */
   readonly mayClone?: boolean;
+  /**
+   * If true, zeros are written in place of a source range that has a bad block or is too short. For callers that verify the
+   * target afterward.
+   */
+  readonly skipsBadBlocks?: boolean;
 }
 
 /** Source ranges that are combined into a single write. */
@@ -60,7 +65,9 @@ const statOf = promisify(fstat);
 const readAt = promisify(read);
 const writeAt = promisify(write);
 
-export function createRangeCopier({ isDirect = false, mayClone = true }: CopierOptions = {}): RangeCopier {
+export function createRangeCopier(options: CopierOptions = {}): RangeCopier {
+  const { isDirect = false, mayClone = true, skipsBadBlocks = false } = options;
+  const readSource = skipsBadBlocks ? readRangeOrZeros : readRange;
   const blockBytes = isDirect ? DIRECT_WRITE_BYTES : CACHED_WRITE_BYTES;
   const buffers: Uint8Array[] = [];
   const cloned = new Map<string, RangeSet>();
@@ -75,7 +82,7 @@ export function createRangeCopier({ isDirect = false, mayClone = true }: CopierO
         for (const block of blocks) {
           signal?.throwIfAborted();
           buffers[lane] ??= isDirect ? allocateAligned(blockBytes) : Buffer.allocUnsafeSlow(blockBytes);
-          await copyBlock(targetFd, block, buffers[lane]);
+          await copyBlock(targetFd, block, buffers[lane], readSource);
         }
       };
       await allFinished(Array.from({ length: BLOCKS_IN_FLIGHT }, copyBlocks));
@@ -177,20 +184,32 @@ function* blocksOf(copies: readonly RangeCopy[], maxBytes: number): Generator<Bl
   if (block) yield block;
 }
 
-async function copyBlock(targetFd: number, { to, sources }: Block, buffer: Uint8Array): Promise<void> {
+async function copyBlock(
+  targetFd: number,
+  { to, sources }: Block,
+  buffer: Uint8Array,
+  readSource: typeof readRange,
+): Promise<void> {
   let filled = 0;
   /** The buffer offset of each range that was read, so that a repeated range is read only once. */
   const offsets = new Map<string, number>();
   for (const source of sources) {
     const key = `${source.fd} ${source.position} ${source.length}`;
     const earlier = offsets.get(key);
-    if (earlier === undefined) await readRange(source, buffer.subarray(filled));
+    if (earlier === undefined) await readSource(source, buffer.subarray(filled));
     else buffer.copyWithin(filled, earlier, earlier + source.length);
     offsets.set(key, filled);
     filled += source.length;
   }
   for (let done = 0; done < filled;)
     done += (await writeAt(targetFd, buffer, done, filled - done, to + done)).bytesWritten;
+}
+
+async function readRangeOrZeros(range: FileRange, buffer: Uint8Array): Promise<void> {
+  await readRange(range, buffer).catch((error: unknown) => {
+    if (!isBadBlock(error)) throw error;
+    buffer.fill(0, 0, range.length);
+  });
 }
 
 async function readRange({ fd, position, length }: FileRange, buffer: Uint8Array): Promise<void> {
