@@ -13,7 +13,7 @@ import {
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { dedupScope, rawImageRef, imageRef } from '@quarry/content';
-import type { Manifest, PackDescriptor, PackId } from '@quarry/content';
+import type { DigestRanges, Manifest, PackDescriptor, PackId } from '@quarry/content';
 import { openImageFile, type FoundManifest } from '@quarry/download';
 import { lazyMountPath, lazyRawPath } from '@quarry/files/protocol';
 import type { GlanceImage } from '@quarry/gateway';
@@ -131,6 +131,13 @@ describeWith(['qemu-utils', 'python3'], 'disk preparation', () => {
     await host.remove();
   });
 
+  /** Overwrites a few bytes of the only whole file that the cache has created. */
+  function damageImageFile(): void {
+    const directory = join(host.nova.baseDirectory, 'quarry');
+    const name = readdirSync(directory).find((each) => each.endsWith('.image')) ?? '';
+    writeFileSync(join(directory, name), 'rot!', { flag: 'r+' });
+  }
+
   function imageOf(id: string): GlanceImage {
     const hash = { algorithm: 'sha512', value: id.slice(0, 8).repeat(16) } as const;
     return {
@@ -189,7 +196,17 @@ describeWith(['qemu-utils', 'python3'], 'disk preparation', () => {
     const space = hasSpace ? usual.space : { ...usual.space, reserveInCache: async () => undefined };
     const wasPublic = async () =>
       retired === 'public' ? await fingerprint(conditions.publicImage ?? disk) : undefined;
-    const deps = { ...usual, space, wasPublic, baseDigests: { ...usual.baseDigests, read } };
+    const digestRanges: DigestRanges = (ranges) => {
+      conditions.beforeReadBack?.();
+      return usual.compute.digestRanges(ranges);
+    };
+    const deps = {
+      ...usual,
+      compute: { ...usual.compute, digestRanges },
+      space,
+      wasPublic,
+      baseDigests: { ...usual.baseDigests, read },
+    };
     const image = { ...imageOf(snapshot), baseImage: retired === 'unlisted' ? undefined : imageRef(baseImageId) };
     const inGlance = { ...imageOf(baseImageId), diskFormat: conditions.baseFormat ?? 'qcow2' };
     const plan = { image, rawImage, instance, baseImage: retired ? undefined : inGlance };
@@ -203,7 +220,10 @@ describeWith(['qemu-utils', 'python3'], 'disk preparation', () => {
         mayBeLinked: () => hasBegun,
         lazyObstacle: isLazy ? undefined : 'there is no FUSE',
       },
-      error ? () => Promise.reject(error) : handover,
+      (...files) => {
+        conditions.beforeHandover?.();
+        return error ? Promise.reject(error) : handover(...files);
+      },
       { signal },
     );
     return fetchedBytes;
@@ -289,6 +309,26 @@ describeWith(['qemu-utils', 'python3'], 'disk preparation', () => {
     };
     await prepare(disk, { isLazy: true, beforeScan });
     expectAsNova(disk);
+  });
+
+  test('reads back and repairs the base file that it has just downloaded', async () => {
+    const baseImage = noise(MIB, 31);
+    let isDamaged = false;
+    const beforeReadBack = (): void => {
+      if (isDamaged) return;
+      isDamaged = true;
+      damageImageFile();
+    };
+    await prepare(baseImage, { baseImage, beforeReadBack });
+    expect(isDamaged).toBe(true);
+    expect(readFileSync(host.base(baseImageId)).equals(baseImage)).toBe(true);
+    expectAsNova(baseImage);
+  });
+
+  test("places nothing if the disk reveals a bad block in the snapshot's whole base file", async () => {
+    const preparing = prepare(noise(MIB, 32), { retired: 'unlisted', beforeHandover: damageImageFile });
+    await expect(preparing).rejects.toMatchObject({ code: 'IMAGE_CHUNK_BAD' });
+    expect([host.disk, `${host.base(snapshot)}.part`].filter((path) => existsSync(path))).toEqual([]);
   });
 
   test("deletes the new chunks if the host's disk is full, to make space for Nova's own download", async () => {
@@ -519,6 +559,9 @@ interface Conditions {
   readonly hasBegun?: boolean;
   /** The error with which the disk writer rejects. */
   readonly error?: Error;
+  /** Called before the node reads from the device, except in the scan of the base file. */
+  readonly beforeReadBack?: () => void;
+  readonly beforeHandover?: () => void;
   /** Delays the scan of the base file. Called with the snapshot's manifest. */
   readonly beforeScan?: (manifest: Manifest) => Promise<void>;
 }

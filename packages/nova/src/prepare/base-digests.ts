@@ -5,9 +5,10 @@
 import { constants } from 'node:fs';
 import { open, type FileHandle } from 'node:fs/promises';
 import type { Compute } from '@quarry/image';
-import { createSingleFlight, type Abortable } from '@quarry/runtime';
+import { unlessAborted, type Abortable } from '@quarry/runtime';
 import type { DiskDigests } from './compare-disks.ts';
 import { digestFile } from './digest-file.ts';
+import { createSharedScans } from './shared-scans.ts';
 
 export interface FileDigests {
   readonly rawBytes: number;
@@ -16,26 +17,19 @@ export interface FileDigests {
 
 export interface BaseDigests {
   /**
-   * Scans the file. Concurrent calls share one scan.
+   * Scans the file. Concurrent calls share reads, but none uses a read that started before it.
    * @throws the same errors as `digestFile`
    */
   read(path: string, options: Abortable): Promise<FileDigests>;
 }
 
 export function createBaseDigests(compute: Pick<Compute, 'digestRanges'>): BaseDigests {
-  const flights = createSingleFlight<FileDigests>();
-  const scan = async (path: string, options: Abortable): Promise<FileDigests> => {
+  const scans = createSharedScans<DiskDigests>();
+  const scan = async (path: string, { signal }: Abortable): Promise<FileDigests> => {
     await using file = await openBase(path);
-    return { rawBytes: (await file.stat()).size, digests: await digestFile(compute, file, options) };
+    return { rawBytes: (await file.stat()).size, digests: await digestFile(compute, file, { scans, signal }) };
   };
-  return {
-    async read(path, options) {
-      await using file = await openBase(path);
-      // The key has no timestamps, because Nova and libvirt change them whenever an instance starts on the file.
-      const { dev, ino, size } = await file.stat({ bigint: true });
-      return await flights.run(`${dev} ${ino} ${size}`, (signal) => scan(path, { signal }), options);
-    },
-  };
+  return { read: (path, options) => unlessAborted(scan(path, options), options) };
 }
 
 /** Opens a base file without following symlinks, so it rejects if the path is a link to a lazy file. */

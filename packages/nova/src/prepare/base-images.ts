@@ -1,11 +1,11 @@
 /** Provides the base images that serve as backing files for the disks of unshelved instances. */
 import type { ImageRef, Manifest } from '@quarry/content';
-import { openImageFile, type FoundManifest } from '@quarry/download';
+import { openImageFile, type FoundManifest, type ImageFile } from '@quarry/download';
 import { lazyRawPath, novaLazyDirectory } from '@quarry/files/protocol';
 import type { GlanceImage } from '@quarry/gateway';
 import { chunksInImage, chunksInSets, findAbsentRanges, selectRanges, verifyCached } from '@quarry/image';
 import type { ImageRange } from '@quarry/image';
-import { createSingleFlight, exists, type Abortable } from '@quarry/runtime';
+import { createSingleFlight, exists, unlessAborted, type Abortable } from '@quarry/runtime';
 import type { BaseDownload, BaseFile, BaseImageState } from '../writer/disk-writer.ts';
 import { openBase } from './base-digests.ts';
 import { checkPartitionTable } from './check-partition-table.ts';
@@ -14,6 +14,7 @@ import { findFormatObstacle } from './decide.ts';
 import { awaitRawImage } from './plan-disk.ts';
 import type { PreparerDeps } from './preparer-deps.ts';
 import { provideBaseFile } from './provide-base-file.ts';
+import { createSharedScans, type SharedScans } from './shared-scans.ts';
 
 /** Describes the content that QEMU reads from a base file. */
 export interface BackingFile {
@@ -30,7 +31,7 @@ export interface BackingFile {
 export interface BaseImages {
   /**
    * Adds the image's base file if it is missing on this host, and describes that file. Concurrent calls for the same
-   * image share the work. Rejects with the reason if the image cannot be a disk's backing file.
+   * image share the download. Rejects with the reason if the image cannot be a disk's backing file.
    */
   provide(image: GlanceImage, options: ProvideOptions): Promise<BackingFile>;
   /**
@@ -75,11 +76,23 @@ function checkSize(rawBytes: number, { maxBytes }: Pick<FileOptions, 'maxBytes'>
 const LOCKED_PAUSE_MS = 200;
 
 export function createBaseImages(deps: PreparerDeps): BaseImages {
-  const flights = createSingleFlight<BackingFile>();
+  const flights = createSingleFlight<PresentFile>();
+  const cacheScans = createSharedScans<unknown>();
   const waiting = new Set<ImageRef>();
   const share = async (image: GlanceImage, options: FileOptions): Promise<BackingFile> => {
+    let isFirst = false;
+    const start = (signal: AbortSignal): Promise<PresentFile> => {
+      isFirst = true;
+      return ensurePresent(deps, image, { ...options, signal });
+    };
     try {
-      const file = await flights.run(image.ref, (signal) => provide(deps, image, { ...options, signal }), options);
+      const { state, added } = await flights.run(image.ref, start, options);
+      // An unshelve that joined later scans the new file itself, because parts of it may have been read back earlier.
+      const verified = isFirst && added?.isWritten ? added.rawImage : undefined;
+      const file =
+        state.kind === 'lazy'
+          ? await describeLazyFile(deps, image, { ...state, cached: added?.cached ?? [], cacheScans }, options)
+          : await describeWholeFile(deps, state.path, verified, options);
       checkSize(file.rawBytes, options);
       return file;
     } catch (error) {
@@ -130,22 +143,37 @@ async function findExisting(deps: PreparerDeps, image: ImageRef, options: Aborta
   return complete;
 }
 
-async function provide(deps: PreparerDeps, image: GlanceImage, options: FileOptions): Promise<BackingFile> {
+interface PresentFile {
+  readonly state: Extract<BaseImageState, { kind: 'file' | 'lazy' }>;
+  /** Set if the file was missing. */
+  readonly added: AddedFile | undefined;
+}
+
+async function ensurePresent(deps: PreparerDeps, image: GlanceImage, options: FileOptions): Promise<PresentFile> {
   const wanted = { image: image.ref, diskFormat: image.diskFormat };
   const before = await inspect(deps, wanted, options);
   const added = before.kind === 'missing' ? await add(deps, image, options) : undefined;
   const state = added ? await inspect(deps, wanted, options) : before;
   if (state.kind === 'missing') throw new Error('the base image is still missing from _base after it was added');
-  if (state.kind === 'lazy') return await describeLazyFile(deps, image, { ...state, cached: added?.cached }, options);
-  if (!added?.isWritten) return await describeFile(state.path);
-  await using file = openImageFile(deps, added.rawImage);
+  return { state, added };
+}
+
+/** `verified` is the raw image against which this unshelve has already verified the file, if any. */
+async function describeWholeFile(
+  deps: PreparerDeps,
+  path: string,
+  verified: FoundManifest | undefined,
+  options: Abortable,
+): Promise<BackingFile> {
+  if (!verified) return await describeFile(path);
+  await using file = openImageFile(deps, verified);
   const digests = digestsOfRawImage(file.manifest, await file.describe(undefined, options));
-  return { path: state.path, rawBytes: file.manifest.imageBytes, content: { digests } };
+  return { path, rawBytes: file.manifest.imageBytes, content: { digests } };
 }
 
 interface AddedFile {
   readonly rawImage: FoundManifest;
-  /** Whether the file in `_base` is the whole file that this call wrote, and therefore verified. */
+  /** Whether the file in `_base` is the whole file that this call wrote, and has read back from the device. */
   readonly isWritten: boolean;
   /** The ranges that were cached beforehand. A lazy file may since have found some of them corrupt and dropped them. */
   readonly cached: readonly ImageRange[];
@@ -156,11 +184,13 @@ async function add(deps: PreparerDeps, image: GlanceImage, options: FileOptions)
   const startedAtMs = clock.now();
   const obstacle = findFormatObstacle(image);
   if (obstacle !== undefined) throw new Error(`Nova must download the base image itself, because ${obstacle}`);
-  const { lazyObstacle, snapshotRawImage } = options;
+  const { lazyObstacle, snapshotRawImage, signal } = options;
   let isChecked = false;
   const rawImage = await rawImageOf(deps, image, options);
   const cached = findCachedRanges(deps, rawImage.manifest);
-  const wanted = { image, rawImage, lazyObstacle, mayBeLinked: () => isChecked };
+  // `ImageFile.link` reads back only the chunks that arrived before it was called.
+  const prefill = async (file: ImageFile): Promise<void> => void (await file.fill(undefined, { signal }));
+  const wanted = { image, rawImage, lazyObstacle, prefill, mayBeLinked: () => isChecked };
   const place = async (file: BaseFile): Promise<boolean> => {
     await checkPartitionTable(deps, { baseImage: image, baseRawImage: rawImage, snapshotRawImage }, options);
     isChecked = true;
@@ -197,7 +227,7 @@ async function describeCompleteLazyFile(deps: PreparerDeps, name: string): Promi
 async function describeLazyFile(
   deps: PreparerDeps,
   image: GlanceImage,
-  lazy: { readonly name: string; readonly cached: AddedFile['cached'] | undefined },
+  lazy: Pick<AddedFile, 'cached'> & { readonly name: string; readonly cacheScans: SharedScans<unknown> },
   options: FileOptions,
 ): Promise<BackingFile> {
   const complete = await describeCompleteLazyFile(deps, lazy.name);
@@ -206,11 +236,14 @@ async function describeLazyFile(
   const { manifest } = rawImage;
   if (manifest.id !== lazy.name) throw new Error('the lazy file of the base image has a different manifest');
   const { signal } = options;
-  const cached = lazy.cached ?? findCachedRanges(deps, manifest);
+  const cached = findCachedRanges(deps, manifest);
   await using file = openImageFile(deps, rawImage);
   const descriptorOf = await file.describe(undefined, { signal });
-  await verifyCached(deps, manifest, { descriptorOf, isOld: chunksInImage(manifest, cached), signal });
-  const lost = findAbsentRanges(deps.cache, manifest, cached);
+  // Other unshelves may share a read, so this one's signal must not interrupt it.
+  const verifying = { descriptorOf, isOld: chunksInImage(manifest) };
+  const parts = new Map(manifest.packs.map((pack) => [pack, () => verifyCached(deps, { packs: [pack] }, verifying)]));
+  await unlessAborted(lazy.cacheScans.run(manifest.id, parts, { signal }), { signal });
+  const lost = [lazy.cached, cached].flatMap((ranges) => findAbsentRanges(deps.cache, manifest, ranges));
   const digests = withUnreadable(digestsOfRawImage(manifest, descriptorOf), lost);
   return { path: undefined, rawBytes: manifest.imageBytes, content: { digests } };
 }

@@ -2,16 +2,21 @@ import type { FileHandle } from 'node:fs/promises';
 import { isZero, limits } from '@quarry/content';
 import type { Compute } from '@quarry/image';
 import { CLUSTER_BYTES } from '@quarry/qcow2';
-import { allFinished, type Abortable, type FileHole } from '@quarry/runtime';
+import type { Abortable, FileHole } from '@quarry/runtime';
 import { findHoles } from '@quarry/runtime/linux';
 import type { DigestRun, DiskDigests } from './compare-disks.ts';
+import { createSharedScans, type SharedScans } from './shared-scans.ts';
 
 /** Holes smaller than this are read instead of skipped. */
 const MIN_HOLE_BYTES = 2 ** 20;
 /** Each block is divided among the worker threads. */
 const BLOCK_BYTES = 32 * 2 ** 20;
-/** With a second block in flight, the other threads do not sit idle while the slowest one finishes. */
-const BLOCKS_IN_FLIGHT = 2;
+
+interface DigestOptions extends Abortable {
+  readonly onPosition?: (offset: number) => void;
+  /** The scans with which this one shares its reads. */
+  readonly scans?: SharedScans<DiskDigests>;
+}
 
 /**
  * Returns the cluster digests of a raw disk file, which worker threads read from the device. An unreadable cluster has
@@ -21,24 +26,23 @@ const BLOCKS_IN_FLIGHT = 2;
 export async function digestFile(
   compute: Pick<Compute, 'digestRanges'>,
   file: FileHandle,
-  { signal, onPosition }: Abortable & { readonly onPosition?: (offset: number) => void },
+  { signal, onPosition, scans = createSharedScans() }: DigestOptions,
 ): Promise<DiskDigests> {
-  const { size } = await file.stat();
-  const blocks = blocksBetween(await findLargeHoles(file, { signal }), size, BLOCK_BYTES);
-  const runs: DigestRun[] = [];
-  const digestBlocks = async (): Promise<void> => {
-    for (const { offset, length } of blocks) {
-      signal.throwIfAborted();
-      onPosition?.(offset);
-      const clusters = Array.from({ length: Math.ceil(length / CLUSTER_BYTES) }, (_, i) => ({
-        fd: file.fd,
-        position: offset + i * CLUSTER_BYTES,
-        length: Math.min(CLUSTER_BYTES, length - i * CLUSTER_BYTES),
-      }));
-      runs.push(...withoutZeros({ first: offset / CLUSTER_BYTES, digests: await compute.digestRanges(clusters) }));
-    }
+  const stats = await file.stat({ bigint: true });
+  const size = Number(stats.size);
+  const digestBlock = async ({ offset, length }: FileHole): Promise<DiskDigests> => {
+    onPosition?.(offset);
+    const clusters = Array.from({ length: Math.ceil(length / CLUSTER_BYTES) }, (_, i) => ({
+      fd: file.fd,
+      position: offset + i * CLUSTER_BYTES,
+      length: Math.min(CLUSTER_BYTES, length - i * CLUSTER_BYTES),
+    }));
+    return [...withoutZeros({ first: offset / CLUSTER_BYTES, digests: await compute.digestRanges(clusters) })];
   };
-  await allFinished(Array.from({ length: BLOCKS_IN_FLIGHT }, digestBlocks));
+  const blocks = blocksBetween(await findLargeHoles(file, { signal }), size, BLOCK_BYTES);
+  const parts = new Map(blocks.map((block) => [`${block.offset} ${block.length}`, () => digestBlock(block)]));
+  // The key has no timestamps, because Nova and libvirt change them whenever an instance starts on the file.
+  const runs = (await scans.run(`${stats.dev} ${stats.ino} ${size}`, parts, { signal })).flat();
   if ((await file.stat()).size < size) throw new Error('the base file in _base was truncated while it was being read');
   return runs.sort((a, b) => a.first - b.first);
 }

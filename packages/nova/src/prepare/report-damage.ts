@@ -16,17 +16,12 @@ interface Scan {
   readonly snapshot: FoundManifest;
 }
 
-/** Unshelves that have shared a scan check its result only once. */
-const checked = new WeakSet<FileDigests>();
-
 /**
  * Notifies the observer if a scan found unreadable clusters, or clusters that differ from the signed base image. The disk
  * is correct either way, so an unshelve need not wait for this. Never rejects.
  */
 export async function reportDamage(deps: PreparerDeps, scan: Scan): Promise<void> {
   const { backing, path, file } = scan;
-  if (checked.has(file)) return;
-  checked.add(file);
   try {
     const isDamaged =
       eachDigest(file.digests).some(isUnreadable) ||
