@@ -3,7 +3,7 @@ import type { Signer } from '@quarry/content';
 import type { Random } from '@quarry/runtime';
 import { identityFromSeed, SEED_BYTES } from './identity.ts';
 import { SwarmError } from './swarm-error.ts';
-import { createSecretFile, readSecretFile } from './secret-file.ts';
+import { createSecretFile, readSecretText } from './secret-file.ts';
 
 /**
  * The Ed25519 key that signs certificates, images, deletions and settings. Only seeders need the private key, but every
@@ -67,8 +67,8 @@ export function fingerprintOf(cluster: Uint8Array): string {
 
 /** Returns undefined if the file does not exist. Rejects with SWARM_BAD_IDENTITY if it cannot be used. */
 export async function loadClusterKey(path: string): Promise<ClusterKey | undefined> {
-  const bytes = await readSecretFile(path, RULES);
-  return bytes && parseClusterKey(Buffer.from(bytes).toString('utf8'), path);
+  const text = await readSecretText(path, RULES);
+  return text === undefined ? undefined : parseClusterKey(text, path);
 }
 
 /** Writes a key to a new file with mode 0600. Never overwrites an existing file. */

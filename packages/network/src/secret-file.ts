@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto';
-import { link, mkdir, open, rm } from 'node:fs/promises';
+import { link, mkdir, open, rm, type FileHandle } from 'node:fs/promises';
 import { dirname } from 'node:path';
-import { errorCode, syncDirectory } from '@quarry/runtime';
+import { errorCode, messageOf, readTextStream, syncDirectory } from '@quarry/runtime';
 import { SwarmError } from './swarm-error.ts';
 
 /** Larger than any valid key. Files above this size are rejected without being read. */
@@ -16,12 +16,31 @@ export interface SecretFileRules {
 }
 
 /**
- * Reads a small secret file. Returns undefined if it does not exist, and throws SWARM_BAD_IDENTITY for any other error.
+ * Reads a small secret file that Quarry has written. Returns undefined if it does not exist, and throws
+ * SWARM_BAD_IDENTITY for any other error.
  */
-export async function readSecretFile(path: string, rules: SecretFileRules): Promise<Uint8Array | undefined> {
+export function readSecretFile(path: string, rules: SecretFileRules): Promise<Uint8Array | undefined> {
+  return readSecret(path, rules, async (file) => {
+    const { size } = await file.stat();
+    if (size <= MAX_SECRET_BYTES) return new Uint8Array(await file.readFile());
+    const message = `${path} is too large to be ${rules.what} (${size} bytes). Check the path`;
+    throw new SwarmError('SWARM_BAD_IDENTITY', message, { details: { path, size } });
+  });
+}
+
+/** Like `readSecretFile`, but for a text file or pipe that the operator supplies. */
+export function readSecretText(path: string, rules: SecretFileRules): Promise<string | undefined> {
+  return readSecret(path, rules, (file) => readTextStream(file.createReadStream()));
+}
+
+async function readSecret<T>(
+  path: string,
+  rules: SecretFileRules,
+  read: (file: FileHandle) => Promise<T>,
+): Promise<T | undefined> {
   try {
     await using file = await open(path, 'r');
-    const { mode, size } = await file.stat();
+    const { mode } = await file.stat();
     if ((mode & rules.forbiddenMode) !== 0) {
       throw new SwarmError(
         'SWARM_BAD_IDENTITY',
@@ -29,24 +48,18 @@ export async function readSecretFile(path: string, rules: SecretFileRules): Prom
         { details: { path, mode: mode & 0o777 } },
       );
     }
-    if (size > MAX_SECRET_BYTES) {
-      throw new SwarmError(
-        'SWARM_BAD_IDENTITY',
-        `${path} is too large to be ${rules.what} (${size} bytes). Check the path`,
-        {
-          details: { path, size },
-        },
-      );
-    }
-    return new Uint8Array(await file.readFile());
+    return await read(file);
   } catch (cause) {
     if (cause instanceof SwarmError) throw cause;
     if (errorCode(cause) === 'ENOENT') return undefined;
-    throw new SwarmError(
-      'SWARM_BAD_IDENTITY',
-      `cannot read ${rules.what} from ${path} (${errorCode(cause) ?? String(cause)}). The user that Quarry runs as needs read access to the file`,
-      { details: { path }, cause },
-    );
+    const code = errorCode(cause);
+    const why = code
+      ? ` (${code}). The user that Quarry runs as needs read access to the file`
+      : `: ${messageOf(cause)}`;
+    throw new SwarmError('SWARM_BAD_IDENTITY', `cannot read ${rules.what} from ${path}${why}`, {
+      details: { path },
+      cause,
+    });
   }
 }
 

@@ -88,7 +88,7 @@ describe('cluster key file', () => {
     await writeFile(open, good, { mode: 0o644 });
     await expect(loadClusterKey(open)).rejects.toThrow(/chmod 640/);
     const large = join(folder, 'large');
-    await writeFile(large, good.repeat(200), { mode: 0o600 });
+    await writeFile(large, good.repeat(100_000), { mode: 0o600 });
     await expect(loadClusterKey(large)).rejects.toThrow(/Check the path/);
     await expect(loadClusterKey(folder)).rejects.toMatchObject({ code: 'SWARM_BAD_IDENTITY' });
   });

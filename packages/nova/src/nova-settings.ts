@@ -1,8 +1,7 @@
 /** Reads the configuration files of nova-compute. */
-import { constants } from 'node:fs';
-import { open, readdir, stat } from 'node:fs/promises';
+import { readdir, readFile, stat } from 'node:fs/promises';
 import { isAbsolute, join } from 'node:path';
-import { errorCode, messageOf } from '@quarry/runtime';
+import { errorCode, messageOf, readTextFile } from '@quarry/runtime';
 import type { NovaProcess } from './nova-process.ts';
 import { findSyntaxError, settingsInEnvironment } from './oslo-config.ts';
 
@@ -10,8 +9,6 @@ import { findSyntaxError, settingsInEnvironment } from './oslo-config.ts';
 const DISTRIBUTION_FILE = 'usr/share/nova/nova-dist.conf';
 /** The default configuration files and directories of nova-compute. Later files override earlier ones. */
 const DEFAULT_NAMES = ['nova.conf', 'nova-compute.conf', 'nova.conf.d', 'nova-compute.conf.d'];
-/** About 20 times the size of Nova's fully commented sample configuration. */
-const MAX_FILE_BYTES = 4 * 2 ** 20;
 
 type Environment = Readonly<Record<string, string>>;
 
@@ -68,7 +65,7 @@ export async function readFilesOfProcess({ directory, args }: NovaProcess): Prom
   }));
   const environ = join(directory, 'environ');
   const unreadable: string[] = [];
-  const variables = await readSettingsFile(environ).catch((error: unknown) => {
+  const variables = await readFile(environ, 'utf8').catch((error: unknown) => {
     unreadable.push(`${environ} (${errorCode(error) ?? messageOf(error)})`);
     return '';
   });
@@ -100,7 +97,8 @@ async function readSources(sources: readonly Source[]): Promise<NovaFiles> {
     };
     for (const file of isDirectory ? await filesIn(path).catch((error: unknown) => report(path, error)) : [path])
       try {
-        const text = await readSettingsFile(file);
+        // No pipes, because a process that impersonates nova-compute could name one as its configuration.
+        const text = readTextFile(file);
         const syntaxError = findSyntaxError(text);
         if (syntaxError === undefined) texts.push(text);
         else unreadable.push(`${file} (Nova cannot start with it: ${syntaxError})`);
@@ -109,17 +107,6 @@ async function readSources(sources: readonly Source[]): Promise<NovaFiles> {
       }
   }
   return { texts, unreadable };
-}
-
-/**
- * Reads only regular files of limited size, because a process that impersonates nova-compute could specify a pipe or an
- * endless file as its configuration.
- */
-async function readSettingsFile(path: string): Promise<string> {
-  await using file = await open(path, constants.O_NONBLOCK);
-  const found = await file.stat();
-  if (!found.isFile() || found.size > MAX_FILE_BYTES) throw new Error('not a configuration file');
-  return await file.readFile('utf8');
 }
 
 async function filesIn(directory: string): Promise<readonly string[]> {

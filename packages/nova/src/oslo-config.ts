@@ -97,7 +97,7 @@ export function settingsInEnvironment(environment: Readonly<Record<string, strin
 
 /** Describes the first line that oslo.config cannot parse, without quoting it, because it may contain a password. */
 export function findSyntaxError(text: string): string | undefined {
-  return text.includes('\0') ? 'the file is not UTF-8 text' : parseIni(text).error;
+  return parseIni(text).error;
 }
 
 function sectionOf(title: string): string {
@@ -106,7 +106,7 @@ function sectionOf(title: string): string {
 
 /**
  * Returns the values keyed by `section.name`. Skips invalid lines, and describes the first in `error`. Unlike
- * oslo.config, it accepts a byte order mark and options before the first section, whose meaning is clear.
+ * oslo.config, it accepts options before the first section, whose meaning is clear.
  */
 function parseIni(text: string): { readonly values: ReadonlyMap<string, string>; readonly error: string | undefined } {
   const values = new Map<string, string>();
@@ -115,7 +115,7 @@ function parseIni(text: string): { readonly values: ReadonlyMap<string, string>;
   /** The option that an indented line would continue. */
   let openKey: string | undefined;
   for (const [index, whole] of text.split(/\r\n?|\n/).entries()) {
-    const line = (index === 0 ? whole.replace(/^\uFEFF/, '') : whole).trimEnd();
+    const line = whole.trimEnd();
     const refuse = (why: string): void => void (error ??= `line ${index + 1} ${why}`);
     if (/^[ \t]/.test(line)) {
       if (openKey === undefined) refuse('is indented, but does not continue a value');

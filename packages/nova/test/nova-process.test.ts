@@ -94,7 +94,7 @@ test('reports a configuration file that is a pipe as unreadable instead of readi
   await write('7/root/README', '');
   execFileSync('mkfifo', [join(root, 'proc/7/root/pipe')]);
   const [found] = await Promise.all((await findNovaProcesses(root)).map(readFilesOfProcess));
-  expect(found?.unreadable).toEqual([expect.stringContaining('not a configuration file')]);
+  expect(found?.unreadable).toEqual([expect.stringContaining('a regular file is required')]);
 });
 
 test('reports FIPS mode as a problem because Nova cannot use MD5', async () => {

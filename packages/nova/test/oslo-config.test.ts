@@ -113,8 +113,8 @@ describeWith(['python3-nova'], "Nova's own options and parser", () => {
   });
 });
 
-test('ignores a byte order mark, and stops expanding references that form a cycle', () => {
-  const { text } = parseNovaSettings(['\uFEFF[libvirt]\nimages_type = raw\n[DEFAULT]\nhost = $host$host']);
+test('stops expanding references that form a cycle', () => {
+  const { text } = parseNovaSettings(['[libvirt]\nimages_type = raw\n[DEFAULT]\nhost = $host$host']);
   expect(text('libvirt.images_type')).toBe('raw');
   expect(text('DEFAULT.host')).toMatch(/^(\$host){2,100}$/);
 });

@@ -49,10 +49,91 @@ test.for([
   expect(await readCredentials(await write(name, text), {})).toEqual(credentialsWith('007'));
 });
 
-test('names the encoding as the problem with a UTF-16 file', async () => {
+test.for(['utf16le', 'latin1'] as const)('names the encoding as the problem with a file in %s', async (encoding) => {
   const path = await write('clouds.yaml', '');
-  await writeFile(path, `\uFEFF${withPassword('007')}`, 'utf16le');
+  await writeFile(path, withPassword('pässword'), encoding);
   await expect(readCredentials(path, {})).rejects.toThrow('not UTF-8');
+});
+
+const REGIONS = `clouds:
+  openstack:
+    auth: { auth_url: 'https://{region_name}/v3', application_credential_id: id }
+    region_name: ignored
+    regions:
+      - name: west
+        values: { auth: { application_credential_secret: west } }
+      - name: east
+        values: { auth: { auth_url: 'https://elsewhere', application-credential-secret: east } }
+      - north
+`;
+
+test('applies the values of the first region, or of the one in OS_REGION_NAME', async () => {
+  const path = await write('clouds.yaml', REGIONS);
+  const expected = (authUrl: string, secret: string): object => ({
+    authUrl,
+    identity: { application_credential: { id: 'id', secret } },
+  });
+  expect(await readCredentials(path, {})).toMatchObject(expected('https://west/v3', 'west'));
+  expect(await readCredentials(path, { OS_REGION_NAME: 'east' })).toMatchObject(
+    expected('https://elsewhere/v3', 'east'),
+  );
+  await expect(readCredentials(path, { OS_REGION_NAME: 'north' })).rejects.toThrow(
+    'auth.application_credential_secret is missing',
+  );
+  await expect(readCredentials(path, { OS_REGION_NAME: 'East' })).rejects.toThrow('one of west, east, north');
+  await chmod(path, 0o644);
+  await expect(readCredentials(path, {})).rejects.toThrow('accessible to other users');
+});
+
+test.for(['regions: [west, east]', 'region_name: [west, east]', 'region_name: west,east', 'profile: ours'])(
+  'takes the first region from "%s"',
+  async (line) => {
+    await write('clouds-public.yaml', 'public-clouds: { ours: { regions: [west, east] } }');
+    const text = withPassword('x').replace('controller', '{region_name}').replace('region_name: "RegionOne"', line);
+    expect(await readCredentials(await write('clouds.yaml', text), {})).toMatchObject({
+      authUrl: 'https://west:5000/v3',
+    });
+  },
+);
+
+test.for([
+  ['cacert: ~/ca.pem', 'ca.pem'],
+  ['verify: DIRECTORY/ca.pem', 'ca.pem'],
+  ['verify: DIRECTORY/other.pem\n    cacert: DIRECTORY/ca.pem', 'ca.pem'],
+  ['verify: True\n    cacert: DIRECTORY/ca.pem', 'ca.pem'],
+  ['cacert: ~/ca.pem\n    regions: [{ name: a, values: { cacert: ~/other.pem } }]', 'other.pem'],
+  ['verify: true', undefined],
+] as const)('finds the CA file in %j', async ([lines, name]) => {
+  for (const file of ['ca.pem', 'other.pem']) await write(file, '');
+  const path = await write('clouds.yaml', `${HORIZON}    ${lines.replaceAll('DIRECTORY', directory)}\n`);
+  expect(caFileOf(path, { HOME: directory })).toBe(name && join(directory, name));
+});
+
+test('reads many clouds that share an anchor, but refuses aliases that grow exponentially', async () => {
+  const base = withPassword('007').replace('openstack:', 'openstack: &c0');
+  const withClouds = (cloud: (index: number) => string): Promise<string> =>
+    write(
+      'clouds.yaml',
+      base + Array.from({ length: 150 }, (_, index) => `  c${index + 1}: ${cloud(index)}\n`).join(''),
+    );
+  expect(await readCredentials(await withClouds(() => '{ <<: *c0 }'), {}, 'c7')).toEqual(credentialsWith('007'));
+  const doubling = await withClouds((index) => `&c${index + 1} { <<: [*c${index}, *c${index}] }`);
+  await expect(readCredentials(doubling, {}, 'c7')).rejects.toThrow('too many YAML aliases');
+});
+
+test.for([
+  [
+    'OS_APPLICATION_CREDENTIAL_ID = id\nOS_APPLICATION_CREDENTIAL_SECRET = x',
+    'Write line 2 as OS_APPLICATION_CREDENTIAL_ID=',
+  ],
+  ['OS_USERNAME=quarry\nexport OS_PASSWORD= x\nOS_PROJECT_ID=1', 'Write line 3 as OS_PASSWORD='],
+  ['OS_USERNAME=quarry\nOS_PASSWORD=x\nOS_PROJECT_NAME=Image cache', 'Write line 4 as OS_PROJECT_NAME='],
+  ['id="id"\nsecret="x"', 'set OS_APPLICATION_CREDENTIAL_ID and OS_APPLICATION_CREDENTIAL_SECRET'],
+  ['OS_APPLICATION_CREDENTIAL_ID=id\nOS_APPLICATION_CREDENTIAL_SECRET=', 'OS_APPLICATION_CREDENTIAL_SECRET is missing'],
+  ['OS_APPLICATION_CREDENTIAL_ID=\nOS_APPLICATION_CREDENTIAL_SECRET=x', 'OS_APPLICATION_CREDENTIAL_ID is missing'],
+] as const)('names the mistake in the openrc file %j', async ([lines, message]) => {
+  const path = await write('openrc', `\uFEFFOS_AUTH_URL=https://controller\n${lines}\n`);
+  await expect(readCredentials(path, {})).rejects.toThrow(message);
 });
 
 test('reads an application credential and its CA from JSON, with a profile from clouds-public.yaml', async () => {

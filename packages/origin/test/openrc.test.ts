@@ -83,8 +83,8 @@ describe('parseOpenrc', () => {
     await expect(readCredentials(openrc, {})).rejects.toThrow(`${account}: the file is accessible to other users`);
   });
 
-  test('accepts a byte order mark and Windows line endings', () => {
-    expect(parseOpenrc('\uFEFFexport OS_X=a\r\nexport OS_Y=b\r\n').get('OS_X')?.value).toBe('a');
+  test('accepts Windows line endings', () => {
+    expect(parseOpenrc('export OS_X=a\r\nexport OS_Y=b\r\n').get('OS_X')?.value).toBe('a');
   });
 
   test.each([

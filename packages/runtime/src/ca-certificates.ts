@@ -2,10 +2,11 @@
  * The CA certificates used to verify Glance, Keystone and Nova. Nova rereads them for each connection, so operators can
  * replace a CA without a restart. Quarry must behave the same way, but Node.js loads them only once.
  */
-import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs';
+import { existsSync, readdirSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import process from 'node:process';
 import type { SecureContext } from 'node:tls';
+import { readTextFile } from './read-text-file.ts';
 
 /** Locations of the system CA bundle on Debian, Red Hat, SUSE and Alpine. */
 const HOST_BUNDLES = [
@@ -64,7 +65,7 @@ function trustOf({ caFile = '' }: CaOptions): Trust {
 
 /**
  * Reads PEM CA certificates from a file or directory, as OpenStack clients do.
- * @throws system errors, or an Error with the code NO_CA_CERTIFICATES if there are no certificates
+ * @throws the errors of `readTextFile`, or an Error with the code NO_CA_CERTIFICATES if there are no certificates
  */
 export function readCaCertificates(path: string): string {
   return unlessEmpty(textOf(filesOf(path)));
@@ -81,8 +82,9 @@ export function inspectCaCertificates(path: string): { readonly stamp: string; r
 }
 
 function unlessEmpty(text: string): string {
-  if (text !== '') return text;
-  const message = 'no certificates found. If this is a directory, run "openssl rehash" on it';
+  if (text.includes('CERTIFICATE-----')) return text;
+  const message =
+    'no certificates found. A file must be in PEM format and UTF-8. If this is a directory, run "openssl rehash" on it';
   throw Object.assign(new Error(message), { code: 'NO_CA_CERTIFICATES' });
 }
 
@@ -100,7 +102,8 @@ function filesOf(path: string): string[] {
 }
 
 function textOf(files: readonly string[]): string {
-  return files.map((file) => readFileSync(file, 'utf8')).join('\n');
+  // OpenSSL, and therefore Nova, accepts a bundle with comments in any encoding.
+  return files.map((file) => readTextFile(file, { allowInvalidBytes: true })).join('\n');
 }
 
 function stampOf(file: string): string {

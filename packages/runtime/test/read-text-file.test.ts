@@ -1,5 +1,5 @@
 import { execFileSync, spawn } from 'node:child_process';
-import { mkdtempDisposableSync, truncateSync, writeFileSync } from 'node:fs';
+import { closeSync, mkdtempDisposableSync, openSync, truncateSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { Readable } from 'node:stream';
@@ -44,12 +44,15 @@ test('accepts a file at the limit, and refuses a longer one, a disk image and an
   expect(() => readTextFile('/dev/zero', { allowPipe: true })).toThrow(TOO_LARGE);
 });
 
-test('waits for a pipe only on request', () => {
+test('reads a pipe only on request, and does not take a drained one for an empty file', () => {
   const path = join(directory.path, 'pipe');
   execFileSync('mkfifo', [path]);
+  const writer = openSync(path, 'r+');
   expect(() => readTextFile(path)).toThrow('pipe or device');
-  spawn('sh', ['-c', 'echo text >"$0"', path], { stdio: 'ignore' });
-  expect(readTextFile(path, { allowPipe: true })).toBe('text\n');
+  spawn('sh', ['-c', 'echo one; sleep 0.1; echo two'], { stdio: ['ignore', writer, 'ignore'] });
+  closeSync(writer);
+  expect(readTextFile(path, { allowPipe: true })).toBe('one\ntwo\n');
+  expect(() => readTextFile(path, { allowPipe: true })).toThrow('has already been read');
 });
 
 test('treats /dev/null as an empty file, and refuses a directory', () => {

@@ -1,6 +1,6 @@
-import { accessSync, constants, existsSync, readdirSync, readFileSync } from 'node:fs';
+import { accessSync, constants, existsSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
-import { messageOf } from '@quarry/runtime';
+import { messageOf, readTextFile } from '@quarry/runtime';
 import type { Role } from '@quarry/tracker';
 import { parse } from 'smol-toml';
 import { ConfigError } from './config.ts';
@@ -69,7 +69,7 @@ export function isReadable(path: string): boolean {
 export function readToml(path: string, what: string): Record<string, unknown> {
   let text: string | undefined;
   try {
-    text = readFileSync(path, 'utf8');
+    text = readTextFile(path, { allowPipe: true });
     return parse(text);
   } catch (cause) {
     const problem = text === undefined ? `cannot read ${what} ${path}` : `${path} is not valid TOML`;

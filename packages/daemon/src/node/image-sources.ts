@@ -2,7 +2,7 @@
  * Opens image sources: the configured origin, Glance with a caller's token, and files and directories specified by the
  * user. This is the only module that knows about every kind of origin.
  */
-import { readFile, realpath, stat } from 'node:fs/promises';
+import { realpath, stat } from 'node:fs/promises';
 import { basename, dirname } from 'node:path';
 import { imageRef } from '@quarry/content';
 import type { ImageRef, Origin, SkippedItem } from '@quarry/content';
@@ -16,7 +16,7 @@ import {
   resumable,
 } from '@quarry/origin';
 import type { GlanceOrigin, KeystoneTokens } from '@quarry/origin';
-import { messageOf, readCaCertificates, systemClock } from '@quarry/runtime';
+import { messageOf, readCaCertificates, readTextFile, systemClock } from '@quarry/runtime';
 import type { Abortable, Clock, Lifecycle } from '@quarry/runtime';
 import type { SeedSource } from '@quarry/seeder/signing';
 import { DaemonError } from '../common/daemon-error.ts';
@@ -209,7 +209,7 @@ export function tokenFrom({ tokenFile }: Config['origin'], keystone?: KeystoneTo
   if (tokenFile === '') return undefined;
   return async () => {
     try {
-      return (await readFile(tokenFile, 'utf8')).trim();
+      return readTextFile(tokenFile).trim();
     } catch (cause) {
       throw new ConfigError(
         'CONFIG_UNREADABLE',

@@ -1,12 +1,21 @@
 /** Reads clouds.yaml: https://docs.openstack.org/openstacksdk/latest/user/config/configuration.html */
 import { existsSync } from 'node:fs';
 import { dirname, join } from 'node:path';
+import { messageOf } from '@quarry/runtime';
 import { badCredentials, readCredentialsFile } from './credentials-source.ts';
 import type { CredentialsSource, Environment } from './credentials-source.ts';
 import { loadYaml } from './load-yaml.cjs';
 
 type Table = Readonly<Record<string, unknown>>;
 
+interface Region {
+  readonly name: string;
+  /** The settings that override the cloud's in this region. */
+  readonly values: Table;
+}
+
+/** The parser's limit on how often aliases repeat an anchor. Nested aliases can otherwise take exponential time. */
+const MAX_ALIAS_COUNT = 10_000;
 const SUFFIXES = ['yaml', 'yml', 'json'];
 /** Keys other than the variable's own name in lowercase. */
 const ALIASES: Readonly<Record<string, string>> = { auth_type: 'auth_plugin', default_domain: 'default_domain_id' };
@@ -45,25 +54,26 @@ export function readCloud(path: string | undefined, environment: Environment): C
   const name = chooseCloud(file, Object.keys({ ...clouds, ...secure }), environment.OS_CLOUD);
   const own = [secure[name], clouds[name]].map(settingsOf);
   const profile = own.map((cloud) => cloud.profile ?? cloud.cloud).find((value) => typeof value === 'string');
-  const layers = profile ? [...own, settingsOf(readClouds(find('clouds-public'), 'public-clouds')[profile])] : own;
-  const tables = [...layers.map((cloud) => settingsOf(cloud.auth)), ...layers];
+  const ofProfile = profile ? [settingsOf(readClouds(find('clouds-public'), 'public-clouds')[profile])] : [];
   const where = `${file} (cloud ${JSON.stringify(name)})`;
+  const region = chooseRegion(where, [own, ofProfile], environment.OS_REGION_NAME);
+  const layers = [region.values, ...own, ...ofProfile];
+  const tables = [...layers.map((cloud) => settingsOf(cloud.auth)), ...layers];
   const lookUp = (key: string): string | undefined => {
     const value = tables.map((table) => table[key] ?? table[ALIASES[key] ?? key]).find(Boolean);
     if (value === undefined || typeof value === 'string') return value;
     throw badCredentials(where, `${key} is not a string. Write its value in single quotes`);
   };
+  const inRegion = (value: string | undefined): string | undefined =>
+    value?.replaceAll('{region_name}', (field) => region.name || field);
   return {
     where,
     privateFiles,
     nameOf: (variable) => `${OUTSIDE_AUTH.includes(keyOf(variable)) ? '' : 'auth.'}${keyOf(variable)}`,
     read(variable) {
       const value = lookUp(keyOf(variable));
-      if (variable === 'OS_AUTH_URL')
-        return value?.replaceAll(
-          '{region_name}',
-          (field) => environment.OS_REGION_NAME || lookUp('region_name') || field,
-        );
+      if (variable === 'OS_AUTH_URL') return inRegion(value);
+      if (variable === 'OS_CACERT') return inRegion(value ?? unlessBoolean(lookUp('verify')));
       return value ?? (FROM_ENVIRONMENT.includes(variable) ? environment[variable] : undefined);
     },
   };
@@ -82,9 +92,46 @@ function chooseCloud(file: string, names: readonly string[], wanted: string | un
   throw badCredentials(file, `${problem}. Set origin.cloud, --os-cloud or OS_CLOUD to one of ${names.join(', ')}`);
 }
 
+/**
+ * Returns the region that `wanted` names, or else the first. `sources` holds the layers of the cloud's own settings and
+ * of its profile, of which only the first that mentions regions counts.
+ */
+function chooseRegion(where: string, sources: readonly (readonly Table[])[], wanted: string | undefined): Region {
+  const list = sources
+    .flatMap((layers) => ['regions', 'region_name'].flatMap((key) => layers.map((cloud) => cloud[key])))
+    .find(Boolean);
+  const regions = regionsIn(list);
+  if (regions.some(({ name }) => name === ''))
+    throw badCredentials(where, 'each entry under "regions:" must be a name, or have "name:" and optionally "values:"');
+  const found = wanted ? regions.find(({ name }) => name === wanted) : regions[0];
+  if (found) return found;
+  if (!Array.isArray(list) || regions.length === 0) return { name: wanted ?? '', values: {} };
+  const names = regions.map(({ name }) => name).join(', ');
+  throw badCredentials(
+    where,
+    `the cloud has no region named ${JSON.stringify(wanted)}. Set OS_REGION_NAME to one of ${names}`,
+  );
+}
+
+function regionsIn(list: unknown): Region[] {
+  const entries: unknown[] = typeof list === 'string' ? list.split(',').filter(Boolean) : [list ?? []].flat();
+  return entries.map((entry) => {
+    const { name = entry, values } = tableOf(entry);
+    return { name: typeof name === 'string' ? name : '', values: settingsOf(values) };
+  });
+}
+
+/** `verify` is either a YAML 1.1 boolean or the path of a CA file. */
+function unlessBoolean(value: string | undefined): string | undefined {
+  return /^(true|false|yes|no|on|off)$/i.test(value ?? '') ? undefined : value;
+}
+
 function hasSecrets(clouds: Table): boolean {
-  const tables = Object.values(clouds).flatMap((cloud) => [settingsOf(cloud), settingsOf(tableOf(cloud).auth)]);
-  return tables.some((table) => table.password || table.application_credential_secret);
+  return Object.values(clouds)
+    .map(settingsOf)
+    .flatMap((cloud) => [cloud, ...regionsIn(cloud.regions).map(({ values }) => values)])
+    .flatMap((layer) => [layer, settingsOf(layer.auth)])
+    .some((table) => table.password || table.application_credential_secret);
 }
 
 /** The parser's own errors are dropped, because they quote the line, which may contain the password. */
@@ -96,8 +143,12 @@ function parseYaml(path: string): unknown {
   const [problem] = [...document.errors, ...document.warnings];
   if (problem) throw badCredentials(path, `line ${problem.linePos?.[0].line} is not valid YAML. ${advice}`);
   try {
-    return document.toJS();
-  } catch {
+    return document.toJS({ maxAliasCount: MAX_ALIAS_COUNT });
+  } catch (error) {
+    if (messageOf(error).startsWith('Excessive alias count'))
+      throw badCredentials(path, `the file has too many YAML aliases (the limit is ${MAX_ALIAS_COUNT})`);
+    if (messageOf(error).startsWith('Merge sources'))
+      throw badCredentials(path, 'a "<<" key does not refer to a mapping');
     throw badCredentials(path, `a value starts with "*", but is not a usable YAML alias. ${advice}`);
   }
 }

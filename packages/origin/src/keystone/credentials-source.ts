@@ -1,5 +1,5 @@
-import { readFileSync, statSync } from 'node:fs';
-import { errorCode } from '@quarry/runtime';
+import { statSync } from 'node:fs';
+import { errorCode, messageOf, readTextFile } from '@quarry/runtime';
 import { OriginError } from '../options.ts';
 
 export type Environment = Readonly<Record<string, string | undefined>>;
@@ -13,21 +13,21 @@ export interface CredentialsSource {
   readonly read: (variable: string) => string | undefined;
   /** Returns the setting's name in this source, if that is not the variable itself. */
   readonly nameOf?: (variable: string) => string;
+  /** A mistake in the source that probably explains a missing setting. */
+  readonly mistake?: string | undefined;
 }
 
 const PERMISSIONS_FIX = 'Run "chmod 600" on it, and "chown quarry:" if a Quarry service reads it';
 
 /** @throws OriginError ORIGIN_BAD_CREDENTIALS */
 export function readCredentialsFile(path: string): string {
-  let text: string;
   try {
-    text = readFileSync(path, 'utf8');
+    return readTextFile(path);
   } catch (cause) {
-    const fix = errorCode(cause) === 'EACCES' ? `. ${PERMISSIONS_FIX}` : '';
-    throw badCredentials(path, `cannot read the file (${errorCode(cause) ?? String(cause)})${fix}`, cause);
+    const code = errorCode(cause);
+    const fix = code === 'EACCES' ? `. ${PERMISSIONS_FIX}` : '';
+    throw badCredentials(path, code ? `cannot read the file (${code})${fix}` : messageOf(cause), cause);
   }
-  if (text.includes('\0')) throw badCredentials(path, 'the file is not UTF-8 text. Save it as UTF-8');
-  return text;
 }
 
 /** @throws OriginError ORIGIN_BAD_CREDENTIALS unless only the file's owner has access to it */

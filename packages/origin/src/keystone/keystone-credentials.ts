@@ -1,10 +1,11 @@
-import { accessSync, constants, readFileSync, statSync } from 'node:fs';
+import { accessSync, constants, statSync } from 'node:fs';
+import { userInfo } from 'node:os';
 import { dirname, resolve } from 'node:path';
-import { errorCode } from '@quarry/runtime';
+import { errorCode, messageOf, readTextFile } from '@quarry/runtime';
 import { isCloudsFile, readCloud } from './clouds-yaml.ts';
 import { badCredentials as bad, checkPrivate, readCredentialsFile } from './credentials-source.ts';
 import type { CredentialsSource, Environment } from './credentials-source.ts';
-import { parseOpenrc } from './parse-openrc.ts';
+import { describeSpacedAssignment, parseOpenrc } from './parse-openrc.ts';
 
 const APPLICATION = 'v3applicationcredential';
 const AUTH_TYPES = ['password', 'v3password', APPLICATION];
@@ -41,17 +42,28 @@ export async function readCredentials(
 }
 
 /**
- * Returns the file or directory that `OS_CACERT` or a cloud's `cacert` refers to, or undefined if it is not available on
+ * Returns the file or directory that `OS_CACERT` or a cloud's `cacert` or `verify` refers to, or undefined if it is not available on
  * this host. Kolla, for example, generates openrc files with a path from another host.
  */
 export function caFileOf(path: string, environment: Environment, cloud = ''): string | undefined {
   try {
     const file = findSource(path, environment, cloud).read('OS_CACERT');
-    if (file) accessSync(file, constants.R_OK);
-    return file || undefined;
+    if (!file) return undefined;
+    const expanded = expandHome(file, environment);
+    accessSync(expanded, constants.R_OK);
+    return expanded;
   } catch {
     return undefined; // authentication later reports an unusable file or an untrusted certificate
   }
+}
+
+/** Expands a leading `~` or `~user`, as openstacksdk does for a CA file. */
+function expandHome(path: string, { HOME }: Environment): string {
+  return path.replace(/^~([^/]*)/, (tilde, user: string) => {
+    if (user === '') return HOME ?? userInfo().homedir;
+    const accounts = readTextFile('/etc/passwd', { allowInvalidBytes: true }).split('\n');
+    return accounts.find((line) => line.startsWith(`${user}:`))?.split(':')[5] ?? tilde;
+  });
 }
 
 function findSource(path: string, environment: Environment, cloud: string): CredentialsSource {
@@ -75,7 +87,7 @@ function findSource(path: string, environment: Environment, cloud: string): Cred
     );
   };
   return follow(
-    { where: path, privateFiles: [path], read },
+    { where: path, privateFiles: [path], read, mistake: describeSpacedAssignment(text, variables) },
     Object.fromEntries([...variables].map(([name, { value }]) => [name, value])),
   );
 }
@@ -88,10 +100,10 @@ function readSourced(openrc: string, sourced: string): string | undefined {
   const path = resolve(dirname(openrc), sourced);
   let text: string;
   try {
-    text = statSync(path).isFile() ? readFileSync(path, 'utf8') : '';
+    text = statSync(path).isFile() ? readTextFile(path) : '';
   } catch (cause) {
     if (errorCode(cause) === 'ENOENT') return undefined;
-    throw bad(openrc, `cannot read the sourced file ${path} (${errorCode(cause) ?? String(cause)})`, cause);
+    throw bad(openrc, `cannot read the sourced file ${path} (${errorCode(cause) ?? messageOf(cause)})`, cause);
   }
   if (SECRET.test(text)) checkPrivate(path);
   return text;
@@ -101,11 +113,13 @@ function readSourced(openrc: string, sourced: string): string | undefined {
  * @throws OriginError ORIGIN_BAD_CREDENTIALS, with a message that identifies missing variables but never includes
  *   values
  */
-function credentialsFrom({ where, read, nameOf = (name) => name }: CredentialsSource): KeystoneCredentials {
+function credentialsFrom({ where, read, nameOf = (name) => name, mistake }: CredentialsSource): KeystoneCredentials {
   const find = (name: string): string | undefined => read(name) || undefined;
+  const missing = (name: string, hint = mistake): Error =>
+    bad(where, `${nameOf(name)} is missing${hint ? `. ${hint}` : ''}`);
   const get = (name: string): string => {
     const value = find(name);
-    if (value === undefined) throw bad(where, `${nameOf(name)} is missing`);
+    if (value === undefined) throw missing(name);
     return value;
   };
   const authUrl = withVersion(get('OS_AUTH_URL'), (why) => bad(where, `${nameOf('OS_AUTH_URL')} ${why}`));
@@ -124,16 +138,23 @@ function credentialsFrom({ where, read, nameOf = (name) => name }: CredentialsSo
     return named ?? { id: find('OS_DEFAULT_DOMAIN') ?? 'default' };
   };
   const guessType = (): string =>
-    find('OS_APPLICATION_CREDENTIAL_SECRET') && !find('OS_PASSWORD') ? APPLICATION : 'password';
+    ['ID', 'NAME', 'SECRET'].some((part) => find(`OS_APPLICATION_CREDENTIAL_${part}`)) && !find('OS_PASSWORD')
+      ? APPLICATION
+      : 'password';
   const type = find('OS_AUTH_TYPE') ?? guessType();
   if (!AUTH_TYPES.includes(type)) throw bad(where, `${nameOf('OS_AUTH_TYPE')} must be one of ${AUTH_TYPES.join(', ')}`);
   if (type === APPLICATION) {
     const secret = get('OS_APPLICATION_CREDENTIAL_SECRET');
     const id = find('OS_APPLICATION_CREDENTIAL_ID');
-    const name = id === undefined ? get('OS_APPLICATION_CREDENTIAL_NAME') : undefined;
+    const name = id === undefined ? find('OS_APPLICATION_CREDENTIAL_NAME') : undefined;
+    if (id === undefined && name === undefined) throw missing('OS_APPLICATION_CREDENTIAL_ID');
     const credential = id === undefined ? { name, user: userOf(find, get, domainOf('USER')), secret } : { id, secret };
     const identity = { methods: ['application_credential'], application_credential: credential };
     return { authUrl, identity, scope: undefined, who: `application credential ${id ?? name ?? ''}` };
+  }
+  if (!['OS_USERNAME', 'OS_USER_ID', 'OS_PASSWORD'].some(find)) {
+    const names = ['ID', 'SECRET'].map((part) => nameOf(`OS_APPLICATION_CREDENTIAL_${part}`)).join(' and ');
+    throw missing('OS_USERNAME', mistake ?? `For an application credential, set ${names} instead`);
   }
   const user = userOf(find, get, domainOf('USER'));
   const findScope = (): object => {
@@ -144,7 +165,7 @@ function credentialsFrom({ where, read, nameOf = (name) => name }: CredentialsSo
     const domain = domainIn('OS_DOMAIN');
     if (domain) return { domain };
     if (find('OS_SYSTEM_SCOPE') === 'all') return { system: { all: true } };
-    throw bad(where, `${nameOf('OS_PROJECT_NAME')} is missing`);
+    throw missing('OS_PROJECT_NAME');
   };
   return {
     authUrl,

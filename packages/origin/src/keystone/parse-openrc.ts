@@ -56,6 +56,19 @@ export function parseOpenrc(
   return shell.variables;
 }
 
+/** Describes the first line that looks like an assignment, but that leaves its variable empty because of a space. */
+export function describeSpacedAssignment(
+  text: string,
+  variables: ReadonlyMap<string, OpenrcVariable>,
+): string | undefined {
+  for (const [index, line] of text.split('\n').entries()) {
+    const [, name] = /^(?:export\s+)?(OS_\w+)(?:\s+=|=[^\s'"]*\s+[^\s#])/.exec(line.trim()) ?? [];
+    if (name !== undefined && !variables.get(name)?.value)
+      return `Write line ${index + 1} as ${name}='value', with no spaces outside the quotes`;
+  }
+  return undefined;
+}
+
 function runScript(commands: Iterable<ShellCommand>, shell: Shell, scriptRuns: Truth): void {
   const blocks: Block[] = [];
   let hasSucceeded: Truth;

@@ -1,7 +1,7 @@
-import { readdirSync, readFileSync } from 'node:fs';
+import { readdirSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { limits } from '@quarry/content';
-import { formatBytes, messageOf } from '@quarry/runtime';
+import { formatBytes, messageOf, readTextFile } from '@quarry/runtime';
 import { anyTable, described, parseWith, strictTable } from '@quarry/runtime/schema';
 import type { Problem, Schema } from '@quarry/runtime/schema';
 import { parse } from 'smol-toml';
@@ -70,7 +70,7 @@ function files(): string[] {
 
 function read(file: string): string {
   try {
-    return readFileSync(file, 'utf8');
+    return readTextFile(file, { allowPipe: true });
   } catch (cause) {
     throw new ScenarioError('SCENARIO_UNREADABLE', `cannot read the scenario ${file}: ${messageOf(cause)}`, {
       cause,

@@ -1,11 +1,11 @@
-import { existsSync } from 'node:fs';
-import { chmod, readFile, stat } from 'node:fs/promises';
+import { createReadStream, existsSync } from 'node:fs';
+import { chmod, stat } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { groupByPeer } from '@quarry/network';
-import { makeDirectory, replaceFile } from '@quarry/runtime';
-import { parse, stringify } from 'smol-toml';
+import { makeDirectory, readTextStream, replaceFile } from '@quarry/runtime';
+import { stringify } from 'smol-toml';
 import type { GivenSettings } from '../../cli/feature-cli.ts';
-import { dropInsOf } from '../../config/config-files.ts';
+import { dropInsOf, isReadable, readToml } from '../../config/config-files.ts';
 import type { Config } from '../../config/config.ts';
 import { cannotWrite, checkWritable } from './check-host.ts';
 import type { ObtainedKey } from './obtain-key.ts';
@@ -63,10 +63,8 @@ export async function writeNodeConfig(
 
 /** Returns the settings written by the previous `quarry join`, or an empty object if this host has never joined. */
 export async function readJoinedSettings(file: string): Promise<Settings> {
-  // The file does not exist before the first join. Any other error was already reported when the configuration was
-  // loaded.
-  const text = await readFile(joinFileOf(file), 'utf8').catch(() => '');
-  return parse(text) as Settings;
+  const path = joinFileOf(file);
+  return isReadable(path) ? (readToml(path, 'the configuration file') as Settings) : {};
 }
 
 /** Returns the path of the drop-in file that `quarry join` writes for the given configuration file. */
@@ -88,7 +86,7 @@ async function changeFile(path: string, content: string, options: Parameters<typ
 
 async function hasContent(path: string, content: string): Promise<boolean> {
   // An unreadable file is replaced. If that also fails, the write error is reported.
-  return (await readFile(path, 'utf8').catch(() => undefined)) === content;
+  return (await readTextStream(createReadStream(path)).catch(() => undefined)) === content;
 }
 
 function refused(path: string): (cause: unknown) => never {

@@ -1,8 +1,6 @@
-import { existsSync } from 'node:fs';
-import { readFile } from 'node:fs/promises';
+import { createReadStream, existsSync } from 'node:fs';
 import { createInterface } from 'node:readline';
-import { text } from 'node:stream/consumers';
-import { errorCode, messageOf } from '@quarry/runtime';
+import { errorCode, messageOf, readTextStream } from '@quarry/runtime';
 import { CliError } from '../../cli/cli-error.ts';
 import { parseJoinToken } from '../../cluster/open-network.ts';
 import type { JoinToken } from '../../cluster/open-network.ts';
@@ -23,14 +21,15 @@ async function readInput(
   file: string | undefined,
   signal: AbortSignal,
 ): Promise<string> {
-  if (file === '-' || file === '/dev/stdin') return await (process.stdin.isTTY ? prompt(signal) : text(process.stdin));
+  const isStdin = file === '-' || file === '/dev/stdin';
+  if (isStdin && process.stdin.isTTY) return await prompt(signal);
   if (file !== undefined)
-    return await readFile(file, 'utf8').catch((cause: unknown) => {
-      throw new CliError(
-        'CLI_BAD_ARGUMENT',
-        `cannot read --token-file ${file} (${errorCode(cause) ?? messageOf(cause)}). Check the path, or create the file with "quarry join --show > FILE" on a seeder`,
-        { cause },
-      );
+    return await readTextStream(isStdin ? process.stdin : createReadStream(file)).catch((cause: unknown) => {
+      const code = errorCode(cause);
+      const why = code
+        ? ` (${code}). Check the path, or create the file with "quarry join --show > FILE" on a seeder`
+        : `: ${messageOf(cause)}`;
+      throw new CliError('CLI_BAD_ARGUMENT', `cannot read --token-file ${file}${why}`, { cause });
     });
   if (tokenArgument !== undefined && existsSync(tokenArgument))
     throw new CliError('CLI_BAD_ARGUMENT', `${tokenArgument} is a file. To read the token from it, use --token-file`);
