@@ -92,10 +92,12 @@ describeWithOpenStack("the seeder's account", () => {
       const origin = ['--origin', 'glance', '--origin-url', cloud.glance.url];
       const flags = [...origin, '--origin-credentials', join(cluster.root, 'openrc')];
       const daemon = await cluster.startSeeder([], flags);
-      const { out } = await runQuarry(['doctor', '--quick', '--json', '--data', daemon.directory]);
+      const policy = ['--glance-config', join(cluster.root, 'glance/etc')];
+      const { out } = await runQuarry(['doctor', '--quick', '--json', '--data', daemon.directory, ...policy]);
       await daemon.kill('SIGTERM');
       const { findings } = JSON.parse(out) as HealthSummary;
-      return Object.fromEntries(findings.map(({ check, level, message }) => [check, `${level}: ${message}`]));
+      const ofAccount = findings.filter(({ check }) => ['account', 'read-only', 'glance-policy'].includes(check));
+      return ofAccount.map(({ level, message }) => `${level}: ${message}`);
     };
     /** Returns the responses to other users' reads, and to an upload that conflicts if they may send it. */
     const accessOfOthers = () => {
@@ -227,15 +229,19 @@ service_token_roles_required = false
     });
 
     test('passes "quarry doctor"', async () => {
-      expect(await doctor()).toMatchObject({
-        account: "ok: the seeder's account sees the images of all projects",
-        'read-only': "ok: Glance refuses writes from the seeder's account",
-      });
+      expect(await doctor()).toEqual([
+        "ok: the seeder's account sees the images of all projects",
+        "ok: Glance does not let the seeder's account create images or modify their metadata",
+        expect.stringMatching(/^ok: the policy .* denies deletion and all other writes/),
+      ]);
     });
 
     test.for(
       isNew
-        ? [['modify images', `${POLICY}modify_image: role:quarry`]]
+        ? [
+            ['modify images', `${POLICY}modify_image: role:quarry`],
+            ['delete_image', `${POLICY}delete_image: ""`],
+          ]
         : [
             ['delete any project', ADMIN_POLICY],
             ['create images', POLICY.replace(/^default:.*/m, '')],
@@ -243,7 +249,7 @@ service_token_roles_required = false
     )('fails "quarry doctor", which changes nothing, if it can %s', async ([ability = '', policy = '']) => {
       await usePolicy(policy);
       const before = await contents();
-      expect((await doctor())['read-only']).toMatch(new RegExp(`^error: .*not read-only.*${ability}`));
+      expect(await doctor()).toContainEqual(expect.stringMatching(`^error: .*not read-only.*${ability}`));
       expect(await contents()).toEqual(before);
     });
   });

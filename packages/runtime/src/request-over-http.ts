@@ -8,7 +8,7 @@ import { readOverHttp } from './read-over-http.ts';
 
 interface RequestOptions {
   /** Default: GET. */
-  readonly method?: 'GET' | 'OPTIONS' | 'POST' | 'PATCH';
+  readonly method?: 'GET' | 'OPTIONS' | 'POST' | 'PATCH' | 'PUT' | 'DELETE';
   readonly body?: string;
   /** An object keyed by header name, or an array of alternating names and values. */
   readonly headers?: Record<string, string> | string[];

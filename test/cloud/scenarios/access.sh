@@ -80,7 +80,8 @@ seeder_can_only_read() {
     expect_status "$refused" "$token" GET "$NOVA/servers"
   done
   doctor_reports controller 'sees the images of all projects'
-  doctor_reports controller 'Glance refuses writes'
+  doctor_reports controller 'create images or modify their metadata'
+  doctor_reports controller 'denies deletion and all other writes'
   diff <(echo "$before") <(all_images) || fail "the images have changed"
 }
 

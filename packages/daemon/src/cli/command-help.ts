@@ -2,7 +2,7 @@ import type { Command, HelpConfiguration } from 'commander';
 
 /** The commands listed by `quarry --help`, in display order. The two commands in each of `pairs` share one line. */
 const groups: Readonly<Record<string, readonly string[]>> = {
-  'Daemons and setup:': ['seed', 'node', 'join', 'hosts', 'key'],
+  'Daemons and setup:': ['seed', 'node', 'join', 'hosts', 'key', 'glance-policy'],
   'Images:': ['images', 'fetch', 'prefetch', 'pin', 'purge', 'gc', 'watch', 'compact'],
   'Diagnostics:': ['status', 'doctor', 'explain', 'shelved', 'scan', 'console'],
   'Administration:': [
@@ -21,7 +21,7 @@ const groups: Readonly<Record<string, readonly string[]>> = {
 };
 const pairs: Readonly<Record<string, string>> = { pause: 'resume', drain: 'undrain' };
 
-/** Help text for `--hide-disks`, shared by the node and the standby. */
+/** Help text for `--hide-disks`, shared by the node, the standby and the seeder. */
 export const HIDE_DISKS_HELP = 'Drop read access to instance disks, as the systemd service does';
 
 /** Lists commands by name only, so that each fits on one line, and capitalizes descriptions. */

@@ -42,6 +42,7 @@ interface DoctorFlags {
   readonly quick?: boolean;
   readonly verify?: boolean;
   readonly verbose?: boolean;
+  readonly glanceConfig?: string;
 }
 
 function addCommands(cli: Cli): void {
@@ -50,14 +51,15 @@ function addCommands(cli: Cli): void {
     .description('Diagnose problems on this host (on a seeder, on all hosts) and suggest fixes')
     .option('--quick', 'Skip the checks that take several seconds')
     .option('--verify', "Also verify every cached chunk and all of Nova's base files")
+    .option('--glance-config <directory>', "Where to find Glance's policy files (default: /etc/glance)")
     .option('--verbose', 'Also show the checks that passed')
     .addHelpText(
       'after',
-      `${examples('quarry doctor -c /etc/quarry/quarry.toml', 'quarry doctor --verify')}\n\nRun as root to also check that nova.conf points to the gateway.\nExit status: 0 if no problems were found, 1 for warnings, 2 for errors.`,
+      `${examples('quarry doctor -c /etc/quarry/quarry.toml', 'quarry doctor --verify')}\n\nRun as root to also check nova.conf and Glance's policy files.\nExit status: 0 if no problems were found, 1 for warnings, 2 for errors.`,
     );
   cli.run(
     command,
-    async (session, { quick, verify, verbose }: DoctorFlags) => {
+    async (session, { quick, verify, verbose, glanceConfig }: DoctorFlags) => {
       const { terminal } = session;
       const isThorough = quick !== true;
       const passthrough = await findPassthrough(session);
@@ -66,6 +68,7 @@ function addCommands(cli: Cli): void {
         findings.push(...(await runChecks(session, isThorough)).findings);
         const known = new Set(findings.map(({ message }) => message));
         findings.push(...(await examineNova(session)).filter(({ message }) => !known.has(message)));
+        findings.push(...(await import('./checks/policy.ts')).checkPolicy(findings, glanceConfig));
         if (verify) findings.push(await examineChunks(session), ...(await examineBaseFiles(session)));
       }
       const health = healthOf(findings);
@@ -73,6 +76,14 @@ function addCommands(cli: Cli): void {
       process.exitCode = exitCodes[health.level];
     },
     { hasAllSettings: true },
+  );
+  const policy = cli.program
+    .command('glance-policy')
+    .argument('[directory]', "Glance's configuration directory, or a copy of it (default: /etc/glance)")
+    .description("Print the Glance policy for the seeder's account, adapted to your own rules")
+    .addHelpText('after', examples('quarry glance-policy > quarry.yaml', 'quarry glance-policy /etc/kolla/glance-api'));
+  cli.run(policy, async ({ terminal }, _flags, [directory = '/etc/glance']) =>
+    (await import('./glance-policy/print-policy.ts')).printPolicy(terminal, directory),
   );
 }
 

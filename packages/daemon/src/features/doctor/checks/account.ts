@@ -1,4 +1,4 @@
-/** Checks that a seeder's Glance account can read the images of all projects, and cannot write. */
+/** Checks that a seeder's Glance account can read the images of all projects, and which writes it is refused. */
 import type { Finding } from '@quarry/summaries';
 import type { requestOverHttp } from '@quarry/runtime';
 import * as v from 'valibot';
@@ -7,6 +7,8 @@ import { findingsOf } from '../host.ts';
 type GlanceRequest = Pick<Parameters<typeof requestOverHttp>[1], 'method' | 'body'> & {
   readonly headers?: Record<string, string>;
 };
+
+type Method = NonNullable<GlanceRequest['method']>;
 
 /** Requests a Glance API path. `body` is the parsed JSON if the status is 200. */
 export type RequestGlance = (
@@ -17,8 +19,19 @@ export type RequestGlance = (
 export interface AccountProbe {
   /** `none-yet` means that the policy for the role applies, but the cloud has no private image to confirm it. */
   readonly sees: 'all' | 'none-yet' | 'own' | undefined;
-  /** `filtered` means that an access rule rejected the writes, and that nothing shows whether Glance's policy would. */
-  readonly writes: 'administer' | 'create' | 'modify' | 'refused' | 'filtered' | undefined;
+  /**
+   * `not-create` and `not-modify` are the most that requests can show of Glance's policy, and the second includes the
+   * first. `blocked` and `filtered` mean that an access rule rejects all writes, with and without the policy for the role.
+   */
+  readonly writes:
+    | 'administer'
+    | 'create'
+    | 'modify'
+    | 'not-create'
+    | 'not-modify'
+    | 'blocked'
+    | 'filtered'
+    | undefined;
 }
 
 export const ACCOUNT_ADVICE =
@@ -36,10 +49,10 @@ export async function probeAccount(
 ): Promise<AccountProbe> {
   const send: RequestGlance = (path, options) =>
     request(path, { ...options, headers: { 'x-auth-token': token, ...options.headers } });
-  const tasks = await send('/v2/tasks?limit=1', {});
-  if (tasks.status === 200) {
-    // Only administrators can use the tasks API, unless Glance runs without authentication and has no accounts at all.
-    const isAdministrator = (await request('/v2/tasks?limit=1', {})).status !== 200;
+  const administration = await probeAdministration(send);
+  if (administration === 200) {
+    // A Glance that runs without authentication has no accounts at all.
+    const isAdministrator = (await probeAdministration(request)) !== 200;
     return { sees: 'all', writes: isAdministrator ? 'administer' : undefined };
   }
   const [privateImages, namespaces] = await Promise.all([
@@ -49,16 +62,28 @@ export async function probeAccount(
   // Every ordinary account that can list images can also list metadata definitions. The policy for the role denies it.
   const hasPolicy = namespaces.status === 403 || namespaces.status === 404;
   const owners = new Set(privateImages?.flatMap(({ owner }) => owner ?? [])).size;
-  const sees = tasks.status === 403 && privateImages ? visibilityOf(owners, hasPolicy) : undefined;
+  const sees = administration === 403 && privateImages ? visibilityOf(owners, hasPolicy) : undefined;
   if (!probesWrites) {
     // Reads alone reveal an administrator behind an access rule. See `probeWrites` for the header.
-    const unfiltered =
-      tasks.status === 401 && (await send('/v2/tasks?limit=1', { headers: { 'x-service-token': token } }));
-    return { sees, writes: unfiltered && unfiltered.status === 200 ? 'administer' : undefined };
+    const unfiltered: RequestGlance = (path) => send(path, { headers: { 'x-service-token': token } });
+    const isAdministrator = administration === 401 && (await probeAdministration(unfiltered)) === 200;
+    return { sees, writes: isAdministrator ? 'administer' : undefined };
   }
   const image = privateImages?.[0] ?? (await listImages(send, 'limit=1'))?.[0];
   const writes = await probeWrites(send, token, image?.id);
-  return { sees, writes: writes === 'filtered' && hasPolicy ? 'refused' : writes };
+  return { sees, writes: writes === 'filtered' && hasPolicy ? 'blocked' : writes };
+}
+
+/** Returns the HTTP status of a read that only administrators are allowed. */
+async function probeAdministration(send: RequestGlance): Promise<number> {
+  const { status } = await send('/v2/tasks?limit=1', {});
+  if (status !== 410) return status;
+  // Glance 2027.1 has no tasks API. Its import details are also open to the service role, and its cache API answers an
+  // administrator with 404 if caching is off, so only both together identify one.
+  const details = await send('/v2/info/import/detail', {});
+  if (details.status !== 200) return details.status;
+  const cache = await send('/v2/cache', {});
+  return cache.status === 404 ? 200 : cache.status;
 }
 
 async function listImages(send: RequestGlance, query: string) {
@@ -72,14 +97,22 @@ function visibilityOf(owners: number, hasPolicy: boolean): AccountProbe['sees'] 
   return hasPolicy ? 'none-yet' : 'own';
 }
 
+/** An access rule names a method, so one request for each shows that the rule rejects it. */
+const OTHER_WRITES = [
+  ['DELETE', ''],
+  ['PATCH', ''],
+  ['PUT', '/file'],
+  ['POST', '/members'],
+] as const;
+
 /** Sends invalid writes. Glance applies its policy first, so it reports the error only to an account that may write. */
 async function probeWrites(
   send: RequestGlance,
   token: string,
   id: string | undefined,
 ): Promise<AccountProbe['writes']> {
-  const write = async (method: 'POST' | 'PATCH', path: string, type: string, content: unknown): Promise<number> => {
-    const options = { method, body: JSON.stringify(content), headers: { 'content-type': type } };
+  const write = async (method: Method, path: string, type: string, content?: unknown): Promise<number> => {
+    const options = { method, headers: { 'content-type': type }, ...(!!content && { body: JSON.stringify(content) }) };
     const { status } = await send(path, options);
     if (status !== 401) return status;
     // By default, keystonemiddleware skips a credential's access rules if the request has any valid service token.
@@ -87,16 +120,23 @@ async function probeWrites(
   };
   // `min_ram` does not fit in its database column, and the ID is already in use.
   const created = await write('POST', '/v2/images', 'application/json', { id, min_ram: 2 ** 31 });
-  if (created === 401) return 'filtered';
   if ([400, 409, 413].includes(created)) return 'create';
-  if (created !== 403) return undefined;
-  if (id === undefined) return 'refused';
+  if (created !== 401 && created !== 403) return undefined;
+  if (created === 401) {
+    // Image IDs are UUIDs, so these requests have no target.
+    const statuses = await Promise.all(
+      OTHER_WRITES.map(([method, path]) => write(method, `/v2/images/quarry-doctor${path}`, 'application/json')),
+    );
+    if (statuses.every((status) => status === 401)) return 'filtered';
+  }
+  if (id === undefined) return 'not-create';
   // The path is longer than a property name can be, so there is nothing to remove.
   const removal = [{ op: 'remove', path: `/${'quarry-doctor-'.padEnd(256, 'x')}` }];
   const patchType = 'application/openstack-images-v2.1-json-patch';
-  if ((await write('PATCH', `/v2/images/${encodeURIComponent(id)}`, patchType, removal)) !== 409) return 'refused';
+  const modified = await write('PATCH', `/v2/images/${encodeURIComponent(id)}`, patchType, removal);
+  if (modified !== 409) return modified === 401 || modified === 403 ? 'not-modify' : 'not-create';
   // Glance 21 and 22 report the conflict before they apply the policy. The usage API identifies Glance 24 and later.
-  return (await send('/v2/info/usage', {})).status === 404 ? 'refused' : 'modify';
+  return (await send('/v2/info/usage', {})).status === 404 ? 'not-create' : 'modify';
 }
 
 export function checkAccount({ sees, writes }: AccountProbe): readonly Finding[] {
@@ -117,7 +157,12 @@ export function checkAccount({ sees, writes }: AccountProbe): readonly Finding[]
     create: notReadOnly('Glance allows it to create images'),
     modify: notReadOnly('Glance allows it to modify images'),
     filtered: notReadOnly("only its credential's access rule rejects writes, and Glance lacks the policy for its role"),
-    refused: writing.ok("Glance refuses writes from the seeder's account"),
+    'not-create': writing.ok("Glance does not let the seeder's account create images"),
+    'not-modify': writing.ok("Glance does not let the seeder's account create images or modify their metadata"),
+    blocked: [
+      writing.ok("Glance rejects the seeder's requests to create, modify, upload and delete images"),
+      findingsOf('access-rule').ok("Glance enforces the credential's access rule, even with a service token"),
+    ],
   };
-  return [...(sees ? [ofReads[sees]] : []), ...(writes ? [ofWrites[writes]] : [])];
+  return [sees ? ofReads[sees] : [], writes ? ofWrites[writes] : []].flat();
 }
