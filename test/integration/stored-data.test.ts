@@ -4,12 +4,14 @@ import { globSync } from 'node:fs';
 import { mkdtemp, readFile, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
+import { silentLogger } from '@quarry/runtime';
 import { expect, expectTypeOf, onTestFinished, test } from 'vitest';
 import type { ServedImage, PurgeReport } from '../../packages/daemon/src/common/call-types.ts';
+import { openAllowanceFile } from '../../packages/daemon/src/features/watch/allowance-file.ts';
 import { listFields } from '../stored-data/json-fields.ts';
 import { readBack } from '../stored-data/read-back.ts';
 import { runScenario } from '../stored-data/scenario.ts';
-import { createSite, WRITTEN_AT_MS } from '../stored-data/site.ts';
+import { createSite, IMAGES, WRITTEN_AT_MS } from '../stored-data/site.ts';
 import { daemonScript } from './support/cluster.ts';
 
 const FROZEN = join(import.meta.dirname, '../stored-data');
@@ -22,12 +24,24 @@ async function createRoot(): Promise<string> {
 }
 
 test('the first release of each format has frozen data', () => {
-  expect(commits).toEqual(expect.arrayContaining(['8abc4b677', '3d7fe269a']));
+  expect(commits).toEqual(expect.arrayContaining(['8abc4b677', '3d7fe269a', 'a02695764']));
+});
+
+async function unpack(commit: string): Promise<string> {
+  const root = await createRoot();
+  execFileSync('tar', ['--no-same-owner', '-xzf', join(FROZEN, commit, 'data.tar.gz'), '-C', root]);
+  return root;
+}
+
+test("a seeder's counts of background reads, which no command shows, open whole", async () => {
+  const path = join(await unpack('a02695764'), 'controller/watch/background-reads.jsonl');
+  const { allowances } = await openAllowanceFile({ logger: silentLogger }, path);
+  for (const { id } of [IMAGES.base, IMAGES.retired, IMAGES.purged])
+    expect(allowances.state()).toContainEqual(expect.objectContaining({ ref: id, public: 2 }));
 });
 
 test.for(commits)('a seeder and a node open the data directories of commit %s whole', async (commit) => {
-  const root = await createRoot();
-  execFileSync('tar', ['--no-same-owner', '-xzf', join(FROZEN, commit, 'data.tar.gz'), '-C', root]);
+  const root = await unpack(commit);
   const contents = JSON.parse(await readFile(join(FROZEN, commit, 'contents.json'), 'utf8'));
   // Objects can gain fields, but lists must have exactly the same items.
   expect(await readBack(daemonScript, root)).toMatchObject(contents);

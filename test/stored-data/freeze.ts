@@ -19,7 +19,7 @@ const archive = join(target, 'data.tar.gz');
 const root = await mkdtemp(join(tmpdir(), 'quarry-freeze-'));
 try {
   await using site = createSite(script, root, WRITTEN_AT_MS);
-  const outputs = await runScenario(site);
+  const outputs = await runScenario(site, { isFrozen: true });
   for (const host of HOSTS) await refuseLocalNames(join(root, host));
   await mkdir(target);
   const neutral = ['--sort=name', '--owner=0', '--group=0', '--numeric-owner', `--mtime=@${WRITTEN_AT_MS / 1000}`];

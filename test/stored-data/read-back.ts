@@ -1,8 +1,16 @@
 // Starts daemons on the data directories that the scenario left behind, and collects what they still know.
 import { readdir, readFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { imageRef } from '@quarry/content';
+import { certify, createIdentity, createLibp2pNetwork, loadClusterKey, parsePeerId } from '@quarry/network';
+import { silentLogger, systemClock, systemRandom } from '@quarry/runtime';
+import { summaryPaths } from '@quarry/summaries';
+import { query } from '../../packages/daemon/src/control/control-call.ts';
+import { wasPublicAnswer, wasPublicRequest } from '../../packages/daemon/src/images/public-history-messages.ts';
+import type { RunningDaemon } from '../../packages/storm/src/toolkit/start-daemon.ts';
 import { startSmallGlance } from '../integration/support/small-glance.ts';
-import { bytesOf, createSite, IMAGES, WRITTEN_AT_MS, type HostName, type Json, type Site } from './site.ts';
+import { bytesOf, createSite, IMAGES, INSTANCE, stop, UNSEEN_SNAPSHOT, WRITTEN_AT_MS } from './site.ts';
+import type { HostName, Json, Site } from './site.ts';
 
 const pick = (from: Json, fields: string): Json =>
   Object.fromEntries(fields.split(' ').flatMap((name) => (from[name] === undefined ? [] : [[name, from[name]]])));
@@ -16,7 +24,7 @@ export async function readBack(script: string, root: string): Promise<Json> {
   using cleanup = new DisposableStack();
   cleanup.defer(() => glance.stop());
   await using site = createSite(script, root, WRITTEN_AT_MS + 3_600_000);
-  await Promise.all([site.startSeeder(`${glance.url}/unavailable`), site.startNode(glance.url)]);
+  const [seederDaemon] = await Promise.all([site.startSeeder(`${glance.url}/unavailable`), site.startNode(glance.url)]);
   const [seeder, node] = await Promise.all([readHost(site, 'controller'), readHost(site, 'compute-1')]);
   const fetched = join(root, 'fetched');
   const { bytesBySource } = await site.run('compute-1', 'fetch', IMAGES.base.id, fetched);
@@ -25,10 +33,48 @@ export async function readBack(script: string, root: string): Promise<Json> {
       ...seeder,
       hosts: sorted(await site.run('controller', 'hosts'), 'peer name role group'),
       watched: (await site.run('controller', 'watch')).counts,
+      readiness: await seederDaemon.client.call(query(summaryPaths.shelvedHistory)),
+      wasPublic: await askAboutRetiredImage(root, seederDaemon),
+      skippedInGlance: await listPurgedImages(site, seederDaemon),
     },
     node: { ...node, fetched: { bytesBySource, isRight: bytesOf('debian').equals(await readFile(fetched)) } },
     setAside: (await readdir(root, { recursive: true })).filter((name) => name.endsWith('.damaged')),
   };
+}
+
+/** Asks as a node does. No command shows the answer. */
+async function askAboutRetiredImage(root: string, seeder: RunningDaemon): Promise<Json> {
+  const key = await loadClusterKey(join(root, 'controller', 'cluster.key'));
+  if (!key) throw new Error('the seeder has no cluster key');
+  const guest = await certify(await createIdentity(systemRandom), { role: 'node', name: 'guest', zone: '' }, key);
+  const network = await createLibp2pNetwork(
+    { ...guest, clock: systemClock, random: systemRandom, logger: silentLogger },
+    {},
+  );
+  await using cleanup = new AsyncDisposableStack();
+  cleanup.defer(() => network.close());
+  const { signal } = new AbortController();
+  await network.dialBootstrap([seeder.address], { signal });
+  const request = wasPublicRequest.encode({ image: imageRef(IMAGES.retired.id) });
+  return wasPublicAnswer.decode(
+    await network.call(parsePeerId(seeder.nodeId), 'was-public', request, { signal, maxBytes: 1024 }),
+  );
+}
+
+/** Restarts the seeder with a Glance that has only purged images, and returns those that it still refuses to read. */
+async function listPurgedImages(site: Site, seeder: RunningDaemon): Promise<Json[]> {
+  const glance = await startSmallGlance([IMAGES.purged, UNSEEN_SNAPSHOT]);
+  using cleanup = new DisposableStack();
+  cleanup.defer(() => glance.stop());
+  await stop(seeder);
+  const restarted = await site.startSeeder(glance.url);
+  await site.run('controller', 'watch', 'now');
+  const { images } = await site.run('controller', 'watch', '--stage', 'skipped');
+  await stop(restarted);
+  return sorted(
+    images.filter(({ reason }: Json) => /purge/.test(reason)),
+    'ref',
+  );
 }
 
 async function readHost(site: Site, host: HostName): Promise<Json> {
@@ -42,6 +88,7 @@ async function readHost(site: Site, host: HostName): Promise<Json> {
   const { pins } = await site.run(host, 'pin');
   const images: Json[] = await site.run(host, 'images', '--by-demand');
   const audit: Json[] = await site.run(host, 'audit');
+  const { snapshots = [] } = await site.run(host, 'explain', INSTANCE);
   return {
     nodeId,
     cache: pick(cache, 'packs presentBytes pinnedPacks'),
@@ -58,6 +105,10 @@ async function readHost(site: Site, host: HostName): Promise<Json> {
       'owner image',
     ),
     audit: audit.map((entry) => pick(entry, 'at action')),
+    instance: snapshots.map((snapshot: Json) => ({
+      ...pick(snapshot, 'image name project'),
+      events: sorted(snapshot.events, 'kind result node beganAtMs durationMs text'),
+    })),
     history: sorted(
       await Promise.all(downloads.map(explain)),
       'fetch image via isOk bytesBySource cause whyNotShared overlappingDownloads',

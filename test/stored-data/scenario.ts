@@ -1,18 +1,21 @@
 // A short life of a cluster, which writes every file of a data directory and runs the commands that scripts use.
-import { readFileSync } from 'node:fs';
+import { existsSync, readFileSync } from 'node:fs';
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { startSmallGlance } from '../integration/support/small-glance.ts';
-import { bytesOf, IMAGES, stop, type HostName, type Json, type Site } from './site.ts';
+import { bytesOf, ERASED_PROJECT, IMAGES, INSTANCE, stop, type HostName, type Json, type Site } from './site.ts';
 
 /** Two hosts that never existed. */
 const BANNED_EVERYWHERE = '12D3KooWD3eckifWpRn9wQpMG9R9hX3sD158z7EqHWmweQAJU5SA';
 const BANNED_ON_NODE = '12D3KooWEyoppNCUx8Yx66oV9fJnriXwCcXwDDUA2kj6vnc6iDEp';
 const HEADERS = { 'content-type': 'application/octet-stream', 'x-auth-token': 'tenant' };
 
-/** Leaves both daemons stopped. Resolves to the `--json` output of each command. */
-export async function runScenario(site: Site): Promise<Record<string, Json>> {
-  const { base, retired, unsigned } = IMAGES;
+/**
+ * Leaves both daemons stopped. Resolves to the `--json` output of each command. `isFrozen` also makes the seeder write
+ * the files that it would only write later.
+ */
+export async function runScenario(site: Site, { isFrozen = false } = {}): Promise<Record<string, Json>> {
+  const { base, retired, unsigned, purged, erased } = IMAGES;
   const outputs: Record<string, Json> = {};
   const record = async (name: string, host: HostName, ...args: readonly string[]): Promise<void> => {
     outputs[name] = await site.run(host, ...args);
@@ -32,7 +35,7 @@ export async function runScenario(site: Site): Promise<Record<string, Json>> {
   await site.poll('controller', ['hosts'], (hosts) => JSON.stringify(hosts).includes(node.nodeId));
   await site.poll('compute-1', ['status'], ({ tracker }) => tracker?.isFallback === false);
   await record('hosts approve', 'controller', 'hosts', 'approve', 'compute-1', '--group', 'bank', '--yes');
-  outputs['watch'] = await site.poll('controller', ['watch'], (watch) => watch.counts?.seeded >= 2);
+  outputs['watch'] = await site.poll('controller', ['watch'], (watch) => watch.counts?.seeded >= 3);
 
   const download = async (id: string): Promise<unknown> =>
     await (await fetch(`${node.url}/v2/images/${id}/file`, { headers: HEADERS })).arrayBuffer();
@@ -44,15 +47,28 @@ export async function runScenario(site: Site): Promise<Record<string, Json>> {
   glance.delete(retired);
   await site.run('controller', 'watch', 'confirm');
 
+  await record('prefetch', 'controller', 'prefetch', erased.id, '--all-zones');
+  await record('purge --cluster', 'controller', 'purge', purged.id, '--cluster', '--yes');
+  await record('purge PROJECT', 'controller', 'purge', `project:${ERASED_PROJECT}`, '--cluster', '--yes');
+
   const snapshot = glance.queueSnapshot();
+  glance.change({ id: snapshot }, { name: 'web-shelved', instance_uuid: INSTANCE });
   await fetch(`${node.url}/v2/images/${snapshot}/file`, { method: 'PUT', headers: HEADERS, body: bytesOf('snapshot') });
   const isReplica = ({ owner, state }: Json): boolean => owner === 'shelve' && state === 'complete';
   outputs['pin'] = await site.poll('compute-1', ['pin'], ({ pins }) => pins.some(isReplica));
   outputs['shelved'] = await site.poll('controller', ['shelved'], ({ snapshots }) => snapshots?.length === 2);
+  await download(snapshot);
+  await record('explain INSTANCE', 'controller', 'explain', INSTANCE);
+  if (isFrozen) {
+    seeder.signal('SIGUSR2');
+    await site.poll('controller', ['status'], () => existsSync(join(site.root, 'controller', 'shelved-history.json')));
+  }
 
   await record('limits', 'controller', 'limits', '--origin-rate', '300MB/s', '--origin-reads', '3', '--cluster');
   await record('ban HOST', 'controller', 'ban', BANNED_EVERYWHERE, '--reason', 'stolen', '--cluster');
   await site.run('compute-1', 'ban', BANNED_ON_NODE, '--reason', 'broken disk');
+  await record('pause --cluster', 'controller', 'pause', '--cluster');
+  await record('resume --cluster', 'controller', 'resume', '--cluster');
   await record('pause', 'controller', 'pause');
   for (const name of ['status', 'hosts', 'images', 'audit', 'ban']) await record(name, 'controller', name);
   await record('status on a node', 'compute-1', 'status');

@@ -31,6 +31,15 @@ export const WRITTEN_AT_MS: number = Date.parse('2026-11-22T08:00:00Z');
 const LISTEN = '/ip4/127.83.0.1/tcp/0';
 const POLLS = 120;
 const WITHOUT_DATA = new Set(['scan', 'key']);
+/** Makes SIGUSR2 fire the pending ten-minute timers, such as the one that samples the readiness of snapshots. */
+const SKIP_TEN_MINUTES = `const timers = new Map(); const { setTimeout: start, clearTimeout: clear } = globalThis;
+  globalThis.setTimeout = Object.assign((callback, ms, ...args) => {
+    const timer = start(callback, ms, ...args);
+    if (ms > 599000 && ms <= 600000) timers.set(timer, callback);
+    return timer;
+  }, start);
+  globalThis.clearTimeout = (timer) => { timers.delete(timer); clear(timer); };
+  process.on('SIGUSR2', () => [...timers].forEach(([timer, callback]) => { clearTimeout(timer); callback(); }));`;
 
 /** The clocks of the daemons and commands start at `wallMs`, so nothing in the frozen data ever expires. */
 export function createSite(script: string, root: string, wallMs: number): Site {
@@ -39,7 +48,8 @@ export function createSite(script: string, root: string, wallMs: number): Site {
   const environmentOf = (host: HostName): NodeJS.ProcessEnv => {
     const preload = `const { now } = Date; Date.now = () => now() + ${shiftMs};
       process.getBuiltinModule('os').hostname = () => '${host}';
-      process.getBuiltinModule('module').syncBuiltinESMExports();`;
+      process.getBuiltinModule('module').syncBuiltinESMExports();
+      ${SKIP_TEN_MINUTES}`;
     const NODE_OPTIONS = `--import=data:text/javascript,${encodeURIComponent(preload)}`;
     return { ...process.env, NODE_OPTIONS, TZ: 'UTC' };
   };
@@ -96,9 +106,21 @@ function imageOf(digit: number, name: string, visibility: GlanceImage['visibilit
   return { ...imageOfBytes(bytesOf(name), visibility), id, fields: { name, disk_format: 'raw', ...fields } };
 }
 
-export const IMAGES: Readonly<Record<'base' | 'retired' | 'unsigned' | 'oldSnapshot', GlanceImage>> = {
+type ImageName = 'base' | 'retired' | 'unsigned' | 'oldSnapshot' | 'purged' | 'erased';
+
+export const INSTANCE = '99999999-0000-4000-8000-000000000000';
+export const ERASED_PROJECT = 'e'.repeat(32);
+/** A snapshot that predates the purge of its project, and that no host sees during the scenario. */
+export const UNSEEN_SNAPSHOT: GlanceImage = imageOf(7, 'unseen-shelved', 'private', {
+  image_type: 'snapshot',
+  owner: ERASED_PROJECT,
+});
+
+export const IMAGES: Readonly<Record<ImageName, GlanceImage>> = {
   base: imageOf(1, 'debian', 'public'),
   retired: imageOf(2, 'retired', 'public'),
   unsigned: imageOf(3, 'golden', 'private'),
   oldSnapshot: imageOf(4, 'old-shelved', 'private', { image_type: 'snapshot', created_at: '2026-01-01T00:00:00Z' }),
+  purged: imageOf(5, 'purged', 'public'),
+  erased: imageOf(6, 'erased', 'private', { owner: ERASED_PROJECT }),
 };
