@@ -100,5 +100,6 @@ if (import.meta.main) {
     throw new Error(
       `Commit ${previousCommit} of the previous build is missing from this clone. Run "git fetch --unshallow".`,
     );
+  process.umask(0o022); // commit a02695764 cannot build its package under a stricter one
   console.log(await packagePrevious());
 }

@@ -42,12 +42,13 @@ function upgradeSuite(): void {
   let listen: string;
   const hosts = {} as Record<Name, Host>;
   const publicImages: string[] = [];
+  const purgedImages: string[] = [];
   const bytesOf = new Map<string, Buffer>();
 
   async function start(name: Name, build: Build): Promise<void> {
     const command = [scripts[build]];
     if (name === 'seeder') {
-      const seederFlags = flagArgs({ listen, origin: 'glance', 'origin-url': glance.url });
+      const seederFlags = flagArgs({ listen, origin: 'glance', 'origin-url': glance.url, watch: '1h' });
       hosts.seeder = { ...(await cluster.startSeeder([], seederFlags, command)), build, url: '' };
       return;
     }
@@ -120,6 +121,20 @@ function upgradeSuite(): void {
     }
   }
 
+  async function purgeEverywhere(): Promise<void> {
+    const image = publicImages.shift() ?? '';
+    const { build, directory } = hosts.seeder;
+    const { code, out } = await runQuarry(['purge', image, '--cluster', '--json', '--data', directory], {
+      script: scripts[build],
+    });
+    expect(code).toBe(0);
+    for (const { id, client } of Object.values(hosts)) {
+      expect(JSON.parse(out).hosts).toContainEqual(expect.objectContaining({ peer: id, state: 'done' }));
+      expect((await client.call(api.listImages, {})).filter((one) => one.image === image)).toEqual([]);
+    }
+    purgedImages.push(image);
+  }
+
   async function change(name: Name, build: Build): Promise<void> {
     const { bytes, ...before } = await stateOf(hosts[name]);
     await hosts[name].kill('SIGTERM');
@@ -131,6 +146,8 @@ function upgradeSuite(): void {
     for (const image of name === 'seeder' ? [] : publicImages)
       expect(await fetchPublic(hosts[name], image)).toMatchObject({ peer: 0, seeder: 0, origin: 0 });
     await exchangeImages();
+    const listed = await hosts[name].client.call(api.listImages, {});
+    expect(listed.filter(({ image }) => purgedImages.includes(image))).toEqual([]);
   }
 
   beforeAll(async () => {
@@ -162,18 +179,11 @@ function upgradeSuite(): void {
     expect((await status()).out).toContain(`${PREVIOUS_VERSION} on 2 hosts, outdated: `);
   });
 
+  test('an upgraded node confirms the purge of a seeder of the previous build', () => purgeEverywhere());
+
   test('upgrades the seeder while a node still runs the previous build', () => change('seeder', 'current'));
 
-  test('a purge reaches a node of the previous build, and names it because it cannot confirm', async () => {
-    const image = publicImages.shift() ?? '';
-    const { code, out } = await runQuarry(['purge', image, '--cluster', '--json', '--data', hosts.seeder.directory]);
-    expect(code).toBe(4);
-    expect(JSON.parse(out).hosts.filter(({ state }: { state: string }) => state !== 'done')).toMatchObject([
-      { peer: hosts.b.id, state: 'unconfirmed', detail: expect.stringContaining('upgrade it') },
-    ]);
-    for (const { client } of Object.values(hosts))
-      await until(async () => (await client.call(api.listImages, {})).every((one) => one.image !== image));
-  });
+  test('a node of the previous build confirms the purge of an upgraded seeder', () => purgeEverywhere());
 
   test('downgrades a node to the previous build', () => change('a', 'previous'));
 
