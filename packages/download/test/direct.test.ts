@@ -70,6 +70,8 @@ test('the origin rate limit counts skipped bytes, and counts each byte only once
       yield new Uint8Array(10);
     },
   };
-  await collect(limitedOrigin(limitedOrigin(skipping, reads), reads).open(targetOf(image)));
+  await collect(
+    limitedOrigin(limitedOrigin(skipping, reads), reads).open(targetOf(image), { offset: 1000, length: 10 }),
+  );
   expect(reads.stats).toMatchObject({ budgetedBytes: 1010, openReads: 0 });
 });

@@ -10,7 +10,7 @@ import { trustedCertificatesOf } from './ca-certificates.ts';
 import { systemClock } from './clock.ts';
 import { unlessAborted } from './concurrency.ts';
 import { withServerAddresses, type HttpServer } from './connect-to-server.ts';
-import { MAX_WAITING_BYTES, type DataResponse, type GetRequest } from './read-response.ts';
+import { ONE_BLOCK_AHEAD, type DataResponse, type GetRequest } from './read-response.ts';
 import { lendBlock } from './received-blocks.ts';
 import { createThreadPool, type ThreadPool } from './thread-pool.ts';
 
@@ -73,7 +73,7 @@ function startRead(request: Omit<ThreadRequest, 'port'>, signal: AbortSignal): R
   const head = Promise.withResolvers<Awaited<RunningRead['head']>>();
   const recycled: ArrayBuffer[] = [];
   const body = new Readable({
-    highWaterMark: MAX_WAITING_BYTES,
+    highWaterMark: ONE_BLOCK_AHEAD,
     read() {
       const returned = recycled.splice(0);
       own.postMessage({ recycled: returned } satisfies BlockRequest, returned);

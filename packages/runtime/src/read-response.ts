@@ -33,8 +33,13 @@ const MAX_HEAD_BYTES = 64 * 1024;
 const SLOW_BLOCK_BYTES = 128 * 1024;
 /** Every block costs its consumers CPU time, so a response that has proved to be fast has large ones. */
 const FAST = { blockBytes: 896 * 1024, afterBytes: 16 * 2 ** 20, bytesPerMs: 40_000, maxDelayMs: 50 };
-/** The socket is paused when this many received bytes are waiting to be consumed. */
-export const MAX_WAITING_BYTES: number = 2 ** 20;
+/**
+ * A fast response is paused when this many bytes are waiting to be consumed. A slow one is paused after every block,
+ * because the server sends whatever is read ahead at full speed, however the consumer's rate is limited.
+ */
+const FAST_WAITING_BYTES = 2 ** 20;
+/** A `highWaterMark` with which a stream asks for the next block when the consumer takes the last one. */
+export const ONE_BLOCK_AHEAD = 1;
 
 /** Matches only final responses that have a body, which excludes 1xx, 204 and 304. */
 const STATUS_LINE = /^HTTP\/1\.[01] (200|206|[45]\d\d)(?: (.*))?$/;
@@ -69,7 +74,7 @@ export function readResponse(
     let missingBytes = 0;
 
     const body = new Readable({
-      highWaterMark: MAX_WAITING_BYTES,
+      highWaterMark: ONE_BLOCK_AHEAD,
       read: () => void socket?.resume(),
       destroy(error, done) {
         signal.removeEventListener('abort', onAbort);
@@ -97,7 +102,7 @@ export function readResponse(
         partFlush.cancel();
       }
       flushed = filled;
-      return body.push(bytes);
+      return body.push(bytes) || (block.length === FAST.blockBytes && body.readableLength < FAST_WAITING_BYTES);
     };
     // The socket already has its next buffer, which starts at `filled`, so this leaves `filled` unchanged.
     const partFlush = createDelayedCall(() => body.destroyed || flush());

@@ -278,6 +278,20 @@ test('applies backpressure to a chunked response while the consumer is not readi
   answer?.body.destroy();
 });
 
+test('reads at most two blocks ahead of a consumer that is not known to be fast', async () => {
+  const { body } = (await query((socket) => {
+    socket.write(`HTTP/1.1 200 OK\r\nContent-Length: ${2 ** 22}\r\n\r\n`);
+    socket.write(Buffer.alloc(2 ** 22));
+  })) as DataResponse;
+  let maxWaitingBytes = 0;
+  for await (const _ of body) {
+    await setTimeout(5); // as under a rate limit
+    maxWaitingBytes = Math.max(maxWaitingBytes, body.readableLength);
+  }
+  expect(maxWaitingBytes).toBeGreaterThan(0);
+  expect(maxWaitingBytes).toBeLessThanOrEqual(256 * 1024);
+});
+
 test('reuses recycled blocks, but never overwrites a block that the consumer keeps', async () => {
   const data = randomBytes(8_000_011);
   const { body } = (await query((socket) => {

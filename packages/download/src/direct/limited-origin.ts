@@ -22,6 +22,12 @@ export interface LimitedOrigin extends OriginReader {
 }
 
 /**
+ * Roughly how far the store runs ahead of a limited read: the blocks that this process has received, and the socket
+ * buffers. Unless that is counted, reads that start together exceed the limit by this much each.
+ */
+const IN_FLIGHT_BYTES = 512 * 1024;
+
+/**
  * Wraps an origin so that the cluster-wide rate limit and the operator's pause apply to every byte, including bytes
  * that the origin skips to reach an offset. An origin that is already limited is returned unchanged.
  */
@@ -30,18 +36,23 @@ export function limitedOrigin<Opened extends OriginReader>(
   reads: Pick<OriginReadLimiter, 'openOriginRead'>,
 ): LimitedOrigin & Opened {
   if ('isLimited' in origin) return origin as LimitedOrigin & Opened;
-  const open: LimitedOrigin['open'] = (image, options = {}) =>
-    limitedBytes(reads, { caller: origin.caller, ...options }, (take, onPause) => {
+  const open: LimitedOrigin['open'] = (image, options = {}) => {
+    const { offset = 0, length = image.imageBytes - offset } = options;
+    return limitedBytes(reads, { caller: origin.caller, ...options, length }, (take, onPause) => {
       const onSkip = (bytes: number): Promise<void> => take(bytes).then(() => options.onSkip?.(bytes));
       return origin.open(image, { ...options, onSkip, onPause });
     });
+  };
   return { ...origin, isLimited: true, open };
 }
 
-/** Opens an origin stream once the limiter grants a read slot, and forwards the data at the permitted rate. */
+/**
+ * Opens an origin stream once the limiter grants a read slot, and forwards the data at the permitted rate. If the
+ * stream's `length` is known, the bytes in flight are counted when the store sends them instead of when they arrive.
+ */
 export async function* limitedBytes(
   reads: Pick<OriginReadLimiter, 'openOriginRead'>,
-  { signal, onQueued, onSlot, caller }: LimitOptions,
+  { signal, onQueued, onSlot, caller, length = 0 }: LimitOptions & { readonly length?: number },
   open: (
     take: (bytes: number) => Promise<void>,
     onPause: (pause: Promise<void>) => Promise<void>,
@@ -72,10 +83,16 @@ export async function* limitedBytes(
   };
   read = await acquire();
   onSlot?.(release);
+  let receivedBytes = 0;
+  let aheadBytes = 0;
   try {
     signal?.throwIfAborted();
     for await (const bytes of open(take, onPause)) {
-      await take(bytes.length);
+      receivedBytes += bytes.length;
+      // Catch up gradually, so that no block waits more than twice as long as usual.
+      const inFlightBytes = Math.max(0, Math.min(IN_FLIGHT_BYTES, receivedBytes, length - receivedBytes));
+      await take(bytes.length + inFlightBytes - aheadBytes);
+      aheadBytes = inFlightBytes;
       const endWait = read?.awaitConsumer?.(bytes.length);
       yield bytes;
       endWait?.();
