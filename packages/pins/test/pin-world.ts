@@ -335,7 +335,12 @@ export function createWorld() {
   const peersOf = (role: string): PeerId[] =>
     [...members.values()].flatMap((one) => (one.role === role ? one.peer : []));
   const replicaHosts = () =>
-    peersOf('node').map((peer) => ({ peer, zone: members.get(peer)?.zone ?? '', group: hostList.groupOf(peer) }));
+    peersOf('node').map((peer) => ({
+      peer,
+      zone: members.get(peer)?.zone ?? '',
+      group: hostList.groupOf(peer),
+      session: members.get(peer),
+    }));
   return { clock, add, run, members, groups, expelled, replicaHosts, peersOf, tombstones, holdings, handlers, signing };
 }
 

@@ -246,6 +246,17 @@ describe('shelved snapshot replication', () => {
     expect(hostsOf(web)).toEqual(['n1', 'n2', 'n3']);
   });
 
+  test.for([0, MINUTE_MS])('asks a host again that returns without its pin after %i ms', async (downMs) => {
+    const { nodes, shelve, hostsOf, clock } = await start(['a', 'b']);
+    await shelve(nodes[0], web);
+    await nodes[1].delete(web);
+    await nodes[1].stop();
+    await clock.advance(downMs);
+    await nodes[1].start();
+    await clock.advance(15_000);
+    expect(hostsOf(web)).toEqual(['n1', 'n2']);
+  });
+
   test("keeps an unapproved host's snapshot only on that host, and replicates it within seconds of approval", async () => {
     const { nodes, shelve, hostsOf, clock, groups } = await start(['a', 'b', 'a']);
     groups.set('n1', undefined).set('n3', 'bank');

@@ -121,7 +121,14 @@ export async function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle):
         ...facts,
         hostList,
         requestPins: parts.requestPins,
-        hosts: () => nodes().map(({ peer, zone }) => ({ peer, zone, group: hostList.groupOf(peer) })),
+        // The tracker's client replaces a member's entry whenever the host joins.
+        hosts: () =>
+          nodes().map((member) => ({
+            peer: member.peer,
+            zone: member.zone,
+            group: hostList.groupOf(member.peer),
+            session: member,
+          })),
         listedHosts: () =>
           hostList
             .all()

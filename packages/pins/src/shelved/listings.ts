@@ -43,6 +43,8 @@ export interface ListingsDeps extends FollowDeps {
   readonly isKnown: (image: ImageRef) => boolean;
   /** A banned or removed host will not return, so its replicas stop counting immediately. */
   readonly isExpelled: (peer: PeerId) => boolean;
+  /** Called when a host joins the cluster, for example after a restart. */
+  readonly onJoined: (peer: PeerId) => void;
 }
 
 const LIST_EVERY_MS = 60_000;
@@ -50,7 +52,8 @@ const LIST_EVERY_MS = 60_000;
 export const ABSENCE_MS = 600_000;
 const MAX_HOSTS_AT_ONCE = 16;
 
-export function createListings({ requestPins, isKnown, isExpelled, clock, logger }: ListingsDeps): Listings {
+export function createListings(deps: ListingsDeps): Listings {
+  const { requestPins, isKnown, isExpelled, onJoined, clock, logger } = deps;
   const listings = new Map<PeerId, Listing>();
   // Unapproved hosts queue separately, so that they cannot delay requests to approved hosts by responding slowly.
   const approvedSlots = createSemaphore(MAX_HOSTS_AT_ONCE);
@@ -76,10 +79,15 @@ export function createListings({ requestPins, isKnown, isExpelled, clock, logger
   return {
     update(hosts) {
       for (const peer of listings.keys()) if (isExpelled(peer)) listings.delete(peer);
+      for (const { peer, session } of hosts) {
+        const listing = findOrAdd(peer);
+        if (listing.isConnected && listing.host.session === session) continue;
+        listing.dueAtMs = -Infinity; // it may have lost pins
+        onJoined(peer);
+      }
       for (const listing of listings.values()) listing.isConnected = false;
       for (const host of hosts) Object.assign(findOrAdd(host.peer), { host, isConnected: true });
       for (const [peer, listing] of listings) {
-        if (!listing.isConnected) listing.dueAtMs = -Infinity; // query the host as soon as it reconnects
         if (clock.now() - listing.answeredAtMs <= ABSENCE_MS) continue;
         if (listing.isConnected) Object.assign(listing, { pins: new Map(), answer: undefined });
         else listings.delete(peer);

@@ -6,6 +6,8 @@ export interface ReplicaHost {
   readonly zone: string;
   /** Undefined while the host is awaiting approval. */
   readonly group: string | undefined;
+  /** An opaque value that changes when the host rejoins the cluster, even if it was never seen to be away. */
+  readonly session?: unknown;
 }
 
 export interface HostCapacity extends ReplicaHost {

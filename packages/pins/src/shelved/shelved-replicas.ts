@@ -24,7 +24,7 @@ import { findSigned, isShelvedSnapshot, type SnapshotCache } from './snapshots.t
 import { StoreReplication, type ClusterFacts, type StoreReplicationDeps } from './store-replication.ts';
 
 export interface ShelvedReplicasDeps
-  extends Omit<ListingsDeps, 'isKnown'>,
+  extends Omit<ListingsDeps, 'isKnown' | 'onJoined'>,
     SnapshotCache,
     StoreReplicationDeps,
     KnownSnapshotsDeps {
@@ -63,7 +63,7 @@ export class ShelvedReplicas {
   readonly #fromStore: StoreReplication;
   /**
    * The hosts that were recently asked to pin each manifest. A host that no longer has the pin is not asked again
-   * immediately.
+   * immediately, unless it has rejoined since, because it may have lost the pin in a crash instead of refusing it.
    */
   readonly #requested;
   readonly #offers;
@@ -96,7 +96,8 @@ export class ShelvedReplicas {
       await this.#tryRound({ ...options, isUrgent: true });
     });
     const isKnown = (image: ImageRef): boolean => (deps.describe(image) ?? this.#offers.get(image)) !== undefined;
-    this.#listings = createListings({ ...deps, isKnown });
+    const onJoined = (host: PeerId): void => this.#requested.values().forEach((hosts) => hosts.delete(host));
+    this.#listings = createListings({ ...deps, isKnown, onJoined });
   }
 
   /**
