@@ -41,7 +41,7 @@ describeWithGlance('a cloud with an edge site', () => {
       const glance = await startGlance({ dir: join(root, `${store}-api`), extraConfig, workers: 2 });
       const cluster = await createCluster();
       services.push(glance, cluster);
-      const flags = ['--watch', '1h', '--watch-stores', store];
+      const flags = ['--watch', '1h', '--watch-stores', store, '--single-group'];
       const seeder = await startGlanceSeeder(cluster, glance.url, { flags, token: 'token' });
       const bytes = randomBytes(IMAGE_BYTES);
       const create = (name: string, more: Readonly<Record<string, string>>) =>

@@ -1,4 +1,4 @@
-// Tests that instances shelved before Quarry was installed become ready without operator action.
+// Tests that instances shelved before Quarry was installed become ready in a cloud that is one host group.
 import { expect, test } from 'vitest';
 import { showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { describeWithGlance } from '../glance/describe-with-glance.ts';
@@ -12,7 +12,7 @@ describeWithGlance('snapshots created before Quarry was installed', () => {
     const snapshots = [];
     for (const format of ['qcow2', 'compressed', 'raw'] as const)
       snapshots.push(await site.shelve('without Quarry', base, format));
-    const seeder = await site.startSeeder('seeder', ['--watch', '1m']);
+    const seeder = await site.startSeeder('seeder', ['--watch', '1m', '--single-group']);
     const [first, second] = [await site.startHost('a', seeder.joining), await site.startHost('b', seeder.joining)];
     for (const host of [first, second]) await until(async () => (await host.countCompleteReplicas()) === 3);
     const { client } = seeder.member();
@@ -31,7 +31,7 @@ describeWithGlance('snapshots created before Quarry was installed', () => {
     const site = await startReplicaSite();
     const base = await site.publish('community');
     const snapshot = await site.shelve('without Quarry', base, 'qcow2');
-    const seeder = await site.startSeeder('seeder', ['--watch', '1m']);
+    const seeder = await site.startSeeder('seeder', ['--watch', '1m', '--single-group']);
     const host = await site.startHost('host', seeder.joining);
     await host.addBaseFile(base);
     await until(async () => (await host.countCompleteReplicas()) === 1);

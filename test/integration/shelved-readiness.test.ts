@@ -42,7 +42,9 @@ async function startCloud() {
 describeWith(['qemu-utils', 'Landlock'], 'snapshot readiness', () => {
   test('counts a prefetched compressed snapshot as ready only while no host prepares disks', async () => {
     const { cluster, snapshot, url } = await startCloud();
-    const seeder = await startGlanceSeeder(cluster, url, { flags: ['--watch', '1m', '--shelved-replicas', '1'] });
+    const seeder = await startGlanceSeeder(cluster, url, {
+      flags: ['--watch', '1m', '--shelved-replicas', '1', '--single-group'],
+    });
     const readiness = async () => (await statusOf(seeder.member())).readiness;
     await cluster.startNode('plain', seeder.joining);
     await until(async () => (await seeder.hasRawImage(snapshot.id)) && (await statusOf(seeder.member())).members === 2);
@@ -75,7 +77,7 @@ async function startFullCloud(ageDays: number) {
   const snapshot = { ...newImage(8, 'private'), fields };
   const glance = await startSmallGlance([snapshot]);
   onTestFinished(glance.stop);
-  const seeder = await startGlanceSeeder(cluster, glance.url, { flags: ['--watch', '1m'] });
+  const seeder = await startGlanceSeeder(cluster, glance.url, { flags: ['--watch', '1m', '--single-group'] });
   const node = await cluster.startNode('full', [...seeder.joining, '--cache-size', '4MiB']);
   await until(async () => (await statusOf(seeder.member())).members === 2);
   const runOn = ({ directory }: { directory: string }, ...args: string[]) =>
@@ -122,6 +124,47 @@ test('does not warn about an old snapshot, which becomes ready after the suggest
   const { out: onHost } = await runOn(largeHost, 'explain');
   expect(onHost).toContain(snapshot.id);
   expect(onHost).not.toContain('-shelved');
+});
+
+test('keeps a snapshot that was shelved without Quarry off the hosts until one of them has served its project', async () => {
+  const cluster = await createCluster();
+  onTestFinished(() => cluster.stop());
+  const snapshotOf = (owner: string, ageDays: number) => {
+    const createdAt = new Date(Date.now() - ageDays * 86_400_000).toISOString();
+    return {
+      ...newImage(2, 'private'),
+      fields: { name: 'vm-shelved', disk_format: 'raw', owner, created_at: createdAt },
+    };
+  };
+  const [served, unshelved, dedicated] = [snapshotOf('a', 0), snapshotOf('a', 90), snapshotOf('bank', 0)];
+  const glance = await startSmallGlance([served, unshelved, dedicated]);
+  onTestFinished(glance.stop);
+  const seeder = await startGlanceSeeder(cluster, glance.url, { flags: ['--watch', '1m'] });
+  const node = await startGatewayNode(cluster, 'pilot', glance.url, seeder.joining);
+  const countNoGroup = async (): Promise<number | undefined> =>
+    (await statusOf(seeder.member())).readiness?.reasons.find(({ reason }) => reason === 'no-group')?.snapshots;
+  const run = (...args: string[]) => cluster.run(...args, '--data', seeder.directory);
+  await until(async () => (await countNoGroup()) === 2);
+  expect((await run('shelved')).out).toContain('pins.singleGroup');
+  const prefetch = await run('prefetch', '--shelved', '--all-zones');
+  expect(prefetch.code).not.toBe(0);
+  expect(prefetch.err).toContain('has not served its project');
+  expect([served, dedicated].map(glance.readsOf)).toEqual([0, 0]);
+
+  const download = await fetch(`${node.url}/v2/images/${unshelved.id}/file`, { headers: { 'x-auth-token': 'of-a' } });
+  await download.arrayBuffer();
+  await until(async () => (await node.client.call(showPins)).pins.some(({ state }) => state === 'complete'));
+  expect((await node.client.call(showPins)).pins.map(({ image }) => image)).toEqual([served.id]);
+
+  // The seeder remembers the project after the snapshot that proved it is gone, and after a restart.
+  glance.delete(unshelved);
+  await seeder.member().client.call(listNow);
+  await seeder.kill('SIGTERM');
+  await seeder.start();
+  await until(async () => (await countNoGroup()) === 1);
+  expect((await run('prefetch', served.id, '--all-zones')).code).toBe(0);
+  expect((await run('prefetch', '--shelved', '--all-zones')).err).toContain(dedicated.id);
+  expect(glance.readsOf(dedicated)).toBe(0);
 });
 
 test('replicates a snapshot again with a single store read when its owner changes, and releases the old replicas', async () => {

@@ -23,6 +23,11 @@ export interface Holder {
   readonly shelvedOn?: ShelvedOn | undefined;
 }
 
+/** Whether the replica was created from the Glance store while the shelving host was unknown. */
+export function isFromStore({ shelvedOn }: Holder): boolean {
+  return shelvedOn?.host === '';
+}
+
 /**
  * Returns a snapshot's home: the host that shelved the instance, and the group in which the replicas now belong. If the
  * shelving host moves from the default group to another group, the snapshot moves with it. A snapshot in any other
@@ -55,15 +60,27 @@ export interface ChosenHost {
   readonly isNamed: boolean;
 }
 
+/** What a seeder knows about where a private image belongs. */
+export interface ImageOrigin {
+  readonly holders: readonly Holder[];
+  /** For a shelved snapshot, the result of `ServedProjects.groupsFor`. */
+  readonly servedGroups?: ReadonlySet<string> | undefined;
+}
+
 /** Returns the reason why a private image must not be prefetched to the host, or undefined if that is allowed. */
 export function findGroupViolation(
   { host, isNamed }: ChosenHost,
-  holders: readonly Holder[],
+  { holders, servedGroups }: ImageOrigin,
   hosts: HostGroups,
 ): string | undefined {
   const group = hosts.groupOf(host);
   if (group === undefined) return NOT_APPROVED;
-  if (isNamed || (holders.length === 0 && hosts.allGroups().size <= 1)) return undefined;
+  if (isNamed) return undefined;
+  if (servedGroups && holders.every(isFromStore)) {
+    if (servedGroups.has(group)) return undefined;
+    return `the host group of this snapshot is unknown, and the group "${group}" has not served its project. Specify the target hosts with --hosts, or set pins.singleGroup if the whole cloud is one group`;
+  }
+  if (holders.length === 0 && hosts.allGroups().size <= 1) return undefined;
   const home = findHome(holders, hosts);
   if (!home) return 'the host group of this private image is unknown. Specify the target hosts with --hosts';
   if (home.group === group) return undefined;

@@ -15,6 +15,7 @@ export type { RequestPins } from './pin-calls.ts';
 export type { HostStates, Moves } from './shelved/find-moves.ts';
 export { isOnHosts } from './shelved/is-on-hosts.ts';
 export { createReadiness, type ListedForecast, type Readiness, type SnapshotForm } from './shelved/readiness.ts';
+export { createServedProjects, onlyGroupOf, type ServedProjects } from './shelved/served-projects.ts';
 export { ShelvedReplicas } from './shelved/shelved-replicas.ts';
 export { isShelvedSnapshot } from './shelved/snapshots.ts';
 export {

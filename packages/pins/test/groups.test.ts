@@ -118,7 +118,7 @@ test("sends image keys only to approved hosts in the shelving host's group, and 
         await world.run(running.replicas.pinOffered(node.peer, next.record as ImageKey, running.lifecycle));
       } else if (kind === 'prefetch') {
         const holders = running.replicas.holdersOf(web.record);
-        const violation = findGroupViolation({ host: node.peer, isNamed: false }, holders, seeder.hostList);
+        const violation = findGroupViolation({ host: node.peer, isNamed: false }, { holders }, seeder.hostList);
         if (holders.length > 0 && !violation) await seeder.request(node, { add: [wanted('prefetch', web)] });
       } else if (kind === 'restart') {
         await running.lifecycle.close();
@@ -140,9 +140,22 @@ test("sends image keys only to approved hosts in the shelving host's group, and 
 test('requires --hosts to prefetch a private image with no known shelving host once there are several groups', async () => {
   const { add, groups } = createWorld();
   const { hostList } = await add('seeder');
-  const violationOf = (isNamed: boolean) => findGroupViolation({ host: 'n1', isNamed }, [], hostList);
+  const violationOf = (isNamed: boolean) => findGroupViolation({ host: 'n1', isNamed }, { holders: [] }, hostList);
   groups.set('n1', DEFAULT_GROUP);
   expect(violationOf(false)).toBeUndefined();
   groups.set('n2', 'bank');
   expect([violationOf(false), violationOf(true)]).toEqual([expect.stringContaining('--hosts'), undefined]);
 });
+
+test.for([{ holders: [] }, { holders: [{ host: 'n1', shelvedOn: { host: '', group: DEFAULT_GROUP } }] }])(
+  'prefetches a snapshot of unknown origin only to named hosts and to groups that have served its project: %j',
+  async ({ holders }) => {
+    const { add, groups } = createWorld();
+    const { hostList } = await add('seeder');
+    groups.set('n1', DEFAULT_GROUP);
+    const violationOf = (isNamed: boolean, ...served: string[]) =>
+      findGroupViolation({ host: 'n1', isNamed }, { holders, servedGroups: new Set(served) }, hostList);
+    for (const served of [[], ['bank']]) expect(violationOf(false, ...served)).toContain('has not served its project');
+    expect([violationOf(true), violationOf(false, DEFAULT_GROUP)]).toEqual([undefined, undefined]);
+  },
+);

@@ -34,6 +34,7 @@ import { DEFAULT_GROUP, type HostGroups } from '../src/groups.ts';
 import { openPins } from '../src/open-pins.ts';
 import type { PinsDeps } from '../src/open-pins.ts';
 import type { PinOwner, WantedPin } from '../src/pin.ts';
+import { createServedProjects } from '../src/shelved/served-projects.ts';
 import type { GlanceSnapshot } from '../src/shelved/snapshots.ts';
 
 export const CHUNK = 65_536;
@@ -173,6 +174,8 @@ export function createWorld() {
     allGroups: () => new Set([...groups.values()].flatMap((group) => group ?? [])),
   };
 
+  const served = createServedProjects({ hostList, singleGroup: () => undefined, recentMs: 30 * DAY_MS, onChange() {} });
+
   async function add(name: string, options: { zone?: string; address?: string } & Partial<PinsDeps> = {}) {
     const peer = name as PeerId;
     const isSeeder = name.startsWith('seeder');
@@ -281,6 +284,7 @@ export function createWorld() {
       catalog,
       state,
       hostList,
+      served,
       isExpelled,
       clock,
       logger: silentLogger,

@@ -1,23 +1,27 @@
 // A recent snapshot that no host holds is replicated from the Glance store if there is capacity for it. Otherwise the
 // seeder reports why it is not ready.
+import { dedupScope } from '@quarry/content';
 import type { ImageKey, ImageRef, PeerId } from '@quarry/content';
 import type { FoundManifest, SignAnswer, SignRequest } from '@quarry/download';
 import { createLifecycle } from '@quarry/runtime';
 import * as fc from 'fast-check';
-import { expect, onTestFinished, test } from 'vitest';
+import { describe, expect, onTestFinished, test } from 'vitest';
+import { createServedProjects, onlyGroupOf } from '../src/shelved/served-projects.ts';
 import { ShelvedReplicas } from '../src/shelved/shelved-replicas.ts';
 import type { GlanceSnapshot } from '../src/shelved/snapshots.ts';
 import { createWorld, DAY_MS, imageOf, listedOf, PACK_BYTES, trust, wanted, WITHOUT_STORE } from './pin-world.ts';
+import type { Host } from './pin-world.ts';
 
 const MINUTE_MS = 60_000;
+const NOT_SERVED = 'no approved host has recently shelved or unshelved an instance of the project';
 const images = await Promise.all([4, 5, 6, 7, 8, 9].map((pack) => imageOf(`vm${pack}`, [pack])));
-const [web] = images as [FoundManifest];
+const [web, mail] = images as [FoundManifest, FoundManifest];
 
 /**
  * Starts a cluster in which Glance has one snapshot of each age, none of which a seeder has read. `capacities` are in
- * packs.
+ * packs. The operator has declared the cloud a single group, unless `singleGroup` is false.
  */
-async function start(capacities: readonly number[], agesInDays: readonly number[]) {
+async function start(capacities: readonly number[], agesInDays: readonly number[], { singleGroup = true } = {}) {
   const world = createWorld();
   const { clock, groups } = world;
   const seeder = await world.add('seeder');
@@ -32,7 +36,7 @@ async function start(capacities: readonly number[], agesInDays: readonly number[
     const listed = listedOf(images[n] as FoundManifest);
     glance.set(listed.ref, { ...listed, ...unread });
   }
-  const settings = { replicas: 2, refusal: undefined as Partial<SignAnswer> | undefined };
+  const settings = { replicas: 2, singleGroup, refusal: undefined as Partial<SignAnswer> | undefined };
   const requests: ImageRef[] = [];
   const reads: ImageRef[] = [];
   let ticks = 0;
@@ -53,6 +57,12 @@ async function start(capacities: readonly number[], agesInDays: readonly number[
     ...seeder,
     ...WITHOUT_STORE,
     trust,
+    served: createServedProjects({
+      hostList: seeder.hostList,
+      singleGroup: () => (settings.singleGroup ? onlyGroupOf(seeder.hostList.allGroups()) : undefined),
+      recentMs: WITHOUT_STORE.recentMs,
+      onChange() {},
+    }),
     hosts: world.replicaHosts,
     listedHosts: () => nodes.map(({ peer }) => peer),
     snapshots: () => [...glance.values()],
@@ -71,8 +81,16 @@ async function start(capacities: readonly number[], agesInDays: readonly number[
   void replicas.run(lifecycle);
   const hostsOf = (ref: ImageRef): string[] =>
     nodes.flatMap((node) => (world.members.has(node.peer) && node.pins().imagesOf('shelve').has(ref) ? node.peer : []));
+  /** Shelves `mail`, which belongs to the same project as the other snapshots, on a host with Quarry. */
+  const shelveOn = async (index: number): Promise<void> => {
+    const node = nodes[index] as (typeof nodes)[number];
+    glance.set(mail.record.ref, { ...listedOf(mail), createdAtMs: clock.wallMs() });
+    await Promise.all([node.download(mail), seeder.download(mail)]);
+    await world.run(replicas.pinOffered(node.peer, mail.record as ImageKey, lifecycle));
+  };
   return {
     ...world,
+    shelveOn,
     seeder,
     swarm,
     adoptions,
@@ -138,7 +156,80 @@ test('removes replicas created from the Glance store when a second group appears
   groups.set('n2', 'bank');
   await clock.advance(2 * MINUTE_MS);
   expect(nodes.map((node) => node.content())).toEqual([{}, {}]);
-  expect(replicas.explain(web.record.ref)).toEqual({ reason: 'no-group' });
+  expect(replicas.explain(web.record.ref)).toEqual({ reason: 'no-group', detail: NOT_SERVED });
+});
+
+describe('a snapshot of unknown origin, by default', () => {
+  const { ref } = web.record;
+  const BY_DEFAULT = { singleGroup: false };
+
+  test("is neither read nor replicated until a host has served its project, and then only in that host's group", async () => {
+    const { clock, groups, glance, requests, replicas, hostsOf, shelveOn } = await start([9, 9, 9], [1], BY_DEFAULT);
+    await clock.advance(15 * MINUTE_MS);
+    expect([requests, replicas.explain(ref)]).toEqual([[], { reason: 'no-group', detail: NOT_SERVED }]);
+    groups.set('n2', 'bank').set('n3', 'bank');
+    await shelveOn(1);
+    glance.delete(mail.record.ref); // unshelved at once
+    await clock.advance(15 * MINUTE_MS);
+    expect(hostsOf(ref)).toEqual(['n2', 'n3']);
+  });
+
+  test.for<[string, Partial<GlanceSnapshot>, string[]]>([
+    ['a snapshot of its project', {}, ['n1', 'n2']],
+    ["another project's snapshot", { dedupScope: dedupScope('project:b') }, []],
+    ['an image that other projects can boot', { name: 'golden' }, []],
+  ])('after a host has downloaded %s', async ([, fields, expected]) => {
+    const { clock, glance, replicas, hostsOf } = await start([9, 9], [1], BY_DEFAULT);
+    glance.set(mail.record.ref, { ...listedOf(mail), ...fields });
+    replicas.noteDownload('n1' as PeerId, mail.record.ref);
+    glance.delete(mail.record.ref);
+    await clock.advance(MINUTE_MS);
+    expect(hostsOf(ref)).toEqual(expected);
+  });
+
+  test('is not replicated on the strength of an unapproved host, or of a shelve more than a month earlier', async () => {
+    const { clock, groups, glance, requests, hostsOf, shelveOn } = await start([9, 9, 9], [1], BY_DEFAULT);
+    groups.set('n1', undefined);
+    await shelveOn(0);
+    await clock.advance(15 * MINUTE_MS);
+    glance.set(ref, { ...(glance.get(ref) as GlanceSnapshot), createdAtMs: clock.wallMs() + 31 * DAY_MS });
+    groups.set('n1', 'default');
+    await clock.advance(15 * MINUTE_MS);
+    expect([requests, hostsOf(ref), hostsOf(mail.record.ref).length]).toEqual([[], [], 2]);
+  });
+
+  test('is left to the operator if several groups have served its project', async () => {
+    const { clock, groups, replicas, hostsOf, shelveOn } = await start([9, 9], [1], BY_DEFAULT);
+    groups.set('n2', 'bank');
+    replicas.noteDownload('n2' as PeerId, ref);
+    await shelveOn(0);
+    await clock.advance(MINUTE_MS);
+    const detail = 'several host groups have served the project';
+    expect([hostsOf(ref), replicas.explain(ref)]).toEqual([[], { reason: 'no-group', detail }]);
+  });
+
+  test.for([false, true])(
+    'keeps existing replicas only if their group has served its project: %s',
+    async (isServed) => {
+      const { clock, run, seeder, nodes, glance, hostsOf } = await start([9, 9, 9], [1], BY_DEFAULT);
+      const [first, second, late] = nodes as [Host, Host, Host];
+      for (const image of [web, mail]) await seeder.download(image);
+      for (const image of [web, mail])
+        glance.set(image.record.ref, { ...listedOf(image), createdAtMs: clock.wallMs() });
+      const pin = (host: Host, image: FoundManifest, shelvedBy: string) => {
+        const add = [{ ...wanted('shelve', image, Infinity), shelvedOn: { host: shelvedBy, group: 'default' } }];
+        return run(seeder.requestPins(host.peer, { add, waitMs: 100 }, {}), 1);
+      };
+      for (const host of [first, second]) await pin(host, web, '');
+      // The only evidence is on a host that returns long after the seeder has started.
+      if (isServed) await pin(late, mail, late.peer);
+      await late.stop();
+      await clock.advance(5 * MINUTE_MS);
+      await late.start();
+      await clock.advance(2 * MINUTE_MS);
+      expect([hostsOf(ref), first.has(web)]).toEqual(isServed ? [['n1', 'n2'], true] : [[], false]);
+    },
+  );
 });
 
 test.for([
@@ -224,9 +315,9 @@ test('adopts the signature of a snapshot that hosts pinned while the seeder was 
 type Cloud = Awaited<ReturnType<typeof start>>;
 
 test.for<[string, (cloud: Cloud) => unknown, string?]>([
-  ['no-group', ({ groups }) => groups.set('n2', 'bank')],
+  ['no-group', ({ groups }) => groups.set('n2', 'bank'), NOT_SERVED],
   ['no-host', ({ groups }) => groups.set('n1', undefined).set('n2', undefined), '2 hosts are awaiting approval'],
-  ['no-host', ({ groups }) => groups.set('n1', 'bank').set('n2', undefined), '1 host is awaiting approval'],
+  ['no-group', ({ settings }) => (settings.singleGroup = false), NOT_SERVED],
   ['replication-off', ({ settings }) => (settings.replicas = 1)],
   ['hosts-offline', ({ nodes }) => nodes[1]?.stop()],
   ['replicating', ({ glance }) => glance.set(web.record.ref, { ...listedOf(web), stage: 'queued' })],

@@ -91,6 +91,7 @@ first_days() {
 
   trap - EXIT
   reinstall_quarry
+  # These unshelves show that the hosts serve the project, which allows them to store its recent snapshots.
   unshelve_all c2 "${old[@]}"
   for id in "${recent[@]}"; do await_ready "$(shelved_image "$id")"; done
   unshelve_all c2 "${recent[@]}"

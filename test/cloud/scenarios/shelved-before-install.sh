@@ -1,5 +1,5 @@
-# Instances were shelved, and Nova created its own base files, before Quarry was installed. Their snapshots must become
-# ready without operator action, as must the snapshot of an instance that was running during the installation.
+# Instances were shelved, and Nova created its own base files, before Quarry was installed. In a cloud that is declared
+# a single host group, their snapshots must become ready, as must that of an instance that was running at the time.
 
 scenario shelved-before-install
 
@@ -11,6 +11,7 @@ has_ready_snapshots() { on controller quarry status --json | jq -e ".readiness.r
 
 shelved_before_install() {
   local image id since before sent_mib
+  configure_seeder 'pins.singleGroup = true'
   use_mode off
   on_each "${COMPUTES[*]}" stop_node
   on controller systemctl stop quarry-seeder

@@ -23,6 +23,7 @@ type MemberReportName =
   | 'refusal'
   | 'public'
   | 'prepares-disks'
+  | 'served-projects'
   | 'site'
   | 'snapshot-events'
   | 'view';

@@ -44,9 +44,8 @@ function describeReasons(missingCacheBytes: number): Readonly<Record<UnreadyReas
     },
     'no-group': {
       isWarning: true,
-      message:
-        'The cluster has multiple host groups, and Quarry cannot tell which group is allowed to store a replica.',
-      fix: 'Choose a host with "quarry prefetch IMAGE --hosts HOST --for 30d".',
+      message: 'The instance was shelved without Quarry, so it is unknown which hosts are allowed to store a replica.',
+      fix: 'If the whole cloud is one host group, set pins.singleGroup = true on the seeders. Otherwise, choose a host with "quarry prefetch IMAGE --hosts HOST --for 30d".',
     },
     'replication-off': {
       isWarning: false,

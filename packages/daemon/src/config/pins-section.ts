@@ -4,6 +4,7 @@ import type { Config } from './config.ts';
 export interface PinLimits {
   readonly maxBytes: number;
   readonly shelvedReplicas: number;
+  readonly singleGroup: boolean;
   readonly recentMs: number;
 }
 

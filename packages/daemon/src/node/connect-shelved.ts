@@ -3,7 +3,7 @@
  * are ready.
  */
 import { deriveImageSecret, imageRef, publicScope } from '@quarry/content';
-import type { ImageKey, ImageRecord, ImageRef, PeerId } from '@quarry/content';
+import type { DedupScope, ImageKey, ImageRecord, ImageRef, PeerId } from '@quarry/content';
 import type { GlanceOrigin } from '@quarry/origin';
 import { createReadiness, findGroupViolation, isOnHosts, isShelvedSnapshot, ShelvedReplicas } from '@quarry/pins';
 import type { ChosenHost, RequestPins, SnapshotForm } from '@quarry/pins';
@@ -22,6 +22,7 @@ import type { OperatorState } from '../operator/operator-state.ts';
 import type { Cluster } from './open-cluster.ts';
 import type { Base } from './base.ts';
 import type { Disk } from './open-disk.ts';
+import { openServedProjects } from './open-served-projects.ts';
 
 interface ShelvedParts {
   readonly base: Base;
@@ -34,13 +35,22 @@ interface ShelvedParts {
   readonly rawImageBuilder: Pick<RawImageBuilder, 'isBuilding'> | undefined;
 }
 
+/** An image that no seeder has signed yet has no `manifest`. */
+interface PrefetchedImage extends Pick<ImageRecord, 'ref'>, Partial<Pick<ImageRecord, 'manifest'>> {
+  readonly dedupScope: DedupScope | undefined;
+}
+
 export interface Shelved {
   /** Starts replication and readiness tracking. `watcher` provides the origin's image list. */
   start(watcher: Pick<Watcher, 'table' | 'lastPass' | 'backgroundReads'>): void;
   /** See `ShelvedReplicas.pinOffered`. */
   pinOffered(host: PeerId, key: ImageKey, options: Abortable): Promise<void>;
+  /** See `ShelvedReplicas.noteDownload`. */
+  noteDownload(host: PeerId, image: ImageRef): void;
   /** See `findGroupViolation`. Any host is allowed to store a public image. */
-  readonly findObstacle: (record: ImageRecord, chosen: ChosenHost) => string | undefined;
+  readonly findObstacle: (image: PrefetchedImage, chosen: ChosenHost) => string | undefined;
+  /** Returns the reason if no approved host is allowed to store the image unless the operator names it. */
+  findObstacleForAll(image: PrefetchedImage): string | undefined;
   /** See `isOnHosts`. */
   readonly isOnHosts: (ref: ImageRef, options: Abortable) => Promise<boolean>;
   /** Resolves to undefined on a node, and until the first evaluation has finished. Never rejects. */
@@ -77,16 +87,26 @@ export async function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle):
   const report = (seeder: PeerId, name: string, content: object): void =>
     void swarm.requestReport(seeder, name, content, lifecycle).catch(logFailure);
   const placementSecret = glance && Buffer.from(await deriveImageSecret(disk.signer, PLACEMENT_SEED)).toString('hex');
-  let isStarted = false;
+  const served = glance && self.role === 'seeder' ? await openServedProjects(parts, lifecycle) : undefined;
+  let findWatched: Watcher['table']['find'] | undefined;
   let replicas: ShelvedReplicas | undefined;
   let readiness: Shelved['readiness'] = async () => undefined;
   metrics.onScrape(async () => {
-    if (isStarted) setReadiness(metrics, await readiness());
+    if (findWatched) setReadiness(metrics, await readiness());
   });
+  const findObstacle: Shelved['findObstacle'] = (record, chosen) => {
+    if (record.dedupScope === publicScope) return undefined;
+    if (self.role !== 'seeder') return 'only a seeder can request such a pin. Run the command on a seeder';
+    const listed = findWatched?.(record.ref);
+    // An image that is newer than this seeder's image list could be a shelved snapshot too.
+    const servedGroups =
+      !listed || isShelvedSnapshot(listed) ? served?.groupsFor(listed ?? { dedupScope: record.dedupScope }) : undefined;
+    return findGroupViolation(chosen, { holders: replicas?.holdersOf(record) ?? [], servedGroups }, hostList);
+  };
   return {
     start(watcher) {
       const { table: watched } = watcher;
-      isStarted = true;
+      findWatched = (image) => watched.find(image);
       const facts = {
         ...cluster.fileDeps,
         // Skip snapshots without a hash: Nova's snapshots of Ceph-backed disks have none, and no host downloads them.
@@ -94,7 +114,7 @@ export async function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle):
           watched
             .images()
             .filter((image) => isShelvedSnapshot(image) && image.hash !== undefined && image.rule !== OTHER_STORE_RULE),
-        describe: (image: ImageRef) => watched.find(image),
+        describe: findWatched,
         isMakingRawImage: (image: ImageRef) => parts.rawImageBuilder?.isBuilding(image) === true,
         recentMs: parts.pinLimits.recentMs,
       };
@@ -116,10 +136,11 @@ export async function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle):
         },
         lifecycle,
       );
-      if (!glance) return;
+      if (!served) return;
       replicas = new ShelvedReplicas({
         ...facts,
         hostList,
+        served,
         requestPins: parts.requestPins,
         // The tracker's client replaces a member's entry whenever the host joins.
         hosts: () =>
@@ -166,10 +187,12 @@ export async function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle):
       lifecycle.onClose('shelved snapshot replication', () => running);
     },
     pinOffered: async (host, key, options) => await replicas?.pinOffered(host, key, options),
-    findObstacle(record, chosen) {
-      if (record.dedupScope === publicScope) return undefined;
-      if (self.role !== 'seeder') return 'only a seeder can request such a pin. Run the command on a seeder';
-      return findGroupViolation(chosen, replicas?.holdersOf(record) ?? [], hostList);
+    noteDownload: (host, image) => replicas?.noteDownload(host, image),
+    findObstacle,
+    findObstacleForAll(image) {
+      const approved = nodeIds().filter((host) => hostList.groupOf(host) !== undefined);
+      const obstacles = approved.map((host) => findObstacle(image, { host, isNamed: false }));
+      return obstacles.includes(undefined) ? undefined : obstacles[0];
     },
     isOnHosts: (ref, options) =>
       isOnHosts(

@@ -6,7 +6,7 @@ import type { ImageRef } from '@quarry/content';
  * - `replicating`: a host is assigned, and replication is in progress or queued.
  * - `no-capacity`: no candidate host has space for it alongside higher-priority replicas.
  * - `no-host`: no approved host can accept a replica. `detail` says how many hosts are awaiting approval, if any.
- * - `no-group`: the cluster has several host groups, and the shelving host is unknown.
+ * - `no-group`: the shelving host is unknown, and either no host group or several have served the project.
  * - `replication-off`: `pins.shelvedReplicas` does not allow a replica on another host.
  * - `hosts-offline`: the hosts that hold it are disconnected, or may not have reconnected since the seeder started.
  * - `already-read`: the seeder has already read it once in the background, and those chunks have been lost.

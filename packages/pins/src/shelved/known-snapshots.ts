@@ -1,16 +1,18 @@
 /** Collects the placement inputs for every snapshot that has a pin or a source. */
 import { imageKeyOf, publicScope } from '@quarry/content';
 import type { ImageKey, ImageRecord, ImageRef } from '@quarry/content';
-import { findHome, renewedHome, type HostGroups } from '../groups.ts';
+import { findHome, isFromStore, renewedHome, type Holder, type HostGroups } from '../groups.ts';
 import type { ShelvedOn, WantedPin } from '../pin.ts';
 import type { Snapshot } from './replica-facts.ts';
-import { crediblePins, replicaOf, holdersIn, isFromStore, unprovenSnapshotOf } from './listed-pins.ts';
+import { crediblePins, replicaOf, holdersIn, unprovenSnapshotOf } from './listed-pins.ts';
 import type { KnownSnapshot, ListedPin } from './listed-pins.ts';
+import { onlyGroupOf, type ServedProjects } from './served-projects.ts';
 import type { SizedRecord, SnapshotTable } from './snapshot-table.ts';
 import { ageOf, type GlanceSnapshot } from './snapshots.ts';
 
 export interface KnownSnapshotsDeps {
   readonly hostList: Pick<HostGroups, 'lastGroupOf' | 'allGroups'>;
+  readonly served: ServedProjects;
   /** Returns undefined if this seeder does not know the image. */
   readonly describe: (image: ImageRef) => GlanceSnapshot | undefined;
   /** Persists where the instance was shelved, so that `describe` returns it from now on, even after a restart. */
@@ -28,8 +30,8 @@ export interface RoundFacts {
    * must keep a stable order.
    */
   readonly wallMs: number;
-  /** The host group for replicas that are created from the Glance store. */
-  readonly storeGroup: string | undefined;
+  /** False until `served` reflects the pins of all hosts. Until then, no replica is removed on its account. */
+  readonly isServedComplete: boolean;
   /**
    * Returns where the instance was shelved according to a recent offer. An offer can arrive before this seeder knows
    * the image.
@@ -45,14 +47,19 @@ export async function findKnownSnapshots(
   pinsByImage: ReadonlyMap<ImageRef, readonly ListedPin[]>,
   round: RoundFacts,
 ): Promise<KnownSnapshot[]> {
-  const { describe, hostList, recentMs } = deps;
-  const hasSeveralGroups = hostList.allGroups().size > 1;
-  const storeHome = round.storeGroup === undefined ? undefined : { host: '', group: round.storeGroup };
+  const { describe, hostList, served, recentMs } = deps;
+
+  /** Like `findHome`, for a snapshot whose shelving host is unknown. Its replicas stay while their group is allowed. */
+  const findStoreHome = (glance: GlanceSnapshot, holders: readonly Holder[]): ShelvedOn | undefined => {
+    const allowed = served.groupsFor(glance);
+    const group = holders.length > 0 ? findHome(holders, hostList)?.group : onlyGroupOf(allowed);
+    return group !== undefined && allowed.has(group) ? { host: '', group } : undefined;
+  };
 
   const snapshotOf = ({ record, size }: SizedRecord, glance: GlanceSnapshot, pins: readonly ListedPin[]) => {
     const offered = round.findOffer(record.ref);
     const holders = holdersIn(pins, glance.shelvedOn ?? offered);
-    const home = holders.length > 0 ? findHome(holders, hostList) : storeHome;
+    const home = holders.every(isFromStore) ? findStoreHome(glance, holders) : findHome(holders, hostList);
     // An unapproved host can report any pin, so only its offer shows that it shelved the instance.
     const first = home ?? (holders.length === 1 && holders[0]?.host === offered?.host ? offered : undefined);
     const remembered = renewedHome(glance.shelvedOn, first) ?? first;
@@ -65,7 +72,7 @@ export async function findKnownSnapshots(
       project: record.dedupScope,
       group: home?.group,
       firstHost: home?.host,
-      isMisplaced: hasSeveralGroups && holders.some(isFromStore),
+      isMisplaced: round.isServedComplete && !home && holders.some(isFromStore),
       replicas: pins.map(replicaOf),
       pins,
       wanted: wantedPinOf(record, glance, home),

@@ -1,6 +1,6 @@
 /** Converts the pin listings reported by hosts into inputs for replica placement. */
 import type { ImageRef } from '@quarry/content';
-import { renewedHome } from '../groups.ts';
+import { isFromStore, renewedHome } from '../groups.ts';
 import type { Holder, HostGroups } from '../groups.ts';
 import type { PinStatus, ShelvedOn, WantedPin } from '../pin.ts';
 import type { Replica, HostCapacity, Snapshot } from './replica-facts.ts';
@@ -66,11 +66,6 @@ export function crediblePins(
     listing,
     pin: { ...pin, shelvedOn: { host: listing.host.peer, group: '' } },
   }));
-}
-
-/** Whether the replica was created from the Glance store while the shelving host was unknown. */
-export function isFromStore({ shelvedOn }: Holder): boolean {
-  return shelvedOn?.host === '';
 }
 
 /**

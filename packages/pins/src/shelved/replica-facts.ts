@@ -47,8 +47,8 @@ export interface Snapshot {
   /** The host that shelved the instance, if known. */
   readonly firstHost: string | undefined;
   /**
-   * True if all replicas must be removed. That applies if they were created from the Glance store and the cluster has
-   * since gained a second group, if they are unproven and another host holds a proven one, or if the image is public.
+   * True if all replicas must be removed. That applies if the shelving host is unknown and their group is not allowed
+   * to store the snapshot, if they are unproven and another host holds a proven one, or if the image is public.
    */
   readonly isMisplaced?: boolean;
   readonly replicas: readonly Replica[];

@@ -20,7 +20,7 @@ import type { Listing, Listings, ListingsDeps } from './listings.ts';
 import { requestsFor } from './pin-requests.ts';
 import type { Refusal } from './seeder-reads.ts';
 import { createSnapshotTable, type SnapshotTable } from './snapshot-table.ts';
-import { findSigned, isShelvedSnapshot, type SnapshotCache } from './snapshots.ts';
+import { findSigned, isShelvedSnapshot, type GlanceSnapshot, type SnapshotCache } from './snapshots.ts';
 import { StoreReplication, type ClusterFacts, type StoreReplicationDeps } from './store-replication.ts';
 
 export interface ShelvedReplicasDeps
@@ -77,6 +77,8 @@ export class ShelvedReplicas {
    * The startup or takeover time for which `#hasSeenHosts` last returned true. A new takeover invalidates that result.
    */
   #seenAllSinceMs: number | undefined;
+  /** See `RoundFacts.isServedComplete`. */
+  #isServedComplete = false;
   #decision: Decision | undefined;
   /**
    * The last time that another seeder was the deciding seeder. Listings from before then may be missing replicas that
@@ -113,8 +115,8 @@ export class ShelvedReplicas {
     if (!glance || !isShelvedSnapshot(glance) || wantedReplicas() === 0) return;
     const records = (await findSigned(this.#deps, image)).filter(isOfImage(key));
     const record = records.find(({ dedupScope }) => dedupScope !== publicScope);
-    if (!record || this.#requested.get(record.manifest)?.has(host)) return;
     this.#listings.update(hosts());
+    if (!record || this.#requested.get(record.manifest)?.has(host)) return;
     const listing = this.#listings.findOrAdd(host);
     const shelvedOn = { host, group: hostList.lastGroupOf(host) ?? '' };
     await this.#send(listing, { add: [wantedPinOf(record, glance, shelvedOn)], waitMs: SAVE_MS }, options);
@@ -129,11 +131,17 @@ export class ShelvedReplicas {
     this.#listings.findOrAdd(offer.host).dueAtMs = -Infinity;
   }
 
+  /** Records that a host is downloading an image for a user. For a shelved snapshot, that is an unshelve. */
+  noteDownload(host: PeerId, image: ImageRef): void {
+    const { describe, hostList, clock } = this.#deps;
+    this.#noteServed(describe(image), { host, group: hostList.lastGroupOf(host) ?? '' }, clock.wallMs());
+  }
+
   /** Returns the hosts that have pinned the snapshot. If there are none, returns the shelving host, if known. */
-  holdersOf({ ref, manifest }: ImageRecord): readonly Holder[] {
+  holdersOf({ ref, manifest }: Pick<ImageRecord, 'ref'> & Partial<Pick<ImageRecord, 'manifest'>>): readonly Holder[] {
     const pins = this.#listings.all().flatMap((listing) => {
       const pin = listing.pins.get(ref);
-      return pin?.manifest === manifest ? { listing, pin } : [];
+      return pin && pin.manifest === manifest ? { listing, pin } : [];
     });
     const remembered = this.#deps.describe(ref)?.shelvedOn ?? this.#offers.get(ref)?.shelvedOn;
     return holdersIn(crediblePins(pins, this.#deps.hostList), remembered);
@@ -196,6 +204,13 @@ export class ShelvedReplicas {
     if (isReplicated && !wasApproved(offer.host)) return;
     this.#offers.set(offer.image, { ...offer, atMs: clock.now() });
     if (!describe(offer.image)?.shelvedOn) noteShelvedOn(offer.image, offer.shelvedOn);
+    const glance = describe(offer.image);
+    this.#noteServed(glance, glance?.shelvedOn, glance?.createdAtMs);
+  }
+
+  #noteServed(glance: GlanceSnapshot | undefined, by: ShelvedOn | undefined, atMs = 0): void {
+    if (glance?.dedupScope && isShelvedSnapshot(glance) && by)
+      this.#deps.served.note({ project: glance.dedupScope, host: by.host, group: by.group, atMs });
   }
 
   /** Runs one round. An urgent round runs placement even while the loop is idling. Never rejects. */
@@ -226,6 +241,8 @@ export class ShelvedReplicas {
     const hasSeenHosts = this.#hasSeenHosts();
     const wallMs = clock.wallMs();
     const known = this.#fromStore.withDeliveries(await this.#findSnapshots(listings, { hasSeenHosts, wallMs }));
+    for (const glance of this.#deps.snapshots()) this.#noteServed(glance, glance.shelvedOn, glance.createdAtMs);
+    this.#isServedComplete ||= hasSeenHosts;
     const beganAtMs = clock.now();
     const changes = mayDecide ? decideReplicas(known, capacities, wantedReplicas()) : [];
     this.#decision = mayDecide ? decisionOf(known, changes, capacities, hasSeenHosts) : undefined;
@@ -293,7 +310,7 @@ export class ShelvedReplicas {
     return findKnownSnapshots(this.#deps, byImage, {
       table: this.#table,
       wallMs,
-      storeGroup: this.#fromStore.findGroup(),
+      isServedComplete: this.#isServedComplete,
       findOffer: (image) => this.#offers.get(image)?.shelvedOn,
       findRecent: ({ ref: image, manifest }) => {
         const offer = this.#offers.get(image);

@@ -2,17 +2,18 @@
 import { imageKeyOf } from '@quarry/content';
 import type { ImageRef, ManifestId } from '@quarry/content';
 import { counted } from '@quarry/runtime';
-import { DEFAULT_GROUP, findHome, type HostGroups } from '../groups.ts';
+import { findHome, type HostGroups } from '../groups.ts';
 import type { ReplicaHost, HostCapacity, Snapshot } from './replica-facts.ts';
 import { decideReads, needsSource, sentBySeeder } from './decide-reads.ts';
 import type { Unready } from './forecast.ts';
 import type { KnownSnapshotsDeps } from './known-snapshots.ts';
 import { holdersIn, capacityOf, type KnownSnapshot } from './listed-pins.ts';
 import { SeederReads, type OnDelivered, type SeederReadsDeps } from './seeder-reads.ts';
+import { onlyGroupOf } from './served-projects.ts';
 import type { Estimate, SnapshotTable } from './snapshot-table.ts';
 import { ageOf, type GlanceSnapshot } from './snapshots.ts';
 
-export interface StoreReplicationDeps extends SeederReadsDeps, Pick<KnownSnapshotsDeps, 'secretOf'> {
+export interface StoreReplicationDeps extends SeederReadsDeps, Pick<KnownSnapshotsDeps, 'secretOf' | 'served'> {
   readonly hostList: Pick<HostGroups, 'lastGroupOf' | 'allGroups'>;
   /** The connected compute hosts. */
   readonly hosts: () => readonly ReplicaHost[];
@@ -63,18 +64,6 @@ export class StoreReplication {
   }
 
   /**
-   * Returns the host group for replicas created from the Glance store. The shelving host is unknown, so the result is
-   * undefined unless there is exactly one group.
-   */
-  findGroup(): string | undefined {
-    const [group, ...others] = this.#deps.hostList.allGroups();
-    // More groups may be added soon, because an operator may approve dedicated hosts first and the others a few minutes
-    // later.
-    const mayGetOthers = group !== DEFAULT_GROUP && this.#deps.hosts().some((host) => host.group === undefined);
-    return others.length > 0 || mayGetOthers ? undefined : group;
-  }
-
-  /**
    * Drops completed and timed-out deliveries, then marks the snapshots that are still being delivered as available from
    * a seeder.
    */
@@ -95,9 +84,8 @@ export class StoreReplication {
    * hosts have capacity for.
    */
   async plan(facts: ClusterFacts, { mayRead }: { readonly mayRead: boolean }): Promise<void> {
-    const { snapshots, hostList, wantedReplicas, recentMs, pinnedFraction } = this.#deps;
+    const { snapshots, hostList, served, wantedReplicas, recentMs, pinnedFraction } = this.#deps;
     const byImage = new Map(facts.known.flatMap((one) => (one.wanted ? [[one.image, one]] : [])));
-    const group = this.findGroup();
     const findBlocker = this.#createBlockerCheck(facts);
     const estimate = this.#table.createEstimate();
     const reasons = new Map<ImageRef, Unready>();
@@ -118,7 +106,8 @@ export class StoreReplication {
       }
       unreplicated.add(ref);
       const first = holdersIn([], glance.shelvedOn);
-      const home = known?.group ?? (first.length > 0 ? findHome(first, hostList)?.group : group);
+      const home =
+        known?.group ?? (first.length > 0 ? findHome(first, hostList)?.group : onlyGroupOf(served.groupsFor(glance)));
       const blocker = findBlocker(glance, home);
       reasons.set(ref, blocker ?? this.reads.findRefusal(ref) ?? (known ? explainReplicas(known) : REPLICATING));
       if (blocker || !this.reads.mayRequest(ref)) continue;
@@ -148,22 +137,23 @@ export class StoreReplication {
 
   /** Returns a function that reports why a snapshot cannot currently be replicated from the Glance store. */
   #createBlockerCheck({ hosts, hasSeenHosts }: ClusterFacts) {
-    const { hostList, isMakingRawImage, wantedReplicas, clock } = this.#deps;
-    const hasSeveralGroups = hostList.allGroups().size > 1;
+    const { hostList, served, isMakingRawImage, wantedReplicas, clock } = this.#deps;
+    const hasGroups = hostList.allGroups().size > 0;
     const groupsWithHosts = new Set(hosts.flatMap(({ isAvailable, group }) => (isAvailable ? group : [])));
     const waiting = this.#deps.hosts().filter(({ group }) => group === undefined).length;
     const detail =
       waiting > 0 ? `${counted(waiting, 'host')} ${waiting === 1 ? 'is' : 'are'} awaiting approval` : undefined;
     const noHost: Unready = { reason: 'no-host', detail };
-    return ({ ref, stage, seeded, shelvedOn }: GlanceSnapshot, group: string | undefined): Unready | undefined => {
+    return (snapshot: GlanceSnapshot, group: string | undefined): Unready | undefined => {
+      const { ref, stage, seeded, shelvedOn } = snapshot;
       const isNew = stage === 'seeded' && seeded !== undefined && clock.wallMs() - seeded.atMs < PIN_WITHIN_MS;
       const mayGetPin = ref !== this.reads.current && (stage === 'queued' || isNew || isMakingRawImage(ref));
       if (mayGetPin) return this.reads.findRefusal(ref) ?? REPLICATING;
       if (wantedReplicas() < 2) return { reason: 'replication-off' };
       // Waiting for more hosts to connect does not help while none is approved.
-      if (waiting > 0 && hostList.allGroups().size === 0) return noHost;
+      if (waiting > 0 && !hasGroups) return noHost;
       if (!hasSeenHosts) return { reason: 'hosts-offline' };
-      if (group === undefined) return hasSeveralGroups && !shelvedOn ? { reason: 'no-group' } : noHost;
+      if (group === undefined) return hasGroups && !shelvedOn ? explainNoGroup(served.groupsFor(snapshot)) : noHost;
       return groupsWithHosts.has(group) ? undefined : noHost;
     };
   }
@@ -189,6 +179,14 @@ export class StoreReplication {
       mayAdd: true,
     };
   }
+}
+
+function explainNoGroup(servedGroups: ReadonlySet<string>): Unready {
+  const detail =
+    servedGroups.size === 0
+      ? 'no approved host has recently shelved or unshelved an instance of the project'
+      : 'several host groups have served the project';
+  return { reason: 'no-group', detail };
 }
 
 function explainReplicas({ pins }: KnownSnapshot): Unready {

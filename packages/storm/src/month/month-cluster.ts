@@ -148,7 +148,7 @@ export class Machine {
    */
   #seederArgs(): readonly string[] {
     const account = `--origin-token-file=${join(this.directory, 'token')}`;
-    return ['seed', '--origin=glance', `--origin-url=${this.#site.glanceUrl}`, account, '--watch=1m'];
+    return ['seed', '--origin=glance', `--origin-url=${this.#site.glanceUrl}`, account, '--watch=1m', '--single-group'];
   }
 
   #writerSocket(): string {

@@ -19,7 +19,7 @@ A node reads \`/etc/quarry/quarry.toml\` and a seeder reads \`/etc/quarry/seeder
 \`quarry.d/*.toml\` and \`seeder.d/*.toml\` override the main file and are applied in name order. Command-line flags
 override all files, and environment variables are not read. An unknown setting is an error.
 
-\`systemctl reload quarry-node\` applies changes to \`log.level\`, \`pins.maxBytes\`, \`pins.shelvedReplicas\` and the rate
+\`systemctl reload quarry-node\` applies changes to \`log.level\`, \`pins.maxBytes\`, \`pins.shelvedReplicas\`, \`pins.singleGroup\` and the rate
 and read limits in \`[limits]\`. On a seeder, reload \`quarry-seeder\` instead. All other changes require a restart.
 If any setting is invalid, a reload changes nothing and logs the error. \`quarry config check\` runs the same validation.
 
