@@ -94,11 +94,12 @@ describe('with Quarry', () => {
     expectWithin(0.05, summary.completionSeconds, (3 * 10_000) / 10);
   });
 
-  test('without cloning, each host copies two deltas and the base image', async () => {
-    const cloud = { hosts: 'diskWrite = "100MB/s"', unshelves: 'onReplicaHost = "100%"', baseMB: 10_000 };
+  test('without cloning, each host copies two deltas and the base image, and then reads back the last disk', async () => {
+    const hosts = 'diskWrite = "100MB/s"\ndiskRead = "500MB/s"';
+    const cloud = { hosts, unshelves: 'onReplicaHost = "100%"', baseMB: 10_000 };
     const summary = await summaryOf(cloud);
     expect(summary).toMatchObject({ peerBytes: 0, bottleneck: 'hostDisk' });
-    expectWithin(0.01, summary.completionSeconds, (3 * 10_000) / 100 + 5);
+    expectWithin(0.01, summary.completionSeconds, (3 * 10_000) / 100 + 10_000 / 500 + 5);
   });
 
   test.for(['seeders = 1', 'seeders = 2'])(

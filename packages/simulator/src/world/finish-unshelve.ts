@@ -14,17 +14,26 @@ const VERIFY_CPU_FACTOR = 1 / 2;
 interface Job {
   readonly generation: number;
   isDone: boolean;
+  /** The bytes that this job and those that it waits for have yet to process. */
+  remainingBytes: () => number;
   /** The unshelves that wait for the job. Each receives undefined if the host dies first. */
   readonly waiters: ((atMs: number | undefined) => void)[];
 }
 
-/** The latest scan of each base image on each host, which unshelves share while it runs. */
+interface Work {
+  readonly bytes: number;
+  readonly disk: Link | undefined;
+  readonly cpuFactor: number;
+}
+
+/** The latest scan of each base image on each host. A later one shares the rest of it, and then reads what it missed. */
 const baseScans = new WeakMap<Host, Map<number, Job>>();
 
 /**
- * Models the rest of an unshelve after its download: the host verifies and writes the disk, and Nova starts the guest.
- * Sets the unshelve's `runningMs`, unless the host dies first. A real host verifies while it downloads, so this errs on
- * the slow side. A streamed image is already on the disk, and Nova's conversion is omitted, as it is without Quarry.
+ * Models the rest of an unshelve after its download: the host writes the disk and reads it back, and Nova starts the
+ * guest. Sets the unshelve's `runningMs`, unless the host dies first. A real host writes the disk and scans the base file
+ * while it downloads, so this errs on the slow side.
+ * A streamed image is already on the disk, and Nova's conversion is omitted, as it is without Quarry.
  */
 export function finishUnshelve(host: Host, unshelve: number, { isStreamed }: { readonly isStreamed: boolean }): void {
   const { storm, unshelves, copying, queue } = host.world;
@@ -48,26 +57,35 @@ function startJobs(host: Host, image: number): Job[] {
   const { endpoint, generation } = host;
   const { cloneDisks = true, diskReadBytesPerSecond } = storm.hostCosts ?? {};
   const { base, replicaHosts } = storm.images[image] ?? {};
-  const verify = (part: number): Job =>
-    startJob(host, deltaBytesOf(storm, part), topology.diskReads[endpoint], VERIFY_CPU_FACTOR);
-  const jobs: Job[] = [];
-  if (!cloneDisks) jobs.push(startJob(host, takeBytesToCopy(host, image), topology.disks[endpoint], COPY_CPU_FACTOR));
+  const verify = (bytes: number, after: Job | undefined): Job =>
+    startJob(host, { bytes, disk: topology.diskReads[endpoint], cpuFactor: VERIFY_CPU_FACTOR }, after);
+  const copy = cloneDisks
+    ? undefined
+    : startJob(host, {
+        bytes: takeBytesToCopy(host, image),
+        disk: topology.disks[endpoint],
+        cpuFactor: COPY_CPU_FACTOR,
+      });
+  const jobs = copy ? [copy] : [];
   const isSnapshot = base !== undefined || replicaHosts !== undefined;
-  if (diskReadBytesPerSecond !== undefined && isSnapshot) jobs.push(verify(image));
+  if (diskReadBytesPerSecond !== undefined && isSnapshot) jobs.push(verify(deltaBytesOf(storm, image), copy));
   if (diskReadBytesPerSecond !== undefined && base !== undefined) {
     const scans = baseScans.get(host) ?? new Map<number, Job>();
     const last = scans.get(base);
-    const scan = last?.generation === generation && !last.isDone ? last : verify(base);
+    const running = last?.generation === generation && !last.isDone ? last : undefined;
+    const scan = verify(deltaBytesOf(storm, base) - (running?.remainingBytes() ?? 0), running);
     baseScans.set(host, scans.set(base, scan));
     jobs.push(scan);
   }
   return jobs.filter(({ isDone }) => !isDone);
 }
 
-function startJob(host: Host, bytes: number, disk: Link | undefined, cpuFactor: number): Job {
-  const { net, topology } = host.world;
-  const job: Job = { generation: host.generation, isDone: bytes === 0, waiters: [] };
-  if (job.isDone) return job;
+/** The work begins once `after` is done. */
+function startJob(host: Host, { bytes, disk, cpuFactor }: Work, after?: Job): Job {
+  const { net, topology, queue } = host.world;
+  const remainingBytes = (): number => bytes + (after?.remainingBytes() ?? 0);
+  const job: Job = { generation: host.generation, isDone: false, remainingBytes, waiters: [] };
+  if (bytes < 1) return after ?? { ...job, isDone: true };
   const end = (atMs: number | undefined): void => {
     job.isDone = true;
     for (const onEnd of job.waiters.splice(0)) onEnd(atMs);
@@ -81,8 +99,18 @@ function startJob(host: Host, bytes: number, disk: Link | undefined, cpuFactor: 
     running -= 1;
     if (running === 0) end(atMs);
   };
-  void new Transfer(net, { bytes: cpuFactor * bytes, links: [topology.cpus[host.endpoint]], isAborted, onDone });
-  void new Transfer(net, { bytes, links: [disk], isAborted, onDone });
+  const begin = (): void => {
+    const cpu = new Transfer(net, {
+      bytes: cpuFactor * bytes,
+      links: [topology.cpus[host.endpoint]],
+      isAborted,
+      onDone,
+    });
+    const io = new Transfer(net, { bytes, links: [disk], isAborted, onDone });
+    job.remainingBytes = () => Math.max(io.sendableBytes(), cpu.sendableBytes() / cpuFactor);
+  };
+  if (after && !after.isDone) after.waiters.push((atMs) => (atMs === undefined ? end(atMs) : queue.at(atMs, begin)));
+  else begin();
   return job;
 }
 
