@@ -46,6 +46,8 @@ async function startHostOn(site: Site, fileSystem: string) {
       if (entry.isFile() && /\.(pack|image)$|^[\da-f]{40}$/.test(entry.name))
         await readFile(join(entry.parentPath, entry.name));
   };
+  const dropPages = (): Promise<unknown> =>
+    runToEnd(['find', directory, '-xdev', '-type', 'f', '-size', '+1M', '-exec', ...DROP_PAGES, ';']);
   /** Overwrites the start of every block on the device that begins with `text`. */
   const overwrite = async (text: string, replacement: string): Promise<void> => {
     await using file = await open(image, 'r+');
@@ -64,16 +66,16 @@ async function startHostOn(site: Site, fileSystem: string) {
   return {
     ...host,
     instances: join(directory, 'instances'),
-    /** Overwrites every copy of `marker` on the device. */
-    async damage(marker: string): Promise<void> {
+    /** Overwrites every copy of `marker` on the device. With `isHidden`, the page cache keeps the good data. */
+    async damage(marker: string, { isHidden = true } = {}): Promise<void> {
       await runToEnd(['sync', '--file-system', directory]);
-      await readPages();
+      await (isHidden ? readPages() : dropPages());
       await overwrite(marker, ROT);
     },
     /** Leaves a bad copy in the page cache of every block with `marker`, as a device does that misreads them once. */
     async misread(marker: string): Promise<void> {
       await runToEnd(['sync', '--file-system', directory]);
-      await runToEnd(['find', directory, '-xdev', '-type', 'f', '-size', '+1M', '-exec', ...DROP_PAGES, ';']);
+      await dropPages();
       await overwrite(marker, ROT);
       await readPages();
       await overwrite(ROT + marker.slice(ROT.length), marker);
@@ -133,7 +135,8 @@ describeWithOpenStack('an unshelve', () => {
       expect(await warningsOf(host.node)).not.toContain('corrupt');
 
       if (source === 'Glance') await site.seeder.member().client.call(evictPacks, { maxBytes: 0 });
-      await host.damage(withBadReplica.marker);
+      // A copy from good pages gives a correct disk without ever touching the bad block, whereas a clone shares it.
+      await host.damage(withBadReplica.marker, { isHidden: fileSystem !== 'ext4' });
       await unshelve(withBadReplica);
       expect(await warningsOf(host.node)).toMatch(/unreadable blocks in \S+\.pack/);
       expect(await warningsOf(host.node)).not.toContain(baseFile);
@@ -146,8 +149,7 @@ describeWithOpenStack('an unshelve', () => {
 
       if (fileSystem === 'btrfs') {
         // An ordinary download reads through the page cache, and must not mistake a bad block for a failed disk.
-        await host.damage(healthy.marker);
-        await runToEnd(['find', host.node.directory, '-type', 'f', '-size', '+1M', '-exec', ...DROP_PAGES, ';']);
+        await host.damage(healthy.marker, { isHidden: false });
         await host.compute.download(healthy.snapshot, join(site.root, 'download'));
         await runToEnd(['cmp', healthy.path, join(site.root, 'download')]);
         expect(await warningsOf(host.node)).not.toContain('unavailable');

@@ -26,3 +26,14 @@ test.runIf(process.platform === 'linux')('copies a run of one cluster without re
   expect(countRead() - before).toBeLessThan((COUNT * CLUSTER) / 2);
   expect((await target.readFile()).equals(Buffer.alloc(COUNT * CLUSTER, cluster))).toBe(true);
 });
+
+test.runIf(process.platform === 'linux')('writes zeros for an unreadable range only if asked to', async () => {
+  const cluster = randomBytes(CLUSTER);
+  await using source = await openNamelessFile(tmpdir());
+  await using target = await openNamelessFile(tmpdir());
+  await source.writeFile(cluster);
+  const copies = [100, 0].map((position, i) => ({ fd: source.fd, position, length: CLUSTER, to: i * CLUSTER }));
+  await expect(createRangeCopier().copy(target.fd, copies)).rejects.toMatchObject({ code: 'ENODATA' });
+  await createRangeCopier({ skipsBadBlocks: true }).copy(target.fd, copies);
+  expect((await target.readFile()).equals(Buffer.concat([Buffer.alloc(CLUSTER), cluster]))).toBe(true);
+});
