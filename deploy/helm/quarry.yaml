@@ -22,7 +22,7 @@ spec:
       dnsPolicy: ClusterFirstWithHostNet
       automountServiceAccountToken: false
       # Allow time for downloads and uploads through the gateway to finish.
-      terminationGracePeriodSeconds: 540
+      terminationGracePeriodSeconds: 86400
       # The node daemon's group. It is applied, with the setgid bit, to the directory that holds the disk writer's socket.
       securityContext: { fsGroup: 44747 }
       initContainers:
@@ -108,7 +108,7 @@ spec:
       hostNetwork: true
       dnsPolicy: ClusterFirstWithHostNet
       automountServiceAccountToken: false
-      terminationGracePeriodSeconds: 540
+      terminationGracePeriodSeconds: 86400
       initContainers:
         - name: directories
           image: &image localhost/quarry

@@ -16,6 +16,7 @@ import { FileRequest } from './read/serve-file.ts';
 import { createRecentMetadata } from './recent-metadata.ts';
 import { createUploadHandler } from './upload/upload-handler.ts';
 import { createUploadPermits, type UploadPermits } from './upload/upload-permits.ts';
+import { watchDrain } from './watch-drain.ts';
 
 export interface GatewayOptions extends Partial<GatewayTuning> {
   /** The upstream Glance API server. */
@@ -33,7 +34,7 @@ export interface Gateway {
   listen(at: ListenAt): Promise<{ readonly host: string; readonly port: number }>;
   /** Sets whether Nova might also have connections open to another process. See `UploadPermits.setShared`. */
   setShared(isShared: boolean): void;
-  /** Waits up to `graceMs` for in-flight requests to finish, then aborts the rest. */
+  /** Waits up to `graceMs`, which can be infinite, for in-flight requests to finish, then aborts the rest. */
   close(options: CloseOptions): Promise<void>;
 }
 
@@ -44,6 +45,8 @@ interface CloseOptions {
    * nothing else is listening for Nova, so the gateway keeps accepting requests until none are in flight.
    */
   readonly hasSuccessor?: boolean;
+  /** Called regularly for as long as requests delay the shutdown. */
+  readonly onWaiting?: ((requestCount: number) => void) | undefined;
 }
 
 /** How often the gateway checks for connections that it can close while handing over to a successor process. */
@@ -67,6 +70,7 @@ export function createGateway(deps: GatewayDeps, options: GatewayOptions): Gatew
   const handlers = createHandlers(deps, upstream, tuning, permits);
   const servers = new Set<Server>();
   const running = new Map<AbortController, Promise<void>>();
+  const responses = new Set<ServerResponse>();
   let isClosing = false;
   /** Nova follows an image metadata request with its upload. Until this time, such an upload might still arrive. */
   let quietAtMs = -Infinity;
@@ -97,9 +101,11 @@ export function createGateway(deps: GatewayDeps, options: GatewayOptions): Gatew
     });
     const answered = answer(handlers[kind], exchange, logger).finally(() => {
       running.delete(ending);
+      responses.delete(response);
       if (kind === 'show') quietAtMs = clock.now() + tuning.lingerMs;
     });
     running.set(ending, answered);
+    responses.add(response);
     await answered;
   };
 
@@ -133,7 +139,7 @@ export function createGateway(deps: GatewayDeps, options: GatewayOptions): Gatew
       return { host: address, port };
     },
     setShared: (isShared) => permits.setShared(isShared || isClosing),
-    async close({ graceMs, hasSuccessor = false }) {
+    async close({ graceMs, hasSuccessor = false, onWaiting }) {
       isClosing = true;
       let isGraceOver = false;
       const abortAll = (): void => {
@@ -142,6 +148,7 @@ export function createGateway(deps: GatewayDeps, options: GatewayOptions): Gatew
       };
       const cancel = clock.after(graceMs, abortAll);
       if (graceMs <= 0) abortAll();
+      using _watch = watchDrain(clock, responses, { stoppedReaderMs: tuning.stoppedReaderMs, onWaiting });
       if (hasSuccessor) permits.setShared(true);
       const mustListen = (): boolean => !hasSuccessor && running.size > 0 && !isGraceOver;
       while (mustListen()) await Promise.allSettled(running.values());

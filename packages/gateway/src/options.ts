@@ -59,6 +59,8 @@ export const gatewayDefaults = {
   storedMetadataMs: 1_800_000,
   /** How long a client is allowed to keep sending a rejected upload while the gateway is shutting down. */
   drainMs: 20_000,
+  /** While the gateway is shutting down, a client that reads nothing for this long is disconnected. */
+  stoppedReaderMs: 480_000,
   /**
    * Maximum time to delay the response to an upload while the image is published, so that other hosts can find the
    * image as soon as Nova receives the response. This is long enough for small images.

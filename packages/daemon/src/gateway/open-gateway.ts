@@ -47,6 +47,13 @@ interface OpenGatewayDeps {
   readonly warnings: Warnings;
 }
 
+export interface OpenGatewayOptions {
+  /** Whether `quarry standby` serves Nova while this daemon does not. */
+  readonly hasStandby?: boolean | undefined;
+  /** Called regularly for as long as Nova's requests delay the shutdown. */
+  readonly onDraining?: ((requestCount: number) => void) | undefined;
+}
+
 /** Limits on the temporary files that buffer uploads. A larger backlog applies backpressure to the uploads. */
 const SPOOL_LIMITS = { fileBytes: 16 * 2 ** 20, maxBytes: 50 * 2 ** 30, reserveBytes: 2 ** 30 };
 /** How long downloads wait for the node, measured from when the gateway opens. */
@@ -59,7 +66,7 @@ const START_MS = 10_000;
 export async function openGateway(
   config: Config,
   { clock, logger, warnings }: OpenGatewayDeps,
-  { hasStandby = false }: { readonly hasStandby?: boolean | undefined } = {},
+  { hasStandby = false, onDraining }: OpenGatewayOptions = {},
 ): Promise<StartingGateway | undefined> {
   const { listen, glance, stallMs, drainMs } = config.gateway;
   const fd = findGatewaySocket();
@@ -112,7 +119,7 @@ export async function openGateway(
   if (!standby) await listenForNova();
   const close = async (graceMs: number): Promise<void> => {
     using _standby = standby;
-    const closed = gateway.close({ graceMs, hasSuccessor: hasStandby || fd !== undefined });
+    const closed = gateway.close({ graceMs, hasSuccessor: hasStandby || fd !== undefined, onWaiting: onDraining });
     if (node) standby?.leave();
     await closed;
   };
@@ -192,6 +199,7 @@ function deferredParts(findParts: (options: AbortOptions) => Promise<Passthrough
     },
     preparedDisks: {
       plan: async (image, options) => (await findParts(options)).preparedDisks?.plan(image, options),
+      isPlaced: async (...args) => (await (await findParts({})).preparedDisks?.isPlaced?.(...args)) ?? false,
       noteDownload: (...args) => void findParts({}).then(({ preparedDisks }) => preparedDisks?.noteDownload?.(...args)),
       noteMetadataRequest: (...args) =>
         void findParts({}).then(({ preparedDisks }) => preparedDisks?.noteMetadataRequest?.(...args)),

@@ -22,6 +22,8 @@ import { startWithGateway, type GatewayStartOptions } from './start-with-gateway
 
 /** How often a draining seeder logs why it has not stopped yet. */
 const LOG_LEAVING_MS = 5000;
+/** The time for a node's shutdown, counted from when its gateway last reported unfinished requests. */
+const AFTER_DRAIN_MS = 8 * 60_000;
 
 /** See `Session.runDaemon`. */
 export async function runDaemon(
@@ -32,7 +34,7 @@ export async function runDaemon(
   const logger = createLog(config.log);
   const isSeeder = role === 'seeder';
   if (isSeeder) await createMissingKey(config, logger);
-  const { daemon, service } = await startService(context, config, { role, logger, hasStandby });
+  const { daemon, service, allowDrain } = await startService(context, config, { role, logger, hasStandby });
   try {
     reloadOnHangup(daemon, readConfig, logger);
     announceReady(daemon, config, context.terminal());
@@ -40,10 +42,8 @@ export async function runDaemon(
     await onReady?.(daemon);
     await untilAborted(context.signal);
   } finally {
-    // Give the gateway's in-flight downloads and uploads time to finish.
-    const drainMs = !isSeeder && config.gateway.glance !== '' ? config.gateway.drainMs : 0;
-    service.stopping(drainMs);
-    if (drainMs > 0) context.extendShutdownTimeout(drainMs);
+    if (!isSeeder && config.gateway.glance !== '') allowDrain();
+    else service.stopping();
     if (isSeeder && context.signal.aborted && config.seeder.drainMs > 0)
       await drain(daemon, config.seeder.drainMs, logger, context);
     await daemon.close();
@@ -92,8 +92,17 @@ async function startService(
       warnings.set('bug', 'a task in this daemon failed unexpectedly. Check the log and restart the daemon');
     logger.error('a task failed unexpectedly; the daemon will keep running', { error });
   });
-  daemon = await startWithGateway(context, config, { ...options, signal, service, warnings });
-  return { daemon, service };
+  const allowDrain = (): void => {
+    const allowedMs = Math.min(config.gateway.drainMs, AFTER_DRAIN_MS);
+    service.stopping(allowedMs);
+    context.extendShutdownTimeout(allowedMs);
+  };
+  const onDraining = (requests: number): void => {
+    allowDrain();
+    logger.info("delaying shutdown until Nova's transfers finish; a second signal interrupts them", { requests });
+  };
+  daemon = await startWithGateway(context, config, { ...options, signal, service, warnings, onDraining });
+  return { daemon, service, allowDrain };
 }
 
 /**

@@ -17,13 +17,12 @@ import type { RunningDaemon, StartOptions } from '../compose.ts';
 import type { Config } from '../config/config.ts';
 import { showStatus } from '../control/control-api.ts';
 import { routeOf } from '../control/control-call.ts';
+import type { OpenGatewayOptions } from '../gateway/open-gateway.ts';
 import { ownAsRoot, refusePlantedLinks, whileLocked } from './data-directory.ts';
 
-export interface GatewayStartOptions extends Omit<StartOptions, 'gateway'> {
+export interface GatewayStartOptions extends Omit<StartOptions, 'gateway'>, OpenGatewayOptions {
   readonly service: ServiceManager;
   readonly warnings: Warnings;
-  /** Whether `quarry standby` serves Nova while this daemon does not. */
-  readonly hasStandby?: boolean | undefined;
 }
 
 /** If startup takes longer than this, the daemon reports that it is waiting for the disk. */
@@ -39,7 +38,7 @@ const WAITING = 'Quarry is waiting for its disk, so Nova downloads its images fr
 export async function startWithGateway(
   context: CliContext,
   config: Config,
-  { service, hasStandby, ...options }: GatewayStartOptions,
+  { service, hasStandby, onDraining, ...options }: GatewayStartOptions,
 ): Promise<RunningDaemon> {
   const { logger, warnings } = options;
   await refusePlantedLinks(config.node.dataDirectory);
@@ -47,7 +46,7 @@ export async function startWithGateway(
   const { credentialsFile } = config.origin;
   // The credentials may specify the CA certificates for Glance.
   const named = credentialsFile === '' ? config : (await import('../node/image-sources.ts')).withCaCertificates(config);
-  const gateway = await openGateway(named, { clock: systemClock, logger, warnings }, { hasStandby });
+  const gateway = await openGateway(named, { clock: systemClock, logger, warnings }, { hasStandby, onDraining });
   const waiting = createLifecycle();
   let problem: string | undefined;
   const report = (reason: string): void => {

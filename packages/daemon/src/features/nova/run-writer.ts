@@ -5,7 +5,6 @@ import { findInheritedSocket, parseListenFds, untilAborted } from '@quarry/runti
 import type { Session } from '../../cli/feature-cli.ts';
 import { createLog } from '../../cli/log.ts';
 import { novaSectionOf } from '../../config/nova-section.ts';
-import { coreSettings } from '../../config/settings.ts';
 import { removeStaleSocket, listenForGroup } from '../../control/sockets.ts';
 
 /** The `FileDescriptorName=` in the systemd socket unit. */
@@ -58,7 +57,7 @@ export async function runWriter(
   await untilAborted(signal);
   // Let active requests finish, because interrupting one can fail a Nova operation. With a systemd socket, new requests
   // wait for the next disk writer process.
-  extendShutdownTimeout(coreSettings['gateway.drainMs'].default);
+  extendShutdownTimeout(Infinity);
   await new Promise((resolve) => server.close(resolve));
   await writer.close();
 }

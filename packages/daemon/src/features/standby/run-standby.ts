@@ -6,7 +6,6 @@ import { HEARTBEAT_MS } from '../../common/standby-protocol.ts';
 import { createServiceManager } from '../../common/systemd.ts';
 import type { SettingCatalog } from '../../config/config.ts';
 import { novaKeyOf, novaSectionOf } from '../../config/nova-section.ts';
-import { coreSettings } from '../../config/settings.ts';
 import { CRASH_WINDOW_MS } from '../../gateway/decide-passthrough.ts';
 import { hideDisks, isBaseHidden } from '../../common/hide-disks.ts';
 
@@ -49,7 +48,7 @@ async function serveUntilOutdated({ clock, signal, extendShutdownTimeout }: Sess
   const standby = await startStandby({ clock, logger });
   const service = createServiceManager({ clock, logger, environment: process.env, isAlive: async () => {} });
   service.ready('ready');
-  extendShutdownTimeout(coreSettings['gateway.drainMs'].default);
+  extendShutdownTimeout(Infinity);
   let busyAtMs = Infinity;
   while (!signal.aborted) {
     // Detecting stale disks requires the disk writer's marker files in `_base`. If that directory was created after the
