@@ -34,6 +34,7 @@ const NAMES = [
   'plugin',
   'kernel',
   'rescue',
+  'ramdisk',
   'signed',
   'here',
   'unserved',
@@ -78,10 +79,11 @@ describeWithOpenStack('base files', () => {
     // Data, a hole, and more data that ends in a partial chunk.
     const raw = Buffer.concat([randomBytes(2 * MIB), Buffer.alloc(3 * MIB), randomBytes(MIB + 1536)]);
     raw.fill(0, 0, 512); // no partition table
-    const diskFormat = name === 'raw' ? 'raw' : 'qcow2';
+    const diskFormat = name === 'raw' || name === 'ramdisk' ? 'raw' : 'qcow2';
     const path = at(`${name}.${diskFormat}`);
     await writeFile(at(`${name}.raw`), raw);
-    if (name !== 'raw') await runToEnd(['qemu-img', 'convert', '-cO', 'qcow2', at(`${name}.raw`), path], { signal });
+    if (diskFormat !== 'raw')
+      await runToEnd(['qemu-img', 'convert', '-cO', 'qcow2', at(`${name}.raw`), path], { signal });
     const more = { visibility: 'public', ...(name === 'signed' && { img_signature: 'abc' }) };
     images[name] = { id: (await cloud.as(cloud.nova).createImage({ name, diskFormat, path, more })).id, path, raw };
   };
@@ -161,7 +163,14 @@ describeWithOpenStack('base files', () => {
     expect(await count('whole')).toBe(before);
   });
 
-  test('fails instead of leaving an empty file when Nova unexpectedly requests a kernel, and succeeds on retry', async () => {
+  test('delivers a raw kernel or ramdisk to an instance that already has files, as in a rescue', async () => {
+    const kernel = { instance: randomUUID(), image: images.ramdisk.id, isKernel: true };
+    await mkdir(join(instances, kernel.instance, 'made'), { recursive: true });
+    await runToEnd(['cmp', await novaOn().spawnDisk(kernel), images.ramdisk.path], { signal });
+    await expectBase('ramdisk');
+  });
+
+  test('fails instead of leaving an empty file when Nova unexpectedly requests a qcow2 image as a kernel, and succeeds on retry', async () => {
     const kernel = { instance: randomUUID(), image: images.rescue.id, isKernel: true };
     await mkdir(join(instances, kernel.instance, 'made'), { recursive: true });
     await expect(novaOn().spawnDisk(kernel)).rejects.toThrow();

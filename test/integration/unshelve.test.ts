@@ -13,6 +13,7 @@ import { showHealth, showMetrics, showStatus } from '../../packages/daemon/src/c
 import { examineHost } from '../../packages/daemon/src/features/doctor/index.ts';
 import { explainFetch, listFetches } from '../../packages/daemon/src/features/explain/index.ts';
 import { acquireLock } from '../../packages/storm/src/nova-compute.ts';
+import { readBackingFile } from '../oracle/disk-files.ts';
 import { readAccessLog, readsOfImageData } from '../openstack/access-log.ts';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
 import { installNovaPlugin } from '../openstack/install-nova-plugin.ts';
@@ -322,7 +323,7 @@ describeWithOpenStack('disk preparation for an unshelve', () => {
   });
 
   const startChangedNova = async (change: string) => {
-    const compute = await startNovaClient(cluster.root, { NOVA_CHANGE: change });
+    const compute = await startNovaClient(cluster.root, { NOVA_CHANGE: change, WRITER_PID: `${writer?.pid}` });
     onTestFinished(() => compute.stop());
     const unshelve = (shelved: Awaited<ReturnType<typeof shelve>>) =>
       compute
@@ -338,6 +339,32 @@ describeWithOpenStack('disk preparation for an unshelve', () => {
     expect(await count()).toMatchObject({ prepared: counted.prepared });
     await shelveAndUnshelve();
     expect(await count()).toMatchObject({ prepared: counted.prepared + 1 });
+  });
+
+  test('keeps preparing disks if Nova refuses two snapshots because the user asked for a trusted signature', async () => {
+    const changed = await startChangedNova('trust_certificates');
+    const [refused, other] = [await shelve(), await shelve()];
+    for (const shelved of [refused, other]) {
+      await expect(changed.unshelve(shelved)).rejects.toThrow(/signature/i);
+      await expect.poll(() => readdir(join(instances, shelved.instance))).toEqual(['disk.info']);
+    }
+    await novaOn(hosts()[1]).unshelveDisk({ ...refused, base, diskBytes });
+    await expect.poll(count).toEqual({ ...counted, prepared: counted.prepared + 1 });
+  });
+
+  test('completes an unshelve whose disk writer freezes after the download was replaced', async () => {
+    const changed = await startChangedNova('freeze_writer');
+    await isSame((await changed.unshelve(await shelve())).path, disks.snapshot);
+    await expect.poll(count).toEqual({ ...counted, prepared: counted.prepared + 1 });
+  });
+
+  test("completes an unshelve whose base file Nova's cache manager deletes before the rebase", async () => {
+    for (const instance of startedFrom.keys()) await rm(join(instances, instance), { recursive: true, force: true });
+    const changed = await startChangedNova('clean_after_download');
+    const { path, calls } = await changed.unshelve(await shelve());
+    expect(calls).not.toContain('qemu-img create disk');
+    await isSame(path, disks.snapshot);
+    expect(await readBackingFile(path)).toBe(join(instances, '_base', nameInBase(base)));
   });
 
   test('stops preparing disks and warns once Nova has rejected two, until nova-compute restarts', async () => {

@@ -201,7 +201,54 @@ def refuse_foreign_disk():
     imagebackend.Qcow2.create_image = create_image
 
 
-CHANGES = {f.__name__: f for f in (require_glance_size, delete_after_download, refuse_foreign_disk)}
+def trust_certificates():
+    """Emulates a user who passes --trusted-image-cert."""
+    original = images.fetch
+    images.fetch = lambda context, image_href, path, _: original(
+        context, image_href, path, objects.TrustedCerts(ids=['a-certificate']))
+
+
+def clean_after_download():
+    """Runs the image cache manager just after a snapshot's download, with the base image unused for two days."""
+    from nova.virt.libvirt import imagecache
+    original = images.fetch
+    cleaned = []
+
+    def fetch(*args):
+        original(*args)
+        if cleaned:
+            return
+        cleaned.append(True)
+        manager = imagecache.ImageCacheManager()
+        manager._scan_base_images(manager.cache_dir)
+        for path in manager.originals:
+            os.utime(path, (0, 0))
+        manager.instance_names = set(os.listdir(CONF.instances_path))
+        manager._age_and_verify_cached_images(args[0], [], manager.cache_dir)
+
+    images.fetch = fetch
+
+
+def freeze_writer():
+    """Keeps the process WRITER_PID stopped from the end of a download until Nova has accepted or refused the file."""
+    download, fetch_to_raw, pid = images.fetch, images.fetch_to_raw, int(os.environ['WRITER_PID'])
+
+    def fetch(*args):
+        download(*args)
+        os.kill(pid, signal.SIGSTOP)
+
+    def fetch_and_thaw(*args):
+        try:
+            fetch_to_raw(*args)
+        finally:
+            os.kill(pid, signal.SIGCONT)
+
+    images.fetch, images.fetch_to_raw = fetch, fetch_and_thaw
+
+
+CHANGES = {f.__name__: f for f in (
+    require_glance_size, delete_after_download, refuse_foreign_disk, trust_certificates, clean_after_download,
+    freeze_writer)}
 
 
 def plain(value):

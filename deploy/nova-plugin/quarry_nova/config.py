@@ -13,7 +13,7 @@ ANY = 'quarry'
 DEFAULTS = {
     # The node's `gateway.listen` address.
     'gateway': '127.0.0.1:9292',
-    # Idle timeout in seconds. The gateway sends no data while it prepares a disk, which can take up to eight minutes.
+    # Idle timeout in seconds. The gateway sends no data while it prepares a disk.
     'timeout': '600',
     # Image location schemes to handle. `quarry` matches all images, even with hidden locations (Victoria and later).
     'schemes': 'quarry, file, filesystem',

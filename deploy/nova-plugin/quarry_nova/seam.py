@@ -28,8 +28,10 @@ def handle(context, url_parts, dst_path, metadata=None):
     if _current.attempted:
         raise QuarryError('Quarry has already failed for another location of image %s' % image_id)
     _current.attempted = True
-    # Nova converts `.part` files to raw. It uses other files, such as kernels, unmodified.
-    if fetch.fetch_image(context, image_id, dst_path, accepts_raw=dst_path.endswith('.part')):
+    # Nova converts `.part` files to raw. It uses other files, such as kernels, unmodified. Its refusal of an image
+    # without a trusted signature must not look like a rejection of Quarry's file.
+    accepts_raw = dst_path.endswith('.part') and not _current.trusted_certs
+    if fetch.fetch_image(context, image_id, dst_path, accepts_raw=accepts_raw):
         _current.raw_image = image_id
 
 
@@ -62,6 +64,7 @@ def install(service, schemes):
     @functools.wraps(download)
     def download_with_id(self, context, image_id, *args, **kwargs):
         _current.image_id, _current.attempted, _current.raw_image = image_id, False, None
+        _current.trusted_certs = kwargs.get('trusted_certs')
         try:
             return download(self, context, image_id, *args, **kwargs)
         finally:

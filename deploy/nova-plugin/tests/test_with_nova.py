@@ -70,6 +70,13 @@ class WithNovaTest(unittest.TestCase):
             glance.API().download(make_context(), self.image, dest_path=self.path)
         self.assertDownloadedByPlugin(logs.output)
 
+    def test_asks_for_no_prepared_file_if_the_user_requires_a_trusted_signature(self):
+        certs = objects.TrustedCerts(ids=['a-certificate'])
+        with mock.patch.object(fetch, 'fetch_image', wraps=fetch.fetch_image) as fetch_image:
+            with self.assertRaisesRegex(Exception, '[Ss]ignature'):
+                glance.API().download(make_context(), self.image, dest_path=self.path, trusted_certs=certs)
+        self.assertFalse(fetch_image.call_args.kwargs['accepts_raw'])
+
     def test_leaves_downloads_into_a_file_object_to_nova(self):
         with open(self.path, 'wb') as file:
             glance.GlanceImageServiceV2().download(make_context(), self.image, data=file)

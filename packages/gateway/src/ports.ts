@@ -125,7 +125,7 @@ export interface PreparedDisks {
    * Called whenever a client fetches image metadata, which Nova does before and after each download. The request that
    * follows an upload is an exception. Resolves to:
    * - a `Preparation` if one can replace the download;
-   * - `placed` if a preparation has just replaced Nova's file with the raw image;
+   * - `placed` if it turns out that `isPlaced` should have resolved to true, as it can after a restart;
    * - undefined for a regular download.
    *
    * Rejects if the image must not be served to Nova.
@@ -134,6 +134,11 @@ export interface PreparedDisks {
     image: GlanceImage,
     options: { readonly caller: GlanceCaller; readonly client?: DownloadClient; readonly signal: AbortSignal },
   ): Promise<Preparation | 'placed' | undefined>;
+  /**
+   * Called before `plan`, whatever the image's status. Resolves to whether a preparation has just replaced this
+   * caller's file with the raw image, in which case `plan` is not called. Must not reject.
+   */
+  isPlaced?(image: ImageRef, caller: GlanceCaller): Promise<boolean>;
   /**
    * Called when a client requests image data. Also called when Glance does not return the image's metadata, because
    * Nova then copies the base file from another host. In that case there is no `caller`. Must not throw.

@@ -43,6 +43,16 @@ test('reports disk_format raw to Nova once its file has been replaced, even on a
   expect(await show(gateway.url, { 'X-Auth-Token': 'secret' })).toEqual(qcow2);
 });
 
+test.for(['active', 'deactivated'])(
+  'reports disk_format raw for a replaced file of an image that is %s',
+  async (status) => {
+    const { gateway } = await start((request) => reply(request, '200 OK', [], JSON.stringify({ ...qcow2, status })), {
+      preparedDisks: { isPlaced: async () => true, plan: () => Promise.reject(new Error('no plan is needed')) },
+    });
+    expect(await show(gateway.url)).toEqual({ ...qcow2, status, disk_format: 'raw' });
+  },
+);
+
 test('aborts the download and keeps reporting qcow2 if preparation fails after the headers were sent', async () => {
   const failing: Preparation['run'] = async ({ beginResponse }) => {
     beginResponse();

@@ -1,12 +1,12 @@
 // Tests the disk writer's base file operations with real files and a real lock.
 import { randomUUID } from 'node:crypto';
 import { once } from 'node:events';
-import { truncateSync } from 'node:fs';
+import { truncateSync, writeFileSync } from 'node:fs';
 import * as fs from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
+import { imageRef } from '@quarry/content';
 import { createBaseDirectory } from '@quarry/files/protocol';
 import { encodeDisk } from '@quarry/qcow2';
-import type { GlanceImage } from '@quarry/gateway';
 import { silentLogger } from '@quarry/runtime';
 import { afterEach, beforeEach, expect, onTestFinished, test } from 'vitest';
 import { describeIf, describeWith } from '../../../test/setup/describe-with.ts';
@@ -165,14 +165,10 @@ describeWith(['qemu-utils', 'python3'], 'a lazy file link that backs a stopped i
   });
 });
 
-/** Returns what the standby decides when a client reads the image's metadata. */
-function planWithoutNode(request: string) {
+/** Returns whether the standby tells a client that the image is raw. */
+function isPlacedWithoutNode(request: string) {
   const guard = createDiskGuard(writerDeps.clock, { instancesPath: join(base, '../..'), novaUrl: '', caFile: '' });
-  const requester = { caller: { headers: { 'x-openstack-request-id': request } } };
-  return guard.plan({ ref: image, name: 'linux' } as GlanceImage, {
-    ...requester,
-    signal: new AbortController().signal,
-  });
+  return guard.isPlaced?.(imageRef(image), { headers: { 'x-openstack-request-id': request } });
 }
 
 describeWith(['qemu-utils', 'python3'], 'base file placement', () => {
@@ -183,9 +179,9 @@ describeWith(['qemu-utils', 'python3'], 'base file placement', () => {
     expect(await writer.inspectBase(download)).toMatchObject({ stage: 'locked', obstacle: undefined });
     await place();
     await writer.close();
-    expect([await planWithoutNode(download.request), await planWithoutNode('req-cinder')]).toEqual([
-      'placed',
-      undefined,
+    expect([await isPlacedWithoutNode(download.request), await isPlacedWithoutNode('req-cinder')]).toEqual([
+      true,
+      false,
     ]);
     writer = open();
     await writer.recover();
@@ -268,6 +264,17 @@ describeWith(['qemu-utils', 'python3'], 'base file placement', () => {
       await fs.writeFile(join(directory, 'kernel'), 'a kernel');
       await fs.writeFile(join(directory, 'disk.info'), JSON.stringify({ [join(directory, name)]: 'raw' }));
       expect(await writer.inspectBase(download)).toMatchObject({ mayBeKernel: name === 'kernel' });
+    },
+  );
+
+  test.for([false, true])(
+    'gives Nova a regular file if it opens the base file as a kernel (lazy: %s)',
+    async (isLazy) => {
+      await lock();
+      const placement = { ...download, ...file, ...(isLazy && { name: lazyName }), isLazy, diskFormat: 'raw' };
+      await (await connectTo(writer)).place(placement, { onBuilt: () => writeFileSync(base, '') });
+      expect([await namesInBase(), (await fs.lstat(base)).isFile()]).toEqual([[basename(base)], true]);
+      expect((await fs.readFile(base)).equals(raw)).toBe(true);
     },
   );
 

@@ -2,7 +2,7 @@
 import { spawn } from 'node:child_process';
 import { randomUUID } from 'node:crypto';
 import { once } from 'node:events';
-import { rmSync, truncateSync } from 'node:fs';
+import { closeSync, openSync, rmSync, truncateSync } from 'node:fs';
 import { mkdir, rename, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { createVirtualClock, silentLogger } from '@quarry/runtime';
@@ -71,7 +71,7 @@ describeWith(['qemu-utils', 'python3'], 'a host whose Nova rejects base files', 
   const download = async (react: (image: string) => Promise<unknown>, raw?: Buffer): Promise<boolean> => {
     const image = randomUUID();
     await place(image, truncateSync, raw);
-    const verdict = new Promise<boolean>((resolve) => verdicts.follow({ image, request }, resolve));
+    const verdict = new Promise<boolean>((resolve) => verdicts.begin({ image, request }).follow(resolve));
     await react(image);
     return await verdict;
   };
@@ -126,12 +126,35 @@ describeWith(['qemu-utils', 'python3'], 'a host whose Nova rejects base files', 
 
   test.for<[string, (image: string) => Promise<unknown>, Buffer?]>([
     ['a nonstandard partition table', reject, withoutPartitions],
-    ['a failed metadata request', (image) => (verdicts.noteMetadata({ image, request }, 'requested'), reject(image))],
+    ['a failed metadata request', (image) => (verdicts.noteRequest({ image, request }), reject(image))],
     ['the loss of its lock', (image) => rm(lockPathOf(host.nova, host.base(image)))],
   ])('continues if Nova leaves files unused because of %s', async ([, react, raw]) => {
     expect([await download(react, raw), await download(react, raw)]).toEqual([false, false]);
     expect(await isStopped()).toBe(false);
   });
+
+  test.for([true, false])(
+    'counts a rejection only if Nova closes its file before it asks again (%s)',
+    async (closes) => {
+      const images = [randomUUID(), randomUUID()];
+      for (const image of images) {
+        let fd = -1;
+        await place(image, (part) => (fd = openSync(part, 'w')));
+        const verdict = new Promise((resolve) => verdicts.begin({ image, request }).follow(resolve));
+        if (closes) closeSync(fd);
+        verdicts.noteRequest({ image, request });
+        expect(await verdicts.noteAnswer({ image, request })).toBe(true);
+        if (!closes) closeSync(fd);
+        await reject(image);
+        expect(await verdict).toBe(false);
+      }
+      expect(await isStopped()).toBe(closes);
+      if (closes) return;
+      // Other tenants' unshelves may need these images as base files.
+      await nova.stop();
+      for (const image of images) expect(await writer.inspectBaseImage({ image })).toEqual({ kind: 'missing' });
+    },
+  );
 
   test('continues if the daemon has not lived to confirm the rejections', async () => {
     for (const image of [randomUUID(), randomUUID()]) {

@@ -1,6 +1,7 @@
 import { once } from 'node:events';
-import { createServer, type Server } from 'node:net';
+import { createServer, type Server, type Socket } from 'node:net';
 import { randomUUID } from 'node:crypto';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { silentLogger } from '@quarry/runtime';
 import { expect, onTestFinished, test } from 'vitest';
 import { createWriterClient } from '../src/writer/writer-client.ts';
@@ -21,6 +22,19 @@ test('times out a call to a frozen disk writer', async () => {
   const socketPath = await listen(createServer((socket) => socket.resume()));
   const placing = createWriterClient({ socketPath, silenceMs: 20 }).place(placement, { signal });
   await expect(placing).rejects.toMatchObject({ code: 'WRITER_UNREACHABLE' });
+});
+
+test('waits for a frozen disk writer once Nova can no longer fall back', async () => {
+  const respond = async (socket: Socket): Promise<void> => {
+    socket.resume().write('HTTP/1.1 200 OK\r\nConnection: close\r\n\r\nbuilt\n');
+    await built.promise;
+    await sleep(1100);
+    socket.end('{}');
+  };
+  const built = Promise.withResolvers<void>();
+  const socketPath = await listen(createServer((socket) => void respond(socket)));
+  const writer = createWriterClient({ socketPath, silenceMs: 1000 });
+  await expect(writer.place(placement, { signal, onBuilt: built.resolve })).resolves.toBeUndefined();
 });
 
 test('sends heartbeats before and after the disk is built, without corrupting the response', async () => {

@@ -1,7 +1,7 @@
 // Tests the disk writer's real server and client over a socket, with real files.
 import { execFileSync } from 'node:child_process';
 import { existsSync } from 'node:fs';
-import { chmod, chown, readlink, truncate } from 'node:fs/promises';
+import { chmod, chown, readlink, truncate, utimes } from 'node:fs/promises';
 import { appendFile, mkdir, open as openFile, readFile, rename, rm, stat, symlink, writeFile } from 'node:fs/promises';
 import type { FileHandle } from 'node:fs/promises';
 import type { Server } from 'node:http';
@@ -395,6 +395,26 @@ describeWith(['qemu-utils', 'python3'], 'DiskWriter.place with a disk', () => {
     // Nova's `_create_images_and_backing` stores the instance's own image in `_base` under this name.
     expect(basename(await readBackingFile(host.disk))).not.toMatch(/^[0-9a-f]{40}$/);
     expect(await writer.findInstances(baseImage)).toEqual([instance]);
+    expect(qemuImg('compare', host.disk, host.base(snapshot))).toContain('identical');
+  });
+
+  test("marks an old base file as used, so that Nova's cache manager keeps it until the rebase", async () => {
+    await writeFile(host.base(baseImage), raw);
+    await utimes(host.base(baseImage), 0, 0);
+    await placeWith({ baseImage, data: NONE, batches: noBatches() });
+    expect((await stat(host.base(baseImage))).mtimeMs).toBeGreaterThan(Date.now() - 3_600_000);
+  });
+
+  test.for([false, true])('keeps the disk readable if the base file is deleted (writer stopped: %s)', async (stops) => {
+    await writeFile(host.base(baseImage), raw);
+    await placeWith({ baseImage, data: NONE, batches: noBatches() });
+    await rename(part, host.base(snapshot));
+    if (stops) await worker.close();
+    await rm(host.base(baseImage));
+    if (stops) await open();
+    await expect.poll(() => qemuImg('compare', host.disk, host.base(snapshot))).toContain('identical');
+    await advancePastRebase();
+    expect(qemuImg('info', host.disk)).not.toContain('backing file');
     expect(qemuImg('compare', host.disk, host.base(snapshot))).toContain('identical');
   });
 

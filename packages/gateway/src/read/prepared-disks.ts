@@ -18,6 +18,7 @@ import { downloadClientOf } from './download-client.ts';
 
 /** Maximum number of planned preparations that are waiting for their download request. */
 const MAX_PREPARATIONS = 256;
+const AS_RAW = { disk_format: 'raw' };
 
 /** Handles `GET /v2/images/{id}`. Glance's response is modified only if a preparation replaces the download. */
 export async function forwardMetadata(deps: HandlerDeps, exchange: Exchange): Promise<void> {
@@ -65,8 +66,9 @@ async function findChanges(
 ): Promise<object | undefined> {
   takePreparation(deps, exchange); // discard any stale preparation
   const followsUpload = deps.recentMetadata.takeUpload(exchange);
-  if (metadata?.status !== 'active') return undefined;
   const { caller, signal } = exchange;
+  if (metadata && !followsUpload && (await deps.preparedDisks?.isPlaced?.(metadata.ref, caller))) return AS_RAW;
+  if (metadata?.status !== 'active') return undefined;
   const image = boundImage(metadata);
   if (!image) {
     deps.preparedDisks?.noteNoHash?.(metadata, caller);
@@ -77,7 +79,7 @@ async function findChanges(
   if (followsUpload) return undefined;
   const client = downloadClientOf(deps, exchange, image.ref);
   const preparation = await deps.preparedDisks?.plan(image, { caller, client, signal });
-  if (preparation === 'placed') return { disk_format: 'raw' };
+  if (preparation === 'placed') return AS_RAW;
   // Require a checksum, because if the preparation fails, `Content-Md5` is the client's only way to verify the image.
   if (!preparation || metadata.checksum === undefined) return undefined;
   remember(deps, exchange, preparation);

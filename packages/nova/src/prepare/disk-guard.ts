@@ -1,10 +1,7 @@
-import { join } from 'node:path';
 import type { PreparedDisks } from '@quarry/gateway';
 import { within, type Clock } from '@quarry/runtime';
 import { createNovaApi, NOVA_TIMEOUT_MS } from '../nova-api.ts';
-import { baseFilesOf } from '../writer/instance-files.ts';
 import { isPlacedFor } from '../writer/placed-bases.ts';
-import { isInstanceId } from './decide.ts';
 import { refuseStaleDisk } from './refuse-stale-disk.ts';
 
 interface GuardSettings {
@@ -21,16 +18,13 @@ interface GuardSettings {
  */
 export function createDiskGuard(clock: Clock, { instancesPath, novaUrl, caFile }: GuardSettings): PreparedDisks {
   const nova = novaUrl === '' ? undefined : createNovaApi({ url: novaUrl, caFile });
-  const baseDirectory = join(instancesPath, '_base');
   return {
-    async plan(image, { caller, signal }) {
-      if (!isInstanceId(image.ref)) return undefined;
-      const request = caller.headers['x-openstack-request-id'] ?? '';
-      // Ignore errors: a daemon that cannot read Nova's files cannot have replaced a download either.
-      if (await isPlacedFor(baseFilesOf({ baseDirectory }, image.ref), request).catch(() => false)) return 'placed';
-      return await within(clock, NOVA_TIMEOUT_MS, signal, (options) =>
+    // Ignore errors: a daemon that cannot read Nova's files cannot have replaced a download either.
+    isPlaced: (image, { headers }) =>
+      isPlacedFor(instancesPath, { image, request: headers['x-openstack-request-id'] ?? '' }).catch(() => false),
+    plan: (image, { caller, signal }) =>
+      within(clock, NOVA_TIMEOUT_MS, signal, (options) =>
         refuseStaleDisk(image, instancesPath, nova && ((instance) => nova.show(instance, caller, options))),
-      );
-    },
+      ),
   };
 }

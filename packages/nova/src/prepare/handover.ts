@@ -22,13 +22,15 @@ export type Handover = (file: BaseFile, disk?: NewDisk) => Promise<HandoverResul
 interface NovaDownload extends Pick<RunOptions, 'excludeOthers'> {
   /** Nova's request ID. */
   readonly request: string;
+  /** The format of the image in Glance. */
+  readonly diskFormat?: string | undefined;
   /** The tokens with which the disk writer confirms an unshelve. Undefined if there is no disk. */
   readonly tokens: Tokens | undefined;
 }
 
 export function createHandover(
   writer: Pick<DiskWriter, 'place'>,
-  { request, tokens, excludeOthers }: NovaDownload,
+  { excludeOthers, ...download }: NovaDownload,
   options: Pick<PlacingOptions, 'onBuilt' | 'signal'>,
 ): Handover {
   return async (file, disk) => {
@@ -36,7 +38,7 @@ export function createHandover(
     using _exclusive = excludeOthers();
     let isCloned = false;
     const onCloned = (): void => void (isCloned = true);
-    const unconfirmed = await writer.place({ ...file, request, tokens, disk }, { ...options, onCloned });
+    const unconfirmed = await writer.place({ ...file, ...download, disk }, { ...options, onCloned });
     return { unconfirmed, isCloned };
   };
 }

@@ -5,20 +5,21 @@
  * - `planDownload` runs while Nova waits for the image metadata, and decides what can be prepared.
  * - `runPlan` runs while Nova waits for the image data, after Glance has authorized the download.
  *
- * Nova requests the metadata again after the download, and `planDownload` then returns `placed`.
+ * Nova requests the metadata again after the download, and `isPlaced` then returns true.
  *
  * If either phase declines, Nova receives the ordinary download and the log has the reason. Nova's operation fails, and
  * can be retried, in three cases: a stale disk cannot be moved aside, an error occurs after the response has started,
  * or Nova rejects the files.
  */
-import { imageRef } from '@quarry/content';
-import type { GlanceImage, Preparation, PreparedDisks } from '@quarry/gateway';
-import type { Abortable } from '@quarry/runtime';
+import { imageRef, type ImageRef } from '@quarry/content';
+import type { GlanceCaller, GlanceImage, Preparation, PreparedDisks } from '@quarry/gateway';
+import { unlessAborted, within, type Abortable } from '@quarry/runtime';
 import { tokensIn } from '../nova-api.ts';
 import { createRecentFailures } from '../recent-failures.ts';
 import { slowByError } from '../slow/causes.ts';
 import type { PlanTrace } from '../slow/decide-cause.ts';
 import type { UnshelveNotes } from '../slow/unshelve-notes.ts';
+import { isPlacedFor } from '../writer/placed-bases.ts';
 import { createBaseImages, type BaseImages } from './base-images.ts';
 import { choosePlan, setAsideOrRefuseStaleDisks, type Plan, type Planner } from './choose-plan.ts';
 import { downloadOf } from './decide.ts';
@@ -33,7 +34,10 @@ import type { Requester } from './plan-disk.ts';
 import type { PreparerDeps } from './preparer-deps.ts';
 import { provideBaseFile } from './provide-base-file.ts';
 import { createTimedSteps, runPreparation, type PlacingOptions, type RunOptions } from './run-preparation.ts';
-import { createVerdicts, type Verdicts } from './verdicts.ts';
+import { createVerdicts, type TrackedDownload, type Verdicts } from './verdicts.ts';
+
+/** How long a metadata request waits for the files in `_base`. A hung cache disk can block all file operations. */
+const FILES_MS = 1000;
 
 /** The state that all downloads on this host share. */
 interface Preparer extends Planner {
@@ -69,10 +73,23 @@ export function createPreparer(services: PreparerDeps, notes: UnshelveNotes, onF
   };
   return {
     plan: (image, { signal, ...requester }) => planDownload(preparer, image, requester, { signal }),
+    isPlaced: (image, caller) => isPlaced(preparer, image, caller),
     noteMetadataRequest: (image, { headers }) =>
-      verdicts.noteMetadata({ image, request: headers['x-openstack-request-id'] ?? '' }, 'requested'),
+      verdicts.noteRequest({ image, request: headers['x-openstack-request-id'] ?? '' }),
     collectVerdicts: () => verdicts.refresh(),
   };
+}
+
+/**
+ * See `PreparedDisks.isPlaced`. A wrong answer fails Nova's operation, so no timeout may cause one. If the files cannot
+ * be read, Nova cannot have moved on either, and the answer comes from memory.
+ */
+async function isPlaced({ deps, verdicts }: Preparer, image: ImageRef, { headers }: GlanceCaller): Promise<boolean> {
+  const download = { image, request: headers['x-openstack-request-id'] ?? '' };
+  const wasPlaced = await verdicts.noteAnswer(download);
+  const read = (options: Abortable): Promise<boolean> =>
+    unlessAborted(isPlacedFor(deps.settings.instancesPath, download), options);
+  return await within(deps.clock, FILES_MS, undefined, read).catch(() => wasPlaced);
 }
 
 /** See `PreparedDisks.plan` for the result. */
@@ -108,7 +125,6 @@ async function planDownload(
     trace.error ??= error;
     return disks?.isSpawning ? declines.disk(image, error) : declines.explain(image, error);
   });
-  if (trace.inspection && !signal.aborted) verdicts.noteMetadata({ image: image.ref, request }, 'answered');
 
   // 4. Record the cause in case this unshelve turns out slow. If Nova gave up waiting for a seeder, it retries, and the
   //    wait counts toward that download.
@@ -120,13 +136,16 @@ async function planDownload(
 
 /** See `Preparation.run` for the result. */
 async function runPlan(preparer: Preparer, plan: Plan, options: RunOptions): Promise<boolean> {
-  const { deps, claims, load } = preparer;
+  const { deps, claims, load, verdicts } = preparer;
   if (!claims.start(plan.image.ref, plan.request)) return false;
   using counted = load.enter();
+  using tracked = verdicts.begin({ image: plan.image.ref, request: plan.request });
   try {
     return await runPreparation(deps, options, {
-      place: (placing) => placeFiles(preparer, plan, { ...options, ...placing, planMs: counted.timeoutMs() }),
-      onFailed: (error, cannotFallBack) => recordFailure(preparer, plan, error, cannotFallBack),
+      place: (placing) => placeFiles(preparer, plan, { ...options, ...placing, tracked, planMs: counted.timeoutMs() }),
+      onFailed(error, cannotFallBack) {
+        if (!tracked.isRefused()) recordFailure(preparer, plan, error, cannotFallBack);
+      },
     });
   } finally {
     claims.release(plan.image.ref);
@@ -137,18 +156,20 @@ async function runPlan(preparer: Preparer, plan: Plan, options: RunOptions): Pro
 async function placeFiles(
   preparer: Preparer,
   plan: Plan,
-  options: RunOptions & PlacingOptions & { readonly planMs: number },
+  options: RunOptions & PlacingOptions & { readonly planMs: number; readonly tracked: TrackedDownload },
 ): Promise<void> {
-  const { caller, origin, excludeOthers, onBuilt, hasBegun, planMs, signal } = options;
+  const { caller, origin, excludeOthers, onBuilt, hasBegun, planMs, tracked, signal } = options;
   const deps = { ...preparer.deps, baseImages: preparer.baseImages, notes: preparer.notes, planMs };
   const { clock, writer, observer } = deps;
   const startedAtMs = clock.now();
   const tokens = plan.kind === 'disk' ? tokensIn(caller.headers) : undefined;
-  const handover = createHandover(writer, { request: plan.request, tokens, excludeOthers }, { onBuilt, signal });
+  const ofNova = { request: plan.request, diskFormat: plan.image.diskFormat, tokens, excludeOthers };
+  const handover = createHandover(writer, ofNova, { onBuilt, signal });
   const download = { origin, mayBeLinked: hasBegun };
   const onceAccepted = (report: () => void): void => {
     signal.throwIfAborted(); // Nova has given up, which is no verdict on the files
-    preparer.verdicts.follow({ image: plan.image.ref, request: plan.request }, (isAccepted) => {
+    tracked.follow((isAccepted) => {
+      if (!isAccepted && tracked.isRefused()) return;
       if (!isAccepted) return recordFailure(preparer, plan, new Error("Nova did not accept Quarry's base file"), true);
       observer.replacedDownload(plan.image);
       report();

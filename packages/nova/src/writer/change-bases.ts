@@ -5,7 +5,7 @@ import { syncDirectory } from '@quarry/runtime';
 import type { AbortOptions, Clock } from '@quarry/runtime';
 import { baseFilesOf, exists, findInstancesOn, ignoreMissing, instanceFilesOf } from './instance-files.ts';
 import { lazyNameAt, listInstances, SPAWN_MS, type BaseFiles } from './instance-files.ts';
-import type { NovaPaths } from './instance-files.ts';
+import type { InstanceFiles, NovaPaths } from './instance-files.ts';
 import { withNovaLock } from './nova-locks.ts';
 import { refused, type BaseFile, type LazyLink, type LinkReplacement } from './disk-writer.ts';
 import { takeFile } from './take-file.ts';
@@ -54,20 +54,28 @@ export async function checkLink(
   const files = baseFilesOf(nova, link.image);
   const stage = await stageOf(files, link);
   if (stage !== 'accepted') return stage === 'missing' ? 'missing' : 'unused';
-  const isUsed = async (): Promise<boolean> =>
-    (await findInstancesOn(nova, files.base, { countsUnreadable: true })).length > 0;
-  if (await isUsed()) return 'used';
+  if (await isUsed(nova, files)) return 'used';
   // Keep the link while any instance is spawning, because Nova reads a base file without holding its lock before it
   // creates a disk on it.
   if (!link.mayRemove || (await isAnySpawning(nova, clock))) return 'unused';
+  return await removeUnusedLink(nova, link);
+}
+
+/** Removes the link to a lazy file unless a disk is backed by it. Resolves to `unused` while Nova holds its lock. */
+export async function removeUnusedLink(nova: NovaPaths, { image, lazyName }: LazyLink): Promise<LinkState> {
+  const files = baseFilesOf(nova, image);
   const removeUnlessUsed = async (): Promise<LinkState> => {
-    if (await isUsed()) return 'used';
-    if ((await lazyNameAt(files.base)) !== link.lazyName) return 'missing';
+    if (await isUsed(nova, files)) return 'used';
+    if ((await lazyNameAt(files.base)) !== lazyName) return 'missing';
     await rm(files.base, { force: true });
     await syncDirectory(nova.baseDirectory);
     return 'removed';
   };
   return (await withNovaLock(nova, files.base, removeUnlessUsed)) ?? 'unused';
+}
+
+async function isUsed(nova: NovaPaths, { base }: BaseFiles): Promise<boolean> {
+  return (await findInstancesOn(nova, base, { countsUnreadable: true })).length > 0;
 }
 
 /**
@@ -80,11 +88,13 @@ async function stageOf(files: BaseFiles, { lazyName }: LazyLink): Promise<'downl
 }
 
 /** Whether Nova is currently creating the disks of any instance. */
-async function isAnySpawning(nova: NovaPaths, clock: Clock): Promise<boolean> {
-  for (const instance of await listInstances(nova)) {
-    const { directory, consoleLog } = instanceFilesOf(nova, instance);
-    const changedAtMs = (await lstat(directory).catch(ignoreMissing))?.mtimeMs ?? 0;
-    if (changedAtMs > clock.wallMs() - SPAWN_MS && !(await exists(consoleLog))) return true;
-  }
+export async function isAnySpawning(nova: NovaPaths, clock: Clock): Promise<boolean> {
+  for (const instance of await listInstances(nova))
+    if (await isSpawning(instanceFilesOf(nova, instance), clock)) return true;
   return false;
+}
+
+export async function isSpawning({ directory, consoleLog }: InstanceFiles, clock: Clock): Promise<boolean> {
+  const changedAtMs = (await lstat(directory).catch(ignoreMissing))?.mtimeMs ?? 0;
+  return changedAtMs > clock.wallMs() - SPAWN_MS && !(await exists(consoleLog));
 }

@@ -31,6 +31,12 @@ export interface DiskWriter {
    * disk writer writes only the base file and resolves to the reason, and Nova creates the disk as usual.
    */
   place(placement: Placement, options?: PlaceOptions): Promise<Unconfirmed | undefined>;
+  /**
+   * Call this while Nova waits for the image's metadata. Reports whether Nova still has its download file open, which
+   * means that it needs the metadata to verify a signature. Quarry prepares only unsigned images, so Nova then refuses
+   * the image with or without Quarry.
+   */
+  isCheckingSignature(download: PlacedDownload, abortOptions?: AbortOptions): Promise<boolean>;
   /** Reports what Nova has done with the base file from `place`. Undefined if this process has no record of it. */
   findVerdict(download: PlacedDownload): Promise<Verdict | undefined>;
   /**
@@ -135,7 +141,7 @@ export interface BaseFile {
   readonly rawBytes: number;
 }
 
-export interface Placement extends BaseFile, Pick<BaseDownload, 'request'> {
+export interface Placement extends BaseFile, Pick<BaseDownload, 'request' | 'diskFormat'> {
   readonly disk?: NewDisk | undefined;
   /**
    * The tokens from Nova's download request, which the disk writer uses to query the Nova API about the disk's

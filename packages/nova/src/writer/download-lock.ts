@@ -6,9 +6,10 @@
  * deliver a complete but empty response. The file is write-only by then, so Nova fails to read it instead of accepting
  * an empty file as the image.
  */
-import { lstat, open, readFile, rm } from 'node:fs/promises';
+import { lstat, open, readFile, rm, writeFile } from 'node:fs/promises';
 import { errorCode } from '@quarry/runtime';
 import type { Clock, AbortOptions } from '@quarry/runtime';
+import { isOpenForWriting } from '@quarry/runtime/linux';
 import { FILE_MODE, ignoreMissing } from './instance-files.ts';
 import { WriterError, refused } from './disk-writer.ts';
 import { waitWhile } from './wait-while.ts';
@@ -20,6 +21,8 @@ const WRITE_ONLY = 0o200;
  * value is generous: twice the time after which Nova considers a silent compute service down (`service_down_time`).
  */
 const OPEN_MS = 120_000;
+/** The additional time that Nova gets once the disk has responded, because a stalled disk also delays Nova's `open`. */
+const AFTER_STALL_MS = 30_000;
 const POLL_MS = 5;
 
 export interface DownloadLock extends AsyncDisposable {
@@ -29,10 +32,12 @@ export interface DownloadLock extends AsyncDisposable {
    */
   makeWriteOnly(): Promise<void>;
   /**
-   * Resolves once Nova has opened the file. `check` runs on each poll and can abort the wait by throwing.
+   * Resolves once Nova has opened the file, or `hasOpenedOther` has resolved to true.
    * @throws WriterError WRITER_NO_DOWNLOAD
    */
-  opened(options: AbortOptions, check?: () => Promise<void>): Promise<void>;
+  opened(options: AbortOptions, hasOpenedOther: () => Promise<boolean>): Promise<void>;
+  /** Whether Nova has opened the file and not closed it yet. This also works after the file was replaced. */
+  isOpen(): boolean;
   /** Whether `opened` failed because Nova never opened the file: Nova deleted it instead, or the wait timed out. */
   wasIgnored(): Promise<boolean>;
 }
@@ -42,13 +47,10 @@ export interface DownloadLock extends AsyncDisposable {
  * @throws WriterError WRITER_REFUSED if the file already exists
  */
 export async function lockDownload(part: string, clock: Clock): Promise<DownloadLock> {
-  const file = await open(part, 'wx', FILE_MODE).catch((error: unknown) => {
+  await writeFile(part, TEXT, { flag: 'wx', mode: FILE_MODE }).catch((error: unknown) => {
     throw errorCode(error) === 'EEXIST' ? refused(OTHER_DOWNLOAD) : error;
   });
-  await file.writeFile(TEXT).catch(async (error: unknown) => {
-    await file.close();
-    throw error;
-  });
+  const file = await open(part, 'r');
   let hasTimedOut = false;
   return {
     async makeWriteOnly() {
@@ -56,17 +58,22 @@ export async function lockDownload(part: string, clock: Clock): Promise<Download
       if (size !== TEXT.length || nlink === 0) throw refused(OTHER_DOWNLOAD);
       await file.chmod(WRITE_ONLY);
     },
-    async opened({ signal }, check) {
+    async opened({ signal }, hasOpenedOther) {
       const isUnopened = async (): Promise<boolean> => {
         const { size, nlink } = await file.stat();
-        if (size === 0 || nlink === 0) return false;
-        await check?.();
-        return true;
+        return size > 0 && nlink > 0 && !(await hasOpenedOther());
       };
-      hasTimedOut = !(await waitWhile(clock, isUnopened, { minPauseMs: POLL_MS, timeoutMs: OPEN_MS, signal }));
+      const polling = { minPauseMs: POLL_MS, signal };
+      if (!(await waitWhile(clock, isUnopened, { ...polling, timeoutMs: OPEN_MS }))) {
+        // Syncing a change of the inode waits for the disk.
+        await file.chmod(WRITE_ONLY);
+        await file.sync();
+        hasTimedOut = !(await waitWhile(clock, isUnopened, { ...polling, timeoutMs: AFTER_STALL_MS }));
+      }
       if (hasTimedOut) throw new WriterError('WRITER_NO_DOWNLOAD', `Nova did not open ${part}`);
       if ((await file.stat()).nlink === 0) throw new WriterError('WRITER_NO_DOWNLOAD', `Nova has deleted ${part}`);
     },
+    isOpen: () => isOpenForWriting(file.fd),
     async wasIgnored() {
       const { size, nlink } = await file.stat();
       return hasTimedOut || (size > 0 && nlink === 0);

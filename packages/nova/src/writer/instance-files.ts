@@ -30,6 +30,8 @@ export interface BaseFiles {
   readonly unfinished: string;
   /** A marker file that exists while Quarry's base file is at `part`, waiting for Nova to rename it. */
   readonly mark: string;
+  /** A marker file that exists while `base` is the link to the lazy file of an unshelve. See `idle-links.ts`. */
+  readonly idleMark: string;
 }
 
 /** Nova names an image's files after the SHA-1 of the image ID. */
@@ -44,6 +46,7 @@ function baseFilesAt(base: string): BaseFiles {
     converted: `${base}.converted`,
     unfinished: `${base}.quarry`,
     mark: `${base}.quarry-placed`,
+    idleMark: `${base}.quarry-idle`,
   };
 }
 

@@ -1,8 +1,9 @@
-/** Detects downloads of kernels and ramdisks, which Nova also stores in `_base` but does not convert. */
-import { lstat, readdir, rm } from 'node:fs/promises';
-import { basename } from 'node:path';
-import type { Clock } from '@quarry/runtime';
-import { ignoreMissing, instanceFilesOf, listInstances, readDiskInfo, SPAWN_MS } from './instance-files.ts';
+/** Handles downloads of kernels and ramdisks, which Nova also stores in `_base` but does not convert. */
+import { createReadStream } from 'node:fs';
+import { lstat, readdir, rename, rm, writeFile } from 'node:fs/promises';
+import { basename, dirname } from 'node:path';
+import { syncDirectory, type Clock } from '@quarry/runtime';
+import { FILE_MODE, ignoreMissing, instanceFilesOf, listInstances, readDiskInfo, SPAWN_MS } from './instance-files.ts';
 import type { BaseFiles, NovaPaths } from './instance-files.ts';
 import { WriterError } from './disk-writer.ts';
 
@@ -32,12 +33,31 @@ async function hasEmptyInstance(nova: NovaPaths, clock: Clock): Promise<boolean>
 }
 
 /**
- * Aborts the preparation if Nova turns out to be downloading the kernel of a rescue image. Nova writes such a kernel
- * directly to its final name in `_base`. The empty file is deleted, so that Nova fails even if a proxy turns the
- * aborted download into an empty response.
+ * Whether Nova has opened the base file itself for its download, as it does only for a kernel or a ramdisk. That can
+ * come as a surprise, because in a rescue or a resize the instance's directory is not empty.
  */
-export async function refuseKernel({ base }: BaseFiles): Promise<void> {
-  if ((await lstat(base).catch(ignoreMissing))?.size !== 0) return;
-  await rm(base, { force: true });
-  throw new WriterError('WRITER_NO_DOWNLOAD', `Nova is using ${basename(base)} as a kernel or a ramdisk`);
+export async function hasOpenedKernel({ base }: BaseFiles): Promise<boolean> {
+  return (await lstat(base).catch(ignoreMissing))?.size === 0;
+}
+
+/**
+ * Replaces Nova's empty kernel or ramdisk with a copy of the `unfinished` file. If that fails, the empty file is
+ * deleted, so that Nova fails even if a proxy turns the aborted download into an empty response.
+ * @throws WriterError WRITER_NO_DOWNLOAD unless the image is raw, because Nova would not have converted it
+ */
+export async function placeKernel(files: BaseFiles, diskFormat: string | undefined): Promise<void> {
+  const { base, part, unfinished } = files;
+  try {
+    if (diskFormat !== 'raw')
+      throw new WriterError('WRITER_NO_DOWNLOAD', `Nova is using ${basename(base)} as a kernel or a ramdisk`);
+    // A link to a lazy file would not do, because Nova's `cp -r` copies the link itself.
+    await rm(part, { force: true });
+    await writeFile(part, createReadStream(unfinished), { mode: FILE_MODE, flush: true });
+    await rename(part, base);
+  } catch (error) {
+    await rm(base, { force: true });
+    await rm(part, { force: true });
+    throw error;
+  }
+  await syncDirectory(dirname(base));
 }

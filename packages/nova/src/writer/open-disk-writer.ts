@@ -9,6 +9,7 @@ import { changeName } from './change-name.ts';
 import { checkRaw } from './check-raw.ts';
 import { abandonLink, removeDeadLinks } from './dead-links.ts';
 import { OTHER_DOWNLOAD, removeDownloadLock } from './download-lock.ts';
+import { resumeIdleLink } from './idle-links.ts';
 import { baseFilesOf, exists, findInstancesOn, findSuspects, ignoreMissing } from './instance-files.ts';
 import { instanceFilesOf, lazyNameAt, listBaseFiles, listInstances } from './instance-files.ts';
 import { readDiskInfo, removeUnfinished } from './instance-files.ts';
@@ -32,6 +33,7 @@ import { createRejections } from './rejections.ts';
 import { followNova } from './running-nova.ts';
 import { setAside } from './set-aside.ts';
 import { createUnusedDisks } from './unused-disks.ts';
+import { createWatchers } from './watchers.ts';
 
 export interface WriterDeps {
   readonly clock: Clock;
@@ -60,15 +62,16 @@ export function openDiskWriter(nova: NovaConfig, { api, ...base }: WriterDeps): 
   const { clock, logger } = base;
   const running = followNova(nova);
   const rejections = createRejections(nova, logger);
-  const placed = createPlacedBases(nova, { ...base, rejections });
-  const unused = createUnusedDisks(nova, { ...base, rejections });
+  const watchers = createWatchers();
+  const placed = createPlacedBases(nova, { ...base, rejections, watchers });
+  const unused = createUnusedDisks(nova, { ...base, rejections, watchers });
   const compute = createCompute({ clock });
-  const deps = { nova, running, api, clock, logger, compute, placed, unused, rejections };
   /**
    * Serializes calls per image, because they share a temporary file name, and per instance, because they compete for
    * the new name of a stale disk.
    */
   const lock = createKeyedSemaphore(1);
+  const deps = { nova, running, api, clock, logger, compute, placed, unused, rejections, watchers, lock };
   /**
    * A `link` action changes the file's mode to that of a base file, and then creates the hard link. `shareDirectory`
    * also changes modes, so it must not run between those two steps.
@@ -96,6 +99,7 @@ export function openDiskWriter(nova: NovaConfig, { api, ...base }: WriterDeps): 
       }
     },
 
+    isCheckingSignature: async ({ image, request }) => placed.isCheckingSignature(baseFilesOf(nova, image), request),
     async findVerdict({ image, request }) {
       const files = baseFilesOf(nova, image);
       if ((await placed.settle(files)) === request) return 'pending';
@@ -141,12 +145,14 @@ export function openDiskWriter(nova: NovaConfig, { api, ...base }: WriterDeps): 
 
     async recover() {
       await removeUnfinished(nova);
-      for (const files of (await listBaseFiles(nova.baseDirectory).catch(ignoreMissing)) ?? [])
+      for (const files of (await listBaseFiles(nova.baseDirectory).catch(ignoreMissing)) ?? []) {
         if ((await placed.settle(files)) !== undefined) placed.watch(files);
+        await resumeIdleLink(deps, files);
+      }
       for (const instance of await listInstances(nova)) unused.watch(instance);
     },
 
-    close: async () => void (await Promise.all([unused.close(), placed.close(), compute.close()])),
+    close: async () => void (await Promise.all([watchers.close(), compute.close()])),
   };
 }
 

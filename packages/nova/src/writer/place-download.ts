@@ -1,12 +1,14 @@
 import { link, rename, rm } from 'node:fs/promises';
 import { syncDirectory } from '@quarry/runtime';
 import { identifyService } from '../nova-process.ts';
+import { touchBaseFile } from './backing-links.ts';
 import { buildDisk, type DiskDeps } from './build-disk.ts';
 import { isNonstandardDisk } from './check-raw.ts';
 import { lockDownload, OTHER_DOWNLOAD } from './download-lock.ts';
 import { baseFilesOf, exists, instanceFilesOf, readDiskInfo } from './instance-files.ts';
 import type { BaseFiles, NovaPaths } from './instance-files.ts';
-import { refuseKernel } from './kernels.ts';
+import { markIdleLink, type IdleLinkDeps } from './idle-links.ts';
+import { hasOpenedKernel, placeKernel } from './kernels.ts';
 import { findProblems, isInside, type NovaConfig } from './nova-config.ts';
 import { findLockHolder } from './nova-locks.ts';
 import type { PlacedBases } from './placed-bases.ts';
@@ -15,7 +17,7 @@ import type { Rejections } from './rejections.ts';
 import type { RunningNova } from './running-nova.ts';
 import { takeFile } from './take-file.ts';
 
-export interface PlaceDeps extends DiskDeps {
+export interface PlaceDeps extends DiskDeps, IdleLinkDeps {
   readonly running: RunningNova;
   readonly placed: PlacedBases;
   readonly rejections: Rejections;
@@ -45,20 +47,27 @@ export async function placeDownload(
     // 2. Build both files under temporary names. `buildDisk` confirms the unshelve with the Nova API.
     await takeFile(nova, clock, placement, { signal });
     if (disk) unconfirmed = await buildDisk(deps, { ...placement, disk, host, isPreallocated }, { signal, onCloned });
+    if (disk?.baseImage !== undefined) await touchBaseFile(baseFilesOf(nova, disk.baseImage).base, clock);
     // Nova rejects a nonstandard partition table with or without Quarry.
     service = (await isNonstandardDisk(files.unfinished)) ? undefined : await identifyService(holder);
     signal?.throwIfAborted();
 
     // 3. Let Nova open and truncate its download file. After `onBuilt`, a failure also fails Nova's operation.
-    await using partLock = await lockDownload(files.part, clock);
+    if (disk && placement.isLazy) await markIdleLink(deps, { image, instance: disk.instance });
+    const partLock = await lockDownload(files.part, clock);
+    placed.begin(files, request, partLock);
     await partLock.makeWriteOnly();
     onBuilt?.();
     await partLock
-      .opened({ signal }, () => refuseKernel(files))
+      .opened({ signal }, () => hasOpenedKernel(files))
       .catch(async (error: unknown) => {
         if (service !== undefined && (await partLock.wasIgnored())) await rejections.add(image, service);
         throw error;
       });
+    if (await hasOpenedKernel(files)) {
+      await placeKernel(files, placement.diskFormat);
+      return undefined;
+    }
 
     // 4. Move the base file into place before the disk. If the disk never follows, Nova creates one with the same
     //    content from the base file.

@@ -9,16 +9,20 @@
  * that held Nova's lock.
  */
 import { chmod, lstat, readFile, rm, writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
 import process from 'node:process';
-import { setRecent, type Clock, type Logger } from '@quarry/runtime';
+import { createKeyedSemaphore, setRecent, type Abortable, type Clock, type Logger } from '@quarry/runtime';
 import { fromJson, tryJson } from '@quarry/runtime/schema';
 import * as v from 'valibot';
 import { createRecentFailures } from '../recent-failures.ts';
-import { exists, FILE_MODE, ignoreMissing } from './instance-files.ts';
+import type { PlacedDownload } from './disk-writer.ts';
+import type { DownloadLock } from './download-lock.ts';
+import { baseFilesOf, exists, FILE_MODE, ignoreMissing } from './instance-files.ts';
 import type { BaseFiles, NovaPaths } from './instance-files.ts';
 import { findLockHolder } from './nova-locks.ts';
 import type { Rejections } from './rejections.ts';
 import { waitWhile } from './wait-while.ts';
+import type { Watchers } from './watchers.ts';
 
 /**
  * `inode` identifies the placed file or symlink. All fields are optional, because a power failure can leave an empty
@@ -41,11 +45,29 @@ interface Outcome extends Partial<Pick<Mark, 'service'>> {
   readonly isAccepted: boolean;
 }
 
+/** A download from the time when Nova can open its file until Nova is done with it. */
+interface Download {
+  readonly request: string;
+  readonly partLock: DownloadLock;
+  isCheckingSignature: boolean;
+}
+
+interface PlacedBasesDeps {
+  readonly clock: Clock;
+  readonly logger: Logger;
+  readonly rejections: Rejections;
+  readonly watchers: Watchers;
+}
+
 const CHECK_MS = 50;
 const READ_ONLY = 0o444;
 const MAX_OUTCOMES = 1024;
 
 export interface PlacedBases {
+  /** Takes over the lock on Nova's download file, which the next `watch` disposes when it ends. */
+  begin(files: BaseFiles, request: string, partLock: DownloadLock): void;
+  /** See `DiskWriter.isCheckingSignature`. */
+  isCheckingSignature(files: BaseFiles, request: string): boolean;
   /**
    * Returns the ID of the request that Nova is still processing. If there is none, cleans up whatever the last request
    * left behind.
@@ -62,23 +84,20 @@ export interface PlacedBases {
   outcomeOf(files: BaseFiles, request: string): Outcome | undefined;
   /** Whether Nova recently left this base file unused. If Nova rejected the file, it would do so again. */
   wasRejected(files: BaseFiles): boolean;
-  close(): Promise<void>;
 }
 
 export function createPlacedBases(
   nova: NovaPaths,
-  { clock, logger, rejections }: { readonly clock: Clock; readonly logger: Logger; readonly rejections: Rejections },
+  { clock, logger, rejections, watchers }: PlacedBasesDeps,
 ): PlacedBases {
-  const closing = new AbortController();
-  const watching = new Set<Promise<void>>();
+  const downloads = new Map<string, Download>();
   const rejected = createRecentFailures(clock);
   const outcomes = new Map<string, Outcome>();
-  /** Serializes all reads, writes and deletions of marker files. */
-  let last: Promise<unknown> = Promise.resolve();
-  const lock = <T>(work: () => Promise<T>): Promise<T> => (last = last.then(work, work)) as Promise<T>;
+  /** Serializes the reads, writes and deletions of each marker file. */
+  const lock = createKeyedSemaphore(1);
 
   const settle = (files: BaseFiles): Promise<string | undefined> =>
-    lock(async () => {
+    lock(files.mark, async () => {
       const text = await readFile(files.mark, 'utf8').catch(ignoreMissing);
       if (text === undefined) return undefined;
       const { request, holder, service, inode } = fromJson(markSchema, files.mark)(text || '{}');
@@ -95,7 +114,7 @@ export function createPlacedBases(
         MAX_OUTCOMES,
       );
       if (isAccepted) await rejections.noteAccepted();
-      else {
+      else if (!downloads.get(files.base)?.isCheckingSignature) {
         rejected.add(files.base);
         logger.warn('Nova did not accept a base file that Quarry placed', { path: files.base });
       }
@@ -103,42 +122,49 @@ export function createPlacedBases(
       return undefined;
     });
 
-  const follow = async (files: BaseFiles): Promise<void> => {
+  const follow = async (files: BaseFiles, { signal }: Abortable): Promise<void> => {
+    const download = downloads.get(files.base);
+    await using _partLock = download?.partLock;
     const isPending = async (): Promise<boolean> => (await settle(files)) !== undefined;
-    await waitWhile(clock, isPending, { minPauseMs: CHECK_MS, signal: closing.signal });
+    try {
+      await waitWhile(clock, isPending, { minPauseMs: CHECK_MS, signal });
+    } finally {
+      if (downloads.get(files.base) === download) downloads.delete(files.base);
+    }
   };
 
   return {
+    begin: ({ base }, request, partLock) => void downloads.set(base, { request, partLock, isCheckingSignature: false }),
+    isCheckingSignature({ base }, request) {
+      const download = downloads.get(base);
+      if (download?.request !== request) return false;
+      download.isCheckingSignature ||= download.partLock.isOpen();
+      return download.isCheckingSignature;
+    },
     settle,
     mark: (files, mark, put) =>
-      lock(async () => {
+      lock(files.mark, async () => {
         const text = JSON.stringify({ ...mark, inode: await inodeOf(files.unfinished) });
         await writeFile(files.mark, text, { flush: true });
         await setMode(files.unfinished, READ_ONLY);
         await put();
       }),
-    watch(files) {
-      const watched = follow(files)
-        .catch((error: unknown) => {
-          if (!closing.signal.aborted) logger.error('cannot delete an unused base file', { path: files.part, error });
-        })
-        .finally(() => watching.delete(watched));
-      watching.add(watched);
-    },
+    watch: (files) =>
+      watchers.start(
+        (options) => follow(files, options),
+        (error) => logger.error('cannot delete an unused base file', { path: files.part, error }),
+      ),
     outcomeOf({ base }, request) {
       const outcome = outcomes.get(base);
       return outcome?.request === request ? outcome : undefined;
     },
     wasRejected: ({ base }) => rejected.has(base),
-    async close(): Promise<void> {
-      closing.abort(new Error('the disk writer is stopping'));
-      await Promise.all(watching);
-    },
   };
 }
 
 /** Whether a base file has replaced the download of this request. Read-only, and works without the disk writer. */
-export async function isPlacedFor(files: BaseFiles, request: string): Promise<boolean> {
+export async function isPlacedFor(instancesPath: string, { image, request }: PlacedDownload): Promise<boolean> {
+  const files = baseFilesOf({ baseDirectory: join(instancesPath, '_base') }, image);
   const mark = tryJson(markSchema, (await readFile(files.mark, 'utf8').catch(ignoreMissing)) ?? '');
   return mark?.request === request && mark.inode !== undefined && mark.inode === (await inodeOf(files.part));
 }

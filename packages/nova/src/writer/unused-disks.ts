@@ -9,17 +9,19 @@
  * 3. A disk that Nova does not rebase is flattened, because Nova's cache manager and migrations do not follow its
  *    backing link. Flattening locks the disk, so it waits until no rebase is expected.
  * 4. A disk that Nova deletes before rebasing it counts as rejected.
+ * 5. Until the rebase, the disk is protected from Nova's cache manager. See `keepBacking`.
  */
 import { createHash } from 'node:crypto';
 import { open, readFile, rename, rm, writeFile, type FileHandle } from 'node:fs/promises';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
 import { fromJson } from '@quarry/runtime/schema';
 import * as v from 'valibot';
-import { removeUnusedLinks } from './backing-links.ts';
+import { findBackingFile, keepBacking, removeUnusedLinks } from './backing-links.ts';
 import { baseFilesOf, exists, ignoreMissing, instanceFilesOf, stateOf } from './instance-files.ts';
 import type { NovaPaths } from './instance-files.ts';
 import type { Rejections } from './rejections.ts';
 import { waitWhile } from './wait-while.ts';
+import type { Watchers } from './watchers.ts';
 import { flatten } from './write-disk.ts';
 
 const markSchema = v.object({
@@ -64,13 +66,12 @@ export interface UnusedDisks {
   watch(instance: string, service?: string): void;
   /** Returns the snapshot that the instance's disk was prepared from, or undefined unless the disk is still unused. */
   snapshotOf(instance: string): Promise<string | undefined>;
-  close(): Promise<void>;
 }
 
-export function createUnusedDisks(nova: NovaPaths, base: Omit<WatchDeps, 'nova' | 'signal'>): UnusedDisks {
-  const closing = new AbortController();
-  const deps = { ...base, nova, signal: closing.signal };
-  const watching = new Set<Promise<void>>();
+export function createUnusedDisks(
+  nova: NovaPaths,
+  { watchers, ...base }: Omit<WatchDeps, 'nova' | 'signal'> & { readonly watchers: Watchers },
+): UnusedDisks {
   return {
     async mark(instance, images) {
       const { unfinished, unusedMark } = instanceFilesOf(nova, instance);
@@ -78,19 +79,12 @@ export function createUnusedDisks(nova: NovaPaths, base: Omit<WatchDeps, 'nova' 
       const state = await stateOf(unfinished);
       await writeFile(unusedMark, JSON.stringify({ ...images, state, header }), { flush: true });
     },
-    watch(instance, service) {
-      const watched = follow(deps, instance, service)
-        .catch((error: unknown) => {
-          if (!closing.signal.aborted) base.logger.error('cannot clean up an unused disk', { instance, error });
-        })
-        .finally(() => watching.delete(watched));
-      watching.add(watched);
-    },
+    watch: (instance, service) =>
+      watchers.start(
+        ({ signal }) => follow({ ...base, nova, signal }, instance, service),
+        (error) => base.logger.error('cannot clean up an unused disk', { instance, error }),
+      ),
     snapshotOf: async (instance) => (await findUntouched(nova, instance))?.snapshot,
-    async close() {
-      closing.abort(new Error('the disk writer is stopping'));
-      await Promise.all(watching);
-    },
   };
 }
 
@@ -100,6 +94,7 @@ async function follow(deps: WatchDeps, instance: string, service: string | undef
   const mark = await findUntouched(nova, instance);
   // The open file shows whether Nova rebased the disk, even if the instance is deleted between two polls.
   await using file = mark?.header === undefined ? undefined : await open(disk, 'r').catch(ignoreMissing);
+  await using _backing = await guardBacking(deps, instance);
   await followDownload(deps, instance);
   await followRebase(deps, instance);
   if (!mark || !file) return;
@@ -107,6 +102,17 @@ async function follow(deps: WatchDeps, instance: string, service: string | undef
   if (service === undefined || (await exists(disk)) || (await stageOf(nova, mark.snapshot)) !== 'accepted') return;
   logger.warn('Nova deleted a prepared disk without using it', { instance, image: mark.snapshot });
   await rejections.add(mark.snapshot, service, { isDisk: true });
+}
+
+async function guardBacking({ nova, logger }: WatchDeps, instance: string): Promise<AsyncDisposable | undefined> {
+  const files = instanceFilesOf(nova, instance);
+  const { snapshot, baseImage } = (await readMark(files.unusedMark)) ?? (await readMark(files.placedMark)) ?? {};
+  if (snapshot === undefined || baseImage === undefined) return undefined;
+  return keepBacking(
+    files,
+    { base: baseFilesOf(nova, baseImage).base, spare: baseFilesOf(nova, snapshot).base },
+    logger,
+  );
 }
 
 async function followDownload({ nova, clock, logger, signal }: WatchDeps, instance: string): Promise<void> {
@@ -126,13 +132,13 @@ async function followDownload({ nova, clock, logger, signal }: WatchDeps, instan
 
 async function followRebase({ nova, clock, logger, signal }: WatchDeps, instance: string): Promise<void> {
   const { disk, placedMark } = instanceFilesOf(nova, instance);
-  const { header, baseImage = '' } = (await readMark(placedMark)) ?? {};
+  const { header } = (await readMark(placedMark)) ?? {};
   const isPending = async (): Promise<boolean> => header !== undefined && header === (await headerOf(disk));
   for (let attempts = 0; await isPending(); attempts += 1) {
     if (attempts === MAX_FLATTEN_ATTEMPTS) throw new Error("qemu-img failed to remove the disk's backing file");
     if (await waitWhile(clock, isPending, { ...STEP, signal })) break;
     logger.warn('Nova did not rebase a prepared disk, so the disk writer is removing its backing file', { instance });
-    const flattening = flatten(disk, baseFilesOf(nova, baseImage).base, { signal });
+    const flattening = findBackingFile(nova, instance).then((backing) => flatten(disk, backing, { signal }));
     await flattening.catch((error: unknown) =>
       logger.warn('cannot remove the backing file of a prepared disk', { instance, error }),
     );

@@ -53,7 +53,12 @@ export function createWriterClient(settings: { readonly socketPath: string; read
         if (!ending.signal.aborted) unreadable = { error };
         request.destroy();
       });
-      const listeners = { [BUILT]: onBuilt, [CLONED]: onCloned, [NEXT]: credits.give, [DIFFERS]: credits.addDiffering };
+      const built = (): void => {
+        // From here on, a timeout would fail Nova's operation instead of giving it the ordinary download.
+        request.setTimeout(0);
+        onBuilt?.();
+      };
+      const listeners = { [BUILT]: built, [CLONED]: onCloned, [NEXT]: credits.give, [DIFFERS]: credits.addDiffering };
       return await readResponse<Result>(request, listeners);
     };
     return await withRequest(connection, head, exchange, { signal }).catch((error: unknown) => {
@@ -73,6 +78,7 @@ export function createWriterClient(settings: { readonly socketPath: string; read
         bodyOf(disk, channel, next),
       );
     },
+    isCheckingSignature: (download, abortOptions) => call('/is-checking-signature', download, abortOptions),
     findVerdict: (download) => call('/find-verdict', download),
     countRejection: (download) => call('/count-rejection', download),
     inspectBaseImage: (baseImage, abortOptions) => call('/look-at-base-image', baseImage, abortOptions),

@@ -34,11 +34,13 @@ const calls: Readonly<Record<string, Call>> = {
   '/look-at-base': (writer, { image = '', request = '', instance, diskFormat }) =>
     writer.inspectBase({ image, request, instance, diskFormat }),
   '/place': async (writer, fields, _, options) => {
-    if (fields.instance !== undefined)
+    const { instance, request = '', diskFormat } = fields;
+    if (instance !== undefined)
       throw refused('the node sent a disk without digests. Restart the node, because it is older than the disk writer');
-    return await writer.place({ ...baseFileOf(fields), request: fields.request ?? '' }, options);
+    return await writer.place({ ...baseFileOf(fields), request, diskFormat }, options);
   },
   '/place-disk': placeDisk,
+  '/is-checking-signature': (writer, { image = '', request = '' }) => writer.isCheckingSignature({ image, request }),
   '/find-verdict': (writer, { image = '', request = '' }) => writer.findVerdict({ image, request }),
   '/count-rejection': (writer, { image = '', request = '' }) => writer.countRejection({ image, request }),
   '/look-at-base-image': (writer, { image = '', diskFormat }, _, options) =>

@@ -57,6 +57,7 @@ export async function connectNova(node: NovaNode): Promise<void> {
       notes.noteDownload(image, caller);
     },
     noteMetadataRequest: (image, caller) => disks.noteMetadataRequest?.(image, caller),
+    isPlaced: async (image, caller) => (await disks.isPlaced?.(image, caller)) ?? false,
     noteStandby: () => use.noteStandby(),
     noteNoHash: unplanned.noteNoHash,
     plan(image, options) {
