@@ -3,7 +3,7 @@ import { spawn } from 'node:child_process';
 import { randomUUID } from 'node:crypto';
 import { once } from 'node:events';
 import { closeSync, openSync, rmSync, truncateSync } from 'node:fs';
-import { mkdir, rename, rm, writeFile } from 'node:fs/promises';
+import { mkdir, rename, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { createVirtualClock, silentLogger } from '@quarry/runtime';
 import { afterEach, beforeEach, expect, onTestFinished, test } from 'vitest';
@@ -13,8 +13,14 @@ import { lockPathOf } from '../src/writer/nova-locks.ts';
 import { openDiskWriter, type WriterProcess } from '../src/writer/open-disk-writer.ts';
 import { createNovaHost, placementOf, request, writerDeps, type NovaHost } from './support/nova-host.ts';
 
-/** Acquires the lock whose path is on each line of the input, and holds them all until it exits. */
-const NOVA_COMPUTE = `import fcntl, sys
+/**
+ * Its worker acquires the lock whose path is on each line of the input, and holds them all until the input ends. It is
+ * not named nova-compute, because the disk writers of concurrent tests would then read its settings.
+ */
+const NOVA_COMPUTE = `import fcntl, os, sys
+if os.fork():
+    os.wait()
+    sys.exit()
 files = []
 for line in sys.stdin:
     files.append(open(line.strip(), "a"))
@@ -34,17 +40,7 @@ describeWith(['qemu-utils', 'python3'], 'a host whose Nova rejects base files', 
   let nova: ReturnType<typeof startNova>;
 
   const startNova = () => {
-    // The disk writer refuses a Nova that ignores file modes.
-    const limits = process.getuid?.() === 0 ? ['--bounding-set', '-dac_override'] : [];
-    const script = join(host.nova.instancesPath, 'nova-compute');
-    const child = spawn('/usr/bin/setpriv', [
-      ...limits,
-      '/usr/bin/python3',
-      '-S',
-      script,
-      '--config-file',
-      `${script}.conf`,
-    ]);
+    const child = spawn('/usr/bin/python3', ['-Sc', NOVA_COMPUTE]);
     const exited = once(child, 'exit');
     return {
       async lock(image: string): Promise<void> {
@@ -52,7 +48,7 @@ describeWith(['qemu-utils', 'python3'], 'a host whose Nova rejects base files', 
         await once(child.stdout, 'data');
       },
       async stop(): Promise<void> {
-        child.kill('SIGKILL');
+        child.stdin.end();
         await exited;
       },
     };
@@ -82,9 +78,6 @@ describeWith(['qemu-utils', 'python3'], 'a host whose Nova rejects base files', 
   beforeEach(async () => {
     host = await createNovaHost();
     await mkdir(join(host.nova.instancesPath, 'locks'));
-    await writeFile(join(host.nova.instancesPath, 'nova-compute'), NOVA_COMPUTE);
-    const conf = `[DEFAULT]\ninstances_path = ${host.nova.instancesPath}\n`;
-    await writeFile(join(host.nova.instancesPath, 'nova-compute.conf'), conf);
     nova = startNova();
     await openWriter();
   });
