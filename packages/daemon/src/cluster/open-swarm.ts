@@ -87,6 +87,7 @@ const noHandlers: OwnHandlers = {
   onUpload() {},
   onNoSource() {},
   onSetting: async () => {},
+  onPurges: async () => {},
   onBanned() {},
   onRecipient() {},
 };
@@ -293,7 +294,8 @@ async function openParts(
   const issuer = deps.clusterKey && { publicKey: signer.publicKey, authority: deps.clusterKey };
   const settingDeps = { cluster: deps.cluster, issuer, ownLimit: limitOf, saved: deps.savedSettings };
   const onSetting: OwnHandlers['onSetting'] = (setting) => handlers.onSetting(setting);
-  const settings = createSettingsClient(client, { ...settingDeps, clock, logger, onSetting });
+  const onPurges: OwnHandlers['onPurges'] = (purges) => handlers.onPurges(purges);
+  const settings = createSettingsClient(client, { ...settingDeps, clock, logger, onSetting, onPurges });
   const calls = createPeerCalls({ network, client, clock });
 
   const scheduler = serveSegments(tracker, { network });

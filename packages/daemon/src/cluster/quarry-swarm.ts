@@ -82,6 +82,8 @@ export interface QuarrySwarm
 export interface SwarmHandlers extends PeerHandlers, ImageHandlers {
   /** Persists and applies a cluster setting. */
   readonly onSetting: (setting: ClusterSetting) => Promise<void>;
+  /** See `SettingsClientDeps.onPurges`. */
+  readonly onPurges: (settings: readonly ClusterSetting[]) => Promise<void>;
   /** Called when `recipients` gains a host. */
   readonly onRecipient: () => void;
   /** Called before a banned peer is disconnected, so that the ban can be persisted across restarts. */

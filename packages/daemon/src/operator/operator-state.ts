@@ -147,15 +147,13 @@ async function openSettingFile(directory: string, cluster: Uint8Array, warnings:
   const purges = new Map<string, number>();
   const purgeListeners: (() => void)[] = [];
   const notePurge = ({ change, issuedAtMs }: ClusterSetting): void => {
-    if (change.kind !== 'purge') return;
-    purges.set(change.target, issuedAtMs);
-    for (const listener of purgeListeners) listener();
+    if (change.kind === 'purge') purges.set(change.target, issuedAtMs);
   };
   all.forEach(notePurge);
   return {
     /** The time of the latest purge of each target. */
     purges: purges as ReadonlyMap<string, number>,
-    /** The listener is called after a new purge has been saved, and must not throw. */
+    /** The listener is called after new purges have been saved, and must not throw. */
     onPurge: (listener: () => void): void => void purgeListeners.push(listener),
     get all(): readonly ClusterSetting[] {
       return [...all.values()];
@@ -172,15 +170,17 @@ async function openSettingFile(directory: string, cluster: Uint8Array, warnings:
       return change?.kind === 'seederBudget' ? change.budget : undefined;
     },
     isBanned: (peer: PeerId): boolean => all.get(subjectOf({ change: { kind: 'unban', peer } }))?.change.kind === 'ban',
-    /** Saves a setting, replacing any earlier setting on the same subject. */
-    keep: (setting: ClusterSetting): Promise<void> =>
+    /** Saves settings, replacing any earlier ones on the same subjects. */
+    keep: (...settings: readonly ClusterSetting[]): Promise<void> =>
       saving.run(async () => {
-        if (!isNewIn(all, setting)) return;
-        const next = new Map(all).set(subjectOf(setting), setting);
-        const file = fileOf(setting);
-        await file.write(() => next.values().filter((one) => fileOf(one) === file));
-        all.set(subjectOf(setting), setting);
-        notePurge(setting);
+        const next = new Map(all);
+        for (const setting of settings) if (isNewIn(next, setting)) next.set(subjectOf(setting), setting);
+        const added = [...next].flatMap(([subject, setting]) => (all.get(subject) === setting ? [] : setting));
+        for (const file of new Set(added.map(fileOf)))
+          await file.write(() => next.values().filter((one) => fileOf(one) === file));
+        for (const setting of added) all.set(subjectOf(setting), setting);
+        added.forEach(notePurge);
+        if (added.some(({ change }) => change.kind === 'purge')) for (const listener of purgeListeners) listener();
       }),
   };
 }

@@ -39,6 +39,8 @@ export interface SettingsClientDeps {
    * tracker.
    */
   readonly onSetting: (setting: ClusterSetting) => Promise<void>;
+  /** Like `onSetting`, for the purges of other hosts. A new host receives thousands of them, so they come in batches. */
+  readonly onPurges: (settings: readonly ClusterSetting[]) => Promise<void>;
 }
 
 export interface IssueReport {
@@ -96,6 +98,7 @@ export function createSettingsClient(client: TrackerClient, deps: SettingsClient
       .run(signIfChanged)
       .catch((error: unknown) => logger.error('cannot send the Glance read limit to other hosts', { error }));
   };
+  const receivePurge = createPurgeBatches(deps, followed, lock);
   const receive = (setting: ClusterSetting, needsConfirmation: boolean): void => {
     if (!received || !isNewIn(received, setting) || !isNewIn(followed, setting)) return;
     if (!isSignedByCluster(setting, deps.cluster)) {
@@ -103,9 +106,13 @@ export function createSettingsClient(client: TrackerClient, deps: SettingsClient
       return logger.warn('received a forged cluster setting from the tracker', { tracker: client.current()?.peer });
     }
     received.set(subjectOf(setting), setting);
+    const confirm = (): void => {
+      if (needsConfirmation) send({ kind: 'confirmed', settings: [encodeSetting(setting)] });
+    };
+    if (setting.change.kind === 'purge') return receivePurge(setting, confirm);
     const accept = async (): Promise<void> => {
       if (!(await follow(setting))) return;
-      if (needsConfirmation) send({ kind: 'confirmed', settings: [encodeSetting(setting)] });
+      confirm();
       if (setting.change.kind === 'seederBudget') signLimit();
     };
     lock
@@ -158,6 +165,30 @@ export function createSettingsClient(client: TrackerClient, deps: SettingsClient
       send({ kind: 'issued', settings: [encodeSetting(setting)] });
       return await confirming;
     },
+  };
+}
+
+/** Returns a function that queues a purge. All purges that are queued when the lock becomes free are applied together. */
+function createPurgeBatches(
+  { onPurges, logger }: SettingsClientDeps,
+  followed: Map<string, ClusterSetting>,
+  lock: ReturnType<typeof createSemaphore>,
+): (setting: ClusterSetting, onApplied: () => void) => void {
+  const queued: { readonly setting: ClusterSetting; readonly onApplied: () => void }[] = [];
+  const apply = async (): Promise<void> => {
+    await Promise.resolve(); // lets the rest of the message join the batch
+    const batch = queued.splice(0).filter(({ setting }) => isNewIn(followed, setting));
+    if (batch.length > 0) await onPurges(batch.map(({ setting }) => setting));
+    for (const { setting, onApplied } of batch) {
+      if (isNewIn(followed, setting)) followed.set(subjectOf(setting), setting);
+      onApplied();
+    }
+  };
+  return (setting, onApplied) => {
+    if (queued.push({ setting, onApplied }) > 1) return;
+    lock
+      .run(apply)
+      .catch((error: unknown) => logger.error('cannot apply a cluster setting', { subject: 'purge', error }));
   };
 }
 

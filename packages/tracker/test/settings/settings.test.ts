@@ -81,7 +81,12 @@ function createWorld() {
         followed.push(change);
       };
       serveSettings(host.tracker, counted({}));
-      const deps = { issuer, ownLimit: () => unlimited, clock, logger: silentLogger, saved: [], ...chosen, onSetting };
+      const onPurges = async (purges: readonly ClusterSetting[]): Promise<void> => {
+        await chosen.onPurges?.(purges);
+        followed.push(...purges.map(({ change }) => change));
+      };
+      const defaults = { issuer, ownLimit: () => unlimited, clock, logger: silentLogger, saved: [] };
+      const deps = { ...defaults, ...chosen, onSetting, onPurges };
       const settings = createSettingsClient(host.client, counted(deps));
       host.start();
       const issue = async (change: SettingChange, withinMs = 3000) => {
@@ -115,6 +120,15 @@ async function start() {
   await world.clock.advance(5000);
   return { ...world, seeder, a, b };
 }
+
+test('a new host applies all earlier purges at once', async () => {
+  const { seeder, add, clock } = await start();
+  for (let target = 0; target < 20; target += 1) await seeder.issue({ kind: 'purge', target: `${target}` }, 500);
+  const batches: number[] = [];
+  add('c', { onPurges: async ({ length }) => void batches.push(length) });
+  await clock.advance(5000);
+  expect(batches).toEqual([20]);
+});
 
 describe('the signed encoding of a setting', () => {
   const changes: readonly SettingChange[] = [

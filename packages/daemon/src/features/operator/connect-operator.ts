@@ -46,7 +46,7 @@ export function connectOperator(node: Node): void {
   node.addRoutes(routes.map((route) => forwarding(route, { self: self.peer, findPeer, swarm, hostNames, clock })));
   swarm.setPaused(operator.state.value.isPaused);
   if (operator.settings.seederBudget) swarm.setSignedLimit(operator.settings.seederBudget);
-  swarm.handle({ onSetting: (setting) => live.follow(setting) });
+  swarm.handle({ onSetting: (setting) => live.follow(setting), onPurges: (purges) => live.followPurges(purges) });
 }
 
 /** Resolves a host specified by an operator to its peer ID, including offline and banned hosts. */

@@ -123,6 +123,14 @@ export function createLiveControl(deps: LiveControlDeps) {
         note({ before, after: { limits: limits(), bans: banned.all.length } });
       });
     },
+    /** Called by the swarm for the purges that arrive together. Each issuer's share gets one entry in the audit log. */
+    async followPurges(purges: readonly ClusterSetting[]): Promise<void> {
+      for (const [peer, own] of Map.groupBy(purges, ({ issuer }) => peerOfPublicKey(issuer))) {
+        const what = own.length > 1 ? { kind: 'purge', count: own.length } : own[0]?.change;
+        const keep = (): Promise<void> => settings.keep(...own);
+        await (peer === self ? keep() : audit.record({ action: 'order', who: { via: 'swarm', peer }, what }, keep));
+      }
+    },
   };
 }
 
