@@ -20,32 +20,44 @@ export interface Tombstone {
    * image.
    */
   readonly isPurge: boolean;
+  /** Whether the image is merely no longer public, so that its private records remain valid. */
+  readonly isPublicOnly: boolean;
   /** The encoded tombstone. */
   readonly signed: Uint8Array;
 }
+
+/** At most one of the fields is true. With neither, the image was deleted. */
+export type TombstoneKind = Partial<Pick<Tombstone, 'isPurge' | 'isPublicOnly'>>;
 
 /** How long a tombstone remains valid. */
 export const TOMBSTONE_MS: number = 24 * 3_600_000;
 
 const MAGIC = 'QTS2';
 const PURGE_MARK = 1;
+const PUBLIC_ONLY_MARK = 2;
 const CONTEXT = Buffer.from('quarry tombstone v2\0', 'latin1');
 
 export async function signTombstone(
   key: ImageKey,
   deletedAtMs: number,
   host: Signer,
-  { isPurge }: Pick<Tombstone, 'isPurge'> = { isPurge: false },
+  { isPurge = false, isPublicOnly = false }: TombstoneKind = {},
 ): Promise<Tombstone> {
   const signer = authorityOf(host);
   const writer = new ByteWriter();
   writer.magic(MAGIC);
   writer.varint(deletedAtMs);
   writer.raw(signer.publicKey);
-  if (isPurge) writer.varint(PURGE_MARK);
+  if (isPurge || isPublicOnly) writer.varint(isPurge ? PURGE_MARK : PUBLIC_ONLY_MARK);
   const statement = writer.finish();
   const signature = await signer.sign(Buffer.concat([CONTEXT, encodeImageKey(key), statement]));
-  return { author: signer.publicKey, deletedAtMs, isPurge, signed: Buffer.concat([statement, signature]) };
+  return {
+    author: signer.publicKey,
+    deletedAtMs,
+    isPurge,
+    isPublicOnly,
+    signed: Buffer.concat([statement, signature]),
+  };
 }
 
 /**
@@ -58,12 +70,13 @@ export function openTombstone(bytes: Uint8Array, key: ImageKey): Tombstone | und
     reader.magic(MAGIC);
     const deletedAtMs = reader.varint();
     const author = reader.copy(PUBLIC_KEY_BYTES);
-    const isPurge = reader.remaining > SIGNATURE_BYTES && reader.varint() === PURGE_MARK;
+    const mark = reader.remaining > SIGNATURE_BYTES ? reader.varint() : undefined;
     const signature = reader.view(SIGNATURE_BYTES);
     reader.end();
     const covered = Buffer.concat([CONTEXT, encodeImageKey(key), bytes.subarray(0, -SIGNATURE_BYTES)]);
     if (!isSignedBy(author, covered, signature)) return undefined;
-    return { author, deletedAtMs, isPurge, signed: new Uint8Array(bytes) };
+    const kind = { isPurge: mark === PURGE_MARK, isPublicOnly: mark === PUBLIC_ONLY_MARK };
+    return { author, deletedAtMs, ...kind, signed: new Uint8Array(bytes) };
   } catch (error) {
     if (error instanceof ContentError) return undefined;
     throw error;

@@ -197,11 +197,13 @@ describe('FORMAT.md', () => {
     expect(openTombstone(signed, { ...key, imageBytes: 1 })).toBeUndefined();
   });
 
-  test("a tombstone's signature covers its purge flag", async () => {
+  test("a tombstone's signature covers its kind", async () => {
     const key = { ref: imageRef('a'), imageBytes: 1, hash: { algorithm: 'sha256', value: 'f'.repeat(64) } } as const;
     const deleted = await signTombstone(key, 1, rfcSigner);
     const purged = await signTombstone(key, 1, rfcSigner, { isPurge: true });
     expect([deleted, purged].map(({ signed }) => openTombstone(signed, key)?.isPurge)).toEqual([false, true]);
+    const withdrawn = await signTombstone(key, 1, rfcSigner, { isPublicOnly: true });
+    expect(openTombstone(withdrawn.signed, key)).toMatchObject({ isPurge: false, isPublicOnly: true });
     const forged = Buffer.concat([purged.signed.subarray(0, -64), deleted.signed.subarray(-64)]);
     expect(openTombstone(forged, key)).toBeUndefined();
   });

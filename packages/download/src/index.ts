@@ -20,6 +20,7 @@ export {
   fillFromSwarm,
   type DescribedManifest,
 } from './fill-manifest.ts';
+export { signedRecord } from './images/blob-messages.ts';
 export { createClusterImages } from './images/cluster-images.ts';
 export { digestOfContent } from './images/digest-of-content.ts';
 export type * from './images/images-port.ts';

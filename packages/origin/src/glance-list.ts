@@ -43,6 +43,7 @@ async function* listVisibilities(
   query: Readonly<Record<string, string>>,
   onSkipped: ListOptions['onSkipped'],
 ): AsyncGenerator<GlanceMetadata, void, undefined> {
+  if (query.visibility !== undefined) return yield* listPages(getPage, query, onSkipped);
   try {
     yield* listPages(getPage, { ...query, visibility: 'all' }, onSkipped);
   } catch (error) {

@@ -39,9 +39,16 @@ export interface GlanceOrigin extends Origin {
    * be missed. Unlike `list`, it includes entries that have a `problem`, and calls `onSkipped` only for entries without
    * a valid ID.
    */
-  listMetadata(options?: ListOptions & { readonly changedSinceMs?: number | undefined }): AsyncIterable<GlanceListing>;
+  listMetadata(options?: ListOptions & ListFilter): AsyncIterable<GlanceListing>;
   /** Whether Glance has asked this account to wait, and that time has not passed yet. */
   readonly isThrottled: () => boolean;
+}
+
+interface ListFilter {
+  readonly changedSinceMs?: number | undefined;
+  readonly visibility?: 'public' | 'community';
+  /** A project ID. */
+  readonly owner?: string;
 }
 
 /** An image's Glance metadata, and the corresponding `OriginImage` if its data is readable. */
@@ -129,11 +136,15 @@ export function createGlanceOrigin({ clock, token }: GlanceOriginDeps, options: 
           else onSkipped?.({ name: metadata.name, reason: metadata.problem });
         }
       }),
-    listMetadata: ({ signal, changedSinceMs, onSkipped } = {}) =>
+    listMetadata: ({ signal, changedSinceMs, visibility, owner, onSkipped } = {}) =>
       scope.stream(signal, async function* list(call) {
         const since = changedSinceMs === undefined ? undefined : new Date(changedSinceMs).toISOString().slice(0, 19);
-        for await (const metadata of listPages(since ? { updated_at: `gte:${since}Z` } : {}, call, onSkipped))
-          yield listingOf(metadata);
+        const filter = {
+          ...(since && { updated_at: `gte:${since}Z` }),
+          ...(visibility && { visibility }),
+          ...(owner && { owner }),
+        };
+        for await (const metadata of listPages(filter, call, onSkipped)) yield listingOf(metadata);
       }),
     open(image, { offset, length, signal, onSkip } = {}) {
       const range = rangeOf(image, { offset, length });

@@ -18,8 +18,8 @@ import { failed, readJson, type HttpResponse } from './http-client.ts';
 import { httpStatus } from './status-error.ts';
 
 export type GlancePresence =
-  /** `hash` is undefined if the image has no data. */
-  | { readonly kind: 'present'; readonly hash: ImageHash | undefined }
+  /** `hash` is undefined if the image has no data. `isPublic` means that every user can download it. */
+  | { readonly kind: 'present'; readonly hash: ImageHash | undefined; readonly isPublic: boolean }
   /**
    * - `hidden`: the image is not visible to the token.
    * - `deleted`: Glance has a record of the deletion.
@@ -54,7 +54,8 @@ export async function findPresence(
   const presenceIn = async (response: HttpResponse): Promise<GlancePresence> => {
     const { status, hash, dedupScope } = metadataOf(await readJson(response, what, 'Glance'), ref);
     if (status === 'deactivated' && dedupScope !== publicScope) return { kind: 'locked' };
-    return status === 'deleted' || status === 'pending_delete' ? { kind: 'deleted' } : { kind: 'present', hash };
+    if (status === 'deleted' || status === 'pending_delete') return { kind: 'deleted' };
+    return { kind: 'present', hash, isPublic: status === 'active' && dedupScope === publicScope };
   };
 
   const details = await get(`/${ref}`, what);

@@ -137,6 +137,11 @@ export function isPrivate({ dedupScope = publicScope }: { readonly dedupScope?: 
   return dedupScope !== publicScope;
 }
 
+/** Whether every user could download this Glance image when the seeder last saw it. */
+export function isPublicInGlance({ dedupScope, content, hash }: WatchedImage): boolean {
+  return dedupScope === publicScope && content !== '' && hash !== undefined;
+}
+
 /** Whether a private image has used up its single background read. */
 export function wasReadInBackground({ backgroundBytes = 0, imageBytes }: WatchedImage): boolean {
   return backgroundBytes > 0 && backgroundBytes >= imageBytes;

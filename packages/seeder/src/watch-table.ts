@@ -16,7 +16,7 @@ import { createReadAllowances, type ReadAllowances } from './read-allowances.ts'
 import type { ReadSlots } from './read-order.ts';
 import { createSettling } from './settling.ts';
 import type { WatchPolicy } from './watch-policy.ts';
-import { isPrivate, wasReadInBackground } from './watch-state.ts';
+import { isPrivate, isPublicInGlance, wasReadInBackground } from './watch-state.ts';
 import type { ListedImage, Purge, WatchedImage, WatchStage, WatchState } from './watch-state.ts';
 
 const OF_OPERATOR = { visibility: 'public', owner: undefined, imageBytes: 0 } as const;
@@ -35,6 +35,8 @@ export interface ListOutcome {
    * Private images that are seeded here but have since been deactivated. The caller handles them like `absent` images.
    */
   readonly deactivated: readonly WatchedImage[];
+  /** The previous entries of the images that are no longer public. The caller withdraws them. */
+  readonly withdrawn: readonly WatchedImage[];
   /**
    * Set if suspiciously many images are missing, which suggests that the seeder has lost its permissions. The caller
    * then deletes only the images that the origin confirms as deleted, until an operator confirms the rest.
@@ -56,12 +58,12 @@ export interface WatchTable {
   list(images: readonly ListedImage[], facts: ListFacts): ListOutcome;
   /**
    * Updates the table with the metadata of a single image that a host has mentioned. For `isRequested`, see
-   * `evaluateImage`.
+   * `evaluateImage`. Returns the previous entry if the image is no longer public.
    */
   show(
     image: ListedImage,
     facts: { readonly wallMs: number; readonly isRequested: boolean; readonly mayRestore?: (purge: Purge) => boolean },
-  ): void;
+  ): WatchedImage | undefined;
   /** Skips the images that a new purge applies to. Returns those that this seeder had signed after the purge. */
   applyPurges(): readonly ImageRef[];
   /**
@@ -156,6 +158,7 @@ export function createWatchTable(
       let added = 0;
       let changed = 0;
       const deactivated: WatchedImage[] = [];
+      const withdrawn: WatchedImage[] = [];
       if (refs.size === 0) settling.beginList();
       for (const image of listed) {
         refs.add(image.ref);
@@ -168,16 +171,22 @@ export function createWatchTable(
         if (!known) added += 1;
         else if (now.content !== known.content || now.dedupScope !== known.dedupScope || now.stage !== known.stage)
           changed += 1;
+        if (isWithdrawn(known, now)) withdrawn.push(known);
         put(now);
       }
-      if (!isWhole) return { listed: refs.size, added, changed, absent: [], deactivated, suspended: undefined };
+      const outcome = { listed: refs.size, added, changed, deactivated, withdrawn };
+      if (!isWhole) return { ...outcome, absent: [], suspended: undefined };
       listedAtMs = wallMs;
       settling.endList(refs);
       allowances.prune((ref) => refs.has(ref), wallMs);
-      const { absent, suspended } = findAbsent(index, refs, { wallMs, areDeletionsConfirmed });
-      return { listed: refs.size, added, changed, absent, deactivated, suspended };
+      return { ...outcome, ...findAbsent(index, refs, { wallMs, areDeletionsConfirmed }) };
     },
-    show: (image, facts) => put(evaluated(image, images.get(image.ref), { ...rules, ...facts })),
+    show(image, facts) {
+      const known = images.get(image.ref);
+      const now = evaluated(image, known, { ...rules, ...facts });
+      put(now);
+      return isWithdrawn(known, now) ? known : undefined;
+    },
     applyPurges: () => applyPurges(index, findPurge),
 
     request: (ref, demand) => request(index, ref, demand),
@@ -255,6 +264,11 @@ export function createWatchTable(
     counts: () => ({ ...index.counts }),
     state: () => ({ markMs, listedAtMs, images: [...images.values()] }),
   };
+}
+
+function isWithdrawn(known: WatchedImage | undefined, now: WatchedImage): known is WatchedImage {
+  if (!known || !isPublicInGlance(known)) return false;
+  return !isPublicInGlance(now) || now.hash?.value !== known.hash?.value;
 }
 
 function applyPurges(index: ImageIndex, findPurge: FindPurge): ImageRef[] {

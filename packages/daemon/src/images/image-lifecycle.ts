@@ -1,6 +1,7 @@
 /** Looks up and deletes images. */
 import { asImage, imageKeyOf, imageRef, possibleRawImageRef, publicScope } from '@quarry/content';
 import type { ImageCatalog, ImageRecord, ImageRef, Manifest, Origin, PackId, PackCache } from '@quarry/content';
+import type { TombstoneKind } from '@quarry/content';
 import { usableRecords, type Trust } from '@quarry/download';
 import { removeImage, removeOrphanedPacks } from '@quarry/image';
 import type { PinService } from '@quarry/pins';
@@ -52,7 +53,7 @@ export interface ImageLifecycle {
    * If this host is a seeder, tells every member to delete an image. An image without a hash has no key, so no
    * tombstone can be published for it.
    */
-  publishTombstone(image: Parameters<typeof imageKeyOf>[0], options?: { readonly isPurge: boolean }): Promise<void>;
+  publishTombstone(image: Parameters<typeof imageKeyOf>[0], kind?: TombstoneKind): Promise<void>;
   /** Finds an image's signed manifest, first locally and then on other members. */
   find(
     image: string,

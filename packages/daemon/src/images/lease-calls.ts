@@ -1,9 +1,10 @@
 /**
- * The client and server sides of the `leases` call, with which a host asks a seeder which private images it is allowed
- * to retain.
+ * The client and server sides of the `leases` call, with which a host asks a seeder which images it is allowed to
+ * retain.
  */
-import { deriveImageSecret, isImageProof, makeImageProof } from '@quarry/content';
-import type { ImageKey, Signer } from '@quarry/content';
+import { asImage, authorityOf, deriveImageSecret, isImageProof, isOfImage, makeImageProof } from '@quarry/content';
+import { publicScope, type ImageKey, type ImageRecord, type Signer } from '@quarry/content';
+import { isTrusted } from '@quarry/download';
 import type { Network } from '@quarry/network';
 import { createRequestLimit, SwarmError } from '@quarry/network/messages';
 import { within } from '@quarry/runtime';
@@ -23,6 +24,8 @@ export interface LeasedImage {
   readonly key: ImageKey;
   /** Undefined if none of this cluster's seeders has signed the image. */
   readonly secret: Uint8Array | undefined;
+  /** Set instead of `secret` for a public image: a signed record of the image or its raw image. */
+  readonly publicRecord?: ImageRecord | undefined;
 }
 
 const CALL_NAME = 'leases';
@@ -44,13 +47,17 @@ export async function* requestLeases(
     throw new SwarmError('SWARM_REFUSED', 'the peer does not have a seeder certificate');
   for (let first = 0; first < images.length; first += MAX_LEASES_PER_CALL) {
     const part = images.slice(first, first + MAX_LEASES_PER_CALL);
-    const leases = part.map(({ key, secret }) => ({
+    const leases = part.map(({ key, secret, publicRecord }) => ({
       key,
+      publicRecord,
       proof: secret ? makeImageProof(secret, network.peerId, peer) : new Uint8Array(),
     }));
     const options = { signal, maxBytes: MAX_MESSAGE_BYTES };
     const answer = leaseAnswer.decode(await network.call(peer, CALL_NAME, leaseRequest.encode({ leases }), options));
-    for (const [index, image] of part.entries()) yield [image, answer.leases[index]?.verdict ?? 'unknown'];
+    for (const [index, image] of part.entries()) {
+      const { verdict = 'unknown', isPurged } = answer.leases[index] ?? {};
+      yield [image, isPurged ? 'purged' : verdict];
+    }
   }
 }
 
@@ -73,10 +80,18 @@ export function serveLeases(
     // Check no proofs yet, because their signatures would delay the listing.
     if (awaitsListing()) return leaseAnswer.encode({ leases: wanted.map(() => ({ verdict: 'pending' })) });
     const leases = [];
-    for (const { key, proof } of wanted) {
-      const isProven = isImageProof(proof, await deriveImageSecret(signer, key), peer, network.peerId);
-      leases.push({ verdict: answer(key, { isProven }) });
+    for (const { key, proof, publicRecord } of wanted) {
+      const isProven = !publicRecord && isImageProof(proof, await deriveImageSecret(signer, key), peer, network.peerId);
+      const wasPublic = publicRecord !== undefined && provesPublic(signer, key, publicRecord);
+      const verdict = answer(key, { isProven, publicRecord: wasPublic ? publicRecord : undefined });
+      leases.push(verdict === 'purged' ? ({ verdict: 'unknown', isPurged: true } as const) : { verdict });
     }
     return leaseAnswer.encode({ leases });
   });
+}
+
+/** Decoding has already verified the record's signature. */
+function provesPublic(signer: Signer, key: ImageKey, record: ImageRecord): boolean {
+  const isOfCluster = isTrusted({ keys: [authorityOf(signer).publicKey] }, record);
+  return isOfCluster && record.dedupScope === publicScope && asImage(record).ref === key.ref && isOfImage(key)(record);
 }

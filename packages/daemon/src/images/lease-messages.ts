@@ -1,6 +1,7 @@
 /** Request and response messages for the `leases` call. */
 import { decodeImageKey, encodeImageKey, limits } from '@quarry/content';
-import type { ImageKey } from '@quarry/content';
+import type { ImageKey, ImageRecord } from '@quarry/content';
+import { signedRecord } from '@quarry/download';
 import { pb } from '@quarry/network/messages';
 import type { Message } from '@quarry/network/messages';
 import type { LeaseVerdict } from '@quarry/seeder/watch';
@@ -14,6 +15,8 @@ interface WantedLease {
    * Proof that the host knows the image's secret (see `makeImageProof`). Empty if no seeder has signed the image yet.
    */
   readonly proof: Uint8Array;
+  /** Replaces the proof for a public image. */
+  readonly publicRecord?: ImageRecord | undefined;
 }
 
 interface LeaseRequest {
@@ -21,7 +24,9 @@ interface LeaseRequest {
 }
 
 interface DecidedLease {
-  readonly verdict: LeaseVerdict;
+  readonly verdict: Exclude<LeaseVerdict, 'purged'>;
+  /** Turns `unknown` into `purged`. */
+  readonly isPurged?: boolean | undefined;
 }
 
 interface LeaseAnswer {
@@ -32,6 +37,7 @@ interface LeaseAnswer {
 const wantedLease = pb.message<WantedLease>('WantedLease', {
   key: [1, pb.mapped<ImageKey, Uint8Array>(pb.bytes(512), { encode: encodeImageKey, decode: decodeImageKey })],
   proof: [2, pb.bytes(limits.digestBytes)],
+  publicRecord: [3, pb.optional(signedRecord)],
 });
 
 export const leaseRequest: Message<LeaseRequest> = pb.message<LeaseRequest>('LeaseRequest', {
@@ -40,6 +46,7 @@ export const leaseRequest: Message<LeaseRequest> = pb.message<LeaseRequest>('Lea
 
 const decidedLease = pb.message<DecidedLease>('DecidedLease', {
   verdict: [1, pb.oneOf(['unknown', 'renewed', 'refused', 'pending'])],
+  isPurged: [2, pb.optional(pb.bool)],
 });
 
 export const leaseAnswer: Message<LeaseAnswer> = pb.message<LeaseAnswer>('LeaseAnswer', {

@@ -1,4 +1,4 @@
-/** Wires the private image leases to this daemon's seeders, downloads and data directory. */
+/** Wires the image leases to this daemon's seeders, downloads and data directory. */
 import { join } from 'node:path';
 import { moveToFront, readSaved, replaceFile } from '@quarry/runtime';
 import type { Lifecycle } from '@quarry/runtime';
@@ -47,6 +47,10 @@ export async function connectLeases(parts: LeaseParts, lifecycle: Lifecycle): Pr
   };
   const leases = new Leases(deps, saved, lifecycle);
   lifecycle.onClose('the private image leases', () => leases.settled());
-  swarm.handle({ onTrustedTracker: () => leases.renewNow() });
+  swarm.handle({
+    onTrustedTracker: () => leases.renewNow(),
+    // A seeder cannot withhold anything until its first poll, because every download would go to the store.
+    isWithheld: (record) => self.role !== 'seeder' && leases.isUnconfirmed(record),
+  });
   return leases;
 }

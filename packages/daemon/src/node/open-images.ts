@@ -2,7 +2,7 @@
  * Opens the components in `images/`:
  *   openstack-files   keeps Glance and Nova files out of the public dedup scope
  *   image-lifecycle   looks up and deletes images
- *   leases            deletes private images whose lease no seeder renews
+ *   leases            deletes private images whose lease no seeder renews, and those that are no longer public
  *   offers            offers the images that this node has chunked to the seeders
  *   retired-packs     decides how long a seeder retains the pack descriptors of a deleted public image
  *   public-history    remembers on a seeder which retired images were public
@@ -10,7 +10,7 @@
  *   cache-budget      evicts images when the cache is too large
  *   image-names, image-demand, list-images, purge-images: support operator commands
  */
-import { isOfImage } from '@quarry/content';
+import { isOfImage, publicScope } from '@quarry/content';
 import type { ImageRecord, ImageRef, Origin } from '@quarry/content';
 import { limitedOrigin, type FoundManifest } from '@quarry/download';
 import { groupByPeer } from '@quarry/network';
@@ -107,13 +107,13 @@ export async function openImages({ base, disk, operator, cluster }: ImageParts, 
       // Ignore the error, because the origin needs the same token and reports why it is unavailable.
       return glance && { authToken: await token?.().catch(() => undefined) };
     },
-    onTombstoned(ref, key, publishers, { isPurge }) {
+    onTombstoned(ref, key, publishers, { isPurge, isPublicOnly }) {
+      const isCovered = (record: ImageRecord): boolean =>
+        isOfImage(key)(record) &&
+        isFromOneOf(publishers, record) &&
+        (!isPublicOnly || record.dedupScope === publicScope);
       imageLifecycle
-        .forget(
-          ref,
-          isPurge ? 'purged' : 'deleted',
-          (record) => isOfImage(key)(record) && isFromOneOf(publishers, record),
-        )
+        .forget(ref, isPurge ? 'purged' : 'deleted', isCovered)
         .catch((error: unknown) => logger.error('cannot delete an image', { image: ref, error }));
     },
   });

@@ -1,4 +1,4 @@
-// Tests when a host automatically deletes private images. Uses a real seeder, a virtual clock and an in-memory network.
+// Tests when a host automatically deletes images. Uses a real seeder, a virtual clock and an in-memory network.
 import { asImage, authorityOf, dedupScope, imageRef, publicScope, signImageRecord } from '@quarry/content';
 import type { ImageKey, PeerId, Signer } from '@quarry/content';
 import { sampleManifest } from '@quarry/content/conformance';
@@ -65,6 +65,15 @@ async function createWorld() {
       glance.add(createSeededRandom(count).bytes(1000), { os_hash_algo: 'sha256', os_hash_value: key.hash.value });
       for (const part of parts) await publish({ ...host, signer: author }, count, part);
       return key;
+    },
+    /** Adds a community image to Glance, and its record to the host. */
+    addPublic: async (author: Signer = signer) => {
+      count += 1;
+      const key = glance.add(createSeededRandom(count).bytes(1000), { visibility: 'community' });
+      const fields = { ...key, dedupScope: publicScope, manifest: sampleManifest(1).id, publishedAtMs: 0 };
+      const record = await signImageRecord(fields, author);
+      await disk.catalog.putRecord(record);
+      return { ...key, record };
     },
     restart: async (): Promise<Leases> => {
       running.abort();
@@ -168,6 +177,53 @@ test('follows the first seeder that returns a definite verdict, and ignores a no
   await restart();
   await clock.advance(5 * MINUTE_MS);
   expect(await left()).toEqual([living.ref]);
+});
+
+test('deletes the images that stopped being public while the host was off, and withholds them until it knows', async () => {
+  const { addPublic, restart, left, glance, facts, clock } = await createWorld();
+  const [kept, deleted, hidden] = [await addPublic(), await addPublic(), await addPublic()];
+  glance.remove(deleted.ref);
+  glance.hidden.add(hidden.ref);
+  for (const fields of [{ visibility: 'private' }, { visibility: 'shared' }, { status: 'deactivated' }])
+    glance.change((await addPublic()).ref, fields);
+  Object.assign(facts, { day: 30, awaitsListing: true });
+  const leases = await restart();
+  expect([leases.isUnconfirmed(kept.record), await left()]).toEqual([true, expect.objectContaining({ length: 6 })]);
+  facts.awaitsListing = false;
+  await clock.advance(MINUTE_MS);
+  expect([leases.isUnconfirmed(kept.record), await left()]).toEqual([false, [kept.ref]]);
+});
+
+test('keeps sharing a public image for as long as Glance fails or no seeder responds', async () => {
+  const { addPublic, restart, left, glance, facts } = await createWorld();
+  const { ref, record } = await addPublic();
+  glance.api.presenceOf = () => Promise.reject(new Error('HTTP 503'));
+  await restart();
+  facts.isPartitioned = true;
+  for (facts.day of [20, 40]) expect((await restart()).isUnconfirmed(record)).toBe(false);
+  expect(await left()).toEqual([ref]);
+});
+
+test('deletes a private image that one seeder knows as purged, unless another has restored it', async () => {
+  const { add, restart, left, serve, facts } = await createWorld();
+  const { ref } = await add();
+  serve('purging', 'seeder', () => 'purged');
+  facts.seeders = ['purging', 'seeder'];
+  await restart();
+  expect(await left()).toEqual([ref]);
+  facts.seeders = ['purging', 'dead'];
+  await restart();
+  expect(await left()).toEqual([]);
+});
+
+test('a public record that no seeder has signed for the image causes no Glance request', async () => {
+  const world = await createWorld();
+  const [own, signed] = [await world.addPublic(createSigner()), await world.addPublic()];
+  const images = [own, signed].map(({ record }) => ({ key: own, secret: undefined, publicRecord: record }));
+  const answers = requestLeases(world, addressOf('seeder'), images, new AbortController());
+  const verdicts = Array.fromAsync(answers, ([, verdict]) => verdict);
+  await world.clock.advance(MINUTE_MS);
+  expect([await verdicts, world.glance.use.presences]).toEqual([['unknown', 'unknown'], 0]);
 });
 
 test("a lease request without the image's secret reveals nothing about the image and causes no Glance request", async () => {

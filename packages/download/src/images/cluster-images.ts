@@ -50,6 +50,7 @@ export function createClusterImages(deps: ClusterImagesDeps): ClusterImages {
     tombstones,
     recent,
     isTrusted,
+    isWithheld: (record) => handlers?.isWithheld?.(record) === true,
     isSeeder: isTrusted({ authority: authorityOf(deps.signer).publicKey }),
     requestFromPeer: createRequestFromPeer(deps, closing.signal),
     seeders: () => [...tracker.members().keys()].filter((peer) => tracker.isSeeder(peer)),

@@ -13,6 +13,8 @@ export interface ImagesContext extends ClusterImagesDeps {
   readonly recent: Recent;
   readonly requestFromPeer: RequestFromPeer;
   readonly isTrusted: (record: ImageRecord) => boolean;
+  /** See `ImageHandlers.isWithheld`. */
+  readonly isWithheld: (record: ImageRecord) => boolean;
   readonly isSeeder: boolean;
   /** Returns the cluster members that are seeders. */
   readonly seeders: () => PeerId[];

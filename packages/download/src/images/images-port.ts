@@ -1,5 +1,5 @@
 import type { ImageCatalog, ImageKey, ImageRecord, ImageRef, Manifest, PackDescriptor, PackId } from '@quarry/content';
-import type { PackCache, PeerId, Signer, Swarm } from '@quarry/content';
+import type { PackCache, PeerId, Signer, Swarm, TombstoneKind } from '@quarry/content';
 import type { Network } from '@quarry/network';
 import type { Abortable, Clock, Logger, Random, AbortOptions } from '@quarry/runtime';
 import type { Fetcher, TrackerClient } from '@quarry/tracker';
@@ -40,6 +40,8 @@ export interface ImageHandlers {
   readonly findOwnTokens: () => Promise<GlanceTokens | undefined>;
   /** Whether an operator's purge covers the record, which then counts as tombstoned for good. */
   readonly isPurged?: (record: ImageRecord) => boolean;
+  /** Whether peers must not receive this local record yet, because the image may have stopped being public. */
+  readonly isWithheld?: (record: ImageRecord) => boolean;
   /**
    * Called when an image was tombstoned on any host. The handler deletes the records of the given publishers, and must
    * not throw.
@@ -48,7 +50,7 @@ export interface ImageHandlers {
     ref: ImageRef,
     key: ImageKey,
     publishers: readonly Uint8Array[],
-    tombstone: { readonly isPurge: boolean },
+    tombstone: TombstoneKind,
   ) => void;
   /**
    * Called when this host has connected to a trusted tracker: one that runs on a seeder or on this host. Must not
@@ -107,7 +109,7 @@ export interface ClusterImages extends SeederCalls, Pick<Swarm, 'findRecords' | 
    * Signs tombstones for the image and for its raw image, valid for one day. Every host that has either image calls
    * `onTombstoned`, including this host. Only tombstones signed by a seeder are honored.
    */
-  publishTombstone(key: ImageKey, options?: { readonly isPurge: boolean }): Promise<void>;
+  publishTombstone(key: ImageKey, kind?: TombstoneKind): Promise<void>;
   /**
    * Holds a caller's tokens in memory while the caller waits for a seeder, and for ten minutes afterwards. A search
    * sends them to a seeder if it needs the image's secret.

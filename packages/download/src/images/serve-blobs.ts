@@ -74,10 +74,12 @@ async function awaitBlob({ recent, limited }: ImagesContext, name: string, signa
 }
 
 function createImageServer(context: ImagesContext, { byTopic }: LocalImages) {
-  const { network, catalog, recent, tombstones, isTrusted } = context;
+  const { network, catalog, recent, tombstones, isTrusted, isWithheld } = context;
   const loads = createSingleFlight<Uint8Array | undefined>();
   const signed = (all: readonly ImageRecord[]): ImageRecord[] =>
-    all.filter((record) => isTrusted(record) && !tombstones.covers(record)).slice(0, MAX_RECORDS);
+    all
+      .filter((record) => isTrusted(record) && !tombstones.covers(record) && !isWithheld(record))
+      .slice(0, MAX_RECORDS);
 
   /**
    * Returns the records that the peer is allowed to see. Without the secret, a private image is indistinguishable from

@@ -28,6 +28,7 @@ export function createTombstones(
     if ('publisher' in image && local.isPurged?.(image)) return true;
     const key = imageKeyOf(image);
     const tombstone = key && table.get(imageLocator(key));
+    if (tombstone?.isPublicOnly && 'publisher' in image && !isPublic(image)) return false;
     // A newer record overrides the tombstone, because an image can reappear, for example when it is reactivated. For a
     // private image, that record must be signed by a seeder.
     const isSigned = 'publisher' in image && (isPublic(image) || isTrusted(trust, image));
@@ -48,7 +49,9 @@ export function createTombstones(
       const key = imageKeyOf(same[0] as ImageRecord);
       if (!key) continue;
       const publishers = same.map(({ publisher }) => publisher);
-      local.onTombstoned(key.ref, key, publishers, { isPurge: table.get(imageLocator(key))?.isPurge ?? true });
+      const tombstone = same.some((record) => local.isPurged?.(record)) ? undefined : table.get(imageLocator(key));
+      const { isPurge = true, isPublicOnly = false } = tombstone ?? {};
+      local.onTombstoned(key.ref, key, publishers, { isPurge, isPublicOnly });
     }
   };
 

@@ -23,6 +23,8 @@ export interface ImageLister {
     readonly signal: AbortSignal;
     readonly changedSinceMs: number | undefined;
   }): AsyncIterable<ListedEntry>;
+  /** Lists the public and community images, which costs far less than a full listing. Only Glance supports this. */
+  listPublic?(options: { readonly signal: AbortSignal }): AsyncIterable<ImageRef>;
 }
 
 export function entryOf({ metadata, image }: GlanceListing): ListedEntry {
@@ -37,6 +39,10 @@ export function listGlance(glance: Pick<GlanceOrigin, 'listMetadata'>, skipped: 
   const unusable = new Map<ImageRef, SkippedItem>();
   return {
     supportsIncremental: true,
+    async *listPublic({ signal }) {
+      for (const visibility of ['public', 'community'] as const)
+        for await (const { metadata } of glance.listMetadata({ signal, visibility })) yield metadata.ref;
+    },
     list({ signal, changedSinceMs }) {
       return skipped.during('glance', async function* list(onSkipped): AsyncGenerator<ListedEntry, void, undefined> {
         if (changedSinceMs === undefined) unusable.clear();

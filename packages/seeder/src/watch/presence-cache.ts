@@ -2,14 +2,16 @@
  * Determines which images still exist in Glance. The load on Glance does not grow with the number of hosts or images,
  * because lookups run one at a time, and the seeder lists all images instead when many lookups are needed.
  */
-import { imageLocator } from '@quarry/content';
-import type { ImageHash, ImageKey, ImageLocator, ImageRef } from '@quarry/content';
+import { imageLocator, publicScope } from '@quarry/content';
+import type { ImageKey, ImageLocator, ImageRef } from '@quarry/content';
 import type { GlanceOrigin } from '@quarry/origin';
 import { createExpiringMap } from '@quarry/runtime';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
 
 /** `failed` means that Glance did not respond. */
 export type Presence = Awaited<ReturnType<GlanceOrigin['presenceOf']>> | { readonly kind: 'failed' };
+
+type Present = Extract<Presence, { readonly kind: 'present' }>;
 
 export interface PresenceDeps {
   readonly glance: Pick<GlanceOrigin, 'presenceOf' | 'listMetadata'>;
@@ -33,7 +35,7 @@ export class PresenceCache {
   readonly #options: Abortable;
   readonly #responses;
   readonly #lists;
-  readonly #queue = new Map<ImageLocator, ImageKey>();
+  readonly #queue = new Map<ImageLocator, { readonly key: ImageKey; readonly wasPublic: boolean }>();
   #isWorking = false;
 
   /** `signal` cancels the requests to Glance. */
@@ -41,25 +43,29 @@ export class PresenceCache {
     this.#deps = deps;
     this.#options = { signal };
     this.#responses = createExpiringMap<ImageLocator, Presence & { readonly atMs: number }>(deps.clock, MEMORY);
-    this.#lists = createExpiringMap<'last', ReadonlyMap<ImageRef, ImageHash | undefined>>(deps.clock, MEMORY);
+    this.#lists = createExpiringMap<'last', ReadonlyMap<ImageRef, Present>>(deps.clock, MEMORY);
     signal.addEventListener('abort', this.#responses.clear);
     signal.addEventListener('abort', this.#lists.clear);
   }
 
-  /** Returns undefined if the lookup is still queued. In that case, call again within a few seconds. */
-  find(key: ImageKey): Presence | undefined {
-    const known = this.#findKnown(key);
+  /**
+   * Returns undefined if the lookup is still queued. In that case, call again within a few seconds. With `wasPublic`,
+   * only a recent response can say that the image is no longer public, because its owner may have published it again.
+   */
+  find(key: ImageKey, { wasPublic = false }: { readonly wasPublic?: boolean } = {}): Presence | undefined {
+    const known = this.#findKnown(key, wasPublic);
     if (known) return known;
-    this.#queue.set(imageLocator(key), key);
+    const locator = imageLocator(key);
+    this.#queue.set(locator, { key, wasPublic: wasPublic || this.#queue.get(locator)?.wasPublic === true });
     if (!this.#isWorking) void this.#work();
     return undefined;
   }
 
-  #findKnown(key: ImageKey): Presence | undefined {
-    const hash = this.#lists.get('last')?.get(key.ref);
-    if (hash?.value === key.hash.value) return { kind: 'present', hash };
+  #findKnown(key: ImageKey, wasPublic: boolean): Presence | undefined {
+    const listed = this.#lists.get('last')?.get(key.ref);
+    if (listed?.hash?.value === key.hash.value && (listed.isPublic || !wasPublic)) return listed;
     const answer = this.#responses.get(imageLocator(key));
-    if (answer?.kind !== 'present' && answer?.kind !== 'failed') return answer;
+    if (!answer || (!wasPublic && answer.kind !== 'present' && answer.kind !== 'failed')) return answer;
     return this.#deps.clock.now() - answer.atMs < FRESH_MS ? answer : undefined;
   }
 
@@ -68,9 +74,9 @@ export class PresenceCache {
     const { onDeleted, clock, logger } = this.#deps;
     this.#isWorking = true;
     try {
-      for (const [locator, key] of this.#queue) {
+      for (const [locator, { key, wasPublic }] of this.#queue) {
         if (this.#needsList()) this.#lists.set('last', await this.#list());
-        if (!this.#findKnown(key)) {
+        if (!this.#findKnown(key, wasPublic)) {
           const presence = await this.#request(key.ref);
           this.#responses.set(locator, { ...presence, atMs: clock.now() });
           if (presence.kind === 'deleted') onDeleted(key);
@@ -90,16 +96,17 @@ export class PresenceCache {
   }
 
   /** An incomplete listing is safe, because each image that is missing from it is looked up individually. */
-  async #list(): Promise<ReadonlyMap<ImageRef, ImageHash | undefined>> {
-    const hashes = new Map<ImageRef, ImageHash | undefined>();
+  async #list(): Promise<ReadonlyMap<ImageRef, Present>> {
+    const images = new Map<ImageRef, Present>();
     try {
       for await (const { image } of this.#deps.glance.listMetadata(this.#options))
-        if (image) hashes.set(image.ref, image.hash);
+        if (image)
+          images.set(image.ref, { kind: 'present', hash: image.hash, isPublic: image.dedupScope === publicScope });
     } catch (error) {
       this.#options.signal.throwIfAborted();
       this.#deps.logger.warn('failed to list Glance images while checking for deletions', { error });
     }
-    return hashes;
+    return images;
   }
 
   async #request(ref: ImageRef): Promise<Presence> {

@@ -2,13 +2,13 @@
  * Signs images on behalf of the watcher, recognizes those that are already cached, and drops those that were deleted.
  */
 import { imageKeyOf, isOfImage, publicScope } from '@quarry/content';
-import type { ImageKey, ImageRecord, ImageRef, Origin, OriginImage } from '@quarry/content';
+import type { ImageKey, ImageRecord, ImageRef, Origin, OriginImage, TombstoneKind } from '@quarry/content';
 import type { GlanceOrigin } from '@quarry/origin';
 import { errorCode } from '@quarry/runtime';
 import type { Abortable, RateLimit } from '@quarry/runtime';
 import { SeederError } from '../seeder-error.ts';
 import type { Demand, Offer, SignedImage, SignOptions } from '../signing/signing-port.ts';
-import type { WatchedImage } from '../watch-state.ts';
+import { isPrivate, type WatchedImage } from '../watch-state.ts';
 import { createDeliveries, type DeliveriesDeps } from './deliveries.ts';
 import { createReservations, type SpaceDeps } from './reservations.ts';
 import { createServedImages, type Need, type ServedDeps, type ServedImages } from './served-images.ts';
@@ -19,9 +19,9 @@ export interface SeedServiceDeps extends ServedDeps, SpaceDeps, DeliveriesDeps {
   readonly images: {
     /** Deletes the selected records on this seeder, along with any packs that nothing else uses. */
     forget(ref: ImageRef, why: 'swept', which: (record: ImageRecord) => boolean): Promise<unknown>;
-    publishTombstone(image: Pick<ImageRecord, 'ref' | 'imageBytes' | 'hash'>): Promise<void>;
+    publishTombstone(image: Pick<ImageRecord, 'ref' | 'imageBytes' | 'hash'>, kind?: TombstoneKind): Promise<void>;
   };
-  readonly swarm: { hasTombstone(image: ImageKey): boolean };
+  readonly swarm: { hasTombstone(image: ImageKey | ImageRecord): boolean };
   /** Rate limit shared by all reads that no download is waiting for. */
   readonly rate: RateLimit;
 }
@@ -49,7 +49,7 @@ export interface SeedService extends Pick<ServedImages, 'keep' | 'releaseImage' 
   describe(ref: ImageRef, options: Abortable): Promise<OriginImage>;
   /**
    * Whether the image no longer exists in the origin. With `needsProof`, Glance must also have a record of the
-   * deletion. Rejects if the origin does not respond.
+   * deletion, or hide an image that was public. Rejects if the origin does not respond.
    */
   isDeleted(
     image: Pick<WatchedImage, 'ref' | 'dedupScope'>,
@@ -60,8 +60,12 @@ export interface SeedService extends Pick<ServedImages, 'keep' | 'releaseImage' 
    * removed only from this node.
    */
   drop(image: Pick<WatchedImage, 'ref' | 'imageBytes' | 'hash'>): Promise<void>;
-  /** Removes an image from this node only. */
-  forget(ref: ImageRef): Promise<unknown>;
+  /** Deletes the public records of an image from all cluster members. Its private records remain. */
+  withdraw(image: Pick<WatchedImage, 'ref' | 'imageBytes' | 'hash'>): Promise<void>;
+  /** Whether the cluster has already been told to delete this record. */
+  isTombstoned(record: ImageRecord): boolean;
+  /** Purges an image that this seeder has signed from all cluster members. */
+  purge(ref: ImageRef): Promise<void>;
 }
 
 export function createSeedService(deps: SeedServiceDeps): SeedService {
@@ -122,7 +126,21 @@ export function createSeedService(deps: SeedServiceDeps): SeedService {
     },
     describe: (ref, options) => origin.describe(ref, options),
     isDeleted: (image, options) => isDeleted(deps, image, options),
-    forget: (ref) => images.forget(ref, 'swept', () => true),
+    async withdraw({ ref, imageBytes, hash }) {
+      const isWithdrawn = (record: ImageRecord): boolean =>
+        record.dedupScope === publicScope && isOfImage({ imageBytes, hash })(record);
+      const record = await served.ownRecord(ref);
+      if (record && isWithdrawn(record)) releaseImage(ref);
+      await images.publishTombstone({ ref, imageBytes, hash }, { isPublicOnly: true });
+      await images.forget(ref, 'swept', isWithdrawn);
+    },
+    isTombstoned: (record) => deps.swarm.hasTombstone(record),
+    async purge(ref) {
+      releaseImage(ref);
+      const record = await served.ownRecord(ref);
+      if (record) await images.publishTombstone(record, { isPurge: true });
+      await images.forget(ref, 'swept', () => true);
+    },
     async drop(image) {
       const { ref } = image;
       releaseImage(ref);
@@ -146,10 +164,11 @@ async function isDeleted(
   ...[{ ref, dedupScope }, { needsProof, ...options }]: Parameters<SeedService['isDeleted']>
 ): Promise<boolean> {
   const presence = await glance?.presenceOf(ref, options);
-  if (needsProof) return presence?.kind === 'deleted';
   // A public image that Glance now hides has become private. Treat it as deleted, so that it does not remain public in
   // the cluster.
-  if (presence) return presence.kind === 'hidden' ? dedupScope === publicScope : presence.kind !== 'present';
+  if (presence?.kind === 'hidden') return dedupScope === publicScope;
+  if (needsProof) return presence?.kind === 'deleted';
+  if (presence) return presence.kind !== 'present';
   try {
     await origin.describe(ref, options);
     return false;
@@ -161,13 +180,16 @@ async function isDeleted(
 
 /**
  * If the image has a tombstone, confirms with Glance that it exists again. Signing it would otherwise bring back a
- * deleted image, because a newer record overrides a tombstone.
+ * deleted image, or make a private one public, because a newer record overrides a tombstone.
  * @throws the errors of `Origin.describe`; SeederError SEEDER_WITHDRAWN
  */
 async function confirmStillExists({ swarm, origin }: SeedServiceDeps, image: OriginImage, { signal }: Abortable) {
   const key = imageKeyOf(image);
-  if (!key || !swarm.hasTombstone(key) || isOfImage(key)(await origin.describe(image.ref, { signal }))) return;
-  throw new SeederError('SEEDER_WITHDRAWN', 'Glance now has a different image with this ID', {
-    details: { image: image.ref },
-  });
+  if (!key || !swarm.hasTombstone(key)) return;
+  const current = await origin.describe(image.ref, { signal });
+  const details = { image: image.ref };
+  if (!isOfImage(key)(current))
+    throw new SeederError('SEEDER_WITHDRAWN', 'Glance now has a different image with this ID', { details });
+  if (isPrivate(current) && !isPrivate(image))
+    throw new SeederError('SEEDER_WITHDRAWN', 'the image is no longer public', { details });
 }

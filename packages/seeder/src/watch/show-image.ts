@@ -114,11 +114,12 @@ async function showOnce(deps: ShowDeps, request: SignRequest, { signal }: Aborta
     if (!isOfImage(key)(entry.listed)) return NOT_IN_GLANCE;
     await showBase(deps, listing.metadata.baseImage, { signal });
     deps.onShown(entry);
-    table.show(entry.listed, {
+    const withdrawn = table.show(entry.listed, {
       wallMs: clock.wallMs(),
       isRequested: !['follow', 'deleted', 'replica'].includes(kind),
       mayRestore: (purge: Purge) => mayRestore(request, entry.listed, purge),
     });
+    if (withdrawn) await seedService.withdraw(withdrawn);
     return undefined;
   }
   const presence = await glance.presenceOf(key.ref, { signal });

@@ -4,7 +4,7 @@ import { messageOf } from '@quarry/runtime';
 import type { Clock, Logger } from '@quarry/runtime';
 import type { SuspendedDeletion } from '../absent-images.ts';
 import { isOutdated } from '../image-stage.ts';
-import type { ListedImage, WatchedImage } from '../watch-state.ts';
+import { isPublicInGlance, type ListedImage, type WatchedImage } from '../watch-state.ts';
 import type { ListOutcome, WatchTable } from '../watch-table.ts';
 import type { ImageLister, ListedEntry } from './image-lister.ts';
 import type { SeedQueue } from './seed-queue.ts';
@@ -98,7 +98,7 @@ async function pollOnce(watch: Watch, isForced: boolean, areDeletionsConfirmed: 
   const { signal } = watch.closing;
   const startedMs = clock.now();
   const atMs = clock.wallMs();
-  // Only a full listing reveals deletions. The faster Glance returns one, the more often it runs.
+  // Only a full listing reveals deletions of private images. The faster Glance returns one, the more often it runs.
   const fullListingEveryMs = Math.min(
     MAX_FULL_LISTING_MS,
     Math.max(MIN_FULL_LISTING_MS, watch.fullListingTookMs * FULL_LISTING_PAUSE_FACTOR),
@@ -132,7 +132,11 @@ async function pollOnce(watch: Watch, isForced: boolean, areDeletionsConfirmed: 
   await watch.noteChanges(isWhole ? Infinity : added + changed);
   const before = watch.suspended;
   if (isWhole) watch.suspended = suspicion;
-  const dropped = (await drop(watch, deactivated, false)) + (await drop(watch, absent, watch.suspended !== undefined));
+  const needsProof = !isWhole || watch.suspended !== undefined;
+  const missingPublic = isWhole ? absent.filter(isPublicInGlance) : await findMissingPublic(watch);
+  const missingOthers = absent.filter((image) => !isPublicInGlance(image));
+  let dropped = await drop(watch, deactivated, false);
+  for (const missing of [missingPublic, missingOthers]) dropped += await drop(watch, missing, needsProof);
   if (isWhole) {
     const suspended = absent.some(({ ref }) => table.find(ref)) ? suspicion : undefined;
     if (suspended && !before)
@@ -148,7 +152,21 @@ async function pollOnce(watch: Watch, isForced: boolean, areDeletionsConfirmed: 
   watch.queue.start();
 }
 
-/** Adds a listing to the table and to `watch.listed`, a part at a time. */
+/** Finds the public images that Glance no longer lists as such, which an incremental listing does not reveal. */
+async function findMissingPublic({ deps, closing: { signal } }: Watch): Promise<readonly WatchedImage[]> {
+  const known = deps.table.images().filter(isPublicInGlance);
+  if (known.length === 0 || !deps.lister.listPublic) return [];
+  try {
+    const refs = new Set(await Array.fromAsync(deps.lister.listPublic({ signal })));
+    return known.filter(({ ref }) => !refs.has(ref));
+  } catch (error) {
+    signal.throwIfAborted();
+    deps.logger.warn('failed to list the public images; retrying at the next poll', { error });
+    return [];
+  }
+}
+
+/** Adds a listing to the table and to `watch.listed`, a part at a time, and withdraws what is no longer public. */
 async function applyListing(
   watch: Watch,
   entries: readonly ListedEntry[],
@@ -169,12 +187,24 @@ async function applyListing(
     added += outcome.added;
     changed += outcome.changed;
     deactivated.push(...outcome.deactivated);
+    for (const image of outcome.withdrawn) await withdraw(watch, image);
     if (isLast) {
       if (isWhole) for (const ref of watch.listed.keys()) if (!refs.has(ref)) watch.listed.delete(ref);
       return { ...outcome, added, changed, deactivated };
     }
     await new Promise(setImmediate);
     closing.signal.throwIfAborted();
+  }
+}
+
+/** Never rejects. After a failure, hosts delete the image when they next check its lease. */
+export async function withdraw({ deps }: Watch, image: Parameters<SeedService['withdraw']>[0]): Promise<void> {
+  const { seedService, logger } = deps;
+  try {
+    await seedService.withdraw(image);
+    logger.info('removed an image from the cluster because it is no longer public', { image: image.ref });
+  } catch (error) {
+    logger.warn('failed to remove an image that is no longer public', { image: image.ref, error });
   }
 }
 
@@ -215,7 +245,7 @@ export async function retainSelected({ deps: { table, seedService, clock }, clos
  * deletions, such as after a mass unshelve, therefore need no operator confirmation.
  */
 async function drop(
-  { deps, closing: { signal }, queue }: Watch,
+  { deps, closing: { signal }, queue, listed }: Watch,
   absent: readonly WatchedImage[],
   needsProof: boolean,
 ): Promise<number> {
@@ -224,7 +254,7 @@ async function drop(
   for (const image of absent) {
     const { ref, name } = image;
     signal.throwIfAborted();
-    if (queue.isReading(ref)) continue; // the next listing reports it as missing again
+    if (queue.isReading(ref) && !isPublicInGlance(image)) continue; // the next listing reports it as missing again
     try {
       if (!(await seedService.isDeleted(image, { signal, needsProof }))) {
         if (needsProof) break;
@@ -236,6 +266,7 @@ async function drop(
       }
       await seedService.drop(image);
       table.dropped(ref);
+      listed.delete(ref);
       dropped += 1;
       metrics.count('quarry_watch_dropped_images_total', 1);
       logger.info('removed an image from the cluster because it was deleted from Glance', { image: ref, name });

@@ -148,11 +148,12 @@ export function createWatcher(deps: WatcherDeps, options: WatcherOptions): Watch
       return retaining;
     },
     applyPurges() {
-      // A seeder that was offline during a purge may have read an image again before it learned of the purge.
-      const forgetting = table.applyPurges().map((ref) => seedService.forget(ref));
+      // A seeder that was offline during a purge may have signed an image before it learned of the purge. Hosts apply
+      // a purge only to earlier records, so they need a tombstone for this one.
+      const purging = table.applyPurges().map((ref) => seedService.purge(ref));
       background(
         watch,
-        Promise.all(forgetting).then(() => noteChanges(table.size())),
+        Promise.all(purging).then(() => noteChanges(table.size())),
       );
     },
     async pollNow({ areDeletionsConfirmed = false, retriesFailed = false } = {}) {

@@ -17,9 +17,9 @@ async function start() {
     ...seeder,
     add: (seed: number, visibility: string) =>
       glance.add(diskOf(seed), { name: 'vm-shelved', visibility, created_at: new Date(clock.wallMs()).toISOString() }),
-    purge: async (isNamed: boolean): Promise<void> => {
+    purge: async (isNamed: boolean, atMs?: number): Promise<void> => {
       await clock.advance(1000);
-      purge = { atMs: clock.wallMs(), isNamed };
+      purge = { atMs: atMs ?? clock.wallMs(), isNamed };
       watcher.applyPurges();
     },
     poll: async (): Promise<void> => {
@@ -52,6 +52,21 @@ test('does not sign an image that is purged while it is being read', async () =>
   released.resolve();
   await idle(watcher);
   expect([await catalog.findRecords(ref), watcher.table.find(ref)?.stage]).toEqual([[], 'skipped']);
+});
+
+test('makes hosts delete a snapshot that it signed before it learned of an earlier purge', async () => {
+  const { watcher, catalog, clock, tombstoned, add, purge, poll, ask } = await start();
+  const key = add(1, 'private');
+  await clock.advance(5000);
+  const issuedAtMs = clock.wallMs();
+  await clock.advance(5000);
+  await poll();
+  await ask({ kind: 'await', key });
+  await idle(watcher);
+  expect(await catalog.findRecords(key.ref)).toHaveLength(1);
+  await purge(true, issuedAtMs);
+  await expect.poll(() => catalog.findRecords(key.ref)).toEqual([]);
+  expect([tombstoned, watcher.handleLease?.(key, { isProven: true })]).toEqual([[key.ref], 'purged']);
 });
 
 type Case = readonly [string, string, boolean, Omit<SignRequest, 'key'>, boolean];

@@ -64,12 +64,6 @@ test.for([
   },
 );
 
-test('withdraws the public record of an image that becomes private, even if it does not read the image again', async () => {
-  const { catalog, key, change } = await start(PRIVATE);
-  for (const fields of [PRIVATE, COMMUNITY, PRIVATE]) await change(fields);
-  expect(await catalog.findRecords(key.ref)).toEqual([]);
-});
-
 test('does not read a community image again after Glance has hidden it from the seeder', async () => {
   const { glance, key, change, reads } = await start(COMMUNITY);
   await change();
@@ -91,6 +85,7 @@ test("reads an operator's image that keeps being lost once a day, and whenever t
   await clock.advance(24 * HOUR_MS);
   expect(await lose()).toBe(3);
   await watcher.pollNow({ retriesFailed: true });
+  await idle(watcher);
   expect(await lose()).toBe(4);
 });
 

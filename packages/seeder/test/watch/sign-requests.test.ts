@@ -248,15 +248,15 @@ test.for([PUBLIC, SNAPSHOT])('discards an image that is deleted while the seeder
   expect(cache.usage().presentBytes).toBe(0);
 });
 
-test('withdraws a deactivated private image, but keeps a deactivated public one', async () => {
+test('withdraws deactivated images, whether they are private or public', async () => {
   const { glance, watcher, ask, tombstoned, catalog, clock } = await startGlanceSeeder();
   const keys = [glance.add(bytesOf(1)), glance.add(bytesOf(2), PUBLIC)] as const;
   for (const key of keys) await ask(awaiting(key));
   await idle(watcher);
   for (const { ref } of keys) glance.change(ref, { status: 'deactivated' });
   await watcher.pollNow();
-  expect(tombstoned).toEqual([keys[0].ref]);
-  expect(await Array.fromAsync(catalog.listRecords(), ({ ref }) => ref)).toEqual([keys[1].ref]);
+  expect(tombstoned.toSorted()).toEqual(keys.map(({ ref }) => ref));
+  expect(await Array.fromAsync(catalog.listRecords(), ({ ref }) => ref)).toEqual([]);
   await clock.advance(RESPONSE_TTL_MS);
   expect(await ask(awaiting(keys[0]))).toMatchObject({ state: 'refused' });
 });

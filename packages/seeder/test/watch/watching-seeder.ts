@@ -159,12 +159,18 @@ function createGlance() {
     async presenceOf(ref) {
       use.presences += 1;
       if (!isShown(ref)) return { kind: hidden.has(ref) ? 'hidden' : 'deleted' };
-      const { status, hash, visibility } = metadataOf(metadataById.get(ref), ref);
-      return status === 'deactivated' && visibility !== 'public' ? { kind: 'locked' } : { kind: 'present', hash };
+      const { status, hash, dedupScope } = metadataOf(metadataById.get(ref), ref);
+      if (status === 'deactivated' && dedupScope !== 'public') return { kind: 'locked' };
+      return { kind: 'present', hash, isPublic: status === 'active' && dedupScope === 'public' };
     },
-    async *listMetadata() {
+    async *listMetadata({ visibility } = {}) {
+      const shown = metadataById.keys().filter(isShown);
+      if (visibility) {
+        for (const ref of shown) if (metadataById.get(ref)?.visibility === visibility) yield await listingOf(ref);
+        return;
+      }
       use.lists += 1;
-      for (const ref of metadataById.keys().filter(isShown)) yield await listingOf(ref);
+      for (const ref of shown) yield await listingOf(ref);
       await faults.duringList?.();
     },
   };
