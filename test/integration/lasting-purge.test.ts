@@ -95,7 +95,8 @@ test('Nova can still download a purged snapshot, which no host caches until an o
   expect(await runOn(second, 'purge', 'project:a1', '--cluster')).toMatch(
     /^Done on 4 hosts\.\n[^\n]*: had nothing to delete\n$/m,
   );
-  await runOn(first, 'prefetch', erased.id, '--hosts', one.id);
+  expect(await runOn(first, 'prefetch', '--shelved', '--hosts', one.id, '--json')).not.toContain(erased.id);
+  expect(await runOn(first, 'prefetch', erased.id, '--hosts', one.id)).toContain('which an operator had purged');
   expect(await runOn(first, 'purge', 'project:a1', '--cluster', '--dry-run')).toContain('holds 1 image (2.00 MiB)');
   await runOn(first, 'purge', erased.id, '--cluster');
 });

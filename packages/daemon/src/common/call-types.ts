@@ -28,10 +28,20 @@ export interface PurgedImages {
   readonly borrowers: readonly string[];
 }
 
-/** `borrowers` and `hosts` cover all hosts, and the other fields only the one that ran the command. */
+/** A file of a purged image that Nova keeps in `_base`. */
+export interface RemainingBaseFile {
+  readonly peer: string;
+  readonly host: string;
+  readonly image: string;
+  readonly path: string;
+}
+
+/** `borrowers`, `baseFiles` and `hosts` cover all hosts, and the other fields only the one that ran the command. */
 export interface PurgeReport extends PurgedImages, OrderReport {
   /** The number of this host's images that all other hosts were asked to delete. */
   readonly clusterWideCount: number;
+  /** Undefined if the daemon is of an older version. */
+  readonly baseFiles?: readonly RemainingBaseFile[];
 }
 
 /** The images that a command would affect, with the number of affected bytes in each. */

@@ -26,15 +26,20 @@ export interface ImageLabels {
    * Returns the labels of operator-owned images first, then those of user-owned images, each ordered oldest to newest.
    */
   all(): readonly ImageLabel[];
+  /** Returns the images that the project owned when this host last saw them, newest first. Ignores letter case. */
+  ownedBy(project: string): readonly ImageRef[];
 }
 
 interface Labels {
   readonly name: string;
   /** See `OriginImage.isOfUser`. The name of a user-owned image is for display only and cannot select the image. */
   readonly isOfUser?: boolean | undefined;
+  /** The project's ID. If it is undefined, a private image's `dedupScope` tells it, or else the known owner remains. */
+  readonly owner?: string | undefined;
+  readonly dedupScope?: string | undefined;
 }
 
-type ImageLabel = readonly [image: string, name: string, isOfUser?: boolean];
+type ImageLabel = readonly [image: string, name: string, isOfUser?: boolean, owner?: string | undefined];
 
 /**
  * Maximum number of labels. The limit applies separately to operator-owned and user-owned images, so that users cannot
@@ -48,17 +53,18 @@ export function createImageLabels(earlier: readonly ImageLabel[] = [], onChange:
   /** Consecutive evictions share an iterator, because a new one would first have to skip all the deleted keys. */
   const evictions = new Map<object, Iterator<string, undefined>>();
   const find = (ref: string): Labels | undefined => operatorLabels.get(ref) ?? userLabels.get(ref);
-  const put = (ref: string, { name, isOfUser }: Labels): void => {
+  const put = (ref: string, { name, isOfUser, ...told }: Labels): void => {
+    const owner = told.owner ?? /^project:(.+)/.exec(told.dedupScope ?? '')?.[1] ?? find(ref)?.owner;
     operatorLabels.delete(ref);
     userLabels.delete(ref);
     const known = isOfUser ? userLabels : operatorLabels;
-    known.set(ref, isOfUser ? { name, isOfUser } : { name });
+    known.set(ref, { name, ...(isOfUser && { isOfUser }), ...(owner && { owner }) });
     if (known.size <= MAX_IMAGES) return void evictions.delete(known);
     const oldest = evictions.get(known) ?? known.keys();
     evictions.set(known, oldest);
     known.delete(oldest.next().value as string);
   };
-  for (const [image, name, isOfUser] of earlier) put(image, { name, isOfUser });
+  for (const [image, name, isOfUser, owner] of earlier) put(image, { name, isOfUser, owner });
   return {
     note(ref, labels) {
       const before = JSON.stringify(find(ref));
@@ -66,7 +72,15 @@ export function createImageLabels(earlier: readonly ImageLabel[] = [], onChange:
       if (JSON.stringify(find(ref)) !== before) onChange();
     },
     of: (ref) => find(ref) ?? { name: ref },
-    all: () => [...operatorLabels, ...userLabels].map(([image, { name, isOfUser = false }]) => [image, name, isOfUser]),
+    all: () =>
+      [...operatorLabels, ...userLabels].map(([image, { name, isOfUser = false, owner }]) =>
+        owner ? [image, name, isOfUser, owner] : [image, name, isOfUser],
+      ),
+    ownedBy: (project) =>
+      [...operatorLabels, ...userLabels]
+        .filter(([, { owner }]) => owner?.toLowerCase() === project.toLowerCase())
+        .map(([image]) => imageRef(image))
+        .reverse(),
   };
 }
 
@@ -88,7 +102,7 @@ export async function openImageLabels(
   return labels;
 }
 
-const labelsSchema = v.array(v.tuple([v.string(), v.string(), v.boolean()]));
+const labelsSchema = v.array(v.tuple([v.string(), v.string(), v.boolean(), v.optional(v.string())]));
 
 interface NamedImage {
   readonly image: string;

@@ -5,6 +5,7 @@ import { filterUnusedPacks, packsUsedOnlyBy, removeOrphanedPacks } from '@quarry
 import { createSemaphore } from '@quarry/runtime';
 import type { AbortOptions, Clock } from '@quarry/runtime';
 import type { AffectedImages, PurgedImages } from '../common/call-types.ts';
+import { baseNameOf } from './base-file-names.ts';
 import type { ImageLifecycle } from './image-lifecycle.ts';
 import type { ImageLabels } from './image-names.ts';
 import { targetOf, targetsOfImage, targetsOfScope } from './purges.ts';
@@ -17,14 +18,19 @@ interface PurgerDeps {
   readonly clock: Clock;
 }
 
+interface PurgeOptions extends AbortOptions {
+  /** Further images to include, each given by its `baseNameOf`. */
+  readonly owned?: ReadonlySet<string> | undefined;
+}
+
 /** For targets, see `targetOf`. */
 export interface Purger {
   /** Reports what `purge` would delete. A raw image's record is returned under the reference of its image. */
   preview(
     target: string,
-    options: AbortOptions,
+    options: PurgeOptions,
   ): Promise<AffectedImages & { readonly packs: number; readonly records: readonly ImageRecord[] }>;
-  purge(target: string, options: AbortOptions): Promise<PurgedImages>;
+  purge(target: string, options: PurgeOptions): Promise<PurgedImages>;
   /** Deletes the records that were published before a purge. `purges` gives the time for each target. */
   catchUp(purges: ReadonlyMap<string, number>, options: AbortOptions): Promise<void>;
 }
@@ -104,9 +110,13 @@ function refsOf(records: readonly ImageRecord[]): ImageRef[] {
   return [...new Set(records.map(({ ref }) => ref))];
 }
 
-async function findRecords(catalog: ImageCatalog, target: string, options: AbortOptions): Promise<ImageRecord[]> {
+async function findRecords(
+  catalog: ImageCatalog,
+  target: string,
+  { owned, ...options }: PurgeOptions,
+): Promise<ImageRecord[]> {
   const records = await Array.fromAsync(catalog.listRecords(options), asImage);
-  return records.filter((record) => targetsOfImage(record).includes(target));
+  return records.filter((record) => targetsOfImage(record).includes(target) || owned?.has(baseNameOf(record.ref)));
 }
 
 /** Lists the cached packs of a project or of `all`, whether or not an image uses them. */
@@ -128,12 +138,18 @@ async function readableBytes(cache: PackCache, packs: Iterable<PackId>): Promise
   return bytes;
 }
 
-async function findBorrowers(catalog: ImageCatalog, target: string, options: AbortOptions): Promise<ImageRef[]> {
+async function findBorrowers(
+  catalog: ImageCatalog,
+  target: string,
+  { owned, ...options }: PurgeOptions,
+): Promise<ImageRef[]> {
   const borrowers = new Set<ImageRef>();
   for (const record of await Array.fromAsync(catalog.listRecords(options))) {
     const manifest = record.secret && (await catalog.findManifest(record.manifest, options));
     const base = manifest?.privateBase;
-    if (base && targetsOfImage(base.key).includes(target)) borrowers.add(asImage(record).ref);
+    if (!base) continue;
+    if (targetsOfImage(base.key).includes(target) || owned?.has(baseNameOf(base.key.ref)))
+      borrowers.add(asImage(record).ref);
   }
   return [...borrowers];
 }

@@ -4,8 +4,8 @@
  * again on their own.
  */
 import { asImage, digestHex, isGlanceId, publicScope } from '@quarry/content';
-import type { ImageRecord } from '@quarry/content';
-import type { WatchedImage } from '@quarry/seeder';
+import type { ImageRecord, ImageRef } from '@quarry/content';
+import { createdByMs, isPurged, type WatchedImage } from '@quarry/seeder';
 import type { Watcher } from '@quarry/seeder/watch';
 
 type Image = Pick<WatchedImage, 'ref' | 'dedupScope'>;
@@ -15,6 +15,10 @@ export interface Purges {
   /** Returns the latest purge of the image that was issued at or after `sinceMs`. */
   readonly find: (image: Image, sinceMs: number) => WatchedImage['purge'];
   readonly covers: (record: ImageRecord) => boolean;
+  /** Whether an operator has purged the image by its ID or project, and this seeder has not restored it. */
+  isErased(image: Image & Pick<WatchedImage, 'createdAtMs'>): boolean;
+  /** Returns the other images that this seeder has signed, and whose base image is one of these. */
+  findSnapshotsOf(bases: ReadonlySet<ImageRef>): ImageRef[];
   /** Applies all present and future purges to a seeder's image list. */
   attach(watcher: PurgedWatcher): void;
   /** Whether the target selects an image in this seeder's image list. */
@@ -63,6 +67,17 @@ export function createPurges({ purges, onPurge }: SavedPurges): Purges {
   return {
     find,
     covers: (record) => find(record, record.publishedAtMs) !== undefined,
+    isErased(image) {
+      const known = attached?.table.find(image.ref);
+      if (known) return isPurged(known) && known.purge?.isNamed === true;
+      return find(image, createdByMs(image))?.isNamed === true;
+    },
+    findSnapshotsOf: (bases) =>
+      (attached?.table.images() ?? [])
+        .filter(
+          ({ ref, stage, baseImage }) => stage === 'seeded' && baseImage && bases.has(baseImage) && !bases.has(ref),
+        )
+        .map(({ ref }) => ref),
     attach(watcher) {
       attached = watcher;
       if (purges.size > 0) watcher.applyPurges();

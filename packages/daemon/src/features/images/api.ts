@@ -3,13 +3,16 @@ import { query, work } from '../../control/control-call.ts';
 
 const fromSeeder = { isForMembers: true, isRecorded: false };
 
+/** Further images that the purge selects, each given by its `baseNameOf`. */
+type Owned = { owned?: readonly string[] };
+
 /** Tells a seeder how much this host holds of a purge target. */
-export const showHeld = work<HeldImages, { target: string }>('/v1/purge/held', fromSeeder);
+export const showHeld = work<HeldImages, { target: string } & Owned>('/v1/purge/held', fromSeeder);
 /**
  * Applies a signed purge, which `setting` contains in base64. The seeder repeats the call while the result is
  * `deleting`, because a call between hosts times out after 10 seconds.
  */
-export const confirmPurge = work<PurgeProgress, { setting: string }>('/v1/purge/confirm', fromSeeder);
+export const confirmPurge = work<PurgeProgress, { setting: string } & Owned>('/v1/purge/confirm', fromSeeder);
 export const showUsage = query<CacheByProject>('/v1/images/usage');
 
 export interface HeldImages {
@@ -17,9 +20,15 @@ export interface HeldImages {
   readonly bytes: number;
 }
 
-export type PurgeProgress =
-  | { readonly state: 'deleting' }
-  | { readonly state: 'deleted'; readonly leftBytes: number; readonly borrowers: readonly string[] };
+/** What remains on a host after a purge. */
+export interface Remains {
+  readonly leftBytes: number;
+  readonly borrowers: readonly string[];
+  /** Paths in Nova's `_base`. Undefined if the host cannot list them, or is of an older version. */
+  readonly baseFiles?: readonly string[] | undefined;
+}
+
+export type PurgeProgress = { readonly state: 'deleting' } | ({ readonly state: 'deleted' } & Remains);
 
 export interface CacheShare {
   readonly images: number;

@@ -11,7 +11,7 @@ import type { QuarrySwarm } from '../../cluster/quarry-swarm.ts';
 import type { Body, Caller } from '../../control/control-call.ts';
 import { APPLIES_LATER, describeHosts, type HostResultDeps } from '../../operator/host-results.ts';
 import { callMember } from '../../operator/member-routes.ts';
-import { confirmPurge, showHeld, type HeldImages } from './api.ts';
+import { confirmPurge, showHeld, type HeldImages, type Remains } from './api.ts';
 
 export interface PurgeClusterDeps extends HostResultDeps {
   readonly swarm: Pick<QuarrySwarm, 'members' | 'absentMembers' | 'callMember'>;
@@ -19,8 +19,8 @@ export interface PurgeClusterDeps extends HostResultDeps {
   readonly clock: Clock;
 }
 
-type CallOptions = Abortable & { readonly caller: Caller };
-type Outcome = Pick<HostResult, 'state' | 'detail'>;
+type CallOptions = Abortable & { readonly caller: Caller; readonly owned: ReadonlySet<string> };
+export type Outcome = Pick<HostResult, 'state' | 'detail'>;
 
 /** The answers of the other connected hosts, and the results of the hosts that gave none. */
 interface Answers<Answer> {
@@ -31,10 +31,17 @@ interface Answers<Answer> {
 const CONCURRENT = 64;
 /** Each request takes up to 5 seconds. */
 const MAX_REQUESTS = 60;
+/** Keeps requests and responses within the size limit for calls between hosts. */
+const OWNED_PER_CALL = 256;
 const heldSchema = v.object({ images: amount, bytes: amount });
 const progressSchema = v.variant('state', [
   v.object({ state: v.literal('deleting') }),
-  v.object({ state: v.literal('deleted'), leftBytes: amount, borrowers: v.array(v.string()) }),
+  v.object({
+    state: v.literal('deleted'),
+    leftBytes: amount,
+    borrowers: v.array(v.string()),
+    baseFiles: v.optional(v.array(v.string())),
+  }),
 ]);
 const BANNED = 'the host is banned and receives no commands: erase its disk and run "quarry hosts remove"';
 const OLD_VERSION = {
@@ -42,20 +49,37 @@ const OLD_VERSION = {
   seeder: 'its version can read the images from Glance again: upgrade it and run the command again',
 } as const;
 
+/** Of a project's images that the target does not select, the totals include only those that fit in one call. */
 export function askHeld(deps: PurgeClusterDeps, target: string, options: CallOptions): Promise<Answers<HeldImages>> {
-  return askAll(deps, '', options, async (call) => v.parse(heldSchema, await call(showHeld.path, { target })));
+  const body = { target, owned: [...options.owned].slice(0, OWNED_PER_CALL) };
+  return askAll(deps, '', options, async (call) => v.parse(heldSchema, await call(showHeld.path, body)));
 }
 
 /** Sends the purge to each host directly, because a tracker of an older version does not distribute it. */
 export function askToPurge(deps: PurgeClusterDeps, setting: ClusterSetting, options: CallOptions) {
-  const body = { setting: Buffer.from(encodeSetting(setting)).toString('base64') };
-  return askAll(deps, APPLIES_LATER, options, async (call) => {
-    for (let requests = 0; requests < MAX_REQUESTS; requests += 1) {
-      const progress = v.parse(progressSchema, await call(confirmPurge.path, body));
-      if (progress.state === 'deleted') return progress;
+  const encoded = Buffer.from(encodeSetting(setting)).toString('base64');
+  const names = [...options.owned];
+  return askAll(deps, APPLIES_LATER, options, async (call): Promise<Remains> => {
+    const parts: Remains[] = [];
+    for (let first = 0; first === 0 || first < names.length; first += OWNED_PER_CALL) {
+      const body = { setting: encoded, owned: names.slice(first, first + OWNED_PER_CALL) };
+      parts.push(await awaitDeleted(() => call(confirmPurge.path, body)));
     }
-    throw new Error('the host is still deleting: run the command again later');
+    const isListed = parts.every(({ baseFiles }) => baseFiles);
+    return {
+      leftBytes: parts.at(-1)?.leftBytes ?? 0, // a host accumulates this for each target
+      borrowers: parts.flatMap(({ borrowers }) => borrowers),
+      baseFiles: isListed ? parts.flatMap(({ baseFiles = [] }) => baseFiles) : undefined,
+    };
   });
+}
+
+async function awaitDeleted(request: () => Promise<unknown>): Promise<Remains> {
+  for (let requests = 0; requests < MAX_REQUESTS; requests += 1) {
+    const progress = v.parse(progressSchema, await request());
+    if (progress.state === 'deleted') return progress;
+  }
+  throw new Error('the host is still deleting: run the command again later');
 }
 
 async function askAll<Answer>(
@@ -96,8 +120,9 @@ export function heldText({ images, bytes }: HeldImages): string {
 }
 
 /** `held` is what the host had before the purge, if it has reported that. */
-export function outcomeOfPurge(leftBytes: number, held: HeldImages | undefined): Outcome {
-  if (leftBytes === 0) return { state: 'done', detail: held ? deletedText(held) : '' };
+export function outcomeOfPurge({ leftBytes, baseFiles }: Remains, held: HeldImages | undefined): Outcome {
+  const details = [...(held ? [deletedText(held)] : []), ...(baseFiles ? [] : ["did not check Nova's _base"])];
+  if (leftBytes === 0) return { state: 'done', detail: details.join('; ') };
   const detail = `${formatBytes(leftBytes)} is still used by a transfer, a lazy file or another image: run the command again later`;
   return { state: 'failed', detail };
 }

@@ -11,6 +11,8 @@ import * as api from '../../control/control-api.ts';
 
 const BORROWED_DATA_REMAINS =
   'These shelved snapshots borrow chunks from a deleted image. Those chunks stay cached until the snapshots are purged or deleted:';
+const BASE_FILES_REMAIN =
+  "These files remain in Nova's _base. By default, Nova deletes each one a day after its last instance on that host is gone:";
 const LASTS =
   'Seeders will not read these images in the background again. To bring one back, prefetch it by ID, or seed its file again.';
 
@@ -36,11 +38,13 @@ export function addPurge(cli: Cli): void {
     const question = (list: string): string => [`To be deleted ${where} ${list}`, ...ofHosts].join('\n');
     if (!(await confirm(session, flags, preview, question))) return;
     const report = await send(api.purgeImages, { what, isClusterWide });
-    await printOrder(session, report, ({ images, bytes, borrowers, hosts }) => [
+    await printOrder(session, report, ({ images, bytes, borrowers, baseFiles = [], hosts }) => [
       isClusterWide && hosts
         ? LASTS
         : `Deleted ${counted(images.length, 'image')} from this host and freed ${formatBytes(bytes)}.`,
       ...(borrowers.length > 0 ? [BORROWED_DATA_REMAINS, ...borrowers.map((snapshot) => `  ${snapshot}`)] : []),
+      ...(baseFiles.length > 0 ? [BASE_FILES_REMAIN] : []),
+      ...baseFiles.map(({ host, path, image }) => `  ${host}: ${path} (image ${image})`),
     ]);
     if (isClusterWide && !report.hosts)
       throw new CliError(

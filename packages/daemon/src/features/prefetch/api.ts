@@ -52,6 +52,8 @@ export interface PrefetchReport {
   readonly state: 'running' | 'complete' | 'incomplete';
   readonly nodes: readonly PrefetchedNode[];
   readonly coverage: readonly Coverage[];
+  /** The images that an operator had purged by ID or project, and that this prefetch has brought back. */
+  readonly restored?: readonly string[];
 }
 
 export interface PopularImage {

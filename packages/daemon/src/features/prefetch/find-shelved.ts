@@ -4,26 +4,31 @@ import { isShelvedSnapshot } from '@quarry/pins';
 import type { Abortable } from '@quarry/runtime';
 import { DaemonError } from '../../common/daemon-error.ts';
 import type { ImageLabels } from '../../images/image-names.ts';
+import type { Purges } from '../../images/purges.ts';
 import type { Shelved } from '../../node/connect-shelved.ts';
 
 interface FindShelvedDeps {
-  readonly glance: Pick<GlanceOrigin, 'list'> | undefined;
+  readonly glance: Pick<GlanceOrigin, 'listMetadata'> | undefined;
   readonly catalog: Pick<ImageCatalog, 'listRecords'>;
   readonly labels: Pick<ImageLabels, 'of'>;
   readonly shelved: Pick<Shelved, 'readiness'>;
+  readonly purges: Pick<Purges, 'isErased'>;
 }
 
 /**
- * Returns the snapshot IDs selected by `--shelved`. Without access to Glance, only this host's images are considered.
+ * Returns the snapshot IDs selected by `--shelved`, which omits erased ones. Without access to Glance, only this host's images are considered.
  */
 export async function findShelved(
-  { glance, catalog, labels, shelved }: FindShelvedDeps,
+  { glance, catalog, labels, shelved, purges }: FindShelvedDeps,
   { signal }: Abortable,
 ): Promise<readonly string[]> {
   const ids = new Set<string>();
-  for await (const image of glance?.list({ signal }) ?? catalog.listRecords({ signal })) {
-    const { name } = 'name' in image ? image : labels.of(image.ref);
-    if (isShelvedSnapshot({ name, dedupScope: image.dedupScope })) ids.add(image.ref);
+  if (glance) {
+    for await (const { metadata, image } of glance.listMetadata({ signal }))
+      if (image?.imageBytes && isShelvedSnapshot(metadata) && !purges.isErased(metadata)) ids.add(image.ref);
+  } else {
+    for await (const { ref, dedupScope } of catalog.listRecords({ signal }))
+      if (isShelvedSnapshot({ name: labels.of(ref).name, dedupScope })) ids.add(ref);
   }
   // Skip old snapshots. A long-running cloud has thousands of them, and a prefetch would read them all from the Glance
   // store.

@@ -9,6 +9,7 @@ import { CliError, countOption, durationOption, percentOption } from '../../cli/
 import { examples } from '../../cli/command-help.ts';
 import type { Cli, Names, Session } from '../../cli/feature-cli.ts';
 import { printOrder } from '../../cli/orders.ts';
+import { DaemonError } from '../../common/daemon-error.ts';
 import { listShelvedIds, showNames, showStatus } from '../../control/control-api.ts';
 import { durationOf, limitOf, percentOf, textsOf } from '../../control/control-call.ts';
 import type { CallRequest } from '../../control/control-call.ts';
@@ -17,7 +18,7 @@ import type { Feature } from '../../node/node.ts';
 import { listPopular, metrics, removePrefetch, startPrefetch } from './api.ts';
 import type { Coverage, PrefetchReport, PrefetchRequest } from './api.ts';
 import { popularText } from './popular-text.ts';
-import { resultsOfPrefetch, resultsOfRemoval, type RemovalReport } from './prefetch-results.ts';
+import { restoredLine, resultsOfPrefetch, resultsOfRemoval, type RemovalReport } from './prefetch-results.ts';
 
 export const prefetch: Feature<{}, typeof metrics> = {
   name: 'prefetch',
@@ -46,6 +47,7 @@ export const prefetch: Feature<{}, typeof metrics> = {
       findId: (image: string, options: Abortable) => images.names.find(image, options),
       find,
       prefetching,
+      purges: images.purges,
       glance: images.signing && glance,
       stallMs: base.config.gateway.stallMs,
     };
@@ -55,16 +57,22 @@ export const prefetch: Feature<{}, typeof metrics> = {
     };
     node.serve(startPrefetch, async ({ args, ...options }) => {
       const request = requestOf(args);
-      const { images: signed, failure } = await signMissing(signDeps, request, options);
+      const restored: string[] = [];
+      const onRestore = (image: string): void => {
+        restored.push(image);
+        base.logger.warn('a prefetch is restoring an image that an operator has purged', { image });
+        options.note?.({ after: { restored } });
+      };
+      const { images: signed, failure } = await signMissing({ ...signDeps, onRestore }, request, options);
       if (failure && signed.length === 0) throw failure;
       const report = await prefetching.start({ ...request, images: signed }, args.watch !== false, options);
-      if (failure) throw failure;
+      if (failure) throw new DaemonError(failure.code, [failure.message, ...restored.map(restoredLine)].join('. '));
       options.note?.({ hosts: resultsOfPrefetch(report.nodes, names()) });
       if (args.watch !== false) node.metrics.count('quarry_prefetches_total', 1, { result: report.state });
-      return report;
+      return restored.length > 0 ? { ...report, restored } : report;
     });
     const { findShelved } = await import('./find-shelved.ts');
-    const shelvedDeps = { catalog: disk.catalog, glance, labels: images.labels, shelved };
+    const shelvedDeps = { catalog: disk.catalog, glance, labels: images.labels, shelved, purges: images.purges };
     node.serve(listShelvedIds, ({ signal }) => findShelved(shelvedDeps, { signal }));
     const { findPopular } = await import('./find-popular.ts');
     const popularDeps = { ...cluster.fileDeps, self: disk.self, origin: images.origin, demand: images.demand };
@@ -199,8 +207,9 @@ async function printPrefetch<Report extends PrefetchReport>(
   before: readonly string[] = [],
 ): Promise<void> {
   const hosts = resultsOfPrefetch(report.nodes, await readNames(session.send));
-  await printOrder(session, { ...report, hosts }, ({ state, coverage }, names) => [
+  await printOrder(session, { ...report, hosts }, ({ state, coverage, restored = [] }, names) => [
     ...before,
+    ...restored.map(restoredLine),
     `prefetch: ${state}`,
     ...coverage.map((one) => coverageText(one, names)),
   ]);

@@ -8,6 +8,10 @@ import type { PrefetchedNode } from './api.ts';
 export const OFFLINE = 'the host is offline';
 const RETRY = 'run the command again later';
 
+export function restoredLine(image: string): string {
+  return `Restored ${image}, which an operator had purged. To erase it again, run "quarry purge ${image} --cluster".`;
+}
+
 export function resultsOfPrefetch(nodes: readonly PrefetchedNode[], names: Names): HostResult[] {
   return Array.from(
     Map.groupBy(nodes, ({ peer }) => peer),

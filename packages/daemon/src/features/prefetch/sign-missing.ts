@@ -1,13 +1,18 @@
 import { imageRef, publicScope } from '@quarry/content';
-import type { Origin, Swarm } from '@quarry/content';
+import type { Swarm } from '@quarry/content';
+import type { GlanceOrigin } from '@quarry/origin';
 import type { HostGroups } from '@quarry/pins';
 import { counted, errorCode, messageOf, type Abortable } from '@quarry/runtime';
 import { DaemonError } from '../../common/daemon-error.ts';
+import type { Purges } from '../../images/purges.ts';
 import type { PrefetchRequest } from './api.ts';
 
 interface SignDeps {
   /** Undefined unless this daemon is a seeder whose origin is Glance. */
-  readonly glance: Pick<Origin, 'describe'> | undefined;
+  readonly glance: Pick<GlanceOrigin, 'showMetadata'> | undefined;
+  readonly purges: Pick<Purges, 'isErased'>;
+  /** Called before a seeder is asked to read an image that an operator has erased. */
+  readonly onRestore: (image: string) => void;
   readonly swarm: Pick<Swarm, 'awaitSignature'>;
   readonly hostList: Pick<HostGroups, 'allGroups'>;
   readonly stallMs: number;
@@ -49,7 +54,7 @@ export async function signMissing(
 
 /** Resolves to whether a seeder had to read the image. */
 async function signIfMissing(
-  { glance, swarm, hostList, stallMs, findId, find }: SignDeps,
+  { glance, swarm, hostList, purges, onRestore, stallMs, findId, find }: SignDeps,
   image: string,
   { nodes, unnamed = [] }: PrefetchRequest,
   { signal }: Abortable,
@@ -62,16 +67,17 @@ async function signIfMissing(
     if (errorCode(error) !== 'DAEMON_IMAGE_NOT_FOUND') throw error;
     // If the Glance lookup fails, rethrow the original error, which is more informative, for example when `image` is a
     // name.
-    const described = await glance
-      .describe(imageRef(await findId(image, { signal })), { signal })
+    const shown = await glance
+      .showMetadata(imageRef(await findId(image, { signal })), { signal })
       .catch(() => undefined);
-    if (!described?.hash) throw error;
-    const { ref, imageBytes, hash, dedupScope } = described;
+    if (!shown?.image?.hash) throw error;
+    const { ref, imageBytes, hash, dedupScope } = shown.image;
     if (dedupScope !== publicScope && hostList.allGroups().size > 1 && nodes.every((host) => unnamed.includes(host)))
       throw new DaemonError(
         'DAEMON_BAD_REQUEST',
         `the host group of ${ref} is unknown. Specify the hosts by name with --hosts`,
       );
+    if (purges.isErased(shown.metadata)) onRestore(ref);
     await swarm.awaitSignature({ ref, imageBytes, hash }, { stallMs, awaitsRawImage: true, isPrefetch: true, signal });
     return true;
   }
