@@ -204,7 +204,8 @@ function forecastOf(
 ): ListedForecast {
   const { ref: image, name, instance, dedupScope } = snapshot;
   const age = ageOf(snapshot, clock.wallMs(), recentMs);
-  const unready: Unready = age.isRecent ? explain(image) : { reason: 'old' };
+  const ofOld: Unready = { reason: snapshot.purge && !snapshot.isRequested ? 'purged' : 'old' };
+  const unready = age.isRecent ? explain(image) : ofOld;
   return {
     image,
     name,

@@ -32,8 +32,8 @@ export async function findShelved(
   }
   // Skip old snapshots. A long-running cloud has thousands of them, and a prefetch would read them all from the Glance
   // store.
-  for (const { image, unready } of (await shelved.readiness())?.forecasts ?? [])
-    if (unready?.reason === 'old') ids.delete(image);
+  for (const { image, unready, isRecent } of (await shelved.readiness())?.forecasts ?? [])
+    if (unready && !isRecent) ids.delete(image);
   if (ids.size > 0) return [...ids].sort();
   throw new DaemonError(
     'DAEMON_IMAGE_NOT_FOUND',
