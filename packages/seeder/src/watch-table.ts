@@ -171,8 +171,8 @@ export function createWatchTable(
         if (!known) added += 1;
         else if (now.content !== known.content || now.dedupScope !== known.dedupScope || now.stage !== known.stage)
           changed += 1;
-        if (isWithdrawn(known, now)) withdrawn.push(known);
-        put(now);
+        const ofPublic = update(index, now);
+        if (ofPublic) withdrawn.push(ofPublic);
       }
       const outcome = { listed: refs.size, added, changed, deactivated, withdrawn };
       if (!isWhole) return { ...outcome, absent: [], suspended: undefined };
@@ -181,19 +181,11 @@ export function createWatchTable(
       allowances.prune((ref) => refs.has(ref), wallMs);
       return { ...outcome, ...findAbsent(index, refs, { wallMs, areDeletionsConfirmed }) };
     },
-    show(image, facts) {
-      const known = images.get(image.ref);
-      const now = evaluated(image, known, { ...rules, ...facts });
-      put(now);
-      return isWithdrawn(known, now) ? known : undefined;
-    },
+    show: (image, facts) => update(index, evaluated(image, images.get(image.ref), { ...rules, ...facts })),
     applyPurges: () => applyPurges(index, findPurge),
 
     request: (ref, demand) => request(index, ref, demand),
-    resume(ref, wallMs) {
-      const known = images.get(ref);
-      if (known && isPostponed(known)) put(queuedWith(known, 'a host will store a replica of the image', wallMs));
-    },
+    resume: (ref, wallMs) => resume(index, ref, wallMs),
     requestBackgroundRead: (ref, wallMs) => requestBackgroundRead(index, ref, wallMs),
     retryForHost: (ref, wallMs) => retryForHost(index, ref, wallMs),
     allowances: linkAllowances(index, allowances, listedAtMs ?? 0),
@@ -266,9 +258,12 @@ export function createWatchTable(
   };
 }
 
-function isWithdrawn(known: WatchedImage | undefined, now: WatchedImage): known is WatchedImage {
-  if (!known || !isPublicInGlance(known)) return false;
-  return !isPublicInGlance(now) || now.hash?.value !== known.hash?.value;
+/** Replaces an image's entry, and returns the previous one if its content was public and no longer is. */
+function update(index: ImageIndex, now: WatchedImage): WatchedImage | undefined {
+  const known = index.all.get(now.ref);
+  index.put(now);
+  if (!known || !isPublicInGlance(known)) return undefined;
+  return isPublicInGlance(now) && now.hash?.value === known.hash?.value ? undefined : known;
 }
 
 function applyPurges(index: ImageIndex, findPurge: FindPurge): ImageRef[] {
@@ -295,6 +290,11 @@ function request(index: ImageIndex, ref: ImageRef, demand: 'await' | 'offer'): b
   const wait = isWait && { isAwaited: true, attempts: 0 };
   index.put({ ...known, stage: 'queued', isRequested: true, notBeforeMs: 0, ...wait });
   return true;
+}
+
+function resume(index: ImageIndex, ref: ImageRef, wallMs: number): void {
+  const known = index.all.get(ref);
+  if (known && isPostponed(known)) index.put(queuedWith(known, 'a host will store a replica of the image', wallMs));
 }
 
 function requestBackgroundRead(index: ImageIndex, ref: ImageRef, wallMs: number): boolean {

@@ -161,7 +161,7 @@ export class Leases {
   async #delete(
     image: ImageContent,
     why: 'deleted' | 'expired' | 'purged',
-    which = (_: ImageRecord): boolean => true,
+    which: (record: ImageRecord) => boolean = () => true,
   ): Promise<void> {
     const { images, logger } = this.#deps;
     this.#options.signal.throwIfAborted();
