@@ -42,6 +42,7 @@ async function write(name: string, text: string, mode = 0o600): Promise<string> 
 test.for([
   ['clouds.yaml', withPassword('007')],
   ['openrc', `\uFEFF---\n${withPassword('007')}`.replaceAll('\n', '\r\n')],
+  ['mac.yaml', withPassword('007').replaceAll('\n', '\r')],
   ['hyphens.yml', withPassword('007').replaceAll('_', '-')],
   ['merged', `shared: &shared { password: '007' }\n${HORIZON.replace('auth:\n', 'auth:\n      <<: *shared\n')}`],
   ['outside-auth', `${HORIZON}    password: 007\n`],
@@ -53,6 +54,11 @@ test.for(['utf16le', 'latin1'] as const)('names the encoding as the problem with
   const path = await write('clouds.yaml', '');
   await writeFile(path, withPassword('pässword'), encoding);
   await expect(readCredentials(path, {})).rejects.toThrow('not UTF-8');
+});
+
+test('names a no-break space that was copied from a web page', async () => {
+  const path = await write('clouds.yaml', withPassword('007').replaceAll('  ', '\u00A0 '));
+  await expect(readCredentials(path, {})).rejects.toThrow('line 3 has a no-break space');
 });
 
 const REGIONS = `clouds:

@@ -136,9 +136,12 @@ function hasSecrets(clouds: Table): boolean {
 
 /** The parser's own errors are dropped, because they quote the line, which may contain the password. */
 function parseYaml(path: string): unknown {
+  const lines = readCredentialsFile(path).split(/\r\n?|\n/); // the parser misses a lone CR, which YAML allows
+  const pasted = lines.findIndex((line) => /^ *([\w-]+:)?\u00A0/.test(line));
+  if (pasted >= 0) throw badCredentials(path, `line ${pasted + 1} has a no-break space. Replace it with a space`);
   // The failsafe schema keeps a password such as 007 or 1e3 as it is written.
   const options = { schema: 'failsafe', merge: true, uniqueKeys: false, logLevel: 'silent' } as const;
-  const document = loadYaml().parseDocument(readCredentialsFile(path), { ...options, customTags: ['null'] });
+  const document = loadYaml().parseDocument(lines.join('\n'), { ...options, customTags: ['null'] });
   const advice = 'Indent with spaces, and write values with special characters in single quotes';
   const [problem] = [...document.errors, ...document.warnings];
   if (problem) throw badCredentials(path, `line ${problem.linePos?.[0].line} is not valid YAML. ${advice}`);

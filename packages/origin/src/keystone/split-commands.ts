@@ -25,7 +25,7 @@ export function splitCommands(script: string): ShellCommand[] {
   let words: ShellCommand['words'][number][] = [];
   let operator: string | undefined;
   let line = 1;
-  for (const { 0: token, groups = {} } of `${script.replaceAll('\r\n', '\n')}\n`.matchAll(TOKEN)) {
+  for (const { 0: token, groups = {} } of `${script.replaceAll(/\r\n?/g, '\n')}\n`.matchAll(TOKEN)) {
     const { end, word } = groups;
     if (word !== undefined) words.push({ text: word, line });
     if (end !== undefined && words.length > 0) {
