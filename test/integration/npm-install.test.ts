@@ -48,7 +48,10 @@ describeIf(process.platform === 'linux' ? [] : ['Linux'], 'the npm package', () 
   afterAll(() => rm(directory, { recursive: true, maxRetries: 3 }));
 
   async function pack(): Promise<string> {
-    const tarball = at(await npm('pack', '--silent', '--pack-destination', directory));
+    const script = 'umask 077 && cd "$0" && npm pack --silent --pack-destination "$1"';
+    const tarball = at((await runToEnd(['sh', '-c', script, root, directory])).stdout.trim());
+    const modes = execFileSync('tar', ['-tvf', tarball], { encoding: 'utf8' }).match(/^\S+/gm);
+    expect(new Set(modes)).toEqual(new Set(['-rw-r--r--', '-rwxr-xr-x']));
     expect((await stat(tarball)).size).toBeLessThan(10e6);
     return tarball;
   }

@@ -9,11 +9,12 @@ import { tmpdir } from 'node:os';
 import { basename, dirname, join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { promisify } from 'node:util';
-import { afterAll, beforeAll, expect, test } from 'vitest';
+import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 import { makeDeb, makeRpm } from '../../tools/package/main.ts';
 import { completeRelease } from '../../tools/package/release.ts';
 import { findRuntime } from '../../tools/package/runtime.ts';
 import { sha256 } from '../../tools/package/sbom.ts';
+import { makeWheel } from '../../tools/package/wheel.ts';
 import { describeIf, isInstalled } from '../setup/describe-with.ts';
 
 const run = promisify(execFile);
@@ -52,13 +53,16 @@ afterAll(async () => {
 });
 
 describeIf(missing, 'distribution packages', () => {
-  test('builds a byte-identical Debian package twice', async () => {
-    const again = await makeDeb(join(directory, 'two'), { isSmall: false });
-    const digest = async (path: string): Promise<string> =>
-      createHash('sha256')
-        .update(await readFile(path))
-        .digest('hex');
-    expect(await digest(again)).toBe(await digest(deb));
+  test('builds byte-identical packages again under a strict umask', async () => {
+    const build = async (name: string): Promise<string[]> => [
+      await makeRpm(join(directory, name), { isSmall: false }),
+      makeWheel(join(directory, name)),
+    ];
+    const usual = [deb, ...(await build('usual'))];
+    const umask = process.umask(0o077);
+    onTestFinished(() => void process.umask(umask));
+    const strict = [await makeDeb(join(directory, 'strict'), { isSmall: false }), ...(await build('strict'))];
+    expect(strict.map(sha256)).toEqual(usual.map(sha256));
   });
 
   test('releases the packages with checksums, an SBOM and the licenses of their components', async () => {

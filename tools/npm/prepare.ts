@@ -5,10 +5,12 @@
 // that use prebuilt files.
 import { cpSync, globSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
+import manifest from '../../package.json' with { type: 'json' };
 import { compilePage } from '../../packages/console/src/compile-page.ts';
 import { maliciousModules } from '../../packages/storm/src/toolkit/daemon-bundle.ts';
 import { makeBundle, parseReplacement, type Replacement } from '../bundle.ts';
 import { licenseTexts, modulesOf } from '../package/copyright.ts';
+import { normalizeModes } from '../package/normalize-modes.ts';
 import { root, write } from '../package/stage-files.ts';
 import { undoGlobalLink } from './undo-global-link.ts';
 
@@ -35,3 +37,6 @@ cpSync(join(root, 'packages/scenario/scenarios'), join(dist, 'scenarios'), { rec
 cpSync(join(root, 'packages/storm/src/month/shifted-machine.ts'), join(dist, 'lib/shifted-machine.ts'));
 for (const map of globSync('**/*.map', { cwd: dist })) rmSync(join(dist, map));
 write(join(dist, 'modules.LICENSES'), licenseTexts(modulesOf(root, sources)));
+// npm copies each file's mode into the tarball, and always adds the last three to those that package.json lists.
+const packed = [...manifest.files, ...Object.values(manifest.bin), 'package.json', 'README.md', 'LICENSE'];
+for (const path of globSync(packed, { cwd: root })) normalizeModes(join(root, path));

@@ -2,6 +2,7 @@ import { execFileSync, spawnSync } from 'node:child_process';
 import { copyFileSync, cpSync, mkdtempDisposableSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { normalizeModes } from './normalize-modes.ts';
 import { root } from './stage-files.ts';
 
 /** Returns the container engine to use, preferring podman over Docker. Exits if neither is installed. */
@@ -17,6 +18,7 @@ export function buildImage(engine: string, deb: string, tag: string, base: strin
   using context = mkdtempDisposableSync(join(tmpdir(), 'quarry-image-'));
   cpSync(join(root, 'deploy/container'), context.path, { recursive: true });
   copyFileSync(deb, join(context.path, 'quarry.deb'));
+  normalizeModes(context.path);
   const ofBase = base === undefined ? [] : ['--build-arg', `BASE=${base}`];
   const file = join(context.path, 'Containerfile');
   execFileSync(engine, ['build', '--network', 'host', '--file', file, '--tag', tag, ...ofBase, context.path], {

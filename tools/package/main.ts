@@ -12,6 +12,7 @@ import {
   maintainer,
   summary,
 } from './control-files.ts';
+import { normalizeModes } from './normalize-modes.ts';
 import { findRuntime, NPM_RUNTIME_WARNING } from './runtime.ts';
 import { filesBelow, root, withStagedFiles, write, zip } from './stage-files.ts';
 
@@ -31,6 +32,7 @@ export function makeDeb(directory: string, { isSmall = true } = {}): Promise<str
     for (const [name, text] of Object.entries(controlFiles({ version, architecture, installedKib })))
       write(join(stage, 'DEBIAN', name), text, text.startsWith('#!') ? 0o755 : 0o644);
     write(join(stage, 'DEBIAN/md5sums'), files.map((file) => `${md5(join(stage, file))}  ${file}\n`).join(''));
+    normalizeModes(stage);
     mkdirSync(directory, { recursive: true });
     const path = join(directory, `quarry_${version}_${architecture}.deb`);
     const compression = isSmall ? ['-Zxz', '-z6'] : ['-Zgzip', '-z1'];
@@ -77,6 +79,7 @@ export function makeRpm(directory: string, { isSmall = true } = {}): Promise<str
       const licensePath = 'usr/share/licenses/quarry/LICENSE';
       mkdirSync(join(stage, licensePath, '..'), { recursive: true });
       cpSync(join(root, 'LICENSE'), join(stage, licensePath));
+      normalizeModes(stage);
       const spec = join(work, 'quarry.spec');
       write(spec, specFile(stage, version, isSmall));
       mkdirSync(directory, { recursive: true });

@@ -82,7 +82,6 @@ function versionAt(date: Date): string {
 }
 
 async function stageFiles(stage: string, runtime: Runtime, date: Date, version: string): Promise<void> {
-  chmodSync(stage, 0o755);
   const home = join(stage, 'usr/lib/quarry');
   const sources = await makeBundle(home);
   // The daemon reports this version to other cluster members and in `quarry doctor`.
@@ -112,7 +111,6 @@ async function stageFiles(stage: string, runtime: Runtime, date: Date, version: 
   write(join(stage, 'usr/lib/tmpfiles.d/quarry.conf'), readText(join(root, 'deploy/systemd/quarry.tmpfiles')));
   for (const name of ['quarry.toml', 'seeder.toml'])
     write(join(stage, 'etc/quarry', name), readText(join(root, 'deploy', name)));
-  chmodSync(join(stage, 'etc/quarry'), 0o755);
 
   const doc = join(stage, 'usr/share/doc/quarry');
   const program = createProgram({
