@@ -18,7 +18,7 @@ test.for([
   `yes | quarry ${JOIN} --token-file -`,
   `quarry ${SCAN} --origin-token-file disk.img`,
   `quarry ${SCAN} --origin-credentials disk.img`,
-  `quarry ${SCAN} --set origin.caFile=disk.img`,
+  `printf 'origin.caFile = "disk.img"' >quarry.toml; quarry ${SCAN} --config quarry.toml`,
   'quarry seed --data data --listen 127.0.0.1:0 --cluster-key-file disk.img',
 ])('"%s" states the limit for text files', async (command) => {
   await using directory = await mkdtempDisposable(join(tmpdir(), 'quarry-wrong-'));
