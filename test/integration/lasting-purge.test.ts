@@ -15,7 +15,7 @@ const snapshotOf = (owner: string): GlanceImage => ({
   fields: { owner, name: 'vm-shelved', disk_format: 'raw', created_at: new Date().toISOString() },
 });
 const [erased, kept] = [snapshotOf('a1'), snapshotOf('b2')];
-const SEEDER_FLAGS = ['--watch', '1s', '--drain', '0s', '--raw-images', 'false'];
+const SEEDER_FLAGS = ['--watch', '1s', '--drain', '0s', '--raw-images', 'false', '--single-group'];
 
 let cluster: Cluster;
 let glance: Awaited<ReturnType<typeof startSmallGlance>>;

@@ -98,10 +98,17 @@ export async function openImages({ base, disk, operator, cluster }: ImageParts, 
     { ...base, self, swarm, hostList, memberReports: cluster.memberReports },
     lifecycle,
   );
+  const shelved = await connectShelved(
+    { base, disk, operator, cluster, requestPins, pinLimits, glance, rawImageBuilder: seeder?.rawImageBuilder },
+    lifecycle,
+  );
 
   swarm.handle({
     ...(isSeeder && glance && { mayDownload: createTokenCheck({ ...base, glance }, lifecycle) }),
-    onSecret: recordKey,
+    async onSecret(peer, image, reason) {
+      if (reason === 'token') shelved.noteDownload(peer, image);
+      await recordKey(peer, image, reason);
+    },
     isPurged: purges.covers,
     async findOwnTokens() {
       // Ignore the error, because the origin needs the same token and reports why it is unavailable.
@@ -127,10 +134,7 @@ export async function openImages({ base, disk, operator, cluster }: ImageParts, 
   };
   return {
     ...pinning,
-    shelved: await connectShelved(
-      { base, disk, operator, cluster, requestPins, pinLimits, glance, rawImageBuilder: seeder?.rawImageBuilder },
-      lifecycle,
-    ),
+    shelved,
     ...sources,
     originReads,
     hasPeers,

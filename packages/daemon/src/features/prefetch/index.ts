@@ -43,7 +43,7 @@ export const prefetch: Feature<{}, typeof metrics> = {
     const { signMissing } = await import('./sign-missing.ts');
     const signDeps = {
       swarm,
-      hostList,
+      shelved,
       findId: (image: string, options: Abortable) => images.names.find(image, options),
       find,
       prefetching,

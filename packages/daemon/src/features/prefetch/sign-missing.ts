@@ -1,10 +1,10 @@
-import { imageRef, publicScope } from '@quarry/content';
+import { imageRef } from '@quarry/content';
 import type { Swarm } from '@quarry/content';
 import type { GlanceOrigin } from '@quarry/origin';
-import type { HostGroups } from '@quarry/pins';
 import { counted, errorCode, messageOf, type Abortable } from '@quarry/runtime';
 import { DaemonError } from '../../common/daemon-error.ts';
 import type { Purges } from '../../images/purges.ts';
+import type { Shelved } from '../../node/connect-shelved.ts';
 import type { PrefetchRequest } from './api.ts';
 
 interface SignDeps {
@@ -14,7 +14,7 @@ interface SignDeps {
   /** Called before a seeder is asked to read an image that an operator has erased. */
   readonly onRestore: (image: string) => void;
   readonly swarm: Pick<Swarm, 'awaitSignature'>;
-  readonly hostList: Pick<HostGroups, 'allGroups'>;
+  readonly shelved: Pick<Shelved, 'findObstacleForAll'>;
   readonly stallMs: number;
   /** Resolves an operator's input to an image ID. */
   readonly findId: (image: string, options: Abortable) => Promise<string>;
@@ -25,7 +25,7 @@ interface SignDeps {
 /**
  * Asks a seeder to read and sign the Glance images that are still unsigned, such as old snapshots, because hosts can
  * pin only signed images. Resolves to the signed images, plus an error that describes any that the seeders refused.
- * @throws DaemonError DAEMON_BAD_REQUEST; any error from `find` or `start`
+ * @throws any error from `find` or `start`
  */
 export async function signMissing(
   deps: SignDeps,
@@ -34,6 +34,7 @@ export async function signMissing(
 ): Promise<{ readonly images: readonly string[]; readonly failure: DaemonError | undefined }> {
   const images: string[] = [];
   const refusals: string[] = [];
+  let code: DaemonError['code'] = 'DAEMON_IMAGE_NOT_FOUND';
   for (const [index, image] of request.images.entries()) {
     try {
       const wasRead = await signIfMissing(deps, image, request, options);
@@ -43,18 +44,19 @@ export async function signMissing(
         await deps.prefetching.start({ ...request, images: [image] }, true, options);
       images.push(image);
     } catch (error) {
-      if (errorCode(error) !== 'SWARM_NOT_SIGNED') throw error;
+      if (error instanceof DaemonError && error.details.obstacle !== undefined) code = 'DAEMON_BAD_REQUEST';
+      else if (errorCode(error) !== 'SWARM_NOT_SIGNED') throw error;
       refusals.push(`${image}: ${messageOf(error)}`);
     }
   }
   const others = images.length > 0 ? `. The prefetch ran for the other ${images.length}` : '';
   const message = `the seeders refused to read ${counted(refusals.length, 'image')}, for example ${refusals[0]}${others}`;
-  return { images, failure: refusals.length > 0 ? new DaemonError('DAEMON_IMAGE_NOT_FOUND', message) : undefined };
+  return { images, failure: refusals.length > 0 ? new DaemonError(code, message) : undefined };
 }
 
 /** Resolves to whether a seeder had to read the image. */
 async function signIfMissing(
-  { glance, swarm, hostList, purges, onRestore, stallMs, findId, find }: SignDeps,
+  { glance, swarm, shelved, purges, onRestore, stallMs, findId, find }: SignDeps,
   image: string,
   { nodes, unnamed = [] }: PrefetchRequest,
   { signal }: Abortable,
@@ -72,11 +74,9 @@ async function signIfMissing(
       .catch(() => undefined);
     if (!shown?.image?.hash) throw error;
     const { ref, imageBytes, hash, dedupScope } = shown.image;
-    if (dedupScope !== publicScope && hostList.allGroups().size > 1 && nodes.every((host) => unnamed.includes(host)))
-      throw new DaemonError(
-        'DAEMON_BAD_REQUEST',
-        `the host group of ${ref} is unknown. Specify the hosts by name with --hosts`,
-      );
+    const namesHosts = nodes.some((host) => !unnamed.includes(host));
+    const obstacle = namesHosts ? undefined : shelved.findObstacleForAll({ ref, dedupScope });
+    if (obstacle !== undefined) throw new DaemonError('DAEMON_BAD_REQUEST', obstacle, { details: { obstacle } });
     if (purges.isErased(shown.metadata)) onRestore(ref);
     await swarm.awaitSignature({ ref, imageBytes, hash }, { stallMs, awaitsRawImage: true, isPrefetch: true, signal });
     return true;
