@@ -75,7 +75,7 @@ function describeReasons(missingCacheBytes: number): Readonly<Record<UnreadyReas
     purged: {
       isWarning: false,
       message: 'An operator has purged the snapshot from the cluster.',
-      fix: 'To cache it again, run "quarry prefetch IMAGE --hosts HOST".',
+      fix: 'No action is needed. An unshelve reads it from the Glance store. To complete an erasure, delete it from Glance.',
     },
     old: {
       isWarning: false,
@@ -87,11 +87,11 @@ function describeReasons(missingCacheBytes: number): Readonly<Record<UnreadyReas
 
 /**
  * Returns the reason why a snapshot is not ready, or undefined if it is ready. An unready snapshot that is no longer
- * recent is always reported as `old`.
+ * recent is reported as `old`, unless it was purged.
  */
 export function reasonOf({ unready, isRecent }: SnapshotForecast): UnreadyReason | undefined {
   if (!unready) return undefined;
-  return isRecent ? unready.reason : 'old';
+  return isRecent || unready.reason === 'purged' ? unready.reason : 'old';
 }
 
 /** Counts the snapshots by where an unshelve would read them from. */

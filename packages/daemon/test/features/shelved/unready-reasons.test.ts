@@ -23,7 +23,13 @@ test('does not warn about replication in progress, disabled replication, offline
   ]);
 });
 
-test.for(unreadyReasons)(
+test.for([true, false])('does not advise prefetching a purged snapshot (recent: %s)', (isRecent) => {
+  expect(summarizeReasons([forecastOf({ reason: 'purged' }, { isRecent })])).toMatchObject([
+    { reason: 'purged', fix: expect.not.stringContaining('prefetch') },
+  ]);
+});
+
+test.for(unreadyReasons.filter((reason) => reason !== 'purged'))(
   'an old snapshot raises no warning and needs no extra cache capacity, whatever its reason: %s',
   (reason) => {
     const summary = summarizeReadiness(
