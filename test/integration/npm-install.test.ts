@@ -50,6 +50,7 @@ describeIf(process.platform === 'linux' ? [] : ['Linux'], 'the npm package', () 
   async function pack(): Promise<string> {
     const script = 'umask 077 && cd "$0" && npm pack --silent --pack-destination "$1"';
     const tarball = at((await runToEnd(['sh', '-c', script, root, directory])).stdout.trim());
+    await chmod(tarball, 0o644);
     const modes = execFileSync('tar', ['-tvf', tarball], { encoding: 'utf8' }).match(/^\S+/gm);
     expect(new Set(modes)).toEqual(new Set(['-rw-r--r--', '-rwxr-xr-x']));
     expect((await stat(tarball)).size).toBeLessThan(10e6);
