@@ -257,6 +257,17 @@ describe('shelved snapshot replication', () => {
     expect(hostsOf(web)).toEqual(['n1', 'n2']);
   });
 
+  test('asks a host again that lost its pin in a cache failure, once its cache works', async () => {
+    const { nodes, shelve, hostsOf, clock } = await start(['a', 'b']);
+    await shelve(nodes[0], web);
+    await nodes[1].delete(web);
+    nodes[1].state.isDraining = true; // a host reports both states alike
+    await clock.advance(1.2 * MINUTE_MS);
+    nodes[1].state.isDraining = false;
+    await clock.advance(1.2 * MINUTE_MS);
+    expect(hostsOf(web)).toEqual(['n1', 'n2']);
+  });
+
   test("keeps an unapproved host's snapshot only on that host, and replicates it within seconds of approval", async () => {
     const { nodes, shelve, hostsOf, clock, groups } = await start(['a', 'b', 'a']);
     groups.set('n1', undefined).set('n3', 'bank');

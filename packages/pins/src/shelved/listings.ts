@@ -43,7 +43,7 @@ export interface ListingsDeps extends FollowDeps {
   readonly isKnown: (image: ImageRef) => boolean;
   /** A banned or removed host will not return, so its replicas stop counting immediately. */
   readonly isExpelled: (peer: PeerId) => boolean;
-  /** Called when a host joins the cluster, for example after a restart. */
+  /** Called when a host joins the cluster or accepts replicas again: after a restart, a drain or a cache failure. */
   readonly onJoined: (peer: PeerId) => void;
 }
 
@@ -108,6 +108,7 @@ export function createListings(deps: ListingsDeps): Listings {
       try {
         const answer = await slots.run(() => requestPins(peer, { ...changes, isListing: true }, { signal }));
         take(listing, answer);
+        if (listing.isVacating && !answer.isVacating) onJoined(peer);
         listing.isVacating = answer.isVacating === true;
         listing.answeredAtMs = clock.now();
         listing.isAnswering = true;
