@@ -29,7 +29,7 @@ const policyFile = v.nullable(
  * @throws CliError CLI_BAD_ARGUMENT if a file cannot be read or is invalid
  */
 export function readGlancePolicy(directory: string): GlancePolicy {
-  reading(directory, readdirSync);
+  reading(directory, (path) => readdirSync(path));
   const settings = ['glance.conf', 'glance-api.conf', 'glance.conf.d/*.conf', 'glance-api.conf.d/*.conf']
     .flatMap((pattern) => globSync(pattern, { cwd: directory }).toSorted())
     .map((name) => reading(join(directory, name), readTextFile))
