@@ -1,4 +1,4 @@
-// Malicious code in the node or the standby must not be able to read an instance's disk, but the guard against stale
+// Malicious code in the node, the seeder or the standby must not be able to read an instance's disk, but the guard against stale
 // disks must still be able to see that the disk exists.
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -41,8 +41,8 @@ async function start(host: NovaHost, args: readonly string[], variables: object,
 const missing = [...(hasLandlock(2) ? [] : ['Landlock']), ...(process.getuid?.() === 0 ? [] : ['root'])];
 
 describeIf(missing, '--hide-disks', () => {
-  test.for(['node', 'standby'])(
-    'lets the %s read base files, but not an instance disk through any path',
+  test.for(['node', 'seed', 'standby'])(
+    'lets "quarry %s" read base files, but not an instance disk through any path',
     async (command) => {
       const { cluster, host, other } = await createSite();
       const { instancesPath } = host.nova;
@@ -54,11 +54,11 @@ describeIf(missing, '--hide-disks', () => {
         join(alias, instance, 'disk'),
         `/proc/${process.pid}/root${host.disk}`,
       ];
-      const ofNode = ['--json', '--cluster-key-file', cluster.keyFile, '--listen', '/ip4/127.0.0.1/tcp/0'];
-      const args = command === 'node' ? [command, ...ofNode, '--data', join(instancesPath, 'cache')] : [command];
+      const ofDaemon = ['--json', '--cluster-key-file', cluster.keyFile, '--listen', '/ip4/127.0.0.1/tcp/0'];
+      const args = command === 'standby' ? [command] : [command, ...ofDaemon, '--data', join(instancesPath, 'cache')];
       const variables = { QUARRY_STANDBY_DIRECTORY: other, QUARRY_TEST_PATHS: paths.join(':') };
       const { child, waitFor } = await start(host, args, variables, prefix);
-      if (command === 'node') await waitFor(/"event":\s*"ready"/);
+      if (command !== 'standby') await waitFor(/"event":\s*"ready"/);
       await host.spawn();
       await Promise.all([writeFile(host.disk, 'private'), writeFile(host.base(baseImage), 'public')]);
       child.kill('SIGUSR2');
@@ -77,9 +77,11 @@ describeIf(missing, '--hide-disks', () => {
 
 test.for([
   ['systemd/quarry-node.service', /^ExecStart=.* --hide-disks.*^SystemCallFilter=.* landlock_restrict_self/ms],
+  ['systemd/quarry-seeder.service', /^ExecStart=.* --hide-disks.*^SystemCallFilter=.* landlock_restrict_self/ms],
+  ['systemd/quarry-compact.service', /^InaccessiblePaths=-\/var\/lib\/nova\/instances$/m],
   ['systemd/quarry-standby.service', /^ExecStart=.* --hide-disks.*^SystemCallFilter=.* landlock_restrict_self/ms],
-  ['container/host/quarry', /serve node .*--hide-disks.*serve standby --hide-disks/s],
+  ['container/host/quarry', /serve node .*--hide-disks.*serve standby --hide-disks.*serve seed '--hide-disks/s],
   ['helm/quarry.yaml', /\[node, .*--hide-disks.*\[standby, --hide-disks/s],
-] as const)('deploy/%s enables --hide-disks', async ([name, pattern]) => {
+] as const)('deploy/%s hides instance disks', async ([name, pattern]) => {
   expect(await readFile(new URL(`../../deploy/${name}`, import.meta.url), 'utf8')).toMatch(pattern);
 });

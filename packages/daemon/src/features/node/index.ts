@@ -1,7 +1,6 @@
 /** `quarry node`: runs the node daemon on a compute host. */
 import { examples, HIDE_DISKS_HELP } from '../../cli/command-help.ts';
 import type { Cli, Session } from '../../cli/feature-cli.ts';
-import { novaSectionOf } from '../../config/nova-section.ts';
 import type { Feature } from '../../node/node.ts';
 
 export const node: Feature = { name: 'node', addCommands };
@@ -20,14 +19,6 @@ function addCommands(cli: Cli): void {
 }
 
 async function runNode(session: Session, flags: { readonly standby?: true; readonly hideDisks?: true }): Promise<void> {
-  if (flags.hideDisks) await hideDisksOfNova(session);
+  if (flags.hideDisks) await (await import('../../cli/hide-disks-of-nova.ts')).hideDisksOfNova(session);
   await session.runDaemon({ role: 'node', readConfig: session.config, hasStandby: flags.standby });
-}
-
-async function hideDisksOfNova(session: Session): Promise<void> {
-  const { createLog } = await import('../../cli/log.ts');
-  const { hideDisks } = await import('../../common/hide-disks.ts');
-  const config = session.config();
-  const paths = { instancesPath: novaSectionOf(config).instancesPath, dataDirectory: config.node.dataDirectory };
-  await hideDisks(paths, createLog(config.log), session);
 }

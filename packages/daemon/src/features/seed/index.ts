@@ -3,7 +3,7 @@ import { readdir, stat } from 'node:fs/promises';
 import { basename, join } from 'node:path';
 import { formatBytes, formatDuration } from '@quarry/runtime';
 import { CliError } from '../../cli/cli-error.ts';
-import { examples } from '../../cli/command-help.ts';
+import { examples, HIDE_DISKS_HELP } from '../../cli/command-help.ts';
 import { existingPaths } from '../../cli/existing-paths.ts';
 import type { Cli, Session } from '../../cli/feature-cli.ts';
 import { joinAdvice } from '../../cli/join-advice.ts';
@@ -36,12 +36,13 @@ function addCommands(cli: Cli): void {
     .command('seed')
     .argument('[what...]', 'Image files or directories, or image IDs with --origin')
     .description('Run the seeder daemon next to the Glance store and share its images')
+    .option('--hide-disks', HIDE_DISKS_HELP)
     .addHelpText('after', examples('quarry seed -c /etc/quarry/seeder.toml', 'quarry seed /srv/public-images'))
     .addHelpText(
       'after',
       "\nEvery host in the cluster can read the specified files without a token, so Quarry rejects\nGlance's and Nova's files. To seed Glance images, set [origin] in seeder.toml (docs/install.md).",
     );
-  cli.run(command, (session, _flags, what) => runSeeder(session, what), {
+  cli.run(command, runSeeder, {
     hasAllSettings: true,
     settings: [
       'network.listen',
@@ -54,7 +55,12 @@ function addCommands(cli: Cli): void {
   });
 }
 
-async function runSeeder(session: Session, what: readonly string[]): Promise<void> {
+async function runSeeder(
+  session: Session,
+  flags: { readonly hideDisks?: true },
+  what: readonly string[],
+): Promise<void> {
+  if (flags.hideDisks) await (await import('../../cli/hide-disks-of-nova.ts')).hideDisksOfNova(session);
   const config = session.config();
   const paths = config.origin.kind === 'none' ? await existingPaths(what) : what;
   if (config.origin.kind === 'none') await refuseOpenStackPaths(paths);
