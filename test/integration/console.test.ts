@@ -32,6 +32,7 @@ import { serveSampleConsole } from '../browser/sample-console.ts';
 import type { SampleConsole } from '../browser/sample-console.ts';
 import { createCluster } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
+import { diskBytes } from './support/disk-bytes.ts';
 
 const IMAGE_BYTES = 24e6;
 /** A download takes five minutes at this rate, so it stays in progress during all tests. */
@@ -124,7 +125,7 @@ describeWithChromium('the console', () => {
       const store = join(cluster.root, 'images');
       await mkdir(store);
       const random = createSeededRandom(4);
-      for (const name of ['base', 'other']) await writeFile(join(store, name), random.bytes(IMAGE_BYTES));
+      for (const name of ['base', 'other']) await writeFile(join(store, name), diskBytes(random, IMAGE_BYTES));
       seeder = await cluster.startSeeder([store]);
       for (const role of ['read', 'control'] as const)
         urls[role] = String((await runJson('seeder', 'console', '--name', role, '--role', role)).address);

@@ -7,6 +7,7 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { describeIf } from '../setup/describe-with.ts';
 import { createCluster, daemonScript, runQuarry } from './support/cluster.ts';
 import type { Cluster, Member, Outcome } from './support/cluster.ts';
+import { diskBytes } from './support/disk-bytes.ts';
 import { showHealth } from '../../packages/daemon/src/control/control-api.ts';
 import { fetchImage } from '../../packages/daemon/src/features/fetch/fetch-image.ts';
 
@@ -22,7 +23,7 @@ describe('quarry doctor', () => {
   beforeAll(async () => {
     cluster = await createCluster();
     await mkdir(at('store'));
-    await writeFile(at('store', 'one'), createSeededRandom(9).bytes(1e6));
+    await writeFile(at('store', 'one'), diskBytes(createSeededRandom(9), 1e6));
     seeder = await cluster.startSeeder([at('store')]);
     const flags = ['--bootstrap', seeder.address, '--cache-size', '50MB', '--origin-rate', '1GB/s'];
     node = await cluster.startNode('node', flags);

@@ -9,6 +9,7 @@ import { createSeededRandom } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 import { createCluster, daemonScript, runQuarry } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
+import { diskBytes } from './support/disk-bytes.ts';
 import { startGatewayNode } from './support/gateway-node.ts';
 import { startGlanceSeeder } from './support/glance-seeder.ts';
 import { newImage, startSmallGlance } from './support/small-glance.ts';
@@ -45,7 +46,7 @@ beforeAll(async () => {
   await mkdir(at('store'));
   const random = createSeededRandom(71);
   for (const name of ['disk', 'link', 'corrupted', 'origin', 'limited'])
-    await writeFile(at('store', name), random.bytes(IMAGE_BYTES));
+    await writeFile(at('store', name), diskBytes(random, IMAGE_BYTES));
   seeder = await cluster.startSeeder([at('store')]);
 });
 afterAll(() => cluster.stop());

@@ -7,6 +7,7 @@ import { fetchImage } from '../../packages/daemon/src/features/fetch/fetch-image
 import { ban, showStatus, unban } from '../../packages/daemon/src/control/control-api.ts';
 import { createCluster } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
+import { diskBytes } from './support/disk-bytes.ts';
 import { until } from './support/until.ts';
 
 const IMAGE_BYTES = 2e6;
@@ -31,7 +32,7 @@ beforeAll(async () => {
   cluster = await createCluster();
   await mkdir(at('store'));
   const random = createSeededRandom(11);
-  for (const name of ['one', 'two', 'three']) await writeFile(at('store', name), random.bytes(IMAGE_BYTES));
+  for (const name of ['one', 'two', 'three']) await writeFile(at('store', name), diskBytes(random, IMAGE_BYTES));
   seeder = await cluster.startSeeder([at('store')]);
   [holder, reader] = await Promise.all([start('holder'), start('reader')]);
   for (const image of ['one', 'two', 'three']) await fetched(holder, image);

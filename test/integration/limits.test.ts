@@ -4,6 +4,7 @@ import { createSeededRandom } from '@quarry/runtime';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { createCluster, runQuarry } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
+import { diskBytes } from './support/disk-bytes.ts';
 import { fetchImage } from '../../packages/daemon/src/features/fetch/fetch-image.ts';
 import { changeLimits, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 
@@ -28,7 +29,7 @@ describe('runtime rate limits', () => {
     cluster = await createCluster();
     await mkdir(at('store'));
     const random = createSeededRandom(9);
-    for (const name of ['one', 'two', 'three']) await writeFile(at('store', name), random.bytes(IMAGE_BYTES));
+    for (const name of ['one', 'two', 'three']) await writeFile(at('store', name), diskBytes(random, IMAGE_BYTES));
     seeder = await cluster.startSeeder([at('store')]);
     node = await cluster.startNode('node', ['--bootstrap', seeder.address]);
   });

@@ -7,6 +7,7 @@ import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest';
 import type { AuditEntry } from '@quarry/summaries';
 import { createCluster } from './support/cluster.ts';
 import type { Cluster, Member, Outcome } from './support/cluster.ts';
+import { diskBytes } from './support/disk-bytes.ts';
 import { until } from './support/until.ts';
 import { fetchImage } from '../../packages/daemon/src/features/fetch/fetch-image.ts';
 import { listBans, showStatus } from '../../packages/daemon/src/control/control-api.ts';
@@ -45,7 +46,7 @@ describe('operator commands', () => {
     cluster = await createCluster();
     await mkdir(at('store'));
     const random = createSeededRandom(5);
-    for (const name of ['base', 'late']) await writeFile(at('store', name), random.bytes(IMAGE_BYTES));
+    for (const name of ['base', 'late']) await writeFile(at('store', name), diskBytes(random, IMAGE_BYTES));
     seeder = await cluster.startSeeder([at('store')]);
     one = await started('one');
     two = await started('two');

@@ -1,4 +1,4 @@
-// Tests that no method of seeding publishes a file that belongs to Glance or Nova as a public image.
+// Tests that no method of seeding publishes a file that belongs to Glance or Nova, or that is not an image.
 import { mkdir, readdir, symlink, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { createSeededRandom } from '@quarry/runtime';
@@ -6,8 +6,10 @@ import { afterEach, beforeEach, expect, test } from 'vitest';
 import { fetchImage } from '../../packages/daemon/src/features/fetch/fetch-image.ts';
 import { listImages, seedImages, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { listNow } from '../../packages/daemon/src/features/watch/api.ts';
+import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
 import { createCluster } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
+import { diskBytes } from './support/disk-bytes.ts';
 
 const ID = '6f1c2a4e-0b1d-4c3a-9e55-7a13ad148fcf';
 const SHA1 = 'da39a3ee5e6b4b0d3255bfef95601890afd80709';
@@ -20,7 +22,7 @@ const offered = async ({ client }: Member): Promise<string[]> =>
 
 async function put(path: string): Promise<string> {
   await mkdir(dirname(at(path)), { recursive: true });
-  await writeFile(at(path), createSeededRandom(1).bytes(100_000));
+  await writeFile(at(path), diskBytes(createSeededRandom(1), 100_000));
   return at(path);
 }
 
@@ -95,3 +97,31 @@ test('a node does not publish a Glance file when it downloads from its own origi
 test('"quarry scan" accepts Glance files', async () => {
   expect((await cluster.run('scan', await put('base.raw'), at('glance/images'))).code).toBe(0);
 });
+
+test.for(['an argument', 'the origin'])(
+  'a directory that is %s publishes only disk images, and its other files are withdrawn from all hosts',
+  async (kind) => {
+    await put('mine/debian.img');
+    await writeFile(at('mine/credentials'), 'secret\n');
+    const origin = ['--origin', 'directory', '--origin-path', at('mine'), '--watch', '1h'];
+    const flags = ['--drain', '0s', '--listen', `127.0.0.1:${await findFreePort()}`];
+    const start = (...names: string[]): Promise<Member> =>
+      kind === 'the origin'
+        ? cluster.startSeeder(names, [...origin, ...flags])
+        : cluster.startSeeder([at('mine'), ...names.map((name) => at('mine', name))], flags);
+
+    const first = await start('credentials');
+    const node = await cluster.startNode('node', ['--bootstrap', first.address]);
+    await fetchImage(node.client, { image: 'credentials', destination: at('out') });
+    await first.kill('SIGTERM');
+
+    const second = await start();
+    await expect.poll(() => offered(second)).toEqual(['debian.img']);
+    await expect.poll(() => offered(node)).not.toContain('credentials');
+    const { skipped } = await second.client.call(showStatus);
+    expect(skipped).toMatchObject([{ name: 'credentials', reason: expect.stringContaining('not a disk image') }]);
+    await second.kill('SIGTERM');
+
+    expect(await offered(await start('credentials'))).toEqual(['credentials', 'debian.img']);
+  },
+);

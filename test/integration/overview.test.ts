@@ -8,6 +8,7 @@ import { expect, onTestFinished, test } from 'vitest';
 import { fetchImage } from '../../packages/daemon/src/features/fetch/fetch-image.ts';
 import { pause, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { createCluster } from './support/cluster.ts';
+import { diskBytes } from './support/disk-bytes.ts';
 
 const IMAGE_BYTES = 2 ** 22;
 const LONG_POLL = { timeout: 60_000, interval: 200 };
@@ -18,7 +19,7 @@ test('"quarry console" shows the cluster and its earlier downloads immediately, 
   onTestFinished(() => cluster.stop());
   const store = join(cluster.root, 'images');
   await mkdir(store);
-  await writeFile(join(store, 'base'), createSeededRandom(4).bytes(IMAGE_BYTES));
+  await writeFile(join(store, 'base'), diskBytes(createSeededRandom(4), IMAGE_BYTES));
   const seeder = await cluster.startSeeder([store]);
   const joins = ['--bootstrap', seeder.address];
   const nodes = await Promise.all([cluster.startNode('a', joins), cluster.startNode('b', joins)]);

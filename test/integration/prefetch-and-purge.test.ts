@@ -6,6 +6,7 @@ import { createSeededRandom } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 import { createCluster, runQuarry } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
+import { diskBytes } from './support/disk-bytes.ts';
 import { until } from './support/until.ts';
 import { fetchImage } from '../../packages/daemon/src/features/fetch/fetch-image.ts';
 import { evictPacks, showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
@@ -39,7 +40,7 @@ beforeAll(async () => {
   cluster = await createCluster();
   await mkdir(at('store'));
   const random = createSeededRandom(23);
-  for (const name of ['base', 'other']) await writeFile(at('store', name), random.bytes(IMAGE_BYTES));
+  for (const name of ['base', 'other']) await writeFile(at('store', name), diskBytes(random, IMAGE_BYTES));
   seeder = await cluster.startSeeder([at('store')]);
   const start = (name: string, zone: string): Promise<Member> =>
     cluster.startNode(name, ['--bootstrap', seeder.address, '--zone', zone]);
@@ -178,7 +179,7 @@ test('host coverage counts unpinned images that share part of a segment, until t
   const store = join(own.root, 'store');
   await mkdir(store);
   const random = createSeededRandom(5);
-  const shared = random.bytes(IMAGE_BYTES / 2);
+  const shared = diskBytes(random, IMAGE_BYTES / 2);
   for (const name of ['v1', 'v2']) await writeFile(join(store, name), [shared, random.bytes(IMAGE_BYTES / 2)]);
   const origin = await own.startSeeder([store]);
   const download = async (image: string, zone: string): Promise<Member> => {

@@ -9,6 +9,7 @@ import { loadConfig } from '../../packages/daemon/src/load-config.ts';
 import type { RunningDaemon } from '../../packages/daemon/src/compose.ts';
 import { createCluster } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
+import { diskBytes } from './support/disk-bytes.ts';
 import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
 import { until } from './support/until.ts';
 import { changeLimits, showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
@@ -28,7 +29,7 @@ const at = (...path: string[]): string => join(cluster.root, ...path);
 beforeAll(async () => {
   cluster = await createCluster();
   await mkdir(at('store'));
-  await writeFile(at('store', 'base'), createSeededRandom(29).bytes(IMAGE_BYTES));
+  await writeFile(at('store', 'base'), diskBytes(createSeededRandom(29), IMAGE_BYTES));
   const [port, bulkPort] = [await findFreePort(), await findFreePort()];
   // Use fixed ports, as in production, so that the nodes can reach the seeder again after it is killed.
   const listening = ['--listen', `/ip4/127.0.0.1/tcp/${port}`, '--bulk-listen', `/ip4/127.0.0.1/tcp/${bulkPort}`];

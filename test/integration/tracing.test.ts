@@ -9,6 +9,7 @@ import { createSeededRandom } from '@quarry/runtime';
 import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest';
 import { createCluster } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
+import { diskBytes } from './support/disk-bytes.ts';
 import { causes } from '../../packages/download/src/history/attribute-time.ts';
 import { fetchImage } from '../../packages/daemon/src/features/fetch/fetch-image.ts';
 import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
@@ -104,7 +105,7 @@ describe('tracing', () => {
     endpoint = await collector.listen();
     cluster = await createCluster();
     await mkdir(at('store'));
-    await writeFile(at('store', 'one'), createSeededRandom(9).bytes(IMAGE_BYTES));
+    await writeFile(at('store', 'one'), diskBytes(createSeededRandom(9), IMAGE_BYTES));
     seeder = await cluster.startSeeder([at('store')], ['--trace-endpoint', endpoint, '--trace-ratio', '0']);
   });
   afterEach(() => collector.spans.splice(0));

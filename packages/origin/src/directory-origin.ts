@@ -7,7 +7,6 @@ import { errorCode, isCodedError, type Clock } from '@quarry/runtime';
 import { findHoles } from '@quarry/runtime/linux';
 import { createCallScope, type Call } from './call-scope.ts';
 import { closeImageFile, openImageFile, rangeOf, readImageFile, waitIn } from './image-file.ts';
-import { isListed } from './is-listed.ts';
 import { changedError, originDefaults, OriginError } from './options.ts';
 
 export interface DirectoryOriginOptions {
@@ -88,10 +87,6 @@ async function* listFiles(
     const { name } = entry;
     if (entry.isDirectory()) {
       onSkipped?.({ name, reason: 'this is a directory. To include its images, pass it as a separate argument' });
-      continue;
-    }
-    if (!isListed(name)) {
-      onSkipped?.({ name, reason: 'this is not a disk image. To include it anyway, pass the file as an argument' });
       continue;
     }
     let image: OriginImage | undefined;

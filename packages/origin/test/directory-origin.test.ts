@@ -76,19 +76,6 @@ describe('directory origin', () => {
     }
   });
 
-  test('lists images with their checksums and signatures, but not documents, configuration files or keys', async () => {
-    const images = ['a.qcow2', 'gentoo-openrc.img', 'vmlinuz', 'turnkey', 'openrc.img', 'debian.12', 'a.raw.xz.asc'];
-    const checksums = ['a.qcow2.sha256', 'a.qcow2.asc', 'SHA256SUMS', 'SHA256SUMS.gpg', 'md5sum.txt', 'f-CHECKSUM'];
-    const keys = ['cluster.key', 'tls.pem', 'private.asc', 'secring.gpg', 'id_ed25519'];
-    keys.push('admin-openrc.sh.save', 'cluster.key.1', 'openrc.v3', 'openrc-admin');
-    const others = [...keys, 'notes.txt', 'openrc', 'openrc.bak', 'admin-openrc', 'admin-openrc.sh~', 'clouds.yaml'];
-    for (const name of [...images, ...checksums, ...others]) await writeFile(at(name), name);
-    const skipped: string[] = [];
-    expect(await names(({ name }) => skipped.push(name))).toEqual([...images, ...checksums].toSorted());
-    expect(skipped).toEqual(others.toSorted());
-    expect((await origin.describe(imageRef('notes.txt'))).imageBytes).toBe(9);
-  });
-
   test('skips an unreadable file and still lists the others', async () => {
     // Root can read any file, so the test switches to another user. That user cannot enter the usual temporary
     // directory, hence /var/tmp.

@@ -50,6 +50,8 @@ export interface SkippedItem {
   readonly name: string;
   /** Tells the operator what is wrong and how to fix it. */
   readonly reason: string;
+  /** Set if the entry is a readable file of another kind. */
+  readonly isNotImage?: true;
 }
 
 export interface ListOptions extends AbortOptions {

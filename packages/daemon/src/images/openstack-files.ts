@@ -3,13 +3,15 @@ import { refuseRawImageName } from '@quarry/content';
 import type { Origin, OriginImage } from '@quarry/content';
 import { messageOf } from '@quarry/runtime';
 import { refuseOpenStackFile } from '../common/openstack-file.ts';
+import { onlyDiskImages } from './only-disk-images.ts';
 
 /**
  * Wraps an origin whose images all become public. `describe` rejects an OpenStack file with DAEMON_OPENSTACK_FILE, and
- * `list` skips it. Reading an image requires its description, so no caller can publish such a file.
+ * `list` skips it. Reading an image requires its description, so no caller can publish such a file. `list` also skips
+ * files that are not disk images.
  */
 export function withoutOpenStackFiles(origin: Origin): Origin {
-  return checked(origin, (image) => refuseOpenStackFile(image.ref, origin.pathOf?.(image)));
+  return onlyDiskImages(checked(origin, (image) => refuseOpenStackFile(image.ref, origin.pathOf?.(image))));
 }
 
 /**

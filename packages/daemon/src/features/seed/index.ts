@@ -13,9 +13,15 @@ import { DaemonError } from '../../common/daemon-error.ts';
 import { refuseOpenStackFile } from '../../common/openstack-file.ts';
 import type { Config } from '../../config/config.ts';
 import { seedImages, showJoinToken } from '../../control/control-api.ts';
-import { textsOf } from '../../control/control-call.ts';
+import { textsOf, work } from '../../control/control-call.ts';
 import type { ControlClient } from '../../control/control-client.ts';
 import type { Feature, Node } from '../../node/node.ts';
+
+/** Withdraws the seeded files that are not disk images. `what` is the same as for `seedImages`. */
+const withdrawFiles = work<void, { what: readonly string[] }>('/v1/withdraw-files', {
+  isLocalOnly: true,
+  isRecorded: false,
+});
 
 export const seed: Feature = { name: 'seed', addCommands, open };
 
@@ -29,6 +35,9 @@ async function open(node: Node): Promise<void> {
     images.cacheBudget.start();
     return report;
   });
+  node.serve(withdrawFiles, async ({ args, signal }) =>
+    (await import('./withdraw-other-files.ts')).withdrawOtherFiles(node, textsOf(args, 'what'), { signal }),
+  );
 }
 
 function addCommands(cli: Cli): void {
@@ -69,6 +78,8 @@ async function runSeeder(
     readConfig: session.config,
     async onReady(daemon) {
       await announceJoin(daemon, session.terminal);
+      if (config.origin.kind !== 'glance')
+        await daemon.call(withdrawFiles, { what: paths }, { signal: session.signal });
       await seedAtStart(session, daemon, config, paths);
     },
   });
