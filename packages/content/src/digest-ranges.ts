@@ -1,5 +1,6 @@
 import type { FileRange } from '@quarry/runtime';
-import { isBadBlock, openDeviceReader, type DeviceReader } from '@quarry/runtime/direct-io';
+import { openDeviceReader, type DeviceReader } from '@quarry/runtime/device-reader';
+import { isBadBlock } from '@quarry/runtime/direct-io';
 import { digestOf, isZero } from './chunk-bytes.ts';
 
 /**
