@@ -75,7 +75,10 @@ test('a scan that joins another one shares the remaining reads and repeats the e
 });
 
 test('concurrent scans use only reads that start after they do, even if others are canceled', async () => {
-  const anyScan = fc.record({ parts: fc.subarray([...'abcde']), fate: fc.constantFrom('ends', 'ends', 'leaves') });
+  const anyScan = fc.record({
+    parts: fc.subarray(['a', 'b', 'c', 'd', 'e']),
+    fate: fc.constantFrom('ends', 'ends', 'leaves'),
+  });
   const property = fc.asyncProperty(fc.scheduler(), fc.array(anyScan, { maxLength: 5 }), async (order, wanted) => {
     const scans = createSharedScans<{ part: string; startedAt: number }>();
     let now = 0;

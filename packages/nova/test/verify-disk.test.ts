@@ -50,7 +50,7 @@ async function start() {
   return {
     path,
     state,
-    async write(changes: Partial<NewDisk> = {}): Promise<void> {
+    write: async (changes: Partial<NewDisk> = {}): Promise<void> => {
       rmSync(path, { force: true });
       Object.assign(state, { readBytes: 0, reread: [] });
       const flat = flatDiskOf(raw);

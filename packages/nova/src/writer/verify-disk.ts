@@ -14,7 +14,7 @@ export interface MetadataPart {
 
 /** Some of a disk's data clusters. */
 export interface DataClusters extends Pick<NewDisk, 'digestsOf'> {
-  /** Their numbers in the guest's disk, in ascending order. */
+  /** The cluster numbers in the guest's disk, in ascending order. */
   readonly clusters: Uint32Array;
   /** Returns the location of `clusters[index]` in the file. */
   readonly rangeOf: (index: number) => FileRange;
