@@ -19,8 +19,8 @@ interface GuardSettings {
 export function createDiskGuard(clock: Clock, { instancesPath, novaUrl, caFile }: GuardSettings): PreparedDisks {
   const nova = novaUrl === '' ? undefined : createNovaApi({ url: novaUrl, caFile });
   return {
-    // Ignore errors: a daemon that cannot read Nova's files cannot have replaced a download either.
     isPlaced: (image, { headers }) =>
+      // Ignore errors: a daemon that cannot read Nova's files cannot have replaced a download either.
       isPlacedFor(instancesPath, { image, request: headers['x-openstack-request-id'] ?? '' }).catch(() => false),
     plan: (image, { caller, signal }) =>
       within(clock, NOVA_TIMEOUT_MS, signal, (options) =>

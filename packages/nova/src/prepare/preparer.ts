@@ -81,14 +81,14 @@ export function createPreparer(services: PreparerDeps, notes: UnshelveNotes, onF
 }
 
 /**
- * See `PreparedDisks.isPlaced`. A wrong answer fails Nova's operation, so no timeout may cause one. If the files cannot
- * be read, Nova cannot have moved on either, and the answer comes from memory.
+ * See `PreparedDisks.isPlaced`. A wrong answer fails Nova's operation, so no timeout may cause one.
  */
 async function isPlaced({ deps, verdicts }: Preparer, image: ImageRef, { headers }: GlanceCaller): Promise<boolean> {
   const download = { image, request: headers['x-openstack-request-id'] ?? '' };
   const wasPlaced = await verdicts.noteAnswer(download);
   const read = (options: Abortable): Promise<boolean> =>
     unlessAborted(isPlacedFor(deps.settings.instancesPath, download), options);
+  // If the files cannot be read, Nova cannot have moved on either, so the answer comes from memory.
   return await within(deps.clock, FILES_MS, undefined, read).catch(() => wasPlaced);
 }
 
