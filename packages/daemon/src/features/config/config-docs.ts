@@ -17,7 +17,8 @@ export function configDocs(catalog: SettingCatalog): string {
 
 A node reads \`/etc/quarry/quarry.toml\` and a seeder reads \`/etc/quarry/seeder.toml\`. Drop-in files in
 \`quarry.d/*.toml\` and \`seeder.d/*.toml\` override the main file and are applied in name order. Command-line flags
-override all files, and environment variables are not read. An unknown setting is an error.
+override all files, and environment variables are not read. An unknown setting is an error. Text files, such as
+settings, tokens and credentials, must be UTF-8 and at most 4 MiB.
 
 \`systemctl reload quarry-node\` applies changes to \`log.level\`, \`pins.maxBytes\`, \`pins.shelvedReplicas\`, \`pins.singleGroup\` and the rate
 and read limits in \`[limits]\`. On a seeder, reload \`quarry-seeder\` instead. All other changes require a restart.
