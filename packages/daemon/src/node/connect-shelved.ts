@@ -12,6 +12,7 @@ import { textAs } from '@quarry/runtime/schema';
 import type { RawImageBuilder } from '@quarry/seeder/raw-images';
 import type { Watcher } from '@quarry/seeder/watch';
 import { OTHER_STORE_RULE } from '@quarry/seeder';
+import type { Member } from '@quarry/tracker';
 import * as v from 'valibot';
 import { findSlowHosts } from '../cluster/cluster-findings.ts';
 import { requestFromEach } from '../common/timeouts.ts';
@@ -142,14 +143,7 @@ export async function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle):
         hostList,
         served,
         requestPins: parts.requestPins,
-        // The tracker's client replaces a member's entry whenever the host joins.
-        hosts: () =>
-          nodes().map((member) => ({
-            peer: member.peer,
-            zone: member.zone,
-            group: hostList.groupOf(member.peer),
-            session: member,
-          })),
+        hosts: () => nodes().map((member) => replicaHostOf(member, hostList)),
         listedHosts: () =>
           hostList
             .all()
@@ -205,6 +199,11 @@ export async function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle):
       return counted && { ...counted, slowHosts: findSlowHosts(cluster.reportingHosts(), cluster.outages()) };
     },
   };
+}
+
+function replicaHostOf(member: Member, hostList: Cluster['hostList']) {
+  // The tracker's client replaces a member's entry whenever the host joins, so the entry identifies the session.
+  return { peer: member.peer, zone: member.zone, group: hostList.groupOf(member.peer), session: member };
 }
 
 /**
