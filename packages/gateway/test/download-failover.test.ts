@@ -179,7 +179,8 @@ describe('failover during a download', () => {
       );
       gateway.images.onOpen = async (_, options) => openBroken(bytes, options, 131_072, fail);
       const answered = query(gateway.url, FILE);
-      await until(() => gateway.images.origin.takenBytes === 65_536);
+      // At the start of a read, the limit also counts as many bytes in flight as have arrived.
+      await until(() => gateway.images.origin.takenBytes === 2 * 65_536);
       return { gateway, answered, sendFromGlance, glanceSocket: () => requested[0]?.socket ?? missing() };
     }
     const missing = (): never => {
@@ -198,7 +199,7 @@ describe('failover during a download', () => {
       await closed;
       expect(answer).toMatchObject({ status: 200, isWhole: true });
       expect(answer.body.equals(bytes)).toBe(true);
-      expect(gateway.images.origin).toEqual({ held: 0, takenBytes: 65_536 });
+      expect(gateway.images.origin).toEqual({ held: 0, takenBytes: 2 * 65_536 });
     });
 
     it('keeps retrying the cluster, and reads from Glance for as long as the cluster is unavailable', async () => {
@@ -314,7 +315,7 @@ describe('failover during a download', () => {
     gateway.images.onOpen = async (_, options) =>
       gateway.images.opened.length === 1 ? openBroken(bytes, options, 131_072, fail) : undefined;
     const answered = query(gateway.url, FILE);
-    await until(() => gateway.images.origin.takenBytes === 65_536);
+    await until(() => gateway.images.origin.takenBytes === 2 * 65_536);
     await advanceSeconds(19, clock);
     expect(rangesOf(glance)).toHaveLength(1);
     await advanceSeconds(20, clock);
@@ -351,17 +352,17 @@ describe('failover during a download', () => {
         if (request.headers['range'] !== undefined) return reply(request, '400 Bad Request', []);
         stalled.push(request);
         head(request);
-        request.socket.write(bytes.subarray(0, 200_000));
+        request.socket.write(bytes.subarray(0, 100_000));
       }),
       { clock, stallMs: 5000, idleTimeoutMs: 300_000 },
     );
     const answered = query(gateway.url, FILE);
-    await until(() => gateway.images.origin.takenBytes === 200_000);
+    await until(() => gateway.images.origin.takenBytes === 2 * 100_000);
     await advanceSeconds(6, clock);
-    await until(() => gateway.images.origin.takenBytes === 400_000);
+    await until(() => gateway.images.origin.takenBytes === 3 * 100_000);
     await advanceSeconds(60, clock);
     expect(stalled).toHaveLength(2);
-    stalled[1]?.socket.write(bytes.subarray(200_000));
+    stalled[1]?.socket.write(bytes.subarray(100_000));
     expect((await answered).body.equals(bytes)).toBe(true);
   });
 

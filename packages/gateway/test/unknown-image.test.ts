@@ -166,7 +166,7 @@ describe('downloads of an unsigned image', () => {
       { clock, download: { idleTimeoutMs: 20_000 } },
     );
     const answered = query(gateway.url, FILE);
-    await until(() => gateway.images.origin.takenBytes === 100_000);
+    await until(() => gateway.images.origin.takenBytes === 2 * 100_000); // including the bytes in flight
     for (let i = 0; i < 21; i += 1) {
       expect(gateway.served.length === 0 || i === 20).toBe(true);
       await clock.advance(1_000);
