@@ -59,16 +59,32 @@ describeWith(['qemu-utils', 'python3'], "an unshelved snapshot's link", () => {
     await expect.poll(namesInBase).toEqual([]);
   });
 
-  test('stays while another instance may be about to use it, but not for a spawn of another image', async () => {
+  /** Touches the lazy file as Nova does, at a time that stays recent for the rest of the test. */
+  const touch = async (hours: number) => {
     const info = join(host.nova.baseDirectory, 'quarry', `${lazyName}.json`);
-    const inAnHour = new Date(Date.now() + 3_600_000);
-    await writeFile(info, '');
-    await utimes(info, inAnHour, inAnHour);
+    const time = new Date(Date.now() + hours * 3_600_000);
+    await writeFile(`${info}.new`, '');
+    await utimes(`${info}.new`, time, time);
+    await rename(`${info}.new`, info);
+  };
+
+  test('is removed while an instance of another image is spawning', async () => {
+    await touch(1);
     await mkdir(join(host.nova.instancesPath, baseImage));
     await failUnshelve();
+    await expect.poll(namesInBase).toEqual([]);
+  });
+
+  test('stays while another instance that may have touched it is spawning', async () => {
+    const other = join(host.nova.instancesPath, baseImage);
+    await touch(1);
     await restart();
     await expectKept();
-    await utimes(info, 0, 0);
+    await touch(2);
+    await mkdir(other);
+    await failUnshelve();
+    await expectKept();
+    await writeFile(join(other, 'console.log'), '');
     await expect.poll(namesInBase).toEqual([]);
   });
 });

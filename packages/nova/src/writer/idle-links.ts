@@ -53,10 +53,11 @@ export async function resumeIdleLink(deps: IdleLinkDeps, files: BaseFiles): Prom
 function watch(deps: IdleLinkDeps, image: string): void {
   const { nova, clock, logger, watchers, lock } = deps;
   const files = baseFilesOf(nova, image);
+  const touches = new Set<number>();
   const isPending = (): Promise<boolean> =>
     lock(image, async () => {
       const unshelve = await readMark(files);
-      if (unshelve && (await isKept(deps, files, unshelve))) return true;
+      if (unshelve && (await isKept(deps, files, unshelve, touches))) return true;
       await rm(files.idleMark, { force: true });
       return false;
     });
@@ -66,17 +67,26 @@ function watch(deps: IdleLinkDeps, image: string): void {
   );
 }
 
-/** Removes the link if the unshelve has failed. Resolves to whether the link still needs watching. */
-async function isKept(deps: IdleLinkDeps, files: BaseFiles, { image, instance }: Unshelve): Promise<boolean> {
+/**
+ * Removes the link if the unshelve has failed. Resolves to whether the link still needs watching. `touches` collects the
+ * times at which Nova has touched the file, the first of which belongs to the unshelve itself.
+ */
+async function isKept(
+  deps: IdleLinkDeps,
+  files: BaseFiles,
+  { image, instance }: Unshelve,
+  touches: Set<number>,
+): Promise<boolean> {
   const { nova, clock, logger } = deps;
   if ((await lazyNameAt(files.part)) !== undefined) return true;
   const lazyName = await lazyNameAt(files.base);
   if (lazyName === undefined) return false;
+  const info = await lstat(lazyInfoPath(ownDirectoryIn(nova.baseDirectory), lazyName)).catch(ignoreMissing);
+  if (info && info.mtimeMs > (await lstat(files.idleMark)).mtimeMs) touches.add(info.mtimeMs);
   const ofInstance = instanceFilesOf(nova, instance);
   if ((await exists(ofInstance.disk)) || (await isSpawning(ofInstance, clock))) return true;
-  const info = await lstat(lazyInfoPath(ownDirectoryIn(nova.baseDirectory), lazyName)).catch(ignoreMissing);
-  const isTouched = info !== undefined && info.mtimeMs > clock.wallMs() - TOUCHED_MS;
-  if (isTouched && (await isAnySpawning(nova, clock))) return true;
+  const isWanted = touches.size > 1 && (info?.mtimeMs ?? 0) > clock.wallMs() - TOUCHED_MS;
+  if (isWanted && (await isAnySpawning(nova, clock))) return true;
   const state = await removeUnusedLink(nova, { image, lazyName });
   if (state === 'removed') logger.info('removed the base file of a failed unshelve', { image, instance });
   return state === 'unused';
