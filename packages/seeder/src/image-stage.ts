@@ -8,6 +8,9 @@ import type { Settling } from './settling.ts';
 import { evaluateImage, type WatchPolicy } from './watch-policy.ts';
 import { isPrivate, type ListedImage, type Purge, type WatchedImage, type WatchProblem } from './watch-state.ts';
 
+/** Keystone's limit. */
+const MAX_PROJECT_ID_CHARACTERS = 64;
+
 /** An image is skipped after this many failed reads that were caused by the image itself. */
 export const MAX_ATTEMPTS = 8;
 /**
@@ -207,6 +210,7 @@ export function evaluated(
     ...facts,
     baseImage: listed.baseImage,
     instance: isGlanceId(listed.properties.instance_uuid ?? '') ? listed.properties.instance_uuid : undefined,
+    instanceOwner: listed.properties.owner_id?.slice(0, MAX_PROJECT_ID_CHARACTERS),
     format: listed.format,
     createdAtMs: listed.createdAtMs,
     minSpaceBytes: isSame ? known.minSpaceBytes : undefined,

@@ -76,6 +76,8 @@ export interface WatchedImage {
   readonly baseImage?: ImageRef | undefined;
   /** The `instance_uuid` property, which users can set. */
   readonly instance?: string | undefined;
+  /** The `owner_id` property, in which Nova records the instance's project. Users can set it. */
+  readonly instanceOwner?: string | undefined;
   readonly format?: string | undefined;
   readonly createdAtMs?: number | undefined;
   readonly updatedAtMs: number | undefined;

@@ -9,11 +9,13 @@ import type { GlanceSnapshot } from './snapshots.ts';
 
 /** A host that has served a project, and the host's group at that time. */
 export interface ProjectVisit extends ShelvedOn {
-  /** The project's dedup scope. */
+  /** See `projectOf`. */
   readonly project: string;
   /** Unix time. */
   readonly atMs: number;
 }
+
+type Owners = Pick<GlanceSnapshot, 'dedupScope' | 'visibility' | 'owner' | 'instanceOwner'>;
 
 export interface ServedProjects {
   /** Records a visit, unless the same group has served the project since. */
@@ -21,7 +23,7 @@ export interface ServedProjects {
   /** The latest visit of each project to each group. */
   all(): ProjectVisit[];
   /** Returns the groups that are allowed to store a snapshot whose shelving host is unknown. */
-  groupsFor(snapshot: Pick<GlanceSnapshot, 'dedupScope' | 'createdAtMs'>): ReadonlySet<string>;
+  groupsFor(snapshot: Owners & Pick<GlanceSnapshot, 'createdAtMs'>): ReadonlySet<string>;
 }
 
 export interface ServedProjectsDeps {
@@ -50,13 +52,25 @@ export function createServedProjects(deps: ServedProjectsDeps): ServedProjects {
       onChange();
     },
     all: () => [...byProject.values()].flat(),
-    groupsFor({ dedupScope = '', createdAtMs = -Infinity }) {
+    groupsFor({ createdAtMs = -Infinity, ...owners }) {
       const single = singleGroup();
       if (single !== undefined) return new Set([single]);
-      const visits = (byProject.get(dedupScope) ?? []).filter(({ atMs }) => atMs >= createdAtMs - recentMs);
+      const visits = (byProject.get(projectOf(owners) ?? '') ?? []).filter(
+        ({ atMs }) => atMs >= createdAtMs - recentMs,
+      );
       return new Set(visits.flatMap((visit) => groupOf(visit) ?? []));
     },
   };
+}
+
+/**
+ * Identifies the tenant of a snapshot, or returns undefined if it is unknown. If an administrator shelves an instance,
+ * the administrator's project owns the snapshot and shares it with the instance's. The owner is always part of the
+ * result, so that a user cannot speak for another project.
+ */
+export function projectOf({ dedupScope, visibility, owner, instanceOwner }: Owners): string | undefined {
+  if (instanceOwner === undefined) return visibility === 'shared' ? undefined : dedupScope;
+  return instanceOwner === owner ? dedupScope : dedupScope && `${dedupScope} for ${instanceOwner}`;
 }
 
 /**

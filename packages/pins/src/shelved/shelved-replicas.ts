@@ -21,6 +21,7 @@ import { requestsFor } from './pin-requests.ts';
 import type { Refusal } from './seeder-reads.ts';
 import { createSnapshotTable, type SnapshotTable } from './snapshot-table.ts';
 import { findSigned, isShelvedSnapshot, type GlanceSnapshot, type SnapshotCache } from './snapshots.ts';
+import { projectOf } from './served-projects.ts';
 import { StoreReplication, type ClusterFacts, type StoreReplicationDeps } from './store-replication.ts';
 
 export interface ShelvedReplicasDeps
@@ -209,8 +210,8 @@ export class ShelvedReplicas {
   }
 
   #noteServed(glance: GlanceSnapshot | undefined, by: ShelvedOn | undefined, atMs = 0): void {
-    if (glance?.dedupScope && isShelvedSnapshot(glance) && by)
-      this.#deps.served.note({ project: glance.dedupScope, host: by.host, group: by.group, atMs });
+    const project = glance && isShelvedSnapshot(glance) ? projectOf(glance) : undefined;
+    if (project !== undefined && by) this.#deps.served.note({ project, host: by.host, group: by.group, atMs });
   }
 
   /** Runs one round. An urgent round runs placement even while the loop is idling. Never rejects. */

@@ -24,6 +24,10 @@ export interface GlanceSnapshot {
   readonly baseImage?: ImageRef | undefined;
   /** The `instance_uuid` property, which users can set. */
   readonly instance?: string | undefined;
+  readonly visibility?: string | undefined;
+  readonly owner?: string | undefined;
+  /** The `owner_id` property, in which Nova records the instance's project. Users can set it. */
+  readonly instanceOwner?: string | undefined;
   /** The `disk_format` in Glance. */
   readonly format?: string | undefined;
   /** The creation time reported by Glance, as Unix time. Users cannot change it. */
