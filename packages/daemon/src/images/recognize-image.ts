@@ -58,13 +58,15 @@ const OTHERS: readonly (readonly [what: string, pattern: RegExp])[] = [
 ];
 const GZIP = '\x1f\x8b\x08';
 const ZSTD = '\x28\xb5\x2f\xfd';
-/** xz, bzip2 and LZ4, which Node.js cannot decompress. */
-const OPAQUE = /^(\xfd7zXZ|BZh\d1AY|\x04\x22\x4d\x18|\x02\x21\x4c\x18)/;
+/** xz, bzip2 and LZ4, which Node.js cannot decompress, and the skippable frame with which `pzstd` starts. */
+const OPAQUE = /^(\xfd7zXZ|BZh\d1AY|\x04\x22\x4d\x18|\x02\x21\x4c\x18|\x50\x2a\x4d\x18)/;
 
 /** A fixed VHD and the extent of a flat VMDK are raw images too. */
 const RAW_NAME = /([.](raw|img|vhd)|-flat[.]vmdk)$/i;
-const COMPRESSED_NAME = /[.](raw|img|qcow2|vmdk|vdi|vhdx?|iso)[.](xz|bz2|lz4)$/i;
+const COMPRESSED_NAME = /[.](raw|img|qcow2|vmdk|vdi|vhdx?|iso)[.](xz|bz2|lz4|gz|zst)$/i;
 const RAMDISK_NAME = /(^|[._-])(initrd|initramfs|ramdisk)($|[._-])/i;
+/** An extension other than a ramdisk's own before that of the compression, as in `ramdisk-notes.txt.xz`. */
+const OTHER_NAME = /[.](?!(img|cpio|initrd|initramfs|ramdisk)[.])[a-z]+[.](xz|bz2|lz4)$/i;
 const KERNEL_NAME = /(^|[._-])(vmlinu[xz]|kernel)($|[._-])/i;
 
 export interface FileStart {
@@ -82,13 +84,21 @@ export async function findWhyNotImage({ name, fileBytes, head }: FileStart): Pro
     const inner = await decompress(head);
     const isRamdisk = RAMDISK_NAME.test(name) && inner.toString('latin1', 0, 5) === '07070';
     const isImage = !findOther(inner) && hasSignature(inner, [...IMAGES, ...SHORT_IMAGES]);
-    return isRamdisk || isImage ? undefined : 'it is compressed, and does not contain one';
+    // As with an uncompressed file, the name decides if the contents are in no known format or cannot be read here.
+    const isNamed =
+      COMPRESSED_NAME.test(name) && (inner.length === 0 || (!findOther(inner) && inner.length >= MIN_UNMARKED_BYTES));
+    return isRamdisk || isImage || isNamed ? undefined : 'it is compressed, and does not contain one';
   }
-  if (OPAQUE.test(start)) return COMPRESSED_NAME.test(name) || RAMDISK_NAME.test(name) ? undefined : 'it is compressed';
+  if (OPAQUE.test(start)) {
+    const isRamdisk = RAMDISK_NAME.test(name) && !OTHER_NAME.test(name);
+    return COMPRESSED_NAME.test(name) || isRamdisk ? undefined : 'it is compressed';
+  }
   // These formats have many other uses, so the name must match too.
   if (start.startsWith('07070') && RAMDISK_NAME.test(name)) return undefined;
   if (/^\x7fELF.{12}(\x02\0|\0\x02|\x03\0|\0\x03)/s.test(start) && KERNEL_NAME.test(name)) return undefined;
   if (/^[^\0]+[.]ovf\0/.test(start) && /[.]ova$/i.test(name)) return undefined;
+
+  if (start.startsWith('# Disk DescriptorFile') && /[.]vmdk$/i.test(name)) return undefined;
 
   const other = findOther(head);
   // An image's first sector can look like text, as the banner of a VDI does, but text has no NUL after that.
