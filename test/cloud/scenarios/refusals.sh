@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # Operations that fail or take an unusual path in stock Nova too. Quarry must not make them, or later ones, any worse.
 
 # Nova refuses two unsigned images because the user requires a trusted certificate. Unshelves must stay fast.
@@ -26,7 +27,7 @@ retry_without_node() {
   since=$(log_position)
   on c1 touch /run/fail-next-guest
   start_unshelve "$id" c1
-  wait_until $ACTION_SECONDS on c1 test ! -e /run/fail-next-guest
+  wait_until "$ACTION_SECONDS" on c1 test ! -e /run/fail-next-guest
   settle "$id" SHELVED_OFFLOADED
   check_prepared "$id" c1 "$since"
   stop_node c1
