@@ -39,3 +39,4 @@ export { createCompute, type Compute, type ComputeOptions } from './threads/comp
 export type { DataPart, HashPart } from './threads/hash-tasks.ts';
 export { createImageHasher, type ImageHasher } from './threads/image-hasher.ts';
 export type { IngestBase } from './ingest/ingest-port.ts';
+export { removeOrphanedChunks } from './remove-orphaned-chunks.ts';

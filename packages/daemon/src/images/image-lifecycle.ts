@@ -11,6 +11,7 @@ import type { QuarrySwarm } from '../cluster/quarry-swarm.ts';
 import { DaemonError } from '../common/daemon-error.ts';
 import type { Metrics } from '../metrics/metrics.ts';
 import { LEASE_MS } from './decide-leases.ts';
+import type { PublicHistory } from './public-history.ts';
 
 export interface ImageLifecycleDeps {
   readonly cache: PackCache;
@@ -28,7 +29,7 @@ export interface ImageLifecycleDeps {
   /** Set only on a seeder. See `createRetiredPacks`. */
   readonly findObsolete?: ((packs: readonly PackId[], options: Abortable) => Promise<readonly PackId[]>) | undefined;
   /** Set only on a seeder. Receives the records that are about to be deleted, except in a purge. */
-  readonly onRetired?: ((image: ImageRef, records: readonly ImageRecord[]) => Promise<void>) | undefined;
+  readonly history?: PublicHistory | undefined;
   readonly clock: Clock;
   readonly logger: Logger;
   readonly metrics: Metrics;
@@ -59,6 +60,8 @@ export interface ImageLifecycle {
     image: string,
     abortOptions: AbortOptions,
   ): Promise<{ readonly record: ImageRecord; readonly manifest: Manifest }>;
+  /** Whether this seeder has deleted public records of the image. */
+  isRetired(ref: ImageRef): boolean;
   /** Starts the periodic sweep that deletes orphaned chunks. */
   start(): void;
   close(): Promise<void>;
@@ -83,7 +86,7 @@ export function createImageLifecycle(deps: ImageLifecycleDeps): ImageLifecycle {
     const shouldDelete = (record: ImageRecord): boolean => (ref === image || record.ref === ref) && which(record);
     const deleted = records.filter(shouldDelete);
     if (deleted.length === 0) return { packs: 0, bytes: 0 };
-    if (why !== 'purged') await deps.onRetired?.(image, deleted);
+    if (why !== 'purged') await deps.history?.retire(image, deleted);
     const isWholeImage = deleted.length === records.length;
     await pins.endWith(deleted, { isWholeImage });
     const keepsPublic = why !== 'purged' || deleted.every(({ dedupScope }) => dedupScope !== publicScope);
@@ -130,6 +133,7 @@ export function createImageLifecycle(deps: ImageLifecycleDeps): ImageLifecycle {
         { details: { image } },
       );
     },
+    isRetired: (ref) => deps.history?.isRetired(ref) ?? false,
     start: () => sweeps.start(),
     async close() {
       closing.abort(new Error('the daemon is stopping'));

@@ -56,14 +56,14 @@ const historySchema = v.object({
   ),
 });
 
-/**
- * Serves `was-public` calls on this seeder. Await the returned function, which never rejects, with an image's records
- * before deleting them.
- */
-export async function servePublicHistory(
-  deps: HistoryDeps,
-  lifecycle: Lifecycle,
-): Promise<(image: ImageRef, records: readonly ImageRecord[]) => Promise<void>> {
+export interface PublicHistory {
+  /** Await this with an image's records before deleting them. Never rejects. */
+  retire(image: ImageRef, records: readonly ImageRecord[]): Promise<void>;
+  isRetired(image: ImageRef): boolean;
+}
+
+/** Serves `was-public` calls on this seeder. */
+export async function servePublicHistory(deps: HistoryDeps, lifecycle: Lifecycle): Promise<PublicHistory> {
   const { network, catalog, glance, trust, dataDirectory } = deps;
   const path = join(dataDirectory, 'public-images.json');
   const retired = new Map((await loadHistory(deps, path)).map((entry) => [entry.image, entry]));
@@ -106,13 +106,14 @@ export async function servePublicHistory(
     forget(image);
     return wasPublicAnswer.encode({ wasPublic: false });
   });
-  return async (image, records) => {
+  const retire: PublicHistory['retire'] = async (image, records) => {
     const signed = signedOf(records);
     const found = await findPublic(image, signed);
     if (!found || isReused(found, signed)) return forget(image);
     setRecent(retired, image, found, MAX_IMAGES);
     save();
   };
+  return { retire, isRetired: (image) => retired.has(image) };
 }
 
 async function loadHistory({ dataDirectory, logger }: HistoryDeps, path: string): Promise<readonly PublicImage[]> {

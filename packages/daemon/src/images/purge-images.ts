@@ -1,7 +1,7 @@
 /** Deletes the images that a purge target selects from this host, and checks that their data is gone. */
 import { asImage, plainBytesOf } from '@quarry/content';
 import type { ImageCatalog, ImageRecord, ImageRef, PackId, PackCache } from '@quarry/content';
-import { filterUnusedPacks, packsUsedOnlyBy, removeOrphanedPacks } from '@quarry/image';
+import { filterUnusedPacks, packsUsedOnlyBy, removeOrphanedChunks, removeOrphanedPacks } from '@quarry/image';
 import { createSemaphore } from '@quarry/runtime';
 import type { AbortOptions, Clock } from '@quarry/runtime';
 import type { AffectedImages, PurgedImages } from '../common/call-types.ts';
@@ -76,6 +76,7 @@ export function createPurger(deps: PurgerDeps): Purger {
       const leftBytes = await readableBytes(cache, left);
       if (leftBytes === 0 || clock.now() >= untilMs) {
         const refs = refsOf(records);
+        bytes += await removeOrphanedChunks(deps, options);
         return { images: refs, packs, bytes, leftBytes, borrowers: await findBorrowers(catalog, target, options) };
       }
       await clock.sleep(POLL_MS, options);
@@ -102,6 +103,7 @@ export function createPurger(deps: PurgerDeps): Purger {
           });
         for (const [target, covered] of Map.groupBy(records, covering))
           if (target !== undefined) await remove(target, covered, purges.get(target) ?? 0, options);
+        await removeOrphanedChunks(deps, options);
       }, options),
   };
 }

@@ -200,7 +200,7 @@ async function openImageLifecycle(
     pins,
     glance: isSeeder ? glance : undefined,
     findObsolete: isSeeder ? createRetiredPacks({ clock, swarm }) : undefined,
-    onRetired: isSeeder ? await servePublicHistory(historyDeps, lifecycle) : undefined,
+    history: isSeeder ? await servePublicHistory(historyDeps, lifecycle) : undefined,
   });
   lifecycle.onClose('the sweep for orphaned chunks', () => imageLifecycle.close());
   return imageLifecycle;

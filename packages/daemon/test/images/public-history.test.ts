@@ -46,7 +46,7 @@ async function start({ role = 'seeder', directory }: { role?: 'seeder' | 'node';
     return { metadata: { ...keyOf(inGlance.privateImage), dedupScope: TENANT_SCOPE } } as GlanceListing;
   };
   const deps = { ...server, network, trust, dataDirectory, glance: { showMetadata } };
-  const noteDeletion = await servePublicHistory(deps, lifecycle);
+  const { retire: noteDeletion } = await servePublicHistory(deps, lifecycle);
   const asking = { network: host, swarm: { seedersFor: () => [network.peerId] }, logger: silentLogger };
   const { signal } = new AbortController();
   return {

@@ -144,3 +144,18 @@ test('an image that is published during the orphan sweep keeps its chunks', asyn
   await removeOrphanedPacks({ cache, catalog });
   expect(cache.usage().presentBytes).toBe(MIB);
 });
+
+test.for([true, false])(
+  'a purge erases a public image that shares a few chunks (still listed: %s)',
+  async (isListed) => {
+    const { read, purge, cache, catalog } = node();
+    const random = createSeededRandom(7);
+    const [shared, secret, other] = [random.bytes(MIB), random.bytes(4 * MIB), random.bytes(MIB)];
+    await read(Buffer.concat([shared, secret]), ref, 'public');
+    await read(Buffer.concat([shared, other]), imageRef('other'), 'public');
+    if (!isListed) await removeImage({ cache, catalog }, ref, { keepsPublic: true });
+    expect(cache.usage().presentBytes).toBeGreaterThan(6 * MIB);
+    expect((await purge(ref)).bytes).toBeGreaterThanOrEqual(4 * MIB);
+    expect(cache.usage().presentBytes).toBe(2 * MIB);
+  },
+);
