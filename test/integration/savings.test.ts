@@ -14,7 +14,7 @@ describeWithGlance('savings', () => {
     const site = await startReplicaSite();
     const [base, golden] = [await site.publish('community'), await site.publish('shared')];
     const old = await site.shelve('without Quarry', base, 'qcow2');
-    const seeder = await site.startSeeder('seeder', ['--watch', '1m']);
+    const seeder = await site.startSeeder('seeder', ['--watch', '1m', '--single-group']);
     const host = await site.startHost('a', seeder.joining);
     const { client, directory } = seeder.member();
     const run = async (...args: string[]) =>

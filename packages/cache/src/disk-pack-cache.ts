@@ -4,6 +4,7 @@ import { allocateBlock } from '@quarry/runtime';
 import { createCalls } from './calls.ts';
 import { createChunkFiles } from './chunk-files.ts';
 import type { CacheSettings } from './cache-settings.ts';
+import { eraseChunks } from './erase-chunks.ts';
 import { closedError } from './errors.ts';
 import { createSpaceCalls } from './evict-packs.ts';
 import { createImageFiles } from './image-files.ts';
@@ -130,6 +131,8 @@ export async function openDiskPackCache(deps: PackCachePartsDeps, settings: Cach
           if (descriptor) await marks.dropDamaged(pack, descriptor, chunks);
         });
       }),
+    eraseChunks: (id, chunks, { signal } = {}) =>
+      calls.run(signal, () => eraseChunks(parts, id, chunks, () => calls.check(signal))),
     onPresent(listener) {
       calls.check();
       return onPresent.add(listener);

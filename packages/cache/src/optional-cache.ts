@@ -181,6 +181,7 @@ function optionalPacks(slot: Slot, opened: () => DiskCache, { observe, limit }: 
     verify: async (options) => observe(packs().verify(options)),
     discard: async (...args) => observe(packs().discard(...args)),
     dropChunks: async (...args) => observe(packs().dropChunks(...args)),
+    eraseChunks: async (...args) => observe(packs().eraseChunks(...args)),
     close: async () => slot.cache?.packs.close(),
   };
 }

@@ -1,6 +1,6 @@
 import { appendFile, copyFile, mkdir, readFile, readdir, rm, stat, truncate, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { chunkOffset, chunksOf, createChunkSet, publicScope } from '@quarry/content';
+import { addRun, chunkOffset, chunksOf, createChunkSet, publicScope } from '@quarry/content';
 import type { PackId, PackCache } from '@quarry/content';
 import { digestsOf, samplePack } from '@quarry/content/conformance';
 import type { SamplePack } from '@quarry/content/conformance';
@@ -26,6 +26,26 @@ async function writeBoth(): Promise<void> {
     for (const piece of each.pieces()) await temporary.cache.packs.writePiece(piece);
   }
 }
+
+test('erases chunks from the disk even if their pack is referenced, but not if it is pinned', async () => {
+  await writeBoth();
+  const { packs } = temporary.cache;
+  const { descriptor } = pack;
+  const chunks = createChunkSet(descriptor.chunkCount);
+  addRun(chunks, 1, 2);
+  const [from, to] = [chunkOffset(descriptor, 1), chunkOffset(descriptor, 3)];
+  const path = packPath(temporary.directory, id);
+  const before = await readFile(path);
+  await packs.pin([id], 'a guest');
+  expect(await packs.eraseChunks(id, chunks)).toBe(0);
+  await packs.unpin('a guest');
+  const reference = packs.reference([id]);
+  expect(await packs.eraseChunks(id, chunks)).toBe(to - from);
+  reference.release();
+  expect((await readFile(path)).equals(before.fill(0, from, to))).toBe(true);
+  expect(await packs.verify()).toMatchObject({ badChunks: [] });
+  await expect(packs.readChunks(id, 1, 1)).rejects.toMatchObject({ code: 'CACHE_CHUNK_ABSENT' });
+});
 
 function descriptorPath(pack: PackId): string {
   return packPath(temporary.directory, pack).replace(/pack$/, 'descriptor');

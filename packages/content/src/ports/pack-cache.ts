@@ -138,6 +138,11 @@ export interface PackCache {
    */
   dropChunks(pack: PackId, chunks: ChunkSet, abortOptions?: AbortOptions): Promise<void>;
   /**
+   * Marks chunks as absent and removes their data from the disk, even if the pack is referenced. Leaves a pack alone if
+   * it is pinned or part of a Nova base file. Resolves to the number of bytes erased.
+   */
+  eraseChunks(pack: PackId, chunks: ChunkSet, abortOptions?: AbortOptions): Promise<number>;
+  /**
    * Calls the listener after chunks become present, once per written piece. The listener must not throw. Returns a
    * function that removes the listener.
    */

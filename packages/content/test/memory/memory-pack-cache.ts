@@ -178,7 +178,7 @@ function keepCalls(
 /** Methods for verification, usage and events. */
 function checkCalls(
   state: MemoryPacks,
-): Pick<PackCache, 'verify' | 'dropChunks' | 'usage' | 'onPresent' | 'onAbsent' | 'close'> {
+): Pick<PackCache, 'verify' | 'dropChunks' | 'eraseChunks' | 'usage' | 'onPresent' | 'onAbsent' | 'close'> {
   return {
     async verify({ signal, onProgress } = {}) {
       state.enter(signal);
@@ -202,6 +202,13 @@ function checkCalls(
       state.enter(signal);
       const known = state.packs.get(pack);
       if (known) state.drop(known, chunksOf(chunks));
+    },
+    async eraseChunks(pack, chunks, { signal } = {}) {
+      state.enter(signal);
+      const known = state.packs.get(pack);
+      const beforeBytes = state.presentBytes();
+      if (known && !state.pins.values().some((ids) => new Set(ids).has(pack))) state.drop(known, chunksOf(chunks));
+      return beforeBytes - state.presentBytes();
     },
     usage() {
       state.enter();

@@ -10,6 +10,7 @@ export { callLibc, native } from './libc.ts';
 export { listExtents, listSelfSharedRanges, type DiskExtent } from './list-extents.ts';
 export { notifySystemd } from './notify-systemd.ts';
 export { detachSocket, receiveDescriptor, sendMessage } from './pass-descriptors.ts';
+export { punchHole } from './punch-hole.ts';
 export { readMounts, type Mount } from './read-mounts.ts';
 export { denyReading } from './sandbox/deny-reading.ts';
 export { NO_SANDBOX_EXIT_CODE, sandboxCommand } from './sandbox/sandbox-command.ts';
