@@ -152,8 +152,9 @@ describeWithGlance('a seeder that polls a real Glance', () => {
     const second = await requested(changed);
     expect(second.data.toSorted()).toEqual([another, unfinished, unwanted].toSorted());
     // The seeder checks whether the images missing from the list were deleted, and confirms each 404 with a second
-    // request.
-    expect(second.others.toSorted()).toEqual([...gone, ...gone].map((id) => `/v2/images/${id}`).toSorted());
+    // request. It also confirms the withdrawn image's visibility before and after reading it again.
+    const checked = [...gone, another];
+    expect(second.others.toSorted()).toEqual([...checked, ...checked].map((id) => `/v2/images/${id}`).toSorted());
     expect(second.lists).toBe(2); // hidden images need a separate list request
     const held = new Map((await seeder.client.call(listImages)).map((image) => [image.image, image.dedupScope]));
     expect(held.size).toBe(IMAGES);
