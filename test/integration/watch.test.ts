@@ -175,7 +175,8 @@ describeWithGlance('a seeder that polls a real Glance', () => {
     const last = await until(often, ({ counts }) => counts.seeded === IMAGES + 1);
     expect(last.lastPass?.isWhole).toBe(false);
     const since = await requested(restarted);
-    expect(since).toMatchObject({ lists: 2, data: [fresh], others: [] });
+    // The incremental poll also lists the public and the community images, each with and without hidden ones.
+    expect(since).toMatchObject({ lists: 2 + 4, data: [fresh], others: [] });
     expect(since.changes).toBeGreaterThan(0);
   });
 });
