@@ -79,7 +79,8 @@ describeWithGlance('a seeder that polls a real Glance', () => {
     const requests = (await readAccessLog(glance))
       .slice(from)
       .filter(({ method, path }) => ['GET', 'HEAD'].includes(method) && !path.startsWith('/healthcheck'));
-    const isOfChanges = (path: string): boolean => path.startsWith('/v2/images?updated_at=');
+    // An incremental poll also lists the public and the community images.
+    const isOfChanges = (path: string): boolean => /\?updated_at=|[?&]visibility=(public|community)/.test(path);
     const isList = (path: string): boolean => path.includes('sort_key=') && !isOfChanges(path);
     const data = requests.flatMap(({ path }) => /^\/v2\/images\/([^/]+)\/file$/.exec(path)?.[1] ?? []);
     return {
@@ -175,8 +176,7 @@ describeWithGlance('a seeder that polls a real Glance', () => {
     const last = await until(often, ({ counts }) => counts.seeded === IMAGES + 1);
     expect(last.lastPass?.isWhole).toBe(false);
     const since = await requested(restarted);
-    // The incremental poll also lists the public and the community images, each with and without hidden ones.
-    expect(since).toMatchObject({ lists: 2 + 4, data: [fresh], others: [] });
+    expect(since).toMatchObject({ lists: 2, data: [fresh], others: [] });
     expect(since.changes).toBeGreaterThan(0);
   });
 });
