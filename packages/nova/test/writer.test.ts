@@ -93,7 +93,7 @@ const lockSnapshot = async (): Promise<void> => void (await host.lock(snapshot))
 const expectNothingLeft = (): Promise<void> =>
   expect.poll(() => inspectBase().then(() => host.files())).toEqual([`${instance}/disk.info`, 'socket']);
 
-const qemuImg = (...args: string[]): string => execFileSync('qemu-img', args, { encoding: 'utf8' });
+const qemuImg = (...args: string[]): string => execFileSync('qemu-img', args, { encoding: 'utf8', stdio: 'pipe' });
 
 /** Restarts the disk writer, and advances the clock past the time that Nova has to rebase the disk. */
 async function advancePastRebase(): Promise<void> {
