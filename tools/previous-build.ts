@@ -47,7 +47,8 @@ async function build(
   const [source, output] = [await mkdtemp(join(tmpdir(), 'quarry-previous-')), await mkdtemp(`${cached}-`)];
   try {
     await exportSources(commit, source);
-    await addLibraries(source);
+    // A package's files are looked up in the lock file by their real paths, so they cannot be links.
+    await (kind === 'deb' ? installLibraries(source) : addLibraries(source));
     for (const directory of [source, join(source, 'packages/daemon')]) {
       const manifest = { ...manifestIn(directory), version: PREVIOUS_VERSION };
       await writeFile(join(directory, 'package.json'), JSON.stringify(manifest));
@@ -84,11 +85,15 @@ async function addLibraries(source: string): Promise<void> {
   const needed = workspaces.flatMap((name) =>
     Object.entries(manifestIn(join(source, 'packages', name)).dependencies ?? {}),
   );
-  if (!needed.every(isInstalled)) return void (await run('npm', ['ci', '--ignore-scripts'], { cwd: source }));
+  if (!needed.every(isInstalled)) return await installLibraries(source);
   await mkdir(join(to, '@quarry'), { recursive: true });
   for (const name of await readdir(from))
     if (name !== '@quarry' && !name.startsWith('.')) await symlink(join(from, name), join(to, name));
   for (const name of workspaces) await symlink(join(source, 'packages', name), join(to, '@quarry', name));
+}
+
+async function installLibraries(source: string): Promise<void> {
+  await run('npm', ['ci', '--ignore-scripts'], { cwd: source });
 }
 
 async function git(...args: readonly string[]): Promise<string> {
