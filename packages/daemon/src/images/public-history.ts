@@ -58,7 +58,7 @@ const historySchema = v.object({
 
 export interface PublicHistory {
   /** Await this with an image's records before deleting them. Never rejects. */
-  retire(image: ImageRef, records: readonly ImageRecord[]): Promise<void>;
+  retire(this: void, image: ImageRef, records: readonly ImageRecord[]): Promise<void>;
   isRetired(image: ImageRef): boolean;
 }
 
