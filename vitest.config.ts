@@ -8,7 +8,7 @@ const common = {
   // Test files share one process per worker. Reloading the product code for each file would take a quarter of the run
   // time.
   isolate: false,
-  setupFiles: ['test/setup/leaked-handles.ts', 'test/setup/property-seed.ts'],
+  setupFiles: ['test/setup/cpu-time.ts', 'test/setup/leaked-handles.ts', 'test/setup/property-seed.ts'],
   // The `source` condition is needed for modules that are loaded outside Vite, such as worker threads. Garbage
   // collection is single-threaded because tests already occupy both cores, and GC threads would add 10% CPU time.
   execArgv: ['--conditions=source', '--single-threaded-gc'],
@@ -38,7 +38,7 @@ const clusters = ['packages/download/test/images/large.test.ts', 'packages/storm
  * processes or large files.
  */
 const slow = [
-  'packages/{scenario,simulator,storm}/test/**/*.test.ts',
+  'packages/{rig,scenario,simulator,storm}/test/**/*.test.ts',
   'packages/seeder/test/{signing/forged-offers,signing/sign-image,raw-images/fair-raw-images,raw-images/hostile-qemu-img}.test.ts',
   'packages/seeder/test/raw-images/raw-image-builder.test.ts',
   'packages/tracker/test/{priorities/urgent-reads,scheduler/storms,settings/settings}.test.ts',
@@ -59,20 +59,8 @@ const slow = [
   'packages/dedup/test/{compact/compact-files,scan/scan-images}.test.ts',
 ];
 
-/** Tests that take minutes each. `.ci/run` omits them to limit its run time, so run them before a release. */
-const long = [
-  'packages/simulator/test/{predict,simulator-page}.test.ts',
-  'test/integration/{benchmarks,private-base-pool,storm-quarry,unshelve-memory}.test.ts',
-  'test/integration/{hostile-delay,month,openstack-recordings,packages,stores,storm-until-disk}.test.ts',
-];
-/** `.ci/run` runs these integration tests last, and skips them if they would exceed its one-hour budget. */
-const extra = [
-  'test/integration/{compact,console,demo,edge-sites,explain,hosts,instance-history,join,new-cluster-key}.test.ts',
-  'test/integration/{faults,hostile-sources,hostile-tracker,openstack-faults,oversized-images,standby}.test.ts',
-  'test/integration/{lazy-files-service,prefetch-popular,private-base,raw-image-oracle,savings,seeder-account}.test.ts',
-  'test/integration/{shelved-before-install,shelved-readiness,two-seeders}.test.ts',
-  'test/integration/unshelve-{costs,tokens,without-seeder}.test.ts',
-];
+/** The only test that `.ci/run` omits. Run it before a release. */
+const month = ['test/integration/month.test.ts'];
 const withKeystone = {
   ...withProcesses,
   globalSetup: [...withProcesses.globalSetup, 'test/setup/shared-keystone.ts'],
@@ -87,16 +75,15 @@ const projects = [
     include: ['packages/*/test/**/*.test.ts', 'test/*.test.ts'],
     exclude: [...clusters, ...slow],
   },
-  { ...common, name: 'slow', include: slow, exclude: [...clusters, ...long] },
+  { ...common, name: 'slow', include: slow, exclude: clusters },
   { ...withProcesses, name: 'essentials', include: essentials },
   {
     ...withKeystone,
     name: 'integration',
     include: ['test/integration/**/*.test.ts', ...clusters],
-    exclude: [...essentials, ...extra, ...long],
+    exclude: [...essentials, ...month],
   },
-  { ...withKeystone, name: 'extra', include: extra },
-  { ...withKeystone, name: 'long', include: long },
+  { ...withProcesses, name: 'month', include: month, sequence: { groupOrder: 2 } },
 ];
 
 export default defineConfig({
@@ -104,7 +91,7 @@ export default defineConfig({
     coverage: {
       // Include sources that no test loads. Exclude the simulation and load test tools, which are not shipped.
       include: ['packages/*/src/**/*.{ts,tsx}'],
-      exclude: ['packages/{scenario,simulator,storm}/**', '**/*.d.ts'],
+      exclude: ['packages/{rig,scenario,simulator,storm}/**', '**/*.d.ts'],
       autoAttachSubprocess: true,
       reporter: ['html', 'lcovonly', 'json-summary'],
       reportOnFailure: true,

@@ -1,8 +1,8 @@
 // Times `quarry compact` and duperemove on the same Glance store, and reports how much space each one frees.
 import { mkdir, open, rm, statfs } from 'node:fs/promises';
 import { join } from 'node:path';
+import { findCommand, makeDaemonBundle, runToEnd } from '@quarry/rig';
 import { createLifecycle, systemRandom, type Abortable } from '@quarry/runtime';
-import { findCommand, makeDaemonBundle, runToEnd } from '@quarry/storm';
 import { interleaved, median, ratiosOf, reportOf, resultsOf, type Bench, type Candidate } from './bench.ts';
 import { writeRandomDisk } from './files.ts';
 import { emptyPageCache } from './night/night.ts';

@@ -1,7 +1,7 @@
 import { open, readdir, rm } from 'node:fs/promises';
 import { join } from 'node:path';
+import { runToEnd } from '@quarry/rig';
 import { errorCode, systemRandom } from '@quarry/runtime';
-import { runToEnd } from '@quarry/storm';
 
 const RUN_BYTES = 2 ** 20;
 /** One in this many 1 MiB runs contains data, and the rest are zeros. */

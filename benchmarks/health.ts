@@ -2,8 +2,8 @@
 import { readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { certify, createIdentity, parseClusterKey } from '@quarry/network';
+import { runToEnd } from '@quarry/rig';
 import { createLifecycle, createSemaphore, systemClock as clock, systemRandom } from '@quarry/runtime';
-import { runToEnd } from '@quarry/storm';
 import { problemChannel } from '../packages/daemon/src/cluster/problem-messages.ts';
 import { median, type Bench } from './bench.ts';
 import { prepareQuarry } from './processes.ts';

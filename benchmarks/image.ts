@@ -2,7 +2,7 @@
 // same file system.
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
-import { nodeCommand, runToEnd } from '@quarry/storm';
+import { nodeCommand, runToEnd } from '@quarry/rig';
 import { interleaved, merged, ratio, reportOf, resultsOf } from './bench.ts';
 import type { Bench, BenchOptions, Measurements, Sample } from './bench.ts';
 import { warm, writeRandomDisk, writeZeroHeavyDisk } from './files.ts';

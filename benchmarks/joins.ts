@@ -2,8 +2,8 @@
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { createIdentity, parseJoinToken } from '@quarry/network';
+import { pollUntilSolved, runToEnd } from '@quarry/rig';
 import { createLifecycle, createSemaphore, systemClock as clock, systemRandom } from '@quarry/runtime';
-import { pollUntilSolved, runToEnd } from '@quarry/storm';
 import { showStatus } from '../packages/daemon/src/control/control-api.ts';
 import { waitForAdmission } from '../packages/daemon/src/features/join/obtain-key.ts';
 import type { Bench } from './bench.ts';

@@ -3,8 +3,8 @@
 // snapshot can be much larger than the machine's disk even if all of its clusters are distinct.
 import { readFile } from 'node:fs/promises';
 import { totalmem } from 'node:os';
+import { nodeEnvironment, pollUntilSolved, runToEnd } from '@quarry/rig';
 import { createLifecycle, formatBytes, parseBytes, systemClock as clock, type Lifecycle } from '@quarry/runtime';
-import { nodeEnvironment, pollUntilSolved, runToEnd } from '@quarry/storm';
 import type { Bench, BenchOptions } from './bench.ts';
 import { baseDisk, changedDisk, checkDisk, countRuns, withRepeats, type Disk } from './night/disks.ts';
 import { emptyPageCache, waitForReplica, whyNot } from './night/night.ts';

@@ -1,7 +1,6 @@
 // Measures the memory and CPU usage of an idle node in a cluster.
+import { createCluster, memoryOf, nodeEnvironment, usageOfTree } from '@quarry/rig';
 import { createSemaphore, systemClock } from '@quarry/runtime';
-import { memoryOf, nodeEnvironment, usageOfTree } from '@quarry/storm';
-import { createCluster } from '../test/integration/support/cluster.ts';
 import { median } from './bench.ts';
 import type { Bench } from './bench.ts';
 import { bundled } from './processes.ts';

@@ -5,18 +5,22 @@ import { rm } from 'node:fs/promises';
 import type { Socket } from 'node:net';
 import { availableParallelism } from 'node:os';
 import { join } from 'node:path';
+import {
+  awaitListed,
+  createCluster,
+  pollUntilSolved,
+  runToEnd,
+  serveGlance,
+  startGatewayNode,
+  startGlanceSeeder,
+  type GatewayNode,
+  type Member,
+  type Seeder,
+} from '@quarry/rig';
 import { createLifecycle, formatBytes, systemClock } from '@quarry/runtime';
-import { pollUntilSolved, runToEnd } from '@quarry/storm';
 import { showMetrics } from '../packages/daemon/src/control/control-api.ts';
 import { listNow } from '../packages/daemon/src/features/watch/api.ts';
 import { shelveSnapshot } from '../packages/storm/src/glance/nova-requests.ts';
-import { serveGlance } from '../packages/storm/src/glance/serve-glance.ts';
-import { createCluster } from '../test/integration/support/cluster.ts';
-import type { Member } from '../test/integration/support/cluster.ts';
-import { awaitListed, startGatewayNode } from '../test/integration/support/gateway-node.ts';
-import type { GatewayNode } from '../test/integration/support/gateway-node.ts';
-import { startGlanceSeeder } from '../test/integration/support/glance-seeder.ts';
-import type { Seeder } from '../test/integration/support/glance-seeder.ts';
 import { rounded } from './bench.ts';
 import type { Bench, BenchOptions, Report } from './bench.ts';
 import { writeRandomDisk } from './files.ts';

@@ -2,7 +2,6 @@
 // same settings as the service.
 import { mkdir, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { systemClock } from '@quarry/runtime';
 import {
   daemonEnvironment,
   daemonFlags,
@@ -12,8 +11,10 @@ import {
   runToEnd,
   startDaemon,
   startProcess,
-} from '@quarry/storm';
-import type { RunningDaemon, RunningProcess } from '@quarry/storm';
+  type RunningDaemon,
+  type RunningProcess,
+} from '@quarry/rig';
+import { systemClock } from '@quarry/runtime';
 import type { Sample } from './bench.ts';
 
 export interface Quarry {

@@ -3,12 +3,18 @@
 import { closeSync, openSync, readSync } from 'node:fs';
 import { mkdir, rm, stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import {
+  cpuSecondsOfChildren,
+  createCa,
+  createCluster,
+  findCommand,
+  pollUntilSolved,
+  runToEnd,
+  startGlanceSeeder,
+  usageOfTree,
+  type Seeder,
+} from '@quarry/rig';
 import { createLifecycle, systemClock, systemRandom, type Abortable } from '@quarry/runtime';
-import { findCommand, pollUntilSolved, runToEnd, usageOfTree } from '@quarry/storm';
-import { cpuSecondsOfChildren } from '../packages/storm/src/toolkit/process-usage.ts';
-import { createCluster } from '../test/integration/support/cluster.ts';
-import { startGlanceSeeder, type Seeder } from '../test/integration/support/glance-seeder.ts';
-import { createCa } from '../test/setup/tls-front.ts';
 import { interleaved, merged, ratiosOf, reportOf, resultsOf } from './bench.ts';
 import type { Bench, Candidate, Measurements, Sample } from './bench.ts';
 import type { Content } from './night/disks.ts';

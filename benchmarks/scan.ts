@@ -1,8 +1,8 @@
 // Times `quarry scan` on a base image and a snapshot. The baseline is b3sum, which only reads and hashes the same files.
 import { copyFile, mkdir, open, rm } from 'node:fs/promises';
 import { join } from 'node:path';
+import { findCommand, makeDaemonBundle } from '@quarry/rig';
 import { systemRandom } from '@quarry/runtime';
-import { findCommand, makeDaemonBundle } from '@quarry/storm';
 import { interleaved, merged, ratiosOf, reportOf, resultsOf } from './bench.ts';
 import type { Bench, BenchOptions, Measurements } from './bench.ts';
 import { warm, writeRandomDisk } from './files.ts';

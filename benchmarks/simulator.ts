@@ -1,6 +1,6 @@
 // Times `npm run simulate` for a large cluster, and compares its wall time with the simulated time.
 import { join } from 'node:path';
-import { nodeCommand } from '@quarry/storm';
+import { nodeCommand } from '@quarry/rig';
 import { alignColumns, median, rounded, type Bench } from './bench.ts';
 import { runTimed } from './processes.ts';
 

@@ -3,11 +3,9 @@
 // same file from nginx over TLS.
 import { mkdir, rm } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
+import { findCommand, findFreePort, runToEnd, type RunningProcess } from '@quarry/rig';
 import { createLifecycle } from '@quarry/runtime';
 import type { Lifecycle } from '@quarry/runtime';
-import { findCommand, runToEnd } from '@quarry/storm';
-import type { RunningProcess } from '@quarry/storm';
-import { findFreePort } from '../packages/storm/src/toolkit/free-port.ts';
 import { interleaved, ratio, reportOf, resultsOf, rounded } from './bench.ts';
 import type { Bench, BenchOptions, Candidate, Result, Sample } from './bench.ts';
 import { checkSame, warm, writeRandomDisk } from './files.ts';

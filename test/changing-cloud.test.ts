@@ -13,11 +13,11 @@ import { imageRef } from '@quarry/content';
 import { createUpstream } from '@quarry/gateway';
 import { createNovaApi } from '@quarry/nova/host';
 import { createGlanceOrigin, createKeystoneTokens } from '@quarry/origin';
+import { API_NAME, createCa, startTlsFront, type TestCa } from '@quarry/rig';
 import { systemClock as clock } from '@quarry/runtime';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest';
 import { glanceId, glanceMetadata } from '../packages/origin/test/support/glance-like.ts';
 import { describeWith } from './setup/describe-with.ts';
-import { API_NAME, createCa, startTlsFront, type TestCa } from './setup/tls-front.ts';
 
 const ID = glanceId(1);
 /** Large enough for the download to use a dedicated connection. */

@@ -2,9 +2,9 @@
 import { execFileSync, spawn, spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
+import { daemonEnvironment, daemonFlags, nodeEnvironment } from '@quarry/rig';
 import { expect, test } from 'vitest';
 import { version } from '../packages/daemon/src/version.ts';
-import { daemonEnvironment, daemonFlags, nodeEnvironment } from '../packages/storm/src/toolkit/start-daemon.ts';
 
 const root = resolve(import.meta.dirname, '..');
 

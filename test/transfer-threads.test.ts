@@ -6,7 +6,7 @@ import type { Duplex } from 'node:stream';
 import type { Worker } from 'node:worker_threads';
 import type { SendQuota } from '@quarry/content';
 import type { SamplePack } from '@quarry/content/sample-pack';
-import { usageOfThreads } from '@quarry/storm';
+import { usageOfThreads } from '@quarry/rig';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import { connectRaw, encodeRequest, plainBlock, serveRaw } from '../packages/transfer/test/support/raw-peer.ts';
 import { newCredentials, newPack, range, startHost, until } from '../packages/transfer/test/support/test-host.ts';

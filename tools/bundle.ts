@@ -23,6 +23,8 @@ const root = join(import.meta.dirname, '..');
 
 const ENTRIES: Readonly<Record<string, string>> = {
   quarry: 'packages/daemon/src/main.ts',
+  // Loaded by packages/rig/src/quarry/in-process.ts.
+  embedded: 'packages/daemon/src/program/embedded.ts',
   // Started by packages/image/src/threads/compute.ts, which expects these workers in its own directory.
   'compute-worker': 'packages/image/src/threads/compute-worker.ts',
   'hash-worker': 'packages/image/src/threads/hash-worker.ts',

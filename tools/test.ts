@@ -8,6 +8,7 @@ import { printCoverage } from './coverage.ts';
 const QUICK_PROJECTS = ['unit', 'essentials'];
 /** Fraction of the test files that complete between two progress lines. */
 const PROGRESS_STEP = 0.1;
+const COSTLIEST_FILES = 25;
 
 interface Tally {
   readonly passed: number;
@@ -64,6 +65,23 @@ function createProgress(): Reporter {
   };
 }
 
+/** Lists the files that took the most CPU time, which is what limits the speed of a full run. */
+function printCostliest(vitest: Vitest): void {
+  const files = vitest.state.getTestModules().map((module) => ({
+    name: module.relativeModuleId,
+    cpu: module.meta().cpuSeconds ?? 0,
+    wall: module.diagnostic().duration / 1000,
+  }));
+  const column = (seconds: number): string => seconds.toFixed(1).padStart(7);
+  console.log('\n  CPU s  wall s');
+  const shown = files
+    .toSorted((a, b) => b.cpu - a.cpu)
+    .slice(0, Number(process.env.QUARRY_COSTLIEST ?? COSTLIEST_FILES));
+  for (const { name, cpu, wall } of shown) console.log(`${column(cpu)} ${column(wall)}  ${name}`);
+  const total = (key: 'cpu' | 'wall'): string => column(files.reduce((sum, file) => sum + file[key], 0));
+  console.log(`${total('cpu')} ${total('wall')}  all ${files.length} files`);
+}
+
 const args = process.argv.slice(2);
 const isAll = args.includes('--all');
 const { filter, options } = parseCLI(['vitest', 'run', ...args.filter((arg) => arg !== '--all')]);
@@ -85,6 +103,7 @@ const vitest = await startVitest(filter, {
 });
 const { passed, failed, missing, skippedForOtherReasons } = tally(vitest);
 if (options.coverage?.enabled && passed + failed > 0) printCoverage();
+if (isAll || isChosen) printCostliest(vitest);
 
 let exitCode = failed > 0 || process.exitCode ? 1 : 0;
 if (missing.size > 0) {
@@ -92,8 +111,8 @@ if (missing.size > 0) {
   for (const [need, suites] of missing) console.log(`  ${need}: ${suites} ${suites === 1 ? 'suite' : 'suites'}`);
 }
 if (skippedForOtherReasons.length > 0) console.log(`\nSkipped:\n  ${skippedForOtherReasons.join('\n  ')}`);
-if (missing.size > 0 && isAll && process.env.CI) {
-  console.log('\nCI must run every suite. Install the missing prerequisites on the CI machine.');
+if (missing.size + skippedForOtherReasons.length > 0 && process.env.CI) {
+  console.log('\nCI must run every test. Install the missing prerequisites, and do not skip tests.');
   exitCode = 1;
 }
 if (passed + failed === 0) {

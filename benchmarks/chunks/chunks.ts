@@ -2,8 +2,8 @@
 // written.
 import { join } from 'node:path';
 import { limits } from '@quarry/content';
+import { daemonEnvironment, daemonFlags, runToEnd } from '@quarry/rig';
 import { formatBytes } from '@quarry/runtime';
-import { daemonEnvironment, daemonFlags, runToEnd } from '@quarry/storm';
 import type { Bench } from '../bench.ts';
 import type { StepStats } from './steps.ts';
 

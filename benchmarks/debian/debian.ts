@@ -2,8 +2,8 @@
 // base image.
 import { copyFile, mkdir, rm, stat } from 'node:fs/promises';
 import { join } from 'node:path';
+import { findCommand, runToEnd } from '@quarry/rig';
 import { formatBytes } from '@quarry/runtime';
-import { findCommand, runToEnd } from '@quarry/storm';
 import type { FetchToFileReport } from '../../packages/daemon/src/features/fetch/fetch-image.ts';
 import { alignColumns } from '../bench.ts';
 import type { Bench } from '../bench.ts';

@@ -1,9 +1,9 @@
 // Times the ways in which an image enters and leaves one host, interleaved with standard tools as baselines.
 import { mkdir, rm } from 'node:fs/promises';
 import { join } from 'node:path';
+import { findCommand } from '@quarry/rig';
+import { isGlanceInstalled } from '@quarry/rig/openstack';
 import { createLifecycle } from '@quarry/runtime';
-import { findCommand } from '@quarry/storm';
-import { isGlanceInstalled } from '../../test/glance/start-glance.ts';
 import { interleaved, ratiosOf, reportOf, resultsOf } from '../bench.ts';
 import type { Bench, Candidate, NotRun, Report, Result } from '../bench.ts';
 import { jobs, verifyDownloads, type Job } from './jobs.ts';

@@ -1,9 +1,8 @@
 // The jobs of the gateway benchmark, each with the standard tools that do the same work.
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
+import { runToEnd, usageOfThreads, type RunningProcess } from '@quarry/rig';
 import { systemClock } from '@quarry/runtime';
-import { runToEnd, usageOfThreads } from '@quarry/storm';
-import type { RunningProcess } from '@quarry/storm';
 import type { Sample } from '../bench.ts';
 import { checkSame, warm, warmAll, warmPages, writeRandomDisk } from '../files.ts';
 import { runTimed } from '../processes.ts';

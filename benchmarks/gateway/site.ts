@@ -1,15 +1,19 @@
 // A real Glance behind a TLS proxy, nginx, a seeder, and a node with a gateway that has one image in its cache.
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import {
+  createCa,
+  findCommand,
+  findFreePort,
+  pollUntilSolved,
+  runToEnd,
+  startTlsFront,
+  type RunningProcess,
+} from '@quarry/rig';
+import { startGlance, type Glance } from '@quarry/rig/openstack';
 import { systemClock } from '@quarry/runtime';
 import type { Lifecycle } from '@quarry/runtime';
-import { findCommand, pollUntilSolved, runToEnd } from '@quarry/storm';
-import type { RunningProcess } from '@quarry/storm';
 import { listImages } from '../../packages/daemon/src/control/control-api.ts';
-import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
-import { startGlance } from '../../test/glance/start-glance.ts';
-import type { Glance } from '../../test/glance/start-glance.ts';
-import { createCa, startTlsFront } from '../../test/setup/tls-front.ts';
 import type { BenchOptions } from '../bench.ts';
 import { writeRandomDisk } from '../files.ts';
 import { prepareQuarry, startNginx } from '../processes.ts';

@@ -3,8 +3,8 @@
 import { createCipheriv } from 'node:crypto';
 import { open } from 'node:fs/promises';
 import { CLUSTER_BYTES, encodeDisk } from '@quarry/qcow2';
+import { runToEnd } from '@quarry/rig';
 import { createSeededRandom, type Abortable } from '@quarry/runtime';
-import { runToEnd } from '@quarry/storm';
 
 /** One byte per cluster: `HOLE`, `OF_BASE`, `CHANGED`, `COMPRESSIBLE` or `REPEATED`. */
 export type Disk = Uint8Array;

@@ -5,8 +5,8 @@ import { createServer, type IncomingMessage, type ServerResponse } from 'node:ht
 import { createServer as createTlsServer } from 'node:https';
 import type { AddressInfo } from 'node:net';
 import { pipeline } from 'node:stream/promises';
+import type { TestCa } from '@quarry/rig';
 import type { Lifecycle } from '@quarry/runtime';
-import type { TestCa } from '../../test/setup/tls-front.ts';
 import type { Content } from './disks.ts';
 
 export const TOKEN = 'token-of-the-night';

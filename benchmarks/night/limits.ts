@@ -1,8 +1,8 @@
 // Measures how fast this machine can read, hash and copy a disk's data, which no verified unshelve can beat.
 import { rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { findCommand, runToEnd } from '@quarry/rig';
 import type { Abortable } from '@quarry/runtime';
-import { findCommand, runToEnd } from '@quarry/storm';
 import { dataOf, type Disk } from './disks.ts';
 
 export interface Limits {

@@ -2,8 +2,8 @@
 // the second replica. The snapshot is then unshelved on both hosts, and on host C, which has no replica. Each resulting
 // disk is compared with the guest's original disk.
 import { existsSync } from 'node:fs';
+import { findCommand, nodeEnvironment, runToEnd } from '@quarry/rig';
 import { createLifecycle, formatBytes, type Abortable } from '@quarry/runtime';
-import { findCommand, nodeEnvironment, runToEnd } from '@quarry/storm';
 import { showMetrics } from '../../packages/daemon/src/control/control-api.ts';
 import type { Bench, BenchOptions } from '../bench.ts';
 import { bundled } from '../processes.ts';

@@ -1,7 +1,7 @@
 // Measures the resource usage of one machine's processes during a benchmark step. Only `seconds` depends on machine
 // load.
 import { readFile, writeFile } from 'node:fs/promises';
-import { usageOfThreads, usageOfTree } from '@quarry/storm';
+import { usageOfThreads, usageOfTree } from '@quarry/rig';
 import { alignColumns, rounded } from '../bench.ts';
 
 const MIB = 2 ** 20;

@@ -1,17 +1,21 @@
 // A small cloud on one file system: Glance, a seeder, and compute hosts with prepared disks enabled.
 import { mkdir, readFile, rm, rmdir, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import {
+  basePathOf,
+  createCa,
+  createCluster,
+  pollUntilSolved,
+  runToEnd,
+  startGatewayNode,
+  startGlanceSeeder,
+  startProcess,
+  startWriter,
+  type GatewayNode,
+  type Seeder,
+} from '@quarry/rig';
 import { systemClock } from '@quarry/runtime';
 import type { Abortable, Lifecycle } from '@quarry/runtime';
-import { pollUntilSolved, runToEnd, startProcess } from '@quarry/storm';
-import { basePathOf } from '../../packages/storm/src/nova-compute.ts';
-import { createCluster } from '../../test/integration/support/cluster.ts';
-import { startGatewayNode } from '../../test/integration/support/gateway-node.ts';
-import type { GatewayNode } from '../../test/integration/support/gateway-node.ts';
-import { startGlanceSeeder } from '../../test/integration/support/glance-seeder.ts';
-import type { Seeder } from '../../test/integration/support/glance-seeder.ts';
-import { startWriter } from '../../test/integration/support/start-writer.ts';
-import { createCa } from '../../test/setup/tls-front.ts';
 import { dataOf, qcow2Of, type Disk } from './disks.ts';
 import { startGlance, TOKEN, type Glance, type GlanceSetup } from './glance.ts';
 

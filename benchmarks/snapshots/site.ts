@@ -5,11 +5,9 @@ import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
 import { generateClusterKey } from '@quarry/network';
+import { findFreePort, pollUntilSolved, startDaemon, type RunningDaemon } from '@quarry/rig';
 import { systemClock, systemRandom } from '@quarry/runtime';
 import type { Abortable, Lifecycle } from '@quarry/runtime';
-import { pollUntilSolved, startDaemon } from '@quarry/storm';
-import type { RunningDaemon } from '@quarry/storm';
-import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
 import { bundled } from '../processes.ts';
 import type { TinyImages } from './tiny-images.ts';
 

@@ -8,10 +8,9 @@ import type { IncomingMessage } from 'node:http';
 import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
 import { CLUSTER_BYTES } from '@quarry/qcow2';
+import { runToEnd, serveGlance } from '@quarry/rig';
 import type { Abortable, Lifecycle } from '@quarry/runtime';
-import { runToEnd } from '@quarry/storm';
 import { snapshotProperties } from '../../packages/storm/src/glance/nova-requests.ts';
-import { serveGlance } from '../../packages/storm/src/glance/serve-glance.ts';
 
 export interface TinyImages {
   readonly url: string;

@@ -4,13 +4,11 @@ import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { dirname, join, resolve } from 'node:path';
 import { promisify } from 'node:util';
+import { createCluster, daemonScript, nodeCommand, startDaemon } from '@quarry/rig';
 import { expect, onTestFinished, test } from 'vitest';
 import { listHosts } from '../../packages/daemon/src/features/hosts/api.ts';
 import { showJoinToken } from '../../packages/daemon/src/control/control-api.ts';
-import { nodeCommand } from '../../packages/storm/src/toolkit/processes.ts';
-import { startDaemon } from '../../packages/storm/src/toolkit/start-daemon.ts';
 import { describeWith } from '../setup/describe-with.ts';
-import { createCluster, daemonScript } from './support/cluster.ts';
 
 const playbook = resolve(import.meta.dirname, '../../deploy/ansible/site.yml');
 

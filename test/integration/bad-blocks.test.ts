@@ -4,19 +4,15 @@
 import { randomBytes, randomUUID } from 'node:crypto';
 import { copyFile, mkdir, open, readdir, readFile, rm, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
-import { runToEnd } from '@quarry/storm';
+import { basePathOf, findMissingForFuse, runToEnd, until, type Member } from '@quarry/rig';
 import { expect, onTestFinished, test } from 'vitest';
 import { evictPacks, showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { showPins } from '../../packages/daemon/src/features/pins/api.ts';
-import { basePathOf } from '../../packages/storm/src/nova-compute.ts';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
 import { describeIf } from '../setup/describe-with.ts';
-import type { Member } from './support/cluster.ts';
-import { missingForFuse } from './support/fuse-host.ts';
 import { canMount, onLoopDevice } from './support/private-mount.ts';
 import { countPrepared } from './support/replica-site.ts';
 import { startUnshelveSite } from './support/unshelve-site.ts';
-import { until } from './support/until.ts';
 
 const MIB = 2 ** 20;
 const DISK_MIB = 64;
@@ -25,7 +21,7 @@ const ROT = 'rot!';
 const DROP_PAGES = ['dd', 'if={}', 'iflag=nocache', 'count=0', 'status=none'];
 const FILE_SYSTEMS = ['xfs', 'ext4', 'btrfs'];
 const mountable = await Promise.all(FILE_SYSTEMS.map((name) => canMount(onLoopDevice(`mkfs.${name}`))));
-const missing = [...missingForFuse, ...FILE_SYSTEMS.filter((_, i) => !mountable[i])];
+const missing = [...findMissingForFuse(), ...FILE_SYSTEMS.filter((_, i) => !mountable[i])];
 
 type Site = Awaited<ReturnType<typeof startUnshelveSite>>;
 

@@ -3,28 +3,36 @@ import { createHash, randomBytes, randomUUID } from 'node:crypto';
 import { existsSync } from 'node:fs';
 import { lstat, mkdir, mkdtemp, readdir, readFile, realpath, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { runToEnd } from '@quarry/storm';
-import type { RunningWriter } from '@quarry/storm';
+import {
+  createCluster,
+  createFuseHost,
+  findMissingForFuse,
+  runToEnd,
+  startGatewayNode,
+  startWriter,
+  until,
+  type Cluster,
+  type FuseHost,
+  type GatewayNode,
+  type Member,
+  type RunningWriter,
+} from '@quarry/rig';
+import {
+  readAccessLog,
+  readsOfImageData,
+  startCloud,
+  startNovaClient,
+  type Cloud,
+  type NovaClient,
+  type NovaImages,
+} from '@quarry/rig/openstack';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 import { listImages, showMetrics } from '../../packages/daemon/src/control/control-api.ts';
 import { pinImage } from '../../packages/daemon/src/features/pins/api.ts';
-import { readAccessLog, readsOfImageData } from '../openstack/access-log.ts';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
 import { installNovaPlugin } from '../openstack/install-nova-plugin.ts';
-import { startNovaClient } from '../openstack/nova-client.ts';
-import type { NovaClient, NovaImages } from '../openstack/nova-client.ts';
-import { startCloud } from '../openstack/start-cloud.ts';
-import type { Cloud } from '../openstack/start-cloud.ts';
 import { describeIf } from '../setup/describe-with.ts';
-import { createCluster } from './support/cluster.ts';
-import type { Cluster, Member } from './support/cluster.ts';
-import { createFuseHost, missingForFuse } from './support/fuse-host.ts';
-import type { FuseHost } from './support/fuse-host.ts';
-import { startGatewayNode } from './support/gateway-node.ts';
-import type { GatewayNode } from './support/gateway-node.ts';
 import { expectSameBytesEverywhere } from './support/reported-bytes.ts';
-import { startWriter } from './support/start-writer.ts';
-import { until } from './support/until.ts';
 
 const MIB = 2 ** 20;
 const { signal } = new AbortController();
@@ -92,7 +100,7 @@ describeWithOpenStack('base files', () => {
     cluster = await createCluster();
     instances = join(await realpath(cluster.root), 'instances');
     await mkdir(instances);
-    fuse = missingForFuse.length === 0 ? await createFuseHost() : undefined;
+    fuse = findMissingForFuse().length === 0 ? await createFuseHost() : undefined;
     writer = await startWriter({ socket: at('writer'), instances, prefix: fuse?.prefix ?? [] });
     [cloud, nova] = await Promise.all([
       startCloud({ dir: cluster.root }),
@@ -194,7 +202,7 @@ describeWithOpenStack('base files', () => {
     await expectBase('unserved');
   });
 
-  describeIf(missingForFuse, 'lazy base files', () => {
+  describeIf(findMissingForFuse(), 'lazy base files', () => {
     beforeAll(async () => {
       await fuse?.startService('fuse', '--data', node.directory, '--unshelve-instances', instances);
     });

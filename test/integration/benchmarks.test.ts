@@ -4,11 +4,11 @@ import { once } from 'node:events';
 import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
+import { findMissingForFuse } from '@quarry/rig';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { checkSame } from '../../benchmarks/files.ts';
 import type { Step } from '../../benchmarks/night/resource-usage.ts';
 import { describeIf, isInstalled } from '../setup/describe-with.ts';
-import { missingForFuse } from './support/fuse-host.ts';
 
 const main = resolve(import.meta.dirname, '../../benchmarks', 'main.ts');
 let directory = '';
@@ -64,7 +64,7 @@ describe('npm run bench', () => {
 
   // These tests assert on byte counts, so they hold on any machine. The benchmark itself fails if a disk is incorrect.
   describeIf(
-    [...missingForFuse, ...(isInstalled('xfsprogs') ? [] : ['xfsprogs'])],
+    [...findMissingForFuse(), ...(isInstalled('xfsprogs') ? [] : ['xfsprogs'])],
     'the shelve/unshelve benchmark (night)',
     () => {
       test.for(['xfs', 'xfs-private-base'])(
@@ -91,7 +91,7 @@ describe('npm run bench', () => {
   );
 
   describeIf(
-    [...missingForFuse, ...(isInstalled('xfsprogs') ? [] : ['xfsprogs'])],
+    [...findMissingForFuse(), ...(isInstalled('xfsprogs') ? [] : ['xfsprogs'])],
     'the large snapshot benchmark',
     () => {
       test('shelves and unshelves without reading from the store', () => {

@@ -2,11 +2,17 @@
 import { createHash, randomBytes } from 'node:crypto';
 import { readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import {
+  createCluster,
+  daemonFlags,
+  daemonScript as script,
+  mainScript,
+  memoryOf,
+  runQuarry,
+  type Cluster,
+} from '@quarry/rig';
 import { afterEach, expect, test } from 'vitest';
-import { daemonFlags, memoryOf } from '@quarry/storm';
 import { version } from '../../packages/daemon/src/version.ts';
-import { createCluster, daemonScript as script, mainScript, runQuarry } from './support/cluster.ts';
-import type { Cluster } from './support/cluster.ts';
 import { imageOfBytes, startSmallGlance } from './support/small-glance.ts';
 import { fetchImage } from '../../packages/daemon/src/features/fetch/fetch-image.ts';
 import { showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';

@@ -1,15 +1,19 @@
 // Real daemons reach Glance through a TLS proxy whose CA is replaced while they are running.
 import { appendFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import {
+  createCa,
+  createCluster,
+  createStandbyHost,
+  startGlanceSeeder,
+  startTlsFront,
+  type Cluster,
+} from '@quarry/rig';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { showJoinToken } from '../../packages/daemon/src/control/control-api.ts';
 import { query } from '../../packages/gateway/test/support/start-gateway.ts';
 import { describeWith } from '../setup/describe-with.ts';
-import { createCa, startTlsFront } from '../setup/tls-front.ts';
-import { createCluster, type Cluster } from './support/cluster.ts';
-import { startGlanceSeeder } from './support/glance-seeder.ts';
 import { newImage, startSmallGlance } from './support/small-glance.ts';
-import { createStandbyHost } from './support/standby-host.ts';
 
 const headers = { 'x-auth-token': 'any', connection: 'close' };
 const [first, second] = [newImage(2), newImage(2)];

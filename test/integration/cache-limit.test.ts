@@ -4,14 +4,11 @@ import { randomBytes } from 'node:crypto';
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
+import { createCluster, hasSigned, startGatewayNode, startGlanceSeeder, until } from '@quarry/rig';
 import { expect, onTestFinished, test } from 'vitest';
 import { showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { startPrefetch } from '../../packages/daemon/src/features/prefetch/api.ts';
-import { createCluster } from './support/cluster.ts';
-import { hasSigned, startGatewayNode } from './support/gateway-node.ts';
-import { startGlanceSeeder } from './support/glance-seeder.ts';
 import { newImage, startSmallGlance, type GlanceImage } from './support/small-glance.ts';
-import { until } from './support/until.ts';
 
 const MIB = 2 ** 20;
 const CACHE_MIB = 24;

@@ -1,11 +1,17 @@
 import { spawn } from 'node:child_process';
 import { readFile, stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import {
+  countWrongBytes,
+  createCluster,
+  daemonScript,
+  makeImages,
+  runQuarry,
+  type Cluster,
+  type GeneratedImage,
+  type Member,
+} from '@quarry/rig';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { countWrongBytes, makeImages } from '../../packages/storm/src/toolkit/images.ts';
-import type { GeneratedImage } from '../../packages/storm/src/toolkit/images.ts';
-import { createCluster, daemonScript, runQuarry } from './support/cluster.ts';
-import type { Cluster, Member } from './support/cluster.ts';
 
 describe('the command line', () => {
   let cluster: Cluster;

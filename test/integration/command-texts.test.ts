@@ -5,12 +5,10 @@ import { once } from 'node:events';
 import { mkdir, mkdtemp, readFile, utimes, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
+import { createCluster, daemonScript, nodeCommand, startProcess, type Cluster, type Member } from '@quarry/rig';
 import { createSeededRandom } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, onTestFinished, test, vi } from 'vitest';
-import { nodeCommand, startProcess } from '../../packages/storm/src/toolkit/processes.ts';
 import { describeIf } from '../setup/describe-with.ts';
-import { createCluster, daemonScript } from './support/cluster.ts';
-import type { Cluster, Member } from './support/cluster.ts';
 
 const run = promisify(execFile);
 

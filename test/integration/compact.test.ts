@@ -3,14 +3,14 @@
 import { hash, randomBytes } from 'node:crypto';
 import { chown, open, readdir, readFile, rm, symlink, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { until } from '@quarry/rig';
+import { startGlance } from '@quarry/rig/openstack';
 import { expect, onTestFinished, test } from 'vitest';
 import type { CompactReport } from '../../packages/dedup/src/compact/compact-directory.ts';
 import { describeWithGlance } from '../glance/describe-with-glance.ts';
-import { startGlance } from '../glance/start-glance.ts';
 import { describeIf, hasLandlock, isInstalled } from '../setup/describe-with.ts';
 import { asUser, BASE_BYTES, createCompactSite, makeSnapshot, MIB, OWNER } from './support/compact-site.ts';
 import { canMount, POWER_FAILURE, onLoopDevice, REMOUNT, XFS } from './support/private-mount.ts';
-import { until } from './support/until.ts';
 
 type Site = Awaited<ReturnType<typeof createCompactSite>>;
 

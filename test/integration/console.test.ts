@@ -5,6 +5,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { buildReport } from '@quarry/console/build-report';
+import { createCluster, type Cluster, type Member } from '@quarry/rig';
 import { createSeededRandom, systemClock } from '@quarry/runtime';
 import { chromium } from 'playwright-core';
 import type { Browser, BrowserContext, Page } from 'playwright-core';
@@ -30,8 +31,6 @@ import {
 import type { Screen } from '../browser/inspect-console.ts';
 import { serveSampleConsole } from '../browser/sample-console.ts';
 import type { SampleConsole } from '../browser/sample-console.ts';
-import { createCluster } from './support/cluster.ts';
-import type { Cluster, Member } from './support/cluster.ts';
 import { diskBytes } from './support/disk-bytes.ts';
 
 const IMAGE_BYTES = 24e6;

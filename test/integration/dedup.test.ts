@@ -8,15 +8,13 @@ import type { Signer } from '@quarry/content';
 import { createMemoryImageCatalog, createMemoryPackCache } from '@quarry/content/memory';
 import { ingestImage } from '@quarry/image';
 import type { IngestReport } from '@quarry/image';
+import { countWrongBytes, createCluster, type Cluster, type Member } from '@quarry/rig';
 import { silentLogger, systemClock } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { fetchImage } from '../../packages/daemon/src/features/fetch/fetch-image.ts';
-import { countWrongBytes } from '../../packages/storm/src/toolkit/images.ts';
 import { makeCorpus } from '../corpus/make-corpus.ts';
 import { uniqueBytes } from '../dedup/unique-chunks.ts';
 import { describeWith } from '../setup/describe-with.ts';
-import { createCluster } from './support/cluster.ts';
-import type { Cluster, Member } from './support/cluster.ts';
 
 /** Fetching entire pieces instead of only the missing chunks would exceed this tolerance. */
 const TOLERANCE = 0.02;

@@ -1,19 +1,21 @@
 // A seeder of a real Glance serves public images from its cache, even after their base image is deleted.
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import {
+  countWrongBytes,
+  createCluster,
+  makeImages,
+  type Cluster,
+  type GeneratedImage,
+  type Member,
+} from '@quarry/rig';
+import { readAccessLog, readsOfImageData, startGlance, type Glance } from '@quarry/rig/openstack';
 import { systemClock } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { fetchImage } from '../../packages/daemon/src/features/fetch/fetch-image.ts';
 import { purgeImages, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { listNow, showWatch } from '../../packages/daemon/src/features/watch/api.ts';
-import { countWrongBytes, makeImages } from '../../packages/storm/src/toolkit/images.ts';
-import type { GeneratedImage } from '../../packages/storm/src/toolkit/images.ts';
 import { describeWithGlance } from '../glance/describe-with-glance.ts';
-import { startGlance } from '../glance/start-glance.ts';
-import type { Glance } from '../glance/start-glance.ts';
-import { readAccessLog, readsOfImageData } from '../openstack/access-log.ts';
-import { createCluster } from './support/cluster.ts';
-import type { Cluster, Member } from './support/cluster.ts';
 
 describeWithGlance('a seeder with images that share chunks', () => {
   let cluster: Cluster;

@@ -6,19 +6,21 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { imageRef } from '@quarry/content';
 import { createGlanceOrigin } from '@quarry/origin';
+import {
+  awaitListed,
+  createCluster,
+  hasSigned,
+  startGatewayNode,
+  startGlanceSeeder,
+  until,
+  type Member,
+} from '@quarry/rig';
+import { createGlanceClient, startCloud, type Cloud } from '@quarry/rig/openstack';
 import { systemClock } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 import { listImages, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { listNow } from '../../packages/daemon/src/features/watch/api.ts';
-import { createGlanceClient } from '../glance/glance-client.ts';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
-import { startCloud } from '../openstack/start-cloud.ts';
-import type { Cloud } from '../openstack/start-cloud.ts';
-import { createCluster } from './support/cluster.ts';
-import type { Member } from './support/cluster.ts';
-import { hasSigned, awaitListed, startGatewayNode } from './support/gateway-node.ts';
-import { startGlanceSeeder } from './support/glance-seeder.ts';
-import { until } from './support/until.ts';
 
 const MIB = 2 ** 20;
 

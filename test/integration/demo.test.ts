@@ -2,11 +2,9 @@
 import { mkdir, mkdtemp, readFile, readdir, rm, stat, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
+import { findCommand, makeImages, nodeCommand, runQuarry, runToEnd, startProcess } from '@quarry/rig';
 import { afterEach, beforeEach, expect, onTestFinished, test } from 'vitest';
 import type { DemoReport } from '../../packages/storm/src/demo/demo-report.ts';
-import { makeImages } from '../../packages/storm/src/toolkit/images.ts';
-import { findCommand, nodeCommand, runToEnd, startProcess } from '../../packages/storm/src/toolkit/processes.ts';
-import { runQuarry } from './support/cluster.ts';
 
 const script = resolve(import.meta.dirname, '../../tools/demo.ts');
 

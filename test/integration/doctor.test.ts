@@ -1,12 +1,11 @@
 import { spawnSync } from 'node:child_process';
 import { chmod, copyFile, mkdir, readdir, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { createCluster, daemonScript, runQuarry, type Cluster, type Member, type Outcome } from '@quarry/rig';
 import type { HealthSummary } from '@quarry/summaries';
 import { createSeededRandom } from '@quarry/runtime';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { describeIf } from '../setup/describe-with.ts';
-import { createCluster, daemonScript, runQuarry } from './support/cluster.ts';
-import type { Cluster, Member, Outcome } from './support/cluster.ts';
 import { diskBytes } from './support/disk-bytes.ts';
 import { showHealth } from '../../packages/daemon/src/control/control-api.ts';
 import { fetchImage } from '../../packages/daemon/src/features/fetch/fetch-image.ts';

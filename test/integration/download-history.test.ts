@@ -1,20 +1,26 @@
 // Tests the history entries of each kind of download with real daemons, both individually and concurrently.
 import { join } from 'node:path';
 import { receivedOf, totalOf } from '@quarry/content';
+import {
+  createCluster,
+  findMissingForFuse,
+  startGatewayNode,
+  startGlanceSeeder,
+  until,
+  type Cluster,
+  type GatewayNode,
+  type Member,
+  type Seeder,
+} from '@quarry/rig';
 import { createSeededRandom } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 import { fetchImage } from '../../packages/daemon/src/features/fetch/fetch-image.ts';
 import { showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { listFetches } from '../../packages/daemon/src/features/explain/index.ts';
 import { describeIf } from '../setup/describe-with.ts';
-import { createCluster, type Cluster, type Member } from './support/cluster.ts';
-import { missingForFuse } from './support/fuse-host.ts';
-import { startGatewayNode, type GatewayNode } from './support/gateway-node.ts';
-import { startGlanceSeeder, type Seeder } from './support/glance-seeder.ts';
 import { rawImageOf, startLazyHost, type LazyHost } from './support/lazy-host.ts';
 import { bytesOf, expectSameBytesEverywhere } from './support/reported-bytes.ts';
 import { startSmallGlance, type GlanceImage } from './support/small-glance.ts';
-import { until } from './support/until.ts';
 
 const MIB = 2 ** 20;
 const LONG_POLL = { timeout: 60_000, interval: 100 };
@@ -87,7 +93,7 @@ async function awaitRecords(node: GatewayNode, { id }: GlanceImage, vias: readon
   return (await expectSameBytesEverywhere(node)).filter(({ image }) => image === id);
 }
 
-describeIf(missingForFuse, 'download history', () => {
+describeIf(findMissingForFuse(), 'download history', () => {
   beforeAll(startHosts);
   afterAll(stopHosts);
 

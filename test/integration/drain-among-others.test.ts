@@ -1,11 +1,10 @@
 // Tests the output of `quarry drain` while other hosts are also drained or are offline.
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
+import { hasSigned, until } from '@quarry/rig';
 import { expect, onTestFinished, test } from 'vitest';
 import { showStatus } from '../../packages/daemon/src/control/control-api.ts';
-import { hasSigned } from './support/gateway-node.ts';
 import { runOn, startSite, type NamedHost, type Site } from './support/named-hosts.ts';
-import { until } from './support/until.ts';
 
 async function startTwoHosts() {
   const site = await startSite();

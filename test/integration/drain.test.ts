@@ -1,12 +1,11 @@
 // Tests `quarry drain` with real daemons. The seeder's replication loop moves the replicas, and the command only waits
 // for it.
+import { runQuarry, until } from '@quarry/rig';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import type { DrainSummary } from '../../packages/daemon/src/common/call-types.ts';
 import { evictPacks, showStatus } from '../../packages/daemon/src/control/control-api.ts';
-import { runQuarry } from './support/cluster.ts';
 import { findOnDisks, hasPinned, runOn, startSite } from './support/named-hosts.ts';
 import type { NamedHost, Site } from './support/named-hosts.ts';
-import { until } from './support/until.ts';
 
 let site: Site;
 let leaving: NamedHost;

@@ -2,16 +2,13 @@
 import { randomBytes, randomUUID } from 'node:crypto';
 import { mkdir, realpath } from 'node:fs/promises';
 import { join } from 'node:path';
+import { createCluster, runQuarry, startGatewayNode, startGlanceSeeder, type Member } from '@quarry/rig';
+import { readAccessLog, readsOfImageData, startGlance } from '@quarry/rig/openstack';
 import type { HealthSummary } from '@quarry/summaries';
 import { expect, onTestFinished, test } from 'vitest';
 import { showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { listNow, showWatch } from '../../packages/daemon/src/features/watch/api.ts';
 import { describeWithGlance } from '../glance/describe-with-glance.ts';
-import { startGlance } from '../glance/start-glance.ts';
-import { readAccessLog, readsOfImageData } from '../openstack/access-log.ts';
-import { createCluster, runQuarry, type Member } from './support/cluster.ts';
-import { startGatewayNode } from './support/gateway-node.ts';
-import { startGlanceSeeder } from './support/glance-seeder.ts';
 
 const IMAGE_BYTES = 2 * 2 ** 20;
 const STORES = ['central', 'edge', 'os_glance_staging_store', 'os_glance_tasks_store'];

@@ -4,19 +4,24 @@ import { mkdir, writeFile } from 'node:fs/promises';
 import { hostname } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
+import {
+  createCluster,
+  daemonScript,
+  nodeCommand,
+  runQuarry,
+  startGatewayNode,
+  startGlanceSeeder,
+  type Cluster,
+  type Member,
+} from '@quarry/rig';
 import type { DownloadExplanation, DownloadSummary } from '@quarry/summaries';
 import { createSeededRandom } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
-import { createCluster, daemonScript, runQuarry } from './support/cluster.ts';
-import type { Cluster, Member } from './support/cluster.ts';
 import { diskBytes } from './support/disk-bytes.ts';
-import { startGatewayNode } from './support/gateway-node.ts';
-import { startGlanceSeeder } from './support/glance-seeder.ts';
 import { newImage, startSmallGlance } from './support/small-glance.ts';
 import { writeCorruptingDaemon, writeSlowDisk } from './support/inject-fault.ts';
 import { fetchImage } from '../../packages/daemon/src/features/fetch/fetch-image.ts';
 import { changeLimits, showMetrics } from '../../packages/daemon/src/control/control-api.ts';
-import { nodeCommand } from '../../packages/storm/src/toolkit/processes.ts';
 
 const MIB = 2 ** 20;
 /** At this size, each injected fault adds four seconds, far more than the download itself takes on a busy machine. */
@@ -35,7 +40,7 @@ async function explain(member: Member, what: string): Promise<DownloadExplanatio
 }
 
 const start = (name: string, flags: readonly string[] = [], command?: readonly string[]): Promise<Member> =>
-  cluster.startNode(name, ['--bootstrap', seeder.address, ...flags], command);
+  cluster.startNode(name, ['--bootstrap', seeder.address, ...flags], command && { command });
 const fetchTo = (member: Member, image: string): Promise<unknown> =>
   fetchImage(member.client, { image, destination: join(member.directory, image) });
 const nameOf = ({ address }: Member): string => `${hostname()}:${address.split('/')[4]}`;

@@ -3,13 +3,10 @@ import { createHash, randomUUID } from 'node:crypto';
 import { mkdir, readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
+import { createCluster, daemonScript, findFreePort, serveGlance, type Cluster, type Member } from '@quarry/rig';
 import { createLifecycle, createSeededRandom } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 import { showStatus } from '../../packages/daemon/src/control/control-api.ts';
-import { serveGlance } from '../../packages/storm/src/glance/serve-glance.ts';
-import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
-import { createCluster, daemonScript } from './support/cluster.ts';
-import type { Cluster, Member } from './support/cluster.ts';
 
 const CODES = ['ENOSPC', 'EIO', 'EMFILE', 'EROFS'];
 const [FAULTS_AT_START, FAULTS_IN_DOWNLOADS] = [12, 288];
@@ -61,11 +58,9 @@ async function startNode(name: string, fault = 'EIO 0 0', more: readonly string[
   const [script, injector] = [at('daemon.mjs'), fileURLToPath(new URL('support/failing-disk.ts', import.meta.url))];
   const environment = { QUARRY_FAULT: fault, QUARRY_FAULT_LOG: at(`${name}.faults`) };
   await writeFile(script, `Object.assign(process.env, ${JSON.stringify(environment)});`);
-  const node = await cluster.startNode(
-    name,
-    [...flags, ...more],
-    ['--import', script, '--import', injector, daemonScript],
-  );
+  const node = await cluster.startNode(name, [...flags, ...more], {
+    command: ['--import', script, '--import', injector, daemonScript],
+  });
   onTestFinished(() => node.kill());
   return node;
 }

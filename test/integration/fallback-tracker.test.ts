@@ -1,14 +1,12 @@
 // Tests real daemons that are not connected to each other, or that have lost their seeder.
 import { mkdir, readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { createCluster, until, type Cluster, type Member } from '@quarry/rig';
 import { createSeededRandom } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { fetchImage } from '../../packages/daemon/src/features/fetch/fetch-image.ts';
 import { ban, showStatus, unban } from '../../packages/daemon/src/control/control-api.ts';
-import { createCluster } from './support/cluster.ts';
-import type { Cluster, Member } from './support/cluster.ts';
 import { diskBytes } from './support/disk-bytes.ts';
-import { until } from './support/until.ts';
 
 const IMAGE_BYTES = 2e6;
 

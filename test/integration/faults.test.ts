@@ -2,6 +2,7 @@
 // browser and a real Prometheus must each report the host, the cause and the fix, and be quiet before and afterwards.
 import { chmod, rename } from 'node:fs/promises';
 import { join } from 'node:path';
+import { runQuarry } from '@quarry/rig';
 import type { Finding, HealthSummary } from '@quarry/summaries';
 import { chromium } from 'playwright-core';
 import { expect, onTestFinished, test, vi } from 'vitest';
@@ -9,7 +10,6 @@ import { showHealth } from '../../packages/daemon/src/control/control-api.ts';
 import { CHROMIUM_LAUNCH } from '../browser/chromium-launch.ts';
 import { glancePackages } from '../glance/describe-with-glance.ts';
 import { describeWith } from '../setup/describe-with.ts';
-import { runQuarry } from './support/cluster.ts';
 import { startFaultSite, type FaultSite } from './support/fault-site.ts';
 import { runOn } from './support/named-hosts.ts';
 import { startPrometheus, type Alert } from './support/prometheus.ts';

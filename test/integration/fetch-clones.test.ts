@@ -2,9 +2,8 @@
 import { hash, randomBytes } from 'node:crypto';
 import { mkdir, readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { createCluster, daemonScript, nodeCommand, runToEnd } from '@quarry/rig';
 import { describe, expect, onTestFinished, test } from 'vitest';
-import { nodeCommand, runToEnd } from '../../packages/storm/src/toolkit/processes.ts';
-import { createCluster, daemonScript } from './support/cluster.ts';
 import { canMount, mountPrivately, XFS } from './support/private-mount.ts';
 
 const MIB = 2 ** 20;
@@ -31,7 +30,7 @@ async function startSite() {
   await writeFile(join(cluster.root, 'disk.raw'), image);
   const seeder = await cluster.startSeeder([join(cluster.root, 'disk.raw')]);
   const flags = ['--bootstrap', seeder.address, '--min-free=0'];
-  const node = await cluster.startNode('node', flags, undefined, { prefix: disk.prefix });
+  const node = await cluster.startNode('node', flags, { prefix: disk.prefix });
   /** Checks the file's contents, and resolves to the disk space that the fetch consumed. */
   const fetch = async (name: string, ...more: string[]): Promise<number> => {
     await disk.run('sync -f "$0"');

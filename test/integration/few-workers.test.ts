@@ -1,17 +1,13 @@
 // A new seeder reads slowly from a Glance with two workers. The second worker must stay free for Glance's users.
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { createCluster, startGatewayNode, startGlanceSeeder, until } from '@quarry/rig';
+import { readAccessLog, readsOfImageData, startGlance } from '@quarry/rig/openstack';
 import { expect, onTestFinished, test } from 'vitest';
 import { seedImages, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { showWatch } from '../../packages/daemon/src/features/watch/api.ts';
 import { describeWithGlance } from '../glance/describe-with-glance.ts';
-import { startGlance } from '../glance/start-glance.ts';
-import { readAccessLog, readsOfImageData } from '../openstack/access-log.ts';
 import { makeBytes } from '../openstack/scenarios/make-bytes.ts';
-import { createCluster } from './support/cluster.ts';
-import { startGatewayNode } from './support/gateway-node.ts';
-import { startGlanceSeeder } from './support/glance-seeder.ts';
-import { until } from './support/until.ts';
 
 /** Larger than a connection's buffers, so that a slow read keeps its Glance worker busy. */
 const IMAGE_BYTES = 24 * 2 ** 20;

@@ -12,14 +12,11 @@ import { join } from 'node:path';
 import { buffer } from 'node:stream/consumers';
 import { fileURLToPath } from 'node:url';
 import { gzipSync } from 'node:zlib';
+import { awaitListed, createCluster, daemonScript, findFreePort, flagArgs, until } from '@quarry/rig';
 import { callLibc, native } from '@quarry/runtime/linux';
 import { expect, onTestFinished, test } from 'vitest';
-import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
 import { describeIf } from '../setup/describe-with.ts';
-import { createCluster, daemonScript, flagArgs } from './support/cluster.ts';
-import { awaitListed } from './support/gateway-node.ts';
 import { startSmallGlance } from './support/small-glance.ts';
-import { until } from './support/until.ts';
 
 const FULL_WRITE_BUFFER = fileURLToPath(
   new URL('../../packages/cache/test/processes/full-write-buffer.ts', import.meta.url),
@@ -89,7 +86,7 @@ async function startHost({ poolThreads }: { readonly poolThreads: number }) {
   const flags = flagArgs({ gateway, glance: await startProxy(glance.url), 'gateway-stall': '30m', 'min-free': '0' });
   // A node that prepares disks reads more files.
   flags.push('--unshelve-base-files', 'whole', '--unshelve-instances', join(cluster.root, 'instances'));
-  const node = await cluster.startNode('host', flags, ['--import', FULL_WRITE_BUFFER, daemonScript], { env });
+  const node = await cluster.startNode('host', flags, { command: ['--import', FULL_WRITE_BUFFER, daemonScript], env });
 
   const send = (method: string, path: string, body: Buffer | null = null): Promise<Response> =>
     fetch(`http://${gateway}/v2/images/${path}`, {

@@ -1,18 +1,21 @@
 // Two seeders have only enough cache capacity for the base image. Snapshots that hosts offer must still never be read
 // from the Glance store.
 import { join } from 'node:path';
+import {
+  createCluster,
+  hasSigned,
+  startGatewayNode,
+  startGlanceSeeder,
+  until,
+  type GatewayNode,
+  type Seeder,
+} from '@quarry/rig';
+import { createGlanceClient, readAccessLog, readsOfImageData, startGlance } from '@quarry/rig/openstack';
 import { expect, onTestFinished, test } from 'vitest';
 import { showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { showWatch } from '../../packages/daemon/src/features/watch/api.ts';
 import { diskImage } from '../../packages/image/test/support/any-image.ts';
 import { describeWithGlance } from '../glance/describe-with-glance.ts';
-import { createGlanceClient } from '../glance/glance-client.ts';
-import { startGlance } from '../glance/start-glance.ts';
-import { readAccessLog, readsOfImageData } from '../openstack/access-log.ts';
-import { createCluster } from './support/cluster.ts';
-import { hasSigned, startGatewayNode, type GatewayNode } from './support/gateway-node.ts';
-import { startGlanceSeeder, type Seeder } from './support/glance-seeder.ts';
-import { until } from './support/until.ts';
 
 const BASE = diskImage(48, 0);
 /**

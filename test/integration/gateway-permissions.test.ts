@@ -3,15 +3,18 @@
 import { randomBytes } from 'node:crypto';
 import { mkdir, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import {
+  createCluster,
+  hasSigned,
+  startGatewayNode,
+  startGlanceSeeder,
+  type Cluster,
+  type GatewayNode,
+  type Seeder,
+} from '@quarry/rig';
+import { startCloud, type Cloud } from '@quarry/rig/openstack';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
-import { startCloud } from '../openstack/start-cloud.ts';
-import type { Cloud } from '../openstack/start-cloud.ts';
-import { createCluster } from './support/cluster.ts';
-import type { Cluster } from './support/cluster.ts';
-import { hasSigned, startGatewayNode } from './support/gateway-node.ts';
-import type { GatewayNode } from './support/gateway-node.ts';
-import { startGlanceSeeder, type Seeder } from './support/glance-seeder.ts';
 
 describeWithOpenStack("access to an image in a node's cache", () => {
   let cluster: Cluster;

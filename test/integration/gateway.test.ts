@@ -7,6 +7,8 @@ import { createServer, type AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { openSpool } from '@quarry/gateway';
+import { relay, until } from '@quarry/rig';
+import { startCloud, type Cloud } from '@quarry/rig/openstack';
 import { silentLogger, systemClock } from '@quarry/runtime';
 import { afterAll, afterEach, beforeAll, expect, onTestFinished, test } from 'vitest';
 import { createUpstream } from '../../packages/gateway/src/glance/upstream.ts';
@@ -22,9 +24,6 @@ import {
   type TestGateway,
 } from '../../packages/gateway/test/support/start-gateway.ts';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
-import { startCloud, type Cloud } from '../openstack/start-cloud.ts';
-import { relay } from '../setup/tls-front.ts';
-import { until } from './support/until.ts';
 
 const MIB = 2 ** 20;
 const bytes = patternBytes(300_001);

@@ -1,16 +1,20 @@
 // Tests nodes that use a real Glance as their origin, without a seeder.
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import {
+  countWrongBytes,
+  createCluster,
+  makeImages,
+  runQuarry,
+  type Cluster,
+  type GeneratedImage,
+  type Member,
+} from '@quarry/rig';
+import { startGlance, type Glance } from '@quarry/rig/openstack';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { fetchImage, type FetchToFileReport } from '../../packages/daemon/src/features/fetch/fetch-image.ts';
 import { showStatus } from '../../packages/daemon/src/control/control-api.ts';
-import { countWrongBytes, makeImages } from '../../packages/storm/src/toolkit/images.ts';
-import type { GeneratedImage } from '../../packages/storm/src/toolkit/images.ts';
 import { describeWithGlance } from '../glance/describe-with-glance.ts';
-import { startGlance } from '../glance/start-glance.ts';
-import type { Glance } from '../glance/start-glance.ts';
-import { createCluster, runQuarry } from './support/cluster.ts';
-import type { Cluster, Member } from './support/cluster.ts';
 
 describeWithGlance('nodes with a real Glance as their origin', () => {
   let cluster: Cluster;

@@ -9,13 +9,12 @@ import type { ImageRef, Origin, OriginImage } from '@quarry/content';
 import { originSuite } from '@quarry/content/conformance';
 import type { OriginSubject } from '@quarry/content/conformance';
 import { createGlanceOrigin, originDefaults } from '@quarry/origin';
+import { startGlance, type Glance } from '@quarry/rig/openstack';
 import { createVirtualClock, systemClock } from '@quarry/runtime';
 import type { VirtualClock } from '@quarry/runtime';
 import { afterAll, afterEach, beforeAll, expect, test } from 'vitest';
 import { QUEUED_TIMEOUTS } from '../../packages/origin/src/call-scope.ts';
 import { describeWithGlance } from '../glance/describe-with-glance.ts';
-import { startGlance } from '../glance/start-glance.ts';
-import type { Glance } from '../glance/start-glance.ts';
 
 const MIB = 2 ** 20;
 

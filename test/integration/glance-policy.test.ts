@@ -4,6 +4,7 @@ import { execFileSync } from 'node:child_process';
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
+import { runQuarry } from '@quarry/rig';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { parse, stringify } from 'yaml';
 import { checkPolicy } from '../../packages/daemon/src/features/doctor/checks/policy.ts';
@@ -14,7 +15,6 @@ import {
   rulesOf,
 } from '../../packages/daemon/src/features/doctor/glance-policy/read-glance-policy.ts';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
-import { runQuarry } from './support/cluster.ts';
 
 const guide = readFileSync(new URL('../../docs/install.md', import.meta.url), 'utf8');
 const [, GUIDE = ''] = /^```yaml\n(.*?)^```/ms.exec(guide) ?? [];

@@ -4,11 +4,10 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdir, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { createCluster, daemonScript, until } from '@quarry/rig';
 import { expect, onTestFinished, test } from 'vitest';
 import { createNovaHost, instance, baseImage, type NovaHost } from '../../packages/nova/test/support/nova-host.ts';
 import { describeIf, hasLandlock } from '../setup/describe-with.ts';
-import { createCluster, daemonScript } from './support/cluster.ts';
-import { until } from './support/until.ts';
 
 const intruder = new URL('support/intruder.ts', import.meta.url).href;
 

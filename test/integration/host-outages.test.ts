@@ -1,6 +1,7 @@
 // Every seeder must report the hosts on which Quarry is not helping Nova, in its status, doctor output, console and
 // metrics.
 import { join } from 'node:path';
+import { createCluster, findFreePort, type Cluster, type Member } from '@quarry/rig';
 import { silentLogger } from '@quarry/runtime';
 import { summaryPaths } from '@quarry/summaries';
 import type { ClusterSummary } from '@quarry/summaries';
@@ -10,15 +11,12 @@ import { startDaemon } from '../../packages/daemon/src/compose.ts';
 import { showHealth, showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { query } from '../../packages/daemon/src/control/control-call.ts';
 import { loadConfig } from '../../packages/daemon/src/load-config.ts';
-import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
-import { createCluster } from './support/cluster.ts';
-import type { Cluster, Member } from './support/cluster.ts';
 
 let cluster: Cluster;
 let first: Member;
 let second: Member;
 const startSeeder = (name: string, ...flags: string[]) =>
-  cluster.startNamedSeeder(name, [], ['--drain', '0s', ...flags]);
+  cluster.startSeeder([], ['--drain', '0s', ...flags], { name });
 const startNode = () => cluster.startNode('node', ['--bootstrap', first.address]);
 const statusText = async ({ directory }: Member): Promise<string> =>
   (await cluster.run('status', '--verbose', '--data', directory)).out.replaceAll(/\s+/g, ' ');

@@ -5,6 +5,7 @@
 // Real hosts have their own CPUs, but these daemons share them with the attacker and with other tests. Time spent
 // waiting for a CPU is therefore excluded, while time spent working for the attacker is included.
 import { readFileSync } from 'node:fs';
+import type { GatewayNode, Member } from '@quarry/rig';
 import { describe, test } from 'vitest';
 import { changeLimits } from '../../packages/daemon/src/control/control-api.ts';
 import {
@@ -15,9 +16,7 @@ import {
   range,
 } from './support/attacked-cluster.ts';
 import type { GlanceImage } from './support/attacked-cluster.ts';
-import type { Member } from './support/cluster.ts';
 import { attacks } from './support/delay-attacks.ts';
-import type { GatewayNode } from './support/gateway-node.ts';
 
 const NODES = 4;
 const BYTES_PER_SECOND = Number(process.env.QUARRY_DELAY_RATE ?? 4e6);

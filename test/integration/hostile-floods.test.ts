@@ -2,6 +2,7 @@
 import { readFile } from 'node:fs/promises';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { PackId } from '@quarry/content';
+import type { Member } from '@quarry/rig';
 import { createSeededRandom } from '@quarry/runtime';
 import { segmentChannel } from '@quarry/tracker/decisions';
 import { describe, test } from 'vitest';
@@ -15,7 +16,6 @@ import {
   range,
 } from './support/attacked-cluster.ts';
 import { originBytesOf, statusOf } from './support/attacked-cluster.ts';
-import type { Member } from './support/cluster.ts';
 import { floods, largeNeedOf, newId } from './support/hostile-acts.ts';
 import type { HostileHost } from './support/hostile-host.ts';
 

@@ -9,6 +9,7 @@ import {
 } from '@quarry/content';
 import { makeImageProof, makePackProof } from '@quarry/content';
 import type { Manifest, PackId, PeerId } from '@quarry/content';
+import { until, type GatewayNode, type Member } from '@quarry/rig';
 import { imageChannel } from '@quarry/tracker';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { recordsAnswer } from '../../packages/download/src/images/blob-messages.ts';
@@ -29,13 +30,10 @@ import {
   statusOf,
 } from './support/attacked-cluster.ts';
 import type { AttackedCluster } from './support/attacked-cluster.ts';
-import type { Member } from './support/cluster.ts';
 import { askSeeder, offer, pretendBlocks, signAs } from './support/forged-offers.ts';
 import { forgedSettings, forgedTombstones, imageIdsOf, settingsOn } from './support/forgeries.ts';
-import type { GatewayNode } from './support/gateway-node.ts';
 import type { HostileHost } from './support/hostile-host.ts';
 import { imageOfBytes, LISTING_TOKEN, newImage, type GlanceImage } from './support/small-glance.ts';
-import { until } from './support/until.ts';
 
 const CHUNK_BYTES = 65_536;
 const [open, decoy, deleted] = [newImage(2), newImage(2), newImage(2)];

@@ -2,6 +2,7 @@
 import { randomBytes } from 'node:crypto';
 import { decodePackDescriptor, digestOf, makePackProof } from '@quarry/content';
 import type { PackDescriptor, PeerId } from '@quarry/content';
+import { until, type Member } from '@quarry/rig';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { showMetrics } from '../../packages/daemon/src/control/control-api.ts';
 import { chunksOfMask } from '../../packages/transfer/src/segment-messages.ts';
@@ -13,11 +14,9 @@ import {
   statusOf,
 } from './support/attacked-cluster.ts';
 import type { AttackedCluster } from './support/attacked-cluster.ts';
-import type { Member } from './support/cluster.ts';
 import { offer, pretendBlocks } from './support/forged-offers.ts';
 import type { HostileHost } from './support/hostile-host.ts';
 import { imageOfBytes, newImage, type GlanceImage } from './support/small-glance.ts';
-import { until } from './support/until.ts';
 
 const CHUNK = 65536;
 const blockOf = ({ bytes }: GlanceImage, at: number): Buffer => bytes.subarray(at * CHUNK, (at + 1) * CHUNK);

@@ -2,6 +2,7 @@
 import { chunkLength, segmentCount } from '@quarry/content';
 import type { PeerId } from '@quarry/content';
 import { certify, createIdentity } from '@quarry/network';
+import { until, type Member } from '@quarry/rig';
 import { systemRandom } from '@quarry/runtime';
 import { quotaChannel, segmentChannel } from '@quarry/tracker/decisions';
 import { describe, test } from 'vitest';
@@ -17,9 +18,7 @@ import {
   range,
 } from './support/attacked-cluster.ts';
 import { originBytesOf, statusOf } from './support/attacked-cluster.ts';
-import type { Member } from './support/cluster.ts';
 import type { HostileHost } from './support/hostile-host.ts';
-import { until } from './support/until.ts';
 
 const [image, unseeded] = [newImage(4), newImage(4)];
 

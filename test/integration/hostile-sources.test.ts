@@ -2,6 +2,7 @@
 // reassigns the work. The nodes have long timeouts, so any read from Glance means that the tracker has failed.
 import { randomBytes } from 'node:crypto';
 import { segmentCount } from '@quarry/content';
+import { findMissingForFuse, until } from '@quarry/rig';
 import { segmentChannel } from '@quarry/tracker/decisions';
 import { describe, test } from 'vitest';
 import { listBans } from '../../packages/daemon/src/control/control-api.ts';
@@ -16,10 +17,8 @@ import {
   range,
 } from './support/attacked-cluster.ts';
 import { originBytesOf, statusOf } from './support/attacked-cluster.ts';
-import { missingForFuse } from './support/fuse-host.ts';
 import { needOf, pretendToRead, serveAt } from './support/hostile-acts.ts';
 import { rawImageOf, startLazyHost } from './support/lazy-host.ts';
-import { until } from './support/until.ts';
 
 const image = rawImageOf(randomBytes(16 * 2 ** 20));
 const other = newImage(16);
@@ -143,7 +142,7 @@ describe('a malicious reader', () => {
   });
 });
 
-describeIf(missingForFuse, 'a malicious source for a lazy file', () => {
+describeIf(findMissingForFuse(), 'a malicious source for a lazy file', () => {
   test('completes every guest read within 10 s although a silent source reconnects after each request', async ({
     expect,
   }) => {

@@ -3,6 +3,7 @@ import { randomBytes } from 'node:crypto';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { imageLocator, signTombstone } from '@quarry/content';
 import type { PackId } from '@quarry/content';
+import { until } from '@quarry/rig';
 import { systemClock } from '@quarry/runtime';
 import { imageChannel } from '@quarry/tracker';
 import { quotaChannel, segmentChannel } from '@quarry/tracker/decisions';
@@ -22,7 +23,6 @@ import type { GlanceImage } from './support/attacked-cluster.ts';
 import { forgedSettings, forgedTombstones, imageIdsOf, settingsOn } from './support/forgeries.ts';
 import { memberOf } from './support/hostile-host.ts';
 import type { Session } from './support/hostile-host.ts';
-import { until } from './support/until.ts';
 
 const [cached, deleted, wanted] = [newImage(2), newImage(2), newImage(4)];
 const noNotice = { cancelled: [], assigned: [], unavailable: [], isSpreading: false };

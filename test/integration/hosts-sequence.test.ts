@@ -1,12 +1,12 @@
 // Runs one random sequence of operations with real daemons and disks. packages/pins/test/groups.test.ts runs many
 // sequences on a virtual clock.
+import { until } from '@quarry/rig';
 import { createSeededRandom } from '@quarry/runtime';
 import { expect, onTestFinished, test } from 'vitest';
 import { undrain } from '../../packages/daemon/src/control/control-api.ts';
 import { approveHosts, removeHost } from '../../packages/daemon/src/features/hosts/api.ts';
 import { findOnDisks, hasPinned, runOn, startSite } from './support/named-hosts.ts';
 import type { NamedHost } from './support/named-hosts.ts';
-import { until } from './support/until.ts';
 
 const SEED = 78;
 const STEPS = { join: 1, approve: 7, shelve: 5, drain: 1, remove: 1 };

@@ -2,15 +2,13 @@
 // by the previous test.
 import { readFile, rm } from 'node:fs/promises';
 import { join } from 'node:path';
+import { runQuarry, until, type Seeder } from '@quarry/rig';
 import { decodeSetting } from '@quarry/tracker';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { version } from '../../packages/daemon/src/version.ts';
-import { runQuarry } from './support/cluster.ts';
-import type { Seeder } from './support/glance-seeder.ts';
 import { findOnDisks, hasPinned, runOn, startSite } from './support/named-hosts.ts';
 import type { NamedHost, Site } from './support/named-hosts.ts';
-import { until } from './support/until.ts';
 
 let site: Site;
 let second: Seeder;

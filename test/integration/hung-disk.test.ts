@@ -3,14 +3,12 @@ import { createHash, randomBytes, randomUUID } from 'node:crypto';
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
+import { createCluster, daemonScript, findFreePort, flagArgs } from '@quarry/rig';
+import { startGlance, startNovaClient } from '@quarry/rig/openstack';
 import { expect, onTestFinished, test } from 'vitest';
 import { showStatus } from '../../packages/daemon/src/control/control-api.ts';
-import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
 import { glancePackages } from '../glance/describe-with-glance.ts';
-import { startGlance } from '../glance/start-glance.ts';
-import { startNovaClient } from '../openstack/nova-client.ts';
 import { describeWith } from '../setup/describe-with.ts';
-import { createCluster, daemonScript, flagArgs } from './support/cluster.ts';
 
 /** A qcow2 header filled with zeros, followed by more data than the gateway buffers in memory. */
 const DATA = Buffer.concat([Buffer.alloc(512).fill('QFI\xfb', 0, 4, 'latin1'), randomBytes(96 * 2 ** 20)]);
@@ -29,7 +27,7 @@ describeWith([...glancePackages, 'python3-nova'], 'a shelve while the cache disk
     const gateway = `127.0.0.1:${await findFreePort()}`;
     // With this stall timeout, the node does not notice the hung disk before the upload begins.
     const flags = flagArgs({ gateway, glance: glance.url, 'gateway-stall': '30m' });
-    const node = await cluster.startNode('host', flags, ['--import', INJECTOR, daemonScript]);
+    const node = await cluster.startNode('host', flags, { command: ['--import', INJECTOR, daemonScript] });
     const inject = (fault: string) => fetch(`http://${gateway}/versions`, { headers: { 'x-fault': fault } });
 
     await inject('HANG 0 1000000');

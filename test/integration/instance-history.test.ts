@@ -1,4 +1,5 @@
 // Answers a ticket about an instance from the command line and in a real browser, with real Nova and Glance code.
+import { runQuarry } from '@quarry/rig';
 import { summaryPaths } from '@quarry/summaries';
 import type { DownloadExplanation, InstanceHistory, ShelvedSnapshot, UnreadySnapshot } from '@quarry/summaries';
 import { chromium, type Page } from 'playwright-core';
@@ -8,7 +9,6 @@ import { CHROMIUM_LAUNCH } from '../browser/chromium-launch.ts';
 import { axeViolations, showSection } from '../browser/inspect-console.ts';
 import { glancePackages } from '../glance/describe-with-glance.ts';
 import { describeWith } from '../setup/describe-with.ts';
-import { runQuarry } from './support/cluster.ts';
 import { startReplicaSite } from './support/replica-site.ts';
 
 const LONG_POLL = { timeout: 90_000, interval: 500 };

@@ -4,12 +4,18 @@ import { existsSync } from 'node:fs';
 import { readFile, stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
+import {
+  createCluster,
+  daemonScript,
+  findFreePort,
+  flagArgs,
+  nodeCommand,
+  runQuarry,
+  type Cluster,
+  type Member,
+} from '@quarry/rig';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import type { JoinTokenSummary } from '../../packages/daemon/src/control/control-api.ts';
-import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
-import { nodeCommand } from '../../packages/storm/src/toolkit/processes.ts';
-import { createCluster, daemonScript, flagArgs, runQuarry } from './support/cluster.ts';
-import type { Cluster, Member } from './support/cluster.ts';
 
 const run = promisify(execFile);
 let cluster: Cluster;

@@ -6,6 +6,18 @@ import { createServer } from 'node:http';
 import { connect, createServer as createTcpServer } from 'node:net';
 import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
+import {
+  createCluster,
+  daemonScript,
+  findFreePort,
+  nodeCommand,
+  runQuarry,
+  startDaemon,
+  until,
+  type Cluster,
+  type RunningDaemon,
+  type RunningProcess,
+} from '@quarry/rig';
 import type { Finding } from '@quarry/summaries';
 import { createSeededRandom, systemClock, systemRandom } from '@quarry/runtime';
 import { createIdentity, encodeJoinToken, parseJoinToken } from '@quarry/network';
@@ -17,14 +29,6 @@ import type { ControlClient } from '../../packages/daemon/src/control/control-cl
 import { examineHost } from '../../packages/daemon/src/features/doctor/index.ts';
 import { obtainKey } from '../../packages/daemon/src/features/join/obtain-key.ts';
 import { loadConfig } from '../../packages/daemon/src/load-config.ts';
-import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
-import { nodeCommand } from '../../packages/storm/src/toolkit/processes.ts';
-import type { RunningProcess } from '../../packages/storm/src/toolkit/processes.ts';
-import { startDaemon } from '../../packages/storm/src/toolkit/start-daemon.ts';
-import type { RunningDaemon } from '../../packages/storm/src/toolkit/start-daemon.ts';
-import { createCluster, daemonScript, runQuarry } from './support/cluster.ts';
-import type { Cluster } from './support/cluster.ts';
-import { until } from './support/until.ts';
 
 const WITHIN_MS = 60_000;
 
@@ -180,7 +184,10 @@ describe('quarry join', () => {
     const keys = new Set<string | undefined>();
     const joinHosts = async (count: number): Promise<void> => {
       for (let host = 0; host < count; host += 1)
-        keys.add((await obtainKey(parsed, config, { isForced: true, clock: systemClock, signal })).file?.content);
+        keys.add(
+          (await obtainKey(parsed, config, { isForced: true, hostName: 'host', clock: systemClock, signal })).file
+            ?.content,
+        );
     };
     await Promise.all(Array.from({ length: 20 }, () => joinHosts(50)));
     expect(keys.size).toBe(1000);

@@ -3,12 +3,11 @@ import { mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { createGlanceOrigin, createKeystoneTokens, readCredentials } from '@quarry/origin';
+import { runQuarry } from '@quarry/rig';
+import { startCloud, type Cloud } from '@quarry/rig/openstack';
 import { systemClock } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
-import { startCloud } from '../openstack/start-cloud.ts';
-import type { Cloud } from '../openstack/start-cloud.ts';
-import { runQuarry } from './support/cluster.ts';
 
 describeWithOpenStack('credentials for a real Keystone', () => {
   let dir: string;

@@ -2,14 +2,12 @@
 // restart.
 import { readdir } from 'node:fs/promises';
 import { join } from 'node:path';
+import { countWrongBytes, createCluster, makeImages, type Cluster, type Member } from '@quarry/rig';
 import { createSeededRandom } from '@quarry/runtime';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { fetchImage } from '../../packages/daemon/src/features/fetch/fetch-image.ts';
 import { showStatus } from '../../packages/daemon/src/control/control-api.ts';
-import { countWrongBytes, makeImages } from '../../packages/storm/src/toolkit/images.ts';
 import { uniqueBytes as countUniqueBytes } from '../dedup/unique-chunks.ts';
-import { createCluster } from './support/cluster.ts';
-import type { Cluster, Member } from './support/cluster.ts';
 
 const KILLS = 2;
 /** The download takes two seconds at this rate. */

@@ -1,13 +1,20 @@
 // Erases a tenant's snapshots from a cluster with two seeders. The tests share one cluster, and each depends on the state
 // left by the previous test.
+import {
+  createCluster,
+  runQuarry,
+  startGatewayNode,
+  startGlanceSeeder,
+  until,
+  type Cluster,
+  type GatewayNode,
+  type Member,
+  type Seeder,
+} from '@quarry/rig';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { changeLimits, purgeImages, showStatus } from '../../packages/daemon/src/control/control-api.ts';
-import { createCluster, runQuarry, type Cluster, type Member } from './support/cluster.ts';
-import { startGatewayNode, type GatewayNode } from './support/gateway-node.ts';
-import { startGlanceSeeder, type Seeder } from './support/glance-seeder.ts';
 import { hasPinned, runOn } from './support/named-hosts.ts';
 import { newImage, startSmallGlance, type GlanceImage } from './support/small-glance.ts';
-import { until } from './support/until.ts';
 
 const MIB = 2 ** 20;
 const snapshotOf = (owner: string): GlanceImage => ({

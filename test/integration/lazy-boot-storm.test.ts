@@ -5,16 +5,12 @@
 import { randomBytes } from 'node:crypto';
 import { constants, open, readFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { runToEnd } from '@quarry/storm';
+import { createCluster, runToEnd, startGatewayNode, startGlanceSeeder, until, type GatewayNode } from '@quarry/rig';
 import { expect, onTestFinished, test } from 'vitest';
 import { showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { maxLazyRangeBytes } from '../../packages/files/src/protocol/lazy-protocol.ts';
-import { createCluster } from './support/cluster.ts';
-import { startGatewayNode, type GatewayNode } from './support/gateway-node.ts';
-import { startGlanceSeeder } from './support/glance-seeder.ts';
 import { startLazyHost, type LazyBase, type LazyHost } from './support/lazy-host.ts';
 import { imageOfBytes, startSmallGlance } from './support/small-glance.ts';
-import { until } from './support/until.ts';
 
 interface Range {
   readonly offset: number;

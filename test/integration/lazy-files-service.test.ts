@@ -6,15 +6,13 @@ import * as fs from 'node:fs/promises';
 import { createServer } from 'node:http';
 import type { Server, ServerResponse } from 'node:http';
 import { dirname, join } from 'node:path';
+import { createFuseHost, findMissingForFuse, quarry, until, type FuseHost, type FuseService } from '@quarry/rig';
 import { createSeededRandom, systemClock } from '@quarry/runtime';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { closeServer } from '../../packages/daemon/src/control/sockets.ts';
 import { createBaseDirectory } from '../../packages/files/src/protocol/index.ts';
 import { findLazyReaders, lazyHeadPath, lazyInfoPath, lazyRawPath } from '../../packages/files/src/protocol/index.ts';
 import { describeIf } from '../setup/describe-with.ts';
-import { createFuseHost, missingForFuse, quarry } from './support/fuse-host.ts';
-import type { FuseHost, FuseService } from './support/fuse-host.ts';
-import { until } from './support/until.ts';
 
 /** The daemon's user ID. */
 const NOBODY = 65_534;
@@ -26,7 +24,7 @@ const random = createSeededRandom(49);
 const below = (end: number): number => Math.floor(random.next() * end);
 const imageData = Buffer.from(random.bytes(24 * 2 ** 20 + 1234));
 
-describeIf(missingForFuse, 'quarry fuse', () => {
+describeIf(findMissingForFuse(), 'quarry fuse', () => {
   let [root, directory, file] = ['', '', ''];
   let host: FuseHost;
   let service: FuseService;

@@ -6,6 +6,7 @@ import { join } from 'node:path';
 import { buffer } from 'node:stream/consumers';
 import { findRawImage, openImageFile } from '@quarry/download';
 import { generateClusterKey } from '@quarry/network';
+import { runQuarry, until } from '@quarry/rig';
 import { createLifecycle, silentLogger as logger, systemClock, systemRandom } from '@quarry/runtime';
 import { expect, onTestFinished, test } from 'vitest';
 import { metricCatalog } from '../../packages/daemon/src/catalogs.ts';
@@ -16,8 +17,6 @@ import { openDisk } from '../../packages/daemon/src/node/open-disk.ts';
 import { openImages } from '../../packages/daemon/src/node/open-images.ts';
 import { openOperatorState } from '../../packages/daemon/src/operator/operator-state.ts';
 import { publish, rawBytes, sourceKey } from '../../packages/daemon/test/support/raw-image-host.ts';
-import { runQuarry } from './support/cluster.ts';
-import { until } from './support/until.ts';
 
 async function createCores() {
   const root = await mkdtemp(join(tmpdir(), 'quarry-kept-'));
@@ -31,7 +30,7 @@ async function createCores() {
     const role = name === 'seeder' ? 'seeder' : 'node';
     const system = { clock: systemClock, random: systemRandom, logger, warnings: createWarnings({ logger }) };
     const base = { ...system, config, role } as const;
-    const disk = await openDisk(base, {}, lifecycle);
+    const disk = await openDisk(base, { hostName: 'host' }, lifecycle);
     const operator = await openOperatorState({ ...base, ...disk.credentials, self: disk.self }, lifecycle);
     const cluster = await openCluster({ base, disk, operator, metricSpecs: metricCatalog }, lifecycle);
     const images = await openImages({ base, disk, operator, cluster }, lifecycle);

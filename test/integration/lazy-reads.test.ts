@@ -1,20 +1,24 @@
 // Tests lazy files with real daemons, reading through the daemon's socket. The seeder's data crosses a slow link.
 import { stat } from 'node:fs/promises';
+import {
+  createCluster,
+  createShapedLink,
+  findFreePort,
+  findMissingForFuse,
+  runQuarry,
+  startGatewayNode,
+  until,
+  type Cluster,
+  type Member,
+  type ShapedLink,
+} from '@quarry/rig';
 import { createSeededRandom, systemClock } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { drain, purgeImages, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { readLazy } from '../../packages/files/test/lazy/read-lazy.ts';
-import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
-import { createShapedLink } from '../../packages/storm/src/toolkit/shaped-link.ts';
-import type { ShapedLink } from '../../packages/storm/src/toolkit/shaped-link.ts';
 import { describeIf } from '../setup/describe-with.ts';
-import { createCluster, runQuarry } from './support/cluster.ts';
-import type { Cluster, Member } from './support/cluster.ts';
-import { missingForFuse } from './support/fuse-host.ts';
-import { startGatewayNode } from './support/gateway-node.ts';
 import { rawImageOf, startLazyHost, type LazyBase } from './support/lazy-host.ts';
 import { startSmallGlance } from './support/small-glance.ts';
-import { until } from './support/until.ts';
 
 const random = createSeededRandom(49);
 const disk = Buffer.from(random.bytes(64 * 2 ** 20)).fill(0, 2 ** 20, 2 ** 21);
@@ -62,7 +66,7 @@ async function expectRead({ socket, name }: LazyBase, offset: number, length: nu
   expect(bytes.equals(disk.subarray(offset, offset + length))).toBe(true);
 }
 
-describeIf(missingForFuse, 'lazy file', () => {
+describeIf(findMissingForFuse(), 'lazy file', () => {
   test('serves reads ahead of the download, which finishes despite node kills, a purge and a seeder outage', async () => {
     await using host = await startLazyHost(cluster, 'node');
     const startNode = () =>

@@ -1,14 +1,18 @@
 // Tests that a deleted image is removed from a host that never receives its tombstone.
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import {
+  createCluster,
+  hasSigned,
+  startGatewayNode,
+  startGlanceSeeder,
+  until,
+  wipeData,
+  type Member,
+} from '@quarry/rig';
 import { expect, onTestFinished, test } from 'vitest';
 import { downloadsCorrectly, statusOf, usesTracker } from './support/attacked-cluster.ts';
-import { createCluster, wipeData } from './support/cluster.ts';
-import type { Member } from './support/cluster.ts';
-import { hasSigned, startGatewayNode } from './support/gateway-node.ts';
-import { startGlanceSeeder } from './support/glance-seeder.ts';
 import { newImage, startSmallGlance } from './support/small-glance.ts';
-import { until } from './support/until.ts';
 
 const IN_15_DAYS = `const { now } = Date; Date.now = () => now() + ${15 * 86_400_000};`;
 const presentBytes = async (host: Member): Promise<number> => (await statusOf(host)).cache.presentBytes;
@@ -38,7 +42,7 @@ test('a host deletes an image that all other daemons have forgotten, and the res
   await node.kill('SIGTERM');
   await seeder.kill();
   const env = { ...process.env, NODE_OPTIONS: `--import=data:text/javascript,${encodeURIComponent(IN_15_DAYS)}` };
-  const startLater = () => cluster.startNode('node', seeder.joining, undefined, { env });
+  const startLater = () => cluster.startNode('node', seeder.joining, { env });
   const first = await startLater();
   await until(async () => (await readFile(join(node.directory, 'leases.json'), 'utf8')).includes('"isOverdue":true'));
   expect(await presentBytes(first)).toBe(living.bytes.length);

@@ -1,12 +1,10 @@
 import { join } from 'node:path';
+import { countWrongBytes, createCluster, makeImages, runQuarry, type Cluster, type Member } from '@quarry/rig';
 import { systemClock } from '@quarry/runtime';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import type { DaemonStatus } from '../../packages/daemon/src/common/call-types.ts';
 import { fetchImage, type FetchToFileReport } from '../../packages/daemon/src/features/fetch/fetch-image.ts';
 import { changeLimits, showStatus } from '../../packages/daemon/src/control/control-api.ts';
-import { countWrongBytes, makeImages } from '../../packages/storm/src/toolkit/images.ts';
-import { createCluster, runQuarry } from './support/cluster.ts';
-import type { Cluster, Member } from './support/cluster.ts';
 
 describe('seeder shutdown on SIGTERM during downloads', () => {
   let cluster: Cluster;

@@ -1,9 +1,8 @@
 import { mkdir, readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { createCluster, runQuarry, type Cluster, type Member } from '@quarry/rig';
 import { createSeededRandom } from '@quarry/runtime';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { createCluster, runQuarry } from './support/cluster.ts';
-import type { Cluster, Member } from './support/cluster.ts';
 import { diskBytes } from './support/disk-bytes.ts';
 import { fetchImage } from '../../packages/daemon/src/features/fetch/fetch-image.ts';
 import { changeLimits, showStatus } from '../../packages/daemon/src/control/control-api.ts';

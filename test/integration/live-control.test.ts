@@ -2,13 +2,11 @@
 // and the console.
 import { mkdir, readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { createCluster, until, type Cluster, type Member, type Outcome } from '@quarry/rig';
 import { createSeededRandom } from '@quarry/runtime';
 import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest';
 import type { AuditEntry } from '@quarry/summaries';
-import { createCluster } from './support/cluster.ts';
-import type { Cluster, Member, Outcome } from './support/cluster.ts';
 import { diskBytes } from './support/disk-bytes.ts';
-import { until } from './support/until.ts';
 import { fetchImage } from '../../packages/daemon/src/features/fetch/fetch-image.ts';
 import { listBans, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 

@@ -6,25 +6,31 @@ import { join } from 'node:path';
 import { rawImageRef, imageKeyOf, imageRef, type ImageRecord } from '@quarry/content';
 import { ingestImage } from '@quarry/image';
 import { generateClusterKey, loadClusterKey, loadIdentity } from '@quarry/network';
+import {
+  createCluster,
+  hasSigned,
+  runToEnd,
+  startGatewayNode,
+  startGlanceSeeder,
+  startWriter,
+  until,
+  type Cluster,
+  type Member,
+  type Seeder,
+} from '@quarry/rig';
+import { readAccessLog, readsOfImageData } from '@quarry/rig/openstack';
 import { systemRandom } from '@quarry/runtime';
 import { createDiskCache } from '@quarry/cache';
-import { runToEnd } from '@quarry/storm';
 import type { HealthSummary } from '@quarry/summaries';
 import { expect, test } from 'vitest';
 import { showMetrics } from '../../packages/daemon/src/control/control-api.ts';
 import { streamOf } from '../../packages/image/test/support/streams.ts';
 import { createTestNode } from '../../packages/image/test/support/test-node.ts';
 import { baseFilesOf } from '../../packages/nova/src/writer/instance-files.ts';
-import { readAccessLog, readsOfImageData } from '../openstack/access-log.ts';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
-import { createCluster, type Cluster, type Member } from './support/cluster.ts';
-import { hasSigned, startGatewayNode } from './support/gateway-node.ts';
-import { startGlanceSeeder, type Seeder } from './support/glance-seeder.ts';
 import { BOOT_SECTOR } from './support/lazy-host.ts';
 import { writeRandom } from './support/unshelve-site.ts';
 import { startOpenStack, stoppedLater } from './support/start-openstack.ts';
-import { startWriter } from './support/start-writer.ts';
-import { until } from './support/until.ts';
 
 const MIB = 2 ** 20;
 const DISK_BYTES = 4 * MIB;

@@ -9,11 +9,19 @@
 // up from QUARRY_ORACLE_SEED.
 import { createHash } from 'node:crypto';
 import { join } from 'node:path';
+import {
+  createCluster,
+  createFuseHost,
+  findMissingForFuse,
+  startGlanceSeeder,
+  type Cluster,
+  type FuseHost,
+} from '@quarry/rig';
+import { startCloud } from '@quarry/rig/openstack';
 import { messageOf } from '@quarry/runtime';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { createPrng } from '../corpus/prng.ts';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
-import { startCloud } from '../openstack/start-cloud.ts';
 import { addOutages } from '../oracle/generate-operations.ts';
 import { generateSteps } from '../oracle/generate-steps.ts';
 import { itemOf, OUTAGES, type Step } from '../oracle/model.ts';
@@ -29,10 +37,6 @@ import { mountTightDisk, runOnTightDisk } from '../oracle/tight-disk.ts';
 import { World } from '../oracle/world.ts';
 import type { Site } from '../oracle/world.ts';
 import { describeIf } from '../setup/describe-with.ts';
-import { createCluster, type Cluster } from './support/cluster.ts';
-import { createFuseHost, missingForFuse } from './support/fuse-host.ts';
-import type { FuseHost } from './support/fuse-host.ts';
-import { startGlanceSeeder } from './support/glance-seeder.ts';
 
 /**
  * The seeds used when neither QUARRY_ORACLE_SEED nor QUARRY_ORACLE_SEQUENCES is set. Each of the two large seeds
@@ -140,7 +144,7 @@ function runSequences(isOwn: (index: number) => boolean, tallies: Record<Mode, T
 
   beforeAll(async () => {
     const cluster = started(await createCluster());
-    fuse = missingForFuse.length === 0 ? await createFuseHost() : undefined;
+    fuse = findMissingForFuse().length === 0 ? await createFuseHost() : undefined;
     started({ stop: async () => await fuse?.close() });
     const mounts = fuse ?? { prefix: [], path: (inside: string) => inside };
     const nova = started(startNovaCompute(cluster.root, mounts));
@@ -208,7 +212,7 @@ function runSequences(isOwn: (index: number) => boolean, tallies: Record<Mode, T
     });
 
     if (mode !== 'whole') return;
-    const tightHosts = missingForFuse.length === 0 ? tightHostsOf(seedsOf(mode)) : [];
+    const tightHosts = findMissingForFuse().length === 0 ? tightHostsOf(seedsOf(mode)) : [];
     test.for(tightHosts.filter((_, index) => isOwn(index)))(
       'has enough disk space whenever stock Nova does: $name, seed $seed',
       { concurrent: false },
@@ -252,7 +256,7 @@ function runSequences(isOwn: (index: number) => boolean, tallies: Record<Mode, T
 
 function describeMode(mode: Mode, suite: () => void): void {
   describe(`mode ${mode}`, { concurrent: false }, () =>
-    describeIf(mode === 'whole' ? [] : missingForFuse, 'with Quarry', suite),
+    describeIf(mode === 'whole' ? [] : findMissingForFuse(), 'with Quarry', suite),
   );
 }
 

@@ -5,16 +5,12 @@ import { chmod, chown, mkdir, mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { promisify } from 'node:util';
+import { createCluster, makeImages, startGatewayNode, type Cluster } from '@quarry/rig';
+import { startGlance, type Glance } from '@quarry/rig/openstack';
 import { afterAll, beforeAll, expect, test } from 'vitest';
-import { makeImages } from '../../packages/storm/src/toolkit/images.ts';
 import { glancePackages } from '../glance/describe-with-glance.ts';
-import { startGlance } from '../glance/start-glance.ts';
-import type { Glance } from '../glance/start-glance.ts';
 import { installNovaPlugin } from '../openstack/install-nova-plugin.ts';
 import { describeWith } from '../setup/describe-with.ts';
-import { createCluster } from './support/cluster.ts';
-import type { Cluster } from './support/cluster.ts';
-import { startGatewayNode } from './support/gateway-node.ts';
 import process from 'node:process';
 
 const run = promisify(execFile);

@@ -4,9 +4,9 @@ import { execFileSync } from 'node:child_process';
 import { chmod, mkdir, mkdtemp, readFile, rm, stat } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
+import { runToEnd } from '@quarry/rig';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { version } from '../../packages/daemon/src/version.ts';
-import { runToEnd } from '../../packages/storm/src/toolkit/processes.ts';
 import { describeIf } from '../setup/describe-with.ts';
 import { followOneMachinePage } from './support/one-machine.ts';
 

@@ -2,15 +2,23 @@
 import { createHash, randomBytes } from 'node:crypto';
 import { mkdir, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import {
+  createCluster,
+  hasSigned,
+  runQuarry,
+  startGatewayNode,
+  startGlanceSeeder,
+  until,
+  type Cluster,
+  type GatewayNode,
+  type Member,
+  type Seeder,
+} from '@quarry/rig';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { listImages, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { listNow } from '../../packages/daemon/src/features/watch/api.ts';
-import { createCluster, runQuarry, type Cluster, type Member } from './support/cluster.ts';
-import { hasSigned, startGatewayNode, type GatewayNode } from './support/gateway-node.ts';
-import { startGlanceSeeder, type Seeder } from './support/glance-seeder.ts';
 import { runOn } from './support/named-hosts.ts';
 import { imageOfBytes, startSmallGlance, type GlanceImage } from './support/small-glance.ts';
-import { until } from './support/until.ts';
 
 const imageOf = (owner: string, visibility = 'community'): GlanceImage => ({
   ...imageOfBytes(randomBytes(2 ** 20), 'private'),

@@ -2,23 +2,23 @@
 // share one read by a seeder.
 import { join } from 'node:path';
 import { imageRef } from '@quarry/content';
+import {
+  createCluster,
+  startGatewayNode,
+  startGlanceSeeder,
+  until,
+  type Cluster,
+  type GatewayNode,
+  type Seeder,
+} from '@quarry/rig';
+import { readAccessLog, readsOfImageData, startGlance, type Glance } from '@quarry/rig/openstack';
 import { silentLogger, systemClock } from '@quarry/runtime';
 import { createDiskCache } from '@quarry/cache';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 import { showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { listNow } from '../../packages/daemon/src/features/watch/api.ts';
 import { describeWithGlance } from '../glance/describe-with-glance.ts';
-import { startGlance } from '../glance/start-glance.ts';
-import type { Glance } from '../glance/start-glance.ts';
-import { readAccessLog, readsOfImageData } from '../openstack/access-log.ts';
 import { makeBytes } from '../openstack/scenarios/make-bytes.ts';
-import { createCluster } from './support/cluster.ts';
-import type { Cluster } from './support/cluster.ts';
-import { startGatewayNode } from './support/gateway-node.ts';
-import type { GatewayNode } from './support/gateway-node.ts';
-import { startGlanceSeeder } from './support/glance-seeder.ts';
-import type { Seeder } from './support/glance-seeder.ts';
-import { until } from './support/until.ts';
 
 const IMAGE_BYTES = 32 * 2 ** 20;
 const HOSTS = ['first', 'second', 'third'];

@@ -3,19 +3,21 @@
 import { randomUUID } from 'node:crypto';
 import { get } from 'node:http';
 import type { IncomingMessage } from 'node:http';
+import {
+  createCluster,
+  hasSigned,
+  startGatewayNode,
+  startGlanceSeeder,
+  until,
+  type Cluster,
+  type GatewayNode,
+} from '@quarry/rig';
+import { startCloud, type Cloud } from '@quarry/rig/openstack';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
 import { createHttpCaller } from '../openstack/http-caller.ts';
 import { makeBytes } from '../openstack/scenarios/make-bytes.ts';
-import { startCloud } from '../openstack/start-cloud.ts';
-import type { Cloud } from '../openstack/start-cloud.ts';
-import { createCluster } from './support/cluster.ts';
-import type { Cluster } from './support/cluster.ts';
-import { hasSigned, startGatewayNode } from './support/gateway-node.ts';
-import type { GatewayNode } from './support/gateway-node.ts';
-import { startGlanceSeeder } from './support/glance-seeder.ts';
-import { until } from './support/until.ts';
 
 const STALL_MS = 1_000;
 /** Exceeds the total size of the buffers between Glance and a client that is not reading. */

@@ -1,14 +1,12 @@
 // Tests that no method of seeding publishes a file that belongs to Glance or Nova, or that is not an image.
 import { mkdir, readdir, symlink, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
+import { createCluster, findFreePort, type Cluster, type Member } from '@quarry/rig';
 import { createSeededRandom } from '@quarry/runtime';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { fetchImage } from '../../packages/daemon/src/features/fetch/fetch-image.ts';
 import { listImages, seedImages, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { listNow } from '../../packages/daemon/src/features/watch/api.ts';
-import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
-import { createCluster } from './support/cluster.ts';
-import type { Cluster, Member } from './support/cluster.ts';
 import { diskBytes } from './support/disk-bytes.ts';
 
 const ID = '6f1c2a4e-0b1d-4c3a-9e55-7a13ad148fcf';

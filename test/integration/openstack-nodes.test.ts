@@ -3,15 +3,27 @@
 import { randomUUID } from 'node:crypto';
 import { readFile, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import {
+  createCluster,
+  hasSigned,
+  startGatewayNode,
+  startGlanceSeeder,
+  type Cluster,
+  type GatewayNode,
+  type Seeder,
+} from '@quarry/rig';
+import {
+  readAccessLog,
+  readsOfImageData,
+  startCloud,
+  startNovaClient,
+  type Cloud,
+  type NovaClient,
+  type NovaImages,
+} from '@quarry/rig/openstack';
 import { afterAll, beforeAll, expect, test } from 'vitest';
-import { readAccessLog, readsOfImageData } from '../openstack/access-log.ts';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
-import { startNovaClient, type NovaClient, type NovaImages } from '../openstack/nova-client.ts';
 import { makeBytes } from '../openstack/scenarios/make-bytes.ts';
-import { startCloud, type Cloud } from '../openstack/start-cloud.ts';
-import { createCluster, type Cluster } from './support/cluster.ts';
-import { hasSigned, startGatewayNode, type GatewayNode } from './support/gateway-node.ts';
-import { startGlanceSeeder, type Seeder } from './support/glance-seeder.ts';
 
 const NODES = 4;
 const SNAPSHOTS = 12;

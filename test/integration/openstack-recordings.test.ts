@@ -1,14 +1,11 @@
 // Records the same requests against Glance and against the gateway. Only request IDs and dates may differ.
+import { createCluster, startGatewayNode, startGlanceSeeder, type Cluster, type GatewayNode } from '@quarry/rig';
+import { startCloud, startNovaClient, type Cloud, type NovaClient } from '@quarry/rig/openstack';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
-import { startNovaClient, type NovaClient } from '../openstack/nova-client.ts';
 import { startRecorder, type Recorder } from '../openstack/recording/start-recorder.ts';
 import { runScenario, type ScenarioResult } from '../openstack/scenarios/run-scenario.ts';
 import { scenarios } from '../openstack/scenarios/scenarios.ts';
-import { startCloud, type Cloud } from '../openstack/start-cloud.ts';
-import { createCluster, type Cluster } from './support/cluster.ts';
-import { startGatewayNode, type GatewayNode } from './support/gateway-node.ts';
-import { startGlanceSeeder } from './support/glance-seeder.ts';
 import { showMetrics } from '../../packages/daemon/src/control/control-api.ts';
 
 const imageSizeCap = 2_000_000;

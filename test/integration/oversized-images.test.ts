@@ -2,16 +2,13 @@
 import { randomBytes } from 'node:crypto';
 import { readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { runToEnd } from '@quarry/storm';
+import { hasSigned, mainScript, runQuarry, runToEnd, until, type Member } from '@quarry/rig';
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { showMetrics } from '../../packages/daemon/src/control/control-api.ts';
 import { listFetches } from '../../packages/daemon/src/features/explain/index.ts';
 import { startPrefetch } from '../../packages/daemon/src/features/prefetch/api.ts';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
-import { mainScript, runQuarry, type Member } from './support/cluster.ts';
-import { hasSigned } from './support/gateway-node.ts';
 import { startUnshelveSite, type Shelved } from './support/unshelve-site.ts';
-import { until } from './support/until.ts';
 
 type Site = Awaited<ReturnType<typeof startUnshelveSite>>;
 

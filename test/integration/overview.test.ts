@@ -1,13 +1,13 @@
 // Tests the console's overview page with real daemons and default settings.
 import { mkdir, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { createCluster } from '@quarry/rig';
 import { summaryPaths } from '@quarry/summaries';
 import type { ClusterSummary, DownloadSummary, HealthSummary, Overview } from '@quarry/summaries';
 import { createSeededRandom, systemClock } from '@quarry/runtime';
 import { expect, onTestFinished, test } from 'vitest';
 import { fetchImage } from '../../packages/daemon/src/features/fetch/fetch-image.ts';
 import { pause, showStatus } from '../../packages/daemon/src/control/control-api.ts';
-import { createCluster } from './support/cluster.ts';
 import { diskBytes } from './support/disk-bytes.ts';
 
 const IMAGE_BYTES = 2 ** 22;

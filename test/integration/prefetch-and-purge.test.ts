@@ -2,12 +2,10 @@
 import { mkdir, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { createIdentity } from '@quarry/network';
+import { createCluster, runQuarry, until, type Cluster, type Member } from '@quarry/rig';
 import { createSeededRandom } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
-import { createCluster, runQuarry } from './support/cluster.ts';
-import type { Cluster, Member } from './support/cluster.ts';
 import { diskBytes } from './support/disk-bytes.ts';
-import { until } from './support/until.ts';
 import { fetchImage } from '../../packages/daemon/src/features/fetch/fetch-image.ts';
 import { evictPacks, showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { showDistribution } from '../../packages/daemon/src/features/pins/api.ts';

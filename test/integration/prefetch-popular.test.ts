@@ -3,27 +3,33 @@
 import { randomBytes, randomUUID } from 'node:crypto';
 import { mkdir, realpath, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { runToEnd } from '@quarry/storm';
-import type { RunningWriter } from '@quarry/storm';
+import {
+  createCluster,
+  runToEnd,
+  startGatewayNode,
+  startGlanceSeeder,
+  startWriter,
+  until,
+  type Cluster,
+  type GatewayNode,
+  type Member,
+  type RunningWriter,
+  type Seeder,
+} from '@quarry/rig';
+import {
+  readAccessLog,
+  readsOfImageData,
+  startCloud,
+  startNovaClient,
+  type Cloud,
+  type NovaClient,
+} from '@quarry/rig/openstack';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { showPins } from '../../packages/daemon/src/features/pins/api.ts';
 import type { PopularImage, PrefetchReport } from '../../packages/daemon/src/features/prefetch/api.ts';
 import type { ShownPopular } from '../../packages/daemon/src/features/prefetch/popular-text.ts';
-import { readAccessLog, readsOfImageData } from '../openstack/access-log.ts';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
-import { startNovaClient } from '../openstack/nova-client.ts';
-import type { NovaClient } from '../openstack/nova-client.ts';
-import { startCloud } from '../openstack/start-cloud.ts';
-import type { Cloud } from '../openstack/start-cloud.ts';
-import { createCluster } from './support/cluster.ts';
-import type { Cluster, Member } from './support/cluster.ts';
-import { startGatewayNode } from './support/gateway-node.ts';
-import type { GatewayNode } from './support/gateway-node.ts';
-import { startGlanceSeeder } from './support/glance-seeder.ts';
-import type { Seeder } from './support/glance-seeder.ts';
-import { startWriter } from './support/start-writer.ts';
-import { until } from './support/until.ts';
 
 const MIB = 2 ** 20;
 const DAY_MS = 86_400_000;

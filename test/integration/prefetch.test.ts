@@ -2,16 +2,13 @@
 // nodes run in this process, and the seeder in a separate one.
 import { mkdir, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { createCluster, findFreePort, until, type Cluster, type Member } from '@quarry/rig';
 import { createSeededRandom, silentLogger } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { startDaemon } from '../../packages/daemon/src/compose.ts';
 import { loadConfig } from '../../packages/daemon/src/load-config.ts';
 import type { RunningDaemon } from '../../packages/daemon/src/compose.ts';
-import { createCluster } from './support/cluster.ts';
-import type { Cluster, Member } from './support/cluster.ts';
 import { diskBytes } from './support/disk-bytes.ts';
-import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
-import { until } from './support/until.ts';
 import { changeLimits, showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { showWatch } from '../../packages/daemon/src/features/watch/api.ts';
 import { showPins } from '../../packages/daemon/src/features/pins/api.ts';

@@ -2,10 +2,10 @@
 // per host. Set QUARRY_POOL_INSTANCES=40 to run the full-size pool.
 import { readdir, readFile, rm, stat } from 'node:fs/promises';
 import { join } from 'node:path';
+import { basePathOf } from '@quarry/rig';
 import { createLifecycle } from '@quarry/runtime';
 import { expect, onTestFinished, test } from 'vitest';
 import { showStatus } from '../../packages/daemon/src/control/control-api.ts';
-import { basePathOf } from '../../packages/storm/src/nova-compute.ts';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
 import { createInstance, maxReplicaBytes, startPrivateBaseSite, type Snapshot } from './support/private-base-site.ts';
 import type { ReplicaHost } from './support/replica-site.ts';

@@ -4,19 +4,17 @@
 import { mkdir, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { ScanReport } from '@quarry/dedup';
+import { hasSigned, runQuarry, until, type Member } from '@quarry/rig';
+import { createGlanceClient } from '@quarry/rig/openstack';
 import { createLifecycle } from '@quarry/runtime';
 import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest';
 import { evictPacks, listImages, searchAudit, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { eventOf } from '../../packages/daemon/src/control/read-audit.ts';
-import { createGlanceClient } from '../glance/glance-client.ts';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
-import { runQuarry, type Member } from './support/cluster.ts';
-import { hasSigned } from './support/gateway-node.ts';
 import { startHoldingProxy, type HoldingProxy } from './support/holding-proxy.ts';
 import { changeDisk, createInstance, maxReplicaBytes, startPrivateBaseSite } from './support/private-base-site.ts';
 import type { Golden, NovaHost, PrivateBaseSite, Snapshot } from './support/private-base-site.ts';
 import type { ReplicaHost } from './support/replica-site.ts';
-import { until } from './support/until.ts';
 
 const MIB = 2 ** 20;
 /** Large enough that a replica without deduplication exceeds `maxReplicaBytes`. */

@@ -4,6 +4,7 @@ import { mkdtemp, open, readdir, readFile, rm, writeFile } from 'node:fs/promise
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { digestOf, digestRangesSync } from '@quarry/content';
+import { nodeCommand, runToEnd, startProcess } from '@quarry/rig';
 import { syncDirectory, systemClock } from '@quarry/runtime';
 import { createRangeCopier } from '@quarry/runtime/linux';
 import { afterEach, beforeEach, expect, test } from 'vitest';
@@ -12,7 +13,6 @@ import { publishRelatedRawImages, type RawFileHost } from '../../packages/daemon
 import { createTestNode } from '../../packages/image/test/support/test-node.ts';
 import { writeDisk } from '../../packages/nova/src/writer/write-disk.ts';
 import { diskFileDeps, flatDiskOf, qcow2Of } from '../../packages/nova/test/support/nova-host.ts';
-import { nodeCommand, runToEnd, startProcess } from '../../packages/storm/src/toolkit/processes.ts';
 import { describeFile } from '../oracle/file-traits.ts';
 import { describeIf, isInstalled } from '../setup/describe-with.ts';
 import { canMount, onLoopDevice, POWER_FAILURE, mountPrivately, REMOUNT, XFS } from './support/private-mount.ts';

@@ -1,14 +1,17 @@
 // Tests which settings a running daemon reloads from its configuration file, and how it reports readiness.
 import { readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import {
+  createCluster,
+  daemonScript,
+  findFreePort,
+  nodeCommand,
+  startDaemon,
+  type Cluster,
+  type RunningDaemon,
+} from '@quarry/rig';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { changeLimits, drain } from '../../packages/daemon/src/control/control-api.ts';
-import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
-import { nodeCommand } from '../../packages/storm/src/toolkit/processes.ts';
-import { startDaemon } from '../../packages/storm/src/toolkit/start-daemon.ts';
-import type { RunningDaemon } from '../../packages/storm/src/toolkit/start-daemon.ts';
-import { createCluster, daemonScript } from './support/cluster.ts';
-import type { Cluster } from './support/cluster.ts';
 
 describe('configuration reload and health check', () => {
   let cluster: Cluster;

@@ -3,15 +3,12 @@
 import { randomUUID } from 'node:crypto';
 import { readFile, stat } from 'node:fs/promises';
 import { join } from 'node:path';
-import { runToEnd } from '@quarry/storm';
+import { hasSigned, runToEnd, until, type Member } from '@quarry/rig';
 import { expect, test } from 'vitest';
 import { listImages, purgeImages, showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { listNow } from '../../packages/daemon/src/features/watch/api.ts';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
-import type { Member } from './support/cluster.ts';
-import { hasSigned } from './support/gateway-node.ts';
 import { startUnshelveSite, writeRandom, type Shelved } from './support/unshelve-site.ts';
-import { until } from './support/until.ts';
 
 const MIB = 2 ** 20;
 const DISK_MIB = 16;

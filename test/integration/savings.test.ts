@@ -1,5 +1,6 @@
 // Compares the savings that a seeder reports with Glance's access log.
 import { join } from 'node:path';
+import { until } from '@quarry/rig';
 import { formatBytes } from '@quarry/runtime';
 import { savingsOf, summaryPaths, type ClusterSavings } from '@quarry/summaries';
 import { expect, test } from 'vitest';
@@ -7,7 +8,6 @@ import { showMetrics } from '../../packages/daemon/src/control/control-api.ts';
 import { query } from '../../packages/daemon/src/control/control-call.ts';
 import { describeWithGlance } from '../glance/describe-with-glance.ts';
 import { startReplicaSite } from './support/replica-site.ts';
-import { until } from './support/until.ts';
 
 describeWithGlance('savings', () => {
   test('are the difference between what stock Nova would read and what Glance sent, even after a ban', async () => {

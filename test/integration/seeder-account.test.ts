@@ -2,11 +2,11 @@
 import { readFileSync } from 'node:fs';
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { createCluster, runQuarry, type Cluster } from '@quarry/rig';
+import { startCloud, type Cloud } from '@quarry/rig/openstack';
 import type { HealthSummary } from '@quarry/summaries';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
-import { startCloud, type Cloud } from '../openstack/start-cloud.ts';
-import { createCluster, runQuarry, type Cluster } from './support/cluster.ts';
 
 const guide = readFileSync(new URL('../../docs/install.md', import.meta.url), 'utf8');
 const [, POLICY = ''] = /^```yaml\n(.*?)^```/ms.exec(guide) ?? [];

@@ -3,13 +3,12 @@ import { execFile } from 'node:child_process';
 import { mkdir, readdir, readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
+import { createCluster, type Cluster, type Member } from '@quarry/rig';
 import { createSeededRandom } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { confirmDeletions, showWatch } from '../../packages/daemon/src/features/watch/api.ts';
 import { describeWith } from '../setup/describe-with.ts';
-import { createCluster } from './support/cluster.ts';
-import type { Cluster, Member } from './support/cluster.ts';
 import { imageOfBytes, startSmallGlance, type GlanceImage } from './support/small-glance.ts';
 
 const DISK_BYTES = 2 ** 20;

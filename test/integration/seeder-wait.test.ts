@@ -1,14 +1,11 @@
+import { createCluster, runQuarry, startGatewayNode, startGlanceSeeder, until } from '@quarry/rig';
 import { summaryPaths, type RunningSummary } from '@quarry/summaries';
 import { expect, onTestFinished, test } from 'vitest';
 import { showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { query } from '../../packages/daemon/src/control/control-call.ts';
 import { explainFetch, listFetches } from '../../packages/daemon/src/features/explain/index.ts';
-import { createCluster, runQuarry } from './support/cluster.ts';
-import { startGatewayNode } from './support/gateway-node.ts';
-import { startGlanceSeeder } from './support/glance-seeder.ts';
 import { startHoldingProxy } from './support/holding-proxy.ts';
 import { newImage, startSmallGlance } from './support/small-glance.ts';
-import { until } from './support/until.ts';
 
 const LONG_POLL = { timeout: 60_000, interval: 100 };
 

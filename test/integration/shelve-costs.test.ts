@@ -2,11 +2,16 @@
 // counts depends on machine speed. The lower bounds prove that the counters work.
 import { randomBytes } from 'node:crypto';
 import { join } from 'node:path';
-import { usageOfThreads, type RunningProcess } from '@quarry/storm';
+import {
+  createCluster,
+  daemonScript,
+  hasSigned,
+  startGatewayNode,
+  startGlanceSeeder,
+  usageOfThreads,
+  type RunningProcess,
+} from '@quarry/rig';
 import { expect, onTestFinished, test } from 'vitest';
-import { createCluster, daemonScript } from './support/cluster.ts';
-import { hasSigned, startGatewayNode } from './support/gateway-node.ts';
-import { startGlanceSeeder } from './support/glance-seeder.ts';
 import { startSmallGlance } from './support/small-glance.ts';
 
 const MIB = 2 ** 20;

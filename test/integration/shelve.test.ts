@@ -1,24 +1,26 @@
 // One host shelves an instance that was created from a compressed image, and another host unshelves it.
 import { join } from 'node:path';
+import {
+  awaitListed,
+  createCluster,
+  hasSigned,
+  startGatewayNode,
+  startGlanceSeeder,
+  until,
+  type Cluster,
+  type GatewayNode,
+  type Member,
+  type SeederOptions,
+} from '@quarry/rig';
+import { createGlanceClient, readAccessLog, readsOfImageData, startCloud, type Cloud } from '@quarry/rig/openstack';
 import type { DownloadSummary } from '@quarry/summaries';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 import { listImages, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { showPins } from '../../packages/daemon/src/features/pins/api.ts';
 import { listFetches } from '../../packages/daemon/src/features/explain/index.ts';
-import { createGlanceClient } from '../glance/glance-client.ts';
-import { readAccessLog, readsOfImageData } from '../openstack/access-log.ts';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
-import { startCloud } from '../openstack/start-cloud.ts';
-import type { Cloud } from '../openstack/start-cloud.ts';
 import { encodeImage } from '../oracle/disk-files.ts';
 import { MIB } from '../oracle/model.ts';
-import { createCluster } from './support/cluster.ts';
-import type { Cluster, Member } from './support/cluster.ts';
-import { hasSigned, awaitListed, startGatewayNode } from './support/gateway-node.ts';
-import type { GatewayNode } from './support/gateway-node.ts';
-import { startGlanceSeeder } from './support/glance-seeder.ts';
-import type { SeederOptions } from './support/glance-seeder.ts';
-import { until } from './support/until.ts';
 
 const BASE_IMAGE_BYTES = 8 * MIB;
 const UNCHANGED_BYTES = 6 * MIB;

@@ -1,9 +1,9 @@
 // Tests that instances shelved before Quarry was installed become ready in a cloud that is one host group.
+import { until } from '@quarry/rig';
 import { expect, test } from 'vitest';
 import { showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { describeWithGlance } from '../glance/describe-with-glance.ts';
 import { startReplicaSite } from './support/replica-site.ts';
-import { until } from './support/until.ts';
 
 describeWithGlance('snapshots created before Quarry was installed', () => {
   test('reads a snapshot of each format from the store once, and later prepares its disk without a seeder', async () => {

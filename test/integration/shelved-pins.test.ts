@@ -1,18 +1,20 @@
 // Tests where other hosts fetch a snapshot from after the host that shelved it has died.
 import { join } from 'node:path';
+import {
+  awaitListed,
+  createCluster,
+  runQuarry,
+  startGatewayNode,
+  startGlanceSeeder,
+  until,
+  type Cluster,
+  type GatewayNode,
+  type Member,
+} from '@quarry/rig';
+import { createGlanceClient, readAccessLog, readsOfImageData, startGlance, type Glance } from '@quarry/rig/openstack';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 import { describeWithGlance } from '../glance/describe-with-glance.ts';
-import { createGlanceClient } from '../glance/glance-client.ts';
-import { startGlance } from '../glance/start-glance.ts';
-import type { Glance } from '../glance/start-glance.ts';
-import { readAccessLog, readsOfImageData } from '../openstack/access-log.ts';
 import { makeBytes } from '../openstack/scenarios/make-bytes.ts';
-import { createCluster, runQuarry } from './support/cluster.ts';
-import type { Cluster, Member } from './support/cluster.ts';
-import { startGlanceSeeder } from './support/glance-seeder.ts';
-import { until } from './support/until.ts';
-import { awaitListed, startGatewayNode } from './support/gateway-node.ts';
-import type { GatewayNode } from './support/gateway-node.ts';
 import { evictPacks, showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { showDistribution, showPins } from '../../packages/daemon/src/features/pins/api.ts';
 

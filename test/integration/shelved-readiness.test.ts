@@ -5,6 +5,7 @@ import { randomBytes } from 'node:crypto';
 import { readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
+import { createCluster, startGatewayNode, startGlanceSeeder, until } from '@quarry/rig';
 import { summaryPaths, type DownloadSummary } from '@quarry/summaries';
 import { expect, onTestFinished, test } from 'vitest';
 import { showMetrics } from '../../packages/daemon/src/control/control-api.ts';
@@ -14,11 +15,7 @@ import { startPrefetch } from '../../packages/daemon/src/features/prefetch/api.t
 import { listNow } from '../../packages/daemon/src/features/watch/api.ts';
 import { describeWith } from '../setup/describe-with.ts';
 import { statusOf } from './support/attacked-cluster.ts';
-import { createCluster } from './support/cluster.ts';
-import { startGatewayNode } from './support/gateway-node.ts';
-import { startGlanceSeeder } from './support/glance-seeder.ts';
 import { imageOfBytes, newImage, startSmallGlance } from './support/small-glance.ts';
-import { until } from './support/until.ts';
 
 const DISK_BYTES = 4 * 2 ** 20;
 

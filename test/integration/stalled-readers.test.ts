@@ -5,14 +5,18 @@ import { connect, createServer } from 'node:net';
 import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import type { Readable } from 'node:stream';
+import {
+  createCluster,
+  daemonScript,
+  findFreePort,
+  flagArgs,
+  nodeCommand,
+  startGatewayNode,
+  type Cluster,
+} from '@quarry/rig';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 import { openConsole } from '../../packages/daemon/src/control/control-api.ts';
-import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
-import { nodeCommand } from '../../packages/storm/src/toolkit/processes.ts';
 import { describeIf } from '../setup/describe-with.ts';
-import { createCluster, daemonScript, flagArgs } from './support/cluster.ts';
-import type { Cluster } from './support/cluster.ts';
-import { startGatewayNode } from './support/gateway-node.ts';
 import { newImage, startSmallGlance } from './support/small-glance.ts';
 
 /**

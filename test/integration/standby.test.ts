@@ -4,17 +4,22 @@ import { randomUUID } from 'node:crypto';
 import { mkdir, readFile, rm, utimes, writeFile } from 'node:fs/promises';
 import { createServer } from 'node:https';
 import { join } from 'node:path';
-import { runToEnd } from '@quarry/storm';
+import {
+  createCluster,
+  createStandbyHost,
+  findFreePort,
+  runToEnd,
+  type Cluster,
+  type Member,
+  type StandbyHost,
+} from '@quarry/rig';
 import { rootCertificates } from 'node:tls';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { showHealth, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { query } from '../../packages/gateway/test/support/start-gateway.ts';
-import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
 import { describeWith } from '../setup/describe-with.ts';
 import { originBytesOf } from './support/attacked-cluster.ts';
-import { createCluster, type Cluster, type Member } from './support/cluster.ts';
 import { newImage, startSmallGlance } from './support/small-glance.ts';
-import { createStandbyHost, type StandbyHost } from './support/standby-host.ts';
 
 const instance = randomUUID();
 const image = { ...newImage(2), fields: { name: 'vm-shelved', instance_uuid: instance } };

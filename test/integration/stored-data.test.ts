@@ -4,6 +4,7 @@ import { globSync } from 'node:fs';
 import { mkdtemp, readFile, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
+import { daemonScript } from '@quarry/rig';
 import { silentLogger } from '@quarry/runtime';
 import { expect, expectTypeOf, onTestFinished, test } from 'vitest';
 import type { ServedImage, PurgeReport } from '../../packages/daemon/src/common/call-types.ts';
@@ -12,7 +13,6 @@ import { listFields } from '../stored-data/json-fields.ts';
 import { readBack } from '../stored-data/read-back.ts';
 import { runScenario } from '../stored-data/scenario.ts';
 import { createSite, IMAGES, WRITTEN_AT_MS } from '../stored-data/site.ts';
-import { daemonScript } from './support/cluster.ts';
 
 const FROZEN = join(import.meta.dirname, '../stored-data');
 const commits = globSync('*/data.tar.gz', { cwd: FROZEN }).map(dirname);

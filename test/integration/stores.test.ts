@@ -1,5 +1,6 @@
 // Tests real daemons with a real Glance backed by Ceph RBD. Set QUARRY_STORES=file,rbd,s3,swift to select other stores.
 import { randomBytes } from 'node:crypto';
+import { createCluster, startGatewayNode, until } from '@quarry/rig';
 import { createLifecycle } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 import { showStatus } from '../../packages/daemon/src/control/control-api.ts';
@@ -7,9 +8,6 @@ import { showPins } from '../../packages/daemon/src/features/pins/api.ts';
 import { describeWith } from '../setup/describe-with.ts';
 import { packagesOf, startStore, type Store } from '../stores/start-store.ts';
 import { awaitStage, download, MIB, openStoreSite, statusOf, type Image } from '../stores/store-site.ts';
-import { createCluster } from './support/cluster.ts';
-import { startGatewayNode } from './support/gateway-node.ts';
-import { until } from './support/until.ts';
 
 const IMAGE_MIB = 32;
 const PUBLIC = { visibility: 'public' };

@@ -5,9 +5,9 @@ import { join } from 'node:path';
 import { imageRef } from '@quarry/content';
 import { originSuite } from '@quarry/content/conformance';
 import { createGlanceOrigin } from '@quarry/origin';
+import { serveGlance } from '@quarry/rig';
+import { createGlanceClient } from '@quarry/rig/openstack';
 import { createLifecycle, systemClock } from '@quarry/runtime';
-import { serveGlance } from '../../packages/storm/src/glance/serve-glance.ts';
-import { createGlanceClient } from '../glance/glance-client.ts';
 
 const token = 'secret';
 

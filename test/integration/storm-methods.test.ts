@@ -1,9 +1,9 @@
 import { mkdir, mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { findCommand } from '@quarry/rig';
 import { createLifecycle, systemClock } from '@quarry/runtime';
 import { expandScenario, scenarioFrom } from '@quarry/scenario';
-import { findCommand } from '@quarry/storm';
 import { afterEach, describe, expect, it } from 'vitest';
 import { createAria2 } from '../../packages/storm/src/methods/aria2.ts';
 import { createDirect } from '../../packages/storm/src/methods/direct.ts';

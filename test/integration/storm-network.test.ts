@@ -1,5 +1,5 @@
+import { runToEnd } from '@quarry/rig';
 import { createLifecycle, systemClock } from '@quarry/runtime';
-import { runToEnd } from '@quarry/storm';
 import { afterEach, expect, it } from 'vitest';
 import { createTestNetwork } from '../../packages/storm/src/network/test-network.ts';
 import type { Place, TestNetwork } from '../../packages/storm/src/network/test-network.ts';

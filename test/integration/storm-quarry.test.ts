@@ -2,6 +2,7 @@
 // hosts die or send corrupt data.
 import { mkdir, mkdtemp, rm } from 'node:fs/promises';
 import { join } from 'node:path';
+import { daemonScript, mainScript } from '@quarry/rig';
 import { createLifecycle, systemClock } from '@quarry/runtime';
 import type { Lifecycle } from '@quarry/runtime';
 import { expandScenario, scenarioFrom } from '@quarry/scenario';
@@ -15,7 +16,6 @@ import type { TestNetwork } from '../../packages/storm/src/network/test-network.
 import { makeSourceImages } from '../../packages/storm/src/source-images.ts';
 import type { SourceImages } from '../../packages/storm/src/source-images.ts';
 import { describeWithNetwork } from '../../packages/storm/test/network/describe-with-network.ts';
-import { daemonScript, mainScript } from './support/cluster.ts';
 
 const signal = new AbortController().signal;
 /**

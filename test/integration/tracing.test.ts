@@ -5,14 +5,12 @@ import { createServer } from 'node:http';
 import type { Server } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
+import { createCluster, findFreePort, type Cluster, type Member } from '@quarry/rig';
 import { createSeededRandom } from '@quarry/runtime';
 import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest';
-import { createCluster } from './support/cluster.ts';
-import type { Cluster, Member } from './support/cluster.ts';
 import { diskBytes } from './support/disk-bytes.ts';
 import { causes } from '../../packages/download/src/history/attribute-time.ts';
 import { fetchImage } from '../../packages/daemon/src/features/fetch/fetch-image.ts';
-import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
 import { showMetrics } from '../../packages/daemon/src/control/control-api.ts';
 
 interface Span {

@@ -5,19 +5,16 @@ import { randomBytes } from 'node:crypto';
 import { readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
+import { createCluster, findMissingForFuse, startGatewayNode, until, type Cluster, type Member } from '@quarry/rig';
 import { expect, onTestFinished, test } from 'vitest';
 import { fetchImage } from '../../packages/daemon/src/features/fetch/fetch-image.ts';
 import { changeLimits, purgeImages } from '../../packages/daemon/src/control/control-api.ts';
 import { readLazy } from '../../packages/files/test/lazy/read-lazy.ts';
 import { describeIf, describeWith } from '../setup/describe-with.ts';
 import { statusOf } from './support/attacked-cluster.ts';
-import { createCluster, type Cluster, type Member } from './support/cluster.ts';
-import { missingForFuse } from './support/fuse-host.ts';
-import { startGatewayNode } from './support/gateway-node.ts';
 import { BOOT_SECTOR, startLazyHost, type LazyBase } from './support/lazy-host.ts';
 import { createSeederPair } from './support/seeder-pair.ts';
 import { imageOfBytes, startSmallGlance, type GlanceImage } from './support/small-glance.ts';
-import { until } from './support/until.ts';
 
 const MIB = 2 ** 20;
 const DISK_BYTES = 8 * MIB;
@@ -120,7 +117,7 @@ const failureCases: Record<string, FailureCase> = {
 };
 
 describeWith(['qemu-utils', 'Landlock'], 'two seeders', () => {
-  describeIf(missingForFuse, 'lazy files', () => {
+  describeIf(findMissingForFuse(), 'lazy files', () => {
     test.for(Object.entries(failureCases))('remain readable, even after a purge, when %s', async ([, setUpCase]) => {
       const cloud = await startCloud();
       const { fail } = await setUpCase(cloud);

@@ -4,16 +4,12 @@
 import { randomUUID } from 'node:crypto';
 import { copyFile, readFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { runToEnd, usageOfThreads } from '@quarry/storm';
-import type { RunningProcess } from '@quarry/storm';
+import { findMissingForFuse, runToEnd, until, usageOfThreads, type Member, type RunningProcess } from '@quarry/rig';
 import { expect, test } from 'vitest';
 import { showMetrics } from '../../packages/daemon/src/control/control-api.ts';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
 import { describeIf } from '../setup/describe-with.ts';
-import type { Member } from './support/cluster.ts';
-import { missingForFuse } from './support/fuse-host.ts';
 import { startUnshelveSite, writeRandom } from './support/unshelve-site.ts';
-import { until } from './support/until.ts';
 
 const MIB = 2 ** 20;
 /** Allowance for tables, manifests, messages and logs. */
@@ -55,7 +51,7 @@ function expectAbout(what: string, countedMiB: number, expectedMiB: number, opti
 }
 
 describeWithOpenStack('an unshelve', () => {
-  describeIf(missingForFuse, 'with a lazy base file', () => {
+  describeIf(findMissingForFuse(), 'with a lazy base file', () => {
     test('reads nothing from the store, writes changed blocks twice, and scans the base file once', async () => {
       const hook = join(import.meta.dirname, 'support/count-hashes.ts');
       const site = await startUnshelveSite({ nodeFlags: [`--import=${hook}`], hasFuse: true });

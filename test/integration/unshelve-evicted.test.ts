@@ -2,16 +2,12 @@
 import { createHash } from 'node:crypto';
 import { copyFile, lstat } from 'node:fs/promises';
 import { join } from 'node:path';
-import { runToEnd } from '@quarry/storm';
+import { hasSigned, findMissingForFuse, runToEnd, until, type Member } from '@quarry/rig';
 import { expect, test } from 'vitest';
 import { evictPacks, showMetrics } from '../../packages/daemon/src/control/control-api.ts';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
 import { describeIf } from '../setup/describe-with.ts';
-import type { Member } from './support/cluster.ts';
-import { missingForFuse } from './support/fuse-host.ts';
-import { hasSigned } from './support/gateway-node.ts';
 import { startUnshelveSite, writeRandom } from './support/unshelve-site.ts';
-import { until } from './support/until.ts';
 
 const MIB = 2 ** 20;
 const DISK_MIB = 64;
@@ -24,7 +20,7 @@ async function readMetric({ client }: Member, name: string): Promise<number> {
 }
 
 describeWithOpenStack('an unshelve', () => {
-  describeIf(missingForFuse, 'with changed blocks that exist only in Glance', () => {
+  describeIf(findMissingForFuse(), 'with changed blocks that exist only in Glance', () => {
     test('prepares the disk from one read of the snapshot, with a lazy base file if the changes fit in the cache', async () => {
       const site = await startUnshelveSite({
         nodeFlags: [],

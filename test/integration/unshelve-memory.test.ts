@@ -2,12 +2,11 @@
 import { randomBytes } from 'node:crypto';
 import { readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { daemonFlags, nodeEnvironment, runToEnd } from '@quarry/storm';
+import { daemonFlags, hasSigned, nodeEnvironment, runToEnd } from '@quarry/rig';
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { showMetrics } from '../../packages/daemon/src/control/control-api.ts';
 import { measureHostMemory } from '../../packages/storm/src/run/host-memory.ts';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
-import { hasSigned } from './support/gateway-node.ts';
 import { startUnshelveSite } from './support/unshelve-site.ts';
 import type { Shelved } from './support/unshelve-site.ts';
 

@@ -1,14 +1,12 @@
 // Counts the requests of an unshelve against a failing Glance store, using real daemons, a real Glance and real Nova code.
 import { copyFile, stat } from 'node:fs/promises';
 import { join } from 'node:path';
-import { runToEnd } from '@quarry/storm';
+import { hasSigned, runToEnd, until } from '@quarry/rig';
 import { expect, onTestFinished, test } from 'vitest';
 import { evictPacks } from '../../packages/daemon/src/control/control-api.ts';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
-import { hasSigned } from './support/gateway-node.ts';
 import { startHoldingProxy, type HoldingProxy } from './support/holding-proxy.ts';
 import { startUnshelveSite, writeRandom } from './support/unshelve-site.ts';
-import { until } from './support/until.ts';
 
 const MIB = 2 ** 20;
 /** The budget is ten times `--gateway-stall`, or 30 s. That covers six pauses, which double from 0.25 s to 8 s. */

@@ -3,16 +3,14 @@ import { randomUUID } from 'node:crypto';
 import { existsSync } from 'node:fs';
 import { copyFile, readdir, stat } from 'node:fs/promises';
 import { join } from 'node:path';
+import { findMissingForFuse, runToEnd, until } from '@quarry/rig';
+import { readAccessLog, readsOfImageData } from '@quarry/rig/openstack';
 import { systemClock } from '@quarry/runtime';
-import { runToEnd } from '@quarry/storm';
 import { expect, test } from 'vitest';
 import { listFetches } from '../../packages/daemon/src/features/explain/index.ts';
-import { readAccessLog, readsOfImageData } from '../openstack/access-log.ts';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
 import { describeIf } from '../setup/describe-with.ts';
-import { missingForFuse } from './support/fuse-host.ts';
 import { startUnshelveSite, writeRandom } from './support/unshelve-site.ts';
-import { until } from './support/until.ts';
 
 const MIB = 2 ** 20;
 const DISK_MIB = 32;
@@ -39,7 +37,7 @@ const CASES: readonly (readonly [what: string, respond: Responder, cause?: strin
 ];
 
 describeWithOpenStack('an unshelve', () => {
-  describeIf(missingForFuse, 'with a service token', () => {
+  describeIf(findMissingForFuse(), 'with a service token', () => {
     test('produces a thin disk without store reads, or records why the unshelve was slow', {
       timeout: 600_000,
     }, async () => {

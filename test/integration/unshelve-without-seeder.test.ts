@@ -1,10 +1,9 @@
 // Tests unshelves while seeders are down, using real daemons, a real Glance and real Nova code.
+import { until, type Member } from '@quarry/rig';
 import { expect, test } from 'vitest';
 import { evictPacks, showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
-import type { Member } from './support/cluster.ts';
 import { startReplicaSite } from './support/replica-site.ts';
-import { until } from './support/until.ts';
 
 /** Returns the bytes of image data that a seeder has sent to nodes. */
 async function countSentBytes({ client }: Member): Promise<number> {

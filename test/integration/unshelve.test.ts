@@ -3,34 +3,44 @@ import { createHash, randomUUID } from 'node:crypto';
 import { existsSync } from 'node:fs';
 import { mkdir, mkdtemp, readdir, readFile, realpath, rm, stat, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
+import {
+  acquireLock,
+  createCluster,
+  daemonScript,
+  hasSigned,
+  runToEnd,
+  startGatewayNode,
+  startGlanceSeeder,
+  startNovaApi,
+  startWriter,
+  until,
+  type Cluster,
+  type GatewayNode,
+  type NovaApiChanges,
+  type RunningProcess,
+  type Seeder,
+} from '@quarry/rig';
+import {
+  readAccessLog,
+  readsOfImageData,
+  startCloud,
+  startNovaClient,
+  type Cloud,
+  type Identity,
+  type NovaClient,
+  type NovaImages,
+} from '@quarry/rig/openstack';
 import { systemClock } from '@quarry/runtime';
-import { runToEnd } from '@quarry/storm';
-import type { RunningProcess } from '@quarry/storm';
 import { afterAll, beforeAll, beforeEach, expect, onTestFinished, test } from 'vitest';
 import { makeGuestDisks } from './support/guest-disks.ts';
 import type { GuestDisks } from './support/guest-disks.ts';
 import { showHealth, showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { examineHost } from '../../packages/daemon/src/features/doctor/index.ts';
 import { explainFetch, listFetches } from '../../packages/daemon/src/features/explain/index.ts';
-import { acquireLock } from '../../packages/storm/src/nova-compute.ts';
 import { readBackingFile } from '../oracle/disk-files.ts';
-import { readAccessLog, readsOfImageData } from '../openstack/access-log.ts';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
 import { installNovaPlugin } from '../openstack/install-nova-plugin.ts';
-import type { Identity } from '../openstack/keystone-client.ts';
-import { startNovaClient } from '../openstack/nova-client.ts';
-import type { NovaClient, NovaImages } from '../openstack/nova-client.ts';
-import { startCloud } from '../openstack/start-cloud.ts';
-import type { Cloud } from '../openstack/start-cloud.ts';
-import { startNovaApi, type NovaApiChanges } from '../openstack/start-nova-api.ts';
-import { createCluster, daemonScript } from './support/cluster.ts';
-import type { Cluster } from './support/cluster.ts';
-import { hasSigned, startGatewayNode } from './support/gateway-node.ts';
-import type { GatewayNode } from './support/gateway-node.ts';
-import { startGlanceSeeder, type Seeder } from './support/glance-seeder.ts';
 import { expectSameBytesEverywhere } from './support/reported-bytes.ts';
-import { startWriter } from './support/start-writer.ts';
-import { until } from './support/until.ts';
 
 const diskBytes = 64 * 2 ** 20;
 const dyingWriter = new URL('support/dying-writer.ts', import.meta.url).href;

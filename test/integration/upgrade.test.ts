@@ -4,6 +4,20 @@ import { randomBytes } from 'node:crypto';
 import { readdir, readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
+import {
+  awaitListed,
+  createCluster,
+  daemonScript,
+  findFreePort,
+  flagArgs,
+  nodeCommand,
+  runQuarry,
+  startProcess,
+  until,
+  type Cluster,
+  type Member,
+} from '@quarry/rig';
+import { createGlanceClient, readAccessLog, readsOfImageData, startGlance, type Glance } from '@quarry/rig/openstack';
 import { errorCode, messageOf } from '@quarry/runtime';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import type { FetchToFileReport } from '../../packages/daemon/src/features/fetch/fetch-image.ts';
@@ -11,19 +25,9 @@ import * as api from '../../packages/daemon/src/control/control-api.ts';
 import { pinImage } from '../../packages/daemon/src/features/pins/api.ts';
 import { loadConfig } from '../../packages/daemon/src/load-config.ts';
 import { version } from '../../packages/daemon/src/version.ts';
-import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
-import { nodeCommand, startProcess } from '../../packages/storm/src/toolkit/processes.ts';
 import { bundlePrevious, hasPreviousCommit, PREVIOUS_VERSION, previousCommit } from '../../tools/previous-build.ts';
 import { describeWithGlance } from '../glance/describe-with-glance.ts';
-import { createGlanceClient } from '../glance/glance-client.ts';
-import { startGlance } from '../glance/start-glance.ts';
-import type { Glance } from '../glance/start-glance.ts';
-import { readAccessLog, readsOfImageData } from '../openstack/access-log.ts';
 import { makeBytes } from '../openstack/scenarios/make-bytes.ts';
-import { createCluster, daemonScript, flagArgs, runQuarry } from './support/cluster.ts';
-import type { Cluster, Member } from './support/cluster.ts';
-import { awaitListed } from './support/gateway-node.ts';
-import { until } from './support/until.ts';
 
 const IMAGE_BYTES = 2 ** 20 + 4321;
 type Name = 'seeder' | 'a' | 'b';
@@ -49,14 +53,14 @@ function upgradeSuite(): void {
     const command = [scripts[build]];
     if (name === 'seeder') {
       const seederFlags = flagArgs({ listen, origin: 'glance', 'origin-url': glance.url, watch: '1h' });
-      hosts.seeder = { ...(await cluster.startSeeder([], seederFlags, command)), build, url: '' };
+      hosts.seeder = { ...(await cluster.startSeeder([], seederFlags, { command })), build, url: '' };
       return;
     }
     const gateway = `127.0.0.1:${await findFreePort()}`;
     const { address: bootstrap } = hosts.seeder;
     // On a busy machine, a download can stall for seconds. That must not make the node fall back to Glance.
     const flags = flagArgs({ bootstrap, gateway, glance: glance.url, 'gateway-stall': '60s' });
-    hosts[name] = { ...(await cluster.startNode(name, flags, command)), build, url: `http://${gateway}` };
+    hosts[name] = { ...(await cluster.startNode(name, flags, { command })), build, url: `http://${gateway}` };
   }
 
   async function untilJoined(): Promise<void> {

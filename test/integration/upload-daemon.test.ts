@@ -1,14 +1,20 @@
 // Tests uploads through real daemons: what is stored, and what happens if the daemon is killed during an upload.
 import { once } from 'node:events';
 import http from 'node:http';
+import {
+  awaitListed,
+  createCluster,
+  findFreePort,
+  hasSigned,
+  startGatewayNode,
+  startGlanceSeeder,
+  type Cluster,
+  type Member,
+} from '@quarry/rig';
 import { afterEach, beforeEach, describe, expect, onTestFinished, test } from 'vitest';
 import { startUploadGlance, type UploadGlance } from '../../packages/gateway/test/upload/support/upload-glance.ts';
 import { blocks } from '../../packages/gateway/test/upload/support/upload-gateway.ts';
 import { uploadLikeNova, type RawResponse } from '../../packages/gateway/test/upload/support/upload-like-nova.ts';
-import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
-import { createCluster, type Cluster, type Member } from './support/cluster.ts';
-import { hasSigned, awaitListed, startGatewayNode } from './support/gateway-node.ts';
-import { startGlanceSeeder } from './support/glance-seeder.ts';
 import { startSmallGlance } from './support/small-glance.ts';
 
 const MIB = 2 ** 20;

@@ -5,14 +5,19 @@ import { createHash, randomBytes, randomUUID } from 'node:crypto';
 import { once } from 'node:events';
 import { mkdir, readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import {
+  createCluster,
+  createStandbyHost,
+  findFreePort,
+  flagArgs,
+  listenerCount,
+  type Cluster,
+  type Member,
+} from '@quarry/rig';
+import { NovaError, startGlance, startNovaClient, type Glance, type NovaClient } from '@quarry/rig/openstack';
 import { afterAll, afterEach, beforeAll, expect, test } from 'vitest';
-import { findFreePort, listenerCount } from '../../packages/storm/src/toolkit/free-port.ts';
 import { glancePackages } from '../glance/describe-with-glance.ts';
-import { startGlance, type Glance } from '../glance/start-glance.ts';
-import { NovaError, startNovaClient, type NovaClient } from '../openstack/nova-client.ts';
 import { describeWith } from '../setup/describe-with.ts';
-import { createCluster, flagArgs, type Cluster, type Member } from './support/cluster.ts';
-import { createStandbyHost } from './support/standby-host.ts';
 import { startPausingRelay } from './support/pausing-relay.ts';
 
 const MIB = 2 ** 20;

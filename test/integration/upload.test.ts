@@ -6,6 +6,7 @@ import http from 'node:http';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
+import { createGlanceClient, startGlance, type Glance, type GlanceClient } from '@quarry/rig/openstack';
 import { silentLogger, systemClock } from '@quarry/runtime';
 import { afterAll, afterEach, beforeAll, expect, test } from 'vitest';
 import { createGateway, type Gateway } from '../../packages/gateway/src/index.ts';
@@ -15,9 +16,7 @@ import {
 } from '../../packages/gateway/test/upload/support/ingesting-images.ts';
 import { blocks, startUploadGateway } from '../../packages/gateway/test/upload/support/upload-gateway.ts';
 import { uploadLikeNova } from '../../packages/gateway/test/upload/support/upload-like-nova.ts';
-import { createGlanceClient, type GlanceClient } from '../glance/glance-client.ts';
 import { describeWithGlance } from '../glance/describe-with-glance.ts';
-import { startGlance, type Glance } from '../glance/start-glance.ts';
 
 const run = promisify(execFile);
 const MIB = 2 ** 20;

@@ -7,12 +7,10 @@ import type { PackWant, VerifiedPiece } from '@quarry/content';
 import { samplePack } from '@quarry/content/sample-pack';
 import type { SamplePack } from '@quarry/content/sample-pack';
 import { generateClusterKey, parseClusterKey } from '@quarry/network';
+import { createShapedLink, findFreePort, until } from '@quarry/rig';
 import { createLifecycle, systemClock, systemRandom } from '@quarry/runtime';
 import { expect, onTestFinished, test } from 'vitest';
-import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
-import { createShapedLink } from '../../packages/storm/src/toolkit/shaped-link.ts';
 import { startFetchingHost } from './support/fetching-host.ts';
-import { until } from './support/until.ts';
 
 const CHUNK_BYTES = 65_536;
 /** 32 segments of 16 chunks, which take more than a minute to transfer at the limited rate. */

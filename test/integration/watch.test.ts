@@ -2,18 +2,15 @@
 import { mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { createCluster, type Cluster, type Member } from '@quarry/rig';
+import { readAccessLog, startGlance, type Glance } from '@quarry/rig/openstack';
 import { systemClock } from '@quarry/runtime';
 import type { WatchSummary } from '@quarry/seeder';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { listImages } from '../../packages/daemon/src/control/control-api.ts';
 import { listNow, showWatch } from '../../packages/daemon/src/features/watch/api.ts';
 import { describeWithGlance } from '../glance/describe-with-glance.ts';
-import { startGlance } from '../glance/start-glance.ts';
-import type { Glance } from '../glance/start-glance.ts';
-import { readAccessLog } from '../openstack/access-log.ts';
 import { makeBytes } from '../openstack/scenarios/make-bytes.ts';
-import { createCluster } from './support/cluster.ts';
-import type { Cluster, Member } from './support/cluster.ts';
 
 const IMAGES = 40;
 const SNAPSHOTS = 4;

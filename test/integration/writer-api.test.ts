@@ -4,14 +4,13 @@ import { readFile, realpath, writeFile } from 'node:fs/promises';
 import { createServer } from 'node:https';
 import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
-import { runToEnd } from '@quarry/storm';
+import { runToEnd, startWriter } from '@quarry/rig';
 import { expect, onTestFinished, test } from 'vitest';
 import { createWriterClient } from '../../packages/nova/src/writer/writer-client.ts';
 import { createNovaHost, flatDiskOf, baseImage, placementOf } from '../../packages/nova/test/support/nova-host.ts';
 import { snapshot } from '../../packages/nova/test/support/nova-host.ts';
 import { readBackingFile } from '../oracle/disk-files.ts';
 import { describeWith } from '../setup/describe-with.ts';
-import { startWriter } from './support/start-writer.ts';
 
 const states = { 'OS-EXT-STS:vm_state': 'shelved_offloaded', 'OS-EXT-STS:task_state': 'spawning' };
 const answer = JSON.stringify({ version: { id: 'v2.1' }, server: { ...states, image: { id: snapshot } } });

@@ -5,13 +5,13 @@ import { once } from 'node:events';
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { until } from '@quarry/rig';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { createWriterClient } from '../../packages/nova/src/writer/writer-client.ts';
 import type { DiskWriter } from '../../packages/nova/src/writer/disk-writer.ts';
 import { createNovaHost, instance, placementOf, snapshot } from '../../packages/nova/test/support/nova-host.ts';
 import type { NovaHost } from '../../packages/nova/test/support/nova-host.ts';
 import { describeWith } from '../setup/describe-with.ts';
-import { until } from './support/until.ts';
 
 function suite(commandOf: (writer: readonly string[], socketPath: string) => readonly string[]): void {
   let host: NovaHost;

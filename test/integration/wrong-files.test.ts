@@ -4,8 +4,8 @@ import { mkdtempDisposable, truncate, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
+import { daemonScript } from '@quarry/rig';
 import { expect, test } from 'vitest';
-import { daemonScript } from './support/cluster.ts';
 
 const JOIN = 'join --no-start --config quarry.toml --data data';
 const SCAN = 'scan --origin glance --origin-url https://127.0.0.1:1';

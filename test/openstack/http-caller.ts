@@ -1,5 +1,5 @@
 import { Agent, request, type ClientRequest, type IncomingHttpHeaders } from 'node:http';
-import { chunksOf } from '../glance/glance-client.ts';
+import { chunksOf } from '@quarry/rig/openstack';
 
 /** A raw HTTP client that does not retry, follow redirects, decompress responses or reject error statuses. */
 export interface HttpCaller {

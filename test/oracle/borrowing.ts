@@ -1,5 +1,5 @@
 // Checks which snapshots borrow packs from a private base image, and counts how they are unshelved.
-import { until } from '../integration/support/until.ts';
+import { until } from '@quarry/rig';
 import { isAvailable, itemOf } from './model.ts';
 import type { HostIndex, StepOf } from './model.ts';
 import type { World } from './world.ts';

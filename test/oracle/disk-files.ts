@@ -2,8 +2,8 @@
 import { createHash } from 'node:crypto';
 import { lstat, open, readdir, readFile, rm, writeFile, copyFile, mkdir } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
+import { runToEnd } from '@quarry/rig';
 import { errorCode, messageOf } from '@quarry/runtime';
-import { runToEnd } from '@quarry/storm';
 import { bytesOf, bytesOfExtent } from './model.ts';
 import type { Content, Extent, Format, Image } from './model.ts';
 

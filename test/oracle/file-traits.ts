@@ -1,7 +1,7 @@
 // Describes everything that can be observed about a disk or a base file, other than its contents.
 import { open } from 'node:fs/promises';
+import { runToEnd } from '@quarry/rig';
 import { callLibc, listExtents } from '@quarry/runtime/linux';
-import { runToEnd } from '@quarry/storm';
 
 const IOCTL = 'int ioctl(int, unsigned long, void *)';
 const FS_IOC_GETFLAGS = 0x8008_6601;

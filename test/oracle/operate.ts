@@ -1,10 +1,7 @@
 // Routine operator actions. With stock Nova, none of them affects the contents of a disk.
 import { rename, rm } from 'node:fs/promises';
-import { runToEnd } from '@quarry/storm';
+import { runToEnd, until, wipeData, type Seeder } from '@quarry/rig';
 import * as api from '../../packages/daemon/src/control/control-api.ts';
-import { wipeData } from '../integration/support/cluster.ts';
-import type { Seeder } from '../integration/support/glance-seeder.ts';
-import { until } from '../integration/support/until.ts';
 import { itemOf, MIB } from './model.ts';
 import type { Operation, StepOf } from './model.ts';
 import type { Host } from './start-hosts.ts';

@@ -1,10 +1,9 @@
 // Runs a Nova call while the host's node daemon is down. The call must have the same result as with stock Nova.
 import { readdir } from 'node:fs/promises';
 import { join } from 'node:path';
+import { until, type Seeder } from '@quarry/rig';
 import { systemClock, type Abortable } from '@quarry/runtime';
 import { ban, showStatus, unban } from '../../packages/daemon/src/control/control-api.ts';
-import type { Seeder } from '../integration/support/glance-seeder.ts';
-import { until } from '../integration/support/until.ts';
 import type { Outage } from './model.ts';
 import { runWithFault, type Attempt, type Outcome } from './run-with-fault.ts';
 import type { Host } from './start-hosts.ts';

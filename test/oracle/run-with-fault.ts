@@ -1,7 +1,7 @@
 import { existsSync, watch } from 'node:fs';
 import { mkdir } from 'node:fs/promises';
 import { join } from 'node:path';
-import type { Identity } from '../openstack/keystone-client.ts';
+import type { Identity } from '@quarry/rig/openstack';
 import type { Fault } from './model.ts';
 import type { Host } from './start-hosts.ts';
 import type { NovaCall } from './start-nova-compute.ts';

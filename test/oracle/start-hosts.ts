@@ -1,16 +1,19 @@
 import { mkdir, realpath, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import type { RunningProcess } from '@quarry/storm';
+import {
+  createStandbyHost,
+  flagArgs,
+  startWriter,
+  until,
+  type Cluster,
+  type FuseHost,
+  type FuseService,
+  type GatewayNode,
+  type RunningProcess,
+  type Seeder,
+} from '@quarry/rig';
 import { listImages, showMetrics } from '../../packages/daemon/src/control/control-api.ts';
 import { listFetches } from '../../packages/daemon/src/features/explain/index.ts';
-import { flagArgs } from '../integration/support/cluster.ts';
-import type { Cluster } from '../integration/support/cluster.ts';
-import type { FuseHost, FuseService } from '../integration/support/fuse-host.ts';
-import type { GatewayNode } from '../integration/support/gateway-node.ts';
-import type { Seeder } from '../integration/support/glance-seeder.ts';
-import { createStandbyHost } from '../integration/support/standby-host.ts';
-import { startWriter } from '../integration/support/start-writer.ts';
-import { until } from '../integration/support/until.ts';
 import type { NovaOptions } from './start-nova-compute.ts';
 
 export const MODES = ['whole', 'joined', 'lazy'] as const;

@@ -2,8 +2,7 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { createInterface } from 'node:readline';
 import { fileURLToPath } from 'node:url';
-import type { Identity } from '../openstack/keystone-client.ts';
-import { findNova } from '../openstack/nova-client.ts';
+import { findNova, type Identity } from '@quarry/rig/openstack';
 import type { Mounts } from './disk-files.ts';
 import type { Server } from './start-servers-api.ts';
 

@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import { createServer } from 'node:http';
 import type { IncomingMessage } from 'node:http';
 import type { AddressInfo } from 'node:net';
-import type { Identity } from '../openstack/keystone-client.ts';
+import type { Identity } from '@quarry/rig/openstack';
 
 /** An instance in Nova's database. */
 export interface Server {

@@ -1,8 +1,8 @@
 // Repeats an unshelve with stock Nova on the same file system, and compares the files in everything but their contents.
 import { mkdir, readFile, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { until } from '@quarry/rig';
 import { expect } from 'vitest';
-import { until } from '../integration/support/until.ts';
 import { kindOf, pathInBase } from './disk-files.ts';
 import { describeDisk, describeFile } from './file-traits.ts';
 import { bytesOf, itemOf, MIB } from './model.ts';

@@ -3,11 +3,10 @@
 import { randomBytes } from 'node:crypto';
 import { copyFile, mkdtemp, readFile, rm, statfs, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { runToEnd } from '@quarry/storm';
+import { createCluster, runToEnd, type Cluster } from '@quarry/rig';
 import { expect } from 'vitest';
 import { evictPacks, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { createPrng } from '../corpus/prng.ts';
-import { createCluster, type Cluster } from '../integration/support/cluster.ts';
 import { MIB, type Step } from './model.ts';
 import { runStep, type Tally } from './run-step.ts';
 import type { World } from './world.ts';

@@ -2,9 +2,8 @@
 import { existsSync } from 'node:fs';
 import { readdir, rm } from 'node:fs/promises';
 import { basename, join } from 'node:path';
-import type { Seeder } from '../integration/support/glance-seeder.ts';
-import type { Identity } from '../openstack/keystone-client.ts';
-import type { Cloud } from '../openstack/start-cloud.ts';
+import type { Seeder } from '@quarry/rig';
+import type { Cloud, Identity } from '@quarry/rig/openstack';
 import { checkBase, checkQcow2, kindOf, pathInBase, readBackingFile, rememberChecks } from './disk-files.ts';
 import type { Mounts } from './disk-files.ts';
 import { emptyModel, itemOf } from './model.ts';

@@ -5,8 +5,7 @@ import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { startKeystone } from '../openstack/start-keystone.ts';
-import type { Keystone } from '../openstack/start-keystone.ts';
+import { startKeystone, type Keystone } from '@quarry/rig/openstack';
 
 /** Serves Keystone's URL at the address in QUARRY_TEST_KEYSTONE. Returns a teardown that runs after the last file. */
 export default async function offerKeystone(): Promise<() => Promise<void>> {

@@ -1,12 +1,8 @@
 // A seeder and a node of any build, with fixed host names and a fixed date. They are driven only through the command
 // line, which is the interface that stays the same between releases.
 import { join } from 'node:path';
+import { findFreePort, flagArgs, nodeCommand, runQuarry, startDaemon, type RunningDaemon } from '@quarry/rig';
 import { systemClock } from '@quarry/runtime';
-import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
-import { nodeCommand } from '../../packages/storm/src/toolkit/processes.ts';
-import { startDaemon } from '../../packages/storm/src/toolkit/start-daemon.ts';
-import type { RunningDaemon } from '../../packages/storm/src/toolkit/start-daemon.ts';
-import { flagArgs, runQuarry } from '../integration/support/cluster.ts';
 import { imageOfBytes, type GlanceImage } from '../integration/support/small-glance.ts';
 
 /** Also the names of the data directories. */

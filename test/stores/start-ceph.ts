@@ -6,10 +6,9 @@ import { connect } from 'node:net';
 import { join } from 'node:path';
 import { buffer } from 'node:stream/consumers';
 import { promisify } from 'node:util';
+import { findFreePort } from '@quarry/rig';
+import { serviceEnvironment, spawnService } from '@quarry/rig/openstack';
 import type { Lifecycle } from '@quarry/runtime';
-import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
-import { serviceEnvironment } from '../glance/glance-config.ts';
-import { spawnService } from '../openstack/spawn-service.ts';
 
 export interface Ceph {
   readonly configFile: string;

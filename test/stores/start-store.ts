@@ -1,9 +1,9 @@
 import { mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { startGlance, type Glance } from '@quarry/rig/openstack';
 import type { Lifecycle } from '@quarry/runtime';
 import { glancePackages } from '../glance/describe-with-glance.ts';
-import { startGlance, type Glance } from '../glance/start-glance.ts';
 import type { DebianPackage } from '../setup/describe-with.ts';
 import { startCeph, type Ceph } from './start-ceph.ts';
 

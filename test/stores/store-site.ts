@@ -1,11 +1,8 @@
+import { createCluster, findFreePort, until, type GatewayNode, type Member } from '@quarry/rig';
+import { createGlanceClient } from '@quarry/rig/openstack';
 import { expect, onTestFinished } from 'vitest';
 import { showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { showWatch } from '../../packages/daemon/src/features/watch/api.ts';
-import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
-import { createGlanceClient } from '../glance/glance-client.ts';
-import { createCluster, type Member } from '../integration/support/cluster.ts';
-import type { GatewayNode } from '../integration/support/gateway-node.ts';
-import { until } from '../integration/support/until.ts';
 import { startMeter, type Meter } from './start-meter.ts';
 import type { Store } from './start-store.ts';
 

@@ -7,7 +7,7 @@ import { cpSync, globSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import manifest from '../../package.json' with { type: 'json' };
 import { compilePage } from '../../packages/console/src/compile-page.ts';
-import { maliciousModules } from '../../packages/storm/src/toolkit/daemon-bundle.ts';
+import { maliciousModules } from '../../packages/rig/src/quarry/daemon-bundle.ts';
 import { makeBundle, parseReplacement, type Replacement } from '../bundle.ts';
 import { licenseTexts, modulesOf } from '../package/copyright.ts';
 import { normalizeModes } from '../package/normalize-modes.ts';
@@ -23,7 +23,7 @@ const HARNESS: Readonly<Record<string, string>> = {
 };
 const REPLACEMENTS: readonly Replacement[] = [
   { module: 'packages/scenario/src/commands.ts', substitute: 'tools/npm/commands.ts' },
-  { module: 'packages/storm/src/toolkit/daemon-bundle.ts', substitute: 'tools/npm/daemon-bundle.ts' },
+  { module: 'packages/rig/src/quarry/daemon-bundle.ts', substitute: 'tools/npm/daemon-bundle.ts' },
   { module: 'packages/console/src/compile-page.ts', substitute: 'tools/npm/compile-page.ts' },
 ];
 const REPORT_PAGE = 'report-main.tsx';

@@ -15,12 +15,12 @@ import {
 import { tmpdir } from 'node:os';
 import { dirname, join, relative, resolve } from 'node:path';
 import { gzipSync } from 'node:zlib';
+import { daemonEnvironment } from '@quarry/rig';
 import { systemClock } from '@quarry/runtime';
 import { createTerminal } from '../../packages/daemon/src/cli/terminal.ts';
 import { completionScripts } from '../../packages/daemon/src/program/completion.ts';
 import { createProgram } from '../../packages/daemon/src/program/run-cli.ts';
 import { version as releaseVersion } from '../../packages/daemon/src/version.ts';
-import { daemonEnvironment } from '../../packages/storm/src/toolkit/start-daemon.ts';
 import { makeBundle } from '../bundle.ts';
 import { copyright, licenseTexts, modulesOf } from './copyright.ts';
 import { manPages } from './man-page.ts';

@@ -7,6 +7,7 @@ import { systemClock } from '@quarry/runtime';
 import { exitCodes } from './cli/exit-codes.ts';
 import { checkOutput, prepareStandardStreams, waitForWrites } from './cli/standard-streams.ts';
 import { createCleanStop } from './program/clean-stop.ts';
+import { thisProcess } from './program/host-process.ts';
 import { reportError, runCli } from './program/run-cli.ts';
 
 const STOP_SIGNALS = ['SIGINT', 'SIGTERM'] as const;
@@ -29,7 +30,7 @@ process.exitCode = await runCli(cliArgs, stop.signal, (ms) => stop.allow(ms));
 try {
   await checkOutput();
 } catch (error) {
-  process.exitCode = reportError(error, { isJson: cliArgs.includes('--json') });
+  process.exitCode = reportError(error, { isJson: cliArgs.includes('--json') }, thisProcess());
 }
 await waitForWrites(process.stderr);
 // Exit explicitly instead of waiting for open handles or the shutdown timer.

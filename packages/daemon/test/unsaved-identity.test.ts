@@ -30,7 +30,7 @@ async function createHost() {
     const openDirectory = async (): Promise<void> => {
       if (code) throw Object.assign(new Error(code), { code });
     };
-    return openCredentials(deps, { openDirectory, mayBeUnsaved }, createLifecycle());
+    return openCredentials(deps, { hostName: 'host', openDirectory, mayBeUnsaved }, createLifecycle());
   };
   return { clock, start, isSaved: () => existsSync(join(directory, 'identity.key')) };
 }

@@ -7,9 +7,9 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout } from 'node:timers/promises';
 import { createServer as createTlsServer } from 'node:tls';
+import { createCa, type TestCa } from '@quarry/rig';
 import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest';
 import { describeWith } from '../../../test/setup/describe-with.ts';
-import { createCa, type TestCa } from '../../../test/setup/tls-front.ts';
 import { isCertificateError, readOverHttp, recycleBlock } from '../src/index.ts';
 import type { DataResponse } from '../src/index.ts';
 

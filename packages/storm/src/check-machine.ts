@@ -1,12 +1,12 @@
 import { constants, copyFile, mkdtempDisposable, statfs, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { limits } from '@quarry/content';
+import { findCommand } from '@quarry/rig';
 import { errorCode, formatBytes } from '@quarry/runtime';
 import type { Storm } from '@quarry/scenario';
 import { baseOf, chunksOf } from './source-images.ts';
 import type { LoadTestMode } from './source-images.ts';
 import { LoadTestError } from './load-test-error.ts';
-import { findCommand } from './toolkit/processes.ts';
 
 const MIB = 2 ** 20;
 /** Private memory per host during a load test: the daemon and its clients, plus the disk writer with `--until disk`. */

@@ -1,9 +1,9 @@
+import type { RunningDaemon } from '@quarry/rig';
 import type { Abortable } from '@quarry/runtime';
 import type { StormFault, StormShelve, StormUnshelve } from '@quarry/scenario';
 import type { Bottleneck } from '@quarry/summaries';
 import type { LoadTestGlance } from './glance/load-test-glance.ts';
 import type { Site } from './site.ts';
-import type { RunningDaemon } from './toolkit/start-daemon.ts';
 
 /**
  * A way of distributing images to hosts, such as Quarry or BitTorrent. The load test runs the same workload on the same

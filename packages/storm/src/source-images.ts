@@ -2,6 +2,7 @@ import { createHash } from 'node:crypto';
 import { link, mkdir, open, rm, stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import { limits } from '@quarry/content';
+import { countWrongBytes, runToEnd } from '@quarry/rig';
 import { createSemaphore, type Abortable } from '@quarry/runtime';
 import type { Storm, StormRun } from '@quarry/scenario';
 import { countChunks } from './images/count-chunks.ts';
@@ -9,8 +10,6 @@ import type { ChunkCount, ChunkIndex } from './images/count-chunks.ts';
 import { makeChangedDisk, makeBaseImageDisk } from './images/ext4-disks.ts';
 import type { BaseImageDisk } from './images/ext4-disks.ts';
 import { addRepeats, randomData, SECTOR_BYTES, writePartitionTable } from './images/guest-data.ts';
-import { countWrongBytes } from './toolkit/images.ts';
-import { runToEnd } from './toolkit/processes.ts';
 
 /**
  * The generated image files for a scenario. With random content, two images share exactly the chunks that the scenario

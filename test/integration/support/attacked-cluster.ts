@@ -3,20 +3,15 @@ import { decodeManifest, decodePackDescriptor, imageLocator, makeImageProof } fr
 import type { ImageRecord, PackId } from '@quarry/content';
 import { loadClusterKey } from '@quarry/network';
 import type { ClusterKey } from '@quarry/network';
-import { findFreePort } from '../../../packages/storm/src/toolkit/free-port.ts';
+import { createCluster, findFreePort, startGatewayNode, until, type GatewayNode, type Member } from '@quarry/rig';
 import type { SegmentUpdate } from '@quarry/tracker/decisions';
 import { showMetrics, showStatus } from '../../../packages/daemon/src/control/control-api.ts';
 import { recordsAnswer } from '../../../packages/download/src/images/blob-messages.ts';
 import { manifestName, topicOfRef } from '../../../packages/download/src/images/records.ts';
 import { seederRequest } from '../../../packages/download/src/images/sign-messages.ts';
-import { createCluster } from './cluster.ts';
-import type { Member } from './cluster.ts';
-import { startGatewayNode } from './gateway-node.ts';
-import type { GatewayNode } from './gateway-node.ts';
 import { createHostileMachine } from './hostile-host.ts';
 import type { HostileHost } from './hostile-host.ts';
 import { startSmallGlance, type GlanceImage } from './small-glance.ts';
-import { until } from './until.ts';
 
 export { newImage, type GlanceImage } from './small-glance.ts';
 

@@ -6,10 +6,9 @@ import { chmod, chown, mkdtemp, readdir, readFile, rm, stat, writeFile } from 'n
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { text } from 'node:stream/consumers';
+import { daemonScript, nodeCommand } from '@quarry/rig';
 import { expect, onTestFinished } from 'vitest';
 import type { CompactReport } from '../../../packages/dedup/src/compact/compact-directory.ts';
-import { nodeCommand } from '../../../packages/storm/src/toolkit/processes.ts';
-import { daemonScript } from './cluster.ts';
 import { mountPrivately, XFS } from './private-mount.ts';
 
 export const MIB = 2 ** 20;

@@ -9,6 +9,7 @@ import { chunkOffset, segmentCount } from '@quarry/content';
 import type { PackId, PeerId } from '@quarry/content';
 import { certify, createIdentity, parseAddress } from '@quarry/network';
 import type { Credentials } from '@quarry/network';
+import type { Member } from '@quarry/rig';
 import { systemRandom } from '@quarry/runtime';
 import { segmentChannel } from '@quarry/tracker/decisions';
 import { openUnnamedStream, startRawNode } from '../../../packages/network/test/nodes.ts';
@@ -16,7 +17,6 @@ import { PRIORITIZE } from '../../../packages/transfer/src/blocks.ts';
 import { connectRaw, encodeRequest } from '../../../packages/transfer/test/support/raw-peer.ts';
 import { readPublicMetadata, noUpdate, range } from './attacked-cluster.ts';
 import type { AttackedCluster, GlanceImage } from './attacked-cluster.ts';
-import type { Member } from './cluster.ts';
 import { floods, needOf, pretendToRead, serveAt } from './hostile-acts.ts';
 import type { HostileOptions } from './hostile-host.ts';
 

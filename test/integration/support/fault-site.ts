@@ -7,17 +7,21 @@ import { createServer, request as forward } from 'node:http';
 import type { IncomingMessage } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
-import { runToEnd } from '@quarry/storm';
+import {
+  createCluster,
+  findFreePort,
+  renaming,
+  runQuarry,
+  runToEnd,
+  startGatewayNode,
+  startGlanceSeeder,
+  startWriter,
+  until,
+} from '@quarry/rig';
 import { expect, onTestFinished } from 'vitest';
 import { showJoinToken } from '../../../packages/daemon/src/control/control-api.ts';
-import { findFreePort } from '../../../packages/storm/src/toolkit/free-port.ts';
-import { createCluster, daemonScript, runQuarry } from './cluster.ts';
-import { startGatewayNode } from './gateway-node.ts';
-import { startGlanceSeeder } from './glance-seeder.ts';
 import { runOn } from './named-hosts.ts';
 import { startOpenStack, stoppedLater } from './start-openstack.ts';
-import { startWriter } from './start-writer.ts';
-import { until } from './until.ts';
 
 const BASE_BYTES = 2 * 2 ** 20;
 
@@ -37,14 +41,16 @@ export async function startFaultSite() {
   };
   const startSeeder = async (name: string, joining: readonly string[]) => {
     const proxy = await startProxy(glance.url);
-    const command = [renaming(name), daemonScript];
-    const cluster = {
-      ...seederCluster,
-      startSeeder: (what: readonly string[], flags?: readonly string[]) =>
-        seederCluster.startSeeder(what, flags, command),
-    };
     const flags = [...joining, '--drain', '0s', ...(await metricsFlags(name))];
-    return { ...(await startGlanceSeeder(cluster, proxy.url, { name, flags, token: identity.token })), proxy };
+    return {
+      ...(await startGlanceSeeder(seederCluster, proxy.url, {
+        name,
+        flags,
+        launch: { hostName: name },
+        token: identity.token,
+      })),
+      proxy,
+    };
   };
   const s1 = await startSeeder('s1', []);
   const s2 = await startSeeder('s2', s1.joining);
@@ -147,11 +153,4 @@ async function startProxy(glanceUrl: string) {
   await once(server.listen(0, '127.0.0.1'), 'listening');
   onTestFinished(() => server.close().closeAllConnections());
   return { url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`, faults };
-}
-
-/** Returns a Node.js option that fakes the host name. A UTS namespace would require root. */
-function renaming(name: string): string {
-  const script = `process.getBuiltinModule('os').hostname = () => '${name}';
-    process.getBuiltinModule('module').syncBuiltinESMExports();`;
-  return `--import=data:text/javascript,${encodeURIComponent(script)}`;
 }

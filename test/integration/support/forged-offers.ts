@@ -4,12 +4,12 @@ import { createManifestBuilder, createPackDescriptor, digestOf, encodeManifest }
 import { encodePackDescriptor, fixed64k, packSalt, signImageRecord } from '@quarry/content';
 import type { DedupScope, ImageRecord, Manifest, PackDescriptor } from '@quarry/content';
 import type { SignAnswer, SignRequest } from '@quarry/download';
+import type { Member } from '@quarry/rig';
 import { systemClock } from '@quarry/runtime';
 import { segmentChannel } from '@quarry/tracker/decisions';
 import { seederRequest, signAnswer } from '../../../packages/download/src/images/sign-messages.ts';
 import { noUpdate } from './attacked-cluster.ts';
 import type { GlanceImage } from './attacked-cluster.ts';
-import type { Member } from './cluster.ts';
 import type { HostileHost, Session } from './hostile-host.ts';
 
 export async function askSeeder(host: HostileHost, seeder: Member, request: SignRequest): Promise<SignAnswer> {

@@ -1,6 +1,7 @@
 // Forged tombstones and settings that hosts must ignore, no matter which host relays them.
 import { imageLocator, signTombstone } from '@quarry/content';
 import type { PeerId, Signer } from '@quarry/content';
+import type { Member } from '@quarry/rig';
 import { systemClock } from '@quarry/runtime';
 import { encodeSetting } from '@quarry/tracker';
 import type { RelayedTombstone, SettingChange } from '@quarry/tracker';
@@ -8,7 +9,6 @@ import { listBans, listImages } from '../../../packages/daemon/src/control/contr
 import { signSetting } from '../../../packages/tracker/src/settings/cluster-setting.ts';
 import { statusOf } from './attacked-cluster.ts';
 import type { GlanceImage } from './attacked-cluster.ts';
-import type { Member } from './cluster.ts';
 
 interface Signers {
   readonly hostile: Signer;

@@ -1,7 +1,7 @@
 import { open } from 'node:fs/promises';
 import { join } from 'node:path';
+import { runToEnd } from '@quarry/rig';
 import { systemRandom } from '@quarry/runtime';
-import { runToEnd } from '@quarry/storm';
 
 const RUN_BYTES = 2 ** 20;
 

@@ -7,6 +7,7 @@ import type { Duplex } from 'node:stream';
 import type { PeerId } from '@quarry/content';
 import { certify, createIdentity, createLibp2pNetwork } from '@quarry/network';
 import type { ClusterKey, Credentials, MessageStream } from '@quarry/network';
+import type { Member as Daemon } from '@quarry/rig';
 import { silentLogger, systemClock as clock, systemRandom as random } from '@quarry/runtime';
 import type { Channel, Member, Role } from '@quarry/tracker';
 import { blobRequest } from '../../../packages/download/src/images/blob-messages.ts';
@@ -16,7 +17,6 @@ import { LENGTH_BYTES } from '../../../packages/transfer/src/blocks.ts';
 import { chunkRequest, SEGMENT_PROTOCOL } from '../../../packages/transfer/src/segment-messages.ts';
 import type { ChunkRequest } from '../../../packages/transfer/src/segment-messages.ts';
 import { connectRaw, serveRaw } from '../../../packages/transfer/test/support/raw-peer.ts';
-import type { Member as Daemon } from './cluster.ts';
 
 export interface HostileOptions {
   /** Defaults to a new host that has joined as a node. */

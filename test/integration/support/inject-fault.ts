@@ -1,6 +1,6 @@
 import { writeFile } from 'node:fs/promises';
 import { pathToFileURL } from 'node:url';
-import { daemonScript } from './cluster.ts';
+import { daemonScript } from '@quarry/rig';
 
 /** Writes a script that starts a daemon whose transfer thread first runs the code in `fault`. */
 async function writeFaultyDaemon(path: string, fault: string): Promise<string> {

@@ -4,14 +4,18 @@ import { randomUUID } from 'node:crypto';
 import { lstat, mkdir, readFile, readlink, rename } from 'node:fs/promises';
 import { basename, join } from 'node:path';
 import { lazySocketPath } from '@quarry/files/protocol';
+import {
+  acquireLock,
+  basePathOf,
+  createFuseHost,
+  openLikeNova,
+  startWriter,
+  until,
+  type Cluster,
+  type GatewayNode,
+} from '@quarry/rig';
 import { systemClock } from '@quarry/runtime';
-import { acquireLock, basePathOf, openLikeNova } from '../../../packages/storm/src/nova-compute.ts';
-import type { Cluster } from './cluster.ts';
-import { createFuseHost } from './fuse-host.ts';
-import type { GatewayNode } from './gateway-node.ts';
 import { imageOfBytes, type GlanceImage } from './small-glance.ts';
-import { startWriter } from './start-writer.ts';
-import { until } from './until.ts';
 
 export interface LazyHost extends AsyncDisposable {
   /** Flags for this host's node. */
@@ -43,7 +47,7 @@ export function rawImageOf(bytes: Buffer): GlanceImage {
 
 /**
  * Starts the disk writer and the FUSE server for the node called `name`, which the caller starts afterward. Requires
- * the prerequisites that `missingForFuse` checks.
+ * the prerequisites that `findMissingForFuse()` checks.
  */
 export async function startLazyHost({ root }: Pick<Cluster, 'root'>, name: string): Promise<LazyHost> {
   const data = join(root, name);

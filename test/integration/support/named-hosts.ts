@@ -3,18 +3,22 @@
 import { randomBytes } from 'node:crypto';
 import { appendFile, readdir, readFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import {
+  createCluster,
+  runQuarry,
+  startGatewayNode,
+  startGlanceSeeder,
+  until,
+  type GatewayNode,
+  type Member,
+  type Outcome,
+} from '@quarry/rig';
 import { errorCode } from '@quarry/runtime';
 import { expect } from 'vitest';
 import { showJoinToken, showStatus } from '../../../packages/daemon/src/control/control-api.ts';
 import { listHosts } from '../../../packages/daemon/src/features/hosts/api.ts';
 import { showPins } from '../../../packages/daemon/src/features/pins/api.ts';
-import { createCluster, runQuarry } from './cluster.ts';
-import type { Member, Outcome } from './cluster.ts';
-import { startGatewayNode } from './gateway-node.ts';
-import type { GatewayNode } from './gateway-node.ts';
-import { startGlanceSeeder } from './glance-seeder.ts';
 import { startSmallGlance } from './small-glance.ts';
-import { until } from './until.ts';
 
 export const DISK_BYTES = 2 ** 18;
 const MARK_EVERY_BYTES = 2 ** 14;

@@ -1,8 +1,8 @@
 import { readdir, readFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { runToEnd, startProcess, type RunningProcess } from '@quarry/rig';
 import { parseBytes } from '@quarry/runtime';
 import { expect, onTestFinished } from 'vitest';
-import { runToEnd, startProcess, type RunningProcess } from '../../../packages/storm/src/toolkit/processes.ts';
 
 const MIB = 2 ** 20;
 

@@ -3,25 +3,27 @@
 import { randomBytes, randomUUID } from 'node:crypto';
 import { realpath, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import {
+  basePathOf,
+  createCluster,
+  runToEnd,
+  startGlanceSeeder,
+  startNovaApi,
+  until,
+  type Member,
+  type NovaApiChanges,
+} from '@quarry/rig';
+import { readAccessLog, readsOfImageData, startCloud, startNovaClient } from '@quarry/rig/openstack';
 import type { Lifecycle } from '@quarry/runtime';
-import { runToEnd } from '@quarry/storm';
 import { expect } from 'vitest';
-import { basePathOf } from '../../../packages/storm/src/nova-compute.ts';
 import { listImages, showStatus } from '../../../packages/daemon/src/control/control-api.ts';
 import { listFetches } from '../../../packages/daemon/src/features/explain/index.ts';
 import { showPins } from '../../../packages/daemon/src/features/pins/api.ts';
 import { showShelved } from '../../../packages/daemon/src/features/shelved/api.ts';
 import { listNow } from '../../../packages/daemon/src/features/watch/api.ts';
-import { readAccessLog, readsOfImageData } from '../../openstack/access-log.ts';
-import { startNovaClient } from '../../openstack/nova-client.ts';
-import { startCloud } from '../../openstack/start-cloud.ts';
-import { startNovaApi, type NovaApiChanges } from '../../openstack/start-nova-api.ts';
-import { createCluster, type Member } from './cluster.ts';
-import { startGlanceSeeder } from './glance-seeder.ts';
 import { startHoldingProxy } from './holding-proxy.ts';
 import { countPrepared, startHost, type ReplicaHost } from './replica-site.ts';
 import { writeRandom } from './unshelve-site.ts';
-import { until } from './until.ts';
 
 const MIB = 2 ** 20;
 const SECTOR_BYTES = 512;

@@ -4,7 +4,7 @@ import { spawnSync } from 'node:child_process';
 import { mkdir, mkdtemp, rm, statfs } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { runToEnd, startProcess } from '../../../packages/storm/src/toolkit/processes.ts';
+import { runToEnd, startProcess } from '@quarry/rig';
 
 export const onLoopDevice = (mkfs: string, size = '320M'): string =>
   `truncate -s ${size} "$0.img" && ${mkfs} -q "$0.img" > /dev/null && mount -o loop "$0.img" "$0"`;

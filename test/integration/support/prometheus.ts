@@ -5,9 +5,8 @@ import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import { json } from 'node:stream/consumers';
-import { startProcess } from '@quarry/storm';
+import { findFreePort, startProcess } from '@quarry/rig';
 import { onTestFinished } from 'vitest';
-import { findFreePort } from '../../../packages/storm/src/toolkit/free-port.ts';
 
 export interface Alert {
   readonly labels: Readonly<Record<string, string>>;

@@ -3,16 +3,20 @@
 import { createHash, randomBytes, randomUUID } from 'node:crypto';
 import { mkdir, realpath, rm, stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { runToEnd } from '@quarry/storm';
+import {
+  createCluster,
+  runToEnd,
+  startGatewayNode,
+  startGlanceSeeder,
+  startWriter,
+  type Cluster,
+  type Member,
+} from '@quarry/rig';
+import { readAccessLog, readsOfImageData } from '@quarry/rig/openstack';
 import { expect } from 'vitest';
 import { showMetrics } from '../../../packages/daemon/src/control/control-api.ts';
 import { showPins } from '../../../packages/daemon/src/features/pins/api.ts';
-import { readAccessLog, readsOfImageData } from '../../openstack/access-log.ts';
-import { createCluster, type Cluster, type Member } from './cluster.ts';
-import { startGatewayNode } from './gateway-node.ts';
-import { startGlanceSeeder } from './glance-seeder.ts';
 import { startOpenStack, stoppedLater } from './start-openstack.ts';
-import { startWriter } from './start-writer.ts';
 
 /**
  * The gateway passes images smaller than 1 MiB through without caching them, so the compressed base image must be

@@ -1,4 +1,5 @@
 // Checks that a daemon reports the same download statistics everywhere an operator can see them.
+import type { Member } from '@quarry/rig';
 import { summaryPaths } from '@quarry/summaries';
 import type { DownloadSummary } from '@quarry/summaries';
 import { NO_BYTES, sumSources, type BytesBySource } from '@quarry/content';
@@ -7,7 +8,6 @@ import { expect, vi } from 'vitest';
 import { showMetrics, showStatus } from '../../../packages/daemon/src/control/control-api.ts';
 import { query } from '../../../packages/daemon/src/control/control-call.ts';
 import { listFetches } from '../../../packages/daemon/src/features/explain/index.ts';
-import type { Member } from './cluster.ts';
 
 const LONG_POLL = { timeout: 60_000, interval: 100 };
 const FETCHED_BYTES = /^quarry_fetched_bytes_total\{via="(\w+)",source="(\w+)"\} (\d+)$/gm;

@@ -3,11 +3,9 @@ import { mkdir, readdir, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { isGlanceId } from '@quarry/content';
 import { loadIdentity } from '@quarry/network';
+import { findFreePort, until, type Cluster, type Member } from '@quarry/rig';
 import { systemRandom } from '@quarry/runtime';
 import { listImages } from '../../../packages/daemon/src/control/control-api.ts';
-import { findFreePort } from '../../../packages/storm/src/toolkit/free-port.ts';
-import type { Cluster, Member } from './cluster.ts';
-import { until } from './until.ts';
 
 export interface SeederControl {
   /** Starts the seeder. Resolves once it has signed the images, and a raw image for each Glance image. */
@@ -32,7 +30,7 @@ export async function createSeederPair(cluster: Cluster, flags: readonly string[
   const controlOf = ({ name, directory, listen }: typeof first, other: typeof first): SeederControl => ({
     async start(what) {
       const network = ['--listen', listen, '--bulk-listen', '/ip4/127.0.0.1/tcp/0', ...other.joining];
-      const seeder = await cluster.startNamedSeeder(name, what, [...network, '--drain', '0s', ...flags]);
+      const seeder = await cluster.startSeeder(what, [...network, '--drain', '0s', ...flags], { name });
       await until(async () => {
         const images = await seeder.client.call(listImages, {});
         const ready = images.filter(({ image, rawImageBytes = 0 }) => rawImageBytes > 0 || !isGlanceId(image));

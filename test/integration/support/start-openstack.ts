@@ -1,9 +1,8 @@
 import { randomUUID } from 'node:crypto';
 import { join } from 'node:path';
+import { startNovaApi, type NovaApiChanges } from '@quarry/rig';
+import { startGlance, startNovaClient } from '@quarry/rig/openstack';
 import { onTestFinished } from 'vitest';
-import { startGlance } from '../../glance/start-glance.ts';
-import { startNovaClient } from '../../openstack/nova-client.ts';
-import { startNovaApi, type NovaApiChanges } from '../../openstack/start-nova-api.ts';
 
 /** Stops the service when the test finishes. */
 export function stoppedLater<Service extends { stop(): Promise<void> }>(service: Service): Service {

@@ -4,15 +4,18 @@ import { randomBytes, randomUUID } from 'node:crypto';
 import { mkdir, mkdtemp, realpath, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import {
+  createCluster,
+  createFuseHost,
+  daemonScript,
+  runToEnd,
+  startGatewayNode,
+  startGlanceSeeder,
+  startWriter,
+} from '@quarry/rig';
 import { createLifecycle } from '@quarry/runtime';
-import { runToEnd } from '@quarry/storm';
 import { onTestFinished } from 'vitest';
-import { createCluster, daemonScript } from './cluster.ts';
-import { createFuseHost } from './fuse-host.ts';
-import { startGatewayNode } from './gateway-node.ts';
-import { startGlanceSeeder } from './glance-seeder.ts';
 import { startOpenStack } from './start-openstack.ts';
-import { startWriter } from './start-writer.ts';
 
 interface SiteOptions {
   /** Node.js options for all daemons and the disk writer. */

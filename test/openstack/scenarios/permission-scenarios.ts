@@ -1,4 +1,4 @@
-import type { Identity } from '../keystone-client.ts';
+import type { Identity } from '@quarry/rig/openstack';
 import type { Scenario } from './scenario.ts';
 import { json, large, octets, patch, withImage } from './with-image.ts';
 

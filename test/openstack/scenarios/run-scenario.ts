@@ -1,11 +1,10 @@
 import { mkdtemp, rm } from 'node:fs/promises';
 import { join } from 'node:path';
+import { NovaError, type Cloud, type NovaClient, type NovaImages } from '@quarry/rig/openstack';
 import { createHttpCaller } from '../http-caller.ts';
-import { NovaError, type NovaClient, type NovaImages } from '../nova-client.ts';
 import { statusOf } from '../recording/parse-exchanges.ts';
 import type { Recorder } from '../recording/start-recorder.ts';
 import { transcribe } from '../recording/transcript.ts';
-import type { Cloud } from '../start-cloud.ts';
 import type { Scenario, ScenarioContext } from './scenario.ts';
 
 export interface ScenarioEnvironment {

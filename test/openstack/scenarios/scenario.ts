@@ -1,7 +1,5 @@
-import type { GlanceClient } from '../../glance/glance-client.ts';
+import type { GlanceClient, Identity, NovaConfig, NovaImages } from '@quarry/rig/openstack';
 import type { HttpResponse, HttpRequest } from '../http-caller.ts';
-import type { Identity } from '../keystone-client.ts';
-import type { NovaConfig, NovaImages } from '../nova-client.ts';
 
 /** A sequence of client requests to Glance, or to a server that must behave like Glance. */
 export interface Scenario {

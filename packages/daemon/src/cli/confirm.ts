@@ -43,13 +43,13 @@ export function isInteractive({ terminal }: Session, { yes }: ConfirmFlags): boo
 }
 
 /** Prints `text` and prompts for confirmation. End of input counts as "no", and declining sets the exit code. */
-export async function promptToContinue({ terminal, signal }: Session, text: string): Promise<boolean> {
+export async function promptToContinue({ terminal, signal, setExitCode }: Session, text: string): Promise<boolean> {
   terminal.note(...text.split('\n'));
   if (await promptYesNo('Continue? [y/N] ', { input: process.stdin, output: process.stderr, signal })) return true;
   terminal.note(
     process.stdin.isTTY ? 'Nothing was changed.' : 'Nothing was changed. To confirm from a script, add --yes.',
   );
-  process.exitCode = exitCodes.interrupted.code;
+  setExitCode(exitCodes.interrupted.code);
   return false;
 }
 

@@ -24,32 +24,38 @@ export interface DaemonLog extends Logger {
  * process never blocks on a slow reader of either stream. It drops lines instead, and counts them.
  */
 export function createLog(options: Config['log']): DaemonLog {
-  let least = LEVELS.indexOf(options.level);
-  const isOn = (level: Level): boolean => LEVELS.indexOf(level) >= least;
   const { isTTY } = process.stderr;
   const isText = options.format === 'text' || (options.format === 'auto' && isTTY);
   const isJournal = isLoggingToJournal();
-  const stream = {
-    write(line: string): void {
-      const text = `${printable(isText ? asText(line) : line.trimEnd())}\n`;
-      if (isJournal) process.stderr.write(withPriority((JSON.parse(line) as { level: Level }).level, text));
-      // On a terminal, the log line overwrites the progress bar, which is then redrawn below it.
-      else process.stderr.write(isTTY ? `\r\u001b[K${text}` : text);
-    },
-  };
-  const log = pino(
+  const log = createLogTo(options.level, (line) => {
+    const text = `${printable(isText ? asText(line) : line.trimEnd())}\n`;
+    if (isJournal) process.stderr.write(withPriority((JSON.parse(line) as { level: Level }).level, text));
+    // On a terminal, the log line overwrites the progress bar, which is then redrawn below it.
+    else process.stderr.write(isTTY ? `\r\u001b[K${text}` : text);
+  });
+  unblockOutput((lines) => log.unfiltered.warn({ lines }, 'dropped log lines because the log reader was too slow'));
+  if (!processLog) process.on('uncaughtExceptionMonitor', logAndExit);
+  processLog = log.unfiltered;
+  return log;
+}
+
+/** Creates a logger that passes each entry to `write` as a line of JSON. */
+export function createLogTo(
+  initialLevel: Level,
+  write: (line: string) => void,
+): DaemonLog & { readonly unfiltered: PinoLogger } {
+  let least = LEVELS.indexOf(initialLevel);
+  const isOn = (level: Level): boolean => LEVELS.indexOf(level) >= least;
+  const unfiltered = pino(
     {
       level: 'debug',
       base: null,
       timestamp: pino.stdTimeFunctions.isoTime,
       formatters: { level: (label) => ({ level: label }) },
     },
-    stream,
+    { write },
   );
-  unblockOutput((lines) => log.warn({ lines }, 'dropped log lines because the log reader was too slow'));
-  if (!processLog) process.on('uncaughtExceptionMonitor', logAndExit);
-  processLog = log;
-  return { ...wrap(log, isOn), setLevel: (level) => void (least = LEVELS.indexOf(level)) };
+  return { ...wrap(unfiltered, isOn), unfiltered, setLevel: (level) => void (least = LEVELS.indexOf(level)) };
 }
 
 /** Node.js would otherwise print the error itself, and block on a slow reader. */

@@ -33,7 +33,7 @@ interface Screen {
   readonly rows?: number;
 }
 
-interface TerminalStreams {
+export interface TerminalStreams {
   readonly out: Screen;
   readonly err: Screen;
 }

@@ -1,7 +1,7 @@
 import { readdir, statfs } from 'node:fs/promises';
 import { digestBackend } from '@quarry/content';
 import type { PeerId, CacheUsage } from '@quarry/content';
-import { openFileLimit, systemClock } from '@quarry/runtime';
+import { openFileLimit } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger } from '@quarry/runtime';
 import type { StreamEvent } from '@quarry/tracker';
 import type { HostOutage } from '../common/call-types.ts';
@@ -18,16 +18,17 @@ export function openMetrics(
     directory,
     metricSpecs,
     logger,
-  }: { readonly directory: string; readonly metricSpecs: MetricTable; readonly logger: Logger },
+    clock,
+  }: { readonly clock: Clock; readonly directory: string; readonly metricSpecs: MetricTable; readonly logger: Logger },
   lifecycle: Lifecycle,
 ): { readonly metrics: Metrics; readonly observe: (stream: StreamEvent) => void } {
   const metrics = createMetrics(metricSpecs, (error) => logger.warn('cannot read a metric', { error }));
-  const loop = createEventLoopMonitor({ clock: systemClock });
+  const loop = createEventLoopMonitor({ clock });
   lifecycle.onClose('the event loop monitor', () => loop.close());
   metrics.onScrape(async () => {
     await setProcessMetrics(metrics);
     metrics.set('quarry_event_loop_lag_seconds', loop.worstLagMs() / 1000);
-    metrics.set('quarry_time_seconds', systemClock.wallMs() / 1000);
+    metrics.set('quarry_time_seconds', clock.wallMs() / 1000);
   });
   metrics.onScrape(async () => {
     const { bavail, blocks, bsize } = await statfs(directory);

@@ -30,11 +30,12 @@ type TokenSource = (refused?: string) => Promise<string>;
 /** Returns undefined if no credentials are configured. */
 function openKeystone(
   { credentialsFile, cloud, caFile, idleTimeoutMs }: Config['origin'],
+  clock: Clock,
   lifecycle: Lifecycle,
 ): KeystoneTokens | undefined {
   if (credentialsFile === '') return undefined;
   const read = () => readCredentials(credentialsFile, process.env, cloud);
-  const tokens = createKeystoneTokens({ clock: systemClock, read }, { caFile, idleTimeoutMs });
+  const tokens = createKeystoneTokens({ clock, read }, { caFile, idleTimeoutMs });
   lifecycle.onClose('Keystone', () => tokens.close());
   return tokens;
 }
@@ -60,6 +61,7 @@ export function withRetries(origin: Origin, clock: Clock): Origin {
 /** Opens the configured origin. `glance` is set if it is Glance, and `token` if Glance requires one. */
 export function openOrigin(
   config: Config['origin'],
+  clock: Clock,
   lifecycle: Lifecycle,
 ): {
   readonly origin: Origin | undefined;
@@ -67,7 +69,7 @@ export function openOrigin(
   readonly token?: TokenSource | undefined;
 } {
   const { kind, path, url, caFile, idleTimeoutMs } = config;
-  const deps = { clock: systemClock };
+  const deps = { clock };
   const closed = <Opened extends Origin>(origin: Opened): Opened => {
     lifecycle.onClose(`the origin (${origin.kind})`, () => origin.close());
     return origin;
@@ -81,7 +83,7 @@ export function openOrigin(
     }
     case 'glance': {
       checkCaCertificates(config);
-      const token = tokenFrom(config, openKeystone(config, lifecycle));
+      const token = tokenFrom(config, openKeystone(config, clock, lifecycle));
       const glance = closed(createGlanceOrigin({ ...deps, token }, { url, idleTimeoutMs, caFile }));
       return { origin: glance, glance, token };
     }
@@ -97,7 +99,7 @@ export function openImageFinder(
   config: Config,
   options: Omit<SourceOptions, 'guard'> & Abortable,
 ): (what: readonly string[]) => Promise<ScanSource[]> {
-  const { origin } = openOrigin(withCaCertificates(config).origin, options.lifecycle);
+  const { origin } = openOrigin(withCaCertificates(config).origin, systemClock, options.lifecycle);
   // Nothing is published here, so reading Glance's own files is allowed.
   return (what) => imageSources(what, origin, { ...options, guard: (opened) => opened });
 }

@@ -3,7 +3,6 @@
  * certificate.
  */
 import { access, readdir, rename } from 'node:fs/promises';
-import { hostname } from 'node:os';
 import { join } from 'node:path';
 import {
   certify,
@@ -32,7 +31,11 @@ const SAVE_AGAIN_MS = 5000;
  */
 export async function openCredentials(
   deps: Base,
-  { openDirectory, mayBeUnsaved }: { readonly openDirectory: () => Promise<void>; readonly mayBeUnsaved: boolean },
+  {
+    hostName,
+    openDirectory,
+    mayBeUnsaved,
+  }: { readonly hostName: string; readonly openDirectory: () => Promise<void>; readonly mayBeUnsaved: boolean },
   lifecycle: Lifecycle,
 ): Promise<Credentials & { readonly clusterKey: ClusterKey | undefined }> {
   const { config, role } = deps;
@@ -62,7 +65,7 @@ export async function openCredentials(
     if (!isTolerated(error) || !(await isMissing(identityFileOf(config)))) throw error;
     identity = await createUnsavedIdentity(deps, lifecycle);
   }
-  return { ...(await certify(identity, { role, name: hostname(), zone: config.node.zone }, clusterKey)), clusterKey };
+  return { ...(await certify(identity, { role, name: hostName, zone: config.node.zone }, clusterKey)), clusterKey };
 }
 
 function identityFileOf({ node }: Config): string {

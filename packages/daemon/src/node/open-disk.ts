@@ -33,13 +33,17 @@ export type Disk = Awaited<ReturnType<typeof openDisk>>;
  * Opens the data directory. `isCacheOptional` is set for a daemon that serves Nova, which must start and keep running
  * even if its disk is full or failing.
  */
-export async function openDisk(base: Base, { isCacheOptional = false }, lifecycle: Lifecycle) {
+export async function openDisk(
+  base: Base,
+  { hostName, isCacheOptional = false }: { readonly hostName: string; readonly isCacheOptional?: boolean },
+  lifecycle: Lifecycle,
+) {
   const { config, role, clock, warnings } = base;
   const { dataDirectory } = config.node;
   // The cache is considered hung after the same time that a download waits for the swarm.
   const hangMs = Math.max(MIN_HANG_MS, config.gateway.stallMs / 3);
   await refuseOtherFormat(clock, dataDirectory, hangMs);
-  const keyOptions = { openDirectory: () => openDirectory(dataDirectory), mayBeUnsaved: isCacheOptional };
+  const keyOptions = { hostName, openDirectory: () => openDirectory(dataDirectory), mayBeUnsaved: isCacheOptional };
   const credentials = await openCredentials(base, keyOptions, lifecycle);
   const { identity, certificate } = credentials;
   // A node also signs records, but without the cluster key they are only offers to the seeders.

@@ -207,8 +207,8 @@ async function openImageLifecycle(
 }
 
 /** Opens the rate-limited origin, and provides access to the files specified in `quarry seed`. */
-function openSources({ config, logger }: Base, { swarm }: Cluster, lifecycle: Lifecycle) {
-  const { origin: opened, glance, token } = openOrigin(config.origin, lifecycle);
+function openSources({ config, clock, logger }: Base, { swarm }: Cluster, lifecycle: Lifecycle) {
+  const { origin: opened, glance, token } = openOrigin(config.origin, clock, lifecycle);
   /** Applied to every origin that the daemon opens. All images from an origin other than Glance are public. */
   const guard = (source: Origin): Origin => withoutRawImageNames(glance ? source : withoutOpenStackFiles(source));
   const origin = opened && limitedOrigin(guard(opened), swarm);

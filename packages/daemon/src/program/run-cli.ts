@@ -1,4 +1,4 @@
-import { codesOf, isCodedError, messageOf, printableData, systemClock } from '@quarry/runtime';
+import { codesOf, isCodedError, messageOf, printableData } from '@quarry/runtime';
 import { Command, CommanderError } from 'commander';
 import { configKeys, settingCatalog } from '../catalogs.ts';
 import { allCommands, groupCommands, helpFormat } from '../cli/command-help.ts';
@@ -16,6 +16,7 @@ import { findConfig } from '../config/config-files.ts';
 import { loadConfig } from '../load-config.ts';
 import { version } from '../version.ts';
 import { addConfigFlags, clientKeys, clientOf, configOf, flagsOf } from './flags.ts';
+import { thisProcess, type HostProcess } from './host-process.ts';
 import { runDaemon } from './run-daemon.ts';
 
 /**
@@ -26,28 +27,34 @@ export async function runCli(
   cliArgs: readonly string[],
   signal: AbortSignal,
   extendShutdownTimeout: (ms: number) => void,
+  host: HostProcess = thisProcess(),
 ): Promise<number> {
+  const { clock } = host;
   const terminal = (isJson = program.opts<{ json?: boolean }>().json === true) =>
-    createTerminal({ out: process.stdout, err: process.stderr }, systemClock, { isJson });
-  const program: Command = createProgram({
-    clock: systemClock,
-    signal,
-    extendShutdownTimeout,
-    terminal: () => terminal(),
-  });
+    createTerminal(host, clock, { isJson });
+  let exitCode: number = exitCodes.ok.code;
+  const context = { clock, signal, extendShutdownTimeout, terminal: () => terminal() };
+  const program: Command = createProgram(context, { host, setExitCode: (code) => void (exitCode = code) });
   try {
     await program.parseAsync(cliArgs, { from: 'user' });
-    return typeof process.exitCode === 'number' ? process.exitCode : exitCodes.ok.code;
+    return exitCode;
   } catch (thrown) {
     if (thrown instanceof CommanderError) return thrown.exitCode === 0 ? exitCodes.ok.code : exitCodes.usage.code;
     // A connection closed by Ctrl-C fails with "reset", so report the interruption instead.
     const error: unknown = signal.aborted && !isCodedError(thrown) ? signal.reason : thrown;
-    return reportError(error, terminal());
+    return reportError(error, terminal(), host);
   }
 }
 
+interface Invocation extends Pick<Session, 'setExitCode'> {
+  readonly host: HostProcess;
+}
+
 /** Creates all commands and their help text. The man page is generated from them too. */
-export function createProgram(context: CliContext): Command {
+export function createProgram(
+  context: CliContext,
+  invocation: Invocation = { host: thisProcess(), setExitCode: () => {} },
+): Command {
   const program = new Command('quarry');
   program
     .description(
@@ -61,6 +68,8 @@ export function createProgram(context: CliContext): Command {
     .addHelpText('after', '\nRun "quarry COMMAND --help" for options and examples.')
     .configureHelp(helpFormat)
     .configureOutput({
+      writeOut: (text) => void invocation.host.out.write(text),
+      writeErr: (text) => void invocation.host.err.write(text),
       outputError: (text, write) =>
         write(
           printableLines(
@@ -72,7 +81,7 @@ export function createProgram(context: CliContext): Command {
     })
     .helpCommand(false)
     .exitOverride();
-  const cli = createCli(program, context);
+  const cli = createCli(program, context, invocation);
   for (const feature of features) feature.addCommands?.(cli);
   groupCommands(program);
   for (const command of allCommands(program)) {
@@ -87,7 +96,7 @@ export function createProgram(context: CliContext): Command {
 }
 
 /** Prints an error to stderr and returns the corresponding exit code. */
-export function reportError(error: unknown, { isJson }: { readonly isJson: boolean }): number {
+export function reportError(error: unknown, { isJson }: { readonly isJson: boolean }, { err }: HostProcess): number {
   const code = codesOf(error)[0] ?? (error instanceof Interrupted ? 'INTERRUPTED' : 'INTERNAL');
   const message = messageOf(error);
   const details = isCodedError(error) ? error.details : {};
@@ -100,7 +109,7 @@ export function reportError(error: unknown, { isJson }: { readonly isJson: boole
       ? [JSON.stringify({ error: { code, message, details } }, redactStrings)]
       : [`quarry: ${message} [${code}]`, ...more, ...stack].map(redact),
   );
-  process.stderr.write(isLoggingToJournal() ? withPriority('error', text) : text);
+  err.write(isLoggingToJournal() ? withPriority('error', text) : text);
   return exitCodeFor(error);
 }
 
@@ -108,7 +117,7 @@ function redactStrings(_key: string, value: unknown): unknown {
   return typeof value === 'string' ? redact(value) : value;
 }
 
-export function createCli(program: Command, context: CliContext): Cli {
+function createCli(program: Command, context: CliContext, invocation: Invocation): Cli {
   return {
     program,
     catalog: settingCatalog,
@@ -116,12 +125,12 @@ export function createCli(program: Command, context: CliContext): Cli {
       const keys = hasAllSettings ? configKeys : [...clientKeys, ...settings];
       if (!hasNoDaemon) addConfigFlags(command, keys, ['node.dataDirectory', ...settings]);
       else if (settings.length > 0) addConfigFlags(command, settings, settings);
-      command.action(() => action(createSession(command, context), command.opts(), command.args));
+      command.action(() => action(createSession(command, context, invocation), command.opts(), command.args));
     },
   };
 }
 
-function createSession(command: Command, context: CliContext): Session {
+function createSession(command: Command, context: CliContext, { host, setExitCode }: Invocation): Session {
   const terminal = context.terminal();
   const usual = { signal: context.signal, onProgress: (progress: Progress) => terminal.progress(progress) };
   let client: ControlClient | undefined;
@@ -132,6 +141,8 @@ function createSession(command: Command, context: CliContext): Session {
   return {
     ...context,
     terminal,
+    hostName: host.hostName,
+    setExitCode,
     send,
     async print(result, toText) {
       const known = terminal.isJson ? undefined : printableData(await send(showNames));
@@ -142,6 +153,6 @@ function createSession(command: Command, context: CliContext): Session {
     configIn: (file) => loadConfig({ file: findConfig(file), flags: flagsOf(command) }),
     previewConfig: (file, draft, flags) => loadConfig({ file, draft, flags }),
     flags: () => flagsOf(command),
-    runDaemon: (run) => runDaemon(run, context),
+    runDaemon: (run) => runDaemon(run, context, host),
   };
 }

@@ -8,9 +8,7 @@ import { errorCode, isCodedError, isDiskFault, untilAborted } from '@quarry/runt
 import type { Logger } from '@quarry/runtime';
 import type { CliContext, DaemonRun } from '../cli/feature-cli.ts';
 import { leavingLine } from '../cli/leaving-line.ts';
-import { createLog } from '../cli/log.ts';
 import type { DaemonLog } from '../cli/log.ts';
-import { skipOutputCheck } from '../cli/standard-streams.ts';
 import type { Terminal } from '../cli/terminal.ts';
 import { DaemonError } from '../common/daemon-error.ts';
 import { createServiceManager } from '../common/systemd.ts';
@@ -18,6 +16,7 @@ import { createWarnings } from '../common/warnings.ts';
 import type { RunningDaemon } from '../compose.ts';
 import type { Config } from '../config/config.ts';
 import * as api from '../control/control-api.ts';
+import type { HostProcess } from './host-process.ts';
 import { startWithGateway, type GatewayStartOptions } from './start-with-gateway.ts';
 
 /** How often a draining seeder logs why it has not stopped yet. */
@@ -29,14 +28,16 @@ const AFTER_DRAIN_MS = 8 * 60_000;
 export async function runDaemon(
   { role, readConfig, hasStandby, onReady }: DaemonRun,
   context: CliContext,
+  host: HostProcess,
 ): Promise<void> {
   const config = readConfig();
-  const logger = createLog(config.log);
+  const logger = host.createLog(config.log);
   const isSeeder = role === 'seeder';
   if (isSeeder) await createMissingKey(config, logger);
-  const { daemon, service, allowDrain } = await startService(context, config, { role, logger, hasStandby });
+  const { daemon, service, allowDrain } = await startService(context, config, host, { role, logger, hasStandby });
   try {
-    reloadOnHangup(daemon, readConfig, logger);
+    // Do this before reporting readiness, because SIGHUP kills a process that has no handler.
+    host.onReloadRequest(() => void reload(daemon, readConfig, logger));
     announceReady(daemon, config, context.terminal());
     service.ready('ready');
     await onReady?.(daemon);
@@ -77,6 +78,7 @@ async function createMissingKey({ node, network }: Config, logger: Logger): Prom
 async function startService(
   context: CliContext,
   config: Config,
+  { hostName, surviveErrors }: HostProcess,
   options: Pick<GatewayStartOptions, 'role' | 'logger' | 'hasStandby'>,
 ) {
   const { logger } = options;
@@ -85,9 +87,8 @@ async function startService(
   // The status would not do: it reads files, so it waits for the thread pool, which a hung disk can exhaust.
   const isAlive = async (): Promise<unknown> => await daemon?.call(api.showNames);
   const service = createServiceManager({ clock, logger, environment: process.env, isAlive });
-  const warnings = createWarnings({ logger });
-  skipOutputCheck();
-  process.removeAllListeners('uncaughtException').on('uncaughtException', (error) => {
+  const warnings = createWarnings({ logger, clock });
+  surviveErrors((error) => {
     if (!isDiskFault(error))
       warnings.set('bug', 'a task in this daemon failed unexpectedly. Check the log and restart the daemon');
     logger.error('a task failed unexpectedly; the daemon will keep running', { error });
@@ -101,7 +102,15 @@ async function startService(
     allowDrain();
     logger.info("delaying shutdown until Nova's transfers finish; a second signal interrupts them", { requests });
   };
-  daemon = await startWithGateway(context, config, { ...options, signal, service, warnings, onDraining });
+  daemon = await startWithGateway(context, config, {
+    ...options,
+    clock,
+    hostName,
+    signal,
+    service,
+    warnings,
+    onDraining,
+  });
   return { daemon, service, allowDrain };
 }
 
@@ -149,23 +158,16 @@ function announceReady(daemon: RunningDaemon, config: Config, terminal: Terminal
   );
 }
 
-/**
- * Reloads the configuration on SIGHUP (`systemctl reload`), except in a terminal, where SIGHUP terminates the daemon as
- * usual. Call this before the daemon reports that it is ready, because SIGHUP kills a process that has no handler.
- */
-function reloadOnHangup(daemon: RunningDaemon, readConfig: () => Config, logger: DaemonLog): void {
-  if (process.stderr.isTTY) return;
-  const reload = async (): Promise<void> => {
+/** Handles `systemctl reload`. Never rejects. */
+async function reload(daemon: RunningDaemon, readConfig: () => Config, logger: DaemonLog): Promise<void> {
+  try {
     const config = readConfig();
     const { applied, needRestart } = await daemon.reload(config);
     logger.setLevel(config.log.level);
     logger.info('configuration reloaded', { applied });
     if (needRestart.length > 0)
       logger.warn('some changed settings require a restart of the daemon', { settings: needRestart });
-  };
-  process.on('SIGHUP', () => {
-    reload().catch((error: unknown) => {
-      logger.error('the configuration is invalid; keeping the current settings', { error });
-    });
-  });
+  } catch (error) {
+    logger.error('the configuration is invalid; keeping the current settings', { error });
+  }
 }

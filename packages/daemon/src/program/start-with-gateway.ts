@@ -1,12 +1,4 @@
-import {
-  backoffMs,
-  codesOf,
-  createLifecycle,
-  isCodedError,
-  isDiskFault,
-  messageOf,
-  systemClock,
-} from '@quarry/runtime';
+import { backoffMs, codesOf, createLifecycle, isCodedError, isDiskFault, messageOf } from '@quarry/runtime';
 import type { Lifecycle } from '@quarry/runtime';
 import type { CliContext } from '../cli/feature-cli.ts';
 import { DaemonError } from '../common/daemon-error.ts';
@@ -46,7 +38,7 @@ export async function startWithGateway(
   const { credentialsFile } = config.origin;
   // The credentials may specify the CA certificates for Glance.
   const named = credentialsFile === '' ? config : (await import('../node/image-sources.ts')).withCaCertificates(config);
-  const gateway = await openGateway(named, { clock: systemClock, logger, warnings }, { hasStandby, onDraining });
+  const gateway = await openGateway(named, { clock: context.clock, logger, warnings }, { hasStandby, onDraining });
   const waiting = createLifecycle();
   let problem: string | undefined;
   const report = (reason: string): void => {

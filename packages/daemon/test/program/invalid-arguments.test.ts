@@ -23,7 +23,6 @@ async function run(...args: string[]): Promise<{ code: number; out: string; err:
   capture(process.stdout, 'out');
   capture(process.stderr, 'err');
   const code = await runCli(args, new AbortController().signal, () => {});
-  process.exitCode = undefined; // some commands set it, and other tests share this process
   return { code, ...printed };
 }
 

@@ -2,16 +2,19 @@ import { randomUUID } from 'node:crypto';
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { showStatus } from '@quarry/daemon';
+import {
+  createShapedLink,
+  findFreePort,
+  nodeCommand,
+  pollUntilSolved,
+  runToEnd,
+  serveGlance,
+  startDaemon,
+  type RunningDaemon,
+} from '@quarry/rig';
 import { systemClock as clock } from '@quarry/runtime';
 import type { Lifecycle } from '@quarry/runtime';
-import { serveGlance } from '../glance/serve-glance.ts';
 import { glanceSeederArgs } from '../quarry/glance-seeder.ts';
-import { findFreePort } from '../toolkit/free-port.ts';
-import { nodeCommand, runToEnd } from '../toolkit/processes.ts';
-import { createShapedLink } from '../toolkit/shaped-link.ts';
-import { startDaemon } from '../toolkit/start-daemon.ts';
-import type { RunningDaemon } from '../toolkit/start-daemon.ts';
-import { pollUntilSolved } from '../toolkit/timeouts.ts';
 import { createImageClient } from '../glance/image-client.ts';
 import type { ImageClient } from '../glance/image-client.ts';
 import type { DemoImage } from './demo-images.ts';

@@ -5,12 +5,11 @@ import { open, stat } from 'node:fs/promises';
 import type { FileHandle } from 'node:fs/promises';
 import { basename, join, resolve } from 'node:path';
 import { findFormats, measureQcow2, SIGNATURE_BYTES } from '@quarry/content';
+import { findCommand, makeImages, runToEnd } from '@quarry/rig';
 import { errorCode, messageOf } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import { commands } from '@quarry/scenario';
 import { LoadTestError } from '../load-test-error.ts';
-import { makeImages } from '../toolkit/images.ts';
-import { findCommand, runToEnd } from '../toolkit/processes.ts';
 import type { DemoDisplay } from './demo-report.ts';
 
 export interface ImageSize {

@@ -5,9 +5,8 @@
 import { link, readFile, symlink } from 'node:fs/promises';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
+import { createEmbeddedGlance, type EmbeddedGlanceOptions, type EmbeddedImage, type GlanceFailure } from '@quarry/rig';
 import { systemClock } from '@quarry/runtime';
-import { createEmbeddedGlance } from './embedded-glance.ts';
-import type { EmbeddedGlanceOptions, EmbeddedImage, GlanceFailure } from './embedded-glance.ts';
 
 /** Contents of the JSON file that is passed to the program as its argument. */
 export interface GlancePlan extends EmbeddedGlanceOptions {

@@ -5,11 +5,11 @@ import { request as httpRequest } from 'node:http';
 import type { IncomingMessage } from 'node:http';
 import { text } from 'node:stream/consumers';
 import { pipeline } from 'node:stream/promises';
+import type { GeneratedImage } from '@quarry/rig';
 import type { Abortable } from '@quarry/runtime';
 import { createImageRequest, deleteRequest, shelveRequests, unshelveRequests } from './nova-requests.ts';
 import type { NovaRequest } from './nova-requests.ts';
 import { LoadTestError } from '../load-test-error.ts';
-import type { GeneratedImage } from '../toolkit/images.ts';
 
 /**
  * Sends Nova's image requests to Glance or a gateway without using curl. Rejects with STORM_PART_FAILED on an HTTP

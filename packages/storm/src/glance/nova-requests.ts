@@ -3,11 +3,11 @@
  * connection.
  */
 import { createHash, randomUUID } from 'node:crypto';
+import { runToEnd } from '@quarry/rig';
 import { unlessAborted } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import type { Place } from '../network/test-network.ts';
 import { LoadTestError } from '../load-test-error.ts';
-import { runToEnd } from '../toolkit/processes.ts';
 
 export interface NovaRequest {
   readonly method: 'GET' | 'POST' | 'PATCH' | 'PUT' | 'DELETE';

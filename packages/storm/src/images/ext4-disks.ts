@@ -2,9 +2,9 @@
 import { mkdir, open, rm, truncate, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { limits } from '@quarry/content';
+import { findCommand, runToEnd } from '@quarry/rig';
 import { createSeededRandom, type Abortable, type Random } from '@quarry/runtime';
 import { LoadTestError } from '../load-test-error.ts';
-import { findCommand, runToEnd } from '../toolkit/processes.ts';
 import { addRepeats, PARTITION_AT, randomData, SECTOR_BYTES, writePartitionTable } from './guest-data.ts';
 
 export interface BaseImageDisk {

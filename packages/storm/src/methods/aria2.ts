@@ -1,10 +1,9 @@
 import { writeFile } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
+import { nodeCommand, SCRIPT_EXTENSION, startProcess, type RunningProcess } from '@quarry/rig';
 import type { MethodRun, DownloadMethod, RunContext, WatchedProcess } from '../download-method.ts';
 import { placeOf } from '../network/test-network.ts';
 import { LoadTestError } from '../load-test-error.ts';
-import { nodeCommand, SCRIPT_EXTENSION, startProcess } from '../toolkit/processes.ts';
-import type { RunningProcess } from '../toolkit/processes.ts';
 import { createHostClients, faultOnHosts, shelveFromHost } from './host-clients.ts';
 import { writeTorrent } from './torrent.ts';
 

@@ -1,4 +1,5 @@
 import { showMetrics } from '@quarry/daemon';
+import { within } from '@quarry/rig';
 import type { Abortable } from '@quarry/runtime';
 import type { Storm, StormUnshelve } from '@quarry/scenario';
 import type { MethodRun, DownloadMethod, ProcessFault, RunContext } from '../download-method.ts';
@@ -16,7 +17,6 @@ import type { PreloadPlan } from '../quarry/plan-preload.ts';
 import { startCluster } from '../quarry/start-cluster.ts';
 import type { LoadTestCluster } from '../quarry/start-cluster.ts';
 import { uploadWarmUpImages, warmUp } from '../quarry/warm-up.ts';
-import { within } from '../toolkit/timeouts.ts';
 
 /** Timeout for collecting statistics, because a daemon that is suspended by a `stall` fault never responds. */
 const STATS_TIMEOUT_MS = 30_000;

@@ -1,16 +1,23 @@
 import { existsSync } from 'node:fs';
 import { link, mkdir, rename, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
+import {
+  acceptDownload,
+  acquireLock,
+  basePathOf,
+  daemonEnvironment,
+  daemonFlags,
+  makeDisk,
+  openLikeNova,
+  runToEnd,
+  spawnWriter,
+} from '@quarry/rig';
 import { unlessAborted, type Abortable } from '@quarry/runtime';
 import type { StormUnshelve } from '@quarry/scenario';
 import type { MethodRun, DownloadMethod, RunContext, WatchedProcess } from '../download-method.ts';
 import { instanceOf } from '../glance/nova-requests.ts';
 import { placeOf } from '../network/test-network.ts';
-import { acceptDownload, basePathOf, acquireLock, makeDisk, openLikeNova } from '../nova-compute.ts';
 import { downloadsOf, hasRuns } from '../workload.ts';
-import { runToEnd } from '../toolkit/processes.ts';
-import { spawnWriter } from '../toolkit/spawn-writer.ts';
-import { daemonEnvironment, daemonFlags } from '../toolkit/start-daemon.ts';
 
 /**
  * Wraps a download method so that an unshelve ends only when the instance's disk is ready. That disk becomes the

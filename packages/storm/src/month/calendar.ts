@@ -1,7 +1,7 @@
 import { readFile, rename, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { nodeCommand, runToEnd } from '@quarry/rig';
 import { systemClock } from '@quarry/runtime';
-import { nodeCommand, runToEnd } from '../toolkit/processes.ts';
 import type { CalendarStep } from './shifted-machine.ts';
 
 export const HOUR_MS = 3_600_000;

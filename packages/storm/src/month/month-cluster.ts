@@ -5,16 +5,21 @@
 import { mkdir, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { showStatus } from '@quarry/daemon';
+import {
+  daemonEnvironment,
+  daemonFlags,
+  findFreePort,
+  nodeEnvironment,
+  pollUntilSolved,
+  runToEnd,
+  spawnWriter,
+  startDaemon,
+  type RunningDaemon,
+  type RunningProcess,
+} from '@quarry/rig';
 import { systemClock as clock } from '@quarry/runtime';
 import type { Abortable, Lifecycle } from '@quarry/runtime';
 import { LoadTestError } from '../load-test-error.ts';
-import { findFreePort } from '../toolkit/free-port.ts';
-import { runToEnd } from '../toolkit/processes.ts';
-import type { RunningProcess } from '../toolkit/processes.ts';
-import { spawnWriter } from '../toolkit/spawn-writer.ts';
-import { daemonEnvironment, daemonFlags, nodeEnvironment, startDaemon } from '../toolkit/start-daemon.ts';
-import type { RunningDaemon } from '../toolkit/start-daemon.ts';
-import { pollUntilSolved } from '../toolkit/timeouts.ts';
 import type { Calendar } from './calendar.ts';
 import type { MachineFault, MonthPlan } from './plan-month.ts';
 

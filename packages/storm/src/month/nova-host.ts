@@ -2,12 +2,11 @@
 import { existsSync } from 'node:fs';
 import { mkdir, readdir, rm, writeFile } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
+import { acceptDownload, acquireLock, basePathOf, makeDisk, runToEnd } from '@quarry/rig';
 import { createKeyedSemaphore, systemClock as clock } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import { createImageClient } from '../glance/image-client.ts';
 import { instanceOf } from '../glance/nova-requests.ts';
-import { acceptDownload, acquireLock, basePathOf, makeDisk } from '../nova-compute.ts';
-import { runToEnd } from '../toolkit/processes.ts';
 import type { Withdrawal } from './golden-images.ts';
 import type { GuestWrite } from './guest-disks.ts';
 

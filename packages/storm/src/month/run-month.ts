@@ -1,11 +1,10 @@
 import { mkdir, mkdtemp, realpath, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { findCommand, makeDaemonBundle } from '@quarry/rig';
 import { createLifecycle } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import { LoadTestError } from '../load-test-error.ts';
-import { findCommand } from '../toolkit/processes.ts';
-import { makeDaemonBundle } from '../toolkit/daemon-bundle.ts';
 import { awaitIdle } from './await-idle.ts';
 import { createCalendar } from './calendar.ts';
 import { findPrivateBytes } from './find-private-bytes.ts';

@@ -1,11 +1,10 @@
 import { spawnSync } from 'node:child_process';
 import { readdir, stat } from 'node:fs/promises';
 import { join } from 'node:path';
+import { findCommand, runToEnd, startTicksOf } from '@quarry/rig';
 import { errorCode } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
 import { LoadTestError } from '../load-test-error.ts';
-import { startTicksOf } from '../toolkit/process-usage.ts';
-import { findCommand, runToEnd } from '../toolkit/processes.ts';
 
 const NAMESPACES = '/run/netns';
 let networks = 0;

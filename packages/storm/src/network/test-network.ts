@@ -1,7 +1,7 @@
+import { runToEnd } from '@quarry/rig';
 import { createSemaphore } from '@quarry/runtime';
 import type { Abortable, Clock, Lifecycle } from '@quarry/runtime';
 import { LoadTestError } from '../load-test-error.ts';
-import { runToEnd } from '../toolkit/processes.ts';
 import {
   buildNetwork,
   inFabric,

@@ -1,8 +1,8 @@
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { pollUntilSolved } from '@quarry/rig';
 import type { RunContext } from '../download-method.ts';
 import { LoadTestError } from '../load-test-error.ts';
-import { pollUntilSolved } from '../toolkit/timeouts.ts';
 import type { ClusterDaemon } from './start-cluster.ts';
 
 const POLL_MS = 500;

@@ -1,5 +1,5 @@
+import { memoryOf, usageOfThreads, usageOfTree } from '@quarry/rig';
 import type { WatchedProcess } from '../download-method.ts';
-import { memoryOf, usageOfThreads, usageOfTree } from '../toolkit/process-usage.ts';
 
 interface Cost {
   readonly cpuSeconds: number;

@@ -1,9 +1,8 @@
+import { peakRssMiBOf, runToEnd } from '@quarry/rig';
 import type { Abortable } from '@quarry/runtime';
 import type { RunContext } from '../download-method.ts';
 import { placeOf } from '../network/test-network.ts';
 import { LoadTestError } from '../load-test-error.ts';
-import { peakRssMiBOf } from '../toolkit/process-usage.ts';
-import { runToEnd } from '../toolkit/processes.ts';
 import type { LoadTestCluster } from './start-cluster.ts';
 
 const SAMPLE_MS = 100;

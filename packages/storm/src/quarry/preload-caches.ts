@@ -1,5 +1,6 @@
 import { limits } from '@quarry/content';
 import { showPins, showStatus, startPrefetch } from '@quarry/daemon';
+import { pollUntilSolved } from '@quarry/rig';
 import { counted, createSemaphore, type Abortable } from '@quarry/runtime';
 import { imageBytesOf, type Storm } from '@quarry/scenario';
 import type { RunContext } from '../download-method.ts';
@@ -9,7 +10,6 @@ import { placeOf } from '../network/test-network.ts';
 import { baseOf } from '../source-images.ts';
 import { chunksOf } from '../source-images.ts';
 import { LoadTestError } from '../load-test-error.ts';
-import { pollUntilSolved } from '../toolkit/timeouts.ts';
 import { awaitLogged } from './await-logged.ts';
 import { gatewayUrl } from './node-flags.ts';
 import type { PreloadPlan, PlannedRead } from './plan-preload.ts';

@@ -2,17 +2,22 @@ import { mkdir, statfs, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { showStatus } from '@quarry/daemon';
 import type { DaemonStatus } from '@quarry/daemon';
+import {
+  daemonEnvironment,
+  daemonFlags,
+  makeDaemonBundle,
+  nodeEnvironment,
+  pollUntilSolved,
+  runToEnd,
+  startDaemon,
+  type RunningDaemon,
+  type RunningProcess,
+} from '@quarry/rig';
 import { createSemaphore, type Abortable } from '@quarry/runtime';
 import type { RunContext, WatchedProcess } from '../download-method.ts';
 import { placeOf } from '../network/test-network.ts';
 import type { Place } from '../network/test-network.ts';
 import { LoadTestError } from '../load-test-error.ts';
-import { makeDaemonBundle } from '../toolkit/daemon-bundle.ts';
-import { runToEnd } from '../toolkit/processes.ts';
-import type { RunningProcess } from '../toolkit/processes.ts';
-import { daemonEnvironment, daemonFlags, nodeEnvironment, startDaemon } from '../toolkit/start-daemon.ts';
-import type { RunningDaemon } from '../toolkit/start-daemon.ts';
-import { pollUntilSolved } from '../toolkit/timeouts.ts';
 import { nodeArgs, seederArgs } from './node-flags.ts';
 import type { ClusterPlan } from './node-flags.ts';
 

@@ -1,12 +1,12 @@
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { evictPacks, showStatus } from '@quarry/daemon';
+import { pollUntilSolved } from '@quarry/rig';
 import type { Storm } from '@quarry/scenario';
 import type { RunContext } from '../download-method.ts';
 import { curl, curlArguments, deleteRequest, unshelveRequests, type NovaRequest } from '../glance/nova-requests.ts';
 import { MAX_RESPONSIVE_HOSTS, type Place } from '../network/test-network.ts';
 import { chunksOf, writeRuns } from '../source-images.ts';
-import { pollUntilSolved } from '../toolkit/timeouts.ts';
 import type { Via } from './collect-stats.ts';
 import { runFetch } from './fetch-command.ts';
 import { gatewayUrl } from './node-flags.ts';

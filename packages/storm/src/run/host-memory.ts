@@ -1,6 +1,5 @@
+import { peaksOfTree, type ProcessPeak } from '@quarry/rig';
 import type { WatchedProcess } from '../download-method.ts';
-import { peaksOfTree } from '../toolkit/process-usage.ts';
-import type { ProcessPeak } from '../toolkit/process-usage.ts';
 
 /**
  * Returns the highest peak memory of any host since its processes started, in MiB. It reads the per-process peaks that

@@ -1,5 +1,6 @@
 import { cp, mkdir, readdir, rm } from 'node:fs/promises';
 import { dirname, join, relative } from 'node:path';
+import { cpuSecondsOfChildren, findCommand, readMachineTime } from '@quarry/rig';
 import { createLifecycle, createSemaphore, errorCode, messageOf } from '@quarry/runtime';
 import { awaitedUnshelves, bottleneckNameOf, shelvedBytesOf } from '@quarry/scenario';
 import type { Storm } from '@quarry/scenario';
@@ -10,8 +11,6 @@ import { FRAME_BYTES, FRAME_PAYLOAD_BYTES } from '../network/network-plan.ts';
 import { boundFor, describeWorkload, downloadsOf, neededStorm, plainShareOf } from '../workload.ts';
 import { cleanUp } from '../site.ts';
 import type { Site } from '../site.ts';
-import { cpuSecondsOfChildren, readMachineTime } from '../toolkit/process-usage.ts';
-import { findCommand } from '../toolkit/processes.ts';
 import { measureHostMemory } from './host-memory.ts';
 import { runStorm } from './run-storm.ts';
 import type { UnshelveOutcome } from './run-storm.ts';

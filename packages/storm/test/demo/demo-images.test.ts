@@ -1,10 +1,9 @@
 import { appendFile, mkdir, mkdtemp, rm, symlink, truncate, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { findCommand, makeImages, runToEnd } from '@quarry/rig';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest';
 import { ownImages } from '../../src/demo/demo-images.ts';
-import { makeImages } from '../../src/toolkit/images.ts';
-import { findCommand, runToEnd } from '../../src/toolkit/processes.ts';
 
 const DATA_BYTES = 2 * 2 ** 20;
 

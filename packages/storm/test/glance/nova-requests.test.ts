@@ -13,8 +13,8 @@ import {
   shelveSnapshot,
   unshelveRequests,
 } from '../../src/glance/nova-requests.ts';
-import { ID, serveGlance, TOKEN } from './served-glance.ts';
-import type { ServedGlance } from './served-glance.ts';
+import { ID, serveGlance, TOKEN } from '../../../rig/test/served-glance.ts';
+import type { ServedGlance } from '../../../rig/test/served-glance.ts';
 
 const BYTES = Uint8Array.from({ length: 200_000 }, (_, i) => (i * 11) % 253);
 let served: ServedGlance;

@@ -2,10 +2,9 @@ import { randomBytes } from 'node:crypto';
 import { mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { acceptDownload, makeDisk, runToEnd } from '@quarry/rig';
 import { expect, test } from 'vitest';
 import { describeWith } from '../../../../test/setup/describe-with.ts';
-import { acceptDownload, makeDisk } from '../../src/nova-compute.ts';
-import { runToEnd } from '../../src/toolkit/processes.ts';
 
 const { signal } = new AbortController();
 const qemuImg = (...args: readonly string[]): Promise<{ readonly stdout: string }> =>

@@ -1,9 +1,9 @@
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { startProcess } from '@quarry/rig';
 import { expect, onTestFinished, test } from 'vitest';
 import { createCalendar, DAY_MS } from '../../src/month/calendar.ts';
-import { startProcess } from '../../src/toolkit/processes.ts';
 
 const PROGRAM = `
   const { statSync, writeFileSync } = require('node:fs');

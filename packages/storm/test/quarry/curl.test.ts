@@ -3,8 +3,8 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { curlArguments, startCurl, unshelveRequests } from '../../src/glance/nova-requests.ts';
-import { ID, serveGlance, TOKEN } from '../glance/served-glance.ts';
-import type { ServedGlance } from '../glance/served-glance.ts';
+import { ID, serveGlance, TOKEN } from '../../../rig/test/served-glance.ts';
+import type { ServedGlance } from '../../../rig/test/served-glance.ts';
 
 const BYTES = Uint8Array.from({ length: 200_000 }, (_, i) => (i * 11) % 253);
 const here = { name: 'here', address: '127.0.0.1', zone: undefined, prefix: [] };

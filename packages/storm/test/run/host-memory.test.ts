@@ -1,6 +1,6 @@
+import { startProcess } from '@quarry/rig';
 import { expect, onTestFinished, test } from 'vitest';
 import { measureHostMemory, sumOfPeaks } from '../../src/run/host-memory.ts';
-import { startProcess } from '../../src/toolkit/processes.ts';
 
 test('counts shared program pages once when summing peak memory', () => {
   const peaks = [

@@ -33,7 +33,7 @@ function addCommands(cli: Cli): void {
 }
 
 async function runCompact(
-  { terminal, clock, signal, extendShutdownTimeout }: Session,
+  { terminal, clock, signal, extendShutdownTimeout, setExitCode }: Session,
   flags: { readonly rate: string; readonly dryRun?: boolean },
   [given = '']: readonly string[],
 ): Promise<void> {
@@ -48,8 +48,8 @@ async function runCompact(
     onProgress: (progress) => terminal.progress(progress),
   });
   terminal.result(report, reportText);
-  if (report.isStopped) process.exitCode = exitCodes.interrupted.code;
-  else if (report.failures.length > 0) process.exitCode = exitCodes.disk.code;
+  if (report.isStopped) setExitCode(exitCodes.interrupted.code);
+  else if (report.failures.length > 0) setExitCode(exitCodes.disk.code);
 }
 
 async function checkIsDirectory(path: string): Promise<void> {

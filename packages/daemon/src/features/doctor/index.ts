@@ -73,7 +73,7 @@ function addCommands(cli: Cli): void {
       }
       const health = healthOf(findings);
       terminal.result(health, (result) => toText(result, verbose === true));
-      process.exitCode = exitCodes[health.level];
+      session.setExitCode(exitCodes[health.level]);
     },
     { hasAllSettings: true },
   );

@@ -2,7 +2,6 @@
  * Exchanges a join token for this host's key file, which holds host credentials on a node and the cluster key on a
  * seeder.
  */
-import { hostname } from 'node:os';
 import { systemRandom, errorCode, isCodedError, messageOf } from '@quarry/runtime';
 import type { Abortable, Clock } from '@quarry/runtime';
 import { CliError } from '../../cli/cli-error.ts';
@@ -32,12 +31,17 @@ const MAX_ATTEMPTS = 5;
 export async function obtainKey(
   token: JoinToken,
   config: Config,
-  { isForced, clock, signal }: Abortable & { readonly isForced: boolean; readonly clock: Clock },
+  {
+    isForced,
+    hostName,
+    clock,
+    signal,
+  }: Abortable & { readonly isForced: boolean; readonly hostName: string; readonly clock: Clock },
 ): Promise<ObtainedKey> {
   const role = roleOfTicket(token.ticket);
   const own = isForced ? undefined : await findKeys(config, role);
   const identity = own?.joined?.identity ?? (await createIdentity(systemRandom));
-  const host = { identity, name: hostname(), zone: config.node.zone };
+  const host = { identity, name: hostName, zone: config.node.zone };
   let admission: Admission;
   try {
     admission = await waitForAdmission(token, host, { clock, signal });

@@ -34,7 +34,7 @@ export async function redeemToken(session: Session, token: JoinToken, request: J
   await checkSettings(session, request, joinedSettings(token, [], chosen, earlier));
   if (roleOfTicket(token.ticket) === 'seeder') checkSeederFiles(file, before);
   terminal.note(`Connecting to ${token.addresses.map(hostOfAddress).join(', ')} ...`);
-  const key = await obtainKey(token, before, { isForced, clock, signal });
+  const key = await obtainKey(token, before, { isForced, hostName: session.hostName, clock, signal });
   signal.throwIfAborted();
   const settings = joinedSettings(token, key.isSameCluster ? before.network.bootstrap : [], chosen, earlier);
   if (key.isSameCluster) await checkSettings(session, request, settings); // they now include the existing seeders

@@ -65,5 +65,5 @@ async function scanAndPrint(session: Session, flags: ScanFlags, what: readonly s
   const report = await runScan(session, { what, base, isBasePrivate }, limits);
   const isStopped = session.signal.aborted;
   session.terminal.result({ ...report, isStopped }, scanText);
-  if (isStopped) process.exitCode = exitCodes.interrupted.code;
+  if (isStopped) session.setExitCode(exitCodes.interrupted.code);
 }

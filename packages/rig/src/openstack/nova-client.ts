@@ -1,0 +1,161 @@
+import { spawn } from 'node:child_process';
+import { resolve as resolvePath } from 'node:path';
+import { createInterface } from 'node:readline';
+import { fileURLToPath } from 'node:url';
+import { serviceEnvironment } from './glance-config.ts';
+import type { Identity } from './keystone-client.ts';
+
+/** A client that runs Nova's own image code. Each call runs in a separate process, so calls can run concurrently. */
+export interface NovaClient {
+  /** Returns Nova's image operations with `[glance] endpoint_override = <endpoint>`, using the token of `identity`. */
+  at(endpoint: string, identity: Identity, config?: NovaConfig): NovaImages;
+  stop(): Promise<void>;
+}
+
+/** Additional Nova configuration options, keyed by group and name. */
+export type NovaConfig = Readonly<Record<string, Readonly<Record<string, string | number | boolean>>>>;
+
+/** Nova's image operations. Failed operations reject with a NovaError. */
+export interface NovaImages {
+  show(image: string): Promise<Record<string, unknown>>;
+  download(image: string, path: string): Promise<void>;
+  /**
+   * Runs the conductor and compute steps that download the image to a raw file at `path`. Then deletes the image,
+   * unless `how.delete` is false.
+   */
+  unshelve(image: string, path: string, how?: { readonly delete?: boolean }): Promise<void>;
+  /** Runs the API and compute steps that shelve an instance created from the image `base`. Returns the snapshot ID. */
+  shelve(snapshot: Snapshot): Promise<string>;
+  delete(image: string): Promise<void>;
+  /**
+   * Runs the libvirt driver steps that create the root disk of an unshelved instance. `config` must set
+   * `instances_path`.
+   */
+  unshelveDisk(instance: ShelvedInstance): Promise<UnshelvedDisk>;
+  /** Runs the libvirt driver steps that create a new instance's root disk or kernel. Returns the path of that file. */
+  spawnDisk(disk: { readonly instance: string; readonly image: string; readonly isKernel?: boolean }): Promise<string>;
+}
+
+export interface ShelvedInstance {
+  readonly instance: string;
+  /** ID of the snapshot created when the instance was shelved. */
+  readonly snapshot: string;
+  /** ID of the image that the instance was created from. */
+  readonly base: string;
+  /** Root disk size of the instance's flavor. */
+  readonly diskBytes: number;
+}
+
+export interface UnshelvedDisk {
+  readonly path: string;
+  /** Nova's operations on the snapshot's base file and on the disk, in order. Example: `qemu-img rebase disk`. */
+  readonly calls: readonly string[];
+}
+
+export interface Snapshot {
+  readonly path: string;
+  readonly base: string;
+  readonly name: string;
+  readonly instance: string;
+  readonly format: 'raw' | 'qcow2';
+  /** Path of a file to which the new image's ID is written before the upload starts. */
+  readonly created?: string;
+}
+
+/** An exception raised by Nova, with its Python class name and message. */
+export class NovaError extends Error {
+  readonly exception: string;
+  constructor(exception: string, message: string) {
+    super(`${exception}: ${message}`);
+    this.exception = exception;
+  }
+}
+
+interface Reply {
+  readonly ready?: true;
+  readonly id?: number;
+  readonly result?: unknown;
+  readonly error?: { readonly class: string; readonly message: string };
+}
+
+const script = fileURLToPath(new URL('nova-client.py', import.meta.url));
+
+/**
+ * Returns the Python that has Nova, and its environment. QUARRY_NOVA selects a directory from build-sid-nova.sh instead
+ * of this machine's Nova and qemu-img.
+ */
+export function findNova(dir: string): { readonly python: string; readonly usual: Record<string, string> } {
+  const usual = serviceEnvironment(dir);
+  const tree = process.env.QUARRY_NOVA;
+  if (!tree) return { python: '/usr/bin/python3', usual };
+  const launchers = resolvePath(tree, 'usr/launchers');
+  return { python: `${launchers}/python3`, usual: { ...usual, PATH: `${launchers}:${usual.PATH}` } };
+}
+
+/**
+ * Starts the client. Importing Nova takes two seconds, so use one client per test file. `dir` is Nova's home directory,
+ * `environment` can add plugins or set NOVA_CHANGE (see the script), and `prefix` is a wrapper command such as `nsenter`.
+ */
+export async function startNovaClient(
+  dir: string,
+  environment: Readonly<Record<string, string>> = {},
+  prefix: readonly string[] = [],
+): Promise<NovaClient> {
+  const { python, usual } = findNova(dir);
+  const child = spawn('/usr/bin/setpriv', ['--pdeathsig', 'KILL', ...prefix, python, script], {
+    env: { ...usual, ...environment, PYTHONPATH: [usual.PYTHONPATH, environment.PYTHONPATH ?? []].flat().join(':') },
+    cwd: dir,
+    stdio: ['pipe', 'pipe', 'pipe'],
+  });
+  const waiting = new Map<number | 'ready', { resolve(reply: Reply): void; reject(error: Error): void }>();
+  let stderrTail = '';
+  child.stderr.on('data', (text: Buffer) => (stderrTail = (stderrTail + text.toString()).slice(-4000)));
+  child.stdin.on('error', () => {}); // the process has exited, which the 'close' handler reports
+  const exited = new Promise<void>((resolve) => {
+    child.once('close', () => {
+      for (const call of waiting.values()) call.reject(new Error(`the Nova client exited: ${stderrTail}`));
+      resolve();
+    });
+  });
+  const awaitReply = (key: number | 'ready'): Promise<Reply> =>
+    new Promise((resolve, reject) => waiting.set(key, { resolve, reject }));
+  createInterface({ input: child.stdout }).on('line', (line) => {
+    const reply = JSON.parse(line) as Reply;
+    const key = reply.id ?? 'ready';
+    waiting.get(key)?.resolve(reply);
+    waiting.delete(key);
+  });
+  await awaitReply('ready');
+  let lastId = 0;
+  return {
+    at(endpoint, identity, config = {}) {
+      const call = async (what: string, parameters: object): Promise<unknown> => {
+        lastId += 1;
+        const reply = awaitReply(lastId);
+        child.stdin.write(`${JSON.stringify({ id: lastId, do: what, endpoint, identity, config, ...parameters })}\n`);
+        const { result, error } = await reply;
+        if (error) throw new NovaError(error.class, error.message);
+        return result;
+      };
+      return {
+        show: async (image) => (await call('show', { image })) as Record<string, unknown>,
+        async download(image, path) {
+          await call('download', { image, path });
+        },
+        async unshelve(image, path, how = {}) {
+          await call('unshelve', { image, path, ...how });
+        },
+        shelve: async (snapshot) => ((await call('shelve', snapshot)) as { image: string }).image,
+        async delete(image) {
+          await call('delete', { image });
+        },
+        unshelveDisk: async (instance) => (await call('unshelve_disk', instance)) as UnshelvedDisk,
+        spawnDisk: async (disk) => (await call('spawn_disk', disk)) as string,
+      };
+    },
+    async stop() {
+      child.kill('SIGKILL');
+      await exited;
+    },
+  };
+}

@@ -1,0 +1,81 @@
+/**
+ * A real Glance for tests, from Debian's packages. It runs under uWSGI on a free loopback port, with SQLite and a file
+ * store in a scratch directory. Unless Keystone is configured, every caller is treated as an administrator.
+ */
+import { existsSync } from 'node:fs';
+import { join } from 'node:path';
+import { createGlanceClient, type GlanceClient } from './glance-client.ts';
+import { placeGlanceDatabase, writeGlanceConfig } from './glance-config.ts';
+import { LOG_FORMAT } from './access-log.ts';
+import { spawnService, type ServiceProcess } from './spawn-service.ts';
+import { findFreePort } from '../system/free-port.ts';
+
+export interface Glance extends GlanceClient, ServiceProcess {
+  /** `http://127.0.0.1:<port>`, without a path. */
+  readonly url: string;
+  /** Directory of the file store. The data of image `id` is stored in `<imagesDir>/<id>`. */
+  readonly imagesDir: string;
+  readonly logFile: string;
+  readonly workers: number;
+}
+
+export interface StartGlanceOptions {
+  /** Created if missing. The caller must delete it afterwards. Each Glance instance needs its own directory. */
+  readonly dir: string;
+  /** oslo.config text that overrides the default configuration. */
+  readonly extraConfig?: string;
+  /** Defaults to a free port. */
+  readonly port?: number;
+  /** Number of requests that Glance can serve concurrently. A transfer occupies a worker until it finishes. */
+  readonly workers?: number;
+  /** Seconds after which a worker closes a connection whose client is neither sending nor reading. */
+  readonly socketTimeoutS?: number;
+  readonly signal?: AbortSignal;
+}
+
+/**
+ * The options from "Running Glance in HTTPD" in the Glance documentation, except those for uWSGI's HTTP router, which
+ * `http-socket` does not use. `lazy-apps` is also omitted, because it makes each worker spend seconds loading Glance.
+ */
+const UWSGI_OPTIONS = [
+  ['--plugins', 'python3', '--wsgi-file', join(import.meta.dirname, 'glance-wsgi.py'), '--need-app'],
+  ['--master', '--die-on-term', '--exit-on-reload', '--no-orphans', '--thunder-lock', '--enable-threads'],
+  ['--add-header', 'Connection: close', '--buffer-size', '65535'],
+  // A current glanceclient uploads chunks of 1 MiB, which exceed uWSGI's default limit.
+  process.env.QUARRY_NOVA ? ['--chunked-input-limit', '4194304'] : [],
+].flat();
+
+export function isGlanceInstalled(): boolean {
+  const files = ['/usr/bin/glance-manage', '/usr/lib/uwsgi/plugins/python3_plugin.so', '/usr/bin/setpriv'];
+  return files.every((path) => existsSync(path));
+}
+
+export async function startGlance(options: StartGlanceOptions): Promise<Glance> {
+  const { dir, extraConfig = '', workers = 4, socketTimeoutS = 10, signal } = options;
+  const layout = await writeGlanceConfig(dir, extraConfig);
+  const { imagesDir, logFile } = layout;
+  await placeGlanceDatabase(dir, layout, signal).catch((error: unknown) => {
+    signal?.throwIfAborted(); // prefer the abort reason to the child process error
+    throw error;
+  });
+  const limits = ['--processes', `${workers}`, '--socket-timeout', `${socketTimeoutS}`];
+  for (let attempt = 1; ; attempt += 1) {
+    const address = `127.0.0.1:${options.port ?? (await findFreePort())}`;
+    try {
+      const glance = await spawnService({
+        command: '/usr/bin/uwsgi',
+        args: [...UWSGI_OPTIONS, ...limits, '--http-socket', address, '--log-format', LOG_FORMAT],
+        dir,
+        environment: { OS_GLANCE_CONFIG_DIR: layout.configDir },
+        readyText: `spawned uWSGI worker ${workers} `,
+        logFile,
+        signal,
+      });
+      const url = `http://${address}`;
+      return { url, imagesDir, logFile, workers, ...glance, ...createGlanceClient(url) };
+    } catch (error) {
+      const isTaken = error instanceof Error && error.message.includes('Address already in use');
+      if (!isTaken || attempt === 3) throw error;
+    }
+  }
+}
