@@ -8,9 +8,7 @@ updates:
     cooldown:
       default-days: 7
     groups:
-      # A dependency belongs to the first group that matches. When updating Node, also update .node-version.
-      node:
-        patterns: ["node-linux-*"]
+      # A dependency belongs to the first group that matches.
       libp2p:
         patterns: ["libp2p", "@libp2p/*", "@chainsafe/*", "@multiformats/*"]
       opentelemetry:
@@ -22,8 +20,6 @@ updates:
         update-types: [minor, patch]
     ignore:
       # The maintainers decide when to move to a new major version of Node. blake3 is used only as a fallback.
-      - dependency-name: "node-linux-*"
-        update-types: ["version-update:semver-major"]
       - dependency-name: "@types/node"
         update-types: ["version-update:semver-major"]
       - dependency-name: blake3

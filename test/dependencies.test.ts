@@ -11,6 +11,7 @@ interface LockEntry {
   readonly version?: string;
   readonly integrity?: string;
   readonly link?: boolean;
+  readonly bin?: Readonly<Record<string, string>>;
   readonly hasInstallScript?: boolean;
   readonly os?: readonly string[];
   readonly cpu?: readonly string[];
@@ -63,9 +64,8 @@ test('the installed packages match package-lock.json, so that commands do not re
   expect(isInstalled(root), 'run `npm install --ignore-scripts`').toBe(true);
 });
 
-test('.node-version matches the Node.js version in package-lock.json', () => {
-  for (const arch of ['x64', 'arm64'])
-    expect(read('.node-version')).toBe(`${packages[`node_modules/node-linux-${arch}`]?.version}\n`);
+test('no library installs a copy of Node.js', () => {
+  expect(libraries.filter(([, { bin }]) => bin?.node !== undefined).map(([path]) => path)).toEqual([]);
 });
 
 // Install scripts could download binaries that the hashes in package-lock.json do not cover.

@@ -12,7 +12,7 @@
 // For tests and benchmarks, `node tools/bundle.ts DIRECTORY [MODULE=REPLACEMENT ...]` writes the bundle to another
 // directory and substitutes modules. Both paths are relative to the repository root. A replacement can import the
 // original module as `replaced:MODULE`.
-import { chmodSync, mkdirSync, rmSync, writeFileSync } from 'node:fs';
+import { chmodSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { dirname, join, relative, resolve } from 'node:path';
 import { build } from 'esbuild';
 import { buildPage } from '../packages/console/src/build-page.ts';
@@ -117,7 +117,11 @@ export async function makeBundle(
   if (unused) throw new Error(`cannot replace ${unused.module}: the module is not part of the bundle`);
   const manifest = { name: 'quarry-bundle', version, private: true, type: 'module' };
   writeFileSync(join(directory, 'package.json'), `${JSON.stringify(manifest, undefined, 2)}\n`);
-  writeFileSync(join(directory, 'quarry.mjs'), "#!/usr/bin/env node\nimport './lib/quarry.js';\n");
+  const start = readFileSync(join(root, 'tools/start.mjs'), 'utf8');
+  writeFileSync(
+    join(directory, 'quarry.mjs'),
+    `#!/usr/bin/env node\n${start}\nstart(new URL('lib/quarry.js', import.meta.url));\n`,
+  );
   chmodSync(join(directory, 'quarry.mjs'), 0o755);
   mkdirSync(join(directory, 'page'));
   const page = await buildPage();

@@ -22,7 +22,6 @@ const NPM_CI = [
   '--dry-run=false',
   '--no-audit',
   '--no-fund',
-  // Suppress warnings about the Node version. They are irrelevant because tasks run on the pinned version.
   '--loglevel=error',
   // Without network access, npm would otherwise retry silently for a minute.
   '--fetch-retry-maxtimeout=10000',
@@ -166,11 +165,7 @@ function runNpmCi(root) {
     }
     child.on('error', (error) => {
       reject(
-        new InstallError(
-          'npm could not be started.',
-          error.message,
-          'Install npm 10 or newer and make sure that it is in PATH.',
-        ),
+        new InstallError('npm could not be started.', error.message, 'Install npm and make sure that it is in PATH.'),
       );
     });
     child.on('close', (code) => {

@@ -82,10 +82,9 @@ describeIf(missing, 'distribution packages', () => {
     expect(names).toEqual(expect.arrayContaining(['libp2p', 'preact', 'classic-level', 'node']));
     expect(names.filter((name) => /^(esbuild|vitest|@types\/|@quarry\/)/.test(name))).toEqual([]);
 
-    const runtime = findRuntime(join(import.meta.dirname, '../..'));
     expect(components.find(({ name }) => name === 'node')?.pedigree).toMatchObject({
-      ancestors: [{ hashes: [{ content: sha256(join(runtime.directory, 'bin/node')) }] }],
-      notes: expect.stringContaining(runtime.source),
+      ancestors: [{ hashes: [{ content: sha256(process.execPath) }] }],
+      notes: expect.stringContaining(findRuntime().isOfficial ? 'layout of the official' : 'unknown source'),
     });
 
     await run('dpkg-deb', ['--extract', deb, files]);

@@ -5,8 +5,7 @@ import { join } from 'node:path';
 import { parseArgs } from 'node:util';
 import { buildImage, findEngine } from './build-image.ts';
 import { makeDeb } from './main.ts';
-import { findRuntime, NPM_RUNTIME_WARNING } from './runtime.ts';
-import { root } from './stage-files.ts';
+import { checkRuntime } from './runtime.ts';
 
 const USAGE = `Usage: npm run image -- [OPTION...]
 
@@ -31,6 +30,6 @@ function readOptions() {
 
 const { tag, base, package: given } = readOptions();
 const engine = findEngine();
-if (given === undefined && findRuntime(root).source === 'npm') console.error(`Warning: ${NPM_RUNTIME_WARNING}`);
+if (given === undefined) checkRuntime();
 using directory = mkdtempDisposableSync(join(tmpdir(), 'quarry-deb-'));
 buildImage(engine, given ?? (await makeDeb(directory.path, { isSmall: false })), tag, base);

@@ -13,7 +13,7 @@ import {
   summary,
 } from './control-files.ts';
 import { normalizeModes } from './normalize-modes.ts';
-import { findRuntime, NPM_RUNTIME_WARNING } from './runtime.ts';
+import { checkRuntime } from './runtime.ts';
 import { filesBelow, root, withStagedFiles, write, zip } from './stage-files.ts';
 
 const debArchitectures: Readonly<Record<string, string>> = { x64: 'amd64', arm64: 'arm64' };
@@ -167,7 +167,7 @@ function fileLine(file: string): string {
 // `npm run deb` and `npm run rpm` write to the given directory, or to deploy/dist/ by default.
 if (import.meta.main) {
   const [kind, directory = join(root, 'deploy/dist'), option] = process.argv.slice(2);
-  if (findRuntime(root).source === 'npm') console.error(`Warning: ${NPM_RUNTIME_WARNING}`);
+  checkRuntime();
   console.error('Building the package. This takes a minute or two.');
   const path = await (kind === 'rpm'
     ? makeRpm(resolve(directory))

@@ -5,7 +5,7 @@ import { basename, dirname, join, relative, resolve } from 'node:path';
 import { parseArgs } from 'node:util';
 import { buildImage, findEngine } from './build-image.ts';
 import { makeDeb, makeRpm } from './main.ts';
-import { findRuntime, NPM_PACKAGE } from './runtime.ts';
+import { checkRuntime } from './runtime.ts';
 import { SBOM_PATH, sha256 } from './sbom.ts';
 import { root, write } from './stage-files.ts';
 import { makeWheel } from './wheel.ts';
@@ -15,8 +15,8 @@ const USAGE = `Usage: npm run release -- [OPTION...] [DIRECTORY]
 Builds the deb, the rpm, the Nova weigher wheel, an SBOM and SHA256SUMS in DIRECTORY (default: deploy/dist).
 The packages contain the Node.js that runs npm, which must be an official build.
 
-  --image-base IMAGE   also build the container image from this Debian or Ubuntu image (requires podman or Docker)
-  --allow-npm-node     otherwise, package the third-party copy of Node.js from npm; only for local trials`;
+  --image-base IMAGE        also build the container image from this Debian or Ubuntu image (requires podman or Docker)
+  --allow-unofficial-node   accept any self-contained Node.js binary; only for local trials`;
 
 /**
  * Writes the SBOM, the wheel and SHA256SUMS next to the packages, which must all be in the same directory. Returns the
@@ -45,7 +45,7 @@ function saveImage(engine: string, deb: string, base: string): string {
 function readArguments() {
   try {
     return parseArgs({
-      options: { 'image-base': { type: 'string' }, 'allow-npm-node': { type: 'boolean' } },
+      options: { 'image-base': { type: 'string' }, 'allow-unofficial-node': { type: 'boolean' } },
       allowPositionals: true,
     });
   } catch {
@@ -56,13 +56,7 @@ function readArguments() {
 
 if (import.meta.main) {
   const { values, positionals } = readArguments();
-  if (findRuntime(root).source === 'npm' && !values['allow-npm-node']) {
-    console.error(
-      `A release must contain the Node.js project's own binary, but only a third party's copy (${NPM_PACKAGE} from npm) is available.
-Unpack the official archive of the version in .node-version, and put its bin directory first in PATH. For a local trial, add --allow-npm-node.`,
-    );
-    process.exit(1);
-  }
+  checkRuntime({ mustBeOfficial: !values['allow-unofficial-node'] });
   const base = values['image-base'];
   const image = base === undefined ? undefined : { base, engine: findEngine() };
   const missing = ['dpkg-deb', 'rpmbuild', 'strip'].filter((name) => spawnSync(name, ['--version']).error);

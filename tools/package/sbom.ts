@@ -1,9 +1,8 @@
-import { execFileSync } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { InstalledModule } from './copyright.ts';
-import { NPM_PACKAGE, type Runtime } from './runtime.ts';
+import type { Runtime } from './runtime.ts';
 
 /** Location of the SBOM in both the deb and the rpm. */
 export const SBOM_PATH = 'usr/share/doc/quarry/sbom.cdx.json';
@@ -29,9 +28,7 @@ interface Contents {
  */
 export function sbom({ stage, version, date, runtime, modules, binaries }: Contents): string {
   const hashesOf = (file: string): object[] => [{ alg: 'SHA-256', content: sha256(join(stage, file)) }];
-  const versions = JSON.parse(
-    execFileSync(join(stage, NODE_PATH), ['-p', 'JSON.stringify(process.versions)'], { encoding: 'utf8' }),
-  ) as NodeJS.ProcessVersions;
+  const { versions } = process;
   const components = [
     {
       type: 'platform',
@@ -75,16 +72,10 @@ export function sbom({ stage, version, date, runtime, modules, binaries }: Conte
  * Records where the Node.js binary came from. The packaged file is stripped, so the ancestor has the hash of the
  * original, which can be compared with `bin/node` in the official archive.
  */
-function describeSource({ directory, source }: Runtime, version: string): object {
-  const original =
-    source === 'official'
-      ? { name: `node-v${version}-linux-${process.arch}`, version }
-      : identify('npm', NPM_PACKAGE, version);
-  const hashes = [{ alg: 'SHA-256', content: sha256(join(directory, 'bin/node')) }];
-  const from =
-    source === 'official'
-      ? 'an installation with the layout of the official archive'
-      : 'an npm package that a third party publishes';
+function describeSource({ binary, isOfficial }: Runtime, version: string): object {
+  const original = { name: isOfficial ? `node-v${version}-linux-${process.arch}` : 'node', version };
+  const hashes = [{ alg: 'SHA-256', content: sha256(binary) }];
+  const from = isOfficial ? 'an installation with the layout of the official archive' : 'an unknown source';
   return {
     pedigree: {
       ancestors: [{ type: 'platform', ...original, hashes }],

@@ -48,6 +48,10 @@ const LAUNCHER = `const hasCopy = process.getBuiltinModule('node:fs').existsSync
 await import(hasCopy ? './lib.current/quarry.js' : './lib/quarry.js');
 `;
 
+const MISSING_NODE_LICENSE = `This trial package was built with a Node.js binary that had no license file, so do not redistribute it.
+The license is the file LICENSE in the official archive of Node.js ${process.version}.
+`;
+
 export interface StagedFiles {
   /** Root of the staged file tree. */
   readonly directory: string;
@@ -63,7 +67,7 @@ export interface StagedFiles {
  * @throws the same errors as `findRuntime`
  */
 export async function withStagedFiles<T>(use: (staged: StagedFiles) => T): Promise<T> {
-  const runtime = findRuntime(root);
+  const runtime = findRuntime();
   const epoch = process.env.SOURCE_DATE_EPOCH ?? git('log', '-1', '--format=%ct');
   const date = new Date(Number(epoch) * 1000);
   const version = versionAt(date);
@@ -93,7 +97,7 @@ async function stageFiles(stage: string, runtime: Runtime, date: Date, version: 
   write(join(home, 'lib/quarry.js'), readText(join(home, 'lib/quarry.js')).replace(/^#!.*\n/, ''));
   for (const file of filesBelow(home).filter((name) => name.endsWith('.js'))) dropMapLine(join(home, file));
   for (const path of nativeModules()) copyModule(path, join(home, path));
-  copyStripped(join(runtime.directory, 'bin/node'), join(home, 'bin/node'), 0o755);
+  copyStripped(runtime.binary, join(home, 'bin/node'), 0o755);
 
   const environment = Object.entries(daemonEnvironment)
     .map(([name, value]) => `export ${name}=${value}`)
@@ -128,7 +132,7 @@ async function stageFiles(stage: string, runtime: Runtime, date: Date, version: 
   const binaries = filesBelow(stage).filter((file) => /(\/bin\/node|[.]node|[.]wasm)$/.test(file));
   write(join(stage, SBOM_PATH), sbom({ stage, version, date, runtime, modules, binaries }));
   write(join(doc, 'copyright'), copyright(modules));
-  zip(join(doc, 'node.LICENSE.gz'), readText(join(runtime.directory, 'LICENSE')));
+  zip(join(doc, 'node.LICENSE.gz'), runtime.license ?? MISSING_NODE_LICENSE);
   zip(
     join(doc, 'modules.LICENSES.gz'),
     `${licenseTexts(modules)}\n==== Apache-2.0\n\n${readText(join(root, 'LICENSE'))}`,
@@ -189,10 +193,10 @@ function copyStripped(from: string, to: string, mode: number): void {
   chmodSync(to, mode);
 }
 
-/** Adapts a systemd unit to the package layout. The units in the repository assume a checkout in /opt/quarry. */
+/** Adapts a systemd unit to the package layout. The units in the repository assume a checkout in /opt/quarry and the host's Node.js. */
 function packagedUnit(text: string): string {
   return text
-    .replaceAll('/opt/quarry/node_modules/.bin/node', '/usr/lib/quarry/bin/node')
+    .replaceAll(/\bnode(?=( --\S+)* \/opt\/quarry\/)/g, '/usr/lib/quarry/bin/node')
     .replaceAll('/opt/quarry/dist/quarry.mjs', '/usr/lib/quarry/quarry.mjs')
     .replaceAll('file:/opt/quarry/README.md', 'man:quarry(1)')
     .replaceAll(/file:\/opt\/quarry\/docs\/(\S+)/g, 'file:/usr/share/doc/quarry/$1.gz')
