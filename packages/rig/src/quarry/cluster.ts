@@ -10,7 +10,8 @@ import type { RunningProcess, StartProcessOptions } from '../system/processes.ts
 import { createSkippingClock } from '../system/skipping-clock.ts';
 import { until } from '../system/until.ts';
 import { runInProcess, startInProcess } from './in-process.ts';
-import { daemonScript, flagArgs, renaming, runQuarry, type Outcome } from './run-quarry.ts';
+import { programOf, type Program, type ProgramChanges, type ProgramOptions, type ProgramRole } from './program.ts';
+import { flagArgs, runQuarry, type Outcome } from './run-quarry.ts';
 import { awaitReady, type RunningDaemon } from './start-daemon.ts';
 
 /** Real daemons on one machine. They run as processes or in this process, and behave alike except where noted. */
@@ -27,6 +28,8 @@ export interface Cluster extends AsyncDisposable {
   run(...cliArgs: string[]): Promise<Outcome>;
   /** Like `run`, on a machine with this host name. */
   runAs(hostName: string, ...cliArgs: string[]): Promise<Outcome>;
+  /** Returns how the cluster's build runs as a process. */
+  programOf(role: ProgramRole, changes?: ProgramChanges): Program;
   /** Moves the clock of the daemons in this process forward. Call it while they are at rest. */
   skip(ms: number): void;
   /** Like `until`, but skips `stepMs` each time the condition does not hold. */
@@ -56,16 +59,20 @@ export interface Launch extends StartProcessOptions {
   readonly hasOwnProcess?: true;
 }
 
-export interface ClusterOptions {
+export interface ClusterOptions extends ProgramOptions {
   /**
    * `in-process` daemons start faster and share a clock that can skip. Kills, signals, namespaces, sandboxes, limits
    * and measurements need `processes`, which is the default.
    */
   readonly daemons?: 'processes' | 'in-process';
-  /** The arguments to Node.js that run Quarry as a process. */
+  /** The arguments to Node.js that run a node, a seeder or a command as a process. Overrides `script`. */
   readonly command?: readonly string[];
   /** Parent directory of `root`. Defaults to the system's temporary directory. */
   readonly directory?: string;
+  /** An existing directory to use as `root`, which `stop` then leaves to the caller. */
+  readonly root?: string;
+  /** Aborting this signal stops the nodes and seeders that run as processes. */
+  readonly signal?: AbortSignal;
 }
 
 /** Removes everything from a stopped daemon's data directory except its keys. */
@@ -76,21 +83,28 @@ export async function wipeData(directory: string): Promise<void> {
 
 export async function createCluster({
   daemons = 'processes',
-  command: usual = [daemonScript],
+  command: usual,
   directory: parent = tmpdir(),
+  root: givenRoot,
+  signal,
+  ...program
 }: ClusterOptions = {}): Promise<Cluster> {
-  const root = await realpath(await mkdtemp(join(parent, 'quarry-it-')));
+  const root = givenRoot ?? (await realpath(await mkdtemp(join(parent, 'quarry-it-'))));
   const keyFile = join(root, 'cluster.key');
   await writeFile(keyFile, `${generateClusterKey(systemRandom)}\n`, { mode: 0o600 });
   const clock = daemons === 'in-process' ? createSkippingClock() : undefined;
   const lifecycle = createLifecycle();
-  lifecycle.onClose('the files', () => rm(root, { recursive: true, force: true, maxRetries: 3 }));
+  if (givenRoot === undefined)
+    lifecycle.onClose('the files', () => rm(root, { recursive: true, force: true, maxRetries: 3 }));
   const running: Record<'node' | 'seed', RunningProcess[]> = { node: [], seed: [] };
 
   const spawn = (name: string, args: readonly string[], { hostName, logFile, ...own }: Launch): RunningProcess => {
     if (clock && Object.keys(own).length === 0) return startInProcess(name, args, { clock, hostName, logFile });
-    const [first = '', ...rest] = [...(hostName === undefined ? [] : [renaming(hostName)]), ...(own.command ?? usual)];
-    return startProcess(name, nodeCommand(first, ...rest, ...args), { ...own, ...(logFile && { logFile }) });
+    const role = args[0] === 'node' ? 'node' : 'seed';
+    const { command, env } = programOf(program, role, { command: usual, ...own, hostName });
+    const [first = '', ...rest] = command;
+    const options = { ...(signal && { signal }), ...own, env, ...(logFile && { logFile }) };
+    return startProcess(name, nodeCommand(first, ...rest, ...args), options);
   };
   const start = async (role: 'node' | 'seed', name: string, args: readonly string[], launch: Launch) => {
     const directory = join(root, name);
@@ -108,8 +122,9 @@ export async function createCluster({
   };
   const run = (args: readonly string[], hostName?: string): Promise<Outcome> => {
     if (clock) return runInProcess(args, { clock, hostName });
-    const [script = '', ...leading] = [...(hostName === undefined ? [] : [renaming(hostName)]), ...usual];
-    return runQuarry([...leading, ...args], { script });
+    const { command, env } = programOf(program, 'command', { command: usual, hostName });
+    const [script = '', ...leading] = command;
+    return runQuarry([...leading, ...args], { script, env });
   };
   const skip = (ms: number): void => {
     if (!clock) throw new PartError('only the clock of in-process daemons can skip');
@@ -137,6 +152,7 @@ export async function createCluster({
     startNode: (name, flags = [], launch = {}) => start('node', name, flags, launch),
     run: (...args) => run(args),
     runAs: (hostName, ...args) => run(args, hostName),
+    programOf: (role, changes) => programOf(program, role, changes),
     skip,
     async skipUntil(stepMs, holds) {
       skip(0);

@@ -14,11 +14,16 @@ export interface HostOptions {
   /** The node's flags, including those that name its seeders. */
   readonly flags?: readonly string[];
   readonly launch?: Launch;
+  /** A fixed address for the gateway, which then also keeps its default timeouts, as in an installation. */
+  readonly gateway?: string;
   /** Runs a disk writer. Without `novaUrl`, it writes base files but prepares no disks. */
   readonly writer?: {
     readonly novaUrl?: string;
     readonly flags?: readonly string[];
     readonly command?: readonly string[];
+    readonly logFile?: string;
+    /** Defaults to that of `mounts`. */
+    readonly prefix?: readonly string[];
   };
   /** Nova's mount namespace, in which the disk writer and the FUSE server run. */
   readonly mounts?: FuseHost | undefined;
@@ -28,6 +33,8 @@ export interface HostOptions {
   readonly hasStandby?: boolean;
   /** Joins with this token, under the host's own name, instead of using the cluster key. */
   readonly token?: string;
+  /** Additional flags for `quarry join`. */
+  readonly joinFlags?: readonly string[];
   /** Nova's `instances_path`. Defaults to a new directory in the cluster's root. */
   readonly instances?: string;
 }
@@ -62,13 +69,13 @@ export async function startHost(cluster: Cluster, name: string, options: HostOpt
 
 /** Creates a host's directories and joins it. Only its standby is running afterwards. */
 export async function createHost(cluster: Cluster, name: string, options: HostOptions): Promise<ComputeHost> {
-  const { glanceUrl, flags = [], launch, mounts, token } = options;
+  const { glanceUrl, flags = [], launch, mounts, token, gateway } = options;
   const directory = join(cluster.root, name);
   const instances = options.instances ?? `${directory}-instances`;
   await mkdir(join(instances, '_base'), { recursive: true });
   await mkdir(directory, { recursive: true, mode: 0o700 });
   if (token !== undefined) {
-    const { code, err } = await joinCluster(cluster, { hostName: name, token });
+    const { code, err } = await joinCluster(cluster, { hostName: name, token, flags: options.joinFlags ?? [] });
     if (code !== 0) throw new PartError(`${name} could not join: ${err}`);
   }
   const standby = options.hasStandby ? await createStandbyHost(cluster, name) : undefined;
@@ -82,15 +89,23 @@ export async function createHost(cluster: Cluster, name: string, options: HostOp
   const ofWriter = options.writer ? [...nova, '--unshelve-instances', instances, '--unshelve-writer', socket] : [];
   const ofToken = token === undefined ? [] : ['--cluster-key-file', join(directory, 'cluster.key')];
   const startOwnWriter = async (): Promise<void> => {
-    const started = await startWriter({ ...writerOptions, socket, instances, prefix: mounts?.prefix ?? [] }, command);
+    const program = cluster.programOf('writer', { command });
+    const own = { prefix: mounts?.prefix ?? [], env: program.env, ...writerOptions };
+    const started = await startWriter({ ...own, socket, instances }, program.command);
     writer.set(started, started.ended);
   };
   const startNode = async (moreFlags: readonly string[]): Promise<void> => {
     const all = [...ofToken, ...ofWriter, ...flags, ...moreFlags];
     const started = await (standby
       ? standby.startNode(glanceUrl, all, launch?.logFile)
-      : startGatewayNode(cluster, name, glanceUrl, all, launch));
+      : startGatewayNode(cluster, name, glanceUrl, all, launch, gateway));
     node.set(started, started.process.ended);
+  };
+  const fuseCommand = (): readonly string[] => {
+    const program = cluster.programOf('fuse');
+    const added = Object.entries(program.env).filter(([key, value]) => process.env[key] !== value);
+    const args = ['fuse', '--data', directory, '--unshelve-instances', instances];
+    return ['env', ...added.map((variable) => variable.join('=')), process.execPath, ...program.command, ...args];
   };
   const stopServices = async (): Promise<void> => {
     await Promise.all([writer.running?.kill(), files.running?.stop(), standby?.[Symbol.asyncDispose]()]);
@@ -109,8 +124,7 @@ export async function createHost(cluster: Cluster, name: string, options: HostOp
     async start(moreFlags = []) {
       if (options.writer && !writer.running) await startOwnWriter();
       if (!node.running) await startNode(moreFlags);
-      if (options.hasFuse && mounts && !files.running)
-        files.set(await mounts.startService('fuse', '--data', directory, '--unshelve-instances', instances));
+      if (options.hasFuse && mounts && !files.running) files.set(await mounts.supervise(fuseCommand()));
     },
     run: (...args) => (standby ? standby.run(...args) : cluster.run(...args, '--data', directory)),
     async stop() {

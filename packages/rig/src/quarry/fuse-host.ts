@@ -34,6 +34,8 @@ export interface FuseHost {
   run(...command: readonly string[]): Promise<{ readonly code: number | null; readonly output: string }>;
   /** Runs `quarry` the way systemd runs a service with a file descriptor store. */
   startService(...args: readonly string[]): Promise<FuseService>;
+  /** Like `startService`, for a complete command line. */
+  supervise(command: readonly string[]): Promise<FuseService>;
   close(): Promise<void>;
 }
 
@@ -60,7 +62,7 @@ export async function createFuseHost(): Promise<FuseHost> {
     for (const stream of [child.stdout, child.stderr]) stream?.on('data', (part) => (output += String(part)));
     return () => output;
   };
-  return {
+  const host: FuseHost = {
     prefix: ['nsenter', enter],
     path: (inside) => `/proc/${holder.pid}/root${inside}`,
     spawn: start,
@@ -70,8 +72,9 @@ export async function createFuseHost(): Promise<FuseHost> {
       await once(child, 'close');
       return { code: child.exitCode, output: output() };
     },
-    async startService(...args) {
-      const child = start('/usr/bin/python3', supervisor, ...quarry, ...args);
+    startService: (...args) => host.supervise([...quarry, ...args]),
+    async supervise(command) {
+      const child = start('/usr/bin/python3', supervisor, ...command);
       const output = outputOf(child);
       const pids: number[] = [];
       if (child.stdout) createInterface(child.stdout).on('line', (line) => pids.push(Number(line)));
@@ -93,4 +96,5 @@ export async function createFuseHost(): Promise<FuseHost> {
     },
     close: async () => void (await Promise.all([...children.keys()].map(stop))),
   };
+  return host;
 }

@@ -19,11 +19,12 @@ export async function startGatewayNode(
   glanceUrl: string,
   flags: readonly string[] = [],
   launch: Launch = {},
+  fixedAddress?: string,
 ): Promise<GatewayNode> {
-  const address = `127.0.0.1:${await findFreePort()}`;
+  const address = fixedAddress ?? `127.0.0.1:${await findFreePort()}`;
   // On a busy machine, a download can stall for seconds. That must not make the node fall back to Glance.
-  const patient = ['--gateway-stall', '60s'];
-  const gateway = ['--gateway', address, '--glance', glanceUrl, '--gateway-drain', '1s', ...patient];
+  const timeouts = fixedAddress === undefined ? ['--gateway-drain', '1s', '--gateway-stall', '60s'] : [];
+  const gateway = ['--gateway', address, '--glance', glanceUrl, ...timeouts];
   const member = await cluster.startNode(name, [...gateway, ...flags], launch);
   return { ...member, url: `http://${address}` };
 }

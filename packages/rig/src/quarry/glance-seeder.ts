@@ -34,15 +34,19 @@ export interface SeederOptions {
   /** Must be unique among the seeders of a cluster. */
   readonly name?: string;
   readonly launch?: Launch;
+  /** The multiaddr to listen on. Defaults to a free loopback port. */
+  readonly listen?: string;
+  /** The images to read at startup. */
+  readonly images?: readonly string[];
 }
 
 export async function startGlanceSeeder(
   cluster: Cluster,
   glanceUrl: string,
-  { token, flags: ownFlags = [], name = 'seeder', launch }: SeederOptions = {},
+  { token, flags: ownFlags = [], name = 'seeder', launch, images = [], listen: given }: SeederOptions = {},
 ): Promise<Seeder> {
   const directory = join(cluster.root, name);
-  const listen = `/ip4/127.0.0.1/tcp/${await findFreePort()}`;
+  const listen = given ?? `/ip4/127.0.0.1/tcp/${await findFreePort()}`;
   const flags = [...flagArgs({ listen, origin: 'glance', 'origin-url': glanceUrl }), ...ownFlags];
   if (!ownFlags.includes('--watch')) {
     // Poll Glance with an on-request policy, because a seeder with polling disabled would read all images at every
@@ -56,7 +60,7 @@ export async function startGlanceSeeder(
     await writeFile(tokenFile, token, { mode: 0o600 });
     flags.push('--origin-token-file', tokenFile);
   }
-  let member = await cluster.startSeeder([], flags, { ...launch, name });
+  let member = await cluster.startSeeder(images, flags, { ...launch, name });
   let isKilled = false;
   const hasRawImage = async (id: string): Promise<boolean> =>
     (await member.client.call(listImages, {})).some(
@@ -91,7 +95,7 @@ export async function startGlanceSeeder(
       isKilled = true;
     },
     async start(moreFlags = []) {
-      if (isKilled) member = await cluster.startSeeder([], [...flags, ...moreFlags], { ...launch, name });
+      if (isKilled) member = await cluster.startSeeder(images, [...flags, ...moreFlags], { ...launch, name });
       isKilled = false;
     },
   };
