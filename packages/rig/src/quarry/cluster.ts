@@ -24,6 +24,8 @@ export interface Cluster extends AsyncDisposable {
   /** `name` is the name of its data directory. Resolves once it has read the images in `what`. */
   startSeeder(what: readonly string[], flags?: readonly string[], launch?: Launch & { name?: string }): Promise<Member>;
   startNode(name: string, flags?: readonly string[], launch?: Launch): Promise<Member>;
+  /** Starts a daemon with exactly these arguments and `--json`, for tests of configuration files and of other builds. */
+  startCommand(name: string, cliArgs: readonly string[], launch?: Launch): Promise<RunningDaemon>;
   /** Runs a `quarry` command to completion, in the same way as the daemons. */
   run(...cliArgs: string[]): Promise<Outcome>;
   /** Like `run`, on a machine with this host name. */
@@ -69,6 +71,8 @@ export interface ClusterOptions extends ProgramOptions {
   readonly command?: readonly string[];
   /** Parent directory of `root`. Defaults to the system's temporary directory. */
   readonly directory?: string;
+  /** The date at which the clocks of the daemons and commands start. Defaults to the real date. */
+  readonly wallMs?: number;
   /** An existing directory to use as `root`, which `stop` then leaves to the caller. */
   readonly root?: string;
   /** Aborting this signal stops the nodes and seeders that run as processes. */
@@ -85,6 +89,7 @@ export async function createCluster({
   daemons = 'processes',
   command: usual,
   directory: parent = tmpdir(),
+  wallMs,
   root: givenRoot,
   signal,
   ...program
@@ -92,7 +97,12 @@ export async function createCluster({
   const root = givenRoot ?? (await realpath(await mkdtemp(join(parent, 'quarry-it-'))));
   const keyFile = join(root, 'cluster.key');
   await writeFile(keyFile, `${generateClusterKey(systemRandom)}\n`, { mode: 0o600 });
-  const clock = daemons === 'in-process' ? createSkippingClock() : undefined;
+  const shiftMs = wallMs === undefined ? 0 : wallMs - systemClock.wallMs();
+  const clock = daemons === 'in-process' ? createSkippingClock(shiftMs) : undefined;
+  const preloadsOf = (hostName: string | undefined): string[] => [
+    ...(hostName === undefined ? [] : [renaming(hostName)]),
+    ...(shiftMs === 0 ? [] : [shifting(shiftMs)]),
+  ];
   const lifecycle = createLifecycle();
   if (givenRoot === undefined)
     lifecycle.onClose('the files', () => rm(root, { recursive: true, force: true, maxRetries: 3 }));
@@ -150,6 +160,11 @@ export async function createCluster({
       return seeder;
     },
     startNode: (name, flags = [], launch = {}) => start('node', name, flags, launch),
+    startCommand(name, args, launch = {}) {
+      const started = spawn(name, [...args, '--json'], launch);
+      running[args[0] === 'seed' ? 'seed' : 'node'].push(started);
+      return awaitReady(started, launch.signal);
+    },
     run: (...args) => run(args),
     runAs: (hostName, ...args) => run(args, hostName),
     programOf: (role, changes) => programOf(program, role, changes),
@@ -166,6 +181,11 @@ export async function createCluster({
     stop,
     [Symbol.asyncDispose]: stop,
   };
+}
+
+/** Returns a Node.js option that moves a process's date. */
+function shifting(shiftMs: number): string {
+  return `--import=data:text/javascript,${encodeURIComponent(`const { now } = Date; Date.now = () => now() + ${shiftMs};`)}`;
 }
 
 /** The real time that daemons get to react to a skip, and to exchange heartbeats. */

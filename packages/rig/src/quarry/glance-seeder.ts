@@ -10,6 +10,8 @@ import { until } from '../system/until.ts';
 export interface Seeder {
   readonly id: string;
   readonly directory: string;
+  readonly address: string;
+  readonly client: Member['client'];
   /** Flags that make a host join and trust this seeder. */
   readonly joining: readonly string[];
   /** Returns the most recently started daemon. */
@@ -31,6 +33,8 @@ export interface SeederOptions {
   readonly token?: string;
   /** Unless these include `--watch`, the seeder reads only the images that a host or the test requests. */
   readonly flags?: readonly string[];
+  /** Images to read at every start. The seeder then polls Glance only with `--watch`. */
+  readonly images?: readonly string[];
   /** Must be unique among the seeders of a cluster. */
   readonly name?: string;
   readonly launch?: Launch;
@@ -48,7 +52,7 @@ export async function startGlanceSeeder(
   const directory = join(cluster.root, name);
   const listen = given ?? `/ip4/127.0.0.1/tcp/${await findFreePort()}`;
   const flags = [...flagArgs({ listen, origin: 'glance', 'origin-url': glanceUrl }), ...ownFlags];
-  if (!ownFlags.includes('--watch')) {
+  if (images.length === 0 && !ownFlags.includes('--watch')) {
     // Poll Glance with an on-request policy, because a seeder with polling disabled would read all images at every
     // startup.
     const policy = join(cluster.root, `${name}-policy.toml`);
@@ -69,6 +73,8 @@ export async function startGlanceSeeder(
   return {
     id: member.id,
     directory,
+    address: member.address,
+    client: member.client,
     joining: ['--bootstrap', member.address],
     member: () => member,
     async seed(id, { getsRawImage }) {

@@ -11,7 +11,8 @@ const MIN_SKIPPED_MS = 1000;
 /** A skip fires no timer younger than this in real time, because it may be the timeout of a call in progress. */
 const MIN_AGE_MS = 500;
 
-export function createSkippingClock(): SkippingClock {
+/** `dateShiftMs` moves only the date, in either direction. */
+export function createSkippingClock(dateShiftMs = 0): SkippingClock {
   let aheadMs = 0;
   const now = (): number => systemClock.now() + aheadMs;
   const rearms = new Set<() => void>();
@@ -35,7 +36,7 @@ export function createSkippingClock(): SkippingClock {
   };
   return {
     now,
-    wallMs: () => systemClock.wallMs() + aheadMs,
+    wallMs: () => systemClock.wallMs() + dateShiftMs + aheadMs,
     cpuMs: () => 0,
     after,
     sleep: (ms, { signal } = {}) => abortable(signal, (wake) => after(ms, wake, { keepsAlive: true })),
