@@ -92,17 +92,15 @@ export async function createCluster({
   wallMs,
   root: givenRoot,
   signal,
-  ...program
+  ...build
 }: ClusterOptions = {}): Promise<Cluster> {
   const root = givenRoot ?? (await realpath(await mkdtemp(join(parent, 'quarry-it-'))));
   const keyFile = join(root, 'cluster.key');
   await writeFile(keyFile, `${generateClusterKey(systemRandom)}\n`, { mode: 0o600 });
   const shiftMs = wallMs === undefined ? 0 : wallMs - systemClock.wallMs();
   const clock = daemons === 'in-process' ? createSkippingClock(shiftMs) : undefined;
-  const preloadsOf = (hostName: string | undefined): string[] => [
-    ...(hostName === undefined ? [] : [renaming(hostName)]),
-    ...(shiftMs === 0 ? [] : [shifting(shiftMs)]),
-  ];
+  const nodeOptions = [...(build.nodeOptions ?? []), ...(shiftMs === 0 ? [] : [shifting(shiftMs)])];
+  const program = { ...build, nodeOptions };
   const lifecycle = createLifecycle();
   if (givenRoot === undefined)
     lifecycle.onClose('the files', () => rm(root, { recursive: true, force: true, maxRetries: 3 }));
@@ -110,7 +108,7 @@ export async function createCluster({
 
   const spawn = (name: string, args: readonly string[], { hostName, logFile, ...own }: Launch): RunningProcess => {
     if (clock && Object.keys(own).length === 0) return startInProcess(name, args, { clock, hostName, logFile });
-    const role = args[0] === 'node' ? 'node' : 'seed';
+    const role = args[0] === 'seed' ? 'seed' : 'node';
     const { command, env } = programOf(program, role, { command: usual, ...own, hostName });
     const [first = '', ...rest] = command;
     const options = { ...(signal && { signal }), ...own, env, ...(logFile && { logFile }) };

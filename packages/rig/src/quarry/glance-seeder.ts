@@ -40,8 +40,6 @@ export interface SeederOptions {
   readonly launch?: Launch;
   /** The multiaddr to listen on. Defaults to a free loopback port. */
   readonly listen?: string;
-  /** The images to read at startup. */
-  readonly images?: readonly string[];
 }
 
 export async function startGlanceSeeder(
