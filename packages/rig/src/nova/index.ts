@@ -1,0 +1,2 @@
+export * from './nova-compute.ts';
+export * from './start-nova-api.ts';
