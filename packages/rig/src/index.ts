@@ -11,6 +11,7 @@ export * from './quarry/fuse-host.ts';
 export * from './quarry/gateway-node.ts';
 export * from './quarry/glance-seeder.ts';
 export * from './quarry/in-process.ts';
+export * from './quarry/read-metric.ts';
 export * from './quarry/run-quarry.ts';
 export * from './quarry/small-site.ts';
 export * from './quarry/spawn-writer.ts';

@@ -54,11 +54,15 @@ export interface ComputeHost {
   isNodeRunning(): boolean;
   /** Starts the services that are not running. `flags` apply to this start of the node only. */
   start(flags?: readonly string[]): Promise<void>;
+  /** Replaces the disk writer. `changes` apply to this start only. */
+  restartWriter(changes?: WriterChanges): Promise<void>;
   /** Runs a command against this host's node. */
   run(...args: string[]): Promise<Outcome>;
   /** Stops all services without waiting for the cluster. */
   stop(): Promise<void>;
 }
+
+type WriterChanges = NonNullable<HostOptions['writer']> & { readonly env?: NodeJS.ProcessEnv };
 
 /** Creates a host and starts its services. */
 export async function startHost(cluster: Cluster, name: string, options: HostOptions): Promise<ComputeHost> {
@@ -84,11 +88,11 @@ export async function createHost(cluster: Cluster, name: string, options: HostOp
   const files = new Service<FuseService>(`the FUSE server on ${name}`);
 
   const socket = `${directory}-writer.sock`;
-  const { command, ...writerOptions } = options.writer ?? {};
-  const nova = writerOptions.novaUrl === undefined ? [] : ['--unshelve-nova', writerOptions.novaUrl];
+  const nova = options.writer?.novaUrl === undefined ? [] : ['--unshelve-nova', options.writer.novaUrl];
   const ofWriter = options.writer ? [...nova, '--unshelve-instances', instances, '--unshelve-writer', socket] : [];
   const ofToken = token === undefined ? [] : ['--cluster-key-file', join(directory, 'cluster.key')];
-  const startOwnWriter = async (): Promise<void> => {
+  const startOwnWriter = async (changes: WriterChanges = {}): Promise<void> => {
+    const { command, ...writerOptions } = { ...options.writer, ...changes };
     const program = cluster.programOf('writer', { command });
     const own = { prefix: mounts?.prefix ?? [], env: program.env, ...writerOptions };
     const started = await startWriter({ ...own, socket, instances }, program.command);
@@ -125,6 +129,10 @@ export async function createHost(cluster: Cluster, name: string, options: HostOp
       if (options.writer && !writer.running) await startOwnWriter();
       if (!node.running) await startNode(moreFlags);
       if (options.hasFuse && mounts && !files.running) files.set(await mounts.supervise(fuseCommand()));
+    },
+    async restartWriter(changes) {
+      await writer.running?.stop();
+      await startOwnWriter(changes);
     },
     run: (...args) => (standby ? standby.run(...args) : cluster.run(...args, '--data', directory)),
     async stop() {
