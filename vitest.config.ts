@@ -99,6 +99,8 @@ export default defineConfig({
     projects: projects.map((test) => ({
       resolve: { conditions },
       ssr: { resolve: { conditions, externalConditions: conditions } },
+      // Global setup files run in this environment.
+      environments: { __vitest__: { resolve: { conditions } } },
       test,
     })),
   },
