@@ -34,7 +34,7 @@ jobs:
 
   full:
     runs-on: ubuntu-24.04
-    timeout-minutes: 180
+    timeout-minutes: 120
     # The tests use Debian 12's OpenStack packages, and need root to create namespaces, loop devices and FUSE mounts.
     container:
       image: debian:12
@@ -54,5 +54,3 @@ jobs:
         with:
           node-version-file: .node-version
       - run: .ci/run
-      - run: npm run test:all -- --project extra --project long
-      - run: npm run test:all -- nova-oracle

@@ -18,7 +18,7 @@ const MAX_BYTES = (CACHE_MIB + 1) * MIB;
 async function startSite(images: readonly GlanceImage[]) {
   const glance = await startSmallGlance(images);
   onTestFinished(() => glance.stop());
-  const cluster = await createCluster();
+  const cluster = await createCluster({ daemons: 'in-process' });
   onTestFinished(() => cluster.stop());
   const seeder = await startGlanceSeeder(cluster, glance.url);
   const host = await startGatewayNode(cluster, 'host', glance.url, [...seeder.joining, `--cache-size=${CACHE_MIB}MiB`]);

@@ -28,7 +28,7 @@ async function textOf(...args: string[]): Promise<string> {
 const on = (member: Member, ...args: string[]): Promise<string> => textOf(...args, '--data', member.directory);
 
 beforeAll(async () => {
-  cluster = await createCluster();
+  cluster = await createCluster({ daemons: 'in-process' });
   await mkdir(at('images'));
   const random = createSeededRandom(1);
   for (const name of ['one.raw', 'two.raw']) {

@@ -25,7 +25,7 @@ describeWith(['e2fsprogs', 'qemu-utils'], 'deduplication of related disk images'
   const pathOf = (image: string): string => join(cluster.root, 'store', image);
 
   beforeAll(async () => {
-    cluster = await createCluster();
+    cluster = await createCluster({ daemons: 'in-process' });
     await makeCorpus({ dir: join(cluster.root, 'store'), scale: 1, seed: 1 });
     seeder = await cluster.startSeeder([join(cluster.root, 'store')]);
   });

@@ -5,12 +5,12 @@ import {
   countWrongBytes,
   createCluster,
   makeImages,
+  until,
   type Cluster,
   type GeneratedImage,
   type Member,
 } from '@quarry/rig';
 import { readAccessLog, readsOfImageData, startGlance, type Glance } from '@quarry/rig/openstack';
-import { systemClock } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { fetchImage } from '../../packages/daemon/src/features/fetch/fetch-image.ts';
 import { purgeImages, showStatus } from '../../packages/daemon/src/control/control-api.ts';
@@ -25,7 +25,7 @@ describeWithGlance('a seeder with images that share chunks', () => {
   const ids: string[] = [];
 
   beforeAll(async () => {
-    cluster = await createCluster();
+    cluster = await createCluster({ daemons: 'in-process' });
     // By default, only administrators can create public images, and without Keystone nobody is an administrator.
     const policy = join(cluster.root, 'policy.yaml');
     await writeFile(policy, '"publicize_image": ""\n');
@@ -43,14 +43,11 @@ describeWithGlance('a seeder with images that share chunks', () => {
     await cluster.stop();
   });
 
-  const seeded = async (count: number): Promise<void> => {
-    const deadline = AbortSignal.timeout(60_000);
-    for (;;) {
-      const { counts, reads } = await seeder.client.call(showWatch, { limit: 0 }, { signal: deadline });
-      if (counts.seeded === count && reads.length === 0) return;
-      await systemClock.sleep(20, { signal: deadline });
-    }
-  };
+  const seeded = (count: number) =>
+    until(async () => {
+      const { counts, reads } = await seeder.client.call(showWatch, { limit: 0 });
+      return counts.seeded === count && reads.length === 0;
+    });
   /** Downloads an image on a new node with an empty cache. */
   const fetchNew = async (name: string, i: number): Promise<void> => {
     const node = await cluster.startNode(name, ['--bootstrap', seeder.address]);

@@ -2,7 +2,7 @@
 import { randomBytes, randomUUID } from 'node:crypto';
 import { mkdir, realpath } from 'node:fs/promises';
 import { join } from 'node:path';
-import { createCluster, runQuarry, startGatewayNode, startGlanceSeeder, type Member } from '@quarry/rig';
+import { createCluster, runInProcess, startGatewayNode, startGlanceSeeder, type Member } from '@quarry/rig';
 import { readAccessLog, readsOfImageData, startGlance } from '@quarry/rig/openstack';
 import type { HealthSummary } from '@quarry/summaries';
 import { expect, onTestFinished, test } from 'vitest';
@@ -14,13 +14,13 @@ const IMAGE_BYTES = 2 * 2 ** 20;
 const STORES = ['central', 'edge', 'os_glance_staging_store', 'os_glance_tasks_store'];
 
 async function siteFindings({ directory }: Member): Promise<HealthSummary['findings']> {
-  const { out } = await runQuarry(['doctor', '--quick', '--json', '--data', directory]);
+  const { out } = await runInProcess(['doctor', '--quick', '--json', '--data', directory]);
   return (JSON.parse(out) as HealthSummary).findings.filter(({ check }) => check === 'sites');
 }
 
 describeWithGlance('a cloud with an edge site', () => {
   test("one cluster per site reads only that site's store, and doctor warns about a host at the other site", async () => {
-    const shared = await createCluster();
+    const shared = await createCluster({ daemons: 'in-process' });
     const services: { stop(): Promise<void> }[] = [];
     onTestFinished(async () => {
       await Promise.all(services.map((service) => service.stop()));
@@ -36,7 +36,7 @@ describeWithGlance('a cloud with an edge site', () => {
         ...STORES.map((name) => `[${name}]\nfilesystem_store_datadir = ${join(root, name)}`),
       ].join('\n');
       const glance = await startGlance({ dir: join(root, `${store}-api`), extraConfig, workers: 2 });
-      const cluster = await createCluster();
+      const cluster = await createCluster({ daemons: 'in-process' });
       services.push(glance, cluster);
       const flags = ['--watch', '1h', '--watch-stores', store, '--single-group'];
       const seeder = await startGlanceSeeder(cluster, glance.url, { flags, token: 'token' });

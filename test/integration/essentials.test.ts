@@ -41,8 +41,8 @@ test.each(['SIGKILL', 'SIGTERM'] as const)(
   async (signal) => {
     const destination = at(`after-${signal}.raw`);
     const request = { image: 'disk.raw', destination };
-    // The download takes 15 seconds at this rate, and the node is killed after it receives the first piece.
-    await seeder.client.call(changeLimits, { uploadBytesPerSecond: IMAGE_BYTES / 15 });
+    // The download takes a minute at this rate, and the node is killed after it receives the first piece.
+    await seeder.client.call(changeLimits, { uploadBytesPerSecond: IMAGE_BYTES / 60 });
     const victim = await cluster.startNode(`victim-${signal}`, joining());
     const { promise: received, resolve } = Promise.withResolvers<void>();
     const download = fetchImage(victim.client, request, {

@@ -8,7 +8,7 @@ import {
   createCluster,
   daemonScript,
   nodeCommand,
-  runQuarry,
+  runInProcess,
   startGatewayNode,
   startGlanceSeeder,
   type Cluster,
@@ -30,8 +30,8 @@ const IMAGE_BYTES = 4 * MIB;
 let cluster: Cluster;
 let seeder: Member;
 const at = (...path: string[]): string => join(cluster.root, ...path);
-const quarry = (member: Member, ...args: string[]): ReturnType<typeof runQuarry> =>
-  runQuarry([...args, '--json', '--socket', join(member.directory, 'control.sock')]);
+const quarry = (member: Member, ...args: string[]): ReturnType<typeof runInProcess> =>
+  runInProcess([...args, '--json', '--socket', join(member.directory, 'control.sock')]);
 
 async function explain(member: Member, what: string): Promise<DownloadExplanation> {
   const outcome = await quarry(member, 'explain', what);
@@ -79,7 +79,7 @@ test('explain identifies a local rate limit when run on the host, on a trusted s
   const refused = await quarry(node, 'explain', `@${seeder.id}`);
   expect(refused.code).not.toBe(0);
   expect(refused.err).toContain('DAEMON_READ_REFUSED');
-  const asText = await runQuarry(['explain', explanation.fetch, '--socket', join(node.directory, 'control.sock')]);
+  const asText = await runInProcess(['explain', explanation.fetch, '--socket', join(node.directory, 'control.sock')]);
   expect(asText.out).toContain('Main cause of the duration: download limit on this host');
   await node.kill();
   const again = await start('slow-link');

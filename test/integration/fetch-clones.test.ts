@@ -3,7 +3,8 @@ import { hash, randomBytes } from 'node:crypto';
 import { mkdir, readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { createCluster, daemonScript, nodeCommand, runToEnd } from '@quarry/rig';
-import { describe, expect, onTestFinished, test } from 'vitest';
+import { expect, onTestFinished, test } from 'vitest';
+import { describeIf } from '../setup/describe-with.ts';
 import { canMount, mountPrivately, XFS } from './support/private-mount.ts';
 
 const MIB = 2 ** 20;
@@ -44,7 +45,7 @@ async function startSite() {
   return { disk, fetch };
 }
 
-describe.runIf(await canMount(XFS))('quarry fetch on XFS', () => {
+describeIf((await canMount(XFS)) ? [] : ['root and xfsprogs'], 'quarry fetch on XFS', () => {
   test('clones a cached image, but copies it if it must check a hash', async () => {
     const { fetch } = await startSite();
     expect(await fetch('cloned')).toBeLessThan(2 * MIB);

@@ -16,7 +16,7 @@ const WATCH = ['--watch', '1h', '--watch-rate', '32KiB/s', '--raw-images', 'fals
 
 describeWithGlance('a Glance with two workers', () => {
   test("limits a seeder's background reads to one worker, so that Glance still serves its users and a waiting host", async () => {
-    const cluster = await createCluster();
+    const cluster = await createCluster({ daemons: 'in-process' });
     onTestFinished(() => cluster.stop());
     const policy = join(cluster.root, 'policy.yaml');
     await writeFile(policy, 'publicize_image: "@"\n');
@@ -38,7 +38,7 @@ describeWithGlance('a Glance with two workers', () => {
     const named = await create('named', 'private', 2 ** 20);
     const prefetched = await create('prefetched', 'private', 2 ** 20);
 
-    const seeder = await startGlanceSeeder(cluster, glance.url, { flags: WATCH });
+    const seeder = await startGlanceSeeder(cluster, glance.url, { flags: WATCH, launch: { hasOwnProcess: true } });
     const { client } = seeder.member();
     const node = await startGatewayNode(cluster, 'host', glance.url, seeder.joining);
     await until(async () => (await node.client.call(showStatus)).members === 2);

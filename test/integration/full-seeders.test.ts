@@ -39,15 +39,20 @@ async function storeBytesOf(seeder: Seeder): Promise<number> {
 
 describeWithGlance('two seeders with full caches', () => {
   test('signs each offer once without retaining its chunks, and serves images that the other seeder signed', async () => {
-    const cluster = await createCluster();
+    const cluster = await createCluster({ daemons: 'in-process' });
     onTestFinished(() => cluster.stop());
     const glance = await startGlance({ dir: join(cluster.root, 'glance') });
     onTestFinished(() => glance.stop());
     const fields = { name: 'base', diskFormat: 'raw', more: { visibility: 'community' }, bytes: BASE } as const;
     const base = (await createGlanceClient(glance.url).createImage(fields)).id;
     const flags = ['--watch', '1m', '--cache-size', `${CACHE_BYTES}B`];
-    const first = await startGlanceSeeder(cluster, glance.url, { flags });
-    const second = await startGlanceSeeder(cluster, glance.url, { name: 'b', flags: [...flags, ...first.joining] });
+    const launch = { hasOwnProcess: true } as const; // one of them is killed
+    const first = await startGlanceSeeder(cluster, glance.url, { flags, launch });
+    const second = await startGlanceSeeder(cluster, glance.url, {
+      name: 'b',
+      flags: [...flags, ...first.joining],
+      launch,
+    });
     const seeders = [first, second];
     const haveRawImages = async (ids: readonly string[]): Promise<void> => {
       for (const seeder of seeders) for (const id of ids) await until(() => seeder.hasRawImage(id));

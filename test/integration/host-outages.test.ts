@@ -17,12 +17,12 @@ let first: Member;
 let second: Member;
 const startSeeder = (name: string, ...flags: string[]) =>
   cluster.startSeeder([], ['--drain', '0s', ...flags], { name });
-const startNode = () => cluster.startNode('node', ['--bootstrap', first.address]);
+const startNode = () => cluster.startNode('node', ['--bootstrap', first.address], { hasOwnProcess: true });
 const statusText = async ({ directory }: Member): Promise<string> =>
   (await cluster.run('status', '--verbose', '--data', directory)).out.replaceAll(/\s+/g, ' ');
 
 beforeEach(async () => {
-  cluster = await createCluster();
+  cluster = await createCluster({ daemons: 'in-process' });
   first = await startSeeder('first');
   second = await startSeeder('second', '--bootstrap', first.address);
 });

@@ -1,5 +1,5 @@
 import { join } from 'node:path';
-import { countWrongBytes, createCluster, makeImages, runQuarry, type Cluster, type Member } from '@quarry/rig';
+import { countWrongBytes, createCluster, makeImages, runInProcess, type Cluster, type Member } from '@quarry/rig';
 import { systemClock } from '@quarry/runtime';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import type { DaemonStatus } from '../../packages/daemon/src/common/call-types.ts';
@@ -17,12 +17,12 @@ describe('seeder shutdown on SIGTERM during downloads', () => {
    * wait.
    */
   beforeAll(async () => {
-    cluster = await createCluster();
+    cluster = await createCluster({ daemons: 'in-process' });
     const store = join(cluster.root, 'store');
     const [base] = await makeImages({ dir: store, seed: 7, baseBytes: 8 * 2 ** 20, snapshots: 0 });
     if (!base) throw new Error('no image was created');
     image = base;
-    seeder = await cluster.startSeeder([store], ['--upload-rate', '100kB/s', '--drain', '5m']);
+    seeder = await cluster.startSeeder([store], ['--upload-rate', '100kB/s', '--drain', '5m'], { hasOwnProcess: true });
     const flags = ['--bootstrap', seeder.address];
     const nodes = await Promise.all(['node-a', 'node-b'].map((name) => cluster.startNode(name, flags)));
     const begun = nodes.map(() => Promise.withResolvers<void>());
@@ -41,14 +41,14 @@ describe('seeder shutdown on SIGTERM during downloads', () => {
   afterAll(() => cluster.stop());
 
   test('reports what it is waiting for, and exits only when the nodes can finish their downloads without it', async () => {
-    process.kill(seeder.process.pid, 'SIGTERM');
+    seeder.process.signal('SIGTERM');
     let status: DaemonStatus;
     do {
       await systemClock.sleep(20);
       status = await seeder.client.call(showStatus);
     } while (!status.leaving);
     expect(status.leaving.mayLeave).toBe(false);
-    const { out } = await runQuarry(['status', '--socket', join(seeder.directory, 'control.sock')]);
+    const { out } = await runInProcess(['status', '--socket', join(seeder.directory, 'control.sock')]);
     expect(out.replaceAll(/\s+/g, ' ')).toMatch(/other hosts have its chunks: \d+ nodes? still need \d+ segments?/);
     await seeder.client.call(changeLimits, { uploadBytesPerSecond: null });
     for (const { destination } of await Promise.all(fetches))

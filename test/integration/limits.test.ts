@@ -1,6 +1,6 @@
 import { mkdir, readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { createCluster, runQuarry, type Cluster, type Member } from '@quarry/rig';
+import { createCluster, runInProcess, type Cluster, type Member } from '@quarry/rig';
 import { createSeededRandom } from '@quarry/runtime';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { diskBytes } from './support/disk-bytes.ts';
@@ -15,8 +15,8 @@ describe('runtime rate limits', () => {
   let seeder: Member;
   let node: Member;
   const at = (...path: string[]): string => join(cluster.root, ...path);
-  const limits = (member: Member, ...args: string[]): ReturnType<typeof runQuarry> =>
-    runQuarry(['limits', ...args, '--json', '--socket', join(member.directory, 'control.sock')]);
+  const limits = (member: Member, ...args: string[]): ReturnType<typeof runInProcess> =>
+    runInProcess(['limits', ...args, '--json', '--socket', join(member.directory, 'control.sock')]);
   const none = {
     uploadBytesPerSecond: null,
     downloadBytesPerSecond: null,
@@ -25,7 +25,7 @@ describe('runtime rate limits', () => {
   };
 
   beforeAll(async () => {
-    cluster = await createCluster();
+    cluster = await createCluster({ daemons: 'in-process' });
     await mkdir(at('store'));
     const random = createSeededRandom(9);
     for (const name of ['one', 'two', 'three']) await writeFile(at('store', name), diskBytes(random, IMAGE_BYTES));
@@ -77,7 +77,7 @@ describe('runtime rate limits', () => {
     expect(refused.code).toBe(2);
     expect(refused.err).toContain('--download-rate');
     expect((await node.client.call(showStatus)).limits.uploadBytesPerSecond).toBe(125e6);
-    expect((await runQuarry(['limits', '--data', at('nobody')])).code).toBe(4);
+    expect((await runInProcess(['limits', '--data', at('nobody')])).code).toBe(4);
     for (const originBytesPerSecond of [300, 0, -1, 1e300])
       for (const [daemon, isClusterWide] of [
         [node, false],
@@ -88,7 +88,7 @@ describe('runtime rate limits', () => {
         await expect(daemon.client.call(changeLimits, change)).rejects.toThrow('at least 10000 bytes per second');
         expect((await daemon.client.call(showStatus)).limits).toEqual(before);
       }
-    const help = await runQuarry(['limits', '--help']);
+    const help = await runInProcess(['limits', '--help']);
     for (const flag of ['--upload-rate', '--download-rate', '--origin-rate', '--origin-reads']) {
       expect(help.out).toContain(flag);
     }

@@ -28,7 +28,11 @@ describe('operator commands', () => {
     return JSON.parse(outcome.out) as Record<string, unknown>;
   };
   const started = (name: string): Promise<Member> =>
-    cluster.startNode(name, ['--bootstrap', seeder.address, '--zone', name]);
+    cluster.startNode(
+      name,
+      ['--bootstrap', seeder.address, '--zone', name],
+      name === 'two' ? { hasOwnProcess: true } : {},
+    );
   const fetched = async (node: Member, image: string): Promise<void> => {
     const destination = at(`${image}.${node.id}`);
     await fetchImage(node.client, { image, destination });
@@ -41,7 +45,7 @@ describe('operator commands', () => {
     });
 
   beforeAll(async () => {
-    cluster = await createCluster();
+    cluster = await createCluster({ daemons: 'in-process' });
     await mkdir(at('store'));
     const random = createSeededRandom(5);
     for (const name of ['base', 'late']) await writeFile(at('store', name), diskBytes(random, IMAGE_BYTES));

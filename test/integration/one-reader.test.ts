@@ -40,7 +40,7 @@ describeWithGlance('downloads of an uncached private image on three hosts', () =
   let glance: Glance;
 
   beforeAll(async () => {
-    services = await createCluster();
+    services = await createCluster({ daemons: 'in-process' });
     glance = await startGlance({ dir: join(services.root, 'glance') });
   });
   afterAll(async () => {
@@ -49,7 +49,7 @@ describeWithGlance('downloads of an uncached private image on three hosts', () =
   });
 
   const openCluster = async (): Promise<Cluster> => {
-    const cluster = await createCluster();
+    const cluster = await createCluster({ daemons: 'in-process' });
     onTestFinished(() => cluster.stop());
     return cluster;
   };

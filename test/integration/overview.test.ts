@@ -1,10 +1,10 @@
 // Tests the console's overview page with real daemons and default settings.
 import { mkdir, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { createCluster } from '@quarry/rig';
+import { createCluster, until } from '@quarry/rig';
 import { summaryPaths } from '@quarry/summaries';
 import type { ClusterSummary, DownloadSummary, HealthSummary, Overview } from '@quarry/summaries';
-import { createSeededRandom, systemClock } from '@quarry/runtime';
+import { createSeededRandom } from '@quarry/runtime';
 import { expect, onTestFinished, test } from 'vitest';
 import { fetchImage } from '../../packages/daemon/src/features/fetch/fetch-image.ts';
 import { pause, showStatus } from '../../packages/daemon/src/control/control-api.ts';
@@ -15,16 +15,19 @@ const LONG_POLL = { timeout: 60_000, interval: 200 };
 const sum = (values: readonly number[]): number => values.reduce((total, value) => total + value, 0);
 
 test('"quarry console" shows the cluster and its earlier downloads immediately, even after a restart', async () => {
-  const cluster = await createCluster();
+  const cluster = await createCluster({ daemons: 'in-process' });
   onTestFinished(() => cluster.stop());
   const store = join(cluster.root, 'images');
   await mkdir(store);
   await writeFile(join(store, 'base'), diskBytes(createSeededRandom(4), IMAGE_BYTES));
   const seeder = await cluster.startSeeder([store]);
   const joins = ['--bootstrap', seeder.address];
-  const nodes = await Promise.all([cluster.startNode('a', joins), cluster.startNode('b', joins)]);
+  const nodes = await Promise.all([
+    cluster.startNode('a', joins),
+    cluster.startNode('b', joins, { hasOwnProcess: true }),
+  ]);
   for (const [index, { client }] of nodes.entries()) {
-    while ((await client.call(showStatus, {})).tracker?.peer !== seeder.id) await systemClock.sleep(50);
+    await until(async () => (await client.call(showStatus, {})).tracker?.peer === seeder.id);
     await fetchImage(client, { image: 'base', destination: join(cluster.root, `${index}.img`) });
   }
   const open = async (name: string) => {

@@ -2,7 +2,7 @@
 import { mkdir, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { createIdentity } from '@quarry/network';
-import { createCluster, runQuarry, until, type Cluster, type Member } from '@quarry/rig';
+import { createCluster, runInProcess, until, type Cluster, type Member } from '@quarry/rig';
 import { createSeededRandom } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 import { diskBytes } from './support/disk-bytes.ts';
@@ -13,21 +13,22 @@ import type { PinsReport } from '../../packages/daemon/src/features/pins/api.ts'
 
 const IMAGE_BYTES = 6 * 2 ** 20;
 const STRANGER = (await createIdentity(createSeededRandom(1))).peerId;
-/** A seeder reuses the hosts' responses for up to a minute. */
-const REFRESH = { timeout: 70_000 };
+/** A seeder reuses the hosts' responses for 20 times as long as it took to collect them. */
+const REUSE_MS = 2000;
 
 let cluster: Cluster;
 let seeder: Member;
 let nodes: readonly Member[];
 const at = (...path: string[]): string => join(cluster.root, ...path);
-const quarry = (member: Member, ...args: string[]): ReturnType<typeof runQuarry> =>
-  runQuarry([...args, '--json', '--socket', join(member.directory, 'control.sock')]);
+const quarry = (member: Member, ...args: string[]): ReturnType<typeof runInProcess> =>
+  runInProcess([...args, '--json', '--socket', join(member.directory, 'control.sock')]);
 const presentBytes = async (member: Member): Promise<number> =>
   (await member.client.call(showStatus)).cache.presentBytes;
 const sentBytes = async (): Promise<number> =>
   Number(/^quarry_sent_uncompressed_bytes_total (\d+)/m.exec(await seeder.client.call(showMetrics))?.[1] ?? Number.NaN);
 /** Returns the zones of the hosts that have fully cached each image, as the console sees them. */
-async function zonesByImage(member: Member): Promise<Record<string, readonly string[]>> {
+async function zonesByImage(member: Member, of = cluster): Promise<Record<string, readonly string[]>> {
+  of.skip(REUSE_MS);
   const { hosts, images } = await member.client.call(showDistribution);
   return Object.fromEntries(
     images.map(({ image, cachedOn }) => [image, cachedOn.map((at) => hosts[at]?.zone ?? '').sort()]),
@@ -35,7 +36,7 @@ async function zonesByImage(member: Member): Promise<Record<string, readonly str
 }
 
 beforeAll(async () => {
-  cluster = await createCluster();
+  cluster = await createCluster({ daemons: 'in-process' });
   await mkdir(at('store'));
   const random = createSeededRandom(23);
   for (const name of ['base', 'other']) await writeFile(at('store', name), diskBytes(random, IMAGE_BYTES));
@@ -84,7 +85,7 @@ test('a seeder counts node requests but not prefetches as demand, and lists the 
         (image: { image: string; perDay: number }) => [image.image, image.perDay > 0],
       );
     // A node reports its requests to the seeder in the background.
-    await expect.poll(listDemand, REFRESH).toEqual([
+    await expect.poll(listDemand).toEqual([
       ['base', true],
       ['other', false],
     ]);
@@ -99,7 +100,7 @@ test('a seeder counts node requests but not prefetches as demand, and lists the 
     prefetched,
     prefetched,
   ]);
-  const { out } = await runQuarry(['pin', '--socket', join(seeder.directory, 'control.sock')]);
+  const { out } = await runInProcess(['pin', '--socket', join(seeder.directory, 'control.sock')]);
   expect(out).toMatch(/^base +prefetch +\S+, \S+ +100% of 6(\.0+)? MiB +\d{4}-\d\d-\d\dT/m);
   expect((await quarry(seeder, 'prefetch')).code).toBe(2);
   expect((await seeder.client.call(showStatus)).cache.pinnedPacks).toBe(1);
@@ -129,22 +130,22 @@ test('purges only the local host by default, and allows only a seeder to purge t
 test('"quarry pin" shows the earliest and latest expiration of an image\'s pins', async () => {
   await quarry(seeder, 'prefetch', 'other', '--zone', 'a', '--for', '1h');
   await quarry(seeder, 'prefetch', 'other', '--zone', 'b');
-  const { out } = await runQuarry(['pin', '--socket', join(seeder.directory, 'control.sock')]);
+  const { out } = await runInProcess(['pin', '--socket', join(seeder.directory, 'control.sock')]);
   expect(out).toMatch(/^other +prefetch .* earliest \S+Z, latest \S+Z/m);
 });
 
 test('names an offline host in every order that applies to it, and exits with code 4', async () => {
   const [, n2] = nodes as [Member, Member, Member];
   expect((await quarry(seeder, 'prefetch', 'other')).code).toBe(0);
-  await n2.kill();
+  await n2.kill('SIGTERM');
   await until(async () => (await seeder.client.call(showStatus)).members === 3);
   const states = async () => (await seeder.client.call(showDistribution)).hosts.map(({ state }) => state).sort();
-  await expect.poll(states, REFRESH).toEqual(['offline', 'reporting', 'reporting']);
+  await expect.poll(states).toEqual(['offline', 'reporting', 'reporting']);
   expect((await quarry(seeder, 'prefetch', 'other', '--remove', '--zone', 'b')).code).toBe(0);
   const removed = await quarry(seeder, 'prefetch', 'other', '--remove');
   expect(removed.code).toBe(4);
   expect(JSON.parse(removed.out)).toMatchObject({ unconfirmed: [], absent: [{ peer: n2.id }] });
-  const run = (...args: string[]) => runQuarry([...args, '--socket', join(seeder.directory, 'control.sock')]);
+  const run = (...args: string[]) => runInProcess([...args, '--socket', join(seeder.directory, 'control.sock')]);
   expect((await run('pin')).out).toMatch(/^These hosts are offline and .*: \S+$/m);
 
   const partial = await quarry(seeder, 'prefetch', 'other', '--all-zones');
@@ -172,7 +173,7 @@ test('names an offline host in every order that applies to it, and exits with co
 });
 
 test('host coverage counts unpinned images that share part of a segment, until they are evicted', async () => {
-  const own = await createCluster();
+  const own = await createCluster({ daemons: 'in-process' });
   onTestFinished(() => own.stop());
   const store = join(own.root, 'store');
   await mkdir(store);
@@ -187,8 +188,8 @@ test('host coverage counts unpinned images that share part of a segment, until t
     return node;
   };
   const [first] = await Promise.all([download('v1', 'a'), download('v2', 'b')]);
-  await expect.poll(() => zonesByImage(origin), REFRESH).toEqual({ v1: ['a'], v2: ['b'] });
+  await expect.poll(() => zonesByImage(origin, own)).toEqual({ v1: ['a'], v2: ['b'] });
   await expect(first.client.call(showDistribution)).rejects.toThrow();
   await first.client.call(evictPacks, { maxBytes: 0 });
-  await expect.poll(() => zonesByImage(origin), REFRESH).toEqual({ v2: ['b'] });
+  await expect.poll(() => zonesByImage(origin, own)).toEqual({ v2: ['b'] });
 });

@@ -111,7 +111,7 @@ describeWithOpenStack('quarry prefetch --popular', () => {
     (await seeder.member().client.call(showStatus)).members === count;
 
   beforeAll(async () => {
-    cluster = await createCluster();
+    cluster = await createCluster({ daemons: 'in-process' });
     instances = join(await realpath(cluster.root), 'instances');
     await mkdir(instances);
     writer = await startWriter({ socket: at('writer'), instances });
@@ -229,7 +229,7 @@ describeWithOpenStack('quarry prefetch --popular', () => {
   });
 
   test('reports an offline host', async () => {
-    await hosts.c1.kill();
+    await hosts.c1.kill('SIGTERM');
     await until(() => hasMembers(3));
     const { code, out } = await prefetch('--popular', '2', '--all-zones', '--json');
     expect(code).toBe(4);

@@ -3,11 +3,8 @@
 import { mkdir, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { createCluster, findFreePort, until, type Cluster, type Member } from '@quarry/rig';
-import { createSeededRandom, silentLogger } from '@quarry/runtime';
+import { createSeededRandom } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, test } from 'vitest';
-import { startDaemon } from '../../packages/daemon/src/compose.ts';
-import { loadConfig } from '../../packages/daemon/src/load-config.ts';
-import type { RunningDaemon } from '../../packages/daemon/src/compose.ts';
 import { diskBytes } from './support/disk-bytes.ts';
 import { changeLimits, showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { showWatch } from '../../packages/daemon/src/features/watch/api.ts';
@@ -20,39 +17,26 @@ const IMAGE_BYTES = 4 * 2 ** 20;
 let cluster: Cluster;
 let seeder: Member;
 let seederFlags: readonly string[];
-let nodes: readonly RunningDaemon[];
+let nodes: readonly Member[];
 const at = (...path: string[]): string => join(cluster.root, ...path);
 
 beforeAll(async () => {
-  cluster = await createCluster();
+  cluster = await createCluster({ daemons: 'in-process' });
   await mkdir(at('store'));
   await writeFile(at('store', 'base'), diskBytes(createSeededRandom(29), IMAGE_BYTES));
   const [port, bulkPort] = [await findFreePort(), await findFreePort()];
   // Use fixed ports, as in production, so that the nodes can reach the seeder again after it is killed.
   const listening = ['--listen', `/ip4/127.0.0.1/tcp/${port}`, '--bulk-listen', `/ip4/127.0.0.1/tcp/${bulkPort}`];
   seederFlags = [...listening, '--origin', 'directory', '--origin-path', at('store'), '--watch', '1h'];
-  seeder = await cluster.startSeeder([], seederFlags);
+  seeder = await cluster.startSeeder([], seederFlags, { hasOwnProcess: true });
   await until(async () => (await seeder.client.call(showWatch, { limit: 0 })).counts.seeded === 1);
   nodes = await Promise.all(Array.from({ length: NODES }, (_, i) => startNode(i)));
   await until(async () => (await seeder.client.call(showStatus)).members === NODES + 1);
 });
-afterAll(async () => {
-  await Promise.all((nodes ?? []).map((node) => node.close()));
-  await cluster.stop();
-});
+afterAll(() => cluster.stop());
 
-async function startNode(index: number): Promise<RunningDaemon> {
-  const directory = at(`n${index}`);
-  await mkdir(directory, { mode: 0o700 });
-  const flags = {
-    'node.dataDirectory': directory,
-    'node.zone': index % 2 === 0 ? 'a' : 'b',
-    'network.listen': '/ip4/127.0.0.1/tcp/0',
-    'network.clusterKeyFile': cluster.keyFile,
-    'network.bootstrap': seeder.address,
-  };
-  return startDaemon(loadConfig({ flags }), { role: 'node', logger: silentLogger });
-}
+const startNode = (index: number) =>
+  cluster.startNode(`n${index}`, ['--zone', index % 2 === 0 ? 'a' : 'b', '--bootstrap', seeder.address]);
 
 const listPins = async () => (await seeder.client.call(showPins)).pins;
 const copiedFraction = async (): Promise<number> =>
@@ -72,7 +56,7 @@ test('a prefetch to twelve nodes can be removed and repeated, and resumes after 
   await seeder.client.call(startPrefetch, { ...request, watch: false });
   await until(async () => (await copiedFraction()) >= 0.5);
   await seeder.kill();
-  seeder = await cluster.startSeeder([], seederFlags);
+  seeder = await cluster.startSeeder([], seederFlags, { hasOwnProcess: true });
   await until(async () => (await copiedFraction()) === 1);
   const report = await seeder.client.call(startPrefetch, request);
   expect(report.state).toBe('complete');
@@ -80,7 +64,7 @@ test('a prefetch to twelve nodes can be removed and repeated, and resumes after 
 
   expect(await seeder.client.call(showWatch, { limit: 0 })).toMatchObject({ counts: { seeded: 1 }, readBytes: 0 });
 
-  const traffic = (await Promise.all(nodes.map((node) => node.call(showStatus)))).map(({ network }) => network);
+  const traffic = (await Promise.all(nodes.map((node) => node.client.call(showStatus)))).map(({ network }) => network);
   const received = traffic.reduce((sum, { bulk, libp2p }) => sum + bulk.receivedBytes + libp2p.receivedBytes, 0);
   // On a busy machine, the tracker replaces slow sources, so their last bytes arrive twice.
   expect(received / (NODES * IMAGE_BYTES)).toBeGreaterThanOrEqual(1);
@@ -88,6 +72,6 @@ test('a prefetch to twelve nodes can be removed and repeated, and resumes after 
 });
 
 async function anyFetches(): Promise<boolean> {
-  const texts = await Promise.all(nodes.map((node) => node.call(showMetrics)));
+  const texts = await Promise.all(nodes.map((node) => node.client.call(showMetrics)));
   return texts.some((text) => !text.includes('\nquarry_fetches_active 0\n'));
 }

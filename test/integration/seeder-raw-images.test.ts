@@ -26,7 +26,7 @@ describeWith(['qemu-utils', 'Landlock'], 'a seeder that polls a Glance containin
     (await client.call(showWatch, { limit: 0 })).counts.seeded;
 
   beforeAll(async () => {
-    cluster = await createCluster();
+    cluster = await createCluster({ daemons: 'in-process' });
     await writeFile(at('disk'), Buffer.from(createSeededRandom(1).bytes(DISK_BYTES / 2)).toString('hex'));
     await promisify(execFile)('qemu-img', ['convert', '-c', '-f', 'raw', '-O', 'qcow2', at('disk'), at('image')]);
     image = imageOfBytes(await readFile(at('image')), 'public');

@@ -1,4 +1,4 @@
-import { createCluster, runQuarry, startGatewayNode, startGlanceSeeder, until } from '@quarry/rig';
+import { createCluster, runInProcess, startGatewayNode, startGlanceSeeder, until } from '@quarry/rig';
 import { summaryPaths, type RunningSummary } from '@quarry/summaries';
 import { expect, onTestFinished, test } from 'vitest';
 import { showStatus } from '../../packages/daemon/src/control/control-api.ts';
@@ -15,7 +15,7 @@ test('status, the console and explain show that a download waits for a seeder', 
   onTestFinished(() => glance.stop());
   const proxy = await startHoldingProxy(glance.url);
   onTestFinished(() => proxy.stop());
-  const cluster = await createCluster();
+  const cluster = await createCluster({ daemons: 'in-process' });
   onTestFinished(() => cluster.stop());
   const seeder = await startGlanceSeeder(cluster, proxy.url);
   const node = await startGatewayNode(cluster, 'node', glance.url, seeder.joining);
@@ -27,7 +27,7 @@ test('status, the console and explain show that a download waits for a seeder', 
   const waiting = [{ image: image.id, via: 'gateway', isAwaitingSeeder: true }];
   await expect.poll(transfers, LONG_POLL).toMatchObject(waiting);
   expect((await node.client.call(showStatus)).activity.downloads).toMatchObject(waiting);
-  const { out } = await runQuarry(['status', '--data', seeder.directory]);
+  const { out } = await runInProcess(['status', '--data', seeder.directory]);
   expect(out).toContain('1 download on other hosts waiting for a seeder');
   hold[Symbol.dispose]();
 

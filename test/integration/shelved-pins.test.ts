@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import {
   awaitListed,
   createCluster,
-  runQuarry,
+  runInProcess,
   startGatewayNode,
   startGlanceSeeder,
   until,
@@ -83,7 +83,7 @@ describeWithGlance('a snapshot whose shelving host is offline', () => {
     await other.client.call(evictPacks, { maxBytes: 0 });
     await far.kill();
     await until(async () => (await readiness())?.readySnapshots === 0);
-    const { out } = await runQuarry(['status', '--socket', join(seeder.directory, 'control.sock')]);
+    const { out } = await runInProcess(['status', '--socket', join(seeder.directory, 'control.sock')]);
     expect(out).toMatch(
       /Shelved +0 of 1 snapshot can be unshelved without reading from a seeder or the Glance store\.\s+It\s+would\s+read\s+from\s+a\s+seeder's\s+cache/,
     );

@@ -101,7 +101,7 @@ describe('tracing', () => {
   beforeAll(async () => {
     collector = new Collector();
     endpoint = await collector.listen();
-    cluster = await createCluster();
+    cluster = await createCluster({ daemons: 'in-process' });
     await mkdir(at('store'));
     await writeFile(at('store', 'one'), diskBytes(createSeededRandom(9), IMAGE_BYTES));
     seeder = await cluster.startSeeder([at('store')], ['--trace-endpoint', endpoint, '--trace-ratio', '0']);
@@ -222,9 +222,7 @@ describe('tracing', () => {
   test('drops and counts spans while the collector is down, and keeps the daemon running', async () => {
     const node = await start('orphan', '--trace-endpoint', 'http://127.0.0.1:9/v1/traces');
     await fetchImage(node.client, { image: 'one', destination: at('four') });
-    await expect
-      .poll(() => node.client.call(showMetrics), { timeout: 60_000, interval: 200 })
-      .toMatch(/^quarry_trace_spans_lost_total [1-9]/m);
+    await expect.poll(() => node.client.call(showMetrics)).toMatch(/^quarry_trace_spans_lost_total [1-9]/m);
     await node.process.stop();
   });
 });

@@ -56,7 +56,7 @@ describeWithGlance('a seeder that polls a real Glance', () => {
     for (;;) {
       const summary = await seeder.client.call(showWatch, { limit: 0 }, { signal: deadline });
       if (predicate(summary)) return summary;
-      await systemClock.sleep(20, { signal: deadline });
+      await systemClock.sleep(100, { signal: deadline });
     }
   };
   const isDone = ({ lastPass, counts, reads }: WatchSummary): boolean =>
