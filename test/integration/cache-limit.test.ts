@@ -1,10 +1,10 @@
 // Tests that a cache's files stay within cache.maxBytes while real daemons transfer more data than that.
-import { execFile } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
+import { readdirSync, statSync } from 'node:fs';
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { promisify } from 'node:util';
 import { createCluster, hasSigned, startGatewayNode, startGlanceSeeder, until } from '@quarry/rig';
+import { systemClock } from '@quarry/runtime';
 import { expect, onTestFinished, test } from 'vitest';
 import { showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { startPrefetch } from '../../packages/daemon/src/features/prefetch/api.ts';
@@ -24,10 +24,13 @@ async function startSite(images: readonly GlanceImage[]) {
   const host = await startGatewayNode(cluster, 'host', glance.url, [...seeder.joining, `--cache-size=${CACHE_MIB}MiB`]);
   for (const { id } of images) await seeder.seed(id, { getsRawImage: false });
   await until(async () => (await host.client.call(showStatus)).tracker?.peer === seeder.id);
+  const directory = join(host.directory, 'cache');
   const measure = async (): Promise<number> => {
-    const du = promisify(execFile)('du', ['-sB1', join(host.directory, 'cache')]);
-    const { stdout } = await du.catch((error: { stdout: string }) => error); // a file was evicted during the scan
-    return Number.parseInt(stdout, 10);
+    await systemClock.sleep(5);
+    const names = ['.', ...readdirSync(directory, { recursive: true, encoding: 'utf8' })];
+    // A file can be evicted during the scan.
+    const blocksOf = (name: string): number => statSync(join(directory, name), { throwIfNoEntry: false })?.blocks ?? 0;
+    return 512 * names.reduce((sum, name) => sum + blocksOf(name), 0);
   };
   /** Resolves to the cache's largest size on disk while `work` runs. */
   const peakDuring = async (work: Promise<unknown>): Promise<number> => {

@@ -26,6 +26,12 @@ import { changeLimits, showMetrics } from '../../packages/daemon/src/control/con
 const MIB = 2 ** 20;
 /** At this size, each injected fault adds four seconds, far more than the download itself takes on a busy machine. */
 const IMAGE_BYTES = 4 * MIB;
+/** On a busy machine, a daemon would rightly blame the CPUs. Without these files, it sees only the injected faults. */
+const WITHOUT_SCHEDULER_STATISTICS = `--import=data:text/javascript,${encodeURIComponent(`
+  const fs = process.getBuiltinModule('fs');
+  const { readFileSync } = fs;
+  fs.readFileSync = (path, ...rest) => (String(path).endsWith('/schedstat') ? '' : readFileSync(path, ...rest));
+  process.getBuiltinModule('module').syncBuiltinESMExports();`)}`;
 
 let cluster: Cluster;
 let seeder: Member;
@@ -47,7 +53,7 @@ const nameOf = ({ address }: Member): string => `${hostname()}:${address.split('
 const sumOf = ({ waits }: DownloadExplanation): number => waits.reduce((sum, { ms }) => sum + ms, 0);
 
 beforeAll(async () => {
-  cluster = await createCluster();
+  cluster = await createCluster({ nodeOptions: [WITHOUT_SCHEDULER_STATISTICS] });
   await mkdir(at('store'));
   const random = createSeededRandom(71);
   for (const name of ['disk', 'link', 'corrupted', 'origin', 'limited'])

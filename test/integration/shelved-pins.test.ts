@@ -29,7 +29,7 @@ describeWithGlance('a snapshot whose shelving host is offline', () => {
   const sentByGlance = async (id: string): Promise<number> =>
     readsOfImageData(await readAccessLog(glance), id).reduce((sum, { responseBytes }) => sum + responseBytes, 0);
   const start = (name: string, ...flags: string[]): Promise<GatewayNode> =>
-    startGatewayNode(cluster, name, glance.url, ['--bootstrap', seeder.address, ...flags]);
+    startGatewayNode(cluster, name, glance.url, ['--bootstrap', seeder.address, ...flags], { hasOwnProcess: true });
   const shelve = async (node: GatewayNode, name: string): Promise<{ readonly id: string; readonly bytes: Buffer }> => {
     const bytes = makeBytes(name, IMAGE_BYTES);
     return { ...(await createGlanceClient(node.url).createImage({ name, diskFormat: 'raw', bytes })), bytes };
@@ -41,7 +41,7 @@ describeWithGlance('a snapshot whose shelving host is offline', () => {
   };
 
   beforeAll(async () => {
-    cluster = await createCluster();
+    cluster = await createCluster({ daemons: 'in-process' });
     glance = await startGlance({ dir: join(cluster.root, 'glance') });
     const origin = ['--origin', 'glance', '--origin-url', glance.url, '--raw-images', 'false'];
     seeder = await cluster.startSeeder([], origin);
@@ -97,7 +97,7 @@ describeWithGlance('a snapshot whose shelving host is offline', () => {
   });
 
   test('is unpinned after a deletion that bypassed the gateways, even if the seeder does not poll Glance', async () => {
-    const own = await createCluster();
+    const own = await createCluster({ daemons: 'in-process' });
     onTestFinished(() => own.stop());
     const unwatching = await startGlanceSeeder(own, glance.url, { flags: ['--watch', '0s', '--drain', '0s'] });
     const node = await startGatewayNode(own, 'node', glance.url, unwatching.joining);

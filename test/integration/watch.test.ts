@@ -75,7 +75,9 @@ describeWithGlance('a seeder that polls a real Glance', () => {
   }> => {
     const requests = (await readAccessLog(glance))
       .slice(from)
-      .filter(({ method, path }) => ['GET', 'HEAD'].includes(method) && !path.startsWith('/healthcheck'));
+      .filter(({ method, path }) => ['GET', 'HEAD'].includes(method) && !path.startsWith('/healthcheck'))
+      // The seeder's periodic health check asks for the API versions, at times that depend on the machine.
+      .filter(({ path }) => path !== '/');
     // An incremental poll also lists the public and the community images.
     const isOfChanges = (path: string): boolean => /\?updated_at=|[?&]visibility=(public|community)/.test(path);
     const isList = (path: string): boolean => path.includes('sort_key=') && !isOfChanges(path);
