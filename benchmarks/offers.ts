@@ -5,22 +5,10 @@ import { rm } from 'node:fs/promises';
 import type { Socket } from 'node:net';
 import { availableParallelism } from 'node:os';
 import { join } from 'node:path';
-import {
-  awaitListed,
-  createCluster,
-  pollUntilSolved,
-  runToEnd,
-  serveGlance,
-  startGatewayNode,
-  startGlanceSeeder,
-  type GatewayNode,
-  type Member,
-  type Seeder,
-} from '@quarry/rig';
+import { awaitListed, createCluster, pollUntilSolved, runToEnd, serveGlance, shelveSnapshot, startGatewayNode, startGlanceSeeder, type GatewayNode, type Member, type Seeder } from '@quarry/rig';
 import { createLifecycle, formatBytes, systemClock } from '@quarry/runtime';
 import { showMetrics } from '../packages/daemon/src/control/control-api.ts';
 import { listNow } from '../packages/daemon/src/features/watch/api.ts';
-import { shelveSnapshot } from '../packages/storm/src/glance/nova-requests.ts';
 import { rounded } from './bench.ts';
 import type { Bench, BenchOptions, Report } from './bench.ts';
 import { writeRandomDisk } from './files.ts';

@@ -8,9 +8,8 @@ import type { IncomingMessage } from 'node:http';
 import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
 import { CLUSTER_BYTES } from '@quarry/qcow2';
-import { runToEnd, serveGlance } from '@quarry/rig';
+import { runToEnd, serveGlance, snapshotProperties } from '@quarry/rig';
 import type { Abortable, Lifecycle } from '@quarry/runtime';
-import { snapshotProperties } from '../../packages/storm/src/glance/nova-requests.ts';
 
 export interface TinyImages {
   readonly url: string;

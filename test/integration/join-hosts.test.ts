@@ -3,15 +3,12 @@
 import { mkdir, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { daemonScript, runToEnd, startProcess, until, type RunningProcess } from '@quarry/rig';
+import { createTestNetwork, daemonScript, runToEnd, startProcess, stormOf, until, type Place, type RunningProcess, type TestNetwork } from '@quarry/rig';
 import { createLifecycle, createSeededRandom, systemClock } from '@quarry/runtime';
 import { encodeJoinToken, parseJoinToken } from '@quarry/network';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import type { DaemonStatus } from '../../packages/daemon/src/common/call-types.ts';
-import { createTestNetwork } from '../../packages/storm/src/network/test-network.ts';
-import type { Place, TestNetwork } from '../../packages/storm/src/network/test-network.ts';
-import { describeWithNetwork } from '../../packages/storm/test/network/describe-with-network.ts';
-import { stormOf } from '../../packages/storm/test/network/storm-of.ts';
+import { describeWithNetwork } from '../setup/describe-with-network.ts';
 
 const quarry = [process.execPath, '--conditions=source', '--disable-warning=ExperimentalWarning', daemonScript];
 /** Returns a command prefix for a host that has never been configured: /etc and /var/lib are empty. */

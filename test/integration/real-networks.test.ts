@@ -4,12 +4,11 @@ import { spawnSync } from 'node:child_process';
 import { cp, mkdir, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { daemonScript, nodeCommand, runToEnd, startProcess, until, type RunningProcess } from '@quarry/rig';
+import { daemonScript, netOption, newNetworkPrefix, nodeCommand, removeNetwork, runToEnd, startProcess, until, type RunningProcess } from '@quarry/rig';
 import { createLifecycle, createSeededRandom, systemClock } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import type { DaemonStatus } from '../../packages/daemon/src/common/call-types.ts';
-import { netOption, newNetworkPrefix, removeNetwork } from '../../packages/storm/src/network/namespaces.ts';
-import { describeWithNetwork } from '../../packages/storm/test/network/describe-with-network.ts';
+import { describeWithNetwork } from '../setup/describe-with-network.ts';
 
 /** If the kernel or container does not support IPv6, all hosts use IPv4. */
 const hasIPv6 = spawnSync('unshare', ['--net', 'ip', 'addr', 'add', '2a00:1::1/64', 'dev', 'lo']).status === 0;

@@ -1,15 +1,13 @@
 import { mkdir, mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { findCommand } from '@quarry/rig';
+import { createTestNetwork, findCommand, whyNoTestNetwork } from '@quarry/rig';
 import { createLifecycle, systemClock } from '@quarry/runtime';
 import { expandScenario, scenarioFrom } from '@quarry/scenario';
 import { afterEach, describe, expect, it } from 'vitest';
 import { createAria2 } from '../../packages/storm/src/methods/aria2.ts';
 import { createDirect } from '../../packages/storm/src/methods/direct.ts';
 import { startLoadTestGlance } from '../../packages/storm/src/glance/load-test-glance.ts';
-import { whyNoTestNetwork } from '../../packages/storm/src/network/namespaces.ts';
-import { createTestNetwork } from '../../packages/storm/src/network/test-network.ts';
 import { makeSourceImages } from '../../packages/storm/src/source-images.ts';
 
 const storm = expandScenario(

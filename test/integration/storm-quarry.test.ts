@@ -2,7 +2,7 @@
 // hosts die or send corrupt data.
 import { mkdir, mkdtemp, rm } from 'node:fs/promises';
 import { join } from 'node:path';
-import { daemonScript, mainScript } from '@quarry/rig';
+import { createTestNetwork, daemonScript, mainScript, type TestNetwork } from '@quarry/rig';
 import { createLifecycle, systemClock } from '@quarry/runtime';
 import type { Lifecycle } from '@quarry/runtime';
 import { expandScenario, scenarioFrom } from '@quarry/scenario';
@@ -11,11 +11,9 @@ import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from 'vitest
 import type { MethodRun } from '../../packages/storm/src/download-method.ts';
 import { createQuarry } from '../../packages/storm/src/methods/quarry.ts';
 import { startLoadTestGlance } from '../../packages/storm/src/glance/load-test-glance.ts';
-import { createTestNetwork } from '../../packages/storm/src/network/test-network.ts';
-import type { TestNetwork } from '../../packages/storm/src/network/test-network.ts';
 import { makeSourceImages } from '../../packages/storm/src/source-images.ts';
 import type { SourceImages } from '../../packages/storm/src/source-images.ts';
-import { describeWithNetwork } from '../../packages/storm/test/network/describe-with-network.ts';
+import { describeWithNetwork } from '../setup/describe-with-network.ts';
 
 const signal = new AbortController().signal;
 /**

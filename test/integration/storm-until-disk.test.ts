@@ -7,7 +7,7 @@ import { systemClock } from '@quarry/runtime';
 import { expect, test } from 'vitest';
 import { loadTestCli } from '../../packages/storm/src/main.ts';
 import type { MethodResult, LoadTestResult } from '../../packages/storm/src/run/load-test-result.ts';
-import { describeWithNetwork } from '../../packages/storm/test/network/describe-with-network.ts';
+import { describeWithNetwork } from '../setup/describe-with-network.ts';
 import { isInstalled } from '../setup/describe-with.ts';
 
 async function runStorm(args: readonly string[]): Promise<{ readonly code: number; out: string; err: string }> {

@@ -84,6 +84,6 @@ export type HostSources = Readonly<Record<'local' | 'peer' | 'seeder' | 'origin'
 /** The environment of one download method's run: the shared site, plus its own directory, lifecycle and Glance. */
 export interface RunContext extends Site {
   readonly glance: LoadTestGlance;
-  /** Returns extra arguments for a host's daemon. `script` is the path of the `quarry` program. */
-  readonly nodeFlags?: (host: number, script: string) => readonly string[];
+  /** Returns a host's `instances_path` if the run lasts until the disks are ready. Quarry then runs disk writers. */
+  readonly instancesOf?: (host: number) => string;
 }

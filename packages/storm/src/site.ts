@@ -1,13 +1,11 @@
 import { mkdtemp, readdir, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { createTestNetwork, harnessPrefix, stalePrefixes, whyNoTestNetwork, type TestNetwork } from '@quarry/rig';
 import { createLifecycle, messageOf } from '@quarry/runtime';
 import type { Clock, Lifecycle } from '@quarry/runtime';
 import type { ProgressLine, Storm } from '@quarry/scenario';
 import { checkMachine } from './check-machine.ts';
-import { harnessPrefix, stalePrefixes, whyNoTestNetwork } from './network/namespaces.ts';
-import { createTestNetwork } from './network/test-network.ts';
-import type { TestNetwork } from './network/test-network.ts';
 import { withFiles } from './workload.ts';
 import { makeSourceImages } from './source-images.ts';
 import type { SourceImages, LoadTestMode } from './source-images.ts';

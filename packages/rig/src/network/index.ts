@@ -1,1 +1,3 @@
-export {};
+export * from './namespaces.ts';
+export * from './small-network.ts';
+export * from './test-network.ts';

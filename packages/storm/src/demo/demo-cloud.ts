@@ -2,21 +2,10 @@ import { randomUUID } from 'node:crypto';
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { showStatus } from '@quarry/daemon';
-import {
-  createShapedLink,
-  findFreePort,
-  nodeCommand,
-  pollUntilSolved,
-  runToEnd,
-  serveGlance,
-  startDaemon,
-  type RunningDaemon,
-} from '@quarry/rig';
+import { createImageClient, createShapedLink, findFreePort, nodeCommand, pollUntilSolved, runToEnd, serveGlance, startDaemon, type ImageClient, type RunningDaemon } from '@quarry/rig';
 import { systemClock as clock } from '@quarry/runtime';
 import type { Lifecycle } from '@quarry/runtime';
 import { glanceSeederArgs } from '../quarry/glance-seeder.ts';
-import { createImageClient } from '../glance/image-client.ts';
-import type { ImageClient } from '../glance/image-client.ts';
 import type { DemoImage } from './demo-images.ts';
 
 /** Compute hosts on the loopback interface that reach Glance and the seeder over one shared, rate-limited link. */

@@ -1,13 +1,12 @@
 import { randomUUID } from 'node:crypto';
 import { mkdir, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { nodeCommand, SCRIPT_EXTENSION, startProcess, within, type GlanceFailure } from '@quarry/rig';
+import { nodeCommand, SCRIPT_EXTENSION, snapshotProperties, startProcess, within, type GlanceFailure } from '@quarry/rig';
 import type { Abortable } from '@quarry/runtime';
 import { visibilities } from '@quarry/scenario';
 import type { Site } from '../site.ts';
 import { LoadTestError } from '../load-test-error.ts';
 import type { GlanceCommand, GlancePlan } from './glance-process.ts';
-import { snapshotProperties } from './nova-requests.ts';
 
 /** The Glance stand-in that runs on the origin machine. */
 export interface LoadTestGlance {

@@ -1,8 +1,7 @@
 import { writeFile } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
-import { nodeCommand, SCRIPT_EXTENSION, startProcess, type RunningProcess } from '@quarry/rig';
+import { nodeCommand, placeOf, SCRIPT_EXTENSION, startProcess, type RunningProcess } from '@quarry/rig';
 import type { MethodRun, DownloadMethod, RunContext, WatchedProcess } from '../download-method.ts';
-import { placeOf } from '../network/test-network.ts';
 import { LoadTestError } from '../load-test-error.ts';
 import { createHostClients, faultOnHosts, shelveFromHost } from './host-clients.ts';
 import { writeTorrent } from './torrent.ts';

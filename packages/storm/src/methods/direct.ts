@@ -1,5 +1,5 @@
+import { curlArguments, unshelveRequests } from '@quarry/rig';
 import type { DownloadMethod } from '../download-method.ts';
-import { curlArguments, unshelveRequests } from '../glance/nova-requests.ts';
 import { createHostClients, faultOnHosts, shelveFromHost } from './host-clients.ts';
 
 /**

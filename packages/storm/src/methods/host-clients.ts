@@ -1,12 +1,10 @@
 import { constants } from 'node:fs';
 import { copyFile } from 'node:fs/promises';
-import { runToEnd, type RunningProcess } from '@quarry/rig';
+import { runToEnd, shelveSnapshot, type Place, type RunningProcess } from '@quarry/rig';
 import { unlessAborted } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import type { StormShelve } from '@quarry/scenario';
 import type { ProcessFault, RunContext } from '../download-method.ts';
-import { shelveSnapshot } from '../glance/nova-requests.ts';
-import type { Place } from '../network/test-network.ts';
 
 /**
  * Tracks each host's processes and image cache for download methods other than Quarry, so that injected faults affect

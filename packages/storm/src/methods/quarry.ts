@@ -1,11 +1,8 @@
 import { showMetrics } from '@quarry/daemon';
-import { within } from '@quarry/rig';
+import { curl, curlArguments, deleteRequest, placeOf, startCurl, unshelveRequests, within, type ReadyCurl } from '@quarry/rig';
 import type { Abortable } from '@quarry/runtime';
 import type { Storm, StormUnshelve } from '@quarry/scenario';
 import type { MethodRun, DownloadMethod, ProcessFault, RunContext } from '../download-method.ts';
-import { curl, curlArguments, deleteRequest, startCurl, unshelveRequests } from '../glance/nova-requests.ts';
-import type { ReadyCurl } from '../glance/nova-requests.ts';
-import { placeOf } from '../network/test-network.ts';
 import { collectStats, type Via } from '../quarry/collect-stats.ts';
 import { awaitLogged } from '../quarry/await-logged.ts';
 import { preloadCaches, shelveImage } from '../quarry/preload-caches.ts';

@@ -5,11 +5,9 @@
 import { randomUUID } from 'node:crypto';
 import { rm, stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { runToEnd, serveGlance } from '@quarry/rig';
+import { createImageClient, instanceOf, runToEnd, serveGlance } from '@quarry/rig';
 import { systemClock } from '@quarry/runtime';
 import type { Abortable, Lifecycle } from '@quarry/runtime';
-import { createImageClient } from '../glance/image-client.ts';
-import { instanceOf } from '../glance/nova-requests.ts';
 import { LoadTestError } from '../load-test-error.ts';
 import { DAY_MS, type Calendar } from './calendar.ts';
 import type { GoldenImage, Withdrawal } from './golden-images.ts';

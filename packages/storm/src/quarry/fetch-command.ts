@@ -1,7 +1,6 @@
-import { peakRssMiBOf, runToEnd } from '@quarry/rig';
+import { peakRssMiBOf, placeOf, runToEnd } from '@quarry/rig';
 import type { Abortable } from '@quarry/runtime';
 import type { RunContext } from '../download-method.ts';
-import { placeOf } from '../network/test-network.ts';
 import { LoadTestError } from '../load-test-error.ts';
 import type { LoadTestCluster } from './start-cluster.ts';
 

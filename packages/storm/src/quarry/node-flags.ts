@@ -1,5 +1,5 @@
+import { MAX_RESPONSIVE_HOSTS } from '@quarry/rig';
 import type { Storm } from '@quarry/scenario';
-import { MAX_RESPONSIVE_HOSTS } from '../network/test-network.ts';
 import { glanceSeederArgs } from './glance-seeder.ts';
 
 /** The gateway's address on every host, as set in Nova's `[glance] endpoint_override`. */

@@ -1,12 +1,9 @@
 import { limits } from '@quarry/content';
 import { showPins, showStatus, startPrefetch } from '@quarry/daemon';
-import { pollUntilSolved } from '@quarry/rig';
+import { curl, curlArguments, placeOf, pollUntilSolved, shelveSnapshot, type NovaRequest } from '@quarry/rig';
 import { counted, createSemaphore, type Abortable } from '@quarry/runtime';
 import { imageBytesOf, type Storm } from '@quarry/scenario';
 import type { RunContext } from '../download-method.ts';
-import { curl, curlArguments, shelveSnapshot } from '../glance/nova-requests.ts';
-import type { NovaRequest } from '../glance/nova-requests.ts';
-import { placeOf } from '../network/test-network.ts';
 import { baseOf } from '../source-images.ts';
 import { chunksOf } from '../source-images.ts';
 import { LoadTestError } from '../load-test-error.ts';

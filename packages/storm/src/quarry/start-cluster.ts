@@ -2,21 +2,9 @@ import { mkdir, statfs, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { showStatus } from '@quarry/daemon';
 import type { DaemonStatus } from '@quarry/daemon';
-import {
-  daemonEnvironment,
-  daemonFlags,
-  makeDaemonBundle,
-  nodeEnvironment,
-  pollUntilSolved,
-  runToEnd,
-  startDaemon,
-  type RunningDaemon,
-  type RunningProcess,
-} from '@quarry/rig';
+import { daemonEnvironment, daemonFlags, makeDaemonBundle, nodeEnvironment, placeOf, pollUntilSolved, runToEnd, startDaemon, type Place, type RunningDaemon, type RunningProcess } from '@quarry/rig';
 import { createSemaphore, type Abortable } from '@quarry/runtime';
 import type { RunContext, WatchedProcess } from '../download-method.ts';
-import { placeOf } from '../network/test-network.ts';
-import type { Place } from '../network/test-network.ts';
 import { LoadTestError } from '../load-test-error.ts';
 import { nodeArgs, seederArgs } from './node-flags.ts';
 import type { ClusterPlan } from './node-flags.ts';

@@ -1,11 +1,9 @@
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { evictPacks, showStatus } from '@quarry/daemon';
-import { pollUntilSolved } from '@quarry/rig';
+import { curl, curlArguments, deleteRequest, MAX_RESPONSIVE_HOSTS, pollUntilSolved, unshelveRequests, type NovaRequest, type Place } from '@quarry/rig';
 import type { Storm } from '@quarry/scenario';
 import type { RunContext } from '../download-method.ts';
-import { curl, curlArguments, deleteRequest, unshelveRequests, type NovaRequest } from '../glance/nova-requests.ts';
-import { MAX_RESPONSIVE_HOSTS, type Place } from '../network/test-network.ts';
 import { chunksOf, writeRuns } from '../source-images.ts';
 import type { Via } from './collect-stats.ts';
 import { runFetch } from './fetch-command.ts';

@@ -1,13 +1,12 @@
 import { cp, mkdir, readdir, rm } from 'node:fs/promises';
 import { dirname, join, relative } from 'node:path';
-import { cpuSecondsOfChildren, findCommand, readMachineTime } from '@quarry/rig';
+import { cpuSecondsOfChildren, findCommand, FRAME_BYTES, FRAME_PAYLOAD_BYTES, readMachineTime } from '@quarry/rig';
 import { createLifecycle, createSemaphore, errorCode, messageOf } from '@quarry/runtime';
 import { awaitedUnshelves, bottleneckNameOf, shelvedBytesOf } from '@quarry/scenario';
 import type { Storm } from '@quarry/scenario';
 import { expectedToFinish, simulate } from '@quarry/simulator';
 import type { RunStats, DownloadMethod, RunContext } from '../download-method.ts';
 import { startLoadTestGlance } from '../glance/load-test-glance.ts';
-import { FRAME_BYTES, FRAME_PAYLOAD_BYTES } from '../network/network-plan.ts';
 import { boundFor, describeWorkload, downloadsOf, neededStorm, plainShareOf } from '../workload.ts';
 import { cleanUp } from '../site.ts';
 import type { Site } from '../site.ts';

@@ -1,9 +1,9 @@
+import type { TestNetwork } from '@quarry/rig';
 import { messageOf, unlessAborted } from '@quarry/runtime';
 import type { Abortable, Clock } from '@quarry/runtime';
 import type { Storm, StormFault, StormShelve, StormUnshelve } from '@quarry/scenario';
 import type { MethodRun, ProcessFault } from '../download-method.ts';
 import type { LoadTestGlance } from '../glance/load-test-glance.ts';
-import type { TestNetwork } from '../network/test-network.ts';
 
 export interface RunDeps {
   readonly clock: Clock;

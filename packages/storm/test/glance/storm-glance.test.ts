@@ -2,16 +2,13 @@ import { createHash } from 'node:crypto';
 import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { runToEnd } from '@quarry/rig';
+import { createTestNetwork, curlArguments, deleteRequest, runToEnd, unshelveRequests, type NovaRequest } from '@quarry/rig';
 import { createLifecycle, systemClock } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import type { RunContext } from '../../src/download-method.ts';
-import { curlArguments, deleteRequest, unshelveRequests } from '../../src/glance/nova-requests.ts';
-import type { NovaRequest } from '../../src/glance/nova-requests.ts';
 import { startLoadTestGlance } from '../../src/glance/load-test-glance.ts';
 import type { LoadTestGlance } from '../../src/glance/load-test-glance.ts';
-import { createTestNetwork } from '../../src/network/test-network.ts';
-import { describeWithNetwork } from '../network/describe-with-network.ts';
+import { describeWithNetwork } from '../../../../test/setup/describe-with-network.ts';
 import { smallStorm } from '../support/small-storm.ts';
 
 describeWithNetwork('load test Glance', () => {

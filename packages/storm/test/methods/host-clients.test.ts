@@ -1,10 +1,9 @@
 import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { startProcess } from '@quarry/rig';
+import { startProcess, type Place } from '@quarry/rig';
 import { expect, it, onTestFinished } from 'vitest';
 import { createHostClients } from '../../src/methods/host-clients.ts';
-import type { Place } from '../../src/network/test-network.ts';
 
 const places: readonly Place[] = ['a', 'b'].map((name) => ({ name, address: '127.0.0.1', prefix: [] }));
 

@@ -2,9 +2,9 @@ import { mkdtemp, readFile, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, expect, test } from 'vitest';
-import { curlArguments, startCurl, unshelveRequests } from '../../src/glance/nova-requests.ts';
-import { ID, serveGlance, TOKEN } from '../../../rig/test/served-glance.ts';
-import type { ServedGlance } from '../../../rig/test/served-glance.ts';
+import { curlArguments, startCurl, unshelveRequests } from '../src/nova/nova-requests.ts';
+import { ID, serveGlance, TOKEN } from './served-glance.ts';
+import type { ServedGlance } from './served-glance.ts';
 
 const BYTES = Uint8Array.from({ length: 200_000 }, (_, i) => (i * 11) % 253);
 const here = { name: 'here', address: '127.0.0.1', zone: undefined, prefix: [] };

@@ -9,7 +9,7 @@ import {
   shapeFor,
   UNLIMITED,
 } from '../../src/network/network-plan.ts';
-import { MBIT, stormOf } from './storm-of.ts';
+import { MBIT, stormOf } from '../../src/network/small-network.ts';
 
 describe('network plan', () => {
   it('assigns each machine a unique namespace, IP address, MAC address and switch port', () => {

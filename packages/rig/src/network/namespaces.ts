@@ -1,10 +1,11 @@
 import { spawnSync } from 'node:child_process';
 import { readdir, stat } from 'node:fs/promises';
 import { join } from 'node:path';
-import { findCommand, runToEnd, startTicksOf } from '@quarry/rig';
 import { errorCode } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
-import { LoadTestError } from '../load-test-error.ts';
+import { PartError } from '../system/part-error.ts';
+import { startTicksOf } from '../system/process-usage.ts';
+import { findCommand, runToEnd } from '../system/processes.ts';
 
 const NAMESPACES = '/run/netns';
 let networks = 0;
@@ -54,7 +55,7 @@ export async function removeNetwork(prefix: string, { clock }: { readonly clock:
     const names = await namespacesOf(prefix);
     if (names.length === 0) return;
     if (attempt > REMOVE_TRIES)
-      throw new LoadTestError('STORM_PART_FAILED', `cannot remove the network namespaces ${names.join(', ')}`);
+      throw new PartError(`cannot remove the network namespaces ${names.join(', ')}`);
     await killAllIn(names, clock);
     const input = names.map((name) => `netns delete ${name}\n`).join('');
     await runToEnd(['ip', '-force', '-batch', '-'], { input }).catch(() => {}); // another run may have removed them
@@ -82,9 +83,7 @@ async function killAllIn(names: readonly string[], clock: Clock): Promise<void> 
     }
     await clock.sleep(20);
   }
-  throw new LoadTestError(
-    'STORM_PART_FAILED',
-    `processes ${(await processesIn(names)).join(', ')} are still running after SIGKILL`,
+  throw new PartError(`processes ${(await processesIn(names)).join(', ')} are still running after SIGKILL`,
   );
 }
 

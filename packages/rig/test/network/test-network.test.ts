@@ -1,12 +1,12 @@
 import { runToEnd } from '@quarry/rig';
 import { createLifecycle, systemClock } from '@quarry/runtime';
 import { afterEach, expect, it } from 'vitest';
-import { createTestNetwork } from '../../packages/storm/src/network/test-network.ts';
-import type { Place, TestNetwork } from '../../packages/storm/src/network/test-network.ts';
-import { describeWithNetwork } from '../../packages/storm/test/network/describe-with-network.ts';
-import { canReach, sendContinuously, transfer } from '../../packages/storm/test/network/probes.ts';
-import { MBIT, stormOf } from '../../packages/storm/test/network/storm-of.ts';
-import type { SmallStorm } from '../../packages/storm/test/network/storm-of.ts';
+import { createTestNetwork } from '../../src/network/test-network.ts';
+import type { Place, TestNetwork } from '../../src/network/test-network.ts';
+import { describeWithNetwork } from '../../../../test/setup/describe-with-network.ts';
+import { canReach, sendContinuously, transfer } from './probes.ts';
+import { MBIT, stormOf } from '../../src/network/small-network.ts';
+import type { SmallStorm } from '../../src/network/small-network.ts';
 
 describeWithNetwork('the test network of namespaces', () => {
   const lifecycles: ReturnType<typeof createLifecycle>[] = [];

@@ -1,5 +1,5 @@
 import type { Storm } from '@quarry/scenario';
-import { LoadTestError } from '../load-test-error.ts';
+import { NetworkError } from './network-error.ts';
 
 /** The fields of a scenario that define its network. */
 export type NetworkNeeds = Pick<Storm, 'hosts' | 'zones' | 'origin'>;
@@ -43,11 +43,11 @@ const MAX_HOSTS = 2_000;
 
 /**
  * Assigns interface names and addresses, which are the same in every run.
- * @throws LoadTestError STORM_UNSUPPORTED
+ * @throws NetworkError STORM_UNSUPPORTED
  */
 export function planNetwork({ hosts, zones, origin }: NetworkNeeds, prefix: string): NetworkPlan {
   if (hosts.length > MAX_HOSTS)
-    throw new LoadTestError(
+    throw new NetworkError(
       'STORM_UNSUPPORTED',
       `too many hosts: ${hosts.length} requested, but the maximum is ${MAX_HOSTS}`,
     );

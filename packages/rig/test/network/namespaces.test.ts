@@ -7,10 +7,8 @@ import { createLifecycle, systemClock } from '@quarry/runtime';
 import { expect, it, vi } from 'vitest';
 import { harnessPrefix, removeStaleNetworks, stalePrefixes } from '../../src/network/namespaces.ts';
 import { createTestNetwork } from '../../src/network/test-network.ts';
-import { onSite } from '../../src/site.ts';
-import { smallStorm } from '../support/small-storm.ts';
-import { describeWithNetwork } from './describe-with-network.ts';
-import { stormOf } from './storm-of.ts';
+import { describeWithNetwork } from '../../../../test/setup/describe-with-network.ts';
+import { stormOf } from '../../src/network/small-network.ts';
 
 const storm = stormOf({ zones: [2, 1], mbit: 20, originMbit: 20 });
 
@@ -44,18 +42,6 @@ describeWithNetwork('test network cleanup', () => {
       await lifecycle.close();
       await rmdir(`/run/netns/${stuck}`);
     }
-  });
-
-  it("reports a process that fails to exit, and still returns the load test's result", async ({ signal }) => {
-    const notes: string[] = [];
-    const line = { note: (text: string) => void notes.push(text), draw() {}, end() {} };
-    const result = await onSite(smallStorm(), { clock: systemClock, line, signal }, async ({ lifecycle }) => {
-      lifecycle.onClose('the daemons', () => Promise.reject(new Error('n1 did not exit')));
-      return 'the result';
-    });
-    expect(result).toBe('the result');
-    expect(notes.join()).toContain('could not close the daemons: n1 did not exit');
-    expect(await namespacesOf(process.pid)).toEqual([]);
   });
 
   it('kills all processes and removes all namespaces when the lifecycle closes', async () => {

@@ -1,6 +1,6 @@
 /** Builds and reconfigures the test network with `ip`, `tc` and `bridge`. */
-import { runToEnd } from '@quarry/rig';
 import type { Abortable } from '@quarry/runtime';
+import { runToEnd } from '../system/processes.ts';
 import { netOption } from './namespaces.ts';
 import {
   FRAME_BYTES,

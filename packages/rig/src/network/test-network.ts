@@ -1,7 +1,7 @@
-import { runToEnd } from '@quarry/rig';
 import { createSemaphore } from '@quarry/runtime';
 import type { Abortable, Clock, Lifecycle } from '@quarry/runtime';
-import { LoadTestError } from '../load-test-error.ts';
+import { runToEnd } from '../system/processes.ts';
+import { NetworkError } from './network-error.ts';
 import {
   buildNetwork,
   inFabric,
@@ -74,14 +74,14 @@ export interface TestNetworkDeps {
  * Cleans up after killed harnesses, then creates the namespaces, switches and links. `shape` and `unshape` also heal
  * all partitions and reset all link factors. Closing the lifecycle kills every process in the network and removes the
  * network, even if it is only partly built.
- * @throws LoadTestError STORM_IMPOSSIBLE_HERE, STORM_UNSUPPORTED, STORM_PART_FAILED; the signal's reason
+ * @throws NetworkError STORM_IMPOSSIBLE_HERE, STORM_UNSUPPORTED; PartError; the signal's reason
  */
 export async function createTestNetwork(
   { clock, lifecycle, note }: TestNetworkDeps,
   { storm, signal }: { readonly storm: NetworkNeeds; readonly signal: AbortSignal },
 ): Promise<TestNetwork> {
   const why = whyNoTestNetwork();
-  if (why !== undefined) throw new LoadTestError('STORM_IMPOSSIBLE_HERE', why);
+  if (why !== undefined) throw new NetworkError('STORM_IMPOSSIBLE_HERE', why);
   signal.throwIfAborted();
   await removeStaleNetworks({ clock }, ({ message }) =>
     note?.(`could not clean up after a killed load test: ${message}`),
@@ -119,7 +119,7 @@ function operateNetwork(plan: NetworkPlan, runBytes: number): TestNetwork {
   const hostAt = (index: number): Machine => {
     const host = plan.hosts[index];
     if (!host)
-      throw new LoadTestError(
+      throw new NetworkError(
         'STORM_BAD_ARGUMENT',
         `host ${index} does not exist: the network has ${plan.hosts.length} hosts`,
       );
@@ -134,7 +134,7 @@ function operateNetwork(plan: NetworkPlan, runBytes: number): TestNetwork {
       lock.run(async () => {
         const host = hostAt(index);
         if (!isShaped || !(factor > 0 && factor <= 1))
-          throw new LoadTestError(
+          throw new NetworkError(
             'STORM_BAD_ARGUMENT',
             `cannot set link factor ${factor}: links must be rate-limited, and the factor must be above 0 and at most 1`,
           );

@@ -1,5 +1,5 @@
-import { describeIf } from '../../../../test/setup/describe-with.ts';
-import { whyNoTestNetwork } from '../../src/network/namespaces.ts';
+import { whyNoTestNetwork } from '@quarry/rig';
+import { describeIf } from './describe-with.ts';
 
 /** Defines a test suite that requires network namespaces. */
 export function describeWithNetwork(title: string, suite: () => void): void {

@@ -12,9 +12,9 @@ import {
   shelveRequests,
   shelveSnapshot,
   unshelveRequests,
-} from '../../src/glance/nova-requests.ts';
-import { ID, serveGlance, TOKEN } from '../../../rig/test/served-glance.ts';
-import type { ServedGlance } from '../../../rig/test/served-glance.ts';
+} from '../src/nova/nova-requests.ts';
+import { ID, serveGlance, TOKEN } from './served-glance.ts';
+import type { ServedGlance } from './served-glance.ts';
 
 const BYTES = Uint8Array.from({ length: 200_000 }, (_, i) => (i * 11) % 253);
 let served: ServedGlance;

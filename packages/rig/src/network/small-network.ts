@@ -1,4 +1,4 @@
-import type { NetworkNeeds } from '../../src/network/network-plan.ts';
+import type { NetworkNeeds } from './network-plan.ts';
 
 /** 1 Mbit/s in bytes per second. */
 export const MBIT: number = 1e6 / 8;

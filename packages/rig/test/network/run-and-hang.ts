@@ -2,7 +2,7 @@
 import { spawn } from 'node:child_process';
 import { createLifecycle, systemClock } from '@quarry/runtime';
 import { createTestNetwork } from '../../src/network/test-network.ts';
-import { stormOf } from './storm-of.ts';
+import { stormOf } from '../../src/network/small-network.ts';
 
 const lifecycle = createLifecycle();
 const storm = stormOf({ zones: [2], mbit: 20, originMbit: 20 });

@@ -3,11 +3,11 @@
  * connection.
  */
 import { createHash, randomUUID } from 'node:crypto';
-import { runToEnd } from '@quarry/rig';
 import { unlessAborted } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import type { Place } from '../network/test-network.ts';
-import { LoadTestError } from '../load-test-error.ts';
+import { PartError } from '../system/part-error.ts';
+import { runToEnd } from '../system/processes.ts';
 
 export interface NovaRequest {
   readonly method: 'GET' | 'POST' | 'PATCH' | 'PUT' | 'DELETE';
@@ -127,7 +127,7 @@ export function curlArguments(requests: readonly NovaRequest[], options: CurlOpt
 
 /**
  * Uploads a snapshot as Nova does and returns its ID. The `curl` callback runs curl on the host and returns its output.
- * @throws LoadTestError STORM_PART_FAILED
+ * @throws PartError
  */
 export async function shelveSnapshot(
   curl: (args: readonly string[]) => Promise<string>,
@@ -146,13 +146,13 @@ export async function shelveSnapshot(
   const created = await curl(curlArguments([createImageRequest(name, baseId)], { ...options, url: glanceUrl }));
   const { id } = JSON.parse(created) as { readonly id?: unknown };
   if (typeof id !== 'string')
-    throw new LoadTestError('STORM_PART_FAILED', `Glance did not create an image: ${created}`);
+    throw new PartError(`Glance did not create an image: ${created}`);
   const uploaded = await curl(
     curlArguments(shelveRequests(id, file.endsWith('.qcow2') ? 'qcow2' : 'raw'), { ...options, url: uploadUrl }),
   );
   const { status } = JSON.parse(uploaded) as { readonly status?: unknown };
   if (status !== 'active')
-    throw new LoadTestError('STORM_PART_FAILED', `${name} was uploaded, but its status in Glance is ${String(status)}`);
+    throw new PartError(`${name} was uploaded, but its status in Glance is ${String(status)}`);
   return id;
 }
 
@@ -164,7 +164,7 @@ const QUIET = ['--silent', '--show-error', '--fail-early'];
 
 /**
  * Runs curl on a host and returns its output.
- * @throws LoadTestError STORM_PART_FAILED on any HTTP error
+ * @throws PartError on any HTTP error
  */
 export async function curl(place: Place, args: readonly string[], { signal }: Abortable): Promise<string> {
   return (await runToEnd(['curl', ...QUIET, ...args], { prefix: place.prefix, signal })).stdout;
