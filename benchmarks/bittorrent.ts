@@ -2,7 +2,7 @@
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { systemClock } from '@quarry/runtime';
-import { loadTestCli } from '../packages/storm/src/main.ts';
+import { loadTestCli } from '@quarry/storm';
 import type { Bench } from './bench.ts';
 
 const links = ['25Gbit/s', '1Gbit/s'];

@@ -7,7 +7,7 @@ import { BLOCK_BYTES } from '../packages/dedup/src/compact/block-files.ts';
 import { compactFiles } from '../packages/dedup/src/compact/compact-files.ts';
 import { loadState, saveState } from '../packages/dedup/src/compact/compact-state.ts';
 import { keepHeapSmall } from '../packages/dedup/src/compact/keep-heap-small.ts';
-import { createSyntheticStore } from '../packages/dedup/test/compact/synthetic-store.ts';
+import { createSyntheticStore } from './synthetic-store.ts';
 import { alignColumns, type Bench } from './bench.ts';
 
 const BASES = 20;

@@ -6,8 +6,8 @@ import { createLifecycle, systemRandom, type Abortable } from '@quarry/runtime';
 import { interleaved, median, ratiosOf, reportOf, resultsOf, type Bench, type Candidate } from './bench.ts';
 import { writeRandomDisk } from './files.ts';
 import { emptyPageCache } from './night/night.ts';
-import { mountVolume } from './night/site.ts';
-import { runTimed } from './processes.ts';
+import { mountVolume } from './night/volume.ts';
+import { runTimed } from './run-timed.ts';
 
 const MIB = 2 ** 20;
 const CLUSTER_BYTES = 65_536;

@@ -2,11 +2,11 @@
 import { readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { certify, createIdentity, parseClusterKey } from '@quarry/network';
-import { runToEnd } from '@quarry/rig';
+import { createCluster, runToEnd } from '@quarry/rig';
 import { createLifecycle, createSemaphore, systemClock as clock, systemRandom } from '@quarry/runtime';
 import { problemChannel } from '../packages/daemon/src/cluster/problem-messages.ts';
 import { median, type Bench } from './bench.ts';
-import { prepareQuarry } from './processes.ts';
+import { installedBuild, NO_RAW_IMAGES } from './installed-build.ts';
 import { startScriptedHost } from './tracker/scripted-host.ts';
 
 const HOSTS = 1000;
@@ -19,12 +19,13 @@ export const health: Bench = {
   async run({ directory, runs, notify, signal }) {
     const lifecycle = createLifecycle();
     try {
-      const quarry = await prepareQuarry(directory, signal);
+      const build = await installedBuild({ directory, signal });
+      const cluster = await createCluster(build);
+      lifecycle.onClose('the seeder', () => cluster.stop());
       const image = join(directory, 'small.img');
       await writeFile(image, 'A seeder needs an image.');
-      const seeder = await quarry.start(['seed', image, `--data=${join(directory, 'seeder')}`, '--drain=0s']);
-      lifecycle.onClose('the seeder', () => seeder.stop());
-      const key = parseClusterKey(await readFile(join(directory, 'cluster.key'), 'utf8'));
+      const { process: seeder } = await cluster.startSeeder([image], [NO_RAW_IMAGES, '--drain=0s']);
+      const key = parseClusterKey(await readFile(cluster.keyFile, 'utf8'));
       const counts = { messages: 0, segments: 0, lostSessions: 0 };
       const start = async (name: string) => {
         const credentials = await certify(await createIdentity(systemRandom), { role: 'node', name, zone: '' }, key);
@@ -37,7 +38,7 @@ export const health: Bench = {
         let output = '';
         for (let run = 0; run < runs; run += 1) {
           const beganMs = clock.now();
-          output = (await runToEnd([...quarry.command, 'status', `--socket=${seeder.socket}`], { signal })).stdout;
+          output = (await runToEnd([process.execPath, build.script, 'status', `--socket=${seeder.socket}`], { signal })).stdout;
           seconds.push((clock.now() - beganMs) / 1000);
         }
         return { seconds, output };

@@ -7,7 +7,7 @@ import { interleaved, merged, ratio, reportOf, resultsOf } from './bench.ts';
 import type { Bench, BenchOptions, Measurements, Sample } from './bench.ts';
 import { warm, writeRandomDisk, writeZeroHeavyDisk } from './files.ts';
 import type { ImageJob } from './image-process.ts';
-import { runTimed } from './processes.ts';
+import { runTimed } from './run-timed.ts';
 
 const contents = { 'random-disk': writeRandomDisk, 'zero-heavy-disk': writeZeroHeavyDisk } as const;
 const parts = Object.keys(contents) as (keyof typeof contents)[];

@@ -1,13 +1,13 @@
 // Measures how long 1,000 new hosts take to obtain their certificates from one seeder and join its cluster.
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { showStatus } from '@quarry/daemon';
 import { createIdentity, parseJoinToken } from '@quarry/network';
-import { pollUntilSolved, runToEnd } from '@quarry/rig';
+import { createCluster, pollUntilSolved, runToEnd } from '@quarry/rig';
 import { createLifecycle, createSemaphore, systemClock as clock, systemRandom } from '@quarry/runtime';
-import { showStatus } from '../packages/daemon/src/control/control-api.ts';
 import { waitForAdmission } from '../packages/daemon/src/features/join/obtain-key.ts';
 import type { Bench } from './bench.ts';
-import { prepareQuarry } from './processes.ts';
+import { installedBuild, NO_RAW_IMAGES } from './installed-build.ts';
 import { startScriptedHost } from './tracker/scripted-host.ts';
 
 const HOSTS = 1000;
@@ -21,12 +21,13 @@ export const joins: Bench = {
   async run({ directory, notify, signal }) {
     const lifecycle = createLifecycle();
     try {
-      const quarry = await prepareQuarry(directory, signal);
+      const build = await installedBuild({ directory, signal });
+      const cluster = await createCluster(build);
+      lifecycle.onClose('the seeder', () => cluster.stop());
       const image = join(directory, 'small.img');
       await writeFile(image, 'A seeder needs an image.');
-      const seeder = await quarry.start(['seed', image, `--data=${join(directory, 'seeder')}`]);
-      lifecycle.onClose('the seeder', () => seeder.stop());
-      const shown = await runToEnd([...quarry.command, 'join', '--show', `--socket=${seeder.socket}`], { signal });
+      const { process: seeder } = await cluster.startSeeder([image], [NO_RAW_IMAGES]);
+      const shown = await runToEnd([process.execPath, build.script, 'join', '--show', `--socket=${seeder.socket}`], { signal });
       const token = parseJoinToken(shown.stdout.trim().replace('quarry join ', ''));
 
       const counts = { messages: 0, segments: 0, lostSessions: 0 };

@@ -3,15 +3,15 @@
 // snapshot can be much larger than the machine's disk even if all of its clusters are distinct.
 import { readFile } from 'node:fs/promises';
 import { totalmem } from 'node:os';
-import { nodeEnvironment, pollUntilSolved, runToEnd } from '@quarry/rig';
+import { pollUntilSolved, runToEnd } from '@quarry/rig';
 import { createLifecycle, formatBytes, parseBytes, systemClock as clock, type Lifecycle } from '@quarry/runtime';
 import type { Bench, BenchOptions } from './bench.ts';
 import { baseDisk, changedDisk, checkDisk, countRuns, withRepeats, type Disk } from './night/disks.ts';
 import { emptyPageCache, waitForReplica, whyNot } from './night/night.ts';
-import { destroy, diskPathOf, shelve, unshelve } from './night/nova.ts';
+import { destroy, diskPathOf, shelve, unshelve } from './night/nova-steps.ts';
 import { beginStep, tableOf, type Step } from './night/resource-usage.ts';
-import { startSite, type Host, type Site } from './night/site.ts';
-import { bundled } from './processes.ts';
+import { startSite, type Host, type Site } from './night/topology.ts';
+import { installedBuild } from './installed-build.ts';
 
 const BASE = { fraction: 1 / 16, maxBytes: 2 ** 30 };
 const MAX_ON_DISK_BYTES = 2 ** 30;
@@ -32,7 +32,7 @@ export const large: Bench = {
     const { directory, sizeBytes, distinctBytes = sizeBytes, signal } = options;
     const why = whyNot();
     if (why !== undefined) return { text: `not run: ${why}`, stats: { notRun: [{ name: 'large', why }] } };
-    const command = await bundled(directory, signal, nodeEnvironment);
+    const build = await installedBuild(options);
     const baseBytes = Math.min(BASE.maxBytes, BASE.fraction * sizeBytes);
     const base = baseDisk(baseBytes);
     const changed = changedDisk(base, sizeBytes - baseBytes, { sparseness: 2, isCompressible: true });
@@ -42,7 +42,7 @@ export const large: Bench = {
       const volumeBytes = 2 * sizeBytes + 3 * distinctBytes + 2 ** 33;
       const device = sizeBytes > MAX_ON_DISK_BYTES ? await createZram(volumeBytes, lifecycle) : undefined;
       const setup = { fileSystem: 'xfs', visibility: 'public', glanceSetup: GLANCE, device } as const;
-      const site = await startSite(base, { command, directory, ...setup, lifecycle, signal });
+      const site = await startSite(base, { build, directory, ...setup, lifecycle, signal });
       const steps = await runCycle(site, disk, options);
       const over = steps.filter(({ peakBytes, limitBytes }) => peakBytes > limitBytes);
       const changedRuns = countRuns(disk);

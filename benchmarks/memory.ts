@@ -1,9 +1,9 @@
 // Measures the memory and CPU usage of an idle node in a cluster.
-import { createCluster, memoryOf, nodeEnvironment, usageOfTree } from '@quarry/rig';
+import { createCluster, memoryOf, usageOfTree } from '@quarry/rig';
 import { createSemaphore, systemClock } from '@quarry/runtime';
 import { median } from './bench.ts';
 import type { Bench } from './bench.ts';
-import { bundled } from './processes.ts';
+import { installedBuild } from './installed-build.ts';
 
 const NODES = 20;
 const MAX_CONCURRENT_STARTS = 4;
@@ -15,7 +15,7 @@ export const memory: Bench = {
   about: `memory and CPU time of an idle node in a cluster of ${NODES}`,
   parts: [],
   async run({ directory, notify, signal }) {
-    const cluster = await createCluster({ command: await bundled(directory, signal, nodeEnvironment), directory });
+    const cluster = await createCluster(await installedBuild({ directory, signal }));
     try {
       notify(`starting ${NODES} nodes`);
       const first = await cluster.startNode('node-1');

@@ -5,14 +5,13 @@ import { rm } from 'node:fs/promises';
 import type { Socket } from 'node:net';
 import { availableParallelism } from 'node:os';
 import { join } from 'node:path';
+import { listNow, showMetrics } from '@quarry/daemon';
 import { awaitListed, createCluster, pollUntilSolved, runToEnd, serveGlance, shelveSnapshot, startGatewayNode, startGlanceSeeder, type GatewayNode, type Member, type Seeder } from '@quarry/rig';
 import { createLifecycle, formatBytes, systemClock } from '@quarry/runtime';
-import { showMetrics } from '../packages/daemon/src/control/control-api.ts';
-import { listNow } from '../packages/daemon/src/features/watch/api.ts';
 import { rounded } from './bench.ts';
 import type { Bench, BenchOptions, Report } from './bench.ts';
 import { writeRandomDisk } from './files.ts';
-import { bundled } from './processes.ts';
+import { installedBuild } from './installed-build.ts';
 
 const DEFAULT_OFFERS = 300;
 const HOSTS = 4;
@@ -26,10 +25,10 @@ export const offers: Bench = {
   parts: [],
   sizeBytes: 8 * 2 ** 20,
   async run(options) {
-    const { directory, count: offerCount = DEFAULT_OFFERS, signal, notify } = options;
+    const { count: offerCount = DEFAULT_OFFERS, signal, notify } = options;
     const lifecycle = createLifecycle();
     try {
-      const cluster = await createCluster({ command: await bundled(directory, signal), directory });
+      const cluster = await createCluster(await installedBuild(options));
       lifecycle.onClose('the daemons', () => cluster.stop());
       const glance = await serveGlance({ token, storeDirectory: join(cluster.root, 'glance') }, lifecycle);
       const sockets: Socket[] = [];
@@ -42,7 +41,7 @@ export const offers: Bench = {
       await seeder.kill('SIGTERM');
       const hosts: GatewayNode[] = [];
       while (hosts.length < Math.min(HOSTS, offerCount))
-        hosts.push(await startGatewayNode(cluster, `host-${hosts.length}`, glance.url, seeder.joining));
+        hosts.push((await startHost(cluster, `host-${hosts.length}`, { glanceUrl: glance.url, flags: seeder.joining })).node());
 
       notify(`shelving ${offerCount} instances on ${hosts.length} hosts`);
       const shareOf = (index: number): number => Math.ceil((offerCount - index) / hosts.length);

@@ -3,23 +3,14 @@
 import { closeSync, openSync, readSync } from 'node:fs';
 import { mkdir, rm, stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import {
-  cpuSecondsOfChildren,
-  createCa,
-  createCluster,
-  findCommand,
-  pollUntilSolved,
-  runToEnd,
-  startGlanceSeeder,
-  usageOfTree,
-  type Seeder,
-} from '@quarry/rig';
+import { cpuSecondsOfChildren, createCa, createCluster, findCommand, pollUntilSolved, runToEnd, startGlanceSeeder, usageOfTree, type Seeder } from '@quarry/rig';
 import { createLifecycle, systemClock, systemRandom, type Abortable } from '@quarry/runtime';
 import { interleaved, merged, ratiosOf, reportOf, resultsOf } from './bench.ts';
 import type { Bench, Candidate, Measurements, Sample } from './bench.ts';
 import type { Content } from './night/disks.ts';
 import { startGlance, TOKEN } from './night/glance.ts';
-import { bundled, runTimed } from './processes.ts';
+import { installedBuild } from './installed-build.ts';
+import { runTimed } from './run-timed.ts';
 
 const MIB = 2 ** 20;
 /** The options of `qemu-img convert`. Only a compressed image needs a conversion on the seeder. */
@@ -45,8 +36,8 @@ export const rawImage: Bench = {
     try {
       const ca = createCa('bench');
       await writeFile(caFile, ca.pem);
-      const glance = await startGlance(ca, lifecycle);
-      const cluster = await createCluster({ command: await bundled(directory, signal), directory });
+      const glance = await startGlance(ca, directory, lifecycle);
+      const cluster = await createCluster(await installedBuild({ directory, signal }));
       lifecycle.onClose('the seeder', () => cluster.stop());
       const flags = [`--glance-ca-file=${caFile}`, '--cache-size=1TiB', '--min-free=0', '--origin-rate=unlimited'];
       const seeder = await startGlanceSeeder(cluster, glance.url, { token: TOKEN, flags });

@@ -6,7 +6,7 @@ import { systemRandom } from '@quarry/runtime';
 import { interleaved, merged, ratiosOf, reportOf, resultsOf } from './bench.ts';
 import type { Bench, BenchOptions, Measurements } from './bench.ts';
 import { warm, writeRandomDisk } from './files.ts';
-import { runTimed } from './processes.ts';
+import { runTimed } from './run-timed.ts';
 
 /** A raw file without a disk signature, such as an encrypted disk, is also divided into content-defined chunks. */
 const parts = ['disk', 'no-signature'] as const;

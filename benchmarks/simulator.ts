@@ -2,7 +2,7 @@
 import { join } from 'node:path';
 import { nodeCommand } from '@quarry/rig';
 import { alignColumns, median, rounded, type Bench } from './bench.ts';
-import { runTimed } from './processes.ts';
+import { runTimed } from './run-timed.ts';
 
 const MAIN = join(import.meta.dirname, '../packages/simulator/src/main.ts');
 const parts = ['same-image', 'distinct-snapshots'];

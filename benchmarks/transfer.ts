@@ -3,13 +3,15 @@
 // same file from nginx over TLS.
 import { mkdir, rm } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
-import { findCommand, findFreePort, runToEnd, type RunningProcess } from '@quarry/rig';
+import { createCluster, findCommand, findFreePort, runToEnd, type RunningProcess } from '@quarry/rig';
 import { createLifecycle } from '@quarry/runtime';
 import type { Lifecycle } from '@quarry/runtime';
 import { interleaved, ratio, reportOf, resultsOf, rounded } from './bench.ts';
 import type { Bench, BenchOptions, Candidate, Result, Sample } from './bench.ts';
 import { checkSame, warm, writeRandomDisk } from './files.ts';
-import { prepareQuarry, runTimed, startNginx } from './processes.ts';
+import { installedBuild, NO_RAW_IMAGES } from './installed-build.ts';
+import { startNginx } from './nginx.ts';
+import { runTimed } from './run-timed.ts';
 
 const ours = 'quarry fetch';
 const theirs = 'curl from nginx over TLS';
@@ -28,7 +30,7 @@ export const transfer: Bench = {
       const missing = ['nginx', 'curl', 'openssl'].filter((name) => findCommand(name) === undefined);
       const why = `not installed: ${missing.join(' and ')}; run benchmarks/install-peers.sh`;
       const candidates = [
-        await quarry({ ...options, root, image }),
+        await quarry({ ...options, root, image }, lifecycle),
         ...(missing.length === 0 ? [await curl({ ...options, root, image }, lifecycle)] : []),
       ];
       const results = resultsOf(await interleaved(candidates, options), options.sizeBytes);
@@ -63,32 +65,25 @@ function comparedWithCurl([quarry, curl]: readonly Result[]): Record<string, num
 /**
  * Starts both daemons afresh for each run. The seeder keeps its data directory, so it has already ingested the image.
  */
-async function quarry({ root, image, signal }: Setup): Promise<Candidate> {
-  const { command, start } = await prepareQuarry(root, signal);
-  const startSeeder = (): ReturnType<typeof start> => {
-    const origin = ['--origin=directory', `--origin-path=${dirname(image)}`];
-    return start(['seed', basename(image), ...origin, `--data=${join(root, 'seeder')}`]);
-  };
+async function quarry({ root, image, signal }: Setup, lifecycle: Lifecycle): Promise<Candidate> {
+  const build = await installedBuild({ directory: root, signal });
+  const cluster = await createCluster({ ...build, root });
+  lifecycle.onClose('the daemons', () => cluster.stop());
+  const origin = ['--origin=directory', `--origin-path=${dirname(image)}`];
+  const startSeeder = async () => (await cluster.startSeeder([basename(image)], [NO_RAW_IMAGES, ...origin])).process;
   await (await startSeeder()).stop();
   return {
     name: ours,
     async run() {
-      const data = join(root, 'node');
       const target = join(root, 'received');
       const seeder = await startSeeder();
-      let node: RunningProcess | undefined;
-      try {
-        const peers = [`--bootstrap=${seeder.address}`];
-        node = await start(['node', `--data=${data}`, ...peers]);
-        const fetch = [...command, 'fetch', basename(image), target, `--data=${data}`];
-        const sample = await measured({ image, signal }, target, fetch, { sender: seeder, receiver: node });
-        await rm(target);
-        return sample;
-      } finally {
-        await node?.stop();
-        await seeder.stop();
-        await rm(data, { recursive: true, force: true });
-      }
+      const node = await cluster.startNode('node', [NO_RAW_IMAGES, `--bootstrap=${seeder.address}`]);
+      const fetch = [process.execPath, build.script, 'fetch', basename(image), target, `--data=${node.directory}`];
+      const sample = await measured({ image, signal }, target, fetch, { sender: seeder, receiver: node.process });
+      await node.process.stop();
+      await seeder.stop();
+      for (const path of [target, node.directory]) await rm(path, { recursive: true });
+      return sample;
     },
   };
 }

@@ -2,14 +2,13 @@
 // base image.
 import { copyFile, mkdir, rm, stat } from 'node:fs/promises';
 import { join } from 'node:path';
-import { findCommand, runToEnd } from '@quarry/rig';
+import { createCluster, findCommand, runToEnd, type Cluster } from '@quarry/rig';
 import { formatBytes } from '@quarry/runtime';
 import type { FetchToFileReport } from '../../packages/daemon/src/features/fetch/fetch-image.ts';
 import { alignColumns } from '../bench.ts';
 import type { Bench } from '../bench.ts';
 import { checkSame } from '../files.ts';
-import { prepareQuarry } from '../processes.ts';
-import type { Quarry } from '../processes.ts';
+import { installedBuild, NO_RAW_IMAGES } from '../installed-build.ts';
 
 const BASE = 'base.qcow2';
 /** The snapshots that build-images.sh creates. */
@@ -47,20 +46,16 @@ export const debian: Bench = {
     const namespaces = ['unshare', '--mount', '--pid', '--kill-child', '--mount-proc'];
     await runToEnd([...namespaces, join(import.meta.dirname, 'build-images.sh'), root], { signal });
 
-    const quarry = await prepareQuarry(root, signal);
+    await using cluster = await createCluster({ ...(await installedBuild({ directory: root, signal })), root });
     const files = [BASE, ...SNAPSHOTS.map((name) => `${name}.qcow2`)];
     const origin = ['--origin=directory', `--origin-path=${setup.images}`, `--upload-rate=${SLOW_LINK}`];
-    const seeder = await quarry.start(['seed', ...files, ...origin, `--data=${join(root, 'seeder')}`]);
+    const seeder = await cluster.startSeeder(files, [NO_RAW_IMAGES, ...origin]);
     const measured = new Map<string, Sizes>();
-    try {
-      for (const name of SNAPSHOTS) {
-        notify(`transferring the snapshot "${name}"`);
-        const file = `${name}.qcow2`;
-        const ours = await measureQuarry(setup, quarry, seeder.address, file);
-        measured.set(name, { ...ours, ...(await measureOthers(setup, file)) });
-      }
-    } finally {
-      await seeder.stop();
+    for (const name of SNAPSHOTS) {
+      notify(`transferring the snapshot "${name}"`);
+      const file = `${name}.qcow2`;
+      const ours = await measureQuarry(setup, cluster, seeder.address, file);
+      measured.set(name, { ...ours, ...(await measureOthers(setup, file)) });
     }
     return { text: tableOf(measured), stats: statsOf(measured) };
   },
@@ -73,11 +68,11 @@ function checkRequirements(): void {
 }
 
 /** Uses a new node for each snapshot, so that it shares chunks only with the base image. */
-async function measureQuarry({ root, images, signal }: Setup, quarry: Quarry, seederAddress: string, file: string) {
-  const [data, received] = [join(root, 'node'), join(root, 'received')];
-  const node = await quarry.start(['node', `--data=${data}`, `--bootstrap=${seederAddress}`]);
+async function measureQuarry({ root, images, signal }: Setup, cluster: Cluster, seederAddress: string, file: string) {
+  const received = join(root, 'received');
+  const { process: node, directory: data } = await cluster.startNode('node', [NO_RAW_IMAGES, `--bootstrap=${seederAddress}`]);
   const fetch = async (name: string): Promise<FetchToFileReport> => {
-    const command = [...quarry.command, 'fetch', name, received, '--overwrite', '--json', `--data=${data}`];
+    const command = [process.execPath, ...cluster.programOf('command').command, 'fetch', name, received, '--overwrite', '--json', `--data=${data}`];
     const { stdout } = await runToEnd(command, { signal });
     await checkSame(join(images, name), received, signal);
     return JSON.parse(stdout) as FetchToFileReport;

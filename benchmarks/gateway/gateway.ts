@@ -7,7 +7,7 @@ import { createLifecycle } from '@quarry/runtime';
 import { interleaved, ratiosOf, reportOf, resultsOf } from '../bench.ts';
 import type { Bench, Candidate, NotRun, Report, Result } from '../bench.ts';
 import { jobs, verifyDownloads, type Job } from './jobs.ts';
-import { startSite, type Site } from './site.ts';
+import { startSite, type Site } from './servers.ts';
 
 export const gateway: Bench = {
   about: 'downloads, uploads, fetch and prefetch on one host, compared with curl, nginx and cp',

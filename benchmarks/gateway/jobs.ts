@@ -5,8 +5,8 @@ import { runToEnd, usageOfThreads, type RunningProcess } from '@quarry/rig';
 import { systemClock } from '@quarry/runtime';
 import type { Sample } from '../bench.ts';
 import { checkSame, warm, warmAll, warmPages, writeRandomDisk } from '../files.ts';
-import { runTimed } from '../processes.ts';
-import { createImage, CURL, deleteImage, fileUrl, upload, type Site } from './site.ts';
+import { runTimed } from '../run-timed.ts';
+import { createImage, CURL, deleteImage, fileUrl, upload, type Site } from './servers.ts';
 
 export interface Job {
   readonly ours: string;

@@ -2,16 +2,16 @@
 // the second replica. The snapshot is then unshelved on both hosts, and on host C, which has no replica. Each resulting
 // disk is compared with the guest's original disk.
 import { existsSync } from 'node:fs';
-import { findCommand, nodeEnvironment, runToEnd } from '@quarry/rig';
+import { showMetrics } from '@quarry/daemon';
+import { findCommand, runToEnd } from '@quarry/rig';
 import { createLifecycle, formatBytes, type Abortable } from '@quarry/runtime';
-import { showMetrics } from '../../packages/daemon/src/control/control-api.ts';
 import type { Bench, BenchOptions } from '../bench.ts';
-import { bundled } from '../processes.ts';
+import { installedBuild } from '../installed-build.ts';
 import { baseDisk, changedDisk, checkDisk, countRuns, type Disk } from './disks.ts';
 import { describeLimits, measureLimits, type Limits } from './limits.ts';
 import { beginStep, tableOf, type Step } from './resource-usage.ts';
-import { destroy, diskPathOf, shelve, unshelve } from './nova.ts';
-import { startSite, waitFor, type Host, type Site } from './site.ts';
+import { destroy, diskPathOf, shelve, unshelve } from './nova-steps.ts';
+import { startSite, waitFor, type Host, type Site } from './topology.ts';
 
 /** The size of the base image, as a fraction of the size of the changed blocks. */
 const BASE_FRACTION = 0.2;
@@ -30,7 +30,7 @@ export const night: Bench = {
     const { directory, sizeBytes, only, signal } = options;
     const why = whyNot();
     if (why !== undefined) return { text: `not run: ${why}`, stats: { notRun: [{ name: 'night', why }] } };
-    const command = await bundled(directory, signal, nodeEnvironment);
+    const build = await installedBuild(options);
     const base = baseDisk(BASE_FRACTION * sizeBytes);
     const disk = changedDisk(base, sizeBytes);
     const nights: Record<string, readonly Step[]> = {};
@@ -39,7 +39,7 @@ export const night: Bench = {
     for (const [name, part] of Object.entries(PARTS).filter(([name]) => only.length === 0 || only.includes(name))) {
       const lifecycle = createLifecycle();
       try {
-        const site = await startSite(base, { command, directory, ...part, lifecycle, signal });
+        const site = await startSite(base, { build, directory, ...part, lifecycle, signal });
         nights[name] = await runCycle(site, disk, options);
         limits[name] = await measureLimits(site.root, disk, options);
         tables.push(`${tableOf(name, nights[name])}\n${describeLimits(limits[name])}`);
@@ -54,8 +54,8 @@ export const night: Bench = {
 };
 
 export function whyNot(): string | undefined {
-  if (!['qemu-img', 'mkfs.xfs', 'openssl'].every((name) => findCommand(name)))
-    return 'requires qemu-utils, xfsprogs and openssl';
+  if (!['qemu-img', 'mkfs.xfs', 'openssl', 'python3'].every((name) => findCommand(name)))
+    return 'requires qemu-utils, xfsprogs, openssl and python3';
   if (process.getuid?.() !== 0 || !existsSync('/dev/fuse'))
     return 'requires root privileges and /dev/fuse to mount file systems';
   return undefined;

@@ -1,11 +1,10 @@
 // Measures whether a seeder's CPU time per snapshot grows when it tracks thousands of other snapshots.
+import { listNow, showStatus } from '@quarry/daemon';
 import { createLifecycle } from '@quarry/runtime';
-import { showStatus } from '../../packages/daemon/src/control/control-api.ts';
-import { listNow } from '../../packages/daemon/src/features/watch/api.ts';
 import { median } from '../bench.ts';
 import type { Bench, BenchOptions, Report } from '../bench.ts';
-import { startSite } from './site.ts';
-import type { Site } from './site.ts';
+import { startSite } from './topology.ts';
+import type { Site } from './topology.ts';
 import { startTinyImages } from './tiny-images.ts';
 import type { TinyImages } from './tiny-images.ts';
 
@@ -64,7 +63,7 @@ export const snapshots: Bench = {
       };
       await fill(Math.min(count, FEW_SNAPSHOTS));
       const few = await measureCosts(site, glance, options);
-      for (let added = count; added < records; added += 1) await glance.addRecord();
+      for (let added = count; added < records; added += 1) glance.addRecord();
       const fillSeconds = await fill(count);
       const many = await measureCosts(site, glance, options);
       await site.seeder().client.call(showStatus, {}, { signal });

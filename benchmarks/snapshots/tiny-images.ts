@@ -1,14 +1,10 @@
 // A fake Glance with tiny qcow2 snapshots. They all belong to one project and have identical qcow2 tables, which is the
 // most expensive case for a seeder.
 import { randomUUID } from 'node:crypto';
-import { once } from 'node:events';
 import { readFile, writeFile } from 'node:fs/promises';
-import { Agent, request } from 'node:http';
-import type { IncomingMessage } from 'node:http';
 import { join } from 'node:path';
-import { text } from 'node:stream/consumers';
 import { CLUSTER_BYTES } from '@quarry/qcow2';
-import { runToEnd, serveGlance, snapshotProperties } from '@quarry/rig';
+import { createImageClient, runToEnd, serveGlance, snapshotProperties, type ImageClient } from '@quarry/rig';
 import type { Abortable, Lifecycle } from '@quarry/runtime';
 
 export interface TinyImages {
@@ -17,7 +13,7 @@ export interface TinyImages {
   /** Uploads a new snapshot through a gateway or directly to Glance, and resolves to its ID. */
   shelve(uploadUrl: string): Promise<string>;
   /** Adds Glance metadata for a private image that no host uses. */
-  addRecord(): Promise<void>;
+  addRecord(): void;
   remove(gatewayUrl: string, id: string): Promise<void>;
 }
 
@@ -31,37 +27,21 @@ export async function startTinyImages(
 ): Promise<TinyImages> {
   const template = await makeTemplate(directory, { signal });
   const token = randomUUID();
-  const { url } = await serveGlance({ token, storeDirectory: join(directory, 'glance') }, lifecycle);
-
-  // Like Nova, read the image metadata and upload the data over the same connection.
-  const agent = new Agent({ keepAlive: true, maxSockets: 1 });
-  const headers = {
-    'X-Auth-Token': token,
-    'X-OpenStack-Request-ID': `req-${randomUUID()}`,
-    'Content-Type': 'application/octet-stream',
-  };
-  const send = async (method: string, target: string, body?: string | Buffer): Promise<void> => {
-    const sent = request(target, { method, headers, agent, signal }).end(body);
-    const [response] = (await once(sent, 'response')) as [IncomingMessage];
-    const responseText = await text(response);
-    if (Number(response.statusCode) >= 300) throw new Error(`${method} ${target} failed: ${responseText}`);
-  };
-  const create = (fields: object) => send('POST', `${url}/v2/images`, JSON.stringify({ ...FIELDS, ...fields }));
+  const { url, add } = await serveGlance({ token, storeDirectory: join(directory, 'glance') }, lifecycle);
+  const clientOf = (endpoint: string): ImageClient => createImageClient(endpoint, token, { isBrief: true });
   return {
     url,
     token,
     async shelve(uploadUrl) {
       const id = randomUUID();
-      await create({ id, ...snapshotProperties(id) });
+      add(id, { ...FIELDS, ...snapshotProperties(id) });
       const bytes = Buffer.from(template);
       bytes.write(id, bytes.length - id.length);
-      await send('GET', `${uploadUrl}/v2/images/${id}`);
-      await send('PUT', `${uploadUrl}/v2/images/${id}/file`, bytes);
-      await send('GET', `${uploadUrl}/v2/images/${id}`);
+      await clientOf(uploadUrl).upload(id, [bytes], { signal });
       return id;
     },
-    addRecord: () => create({ name: randomUUID(), ...ACTIVE }),
-    remove: (gatewayUrl, id) => send('DELETE', `${gatewayUrl}/v2/images/${id}`),
+    addRecord: () => void add(randomUUID(), { ...FIELDS, name: randomUUID(), ...ACTIVE }),
+    remove: (gatewayUrl, id) => clientOf(gatewayUrl).delete(id, { signal }),
   };
 }
 

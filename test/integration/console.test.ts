@@ -7,6 +7,8 @@ import { pathToFileURL } from 'node:url';
 import { buildReport } from '@quarry/console/build-report';
 import { createCluster, type Cluster, type Member } from '@quarry/rig';
 import { createSeededRandom, systemClock } from '@quarry/runtime';
+import { loadTestReport } from '@quarry/storm';
+import { methodResult, recorded, resultOf, unshelved } from '@quarry/storm/samples';
 import { chromium } from 'playwright-core';
 import type { Browser, BrowserContext, Page } from 'playwright-core';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
@@ -14,9 +16,6 @@ import { fetchImage } from '../../packages/daemon/src/features/fetch/fetch-image
 import { changeLimits, listImages, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { approveHosts, listHosts, removeHost } from '../../packages/daemon/src/features/hosts/api.ts';
 import { showPins } from '../../packages/daemon/src/features/pins/api.ts';
-import { loadTestReport } from '../../packages/storm/src/watch/load-test-report.ts';
-import { recorded, unshelved } from '../../packages/storm/test/support/recordings.ts';
-import { methodResult, resultOf } from '../../packages/storm/test/support/storm-results.ts';
 import { CHROMIUM_LAUNCH } from '../browser/chromium-launch.ts';
 import { describeWithChromium } from '../browser/describe-with-chromium.ts';
 import {

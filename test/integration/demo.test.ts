@@ -3,8 +3,8 @@ import { mkdir, mkdtemp, readFile, readdir, rm, stat, writeFile } from 'node:fs/
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { findCommand, makeImages, nodeCommand, runQuarry, runToEnd, startProcess } from '@quarry/rig';
+import type { DemoReport } from '@quarry/storm';
 import { afterEach, beforeEach, expect, onTestFinished, test } from 'vitest';
-import type { DemoReport } from '../../packages/storm/src/demo/demo-report.ts';
 
 const script = resolve(import.meta.dirname, '../../tools/demo.ts');
 

@@ -4,9 +4,8 @@ import { mkdtemp, readFile, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { runQuarry } from '@quarry/rig';
+import type { MonthResult, Row } from '@quarry/storm';
 import { expect, onTestFinished, test } from 'vitest';
-import type { Row } from '../../packages/storm/src/month/evaluate-month.ts';
-import type { MonthResult } from '../../packages/storm/src/month/month-result.ts';
 
 test('the latest snapshots are ready after several shelve/unshelve cycles, even with full caches', {
   timeout: 900_000,

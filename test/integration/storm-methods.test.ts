@@ -4,11 +4,8 @@ import { join } from 'node:path';
 import { createTestNetwork, findCommand, whyNoTestNetwork } from '@quarry/rig';
 import { createLifecycle, systemClock } from '@quarry/runtime';
 import { expandScenario, scenarioFrom } from '@quarry/scenario';
+import { createAria2, createDirect, makeSourceImages, startLoadTestGlance } from '@quarry/storm';
 import { afterEach, describe, expect, it } from 'vitest';
-import { createAria2 } from '../../packages/storm/src/methods/aria2.ts';
-import { createDirect } from '../../packages/storm/src/methods/direct.ts';
-import { startLoadTestGlance } from '../../packages/storm/src/glance/load-test-glance.ts';
-import { makeSourceImages } from '../../packages/storm/src/source-images.ts';
 
 const storm = expandScenario(
   scenarioFrom(

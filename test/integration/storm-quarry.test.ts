@@ -7,12 +7,8 @@ import { createLifecycle, systemClock } from '@quarry/runtime';
 import type { Lifecycle } from '@quarry/runtime';
 import { expandScenario, scenarioFrom } from '@quarry/scenario';
 import type { Storm } from '@quarry/scenario';
+import { createQuarry, makeSourceImages, startLoadTestGlance, type MethodRun, type SourceImages } from '@quarry/storm';
 import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from 'vitest';
-import type { MethodRun } from '../../packages/storm/src/download-method.ts';
-import { createQuarry } from '../../packages/storm/src/methods/quarry.ts';
-import { startLoadTestGlance } from '../../packages/storm/src/glance/load-test-glance.ts';
-import { makeSourceImages } from '../../packages/storm/src/source-images.ts';
-import type { SourceImages } from '../../packages/storm/src/source-images.ts';
 import { describeWithNetwork } from '../setup/describe-with-network.ts';
 
 const signal = new AbortController().signal;

@@ -4,9 +4,8 @@ import { mkdtempDisposable, readFile, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { systemClock } from '@quarry/runtime';
+import { loadTestCli, type LoadTestResult, type MethodResult } from '@quarry/storm';
 import { expect, test } from 'vitest';
-import { loadTestCli } from '../../packages/storm/src/main.ts';
-import type { MethodResult, LoadTestResult } from '../../packages/storm/src/run/load-test-result.ts';
 import { describeWithNetwork } from '../setup/describe-with-network.ts';
 import { isInstalled } from '../setup/describe-with.ts';
 

@@ -11,7 +11,7 @@ import { fileSystems, findUnsupportedReason } from '../../src/compact/check-dire
 import { compactFiles, type CompactDeps } from '../../src/compact/compact-files.ts';
 import { loadState, saveState } from '../../src/compact/compact-state.ts';
 import { MAX_NEW_EXTENTS, planWindow, WINDOW_BLOCKS } from '../../src/compact/plan-window.ts';
-import { createSyntheticStore } from './synthetic-store.ts';
+import { createSyntheticStore } from '../../../../benchmarks/synthetic-store.ts';
 
 const blocksPerFile = 2 * WINDOW_BLOCKS;
 const FILE_BYTES = blocksPerFile * BLOCK_BYTES;

@@ -2,16 +2,19 @@
  * A stand-in for Glance. It implements the subset of the Image API v2 that Nova and Quarry use in a load test, plus one
  * Nova API call. Unless `projects` is set, it accepts a single token, which can access every image.
  */
-import { createHash, randomUUID } from 'node:crypto';
-import { createReadStream, createWriteStream } from 'node:fs';
-import { rename, rm } from 'node:fs/promises';
+import { randomUUID } from 'node:crypto';
+import { createReadStream } from 'node:fs';
+import { rm } from 'node:fs/promises';
 import { createServer } from 'node:http';
 import type { IncomingMessage, Server, ServerResponse } from 'node:http';
+import { createServer as createTlsServer } from 'node:https';
 import { join } from 'node:path';
+import { Readable } from 'node:stream';
 import { json } from 'node:stream/consumers';
 import { pipeline } from 'node:stream/promises';
 import type { Clock } from '@quarry/runtime';
 import { activate, newRecord, type ImageJson } from './image-json.ts';
+import { hashUpload, storeUpload } from './uploads.ts';
 import { withWorkers } from './worker-pool.ts';
 
 /** Failure mode for image downloads. `works` means that no failure is injected. */
@@ -37,8 +40,18 @@ export interface EmbeddedGlanceOptions {
    * default, which reports the instance as being unshelved.
    */
   readonly stateOf?: (instance: string) => object | undefined;
+  /** Serves HTTPS with this key and certificate. */
+  readonly tls?: { readonly key: string; readonly cert: string } | undefined;
+  /** Replaces the store, for images that are too large to keep. Range requests are then rejected. */
+  readonly generated?: GeneratedStore;
   /** Images that exist at startup. */
   readonly images: readonly EmbeddedImage[];
+}
+
+/** A store that only hashes uploads, because it can produce each image's data again. */
+export interface GeneratedStore {
+  readonly algorithm: 'sha256' | 'sha512';
+  read(id: string): Iterable<Uint8Array>;
 }
 
 export interface EmbeddedImage {
@@ -59,6 +72,8 @@ export interface EmbeddedGlance {
   /** The caller must call `listen` on the server. */
   readonly server: Server;
   failing: GlanceFailure;
+  /** Creates an image's metadata without a request. Its status is `queued`, unless `properties` set another. */
+  add(id: string, properties: Readonly<Record<string, unknown>>): ImageJson;
 }
 
 const TOKEN_TTL_MS = 86_400_000;
@@ -77,7 +92,8 @@ export function createEmbeddedGlance(
   { clock }: { readonly clock: Pick<Clock, 'after' | 'sleep' | 'wallMs'> },
   options: EmbeddedGlanceOptions,
 ): EmbeddedGlance {
-  const { token, projects, storeDirectory, readDelayMs, hasRanges = true, workers, onRead, stateOf, images } = options;
+  const { token, projects, storeDirectory, readDelayMs, workers, onRead, stateOf, images, tls, generated } = options;
+  const hasRanges = !generated && options.hasRanges !== false;
   const owner = randomUUID().replaceAll('-', '');
   const records = new Map<string, ImageJson>();
   /**
@@ -99,7 +115,9 @@ export function createEmbeddedGlance(
     activate(add(id, fields), sizeBytes, sha512);
   }
 
-  const glance: EmbeddedGlance = { server: createServer({ keepAliveTimeout: 0, requestTimeout: 0 }), failing: 'works' };
+  const timeouts = { keepAliveTimeout: 0, requestTimeout: 0 };
+  const server = tls ? createTlsServer({ ...tls, ...timeouts }) : createServer(timeouts);
+  const glance: EmbeddedGlance = { server, failing: 'works', add };
   const fileOf = ({ id }: ImageJson): string => join(storeDirectory, id);
   const send = async ({ headers }: IncomingMessage, response: ServerResponse, record: ImageJson): Promise<void> => {
     const size = record.size ?? 0;
@@ -121,8 +139,8 @@ export function createEmbeddedGlance(
       'Content-Length': length,
     });
     const end = failing === 'truncates' ? first + (length >> 1) : last;
-    const data = createReadStream(fileOf(record), { start: first, end });
-    data.on('data', (bytes) => onRead?.(record.id, bytes.length));
+    const data = generated ? Readable.from(generated.read(record.id), { highWaterMark: 1 }) : createReadStream(fileOf(record), { start: first, end });
+    data.on('data', (bytes: Uint8Array) => onRead?.(record.id, bytes.length));
     await pipeline(data, response, { end: false });
     if (failing === 'truncates') response.socket?.end();
     else response.end();
@@ -133,7 +151,7 @@ export function createEmbeddedGlance(
     if (path === '/v2.1/') return sendJson(response, 200, { version: { id: 'v2.1' } });
     const project = projects?.get(String(request.headers['x-auth-token']));
     if (request.headers['x-auth-token'] !== token && project === undefined) {
-      response.setHeader('WWW-Authenticate', `Keystone uri="http://${request.headers.host}"`);
+      response.setHeader('WWW-Authenticate', `Keystone uri="${tls ? 'https' : 'http'}://${request.headers.host}"`);
       return sendJson(response, 401, 'The token is not valid.');
     }
     // Emulate Keystone's token validation. If a gateway cannot learn when the token expires, it opens an extra fallback
@@ -142,8 +160,8 @@ export function createEmbeddedGlance(
       return sendJson(response, 200, { token: { expires_at: new Date(clock.wallMs() + TOKEN_TTL_MS).toISOString() } });
     if (path === '/v2/schemas/image')
       return sendJson(response, 200, { name: 'image', properties: {}, additionalProperties: { type: 'string' } });
-    const server = findServer(path, records, stateOf);
-    if (server) return sendJson(response, 200, { server });
+    const instance = findServer(path, records, stateOf);
+    if (instance) return sendJson(response, 200, { server: instance });
     if (path === '/v2/images') {
       const visible = (): ImageJson[] => [...records.values()].filter((each) => isVisible(each, project));
       if (request.method === 'GET') return sendList(request, response, visible(), deleted);
@@ -175,44 +193,15 @@ export function createEmbeddedGlance(
       case 'GET /file':
         return await send(request, response, record);
       case 'PUT /file':
-        return await receive(request, response, record, fileOf(record));
+        if (record['status'] !== 'queued') return sendJson(response, 409, `Image ${id} already has data.`);
+        await (generated ? hashUpload(request, record, generated) : storeUpload(request, record, fileOf(record)));
+        return void response.writeHead(204).end();
       default:
         return sendJson(response, 405, 'The method is not allowed for this resource.');
     }
   };
   glance.server.on('request', withWorkers(clock, workers, respond));
   return glance;
-}
-
-/** Stores an image's data in `file`, and activates the image. */
-async function receive(
-  request: IncomingMessage,
-  response: ServerResponse,
-  record: ImageJson,
-  file: string,
-): Promise<void> {
-  if (record['status'] !== 'queued') return sendJson(response, 409, `Image ${record.id} already has data.`);
-  record['status'] = 'saving';
-  const hash = createHash('sha512');
-  const md5 = createHash('md5');
-  const part = `${file}.part`;
-  let size = 0;
-  request.on('data', (bytes: Buffer) => {
-    hash.update(bytes);
-    md5.update(bytes);
-    size += bytes.length;
-  });
-  try {
-    await pipeline(request, createWriteStream(part));
-    await rename(part, file);
-  } catch (error) {
-    record['status'] = 'queued';
-    await rm(part, { force: true });
-    throw error;
-  }
-  activate(record, size, hash.digest('hex'));
-  record['checksum'] = md5.digest('hex');
-  response.writeHead(204).end();
 }
 
 /** Returns the Nova API's server object if the path refers to an instance that has a snapshot. */

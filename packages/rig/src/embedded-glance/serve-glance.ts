@@ -4,6 +4,9 @@ import type { AddressInfo } from 'node:net';
 import { systemClock, type Clock, type Lifecycle } from '@quarry/runtime';
 import { createEmbeddedGlance, type EmbeddedGlance, type EmbeddedGlanceOptions } from './embedded-glance.ts';
 
+export type { ImageJson } from './image-json.ts';
+export { hashUpload } from './uploads.ts';
+
 type ServeOptions = Partial<EmbeddedGlanceOptions> &
   Pick<EmbeddedGlanceOptions, 'token' | 'storeDirectory'> & { readonly clock?: Clock };
 
@@ -17,5 +20,5 @@ export async function serveGlance(
   const { server } = glance;
   await once(server.listen(0, '127.0.0.1'), 'listening');
   lifecycle.onClose('Glance', () => server.close().closeAllConnections());
-  return Object.assign(glance, { url: `http://127.0.0.1:${(server.address() as AddressInfo).port}` });
+  return Object.assign(glance, { url: `${options.tls ? 'https' : 'http'}://127.0.0.1:${(server.address() as AddressInfo).port}` });
 }

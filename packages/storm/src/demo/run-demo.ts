@@ -6,8 +6,8 @@ import { countWrongBytes, pollUntilSolved, type RunningDaemon } from '@quarry/ri
 import { counted, errorCode, formatBytes, messageOf, systemClock as clock } from '@quarry/runtime';
 import type { Lifecycle } from '@quarry/runtime';
 import { LoadTestError } from '../load-test-error.ts';
-import { startDemoCloud } from './demo-cloud.ts';
-import type { DemoCloud, DemoHost } from './demo-cloud.ts';
+import { startDemoCloud } from './demo-topology.ts';
+import type { DemoCloud, DemoHost } from './demo-topology.ts';
 import type { DemoImage, ImageSet, ImageSize, ImageSource } from './demo-images.ts';
 import type { DemoDisplay, DemoReport, DemoResult, HostSummary, Sources } from './demo-report.ts';
 

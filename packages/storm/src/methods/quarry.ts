@@ -11,8 +11,8 @@ import { runFetch } from '../quarry/fetch-command.ts';
 import { gatewayUrl, stallSecondsFor } from '../quarry/node-flags.ts';
 import { planPreload } from '../quarry/plan-preload.ts';
 import type { PreloadPlan } from '../quarry/plan-preload.ts';
-import { startCluster } from '../quarry/start-cluster.ts';
-import type { LoadTestCluster } from '../quarry/start-cluster.ts';
+import { startTopology } from '../quarry/storm-topology.ts';
+import type { LoadTestCluster } from '../quarry/storm-topology.ts';
 import { uploadWarmUpImages, warmUp } from '../quarry/warm-up.ts';
 
 /** Timeout for collecting statistics, because a daemon that is suspended by a `stall` fault never responds. */
@@ -55,8 +55,8 @@ async function prepare(context: RunContext, bundle: string | undefined, via: Via
       await clients.clientOf(unshelve)(request, abortOptions);
     },
     shelve: async (shelve, abortOptions) => void (await shelveImage(context, shelve, abortOptions)),
-    fault: (fault, abortOptions) => injectFault({ context, cluster }, fault, abortOptions),
-    processes: () => cluster.processes().map((each) => ({ ...each, clientRssMiB: fetchRssMiB.get(each.host) })),
+    fault: (fault) => injectFault({ context, cluster }, fault),
+    processes: () => [...cluster.processes().map((each) => ({ ...each, clientRssMiB: fetchRssMiB.get(each.host) })), ...cluster.writers],
     stats: (abortOptions) =>
       within(STATS_TIMEOUT_MS, 'a daemon did not report its downloads', abortOptions, async (timeout) => {
         const originSavedBytes = Math.max(0, (await savedBytesOf(cluster, timeout)) - savedBefore);
@@ -109,7 +109,7 @@ export async function prepareCluster(
   // The hosts will upload these snapshots themselves. Delete the copies that Glance was given for the other download
   // methods, or a seeder that polls Glance would read them.
   for (const { image } of plan.shelves) await deleteImage(context, image);
-  const cluster = await startCluster(context, {
+  const cluster = await startTopology(context, {
     bundle,
     hasOrigin: via === 'file',
     seeders: isSeederTemporary ? 1 : storm.origin.seeders,
@@ -178,7 +178,6 @@ function needsSeeder({ prefetches, shelves, reads }: PreloadPlan): boolean {
 async function injectFault(
   { context, cluster }: { readonly context: RunContext; readonly cluster: LoadTestCluster },
   fault: ProcessFault,
-  { signal }: Abortable,
 ): Promise<boolean> {
   const { clock, lifecycle } = context;
   switch (fault.kind) {
@@ -189,7 +188,7 @@ async function injectFault(
       return true;
     }
     case 'restart':
-      if (cluster.nodes[fault.host] === undefined) await cluster.startNode(fault.host, { signal });
+      if (cluster.nodes[fault.host] === undefined) await cluster.startNode(fault.host);
       return true;
     case 'stall': {
       const node = cluster.nodes[fault.host];

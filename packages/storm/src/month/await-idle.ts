@@ -2,7 +2,7 @@ import { showStatus } from '@quarry/daemon';
 import type { DaemonStatus } from '@quarry/daemon';
 import { systemClock as clock } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
-import type { Machine } from './month-cluster.ts';
+import type { Machine } from './machines.ts';
 
 const POLL_MS = 400;
 /**

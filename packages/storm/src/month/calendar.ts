@@ -1,6 +1,6 @@
 import { readFile, rename, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { nodeCommand, runToEnd } from '@quarry/rig';
+import { nodeCommand, runToEnd, type ProgramOptions } from '@quarry/rig';
 import { systemClock } from '@quarry/runtime';
 import type { CalendarStep } from './shifted-machine.ts';
 
@@ -28,8 +28,8 @@ export interface Calendar {
    * out.
    */
   advance(ms: number): Promise<void>;
-  /** Returns the Node.js flags and environment variables for a process on the named machine. */
-  forMachine(name: string): { readonly flags: readonly string[]; readonly env: Readonly<Record<string, string>> };
+  /** The options that put a process on this calendar. */
+  readonly program: Required<Pick<ProgramOptions, 'nodeOptions' | 'variables'>>;
 }
 
 /** The calendar starts one day in the future, so that a simulated timestamp can never be mistaken for a real one. */
@@ -58,6 +58,6 @@ export async function createCalendar(directory: string): Promise<Calendar> {
       };
       await publish();
     },
-    forMachine: (name) => ({ flags: [`--import=${preload}`], env: { MONTH_CALENDAR: file, MONTH_HOSTNAME: name } }),
+    program: { nodeOptions: [`--import=${preload}`], variables: { MONTH_CALENDAR: file } },
   };
 }

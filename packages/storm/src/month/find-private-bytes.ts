@@ -34,7 +34,10 @@ export async function findPrivateBytes(
   storeDirectory: string,
 ): Promise<PrivateBytes> {
   const snapshots = await readPrivateFiles(storeDirectory);
-  const contents = await Promise.all(machines.map(({ directory }) => readPrivateFiles(directory)));
+  const contents = await Array.fromAsync(machines, async ({ directory, instancesPath }) => [
+    ...(await readPrivateFiles(directory)),
+    ...(await readPrivateFiles(instancesPath)),
+  ]);
   // Hosts can hold different chunks of the same pack, but the pack's file name is the same everywhere.
   const byName = Map.groupBy(contents.flat(), ({ path }) => basename(path));
   const found = { leftBytes: 0, files: [] as string[], sharedBytes: 0, livingBytes: 0 };

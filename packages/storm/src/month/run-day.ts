@@ -5,7 +5,7 @@ import { awaitIdle, type IdleResult } from './await-idle.ts';
 import { HOUR_MS, type Calendar } from './calendar.ts';
 import { FIRST_GOLDEN } from './guest-disks.ts';
 import type { MonthCloud, Traffic } from './month-cloud.ts';
-import type { Machine, MonthCluster } from './month-cluster.ts';
+import type { Machine, MonthCluster } from './machines.ts';
 import { sumOf, type DayResult, type GoldenShelve, type UnshelveResult } from './month-result.ts';
 import { RETIRED_BASE, type MachineFault, type Placement, type PlannedDay } from './plan-month.ts';
 

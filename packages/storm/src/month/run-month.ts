@@ -1,7 +1,7 @@
 import { mkdir, mkdtemp, realpath, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { findCommand, makeDaemonBundle } from '@quarry/rig';
+import { createCluster, findCommand, makeDaemonBundle } from '@quarry/rig';
 import { createLifecycle } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import { LoadTestError } from '../load-test-error.ts';
@@ -10,7 +10,7 @@ import { createCalendar } from './calendar.ts';
 import { findPrivateBytes } from './find-private-bytes.ts';
 import { OLD_GOLDEN } from './golden-images.ts';
 import { MonthCloud } from './month-cloud.ts';
-import { createMonthCluster } from './month-cluster.ts';
+import { createMachines } from './machines.ts';
 import type { DayResult, MonthResult } from './month-result.ts';
 import { FIRST_BASES, RETIRED_BASE, type MonthPlan } from './plan-month.ts';
 import { passHalfNight, runDay, type MonthContext } from './run-day.ts';
@@ -44,7 +44,9 @@ export async function runMonth(plan: MonthPlan, { logs, onDay, signal }: RunOpti
     const site = { directory, calendar, lifecycle, signal: AbortSignal.any([signal, lifecycle.signal]) };
     const cloud = new MonthCloud({ ...site, projects: plan.projects });
     const glance = { glanceUrl: await cloud.start(), token: cloud.token };
-    const cluster = await createMonthCluster({ ...site, ...glance, script, logs: logs ?? directory }, plan);
+    const rig = await createCluster({ script, asInstalled: true, ...calendar.program, root: directory, signal });
+    lifecycle.onClose('the daemons', () => rig.stop());
+    const cluster = await createMachines({ ...site, ...glance, cluster: rig, logs: logs ?? directory }, plan);
     const context = { calendar, cloud, cluster, borrowers: new Set<string>(), signal };
 
     await createHistory(context, plan);

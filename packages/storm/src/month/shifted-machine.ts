@@ -1,10 +1,8 @@
 /**
- * Preloaded (`--import`) into every process of the month test. It overrides the host name and the clocks with those of
- * the simulated machine, so Quarry itself needs no test-only options. It imports only Node.js built-in modules.
+ * Preloaded (`--import`) into every process of the month test. It overrides the clocks with those of the simulated
+ * machine, so Quarry itself needs no test-only options. It imports only Node.js built-in modules.
  */
 import { readFileSync, statSync, watch } from 'node:fs';
-import { syncBuiltinESMExports } from 'node:module';
-import os from 'node:os';
 import { dirname } from 'node:path';
 
 export interface CalendarStep {
@@ -24,13 +22,11 @@ const MIN_TIMER_AGE_MS = 1500;
 /** The kernel's file timestamps come from a coarse clock that advances only on timer ticks. */
 const FILE_CLOCK_LAG_MS = 20;
 
-const { MONTH_CALENDAR: file = '', MONTH_HOSTNAME: hostname = '' } = process.env;
+const { MONTH_CALENDAR: file = '' } = process.env;
 const real = { wallMs: Date.now, uptimeMs: performance.now.bind(performance), setTimeout, clearTimeout };
 const readSteps = (): readonly CalendarStep[] => JSON.parse(readFileSync(file, 'utf8'));
 let steps = readSteps();
 
-os.hostname = () => hostname;
-syncBuiltinESMExports();
 Date.now = () => real.wallMs() + (steps.at(-1)?.wallAheadMs ?? 0);
 performance.now = () => real.uptimeMs() + (steps.at(-1)?.uptimeAheadMs ?? 0);
 

@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { pollUntilSolved } from '@quarry/rig';
 import type { RunContext } from '../download-method.ts';
 import { LoadTestError } from '../load-test-error.ts';
-import type { ClusterDaemon } from './start-cluster.ts';
+import type { ClusterDaemon } from './storm-topology.ts';
 
 const POLL_MS = 500;
 const LOGGED_WITHIN_MS = 600_000;

@@ -1,7 +1,7 @@
 import { explainFetch, listFetches } from '@quarry/daemon';
 import type { Abortable } from '@quarry/runtime';
 import type { RunStats, HostSources, RunContext } from '../download-method.ts';
-import type { LoadTestCluster } from './start-cluster.ts';
+import type { LoadTestCluster } from './storm-topology.ts';
 
 /** How a host downloads an image: through the gateway as Nova does, or to a file with `quarry fetch`. */
 export type Via = 'gateway' | 'file';

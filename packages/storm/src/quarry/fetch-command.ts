@@ -2,7 +2,7 @@ import { peakRssMiBOf, placeOf, runToEnd } from '@quarry/rig';
 import type { Abortable } from '@quarry/runtime';
 import type { RunContext } from '../download-method.ts';
 import { LoadTestError } from '../load-test-error.ts';
-import type { LoadTestCluster } from './start-cluster.ts';
+import type { LoadTestCluster } from './storm-topology.ts';
 
 const SAMPLE_MS = 100;
 

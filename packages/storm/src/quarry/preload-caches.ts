@@ -10,7 +10,7 @@ import { LoadTestError } from '../load-test-error.ts';
 import { awaitLogged } from './await-logged.ts';
 import { gatewayUrl } from './node-flags.ts';
 import type { PreloadPlan, PlannedRead } from './plan-preload.ts';
-import type { LoadTestCluster, ClusterDaemon } from './start-cluster.ts';
+import type { LoadTestCluster, ClusterDaemon } from './storm-topology.ts';
 
 const CONCURRENT_HOSTS = 4;
 /** A prefetch request accepts at most 64 images. */

@@ -8,7 +8,7 @@ import { chunksOf, writeRuns } from '../source-images.ts';
 import type { Via } from './collect-stats.ts';
 import { runFetch } from './fetch-command.ts';
 import { gatewayUrl } from './node-flags.ts';
-import type { LoadTestCluster } from './start-cluster.ts';
+import type { LoadTestCluster } from './storm-topology.ts';
 
 /**
  * Number of warm-up images. With many hosts the warm-up is skipped, because each image would take ten minutes and the

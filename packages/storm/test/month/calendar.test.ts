@@ -16,7 +16,7 @@ const PROGRAM = `
   setTimeout(() => {
     writeFileSync(file + '.new', '');
     const days = [beganMs, statSync(file + '.old').mtimeMs, statSync(file + '.new').mtimeMs].map(daysAgo);
-    console.log(require('node:os').hostname(), days.join(), performance.now() > 300_000);
+    console.log(days.join(), performance.now() > 300_000);
   }, 300_000);
   setTimeout(() => console.log('waiting'), 1600); // a step does not fire newer timers
 `;
@@ -25,11 +25,11 @@ test('advances the date, timers and file timestamps of a running process on each
   const directory = await mkdtemp(join(tmpdir(), 'quarry-calendar-'));
   onTestFinished(() => rm(directory, { recursive: true }));
   const calendar = await createCalendar(directory);
-  const { flags, env } = calendar.forMachine('compute-1');
+  const { nodeOptions: flags, variables: env } = calendar.program;
   const command = [process.execPath, ...flags, '--input-type=commonjs', '--eval', PROGRAM, join(directory, 'file')];
   const program = startProcess('the test process', command, { env });
   onTestFinished(() => program.kill());
   await program.findLine((line) => line === 'waiting');
   await calendar.advance(3 * DAY_MS);
-  expect(await program.findLine((_, index) => index === 1)).toBe('compute-1 3,3,0 true');
+  expect(await program.findLine((_, index) => index === 1)).toBe('3,3,0 true');
 });

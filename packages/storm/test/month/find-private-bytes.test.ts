@@ -19,7 +19,7 @@ async function search(files: Readonly<Record<string, Buffer>>) {
   }
   const machines = ['a', 'b'].map((name) => ({
     directory: join(root, name),
-    instancesPath: join(root, name, 'instances'),
+    instancesPath: join(root, `${name}-instances`),
   }));
   return await findPrivateBytes(machines, join(root, 'glance'));
 }
@@ -47,6 +47,6 @@ test("finds a deleted golden image's data, unless an existing snapshot still use
 });
 
 test('tolerates deleted data on a host whose base file still contains it, but not on other hosts', async () => {
-  const { files } = await search({ [`a/${BASE_FILE}`]: deleted, 'a/1.pack': deleted, 'b/1.pack': deleted });
+  const { files } = await search({ [`a-${BASE_FILE}`]: deleted, 'a/1.pack': deleted, 'b/1.pack': deleted });
   expect(files).toEqual([expect.stringMatching(/b\/1.pack$/)]);
 });

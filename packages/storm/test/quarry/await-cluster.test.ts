@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { hasJoined } from '../../src/quarry/start-cluster.ts';
+import { hasJoined } from '../../src/quarry/storm-topology.ts';
 
 test('considers a node joined once it has discovered all members and its tracker is ready', () => {
   expect(hasJoined({ members: 41, uptimeMs: 5000 }, 41)).toBe(true);

@@ -1,22 +1,15 @@
 // A real Glance behind a TLS proxy, nginx, a seeder, and a node with a gateway that has one image in its cache.
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import {
-  createCa,
-  findCommand,
-  findFreePort,
-  pollUntilSolved,
-  runToEnd,
-  startTlsFront,
-  type RunningProcess,
-} from '@quarry/rig';
+import { listImages } from '@quarry/daemon';
+import { createCa, findCommand, findFreePort, pollUntilSolved, runToEnd, startTlsFront, type RunningProcess } from '@quarry/rig';
 import { startGlance, type Glance } from '@quarry/rig/openstack';
 import { systemClock } from '@quarry/runtime';
 import type { Lifecycle } from '@quarry/runtime';
-import { listImages } from '../../packages/daemon/src/control/control-api.ts';
 import type { BenchOptions } from '../bench.ts';
 import { writeRandomDisk } from '../files.ts';
-import { prepareQuarry, startNginx } from '../processes.ts';
+import { installedBuild, NO_RAW_IMAGES } from '../installed-build.ts';
+import { startNginx } from '../nginx.ts';
 
 type Server = RunningProcess & { readonly url: string };
 
@@ -55,23 +48,22 @@ export async function startSite(options: BenchOptions, root: string, lifecycle: 
   const nginx = await startNginx(findCommand('nginx') ?? 'nginx', serving);
   lifecycle.onClose('nginx', () => nginx.stop());
 
-  const { command, start } = await prepareQuarry(root, signal);
-  const dataOf = (daemon: string): string => `--data=${join(root, daemon)}`;
-  const common = [`--glance-ca-file=${caFile}`, '--link-rate=25Gbit/s', '--origin-rate=unlimited', '--min-free=0'];
-  const origin = ['--origin=glance', `--origin-url=${front.url}`];
-  const seeder = await start(['seed', dataOf('seeder'), '--drain=0s', ...origin, ...common]);
-  lifecycle.onClose('the seeder', () => seeder.stop());
-  const listen = `127.0.0.1:${await findFreePort()}`;
-  const gateway = [`--gateway=${listen}`, `--glance=${front.url}`, `--bootstrap=${seeder.address}`];
-  const node = await start(['node', dataOf('node'), ...gateway, ...common]);
-  lifecycle.onClose('the node', () => node.stop());
+  const build = await installedBuild({ directory: root, signal });
+  const cluster = await createCluster({ ...build, root });
+  lifecycle.onClose('the daemons', () => cluster.stop());
+  const limits = ['--link-rate=25Gbit/s', '--origin-rate=unlimited', '--min-free=0'];
+  const common = [`--glance-ca-file=${caFile}`, NO_RAW_IMAGES, ...limits];
+  const seeder = await cluster.startSeeder([], ['--origin=glance', `--origin-url=${front.url}`, ...common]);
+  const gateway = `127.0.0.1:${await findFreePort()}`;
+  const flags = [`--bootstrap=${seeder.address}`, ...common];
+  const node = (await startHost(cluster, 'node', { glanceUrl: front.url, gateway, flags })).node();
 
-  const imageId = await upload(`http://${listen}`, image, signal);
+  const imageId = await upload(node.url, image, signal);
   await pollUntilSolved({ clock: systemClock, signal }, SIGNATURE_POLL, async () => {
     const images = await node.client.call(listImages, {}, { signal });
     return images.some(({ isTrusted }) => isTrusted) ? undefined : 'the seeder has not signed the image';
   });
-  const quarry: Site['quarry'] = (daemon, ...args) => [...command, ...args, dataOf(daemon)];
+  const quarry: Site['quarry'] = (daemon, ...args) => [process.execPath, build.script, ...args, `--data=${join(root, daemon)}`];
   await runToEnd(quarry('seeder', 'hosts', 'approve', '--all', '--yes'), { signal });
   return {
     options,
@@ -80,8 +72,8 @@ export async function startSite(options: BenchOptions, root: string, lifecycle: 
     imageId,
     glance: { url: front.url, imagesDir: backend.imagesDir },
     nginx: { ...nginx, url: `http://127.0.0.1:${port}` },
-    node: { ...node, url: `http://${listen}` },
-    seeder,
+    node: { ...node.process, url: node.url },
+    seeder: seeder.process,
     quarry,
   };
 }

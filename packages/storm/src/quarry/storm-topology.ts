@@ -1,13 +1,23 @@
-import { mkdir, statfs, writeFile } from 'node:fs/promises';
+/** Places the rig's seeders and hosts on the machines of the test network. */
+import { statfs, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { showStatus } from '@quarry/daemon';
-import type { DaemonStatus } from '@quarry/daemon';
-import { daemonEnvironment, daemonFlags, makeDaemonBundle, nodeEnvironment, placeOf, pollUntilSolved, runToEnd, startDaemon, type Place, type RunningDaemon, type RunningProcess } from '@quarry/rig';
-import { createSemaphore, type Abortable } from '@quarry/runtime';
+import { showStatus, type DaemonStatus } from '@quarry/daemon';
+import {
+  createCluster,
+  createHost,
+  makeDaemonBundle,
+  placeOf,
+  pollUntilSolved,
+  startGlanceSeeder,
+  type ComputeHost,
+  type Launch,
+  type Member,
+  type Place,
+  type RunningDaemon,
+} from '@quarry/rig';
+import { createSemaphore } from '@quarry/runtime';
 import type { RunContext, WatchedProcess } from '../download-method.ts';
-import { LoadTestError } from '../load-test-error.ts';
-import { nodeArgs, seederArgs } from './node-flags.ts';
-import type { ClusterPlan } from './node-flags.ts';
+import { gatewayAddress, nodeFlags, seederFlags, seederListenOf } from './node-flags.ts';
 
 export interface ClusterDaemon extends RunningDaemon {
   /** Holds the daemon's data and `daemon.log`. */
@@ -23,9 +33,11 @@ export interface LoadTestCluster {
   readonly seeders: ClusterDaemon[];
   /** Path of the `quarry.mjs` bundle. */
   readonly bundle: string;
+  /** The running nodes and seeders. */
   processes(): readonly WatchedProcess[];
+  readonly writers: readonly WatchedProcess[];
   /** Starts or restarts a host's daemon, keeping any existing data. Resolves once the daemon is ready. */
-  startNode(host: number, options: Abortable): Promise<ClusterDaemon>;
+  startNode(host: number): Promise<ClusterDaemon>;
 }
 
 export interface ClusterOptions {
@@ -34,7 +46,7 @@ export interface ClusterOptions {
   readonly seeders: number;
   /** IDs of the images that the seeders read. */
   readonly seeded: readonly string[];
-  /** See `ClusterPlan.hasOrigin`. */
+  /** Whether nodes use Glance as their origin, with their own token. Required for `quarry fetch`. */
   readonly hasOrigin?: boolean;
 }
 
@@ -46,9 +58,9 @@ const BOOTSTRAP_HOSTS = 2;
 /**
  * Starts the seeders, and a node on every host. Resolves once the daemons have discovered each other and the seeders
  * have read their images. The context's lifecycle stops them.
- * @throws LoadTestError STORM_PART_FAILED
+ * @throws PartError
  */
-export async function startCluster(context: RunContext, options: ClusterOptions): Promise<LoadTestCluster> {
+export async function startTopology(context: RunContext, options: ClusterOptions): Promise<LoadTestCluster> {
   const { storm, network, glance, directory, signal, note } = context;
   const misbehaviors = new Map(
     storm.faults.flatMap((fault) => (fault.kind === 'malicious' ? [[fault.host, fault.behavior] as const] : [])),
@@ -58,107 +70,100 @@ export async function startCluster(context: RunContext, options: ClusterOptions)
     misbehaviors.size === 0
       ? bundle
       : await makeDaemonBundle(join(directory, 'malicious'), { isMalicious: true, signal });
-  const plan: ClusterPlan = {
-    storm,
-    glanceUrl: glance.url,
-    keyFile: join(directory, 'cluster.key'),
-    tokenFile: join(directory, 'token'),
-    policyFile: await writePolicy(context),
-    hasOrigin: options.hasOrigin,
-  };
-  await writeFile(plan.tokenFile, glance.token, { mode: 0o600 });
-  await runToEnd([process.execPath, bundle, 'key', plan.keyFile], { signal });
+  const cluster = await createCluster({ script: bundle, asInstalled: true, root: directory, signal });
+  context.lifecycle.onClose('the daemons', () => cluster.stop());
+  const tokenFile = join(directory, 'token');
+  await writeFile(tokenFile, glance.token, { mode: 0o600 });
+  const origin = options.hasOrigin ? { url: glance.url, tokenFile } : undefined;
 
   const nodes: (ClusterDaemon | undefined)[] = storm.hosts.map(() => undefined);
   const seeders: ClusterDaemon[] = [];
-  const running = new Map<RunningProcess, WatchedProcess>();
-  context.lifecycle.onClose('the daemons', async () => {
-    await Promise.all([...running.keys()].map((daemon) => daemon.kill()));
-  });
-  const start = async (
-    { name, place, host }: { readonly name: string; readonly place: Place; readonly host: number | undefined },
-    argsFor: (place: { readonly directory: string; readonly address: string }) => readonly string[],
-    { signal }: Abortable,
-    misbehavior?: string,
-  ): Promise<ClusterDaemon> => {
-    const own = join(directory, name);
-    await mkdir(own, { recursive: true, mode: 0o700 });
-    const script = misbehavior === undefined ? bundle : maliciousBundle;
-    const args = argsFor({ directory: own, address: place.address });
-    const daemon = await startDaemon(name, [process.execPath, ...daemonFlags, script, ...args], {
-      signal,
-      prefix: [...place.prefix, ...withHostName(host === undefined ? name : place.name)],
-      env: {
-        PATH: process.env.PATH,
-        ...(args[0] === 'node' ? nodeEnvironment : daemonEnvironment),
-        ...(misbehavior === undefined ? {} : { QUARRY_MISBEHAVIOR: misbehavior }),
-      },
-      logFile: join(own, 'daemon.log'),
-      onStart(started) {
-        running.set(started, { pid: started.pid, host });
-        void started.ended.catch(() => {}).then(() => running.delete(started)); // the exit status is irrelevant here
-      },
-    });
-    return { ...daemon, directory: own, host };
+  const computeHosts = new Map<number, ComputeHost>();
+  const running = new Set<ClusterDaemon>();
+  const watch = ({ process, directory }: Member, host?: number): ClusterDaemon => {
+    const daemon = { ...process, directory, host };
+    running.add(daemon);
+    void daemon.ended.catch(() => {}).then(() => running.delete(daemon)); // the exit status is irrelevant here
+    return daemon;
   };
+  const launchOn = ({ prefix }: Place, name: string, hostName: string): Launch => ({
+    prefix: [...prefix, ...withHostName(hostName)],
+    logFile: join(directory, name, 'daemon.log'),
+  });
   let isComplete = false;
   const bootstrap = (): readonly string[] => {
     // Every node stays connected to its bootstrap peers, so use nodes as bootstrap peers only if there is no seeder.
     const isSeederEnough = seeders.length > 0 && !isComplete;
     const hosts = isSeederEnough ? [] : nodes.filter((node) => node !== undefined).slice(0, BOOTSTRAP_HOSTS);
-    return [...seeders, ...hosts].map(({ address }) => address);
+    return [...seeders, ...hosts].flatMap(({ address }) => ['--bootstrap', address]);
   };
-  const startNode: LoadTestCluster['startNode'] = async (host, abortOptions) => {
+  const addHost = (host: number): Promise<ComputeHost> => {
+    const name = `n${host}`;
     const place = placeOf(network, host);
-    const known = { bootstrap: bootstrap() };
-    const node = await start(
-      { name: `n${host}`, place, host },
-      (at) => [...nodeArgs(plan, { host, ...at, ...known }), ...(context.nodeFlags?.(host, bundle) ?? [])],
-      abortOptions,
-      misbehaviors.get(host),
-    );
-    nodes[host] = node;
-    return node;
+    const instances = context.instancesOf?.(host);
+    const misbehavior = misbehaviors.get(host);
+    const malicious = { command: [maliciousBundle], env: { PATH: process.env.PATH, QUARRY_MISBEHAVIOR: misbehavior } };
+    const logFile = join(directory, `writer-${host}.log`);
+    return createHost(cluster, name, {
+      glanceUrl: glance.url,
+      gateway: gatewayAddress,
+      flags: nodeFlags(storm, { host, address: place.address, origin }),
+      launch: { ...launchOn(place, name, place.name), ...(misbehavior && malicious) },
+      ...(instances && { instances, writer: { novaUrl: `${glance.url}/v2.1`, prefix: place.prefix, logFile } }),
+    });
+  };
+  const startNode: LoadTestCluster['startNode'] = async (host) => {
+    const computeHost = computeHosts.get(host) ?? (await addHost(host));
+    if (computeHost.isNodeRunning()) await computeHost.node().kill(); // a `kill` fault may still be in progress
+    await computeHost.start(bootstrap());
+    computeHosts.set(host, computeHost);
+    nodes[host] = watch(computeHost.node(), host);
+    return nodes[host];
   };
 
   // The default cache size can exceed the free space here, which would trigger a warning in the console.
   const { bavail, bsize } = await statfs(directory);
   const cacheSize = ['--cache-size', `${Math.ceil((bavail * bsize) / 2 / 2 ** 20)}MiB`];
+  const policy = await writePolicy(context);
   for (let index = 0; index < options.seeders; index += 1) {
-    const seeder = await start(
-      { name: `s${index}`, place: network.origin, host: undefined },
-      (at) => [...seederArgs(plan, { index, images: options.seeded, bootstrap: bootstrap(), ...at }), ...cacheSize],
-      context,
-    );
-    seeders.push(seeder);
+    const name = `s${index}`;
+    const at = { index, address: network.origin.address };
+    const seeder = await startGlanceSeeder(cluster, glance.url, {
+      name,
+      token: glance.token,
+      images: options.seeded,
+      listen: seederListenOf(at),
+      flags: [...seederFlags(storm, at), ...policy, ...cacheSize, ...bootstrap()],
+      launch: launchOn(network.origin, name, name),
+    });
+    seeders.push(watch(seeder.member()));
   }
-  const seeding = Promise.all(seeders.map((seeder) => hasSeeded(seeder, context)));
-  seeding.catch(() => {}); // awaited below
   const hosts = [...nodes.keys()];
-  for (const host of hosts.splice(0, seeders.length > 0 ? 0 : BOOTSTRAP_HOSTS)) await startNode(host, context);
+  for (const host of hosts.splice(0, seeders.length > 0 ? 0 : BOOTSTRAP_HOSTS)) await startNode(host);
   const slots = createSemaphore(CONCURRENT_STARTS);
   await Promise.all(
     hosts.map(async (host) => {
-      await slots.run(() => startNode(host, context), context);
+      await slots.run(() => startNode(host), context);
       const started = nodes.filter((node) => node !== undefined).length;
       (started === nodes.length ? note : context.progress)(`${started} of ${nodes.length} nodes have started`);
     }),
   );
-  await seeding;
   isComplete = true;
   await awaitCluster(context, [...seeders, ...nodes.filter((node) => node !== undefined)]);
-  return { nodes, seeders, bundle, startNode, processes: () => [...running.values()] };
+  const writers = context.instancesOf ? [...computeHosts].map(([host, { writer }]) => ({ pid: writer().pid, host })) : [];
+  const processes = (): WatchedProcess[] => Array.from(running, ({ pid, host }) => ({ pid, host }));
+  return { nodes, seeders, bundle, startNode, processes, writers };
 }
 
 /**
  * Writes a policy that stops the seeders from reading images in advance, for scenarios in which images must still be
- * unread when the storm starts. Resolves to the policy file's path, or to undefined if the scenario has no such image.
+ * unread when the storm starts. Resolves to the flags that select it.
  */
-async function writePolicy({ storm, directory }: Pick<RunContext, 'storm' | 'directory'>): Promise<string | undefined> {
-  if (!storm.images.some(({ isUnread }) => isUnread)) return undefined;
+async function writePolicy({ storm, directory }: Pick<RunContext, 'storm' | 'directory'>): Promise<readonly string[]> {
+  if (!storm.images.some(({ isUnread }) => isUnread)) return [];
   const file = join(directory, 'policy.toml');
   await writeFile(file, '[[rule]]\nname = "all"\naction = "on-request"\n');
-  return file;
+  return ['--watch-policy', file];
 }
 
 /**
@@ -167,15 +172,6 @@ async function writePolicy({ storm, directory }: Pick<RunContext, 'storm' | 'dir
  */
 function withHostName(name: string): readonly string[] {
   return ['unshare', '--uts', 'sh', '-c', 'hostname "$0"; exec "$@"', name];
-}
-
-async function hasSeeded(seeder: ClusterDaemon, options: Abortable): Promise<void> {
-  const { failures } = await seeder.report('images', options);
-  if (Array.isArray(failures) && failures.length > 0)
-    throw new LoadTestError(
-      'STORM_PART_FAILED',
-      `${seeder.name} could not seed its images: ${JSON.stringify(failures)}`,
-    );
 }
 
 const CONCURRENT_POLLS = 4;
@@ -189,7 +185,7 @@ export function hasJoined({ members, uptimeMs }: Pick<DaemonStatus, 'members' | 
 
 /**
  * Resolves once all daemons have joined the cluster.
- * @throws LoadTestError STORM_PART_FAILED
+ * @throws PartError
  */
 async function awaitCluster(context: RunContext, daemons: readonly RunningDaemon[]): Promise<void> {
   const { signal, note } = context;

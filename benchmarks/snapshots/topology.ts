@@ -4,11 +4,10 @@ import { createReadStream } from 'node:fs';
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
-import { generateClusterKey } from '@quarry/network';
-import { findFreePort, pollUntilSolved, startDaemon, type RunningDaemon } from '@quarry/rig';
-import { systemClock, systemRandom } from '@quarry/runtime';
+import { createCluster, findFreePort, pollUntilSolved, startGlanceSeeder, startHost, type RunningDaemon } from '@quarry/rig';
+import { systemClock } from '@quarry/runtime';
 import type { Abortable, Lifecycle } from '@quarry/runtime';
-import { bundled } from '../processes.ts';
+import { installedBuild } from '../installed-build.ts';
 import type { TinyImages } from './tiny-images.ts';
 
 export interface Site {
@@ -35,39 +34,35 @@ export async function startSite(
   lifecycle: Lifecycle,
   { signal }: Abortable,
 ): Promise<Site> {
-  const program = [process.execPath, ...(await bundled(directory, signal))];
+  const cluster = await createCluster({ ...(await installedBuild({ directory, signal })), root: directory });
+  lifecycle.onClose('the daemons', () => cluster.stop());
   const pathOf = (name: string): string => join(directory, name);
-  const files = { key: generateClusterKey(systemRandom), token: glance.token, policy: POLICY };
-  for (const [name, content] of Object.entries(files)) await writeFile(pathOf(name), content, { mode: 0o600 });
-  const start = async (name: string, argv: readonly string[]): Promise<RunningDaemon> => {
-    const common = ['--json', `--data=${pathOf(name)}`, `--cluster-key-file=${pathOf('key')}`];
-    const options = { signal, logFile: pathOf(`${name}.log`) };
-    const daemon = await startDaemon(name, [...program, ...argv, ...common], options);
-    lifecycle.onClose(name, () => daemon.stop());
-    return daemon;
-  };
-
-  const origin = ['--origin=glance', `--origin-url=${glance.url}`, `--origin-token-file=${pathOf('token')}`];
-  const watch = ['--watch=1h', `--watch-policy=${pathOf('policy')}`];
-  const seederArgs = [
-    'seed',
-    ...origin,
-    ...watch,
-    '--drain=0s',
-    '--shelved-replicas=1', // so that the seeder reads the snapshots into its own cache
-    `--listen=/ip4/127.0.0.1/tcp/${await findFreePort()}`,
-  ];
-  let seeder = await start('seeder', seederArgs);
-  const gateway = `127.0.0.1:${await findFreePort()}`;
-  const joining = ['--listen=/ip4/127.0.0.1/tcp/0', `--bootstrap=${seeder.address}`];
-  await start('host', ['node', ...joining, `--gateway=${gateway}`, `--glance=${glance.url}`]);
+  await writeFile(pathOf('policy'), POLICY);
+  const seeder = await startGlanceSeeder(cluster, glance.url, {
+    token: glance.token,
+    flags: [
+      '--log-level=info',
+      '--watch',
+      '1h',
+      `--watch-policy=${pathOf('policy')}`,
+      '--drain=0s',
+      '--shelved-replicas=1', // so that the seeder reads the snapshots into its own cache
+    ],
+    launch: { logFile: pathOf('seeder.log') },
+  });
+  const host = await startHost(cluster, 'host', {
+    glanceUrl: glance.url,
+    gateway: `127.0.0.1:${await findFreePort()}`,
+    flags: ['--log-level=info', ...seeder.joining],
+    launch: { logFile: pathOf('host.log') },
+  });
   const logs = { seeder: followLog(pathOf('seeder.log')), host: followLog(pathOf('host.log')) };
   return {
-    gatewayUrl: `http://${gateway}`,
-    seeder: () => seeder,
+    gatewayUrl: host.node().url,
+    seeder: () => seeder.member().process,
     async restartSeeder() {
-      await seeder.stop();
-      seeder = await start('seeder', seederArgs);
+      await seeder.kill('SIGTERM');
+      await seeder.start();
     },
     logged: (daemon, message, images) =>
       pollUntilSolved({ clock: systemClock, signal }, POLL, async () => {

@@ -1,7 +1,7 @@
 // A synthetic Glance store with no real data. Each block's digest is computed from its file number and block number.
 import { CodedError } from '@quarry/runtime';
-import { BLOCK_BYTES, type Block, type BlockFiles } from '../../src/compact/block-files.ts';
-import type { ListedFile } from '../../src/compact/compact-state.ts';
+import { BLOCK_BYTES, type Block, type BlockFiles } from '../packages/dedup/src/compact/block-files.ts';
+import type { ListedFile } from '../packages/dedup/src/compact/compact-state.ts';
 
 interface StoreShape {
   readonly blocksPerFile: number;

@@ -1,11 +1,19 @@
 import { randomUUID } from 'node:crypto';
-import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { showStatus } from '@quarry/daemon';
-import { createImageClient, createShapedLink, findFreePort, nodeCommand, pollUntilSolved, runToEnd, serveGlance, startDaemon, type ImageClient, type RunningDaemon } from '@quarry/rig';
-import { systemClock as clock } from '@quarry/runtime';
-import type { Lifecycle } from '@quarry/runtime';
-import { glanceSeederArgs } from '../quarry/glance-seeder.ts';
+import {
+  createCluster,
+  createImageClient,
+  createShapedLink,
+  findFreePort,
+  pollUntilSolved,
+  serveGlance,
+  startGlanceSeeder,
+  startHost,
+  type ImageClient,
+  type RunningDaemon,
+} from '@quarry/rig';
+import { systemClock as clock, type Lifecycle } from '@quarry/runtime';
 import type { DemoImage } from './demo-images.ts';
 
 /** Compute hosts on the loopback interface that reach Glance and the seeder over one shared, rate-limited link. */
@@ -50,15 +58,11 @@ const urlOf = (port: number | undefined): string => `http://127.0.0.1:${port}`;
 /**
  * Starts Glance, a seeder and the nodes, and resolves once every node has discovered all the others. Closing the
  * lifecycle stops them.
- * @throws LoadTestError STORM_PART_FAILED
+ * @throws PartError
  */
 export async function startDemoCloud(plan: CloudPlan, lifecycle: Lifecycle): Promise<DemoCloud> {
   const { script, directory, linkBytesPerSecond, signal } = plan;
   const token = randomUUID();
-  const tokenFile = join(directory, 'token');
-  await writeFile(tokenFile, token, { mode: 0o600 });
-  const keyFile = join(directory, 'cluster.key');
-  await runToEnd(nodeCommand(script, 'key', keyFile), { signal });
   const { port: glancePort, storeBytes } = await startGlance(join(directory, 'glance'), token, lifecycle);
   const baseImageId = await createImageClient(urlOf(glancePort), token).publish(plan.baseImage, {
     signal,
@@ -74,38 +78,34 @@ export async function startDemoCloud(plan: CloudPlan, lifecycle: Lifecycle): Pro
   lifecycle.onClose('the link', () => link.close());
   const [linkedGlance, linkedControl, linkedData] = link.ports;
 
-  const start = (name: string, args: readonly string[]): Promise<RunningDaemon> => {
-    const own = [`--data=${join(directory, name)}`, `--cluster-key-file=${keyFile}`];
-    const common = ['--log-level=warn', '--json', `--cache-size=${plan.cacheBytes}B`, '--min-free=0'];
-    return startDaemon(name, nodeCommand(script, ...args, ...own, ...common), {
-      signal,
-      onStart: (daemon) => lifecycle.onClose(name, () => daemon.kill()),
+  const cluster = await createCluster({ script, root: directory, signal });
+  lifecycle.onClose('the daemons', () => cluster.stop());
+  const cache = [`--cache-size=${plan.cacheBytes}B`, '--min-free=0'];
+  const seeder = await startGlanceSeeder(cluster, urlOf(glancePort), {
+    token,
+    listen: addressOf(controlPort),
+    flags: [
+      ...cache,
+      '--watch',
+      '1m',
+      // With so few hosts, the second replica would often be placed on the host that unshelves the instance.
+      '--shelved-replicas=1',
+      `--raw-images=${plan.hasRawImages}`,
+      `--link-rate=${Math.round(linkBytesPerSecond * 8)}bit/s`,
+      `--announce=${addressOf(linkedControl)}`,
+      `--bulk-listen=${addressOf(dataPort)}`,
+      `--bulk-announce=${addressOf(linkedData)}`,
+    ],
+  });
+  const addHost = async (number: number): Promise<DemoHost> => {
+    const host = await startHost(cluster, `host-${number}`, {
+      glanceUrl: urlOf(linkedGlance),
+      gateway: `127.0.0.1:${await findFreePort()}`,
+      flags: [...cache, `--bootstrap=${addressOf(linkedControl)}/p2p/${seeder.id}`],
     });
+    return { node: host.node().process, gateway: createImageClient(host.node().url, token) };
   };
-  const seeder = await start('seeder', [
-    'seed',
-    ...glanceSeederArgs(urlOf(glancePort), tokenFile),
-    // With so few hosts, the second replica would often be placed on the host that unshelves the instance.
-    '--shelved-replicas=1',
-    `--raw-images=${plan.hasRawImages}`,
-    `--link-rate=${Math.round(linkBytesPerSecond * 8)}bit/s`,
-    `--listen=${addressOf(controlPort)}`,
-    `--announce=${addressOf(linkedControl)}`,
-    `--bulk-listen=${addressOf(dataPort)}`,
-    `--bulk-announce=${addressOf(linkedData)}`,
-  ]);
-  const startHost = async (number: number): Promise<DemoHost> => {
-    const port = await findFreePort();
-    const node = await start(`host-${number}`, [
-      'node',
-      `--listen=${addressOf(0)}`,
-      `--bootstrap=${addressOf(linkedControl)}/p2p/${seeder.nodeId}`,
-      `--gateway=127.0.0.1:${port}`,
-      `--glance=${urlOf(linkedGlance)}`,
-    ]);
-    return { node, gateway: createImageClient(urlOf(port), token) };
-  };
-  const hosts = await Promise.all(Array.from({ length: plan.hosts }, (_, index) => startHost(index + 1)));
+  const hosts = await Promise.all(Array.from({ length: plan.hosts }, (_, index) => addHost(index + 1)));
   await pollUntilSolved({ clock, signal }, DISCOVERY, async () => {
     const statuses = await Promise.all(hosts.map(({ node }) => node.client.call(showStatus, {}, { signal })));
     return statuses.every(({ members }) => members > hosts.length)
@@ -113,7 +113,7 @@ export async function startDemoCloud(plan: CloudPlan, lifecycle: Lifecycle): Pro
       : 'Timed out waiting for the nodes to discover each other.';
   });
   const glance = createImageClient(urlOf(linkedGlance), token);
-  return { glance, seeder, hosts, baseImageId, storeBytes, shapeLink: () => void (isShaped = true) };
+  return { glance, seeder: seeder.member().process, hosts, baseImageId, storeBytes, shapeLink: () => void (isShaped = true) };
 }
 
 /** Starts an embedded Glance that contains no images. */
