@@ -38,7 +38,8 @@ export const health: Bench = {
         let output = '';
         for (let run = 0; run < runs; run += 1) {
           const beganMs = clock.now();
-          output = (await runToEnd([process.execPath, build.script, 'status', `--socket=${seeder.socket}`], { signal })).stdout;
+          output = (await runToEnd([process.execPath, build.script, 'status', `--socket=${seeder.socket}`], { signal }))
+            .stdout;
           seconds.push((clock.now() - beganMs) / 1000);
         }
         return { seconds, output };

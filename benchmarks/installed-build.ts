@@ -5,7 +5,10 @@ import type { BenchOptions } from './bench.ts';
 export type Build = ClusterOptions & { readonly script: string };
 
 /** Builds the bundle, and returns the options of a cluster that runs it with the settings of the systemd units. */
-export async function installedBuild({ directory, signal }: Pick<BenchOptions, 'directory' | 'signal'>): Promise<Build> {
+export async function installedBuild({
+  directory,
+  signal,
+}: Pick<BenchOptions, 'directory' | 'signal'>): Promise<Build> {
   return { script: await makeDaemonBundle(join(directory, 'dist'), { signal }), asInstalled: true, directory, signal };
 }
 

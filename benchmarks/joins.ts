@@ -27,7 +27,9 @@ export const joins: Bench = {
       const image = join(directory, 'small.img');
       await writeFile(image, 'A seeder needs an image.');
       const { process: seeder } = await cluster.startSeeder([image], [NO_RAW_IMAGES]);
-      const shown = await runToEnd([process.execPath, build.script, 'join', '--show', `--socket=${seeder.socket}`], { signal });
+      const shown = await runToEnd([process.execPath, build.script, 'join', '--show', `--socket=${seeder.socket}`], {
+        signal,
+      });
       const token = parseJoinToken(shown.stdout.trim().replace('quarry join ', ''));
 
       const counts = { messages: 0, segments: 0, lostSessions: 0 };

@@ -6,7 +6,19 @@ import type { Socket } from 'node:net';
 import { availableParallelism } from 'node:os';
 import { join } from 'node:path';
 import { listNow, showMetrics } from '@quarry/daemon';
-import { awaitListed, createCluster, pollUntilSolved, runToEnd, serveGlance, shelveSnapshot, startGatewayNode, startGlanceSeeder, type GatewayNode, type Member, type Seeder } from '@quarry/rig';
+import {
+  awaitListed,
+  createCluster,
+  pollUntilSolved,
+  runToEnd,
+  serveGlance,
+  shelveSnapshot,
+  startGlanceSeeder,
+  startHost,
+  type GatewayNode,
+  type Member,
+  type Seeder,
+} from '@quarry/rig';
 import { createLifecycle, formatBytes, systemClock } from '@quarry/runtime';
 import { rounded } from './bench.ts';
 import type { Bench, BenchOptions, Report } from './bench.ts';
@@ -41,7 +53,9 @@ export const offers: Bench = {
       await seeder.kill('SIGTERM');
       const hosts: GatewayNode[] = [];
       while (hosts.length < Math.min(HOSTS, offerCount))
-        hosts.push((await startHost(cluster, `host-${hosts.length}`, { glanceUrl: glance.url, flags: seeder.joining })).node());
+        hosts.push(
+          (await startHost(cluster, `host-${hosts.length}`, { glanceUrl: glance.url, flags: seeder.joining })).node(),
+        );
 
       notify(`shelving ${offerCount} instances on ${hosts.length} hosts`);
       const shareOf = (index: number): number => Math.ceil((offerCount - index) / hosts.length);

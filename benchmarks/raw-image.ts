@@ -3,7 +3,17 @@
 import { closeSync, openSync, readSync } from 'node:fs';
 import { mkdir, rm, stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { cpuSecondsOfChildren, createCa, createCluster, findCommand, pollUntilSolved, runToEnd, startGlanceSeeder, usageOfTree, type Seeder } from '@quarry/rig';
+import {
+  cpuSecondsOfChildren,
+  createCa,
+  createCluster,
+  findCommand,
+  pollUntilSolved,
+  runToEnd,
+  startGlanceSeeder,
+  usageOfTree,
+  type Seeder,
+} from '@quarry/rig';
 import { createLifecycle, systemClock, systemRandom, type Abortable } from '@quarry/runtime';
 import { interleaved, merged, ratiosOf, reportOf, resultsOf } from './bench.ts';
 import type { Bench, Candidate, Measurements, Sample } from './bench.ts';

@@ -70,9 +70,21 @@ function checkRequirements(): void {
 /** Uses a new node for each snapshot, so that it shares chunks only with the base image. */
 async function measureQuarry({ root, images, signal }: Setup, cluster: Cluster, seederAddress: string, file: string) {
   const received = join(root, 'received');
-  const { process: node, directory: data } = await cluster.startNode('node', [NO_RAW_IMAGES, `--bootstrap=${seederAddress}`]);
+  const { process: node, directory: data } = await cluster.startNode('node', [
+    NO_RAW_IMAGES,
+    `--bootstrap=${seederAddress}`,
+  ]);
   const fetch = async (name: string): Promise<FetchToFileReport> => {
-    const command = [process.execPath, ...cluster.programOf('command').command, 'fetch', name, received, '--overwrite', '--json', `--data=${data}`];
+    const command = [
+      process.execPath,
+      ...cluster.programOf('command').command,
+      'fetch',
+      name,
+      received,
+      '--overwrite',
+      '--json',
+      `--data=${data}`,
+    ];
     const { stdout } = await runToEnd(command, { signal });
     await checkSame(join(images, name), received, signal);
     return JSON.parse(stdout) as FetchToFileReport;

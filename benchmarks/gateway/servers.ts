@@ -2,7 +2,17 @@
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { listImages } from '@quarry/daemon';
-import { createCa, findCommand, findFreePort, pollUntilSolved, runToEnd, startTlsFront, type RunningProcess } from '@quarry/rig';
+import {
+  createCa,
+  createCluster,
+  findCommand,
+  findFreePort,
+  pollUntilSolved,
+  runToEnd,
+  startHost,
+  startTlsFront,
+  type RunningProcess,
+} from '@quarry/rig';
 import { startGlance, type Glance } from '@quarry/rig/openstack';
 import { systemClock } from '@quarry/runtime';
 import type { Lifecycle } from '@quarry/runtime';
@@ -63,7 +73,12 @@ export async function startSite(options: BenchOptions, root: string, lifecycle: 
     const images = await node.client.call(listImages, {}, { signal });
     return images.some(({ isTrusted }) => isTrusted) ? undefined : 'the seeder has not signed the image';
   });
-  const quarry: Site['quarry'] = (daemon, ...args) => [process.execPath, build.script, ...args, `--data=${join(root, daemon)}`];
+  const quarry: Site['quarry'] = (daemon, ...args) => [
+    process.execPath,
+    build.script,
+    ...args,
+    `--data=${join(root, daemon)}`,
+  ];
   await runToEnd(quarry('seeder', 'hosts', 'approve', '--all', '--yes'), { signal });
   return {
     options,

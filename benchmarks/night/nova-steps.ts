@@ -24,14 +24,21 @@ export function diskPathOf({ nova }: Host, image: Image): string {
 }
 
 /** Performs Nova's steps of an unshelve, up to the point where the guest could start. */
-export async function unshelve({ glance, baseImage }: Site, host: Host, image: Image, { signal }: Abortable): Promise<void> {
+export async function unshelve(
+  { glance, baseImage }: Site,
+  host: Host,
+  image: Image,
+  { signal }: Abortable,
+): Promise<void> {
   glance.shelving.delete(instanceOf(image));
   const slowPath = new AbortController();
   const onProgress = (): void => slowPath.abort(new Error('the gateway sent image data instead of preparing the disk'));
   const transfer: ImageTransfer = async (id, part) => {
     if (id !== image.id) throw new Error("Quarry did not write the base image's base file");
     const options = { signal: AbortSignal.any([signal, slowPath.signal]), onProgress };
-    await clientOf(host).download(id, part, options).finally(() => slowPath.signal.throwIfAborted());
+    await clientOf(host)
+      .download(id, part, options)
+      .finally(() => slowPath.signal.throwIfAborted());
   };
   const disk = await host.nova.createDirectory(instanceOf(image));
   const { isPrepared } = await host.nova.spawn({ disk, image: image.id, baseImage }, transfer, { signal });

@@ -4,7 +4,14 @@ import { createReadStream } from 'node:fs';
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
-import { createCluster, findFreePort, pollUntilSolved, startGlanceSeeder, startHost, type RunningDaemon } from '@quarry/rig';
+import {
+  createCluster,
+  findFreePort,
+  pollUntilSolved,
+  startGlanceSeeder,
+  startHost,
+  type RunningDaemon,
+} from '@quarry/rig';
 import { systemClock } from '@quarry/runtime';
 import type { Abortable, Lifecycle } from '@quarry/runtime';
 import { installedBuild } from '../installed-build.ts';

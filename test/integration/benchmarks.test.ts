@@ -121,7 +121,7 @@ describe('npm run bench', () => {
 
   test('leaves no processes or files behind when interrupted', async () => {
     const work = mkdtempSync(join(directory, 's-'));
-    const args = ['transfer', '--size', '16MiB', '--dir', work];
+    const args = ['transfer', '--size', '16MiB', '--runs', '1000', '--dir', work];
     const child = spawn(process.execPath, ['--conditions=source', main, ...args], {
       stdio: ['ignore', 'ignore', 'pipe'],
     });

@@ -5,8 +5,8 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { buildReport } from '@quarry/console/build-report';
-import { createCluster, type Cluster, type Member } from '@quarry/rig';
-import { createSeededRandom, systemClock } from '@quarry/runtime';
+import { createCluster, until, type Cluster, type Member } from '@quarry/rig';
+import { createSeededRandom } from '@quarry/runtime';
 import { loadTestReport } from '@quarry/storm';
 import { methodResult, recorded, resultOf, unshelved } from '@quarry/storm/samples';
 import { chromium } from 'playwright-core';
@@ -16,7 +16,7 @@ import { fetchImage } from '../../packages/daemon/src/features/fetch/fetch-image
 import { changeLimits, listImages, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { approveHosts, listHosts, removeHost } from '../../packages/daemon/src/features/hosts/api.ts';
 import { showPins } from '../../packages/daemon/src/features/pins/api.ts';
-import { CHROMIUM_LAUNCH } from '../browser/chromium-launch.ts';
+import { CHROMIUM_LAUNCH } from '../../tools/chromium-launch.ts';
 import { describeWithChromium } from '../browser/describe-with-chromium.ts';
 import {
   axeViolations,
@@ -33,8 +33,8 @@ import type { SampleConsole } from '../browser/sample-console.ts';
 import { diskBytes } from './support/disk-bytes.ts';
 
 const IMAGE_BYTES = 24e6;
-/** A download takes five minutes at this rate, so it stays in progress during all tests. */
-const SLOW_BYTES_PER_SECOND = 80e3;
+/** A download takes 20 minutes at this rate, so it stays in progress during all tests. */
+const SLOW_BYTES_PER_SECOND = 20e3;
 /** A browser expression for all controls that are visible and enabled. */
 const CONTROLS = `[...document.querySelectorAll('a[href], button:enabled:not([tabindex="-1"]), input:enabled, select:enabled, summary, [tabindex="0"]')].filter((each) => each.checkVisibility())`;
 
@@ -85,21 +85,12 @@ async function open<T>(
   }
 }
 
-/** Resolves once the member has discovered the peer. */
-async function awaitPeer(member: Member, peer: string): Promise<void> {
-  const deadline = AbortSignal.timeout(30_000);
-  for (;;) {
-    const hosts = (await member.client.call(showStatus, {}, { signal: deadline })).swarm.members;
-    if (hosts.some((each) => each.peer === peer)) return;
-    await systemClock.sleep(50, { signal: deadline });
-  }
-}
-
 describeWithChromium('the console', () => {
   beforeAll(async () => {
     inspector = await readFile(new URL('../browser/inspect-page.js', import.meta.url), 'utf8');
     browser = await chromium.launch(CHROMIUM_LAUNCH);
     context = await browser.newContext();
+    context.setDefaultTimeout(120_000);
     await context.newPage(); // keeps the window open
   });
   afterAll(() => browser?.close());
@@ -119,18 +110,19 @@ describeWithChromium('the console', () => {
     }
 
     beforeAll(async () => {
-      cluster = await createCluster();
+      cluster = await createCluster({ daemons: 'in-process' });
       const store = join(cluster.root, 'images');
       await mkdir(store);
       const random = createSeededRandom(4);
       for (const name of ['base', 'other']) await writeFile(join(store, name), diskBytes(random, IMAGE_BYTES));
-      seeder = await cluster.startSeeder([store]);
+      seeder = await cluster.startSeeder([store], [], { hasOwnProcess: true });
       for (const role of ['read', 'control'] as const)
         urls[role] = String((await runJson('seeder', 'console', '--name', role, '--role', role)).address);
       const joins = ['--bootstrap', seeder.address];
       const node = await cluster.startNode('node', [...joins, '--zone', 'rack-1']);
       const other = await cluster.startNode('other', [...joins, '--zone', 'rack-2']);
-      for (const member of [node, other]) await awaitPeer(member, seeder.id);
+      for (const { client } of [node, other])
+        await until(async () => (await client.call(showStatus)).swarm.members.some(({ peer }) => peer === seeder.id));
       await fetchImage(other.client, { image: 'base', destination: join(cluster.root, 'base.img') });
       await node.client.call(changeLimits, { downloadBytesPerSecond: SLOW_BYTES_PER_SECOND });
       let began = (): void => {};
@@ -405,7 +397,7 @@ describeWithChromium('the console', () => {
               box.x + box.width <= screen.widthPx
             );
           };
-          await expect.poll(isInView, { timeout: 30_000, message: section }).toBe(true);
+          await expect.poll(isInView, { message: section }).toBe(true);
         }
       });
     });
@@ -432,7 +424,7 @@ describeWithChromium('the console', () => {
           await page.setViewportSize({ width: 360, height: 800 });
           // Charts shrink only after the next frame.
           const excessPx = (): Promise<number> => page.evaluate('document.documentElement.scrollWidth - innerWidth');
-          await expect.poll(excessPx, { timeout: 30_000, message: section }).toBeLessThanOrEqual(0);
+          await expect.poll(excessPx, { message: section }).toBeLessThanOrEqual(0);
         }
         await page.unrouteAll({ behavior: 'ignoreErrors' });
       });
@@ -486,7 +478,7 @@ describeWithChromium('the console', () => {
           /^The store is not the bottleneck.*of its limit\.\s+Slowest host: compute-0 .* slow disk on this host\.\s+340 of 500 snapshots .* would read 3\.13\sTiB\.$/,
         );
         expect(await page.evaluate<number>('document.body.scrollHeight')).toBeLessThanOrEqual(900);
-        await expect.poll(() => page.evaluate<boolean>(HAS_PEER_COLOR), { timeout: 30_000 }).toBe(true);
+        await expect.poll(() => page.evaluate<boolean>(HAS_PEER_COLOR)).toBe(true);
       });
     },
   );
@@ -507,7 +499,7 @@ describeWithChromium('the console', () => {
       await page.getByRole('img', { name: /; without Quarry: peak/ }).waitFor();
       await page.getByRole('slider').fill('0');
       await page.getByText('slow host h1').waitFor();
-      await expect.poll(() => page.evaluate<boolean>(HAS_PEER_COLOR), { timeout: 30_000 }).toBe(true);
+      await expect.poll(() => page.evaluate<boolean>(HAS_PEER_COLOR)).toBe(true);
       expect((await axeViolations(page)).map(({ id }) => id)).toEqual([]);
     });
   });

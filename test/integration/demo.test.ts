@@ -2,9 +2,10 @@
 import { mkdir, mkdtemp, readFile, readdir, rm, stat, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
-import { findCommand, makeImages, nodeCommand, runQuarry, runToEnd, startProcess } from '@quarry/rig';
+import { makeImages, nodeCommand, runQuarry, runToEnd, startProcess } from '@quarry/rig';
 import type { DemoReport } from '@quarry/storm';
 import { afterEach, beforeEach, expect, onTestFinished, test } from 'vitest';
+import { describeWith } from '../setup/describe-with.ts';
 
 const script = resolve(import.meta.dirname, '../../tools/demo.ts');
 
@@ -33,9 +34,8 @@ test('the demo unshelves from peers while the Glance store stays idle, and clean
   expect(await readdir(directory)).toEqual(['results.json']);
 });
 
-test.skipIf(!findCommand('qemu-img'))(
-  "the demo deduplicates the user's snapshots against a compressed base image, and serves its console until Ctrl-C",
-  async () => {
+describeWith(['qemu-utils'], "the demo with the user's images", () => {
+  test('deduplicates snapshots against a compressed base image, and serves its console until Ctrl-C', async () => {
     const at = (...path: string[]): string => join(directory, ...path);
     const convert = (from: string, to: string, ...options: string[]) =>
       runToEnd(['qemu-img', 'convert', ...options, at('own', from), at('own', to)]);
@@ -69,5 +69,5 @@ test.skipIf(!findCommand('qemu-img'))(
     expect(await describeFiles()).toEqual(before);
     expect(await readdir(at('tmp'))).toEqual([]);
     await expect(fetch(url)).rejects.toThrow('fetch failed');
-  },
-);
+  });
+});

@@ -1,16 +1,27 @@
 // Tests hosts that have their own network addresses and use the packages' default paths, so no command specifies a file
 // or port.
-import { mkdir, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
+import { mkdir, readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { createTestNetwork, daemonScript, runToEnd, startProcess, stormOf, until, type Place, type RunningProcess, type TestNetwork } from '@quarry/rig';
+import type { DaemonStatus } from '@quarry/daemon';
+import {
+  createCluster,
+  createTestNetwork,
+  daemonScript,
+  nodeCommand,
+  runToEnd,
+  stormOf,
+  until,
+  type Cluster,
+  type Place,
+  type RunningProcess,
+  type TestNetwork,
+} from '@quarry/rig';
 import { createLifecycle, createSeededRandom, systemClock } from '@quarry/runtime';
 import { encodeJoinToken, parseJoinToken } from '@quarry/network';
 import { afterAll, beforeAll, expect, test } from 'vitest';
-import type { DaemonStatus } from '../../packages/daemon/src/common/call-types.ts';
 import { describeWithNetwork } from '../setup/describe-with-network.ts';
 
-const quarry = [process.execPath, '--conditions=source', '--disable-warning=ExperimentalWarning', daemonScript];
+const quarry = nodeCommand(daemonScript);
 /** Returns a command prefix for a host that has never been configured: /etc and /var/lib are empty. */
 const bareHost = (name: string): string[] => [
   'unshare',
@@ -28,18 +39,15 @@ const joinAgain = [...quarry, 'join', '--listen', '0'];
 describeWithNetwork('a storage host and two compute hosts', () => {
   const lifecycle = createLifecycle();
   const { signal } = lifecycle;
+  let cluster: Cluster;
   let directory: string;
   let network: TestNetwork;
   let seeder: RunningProcess;
   let token: string;
 
   /** Starts a command that runs until it is stopped, and resolves when its daemon is ready. */
-  const start = async ({ name, prefix }: Place, ...args: readonly string[]): Promise<RunningProcess> => {
-    const daemon = startProcess(name, [...bareHost(name), ...quarry, ...args], { signal, prefix });
-    lifecycle.onClose(name, () => daemon.stop());
-    await daemon.findLine((line) => line.startsWith('ready'));
-    return daemon;
-  };
+  const start = ({ name, prefix }: Place, ...args: readonly string[]): Promise<RunningProcess> =>
+    cluster.startCommand(name, args, { prefix: [...prefix, ...bareHost(name)] });
   /** Runs a command to completion on the same host as a daemon. */
   const run = async ({ pid }: RunningProcess, ...args: readonly string[]): Promise<string> => {
     const prefix = ['nsenter', `--target=${pid}`, '--mount', '--net'];
@@ -47,7 +55,8 @@ describeWithNetwork('a storage host and two compute hosts', () => {
   };
 
   beforeAll(async () => {
-    directory = await mkdtemp(join(tmpdir(), 'quarry-join-'));
+    cluster = await createCluster();
+    directory = cluster.root;
     await mkdir(join(directory, 'images'));
     await writeFile(join(directory, 'images', 'disk.raw'), createSeededRandom(6).bytes(3e6));
     const storm = stormOf({ zones: [2], mbit: 1000, originMbit: 1000 });
@@ -56,8 +65,8 @@ describeWithNetwork('a storage host and two compute hosts', () => {
     token = (await run(seeder, 'join', '--show')).replace('quarry join ', '');
   });
   afterAll(async () => {
+    await cluster.stop();
     await lifecycle.close();
-    await rm(directory, { recursive: true, force: true });
   });
 
   test('the join token contains the address at which other hosts can reach the seeder', () => {

@@ -1,13 +1,23 @@
 // Tests hosts on one switch, with default addresses and ports. One host is IPv4-only, one is IPv6-only, and the seeder
 // is dual-stack.
 import { spawnSync } from 'node:child_process';
-import { cp, mkdir, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
+import { cp, mkdir, readFile, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { daemonScript, netOption, newNetworkPrefix, nodeCommand, removeNetwork, runToEnd, startProcess, until, type RunningProcess } from '@quarry/rig';
-import { createLifecycle, createSeededRandom, systemClock } from '@quarry/runtime';
+import { showStatus, type DaemonStatus } from '@quarry/daemon';
+import {
+  createCluster,
+  daemonScript,
+  netOption,
+  newNetworkPrefix,
+  nodeCommand,
+  removeNetwork,
+  runToEnd,
+  until,
+  type Cluster,
+  type RunningDaemon,
+} from '@quarry/rig';
+import { createSeededRandom, systemClock } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, test } from 'vitest';
-import type { DaemonStatus } from '../../packages/daemon/src/common/call-types.ts';
 import { describeWithNetwork } from '../setup/describe-with-network.ts';
 
 /** If the kernel or container does not support IPv6, all hosts use IPv4. */
@@ -16,9 +26,8 @@ const SIX = hasIPv6 ? '2a00:1::3/64' : '11.0.0.3/24';
 const WITH_HOST_NAME = ['unshare', '--uts', 'sh', '-c', 'hostname "$0" && exec "$@"'];
 
 describeWithNetwork('cluster on a real network', () => {
-  const lifecycle = createLifecycle();
-  const { signal } = lifecycle;
-  const daemons = new Map<string, RunningProcess>();
+  let cluster: Cluster;
+  const daemons = new Map<string, RunningDaemon>();
   const images = [1, 2].map((seed) => createSeededRandom(seed).bytes(2e6));
   let [root, net] = ['', ''];
 
@@ -41,22 +50,17 @@ describeWithNetwork('cluster on a real network', () => {
     );
     await ip('switch', `link set to-${host} master br0 up`);
   };
-  const command = (host: string, ...args: string[]) => [
-    'nsenter',
-    netOption(net + host),
-    ...WITH_HOST_NAME,
-    host,
-    ...nodeCommand(daemonScript, ...args, '--data', join(root, host)),
-  ];
-  const run = async (host: string, ...args: string[]) => (await runToEnd(command(host, ...args), { signal })).stdout;
+  const prefixOf = (host: string): string[] => ['nsenter', netOption(net + host), ...WITH_HOST_NAME, host];
+  const run = async (host: string, ...args: string[]): Promise<string> =>
+    (await runToEnd(nodeCommand(daemonScript, ...args, '--data', join(root, host)), { prefix: prefixOf(host) })).stdout;
   const start = async (host: string, ...args: string[]): Promise<void> => {
     // Hide systemd from the daemon, because under systemd a clone does not restart itself.
-    const env = { ...process.env, NOTIFY_SOCKET: undefined };
-    const daemon = startProcess(host, command(host, ...args), { signal, env });
+    const launch = { prefix: prefixOf(host), env: { ...process.env, NOTIFY_SOCKET: undefined } };
+    const daemon = await cluster.startCommand(host, [...args, '--data', join(root, host)], launch);
     daemons.set(host, daemon);
-    await daemon.findLine((line) => line.startsWith(args[0] === 'seed' ? 'seeded' : 'ready'));
+    if (args[0] === 'seed') await daemon.report('images');
   };
-  const status = async (host: string) => JSON.parse(await run(host, 'status', '--json')) as DaemonStatus;
+  const status = (host: string): Promise<DaemonStatus> => (daemons.get(host) as RunningDaemon).client.call(showStatus);
   const untilSeeder = (host: string, members: number) =>
     until(async () => {
       const now = await status(host);
@@ -69,7 +73,9 @@ describeWithNetwork('cluster on a real network', () => {
   const config = (host: string): string[] => ['--config', join(root, `${host}.toml`)];
 
   beforeAll(async () => {
-    [root, net] = [await mkdtemp(join(tmpdir(), 'quarry-networks-')), await newNetworkPrefix()];
+    cluster = await createCluster();
+    root = cluster.root;
+    net = await newNetworkPrefix();
     await mkdir(join(root, 'images'));
     for (const [i, image] of images.entries()) await writeFile(join(root, 'images', `${i}.raw`), image);
     await runToEnd(['ip', 'netns', 'add', `${net}switch`]);
@@ -92,9 +98,8 @@ describeWithNetwork('cluster on a real network', () => {
     await Promise.all(['four', 'six'].map((host) => until(() => joins(host).then(() => true))));
   });
   afterAll(async () => {
-    await lifecycle.close();
+    await cluster.stop();
     await removeNetwork(net, { clock: systemClock });
-    await rm(root, { recursive: true, force: true });
   });
 
   test('lets hosts with no IP version in common join with one token and fetch the same image', async () => {

@@ -25,7 +25,9 @@ describeWith(['qemu-utils'], 'Nova disk emulation', () => {
       await qemuImg('convert', '-f', 'raw', '-O', 'qcow2', copy, part);
     };
     const disks = await Promise.all(['one', 'two'].map((instance) => nova.createDirectory(instance)));
-    const spawning = disks.map((disk) => nova.spawn({ disk, image: 'snapshot', baseImage: 'base' }, transfer, { signal }));
+    const spawning = disks.map((disk) =>
+      nova.spawn({ disk, image: 'snapshot', baseImage: 'base' }, transfer, { signal }),
+    );
     expect(await Promise.all(spawning)).toEqual([{ isPrepared: false }, { isPrepared: false }]);
     expect(transferred).toEqual(['snapshot']);
     await rm(nova.baseFileOf('snapshot'));

@@ -139,7 +139,9 @@ export function createEmbeddedGlance(
       'Content-Length': length,
     });
     const end = failing === 'truncates' ? first + (length >> 1) : last;
-    const data = generated ? Readable.from(generated.read(record.id), { highWaterMark: 1 }) : createReadStream(fileOf(record), { start: first, end });
+    const data = generated
+      ? Readable.from(generated.read(record.id), { highWaterMark: 1 })
+      : createReadStream(fileOf(record), { start: first, end });
     data.on('data', (bytes: Uint8Array) => onRead?.(record.id, bytes.length));
     await pipeline(data, response, { end: false });
     if (failing === 'truncates') response.socket?.end();

@@ -20,5 +20,7 @@ export async function serveGlance(
   const { server } = glance;
   await once(server.listen(0, '127.0.0.1'), 'listening');
   lifecycle.onClose('Glance', () => server.close().closeAllConnections());
-  return Object.assign(glance, { url: `${options.tls ? 'https' : 'http'}://127.0.0.1:${(server.address() as AddressInfo).port}` });
+  return Object.assign(glance, {
+    url: `${options.tls ? 'https' : 'http'}://127.0.0.1:${(server.address() as AddressInfo).port}`,
+  });
 }

@@ -54,8 +54,7 @@ export async function removeNetwork(prefix: string, { clock }: { readonly clock:
   for (let attempt = 1; ; attempt += 1) {
     const names = await namespacesOf(prefix);
     if (names.length === 0) return;
-    if (attempt > REMOVE_TRIES)
-      throw new PartError(`cannot remove the network namespaces ${names.join(', ')}`);
+    if (attempt > REMOVE_TRIES) throw new PartError(`cannot remove the network namespaces ${names.join(', ')}`);
     await killAllIn(names, clock);
     const input = names.map((name) => `netns delete ${name}\n`).join('');
     await runToEnd(['ip', '-force', '-batch', '-'], { input }).catch(() => {}); // another run may have removed them
@@ -83,8 +82,7 @@ async function killAllIn(names: readonly string[], clock: Clock): Promise<void> 
     }
     await clock.sleep(20);
   }
-  throw new PartError(`processes ${(await processesIn(names)).join(', ')} are still running after SIGKILL`,
-  );
+  throw new PartError(`processes ${(await processesIn(names)).join(', ')} are still running after SIGKILL`);
 }
 
 /** Scans /proc once for all namespaces, whereas `ip netns pids` would scan it once per namespace. */

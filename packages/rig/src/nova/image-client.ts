@@ -137,7 +137,8 @@ export function createImageClient(
       const body = { type: 'application/json', json: { member } };
       return sendOne({ method: 'POST', path: `/v2/images/${id}/members`, body }, options);
     },
-    unshare: (id, member, options) => sendOne({ method: 'DELETE', path: `/v2/images/${id}/members/${member}` }, options),
+    unshare: (id, member, options) =>
+      sendOne({ method: 'DELETE', path: `/v2/images/${id}/members/${member}` }, options),
   };
 }
 

@@ -145,14 +145,12 @@ export async function shelveSnapshot(
   const options = { token, file, printsLast: true };
   const created = await curl(curlArguments([createImageRequest(name, baseId)], { ...options, url: glanceUrl }));
   const { id } = JSON.parse(created) as { readonly id?: unknown };
-  if (typeof id !== 'string')
-    throw new PartError(`Glance did not create an image: ${created}`);
+  if (typeof id !== 'string') throw new PartError(`Glance did not create an image: ${created}`);
   const uploaded = await curl(
     curlArguments(shelveRequests(id, file.endsWith('.qcow2') ? 'qcow2' : 'raw'), { ...options, url: uploadUrl }),
   );
   const { status } = JSON.parse(uploaded) as { readonly status?: unknown };
-  if (status !== 'active')
-    throw new PartError(`${name} was uploaded, but its status in Glance is ${String(status)}`);
+  if (status !== 'active') throw new PartError(`${name} was uploaded, but its status in Glance is ${String(status)}`);
   return id;
 }
 

@@ -113,7 +113,14 @@ export async function startDemoCloud(plan: CloudPlan, lifecycle: Lifecycle): Pro
       : 'Timed out waiting for the nodes to discover each other.';
   });
   const glance = createImageClient(urlOf(linkedGlance), token);
-  return { glance, seeder: seeder.member().process, hosts, baseImageId, storeBytes, shapeLink: () => void (isShaped = true) };
+  return {
+    glance,
+    seeder: seeder.member().process,
+    hosts,
+    baseImageId,
+    storeBytes,
+    shapeLink: () => void (isShaped = true),
+  };
 }
 
 /** Starts an embedded Glance that contains no images. */

@@ -1,7 +1,14 @@
 import { randomUUID } from 'node:crypto';
 import { mkdir, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { nodeCommand, SCRIPT_EXTENSION, snapshotProperties, startProcess, within, type GlanceFailure } from '@quarry/rig';
+import {
+  nodeCommand,
+  SCRIPT_EXTENSION,
+  snapshotProperties,
+  startProcess,
+  within,
+  type GlanceFailure,
+} from '@quarry/rig';
 import type { Abortable } from '@quarry/runtime';
 import { visibilities } from '@quarry/scenario';
 import type { Site } from '../site.ts';

@@ -1,5 +1,14 @@
 import { showMetrics } from '@quarry/daemon';
-import { curl, curlArguments, deleteRequest, placeOf, startCurl, unshelveRequests, within, type ReadyCurl } from '@quarry/rig';
+import {
+  curl,
+  curlArguments,
+  deleteRequest,
+  placeOf,
+  startCurl,
+  unshelveRequests,
+  within,
+  type ReadyCurl,
+} from '@quarry/rig';
 import type { Abortable } from '@quarry/runtime';
 import type { Storm, StormUnshelve } from '@quarry/scenario';
 import type { MethodRun, DownloadMethod, ProcessFault, RunContext } from '../download-method.ts';
@@ -56,7 +65,10 @@ async function prepare(context: RunContext, bundle: string | undefined, via: Via
     },
     shelve: async (shelve, abortOptions) => void (await shelveImage(context, shelve, abortOptions)),
     fault: (fault) => injectFault({ context, cluster }, fault),
-    processes: () => [...cluster.processes().map((each) => ({ ...each, clientRssMiB: fetchRssMiB.get(each.host) })), ...cluster.writers],
+    processes: () => [
+      ...cluster.processes().map((each) => ({ ...each, clientRssMiB: fetchRssMiB.get(each.host) })),
+      ...cluster.writers,
+    ],
     stats: (abortOptions) =>
       within(STATS_TIMEOUT_MS, 'a daemon did not report its downloads', abortOptions, async (timeout) => {
         const originSavedBytes = Math.max(0, (await savedBytesOf(cluster, timeout)) - savedBefore);

@@ -84,7 +84,8 @@ function createNova(
       tally.replaced += Number(isReplaced);
     };
   return {
-    addBaseFile: (host, image) => link(images.files[image]?.path ?? '', novaOn(host).baseFileOf(glance.requireId(image))),
+    addBaseFile: (host, image) =>
+      link(images.files[image]?.path ?? '', novaOn(host).baseFileOf(glance.requireId(image))),
     async unshelve({ host, image }, file, options) {
       const nova = novaOn(host);
       const { name = '', baseImage: base } = images.files[image] ?? {};

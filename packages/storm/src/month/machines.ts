@@ -127,7 +127,9 @@ export class Machine {
     const { cluster, glanceUrl, token, logs } = this.#site;
     const { name } = this;
     if (joinToken !== undefined)
-      this.#outputOf(await joinCluster(cluster, { hostName: name, token: joinToken, flags: [`--config=${this.#config}`] }));
+      this.#outputOf(
+        await joinCluster(cluster, { hostName: name, token: joinToken, flags: [`--config=${this.#config}`] }),
+      );
     const ownKey = `--cluster-key-file=${join(this.directory, 'cluster.key')}`;
     const seeder = await startGlanceSeeder(cluster, glanceUrl, {
       name,

@@ -1,7 +1,16 @@
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { evictPacks, showStatus } from '@quarry/daemon';
-import { curl, curlArguments, deleteRequest, MAX_RESPONSIVE_HOSTS, pollUntilSolved, unshelveRequests, type NovaRequest, type Place } from '@quarry/rig';
+import {
+  curl,
+  curlArguments,
+  deleteRequest,
+  MAX_RESPONSIVE_HOSTS,
+  pollUntilSolved,
+  unshelveRequests,
+  type NovaRequest,
+  type Place,
+} from '@quarry/rig';
 import type { Storm } from '@quarry/scenario';
 import type { RunContext } from '../download-method.ts';
 import { chunksOf, writeRuns } from '../source-images.ts';

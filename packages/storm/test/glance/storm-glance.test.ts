@@ -2,7 +2,14 @@ import { createHash } from 'node:crypto';
 import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { createTestNetwork, curlArguments, deleteRequest, runToEnd, unshelveRequests, type NovaRequest } from '@quarry/rig';
+import {
+  createTestNetwork,
+  curlArguments,
+  deleteRequest,
+  runToEnd,
+  unshelveRequests,
+  type NovaRequest,
+} from '@quarry/rig';
 import { createLifecycle, systemClock } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import type { RunContext } from '../../src/download-method.ts';

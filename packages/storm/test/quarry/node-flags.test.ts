@@ -46,9 +46,7 @@ test('passes --zone if there are several zones, and the default read limit if th
   expect(pairs(nodeFlags(storm, { ...at, host: 25 }))).toContain('--zone z1');
   const seeder = seederFlags(storm, { ...at, index: 1 });
   expect(seederListenOf({ ...at, index: 1 })).toBe('/ip4/10.0.1.4/tcp/4757');
-  expect(pairs(seeder)).toEqual(
-    expect.arrayContaining(['--zone store', '--bulk-listen /ip4/10.0.1.4/tcp/4758']),
-  );
+  expect(pairs(seeder)).toEqual(expect.arrayContaining(['--zone store', '--bulk-listen /ip4/10.0.1.4/tcp/4758']));
   expect(seeder).not.toContain('--origin-rate');
   expect(pairs(seeder)).toContain(`--origin-reads ${defaultReads}`);
 });
