@@ -9,10 +9,10 @@ import { createServer } from 'node:http';
 import type { IncomingMessage, Server, ServerResponse } from 'node:http';
 import { createServer as createTlsServer } from 'node:https';
 import { join } from 'node:path';
-import { Readable } from 'node:stream';
 import { json } from 'node:stream/consumers';
 import { pipeline } from 'node:stream/promises';
 import type { Clock } from '@quarry/runtime';
+import { counted } from '../system/counted.ts';
 import { activate, newRecord, type ImageJson } from './image-json.ts';
 import { hashUpload, storeUpload } from './uploads.ts';
 import { withWorkers } from './worker-pool.ts';
@@ -139,11 +139,12 @@ export function createEmbeddedGlance(
       'Content-Length': length,
     });
     const end = failing === 'truncates' ? first + (length >> 1) : last;
-    const data = generated
-      ? Readable.from(generated.read(record.id), { highWaterMark: 1 })
-      : createReadStream(fileOf(record), { start: first, end });
-    data.on('data', (bytes: Uint8Array) => onRead?.(record.id, bytes.length));
-    await pipeline(data, response, { end: false });
+    const data = generated?.read(record.id) ?? createReadStream(fileOf(record), { start: first, end });
+    await pipeline(
+      counted(data, (bytes) => onRead?.(record.id, bytes)),
+      response,
+      { end: false },
+    );
     if (failing === 'truncates') response.socket?.end();
     else response.end();
   };

@@ -3,11 +3,11 @@ import { once } from 'node:events';
 import { createReadStream, createWriteStream } from 'node:fs';
 import { Agent, request as httpRequest } from 'node:http';
 import type { IncomingMessage } from 'node:http';
-import { Readable } from 'node:stream';
 import { text } from 'node:stream/consumers';
 import { pipeline } from 'node:stream/promises';
 import type { Abortable } from '@quarry/runtime';
 import type { GeneratedImage } from '../images/images.ts';
+import { counted } from '../system/counted.ts';
 import { PartError } from '../system/part-error.ts';
 import { until } from '../system/until.ts';
 import { createImageRequest, deleteRequest, shelveRequests, unshelveRequests } from './nova-requests.ts';
@@ -60,7 +60,7 @@ interface Action extends Disposable {
   /** The download's destination. */
   readonly file?: string;
   /** The upload's source. */
-  readonly read?: () => Readable;
+  readonly read?: () => AsyncIterable<Uint8Array> | Iterable<Uint8Array>;
 }
 
 function beginAction(data: Pick<Action, 'file' | 'read'> = {}): Action {
@@ -89,19 +89,22 @@ export function createImageClient(
     };
     const outgoing = httpRequest(url + path, { method, headers, signal, agent });
     let doneBytes = 0;
-    const count = (bytes: Buffer | string): void => {
-      doneBytes += bytes.length;
+    const count = (bytes: number): void => {
+      doneBytes += bytes;
       onProgress?.(doneBytes);
     };
     const sendBody = async (): Promise<void> => {
       if (request.file !== 'sent' || !read) return void outgoing.end(body && JSON.stringify(body.json));
-      await pipeline(read().on('data', count), outgoing);
+      await pipeline(counted(read(), count), outgoing);
     };
     const [[response]] = await Promise.all([once(outgoing, 'response') as Promise<[IncomingMessage]>, sendBody()]);
     if (Number(response.statusCode) >= 300)
       throw new PartError(`${method} ${path}: ${response.statusCode} ${await text(response)}`);
     if (request.file !== 'received') return await text(response);
-    await pipeline(response.on('data', count), createWriteStream(file));
+    await pipeline(
+      response.on('data', ({ length }: Buffer) => count(length)),
+      createWriteStream(file),
+    );
     return '';
   };
   const upload = async (creation: NovaRequest, image: ImageFile, options: UploadOptions): Promise<string> => {
@@ -122,7 +125,7 @@ export function createImageClient(
     },
     shelve: (disk, baseImageId, options) => upload(createImageRequest(disk.name, baseImageId), disk, options),
     async upload(id, data, options) {
-      using action = beginAction({ read: () => Readable.from(data, { highWaterMark: 1 }) });
+      using action = beginAction({ read: () => data });
       for (const request of select(id, shelveRequests(id, 'qcow2'))) await send(request, action, options);
     },
     async download(id, file, options) {
