@@ -31,7 +31,10 @@ const withProcesses = {
 /** The integration tests that `npm test` runs: one download, one crash and one attack, all with real daemons. */
 const essentials = ['test/integration/essentials.test.ts'];
 /** Integration tests that live inside packages, and use real network namespaces or large clusters. */
-const clusters = ['packages/download/test/images/large.test.ts', 'packages/storm/test/network/namespaces.test.ts'];
+const clusters = [
+  'packages/download/test/images/large.test.ts',
+  'packages/rig/test/network/{namespaces,test-network}.test.ts',
+];
 
 /**
  * Unit tests that are too slow for `npm test`: the tests of the simulation and load test tools, and tests that use many
