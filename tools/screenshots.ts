@@ -15,7 +15,7 @@ import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { pathToFileURL } from 'node:url';
 import { chromium } from 'playwright-core';
-import { CHROMIUM_LAUNCH } from '../test/browser/chromium-launch.ts';
+import { CHROMIUM_LAUNCH } from './chromium-launch.ts';
 
 const root = join(import.meta.dirname, '..');
 const report = join(root, 'load-test-report.html');

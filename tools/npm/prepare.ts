@@ -7,7 +7,7 @@ import { cpSync, globSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import manifest from '../../package.json' with { type: 'json' };
 import { compilePage } from '../../packages/console/src/compile-page.ts';
-import { maliciousModules } from '../../packages/rig/src/quarry/daemon-bundle.ts';
+import { maliciousModules } from '@quarry/rig/daemon-bundle';
 import { makeBundle, parseReplacement, type Replacement } from '../bundle.ts';
 import { licenseTexts, modulesOf } from '../package/copyright.ts';
 import { normalizeModes } from '../package/normalize-modes.ts';
