@@ -1,8 +1,10 @@
 import { execFile } from 'node:child_process';
-import { constants, copyFile, mkdir, rename, stat, writeFile } from 'node:fs/promises';
-import { dirname, join, resolve } from 'node:path';
-import { DatabaseSync } from 'node:sqlite';
+import { existsSync } from 'node:fs';
+import { copyFile, mkdir, writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
 import { promisify } from 'node:util';
+import { copyDatabaseTemplate } from './database-template.ts';
+import { serviceEnvironment } from './service-environment.ts';
 
 /** The files of one Glance instance. Glance reads no system-wide configuration and writes nowhere else. */
 export interface GlanceLayout {
@@ -11,19 +13,6 @@ export interface GlanceLayout {
   readonly logFile: string;
   /** The directory that contains `glance-api.conf`. */
   readonly configDir: string;
-}
-
-/** Returns a clean environment for an OpenStack service, without inherited variables such as OS_* and proxies. */
-export function serviceEnvironment(dir: string): Record<string, string> {
-  return {
-    PATH: '/usr/bin:/bin',
-    HOME: dir,
-    LANG: 'C.UTF-8',
-    PYTHONPATH: resolve(import.meta.dirname, 'python'),
-    PYTHONDONTWRITEBYTECODE: '1',
-    // Without a shared cache, each service would scan all Python packages for plugins again.
-    XDG_CACHE_HOME: cacheDir,
-  };
 }
 
 /**
@@ -64,42 +53,15 @@ export async function writeGlanceConfig(dir: string, extraConfig: string): Promi
   };
 }
 
-const run = promisify(execFile);
-const cacheDir = resolve(import.meta.dirname, '../../../../node_modules/.cache/quarry-glance');
-
-/**
- * Creates an empty Glance database unless one already exists. Creating the schema takes seconds, so the first database
- * is cached as a template for later instances of the same Glance version.
- */
-export async function placeGlanceDatabase(dir: string, layout: GlanceLayout, signal?: AbortSignal): Promise<void> {
-  if (await exists(layout.database)) return;
-  const { stdout: version } = await run('/usr/bin/dpkg-query', ['-W', '-f', '${Version}', 'glance-common'], { signal });
-  const template = join(cacheDir, `${version.replaceAll(/[^\w.+~-]/g, '_')}.sqlite`);
-  if (!(await exists(template))) {
-    const file = join(layout.configDir, 'glance-api.conf');
-    // Pass an empty directory so that /etc/glance/glance-api.conf.d is not read.
-    const configArguments = ['--config-file', file, '--config-dir', join(layout.configDir, 'conf.d')];
-    await run('/usr/bin/glance-manage', [...configArguments, 'db_sync'], {
-      env: serviceEnvironment(dir),
-      signal,
-    });
-    // Without WAL mode, readers fail with "database is locked" while Glance writes. The mode persists in the file.
-    const database = new DatabaseSync(layout.database);
-    database.exec('PRAGMA journal_mode=WAL');
-    database.close();
-    await mkdir(dirname(template), { recursive: true });
-    // Safe if two processes race: each renames a complete template into place, and the last rename wins.
-    const unfinished = `${template}.${process.pid}`;
-    await copyFile(layout.database, unfinished);
-    await rename(unfinished, template);
-    return;
-  }
-  await copyFile(template, layout.database, constants.COPYFILE_EXCL);
+/** Creates an empty Glance database unless one already exists. */
+export async function placeGlanceDatabase({ database }: GlanceLayout): Promise<void> {
+  if (!existsSync(database)) await copyDatabaseTemplate({ debianPackage: 'glance-common', create }, database);
 }
 
-async function exists(path: string): Promise<boolean> {
-  return await stat(path).then(
-    () => true,
-    () => false,
-  );
+async function create(dir: string): Promise<string> {
+  const { configDir, database } = await writeGlanceConfig(dir, '');
+  // Pass an empty directory so that /etc/glance/glance-api.conf.d is not read.
+  const config = ['--config-file', join(configDir, 'glance-api.conf'), '--config-dir', join(configDir, 'conf.d')];
+  await promisify(execFile)('/usr/bin/glance-manage', [...config, 'db_sync'], { env: serviceEnvironment(dir) });
+  return database;
 }

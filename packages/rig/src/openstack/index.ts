@@ -5,6 +5,7 @@ export * from './glance-config.ts';
 export * from './guest-disks.ts';
 export * from './keystone-client.ts';
 export * from './nova-client.ts';
+export * from './service-environment.ts';
 export * from './spawn-service.ts';
 export * from './start-cloud.ts';
 export * from './start-glance.ts';

@@ -1,8 +1,8 @@
 """Runs Nova's own image code, controlled by JSON lines.
 
-Reads one command per line from standard input and writes one response per line to standard output:
+Reads one command per line from descriptor 3 and writes one response per line to it:
 
-    {"id": 1, "do": "download", "endpoint": "http://127.0.0.1:9292", "identity": {...}, ...}
+    {"id": 1, "client": 1, "do": "download", "endpoint": "http://127.0.0.1:9292", "identity": {...}, ...}
     {"id": 1, "result": {...}}    or    {"id": 1, "error": {"class": "ImageNotFound", "message": "..."}}
 
 Each command runs in a separate process that is forked after Nova has been imported. Commands can therefore run
@@ -10,6 +10,8 @@ concurrently, each configured with its own endpoint, as if they were on separate
 comes from Nova's code: this file only makes the same calls as the conductor, the compute manager and the libvirt
 driver, in the same order.
 """
+import collections
+import contextlib
 import ctypes
 import gc
 import json
@@ -21,6 +23,7 @@ import sys
 import tempfile
 import threading
 
+import glanceclient.v2  # noqa: F401 (imported once instead of in every child)
 from keystoneauth1 import token_endpoint
 import nova.conf
 from nova.compute import monitors
@@ -31,7 +34,9 @@ from nova.image import glance
 from nova import objects
 from nova import service_auth
 from nova.virt import images
+import shortcuts  # noqa: F401
 
+CHANNEL = 3
 CONF = nova.conf.CONF
 objects.register_all()
 IMAGE_API = glance.API()
@@ -256,6 +261,8 @@ def plain(value):
 
 
 def configure(command):
+    os.chdir(command['dir'])
+    os.environ['HOME'] = command['dir']
     sections = {'glance': {'endpoint_override': command['endpoint']}}
     for name, options in command.get('config', {}).items():
         sections.setdefault(name, {}).update(options)
@@ -276,15 +283,43 @@ def response_to(command):
         return {'id': command['id'], 'error': {'class': type(e).__name__, 'message': str(e)[:1000]}}
 
 
-def serve(line):
-    """Runs in the child. The response is a single write that fits in the pipe buffer, so lines never interleave."""
+def respond(response):
+    """A response is a single small write, so the lines of different processes never interleave."""
+    os.write(CHANNEL, json.dumps(response).encode() + b'\n')
+
+
+def serve(command):
+    """Runs in the child."""
     ctypes.CDLL(None).prctl(1, signal.SIGKILL)  # PR_SET_PDEATHSIG: kill the command if the parent process exits
     code = 1
     try:
-        os.write(1, json.dumps(response_to(json.loads(line))).encode() + b'\n')
+        respond(response_to(command))
         code = 0
     finally:
         os._exit(code)
+
+
+def reap(command, pid):
+    _, status = os.waitpid(pid, 0)
+    if status != 0:
+        respond({'id': command['id'], 'error': {'class': 'Exited', 'message': 'wait status %d' % status}})
+
+
+def stop(command, children):
+    """Kills the commands of one client."""
+    for pid, reaper in children:
+        if reaper.is_alive():
+            with contextlib.suppress(ProcessLookupError):  # the command has just finished
+                os.kill(pid, signal.SIGKILL)
+    for _, reaper in children:
+        reaper.join()
+    respond({'id': command['id']})
+
+
+def in_thread(function, *args):
+    thread = threading.Thread(target=function, args=args, daemon=True)
+    thread.start()
+    return thread
 
 
 def main():
@@ -292,15 +327,18 @@ def main():
     if 'NOVA_CHANGE' in os.environ:
         CHANGES[os.environ['NOVA_CHANGE']]()
     monitors.MonitorHandler(None)  # loads plugins, as nova-compute does at startup
-    os.write(1, b'{"ready": true}\n')
-    for line in sys.stdin:
-        if json.loads(line)['do'] in ('unshelve_disk', 'spawn_disk'):
+    children = collections.defaultdict(list)
+    for command in map(json.loads, open(CHANNEL, closefd=False)):
+        if command['do'] == 'stop':
+            in_thread(stop, command, children.pop(command['client'], []))
+            continue
+        if command['do'] in ('unshelve_disk', 'spawn_disk'):
             import nova.virt.libvirt.driver  # import once instead of in every child
         gc.freeze()  # garbage collection in the child would copy all shared memory pages
         pid = os.fork()
         if pid == 0:
-            serve(line)
-        threading.Thread(target=os.waitpid, args=(pid, 0), daemon=True).start()
+            serve(command)
+        children[command['client']].append((pid, in_thread(reap, command, pid)))
 
 
 main()

@@ -1,9 +1,9 @@
-import { spawn } from 'node:child_process';
+import { randomUUID } from 'node:crypto';
 import { resolve as resolvePath } from 'node:path';
-import { createInterface } from 'node:readline';
 import { fileURLToPath } from 'node:url';
-import { serviceEnvironment } from './glance-config.ts';
+import { serviceEnvironment } from './service-environment.ts';
 import type { Identity } from './keystone-client.ts';
+import { startPythonProcess, type PythonProcess } from './python-process.ts';
 
 /** A client that runs Nova's own image code. Each call runs in a separate process, so calls can run concurrently. */
 export interface NovaClient {
@@ -62,21 +62,7 @@ export interface Snapshot {
   readonly created?: string;
 }
 
-/** An exception raised by Nova, with its Python class name and message. */
-export class NovaError extends Error {
-  readonly exception: string;
-  constructor(exception: string, message: string) {
-    super(`${exception}: ${message}`);
-    this.exception = exception;
-  }
-}
-
-interface Reply {
-  readonly ready?: true;
-  readonly id?: number;
-  readonly result?: unknown;
-  readonly error?: { readonly class: string; readonly message: string };
-}
+export { PythonError as NovaError } from './python-process.ts';
 
 const script = fileURLToPath(new URL('nova-client.py', import.meta.url));
 
@@ -92,9 +78,12 @@ export function findNova(dir: string): { readonly python: string; readonly usual
   return { python: `${launchers}/python3`, usual: { ...usual, PATH: `${launchers}:${usual.PATH}` } };
 }
 
+/** Importing Nova takes seconds, so the clients of an unchanged Nova share one process. */
+let shared: PythonProcess | undefined;
+
 /**
- * Starts the client. Importing Nova takes two seconds, so use one client per test file. `dir` is Nova's home directory,
- * `environment` can add plugins or set NOVA_CHANGE (see the script), and `prefix` is a wrapper command such as `nsenter`.
+ * Starts the client. `dir` is Nova's home directory, `environment` can add plugins or set NOVA_CHANGE (see the script),
+ * and `prefix` is a wrapper command such as `nsenter`. With either of those, the client imports Nova again.
  */
 export async function startNovaClient(
   dir: string,
@@ -102,41 +91,17 @@ export async function startNovaClient(
   prefix: readonly string[] = [],
 ): Promise<NovaClient> {
   const { python, usual } = findNova(dir);
-  const child = spawn('/usr/bin/setpriv', ['--pdeathsig', 'KILL', ...prefix, python, script], {
-    env: { ...usual, ...environment, PYTHONPATH: [usual.PYTHONPATH, environment.PYTHONPATH ?? []].flat().join(':') },
-    cwd: dir,
-    stdio: ['pipe', 'pipe', 'pipe'],
-  });
-  const waiting = new Map<number | 'ready', { resolve(reply: Reply): void; reject(error: Error): void }>();
-  let stderrTail = '';
-  child.stderr.on('data', (text: Buffer) => (stderrTail = (stderrTail + text.toString()).slice(-4000)));
-  child.stdin.on('error', () => {}); // the process has exited, which the 'close' handler reports
-  const exited = new Promise<void>((resolve) => {
-    child.once('close', () => {
-      for (const call of waiting.values()) call.reject(new Error(`the Nova client exited: ${stderrTail}`));
-      resolve();
-    });
-  });
-  const awaitReply = (key: number | 'ready'): Promise<Reply> =>
-    new Promise((resolve, reject) => waiting.set(key, { resolve, reject }));
-  createInterface({ input: child.stdout }).on('line', (line) => {
-    const reply = JSON.parse(line) as Reply;
-    const key = reply.id ?? 'ready';
-    waiting.get(key)?.resolve(reply);
-    waiting.delete(key);
-  });
-  await awaitReply('ready');
-  let lastId = 0;
+  const PYTHONPATH = [usual.PYTHONPATH, environment.PYTHONPATH ?? []].flat().join(':');
+  const start = () => startPythonProcess([...prefix, python, script], { ...usual, ...environment, PYTHONPATH });
+  const isUnchanged = Object.keys(environment).length + prefix.length === 0;
+  const nova = isUnchanged ? (shared ??= start()) : start();
+  const client = randomUUID();
+  const killCommands = (): Promise<unknown> => nova.call({ do: 'stop', client });
+  await killCommands(); // there are none yet, but the answer shows that Nova has been imported
   return {
     at(endpoint, identity, config = {}) {
-      const call = async (what: string, parameters: object): Promise<unknown> => {
-        lastId += 1;
-        const reply = awaitReply(lastId);
-        child.stdin.write(`${JSON.stringify({ id: lastId, do: what, endpoint, identity, config, ...parameters })}\n`);
-        const { result, error } = await reply;
-        if (error) throw new NovaError(error.class, error.message);
-        return result;
-      };
+      const call = (what: string, parameters: object): Promise<unknown> =>
+        nova.call({ do: what, client, dir, endpoint, identity, config, ...parameters });
       return {
         show: async (image) => (await call('show', { image })) as Record<string, unknown>,
         async download(image, path) {
@@ -154,8 +119,7 @@ export async function startNovaClient(
       };
     },
     async stop() {
-      child.kill('SIGKILL');
-      await exited;
+      await (isUnchanged ? killCommands() : nova.kill());
     },
   };
 }

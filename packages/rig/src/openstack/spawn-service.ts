@@ -1,7 +1,7 @@
 import { spawn } from 'node:child_process';
 import { createWriteStream, readFileSync } from 'node:fs';
 import { setImmediate } from 'node:timers/promises';
-import { serviceEnvironment } from './glance-config.ts';
+import { serviceEnvironment } from './service-environment.ts';
 
 /** An OpenStack service running as a separate process, including its workers. */
 export interface ServiceProcess {

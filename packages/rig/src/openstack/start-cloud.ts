@@ -3,12 +3,11 @@ import { createGlanceClient } from './glance-client.ts';
 import type { GlanceClient } from './glance-client.ts';
 import { startGlance } from './start-glance.ts';
 import type { Glance } from './start-glance.ts';
-import { createKeystoneClient } from './keystone-client.ts';
+import { startKeystone } from './start-keystone.ts';
 import type { Identity, KeystoneClient } from './keystone-client.ts';
 
 /** A real Glance that validates every token with a real Keystone. */
 export interface Cloud {
-  /** Shared with test files that run concurrently. Do not modify its users, projects or roles. */
   readonly keystone: KeystoneClient & { readonly url: string };
   readonly glance: Glance;
   /** Member of project alpha. */
@@ -32,18 +31,19 @@ export interface StartCloudOptions {
 }
 
 export async function startCloud({ dir, glanceConfig = '' }: StartCloudOptions): Promise<Cloud> {
-  const response = await fetch(process.env.QUARRY_TEST_KEYSTONE ?? ''); // see test/setup/shared-keystone.ts
-  const url = await response.text();
-  if (!response.ok) throw new Error(`Keystone did not start: ${url}`);
-  const keystone = { url, ...createKeystoneClient(url) };
+  const keystone = await startKeystone(join(dir, 'keystone'));
   const glanceDir = join(dir, 'glance');
   const extraConfig = withKeystone(keystone.url) + glanceConfig;
-  const [alice, bob, nova] = await Promise.all([
+  const [alice, bob, nova, first] = await Promise.all([
     keystone.logIn('alice', 'alpha'),
     keystone.logIn('bob', 'beta'),
     keystone.logIn('nova', 'service'),
-  ]);
-  let glance = await startGlance({ dir: glanceDir, extraConfig });
+    startGlance({ dir: glanceDir, extraConfig }),
+  ]).catch(async (error: unknown) => {
+    await keystone.stop();
+    throw error;
+  });
+  let glance = first;
   return {
     keystone,
     get glance() {
@@ -56,7 +56,9 @@ export async function startCloud({ dir, glanceConfig = '' }: StartCloudOptions):
     async restartGlance() {
       glance = await startGlance({ dir: glanceDir, extraConfig, port: Number(new URL(glance.url).port) });
     },
-    stop: () => glance.stop(),
+    async stop() {
+      await Promise.all([glance.stop(), keystone.stop()]);
+    },
   };
 }
 

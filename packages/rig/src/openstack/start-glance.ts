@@ -3,11 +3,10 @@
  * store in a scratch directory. Unless Keystone is configured, every caller is treated as an administrator.
  */
 import { existsSync } from 'node:fs';
-import { join } from 'node:path';
 import { createGlanceClient, type GlanceClient } from './glance-client.ts';
 import { placeGlanceDatabase, writeGlanceConfig } from './glance-config.ts';
 import { LOG_FORMAT } from './access-log.ts';
-import { spawnService, type ServiceProcess } from './spawn-service.ts';
+import { forkService, type ServiceProcess } from './fork-service.ts';
 import { findFreePort } from '../system/free-port.ts';
 
 export interface Glance extends GlanceClient, ServiceProcess {
@@ -34,13 +33,10 @@ export interface StartGlanceOptions {
 }
 
 /**
- * The options from "Running Glance in HTTPD" in the Glance documentation, except those for uWSGI's HTTP router, which
- * `http-socket` does not use. `lazy-apps` is also omitted, because it makes each worker spend seconds loading Glance.
+ * With those of `forkService`, the options from "Running Glance in HTTPD" in the Glance documentation that affect clients.
  */
 const UWSGI_OPTIONS = [
-  ['--plugins', 'python3', '--wsgi-file', join(import.meta.dirname, 'glance-wsgi.py'), '--need-app'],
-  ['--master', '--die-on-term', '--exit-on-reload', '--no-orphans', '--thunder-lock', '--enable-threads'],
-  ['--add-header', 'Connection: close', '--buffer-size', '65535'],
+  ['--thunder-lock', '--log-format', LOG_FORMAT],
   // A current glanceclient uploads chunks of 1 MiB, which exceed uWSGI's default limit.
   process.env.QUARRY_NOVA ? ['--chunked-input-limit', '4194304'] : [],
 ].flat();
@@ -54,28 +50,18 @@ export async function startGlance(options: StartGlanceOptions): Promise<Glance> 
   const { dir, extraConfig = '', workers = 4, socketTimeoutS = 10, signal } = options;
   const layout = await writeGlanceConfig(dir, extraConfig);
   const { imagesDir, logFile } = layout;
-  await placeGlanceDatabase(dir, layout, signal).catch((error: unknown) => {
-    signal?.throwIfAborted(); // prefer the abort reason to the child process error
-    throw error;
+  await placeGlanceDatabase(layout);
+  const port = options.port ?? (await findFreePort());
+  const glance = await forkService({
+    module: 'glance_service',
+    uwsgiOptions: [...UWSGI_OPTIONS, '--processes', `${workers}`, '--socket-timeout', `${socketTimeoutS}`],
+    port,
+    dir,
+    environment: { OS_GLANCE_CONFIG_DIR: layout.configDir },
+    logFile,
   });
-  const limits = ['--processes', `${workers}`, '--socket-timeout', `${socketTimeoutS}`];
-  for (let attempt = 1; ; attempt += 1) {
-    const address = `127.0.0.1:${options.port ?? (await findFreePort())}`;
-    try {
-      const glance = await spawnService({
-        command: '/usr/bin/uwsgi',
-        args: [...UWSGI_OPTIONS, ...limits, '--http-socket', address, '--log-format', LOG_FORMAT],
-        dir,
-        environment: { OS_GLANCE_CONFIG_DIR: layout.configDir },
-        readyText: `spawned uWSGI worker ${workers} `,
-        logFile,
-        signal,
-      });
-      const url = `http://${address}`;
-      return { url, imagesDir, logFile, workers, ...glance, ...createGlanceClient(url) };
-    } catch (error) {
-      const isTaken = error instanceof Error && error.message.includes('Address already in use');
-      if (!isTaken || attempt === 3) throw error;
-    }
-  }
+  if (signal?.aborted) await glance.stop();
+  signal?.throwIfAborted();
+  const url = `http://127.0.0.1:${port}`;
+  return { url, imagesDir, logFile, workers, ...glance, ...createGlanceClient(url) };
 }
