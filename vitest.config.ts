@@ -64,11 +64,6 @@ const slow = [
 
 /** The only test that `.ci/run` omits. Run it before a release. */
 const month = ['test/integration/month.test.ts'];
-const withKeystone = {
-  ...withProcesses,
-  globalSetup: [...withProcesses.globalSetup, 'test/setup/shared-keystone.ts'],
-  sequence: { groupOrder: 1 },
-};
 
 /** `npm test` runs the `unit` and `essentials` projects. `npm run test:all` runs all projects. */
 const projects = [
@@ -81,10 +76,11 @@ const projects = [
   { ...common, name: 'slow', include: slow, exclude: clusters },
   { ...withProcesses, name: 'essentials', include: essentials },
   {
-    ...withKeystone,
+    ...withProcesses,
     name: 'integration',
     include: ['test/integration/**/*.test.ts', ...clusters],
     exclude: [...essentials, ...month],
+    sequence: { groupOrder: 1 },
   },
   { ...withProcesses, name: 'month', include: month, sequence: { groupOrder: 2 } },
 ];
