@@ -7,9 +7,11 @@ export interface NovaApiChanges {
   /** HTTP status of responses to instance queries. */
   status?: number | undefined;
   /** Computes the HTTP status per request, overriding `status`. The response is delayed until the result is ready. */
-  findStatus?: ((headers: IncomingHttpHeaders) => number | Promise<number>) | undefined;
+  findStatus?: ((headers: IncomingHttpHeaders, instance: string) => number | Promise<number>) | undefined;
   /** Additional fields to include in each instance. */
   server?: object | undefined;
+  /** Computes fields of one instance per request, overriding `server`. */
+  findFields?: ((headers: IncomingHttpHeaders, instance: string) => object) | undefined;
   /** The instances that are being shelved, each with the ID of the image that it was created from. */
   shelving?: ReadonlyMap<string, string> | undefined;
 }
@@ -31,8 +33,9 @@ export async function startNovaApi(
     const createdFrom = changes.shelving?.get(instance);
     const id = createdFrom ?? imageOf(instance);
     const states = createdFrom === undefined ? UNSHELVING : SHELVING;
-    const shown = { id: instance, image: { id }, flavor: { disk: 0 }, ...states, ...changes.server };
-    void Promise.resolve(changes.findStatus?.(request.headers) ?? changes.status ?? 200).then((status) => {
+    const fields = { ...changes.server, ...changes.findFields?.(request.headers, instance) };
+    const shown = { id: instance, image: { id }, flavor: { disk: 0 }, ...states, ...fields };
+    void Promise.resolve(changes.findStatus?.(request.headers, instance) ?? changes.status ?? 200).then((status) => {
       response.writeHead(id === undefined || request.headers['x-auth-token'] === undefined ? 404 : status);
       response.end(JSON.stringify({ server: shown }));
     });
