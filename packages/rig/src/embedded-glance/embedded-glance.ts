@@ -41,7 +41,7 @@ export interface EmbeddedGlanceOptions {
    */
   readonly stateOf?: (instance: string) => object | undefined;
   /** Serves HTTPS with this key and certificate. */
-  readonly tls?: { readonly key: string; readonly cert: string } | undefined;
+  readonly tls?: { readonly key: Buffer; readonly cert: Buffer } | undefined;
   /** Replaces the store, for images that are too large to keep. Range requests are then rejected. */
   readonly generated?: GeneratedStore;
   /** Images that exist at startup. */

@@ -1,6 +1,6 @@
 import { readFile, rename, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { nodeCommand, runToEnd, type ProgramOptions } from '@quarry/rig';
+import { nodeCommand, runToEnd, type ClusterOptions } from '@quarry/rig';
 import { systemClock } from '@quarry/runtime';
 import type { CalendarStep } from './shifted-machine.ts';
 
@@ -29,7 +29,7 @@ export interface Calendar {
    */
   advance(ms: number): Promise<void>;
   /** The options that put a process on this calendar. */
-  readonly program: Required<Pick<ProgramOptions, 'nodeOptions' | 'variables'>>;
+  readonly program: Required<Pick<ClusterOptions, 'nodeOptions' | 'variables'>>;
 }
 
 /** The calendar starts one day in the future, so that a simulated timestamp can never be mistaken for a real one. */
