@@ -212,7 +212,7 @@ describe.runIf(process.platform === 'linux')('transfer threads', () => {
     });
     await until(() => receiver.transfer.stats().servedStreams === 0);
     const streams = await Promise.all(FOUR.map((segment) => receiver.receive(source, pack, { segment })));
-    await until(() => streams.every((stream) => stream.receivedBytes() > 0));
+    await receiver.untilCached(pack, [0, 8, 16, 24]);
     await workers[2]?.terminate();
     for (const sendRest of rests) sendRest();
     const outcomes = await Promise.all(streams.map(async ({ done }) => (await done).outcome));

@@ -5,7 +5,6 @@ import { connect, createServer } from 'node:net';
 import type { AddressInfo, Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import { execFileSync } from 'node:child_process';
-import { setTimeout as sleep } from 'node:timers/promises';
 import { zstdCompressSync, zstdDecompressSync } from 'node:zlib';
 import { dedupScope, makePackProof } from '@quarry/content';
 import type { SendQuota } from '@quarry/content';
@@ -64,6 +63,12 @@ const fetchFrom = async (...call: Parameters<TestHost['receive']>) => (await b.r
 const chunks = (pack: SamplePack, first: number, end: number) =>
   plainBlock(...range(first, end).map((chunk) => pack.chunk(chunk)));
 const frameOf = (plain: Uint8Array) => frameBlock(zstdCompressSync(plain));
+
+/** Resolves once the transfer thread of host `b` has spent another `ms` waiting for events. */
+async function idleThreadOfB(ms: number): Promise<void> {
+  const before = threadOfB.performance.eventLoopUtilization();
+  await until(() => threadOfB.performance.eventLoopUtilization(before).idle > ms);
+}
 
 async function rawServer(...[response, options]: [Parameters<typeof serveRaw>[1], Parameters<typeof serveRaw>[2]?]) {
   const server = await serveRaw(await newCredentials(), response, options);
@@ -159,7 +164,7 @@ describe('segment transfers', () => {
       const before = b.transfer.stats().receivedBytes;
       socket.write(response.subarray(0, 100));
       await until(() => b.transfer.stats().receivedBytes > before);
-      await sleep(50);
+      await idleThreadOfB(50);
       socket.write(response.subarray(100));
     });
     for (const pack of packs) await fetchFrom(source, pack);
@@ -211,7 +216,7 @@ describe('streams in progress', () => {
     const last = await a.receive(c, pack);
     await until(() => c.transfer.stats().servedStreams === 1);
     const streams = [last, await c.receive(b, pack), await b.receive(source, pack)];
-    await until(() => last.receivedBytes() === pack.run(0, 3).length);
+    await a.untilCached(pack, [0, 1, 2]);
     // Neither an expired grace period nor a recalled grant ends a response whose chunks are still arriving.
     for (const host of [b, c]) await host.clock.advance(60_000);
     (await source.socket).write(chunks(pack, 3, 8));
@@ -236,10 +241,11 @@ describe('streams in progress', () => {
     const source = await stalledSource(response.subarray(0, 10));
     const [parent, child] = [await b.receive(source, pack), await c.receive(b, pack)];
     const socket = await source.socket;
-    let at = 10;
-    await until(() => (socket.write(response.subarray(at, (at += 10))), child.receivedBytes() > 0));
-    expect(at).toBeLessThan(response.length);
-    socket.write(response.subarray(at));
+    await idleThreadOfB(20);
+    const endOfFirst = response.length - pack.run(1, 7).length;
+    socket.write(response.subarray(10, endOfFirst));
+    await c.untilCached(pack, [0]);
+    socket.write(response.subarray(endOfFirst));
     expect([(await parent.done).outcome, (await child.done).outcome]).toEqual(['complete', 'complete']);
   });
 
@@ -249,7 +255,7 @@ describe('streams in progress', () => {
     const stop = new AbortController();
     const slow = await b.receive(await stalledSource(chunks(pack, 0, 3)), pack, { signal: stop.signal });
     const child = await c.receive(b, pack);
-    await until(() => child.receivedBytes() > 0);
+    await c.untilCached(pack, [0, 1, 2]);
     stop.abort();
     expect(await slow.done).toMatchObject({ outcome: 'aborted', plainBytes: pack.run(0, 3).length });
     expect(await b.chunksOf(pack)).toEqual([0, 1, 2]);
@@ -271,7 +277,7 @@ describe('streams in progress', () => {
     const pack = newPack({ isCompressible: true });
     const source = await stalledSource(frameOf(pack.run(0, 4)));
     const stream = await b.receive(source, pack);
-    await until(() => stream.receivedBytes() > 0);
+    await b.untilCached(pack, range(0, 4));
     await b.cache.writePiece(pack.piece(0, 0b0010));
     await b.cache.writePiece(pack.piece(1, 0b0010));
     expect(await b.chunksOf(pack)).toEqual([0, 1, 2, 3, 5]);
@@ -285,7 +291,7 @@ describe('streams in progress', () => {
     const image = sampleImage('overtaken', [pack]);
     await b.cache.beginImage?.(image);
     const stream = await b.receive(await stalledSource(chunks(pack, 0, 1)), pack);
-    await until(() => stream.receivedBytes() > 0);
+    await b.untilCached(pack, [0]);
     await b.put(pack);
     await b.cache.linkImage?.(image);
     expect(await stream.done).toMatchObject({ outcome: 'complete' });
@@ -295,7 +301,7 @@ describe('streams in progress', () => {
     const pack = newPack();
     const source = await stalledSource(chunks(pack, 0, 3));
     const [parent, child] = [await b.receive(source, pack), await c.receive(b, pack)];
-    await until(() => child.receivedBytes() > 0);
+    await c.untilCached(pack, [0, 1, 2]);
     await b.cache.discard([pack.descriptor.id]);
     (await source.socket).write(chunks(pack, 3, 8));
     await parent.done;
@@ -428,7 +434,7 @@ describe('access control', () => {
     const pack = newPack();
     const source = await stalledSource(chunks(pack, 0, 3));
     const [parent, child] = [await b.receive(source, pack), await c.receive(b, pack)];
-    await until(() => child.receivedBytes() > 0);
+    await c.untilCached(pack, [0, 1, 2]);
     b.banned.add(c.peer);
     onTestFinished(() => b.banned.clear());
     b.transfer.disconnect(c.peer);
@@ -667,7 +673,7 @@ describe('routing', () => {
   test('fails streams but keeps their chunks if the thread dies, and restarts the thread on the same port', async () => {
     const pack = newPack();
     const stream = await b.receive(await stalledSource(chunks(pack, 0, 3)), pack);
-    await until(() => stream.receivedBytes() > 0);
+    await b.untilCached(pack, [0, 1, 2]);
     await threadOfB.terminate();
     expect(await stream.done).toMatchObject({ outcome: 'failed' });
     await b.clock.advance(1000);

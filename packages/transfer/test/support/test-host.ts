@@ -4,7 +4,7 @@ import { mkdtemp, open, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { addChunk, chunkOffset, chunksOf, createChunkSet, fullChunkSet } from '@quarry/content';
+import { addChunk, chunkOffset, chunksOf, createChunkSet, fullChunkSet, hasChunk } from '@quarry/content';
 import type { PeerId, SegmentSource, SegmentStream, SendQuota } from '@quarry/content';
 import { samplePack } from '@quarry/content/sample-pack';
 import type { SamplePack, SamplePackOptions } from '@quarry/content/sample-pack';
@@ -92,6 +92,12 @@ export async function startHost(
           throw new Error(`chunk ${chunk} is corrupt`);
       return chunks;
     },
+    /** Resolves once the chunks are cached. A stream's byte counter rises earlier, before its thread has marked them. */
+    untilCached: ({ descriptor }: SamplePack, chunks: readonly number[]): Promise<void> =>
+      until(() => {
+        const present = cache.present(descriptor.id);
+        return present && chunks.every((chunk) => hasChunk(present, chunk));
+      }),
     /** Overwrites some bytes near the start of a chunk in its pack file. */
     async damage(pack: SamplePack, chunk: number): Promise<void> {
       await using file = await open(pathOf(pack), 'r+');
