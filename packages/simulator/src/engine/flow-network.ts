@@ -141,14 +141,17 @@ export class FlowNetwork {
     let kept = 0;
     let count = 0;
     shares.clear();
-    for (const entry of entries) {
+    for (let i = 0; i < entries.length; i += 1) {
+      const entry = entries[i]!;
       if (entry.isRemoved) continue;
-      entries[kept++] = entry;
+      if (kept < i) entries[kept] = entry;
+      kept += 1;
       if (entry.idleUntilMs > middleMs) continue;
       const wanted = entry.flow.sendableBytes(middleMs, untilMs - fromMs);
       if (wanted <= 0) continue;
       sending[count++] = entry;
-      for (const link of entry.links) {
+      for (let at = 0; at < entry.links.length; at += 1) {
+        const link = entry.links[at]!;
         if (link.step !== step) link.slot = shares.addLink(link.open(fromMs, untilMs));
         link.step = step;
         shares.cross(link.slot);
@@ -163,7 +166,7 @@ export class FlowNetwork {
       const entry = sending[i]!;
       const moved = granted[i]!;
       if (moved === 0 || entry.isRemoved) continue;
-      for (const link of entry.links) link.flowBytes += moved;
+      for (let at = 0; at < entry.links.length; at += 1) entry.links[at]!.flowBytes += moved;
       mostBytes = Math.max(mostBytes, moved);
       entry.flow.move(moved, middleMs);
     }

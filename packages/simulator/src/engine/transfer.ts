@@ -13,20 +13,23 @@ export interface TransferRequest {
 /** A flow of a fixed number of bytes that are all available from the start, such as an HTTP download or a file copy. */
 export class Transfer implements Flow {
   readonly links: readonly Link[];
-  readonly #request: TransferRequest;
+  readonly #isAborted: TransferRequest['isAborted'];
+  readonly #onDone: TransferRequest['onDone'];
   readonly #entry: FlowEntry;
-  #remainingBytes: number;
+  /** A field that starts as undefined would make V8 allocate a number for every update. */
+  #remainingBytes = NaN;
 
   /** Starts the transfer. `request.bytes` must be positive. */
   constructor(net: FlowNetwork, request: TransferRequest) {
     this.links = request.links.filter((link) => link !== undefined);
-    this.#request = request;
+    this.#isAborted = request.isAborted;
+    this.#onDone = request.onDone;
     this.#remainingBytes = request.bytes;
     this.#entry = net.add(this);
   }
 
   sendableBytes(): number {
-    if (this.#request.isAborted?.()) {
+    if (this.#isAborted?.()) {
       this.#entry.isRemoved = true;
       return 0;
     }
@@ -38,6 +41,6 @@ export class Transfer implements Flow {
     // Allow for floating-point error in the sum of the steps.
     if (this.#remainingBytes > 0.01) return;
     this.#entry.isRemoved = true;
-    this.#request.onDone(atMs);
+    this.#onDone(atMs);
   }
 }
