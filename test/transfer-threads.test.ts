@@ -101,7 +101,7 @@ async function startThreadsOf(host: TestHost, from: Parameters<TestHost['receive
 }
 
 // These tests are order-dependent: each relies on the threads that the previous ones started.
-describe.runIf(process.platform === 'linux')('transfer threads', () => {
+describe('transfer threads', () => {
   beforeAll(async () => {
     process.on('worker', noteWorker);
     await adoptThreads('others');

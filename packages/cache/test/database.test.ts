@@ -37,7 +37,7 @@ test('calls made during a reopen wait for it and see the existing data', async (
   expect(Buffer.from((await database.find(bytes('Q'))) ?? []).toString()).toBe('new');
 });
 
-test.runIf(process.platform === 'linux')('reopening the database unmaps the files that it had read', async () => {
+test('reopening the database unmaps the files that it had read', async () => {
   const mapped = (): boolean => readFileSync('/proc/self/maps', 'utf8').includes(directory);
   let read = 0;
   for await (const { value } of database.scan(bytes('P'))) read += value.length;

@@ -10,9 +10,7 @@ import {
 } from '../src/digest.ts';
 
 describe('BLAKE3', () => {
-  const hasBinary = process.platform === 'linux' && (process.arch === 'x64' || process.arch === 'arm64');
-
-  test.runIf(hasBinary)('uses the native backend on platforms with a prebuilt binary', () => {
+  test('uses the native backend', () => {
     expect(digestBackend.kind).toBe('native');
     expect(digestBackend.name).toMatch(/^@napi-rs\/blake-hash \d/);
   });
@@ -20,7 +18,7 @@ describe('BLAKE3', () => {
   test('matches the official BLAKE3 test vectors', () => {
     // https://github.com/BLAKE3-team/BLAKE3/blob/master/test_vectors/test_vectors.json: bytes 0, 1, … 250, 0, 1, …
     const input = (bytes: number): Uint8Array => Uint8Array.from({ length: bytes }, (_, i) => i % 251);
-    for (const backend of hasBinary ? [loadNativeDigest(), loadPortableDigest()] : [loadPortableDigest()]) {
+    for (const backend of [loadNativeDigest(), loadPortableDigest()]) {
       const hex = (bytes: number): string => Buffer.from(backend.digest(input(bytes))).toString('hex');
       expect(hex(0)).toBe('af1349b9f5f9a1a6a0404dea36dcc9499bcb25c9adc112b7cc9a93cae41f3262');
       expect(hex(1)).toBe('2d3adedff11b61f14c886e35afa036736dcd87a74d27b5c1510225d0f592e213');
@@ -28,23 +26,20 @@ describe('BLAKE3', () => {
     }
   });
 
-  test.runIf(hasBinary)(
-    'computes the same digests with the native and portable backends, including for buffer views',
-    async () => {
-      const [native, portable] = [loadNativeDigest(), loadPortableDigest()];
-      expect([native.kind, portable.kind]).toEqual(['native', 'portable']);
-      expect(portable.name).toMatch(/^blake3 \d/);
-      const noise = Uint8Array.from({ length: 300_000 }, (_, i) => (i * i) >> 7);
-      const anyView = fc.tuple(fc.nat(1000), fc.oneof(fc.nat(5000), fc.nat(270_000)));
-      await fc.assert(
-        fc.property(anyView, ([at, length]) => {
-          const view = noise.subarray(at, at + length);
-          expect(digestEquals(native.digest(view), portable.digest(view))).toBe(true);
-          expect(digestEquals(native.digest(view), native.digest(view.slice()))).toBe(true);
-        }),
-      );
-    },
-  );
+  test('computes the same digests with the native and portable backends, including for buffer views', async () => {
+    const [native, portable] = [loadNativeDigest(), loadPortableDigest()];
+    expect([native.kind, portable.kind]).toEqual(['native', 'portable']);
+    expect(portable.name).toMatch(/^blake3 \d/);
+    const noise = Uint8Array.from({ length: 300_000 }, (_, i) => (i * i) >> 7);
+    const anyView = fc.tuple(fc.nat(1000), fc.oneof(fc.nat(5000), fc.nat(270_000)));
+    await fc.assert(
+      fc.property(anyView, ([at, length]) => {
+        const view = noise.subarray(at, at + length);
+        expect(digestEquals(native.digest(view), portable.digest(view))).toBe(true);
+        expect(digestEquals(native.digest(view), native.digest(view.slice()))).toBe(true);
+      }),
+    );
+  });
 
   test('returns a digest of 32 bytes, or 64 hex digits', () => {
     expect(digestOf(new Uint8Array(5)).length).toBe(32);

@@ -2,7 +2,7 @@ import { closeSync } from 'node:fs';
 import { expect, onTestFinished, test } from 'vitest';
 import { createFuseJournal, openFuseJournal } from '../src/fuse/fuse-journal.ts';
 
-test.runIf(process.platform === 'linux')("one user cannot exhaust the journal's handle table for other users", () => {
+test("one user cannot exhaust the journal's handle table for other users", () => {
   const fd = createFuseJournal('');
   onTestFinished(() => closeSync(fd));
   const first = openFuseJournal(fd).handles;

@@ -10,7 +10,7 @@ const COUNT = 256;
 /** Returns the number of bytes that this process has read. */
 const countRead = (): number => Number(/rchar: (\d+)/.exec(readFileSync('/proc/self/io', 'utf8'))?.[1]);
 
-test.runIf(process.platform === 'linux')('copies a run of one cluster without reading every repetition', async () => {
+test('copies a run of one cluster without reading every repetition', async () => {
   const cluster = randomBytes(CLUSTER);
   await using source = await openNamelessFile(tmpdir());
   await using target = await openNamelessFile(tmpdir());
@@ -27,7 +27,7 @@ test.runIf(process.platform === 'linux')('copies a run of one cluster without re
   expect((await target.readFile()).equals(Buffer.alloc(COUNT * CLUSTER, cluster))).toBe(true);
 });
 
-test.runIf(process.platform === 'linux')('writes zeros for an unreadable range only if asked to', async () => {
+test('writes zeros for an unreadable range only if asked to', async () => {
   const cluster = randomBytes(CLUSTER);
   await using source = await openNamelessFile(tmpdir());
   await using target = await openNamelessFile(tmpdir());

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import { supportsAcls } from '../src/linux/index.ts';
 
-test.runIf(process.platform === 'linux')('detects a file system that does not support ACLs', () => {
+test('detects a file system that does not support ACLs', () => {
   expect([supportsAcls('/proc'), supportsAcls('/missing')]).toEqual([false, true]);
 });

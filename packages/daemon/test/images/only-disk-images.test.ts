@@ -1,4 +1,4 @@
-import { execFileSync, spawnSync } from 'node:child_process';
+import { execFileSync } from 'node:child_process';
 import { appendFileSync } from 'node:fs';
 import { mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
@@ -7,6 +7,7 @@ import { gzipSync, zstdCompressSync } from 'node:zlib';
 import type { Origin, SkippedItem } from '@quarry/content';
 import { createSeededRandom } from '@quarry/runtime';
 import { afterEach, beforeEach, expect, test } from 'vitest';
+import { describeWith } from '../../../../test/setup/describe-with.ts';
 import { onlyDiskImages } from '../../src/images/only-disk-images.ts';
 import { openDirectory } from '../../src/node/image-sources.ts';
 
@@ -66,10 +67,12 @@ test.for<[string, Uint8Array]>([
   expect(await list()).toEqual({ names: [name], skipped: [] });
 });
 
-test.skipIf(spawnSync('qemu-img', ['--version']).status !== 0)("lists qemu-img's formats under any name", async () => {
-  const formats = ['parallels', 'qcow', 'qcow2', 'qed', 'vdi', 'vhdx', 'vmdk', 'vpc'];
-  for (const format of formats) execFileSync('qemu-img', ['create', '-qf', format, join(directory, format), '1M']);
-  expect(await list()).toEqual({ names: formats, skipped: [] });
+describeWith(['qemu-utils'], 'images from qemu-img', () => {
+  test('lists every format under any name', async () => {
+    const formats = ['parallels', 'qcow', 'qcow2', 'qed', 'vdi', 'vhdx', 'vmdk', 'vpc'];
+    for (const format of formats) execFileSync('qemu-img', ['create', '-qf', format, join(directory, format), '1M']);
+    expect(await list()).toEqual({ names: formats, skipped: [] });
+  });
 });
 
 test.for<[string, string | Uint8Array, string]>([

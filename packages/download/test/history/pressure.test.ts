@@ -5,6 +5,7 @@ import { join } from 'node:path';
 import { createVirtualClock } from '@quarry/runtime';
 import * as fc from 'fast-check';
 import { expect, onTestFinished, test } from 'vitest';
+import { describeIf } from '../../../../test/setup/describe-with.ts';
 import { createPressureLog, createThreadTimeReader, pressureBetween } from '../../src/history/pressure.ts';
 import type { PressureSample, ThreadTime } from '../../src/history/pressure.ts';
 
@@ -76,10 +77,12 @@ test('identifies threads by name, even if the name is set after the thread start
   expect(read().get('b')?.role).toBe('worker');
 });
 
-test.runIf(existsSync('/proc/self/schedstat'))("reads the main thread's scheduler statistics on Linux", () => {
-  const main = createThreadTimeReader()().get(String(process.pid));
-  expect(main?.runMs).toBeGreaterThan(0);
-  expect(main?.sleeps).toBeGreaterThan(0);
+describeIf(existsSync('/proc/self/schedstat') ? [] : ['scheduler statistics in /proc'], 'on Linux', () => {
+  test("reads the main thread's scheduler statistics", () => {
+    const main = createThreadTimeReader()().get(String(process.pid));
+    expect(main?.runMs).toBeGreaterThan(0);
+    expect(main?.sleeps).toBeGreaterThan(0);
+  });
 });
 
 test("falls back to the current thread's run time without /proc", () => {

@@ -69,14 +69,14 @@ describeWith(['Landlock', 'perl-base'], 'sandboxed hostile qemu-img', () => {
     expect(confined['read its input']).toBe(true);
   });
 
-  test.for(Object.keys({ ...ATTACKS, ...HOST_DEPENDENT_ATTACKS }))(
-    'blocks an attempt by qemu-img to %s',
-    (name, { skip }) => {
-      expect(confined[name]).toBe(false);
-      skip(name in HOST_DEPENDENT_ATTACKS && !unconfined[name], 'this host blocks the attack even without the sandbox');
-      expect(unconfined[name]).toBe(true);
-    },
-  );
+  test.for(Object.keys(ATTACKS))('blocks an attempt by qemu-img to %s', (name) => {
+    expect({ unconfined: unconfined[name], confined: confined[name] }).toEqual({ unconfined: true, confined: false });
+  });
+
+  // Some hosts block these even without the sandbox.
+  test.for(Object.keys(HOST_DEPENDENT_ATTACKS))('blocks an attempt by qemu-img to %s', (name) => {
+    expect(confined[name]).toBe(false);
+  });
 
   test.for(['STDOUT', 'STDERR'])('kills a qemu-img that floods %s', async (stream) => {
     const { root, input } = await makeFiles();
