@@ -1,6 +1,5 @@
-// CI uses a fixed seed, so that a commit can fail only because of its own changes. Other runs use a random seed.
+// Property tests use a fixed seed, so that a commit can fail only because of its own changes. Set QUARRY_SEED to
+// another integer to try other cases.
 import { configureGlobal } from 'fast-check';
 
-const CI_SEED = 1;
-
-if (process.env.CI) configureGlobal({ seed: CI_SEED });
+configureGlobal({ seed: Number(process.env.QUARRY_SEED ?? 1) });
