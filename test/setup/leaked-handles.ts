@@ -2,7 +2,8 @@
 // prevent the process from exiting on Ctrl-C.
 import { afterAll, beforeAll } from 'vitest';
 
-const CLOSING_MS = 2_000;
+/** Only a file that leaks waits this long. */
+const CLOSING_MS = 30_000;
 const POLL_MS = 20;
 
 /**

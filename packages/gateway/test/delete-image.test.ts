@@ -1,5 +1,6 @@
 import http from 'node:http';
 import { once } from 'node:events';
+import { createVirtualClock } from '@quarry/runtime';
 import { afterEach, describe, expect, test } from 'vitest';
 import { startUploadGateway, type UploadGateway } from './upload/support/upload-gateway.ts';
 
@@ -53,10 +54,15 @@ describe('image deletion', () => {
   });
 
   test('forwards the deletion without touching the cache if the image has no data or its metadata is unavailable', async () => {
-    const { glance, images, url } = await open({ responseMs: 30 });
+    const clock = createVirtualClock();
+    const { glance, images, url } = await open({ clock, responseMs: 1000 });
     expect(await remove(url, glance.add().id)).toBe(204);
-    glance.onShow = () => true; // never respond to the metadata request
-    expect(await remove(url, glance.add(ACTIVE).id)).toBe(204);
+    const requested = Promise.withResolvers<void>();
+    glance.onShow = () => (requested.resolve(), true); // never respond to the metadata request
+    const removing = remove(url, glance.add(ACTIVE).id);
+    await requested.promise;
+    await clock.advance(1000);
+    expect(await removing).toBe(204);
     expect(images.forgotten).toEqual([]);
   });
 

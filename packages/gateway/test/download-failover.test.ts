@@ -32,6 +32,11 @@ async function advanceSeconds(seconds: number, clock: VirtualClock): Promise<voi
   }
 }
 
+/** Advances the virtual clock only until the condition holds, so that no timeout races the I/O that follows. */
+async function advanceUntil(clock: VirtualClock, condition: () => boolean): Promise<void> {
+  while (!condition()) await clock.advance(1_000);
+}
+
 describe('failover during a download', () => {
   const breaks: readonly (readonly [how: string, then: () => Promise<unknown>])[] = [
     ['fails', fail],
@@ -116,13 +121,15 @@ describe('failover during a download', () => {
     const { glance, gateway } = await start(asGlance, { clock, download: { stallMs: 5_000 } });
     gateway.images.onOpen = async (_, options) =>
       gateway.images.opened.length === 1 ? openBroken(bytes, options, 131_072, never) : undefined;
+    let hasSlot = false;
     gateway.images.onOriginRead = async (signal) => {
       await clock.sleep(120_000, { signal });
+      hasSlot = true;
       return { take: async () => {}, release: () => {} };
     };
     const answered = query(gateway.url, FILE);
     await until(() => gateway.images.opened.length > 0 && clock.pending > 0);
-    await advanceSeconds(150, clock);
+    await advanceUntil(clock, () => hasSlot || gateway.served.length > 0);
     const answer = await answered;
     expect(answer.body.equals(bytes)).toBe(true);
     expect(rangesOf(glance)).toEqual(['bytes=131072-300000']);
@@ -137,7 +144,8 @@ describe('failover during a download', () => {
     });
     const answered = query(gateway.url, FILE);
     await until(() => gateway.images.opened.length > 0 && clock.pending > 0);
-    await advanceSeconds(40, clock);
+    await advanceUntil(clock, () => gateway.images.origin.held > 0);
+    expect(clock.now()).toBeLessThanOrEqual(40_000);
     const answer = await answered;
     expect(answer.body.equals(bytes)).toBe(true);
     expect(rangesOf(glance)).toEqual(['bytes=131072-300000']);
@@ -230,8 +238,7 @@ describe('failover during a download', () => {
       await until(() => gateway.images.opened.length === 2);
       glanceSocket().end(); // Glance disconnects, and no other source has the image
       gateway.images.onOriginRead = never;
-      await advanceSeconds(200, clock);
-      await until(() => isEnded);
+      await advanceUntil(clock, () => isEnded);
       expect(await answered.catch(() => 'interrupted')).not.toMatchObject({ isWhole: true });
     });
   });

@@ -1,9 +1,8 @@
 import { once } from 'node:events';
-import { createServer, type Server, type Socket } from 'node:net';
+import { createServer, Socket, type Server } from 'node:net';
 import { randomUUID } from 'node:crypto';
-import { setTimeout as sleep } from 'node:timers/promises';
 import { silentLogger } from '@quarry/runtime';
-import { expect, onTestFinished, test } from 'vitest';
+import { expect, onTestFinished, test, vi } from 'vitest';
 import { createWriterClient } from '../src/writer/writer-client.ts';
 import { createWriterServer } from '../src/writer/writer-server.ts';
 import type { DiskWriter } from '../src/writer/disk-writer.ts';
@@ -25,16 +24,21 @@ test('times out a call to a frozen disk writer', async () => {
 });
 
 test('waits for a frozen disk writer once Nova can no longer fall back', async () => {
-  const respond = async (socket: Socket): Promise<void> => {
-    socket.resume().write('HTTP/1.1 200 OK\r\nConnection: close\r\n\r\nbuilt\n');
-    await built.promise;
-    await sleep(1100);
-    socket.end('{}');
-  };
+  using connect = vi.spyOn(Socket.prototype, 'connect');
+  const server = createServer();
+  const connected = once(server, 'connection');
   const built = Promise.withResolvers<void>();
-  const socketPath = await listen(createServer((socket) => void respond(socket)));
-  const writer = createWriterClient({ socketPath, silenceMs: 1000 });
-  await expect(writer.place(placement, { signal, onBuilt: built.resolve })).resolves.toBeUndefined();
+  const writer = createWriterClient({ socketPath: await listen(server), silenceMs: 600_000 });
+  const placing = writer.place(placement, { signal, onBuilt: built.resolve });
+  const [socket] = (await connected) as [Socket];
+  await once(socket, 'data');
+  const [client] = connect.mock.contexts as Socket[];
+  expect(client?.timeout).toBe(600_000);
+  socket.write('HTTP/1.1 200 OK\r\nConnection: close\r\n\r\nbuilt\n');
+  await built.promise;
+  expect(client?.timeout).toBe(0);
+  socket.end('{}');
+  await expect(placing).resolves.toBeUndefined();
 });
 
 test('sends heartbeats before and after the disk is built, without corrupting the response', async () => {

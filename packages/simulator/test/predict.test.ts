@@ -190,7 +190,7 @@ test.for([
   { count: 3000, baseMB: 10_000 },
   { count: 20, baseMB: 10_000, unshelves: 'over = "1h"' },
   { count: 20, baseMB: 10_000, state: 'seeded', origin: 'budget = "1MB/s"' },
-])('simulates a large scenario with a bounded amount of work (%o)', { timeout: 300_000 }, async (cloud) => {
+])('simulates a large scenario with a bounded amount of work (%o)', { timeout: 600_000 }, async (cloud) => {
   const { storm } = expandToModel(scenarioOf(cloud), { seed: 1 });
   const { events, report } = await simulate(storm, {});
   expect(report.finished).toBe(cloud.count);

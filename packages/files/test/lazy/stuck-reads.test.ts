@@ -28,4 +28,4 @@ test('idle connections of busy lazy files do not block connections for another f
     await close();
     await rm(root, { recursive: true });
   }
-}, 120_000);
+});

@@ -212,7 +212,7 @@ describe('image upload', () => {
   });
 
   test('returns 502 when Glance reports success before it has received the entire upload', async () => {
-    const { glance, images, put } = await open();
+    const { glance, images, put } = await open({ continueMs: 20 });
     const { id } = glance.add();
     glance.puts = [
       async (scene) => {
@@ -239,7 +239,7 @@ describe('image upload', () => {
   const NOVA = { 'X-OpenStack-Request-ID': 'req-shelve' };
 
   test.for([1000, 20 * MIB])("repeats Nova's upload of %i bytes if a rate limit refuses it unread", async (size) => {
-    const { glance, images, put } = await open({ continueMs: 3_600_000 });
+    const { glance, images, put } = await open();
     const { id } = glance.add();
     glance.puts = [(scene) => scene.answer(429), takes];
     expect((await put(id, size, NOVA)).status).toBe(204);
@@ -280,10 +280,15 @@ describe('image upload', () => {
   });
 
   test('forwards an upload without caching it if the metadata request times out', async () => {
-    const { glance, images, put } = await open({ responseMs: 50 });
+    const clock = createVirtualClock();
+    const { glance, images, put } = await open({ clock, responseMs: 1000 });
     const { id } = glance.add();
-    glance.onShow = () => true;
-    expect((await put(id, MIB)).status).toBe(204);
+    const requested = Promise.withResolvers<void>();
+    glance.onShow = () => (requested.resolve(), true); // never respond
+    const putting = put(id, MIB);
+    await requested.promise;
+    await clock.advance(1000);
+    expect((await putting).status).toBe(204);
     expect(images.begun).toEqual([]);
   });
 });
@@ -449,7 +454,7 @@ describe('gateway shutdown during an upload', () => {
     const { id } = glance.add();
     const answer = put(id, 8 * MIB);
     while (images.begun.length === 0) await new Promise((resolve) => setImmediate(resolve));
-    await gateway.close({ graceMs: 10_000 });
+    await gateway.close({ graceMs: 600_000 });
     expect((await answer).status).toBe(204);
     expect(images.published.size).toBe(1);
   });

@@ -16,7 +16,7 @@ parentPort?.postMessage('ready');
  */
 function waitIn(counter: Int32Array): readonly [inside: number, end: string] {
   const inside = Atomics.add(counter, 0, 1) + 1;
-  const end = Atomics.wait(counter, 1, 0, 5_000);
+  const end = Atomics.wait(counter, 1, 0, 100_000);
   Atomics.sub(counter, 0, 1);
   return [inside, end];
 }

@@ -1,7 +1,5 @@
 // A host with a real cache, a real thread and real sockets.
-import { existsSync } from 'node:fs';
 import { mkdtemp, open, rm } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { addChunk, chunkOffset, chunksOf, createChunkSet, fullChunkSet, hasChunk } from '@quarry/content';
@@ -14,6 +12,7 @@ import { createVirtualClock, silentLogger, systemClock, systemRandom } from '@qu
 import { createDiskCache } from '@quarry/cache';
 import { createTransfer } from '@quarry/transfer';
 import type { TransferOptions } from '@quarry/transfer';
+import { parentDirectory } from '../../../cache/test/temporary-cache.ts';
 import type { Credentials } from './raw-peer.ts';
 
 export const newClusterKey = (): ClusterKey => parseClusterKey(generateClusterKey(systemRandom));
@@ -38,7 +37,7 @@ export type TestHost = Awaited<ReturnType<typeof startHost>>;
 export async function startHost(
   options: Partial<TransferOptions> & { readonly quota?: SendQuota; readonly parent?: string } = {},
 ) {
-  const { parent = existsSync('/dev/shm') ? '/dev/shm' : tmpdir() } = options;
+  const { parent = parentDirectory() } = options;
   const directory = await mkdtemp(join(parent, 'quarry-transfer-'));
   const credentials = await newCredentials();
   const real = { clock: systemClock, logger: silentLogger };

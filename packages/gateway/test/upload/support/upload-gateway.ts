@@ -30,7 +30,8 @@ export async function startUploadGateway(
   const { clock = systemClock, ...tuning } = options;
   const gateway = createGateway(
     { images, observer, clock, logger: silentLogger },
-    { continueMs: 100, ...tuning, glance: { url: glance.url } },
+    // A busy machine could exceed these two defaults.
+    { continueMs: 3_600_000, publishMs: 3_600_000, ...tuning, glance: { url: glance.url } },
   );
   const { port } = await gateway.listen({ host: '127.0.0.1', port: 0 });
   const url = `http://127.0.0.1:${port}`;
