@@ -23,7 +23,9 @@ const messages = new Map<AnyMessage, { readonly file: string; readonly uses: str
 for (const file of sources.filter((name) => name.endsWith('-messages.ts'))) {
   if (!sourceOf(file).includes('protobuf.ts') && !sourceOf(file).includes('@quarry/network')) continue;
   const exported: Record<string, unknown> = await import(join(root, file));
-  for (const [name, value] of Object.entries(exported)) {
+  // A module namespace lists its exports alphabetically.
+  const positionOf = (name: string): number => sourceOf(file).search(new RegExp(`export const ${name}\\b`));
+  for (const [name, value] of Object.entries(exported).toSorted(([a], [b]) => positionOf(a) - positionOf(b))) {
     if (typeof value !== 'object' || value === null) continue;
     if ('proto' in value) collect(value as FieldType<unknown>, file);
     else for (const [key, part] of Object.entries(value)) if (part?.fields) collectPart(name, value, key, part, file);
