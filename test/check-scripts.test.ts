@@ -6,12 +6,14 @@ import { dirname, join } from 'node:path';
 import { expect, test } from 'vitest';
 import { describeWith } from './setup/describe-with.ts';
 
-function check(language: string, file: string, text: string) {
+function check(language: string, files: Readonly<Record<string, string>>): string {
   using repository = mkdtempDisposableSync(join(tmpdir(), 'quarry-check-'));
   const cwd = repository.path;
   execFileSync('git', ['init', '-q'], { cwd });
-  mkdirSync(dirname(join(cwd, file)), { recursive: true });
-  writeFileSync(join(cwd, file), text);
+  for (const [file, text] of Object.entries(files)) {
+    mkdirSync(dirname(join(cwd, file)), { recursive: true });
+    writeFileSync(join(cwd, file), text);
+  }
   const script = join(import.meta.dirname, '../tools/check-scripts.ts');
   const { status, stdout } = spawnSync(process.execPath, [script, language], { cwd, encoding: 'utf8' });
   return status === 0 ? 'ok' : stdout;
@@ -23,18 +25,30 @@ describeWith(['shellcheck'], 'ShellCheck', () => {
     ['deploy/command', 'SC2115'],
     ['test/cloud/run.sh', 'ok'],
   ])('on an unguarded rm in %s: %s', ([file = '', result = '']) => {
-    expect(check('shell', file, '#!/bin/sh\nrm -rf "$1/"*\n')).toContain(result);
+    expect(check('shell', { [file]: '#!/bin/sh\nrm -rf "$1/"*\n' })).toContain(result);
   });
 });
 
-test.for([
-  ['deploy/new.py', 'def double(n: int) -> int:\n    return 2 * n\n', /^ok$/],
-  ['deploy/new.py', 'def double(n: int) -> str:\n    return 2 * n\n', /reportReturnType/],
-  ['deploy/new.py', 'def double(n):\n    return 2 * n\n', /ANN001/],
-  ['test/new.py', 'def double(n):\n    return 2 * n\n', /^ok$/],
-  ['test/new.py', 'import os\n', /F401/],
-  ['test/new.py', 'def broken(:\n', /syntax/],
-  ['deploy/nova-plugin/setup.py', 'import os\n', /^ok$/],
-] as const)('the Python check on %s with %j: %s', ([file, text, result]) => {
-  expect(check('python', file, text)).toMatch(result);
+const UNANNOTATED = 'def double(n):\n    return 2 * n\n';
+
+test('the Python check accepts annotated source, unannotated tests and exempt files', () => {
+  const files = {
+    'deploy/new.py': 'def double(n: int) -> int:\n    return 2 * n\n',
+    'test/new.py': UNANNOTATED,
+    'deploy/nova-plugin/setup.py': 'import os\n',
+  };
+  expect(check('python', files)).toBe('ok');
+});
+
+test('the Python check rejects a type error', () => {
+  const files = { 'deploy/new.py': 'def double(n: int) -> str:\n    return 2 * n\n' };
+  expect(check('python', files)).toContain('reportReturnType');
+});
+
+test('the Python check rejects unannotated source, and lint and syntax errors in tests', () => {
+  const files = { 'deploy/new.py': UNANNOTATED, 'test/unused.py': 'import os\n', 'test/broken.py': 'def broken(:\n' };
+  const output = check('python', files);
+  expect(output).toMatch(/^deploy\/new\.py.*ANN001/m);
+  expect(output).toMatch(/^test\/unused\.py.*F401/m);
+  expect(output).toMatch(/^test\/broken\.py.*syntax/m);
 });

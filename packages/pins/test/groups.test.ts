@@ -3,6 +3,7 @@ import type { ImageKey, PeerId } from '@quarry/content';
 import { createLifecycle } from '@quarry/runtime';
 import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
+import { propertyRuns } from '../../../test/setup/property-runs.ts';
 import { DEFAULT_GROUP, findGroupViolation } from '../src/groups.ts';
 import { pinRequest } from '../src/pin-messages.ts';
 import { ShelvedReplicas } from '../src/shelved/shelved-replicas.ts';
@@ -133,7 +134,7 @@ test("sends image keys only to approved hosts in the shelving host's group, and 
     await running.lifecycle.close();
     expect(leaks).toEqual([]);
   });
-  await fc.assert(property, { numRuns: 60 });
+  await fc.assert(property, { numRuns: propertyRuns(60) });
   expect(copiedKeys).toBeGreaterThan(0);
 });
 

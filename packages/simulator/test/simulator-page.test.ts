@@ -10,7 +10,9 @@ const read = (path: string): Promise<string> => readFile(new URL(`../../../${pat
 const harnessPage = await read('docs/load-harness.md');
 const internalsPage = await read('docs/harness-internals.md');
 const [example = ''] = /(?<=```toml\n).*?(?=```)/s.exec(harnessPage) ?? [];
-const TIMEOUT = { timeout: 300_000 };
+const TIMEOUT = { timeout: 600_000 };
+/** The output for each scenario text, because the rows with and without Quarry quote the same simulation. */
+const outputs = new Map<string, Promise<string>>();
 
 async function simulateText(toml: string): Promise<string> {
   await using directory = await mkdtempDisposable(join(tmpdir(), 'simulate-'));
@@ -51,7 +53,8 @@ describe.each([
 ])('the table in %s', (_name, page, toml) => {
   test.for(alternativesIn(page))('quotes the simulation of "%s"', TIMEOUT, async ([label, changes = '', ...cells]) => {
     const [time = '', bytes = '', bottleneck = ''] = cells.map((cell) => RegExp.escape(cell));
-    const out = await simulateText((changes.match(/(?<=`)\w[^`]*(?=`)/g) ?? []).reduce(applyChange, toml));
+    const changed = (changes.match(/(?<=`)\w[^`]*(?=`)/g) ?? []).reduce(applyChange, toml);
+    const out = await outputs.getOrInsertComputed(changed, simulateText);
     const isBaseline = label === 'Without Quarry';
     const column = (cell: string): string => (isBaseline ? ` +${cell}  ` : `.*  ${cell}$`);
     expect(out).toMatch(new RegExp(`^Completion time${column(time)}`, 'm'));

@@ -2,7 +2,7 @@
 // instances_path, the snapshot's raw file, n.
 import { truncateSync } from 'node:fs';
 import fs from 'node:fs/promises';
-import { syncBuiltinESMExports } from 'node:module';
+import { flushCompileCache, syncBuiltinESMExports } from 'node:module';
 
 const [path = '', source = '', last = ''] = process.argv.slice(2);
 let steps = -Infinity;
@@ -30,6 +30,7 @@ const writer = openDiskWriter(nova, writerDeps);
 
 const { baseFilesOf } = await import('../../src/writer/instance-files.ts');
 const placement = await placementOf(nova, await fs.readFile(source));
+flushCompileCache(); // this process is killed, so it cannot flush on exit
 steps = 0;
 await writer.place(placement, { onBuilt: () => truncateSync(baseFilesOf(nova, snapshot).part) });
 await writer.close();

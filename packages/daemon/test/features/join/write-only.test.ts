@@ -8,6 +8,7 @@ import { createVirtualClock, silentLogger, systemClock, systemRandom } from '@qu
 import { createJoinTickets, encodeJoinToken } from '@quarry/network';
 import * as fc from 'fast-check';
 import { expect, onTestFinished, test } from 'vitest';
+import { propertyRuns } from '../../../../../test/setup/property-runs.ts';
 import { newClusterKey, startNode } from '../../../../network/test/nodes.ts';
 import { createTerminal } from '../../../src/cli/terminal.ts';
 import { createWarnings } from '../../../src/common/warnings.ts';
@@ -163,10 +164,10 @@ test('whatever join accepts, a daemon starts with, and whatever it rejects leave
     expect(outcome.reason).toMatchObject({ code: expect.stringMatching(/^(CLI_BAD_ARGUMENT|CONFIG_BAD_VALUE)$/) });
     expect(await readTree(directory)).toEqual(before);
   });
-  await fc.assert(property, { numRuns: 80 });
+  await fc.assert(property, { numRuns: propertyRuns(80) });
   expect(counts.accepted).toBeGreaterThan(0);
   expect(counts.rejected).toBeGreaterThan(0);
-}, 120_000);
+});
 
 test.for([
   [['--glance', 'controller:9292'], 'http://'],
