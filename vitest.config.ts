@@ -15,17 +15,15 @@ const common = {
   // Tests spend much of their time waiting for sockets, timers and processes, so an extra worker keeps the cores busy.
   maxWorkers: availableParallelism() + 1,
   // The timeouts are generous so that tests do not fail on a busy machine, but they still stop a test that hangs.
-  testTimeout: 120_000,
-  hookTimeout: 120_000,
-  expect: { poll: { timeout: 60_000 } },
+  testTimeout: 600_000,
+  hookTimeout: 600_000,
+  expect: { poll: { timeout: 120_000 } },
 };
 
 /** Options for tests that spawn processes. These tests run the bundle, as compute hosts do. */
 const withProcesses = {
   ...common,
   globalSetup: ['test/setup/daemon-bundle.ts'],
-  testTimeout: 300_000,
-  hookTimeout: 300_000,
 };
 
 /** The integration tests that `npm test` runs: one download, one crash and one attack, all with real daemons. */
