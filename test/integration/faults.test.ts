@@ -2,16 +2,16 @@
 // browser and a real Prometheus must each report the host, the cause and the fix, and be quiet before and afterwards.
 import { chmod, rename } from 'node:fs/promises';
 import { join } from 'node:path';
-import { runQuarry } from '@quarry/rig';
+import { showHealth } from '@quarry/daemon';
+import { runInProcess } from '@quarry/rig';
+import { startSite, type Site } from '@quarry/rig/openstack';
 import type { Finding, HealthSummary } from '@quarry/summaries';
 import { chromium } from 'playwright-core';
 import { expect, onTestFinished, test, vi } from 'vitest';
-import { showHealth } from '../../packages/daemon/src/control/control-api.ts';
 import { CHROMIUM_LAUNCH } from '../browser/chromium-launch.ts';
 import { glancePackages } from '../glance/describe-with-glance.ts';
 import { describeWith } from '../setup/describe-with.ts';
-import { startFaultSite, type FaultSite } from './support/fault-site.ts';
-import { runOn } from './support/named-hosts.ts';
+import { runOn, startFaultyHosts, type FaultyHosts } from './support/faulty-hosts.ts';
 import { startPrometheus, type Alert } from './support/prometheus.ts';
 
 interface Fault {
@@ -30,10 +30,9 @@ interface Fault {
 }
 
 /** Faults are injected in this order, and repaired in the reverse order. */
-function faultsOf(site: FaultSite): readonly Fault[] {
-  const { s1, s2, c1, c2, c3, c4, c5 } = site;
+function faultsOf(site: Site, { s1, s2, c1, c2, c3, c4, c5, addHost }: FaultyHosts): readonly Fault[] {
   const baseFiles = join(c3.instances, '_base', 'quarry');
-  let c6: Awaited<ReturnType<FaultSite['addHost']>>;
+  let c6: typeof c1;
   const shelveAndUnshelve = async (host: typeof c1): Promise<void> => await (await host.shelve())();
   return [
     {
@@ -41,7 +40,7 @@ function faultsOf(site: FaultSite): readonly Fault[] {
       cause: 'nova-bypass',
       says: /Nova is bypassing the gateway/,
       fix: /api_servers/,
-      inject: () => c2.boot(site.glanceUrl),
+      inject: () => c2.boot(site.glance.url),
       repair: () => c2.boot(),
     },
     {
@@ -49,8 +48,8 @@ function faultsOf(site: FaultSite): readonly Fault[] {
       cause: 'writer',
       says: /no response from quarry writer/,
       fix: /systemctl enable --now quarry-writer.socket/,
-      inject: () => c1.stopWriter(),
-      repair: () => c1.startWriter(),
+      inject: () => c1.writer().stop(),
+      repair: () => c1.restartWriter(),
     },
     {
       host: 'c3',
@@ -100,7 +99,7 @@ function faultsOf(site: FaultSite): readonly Fault[] {
       cause: 'nova-url',
       says: /is not version 2.1 of the Nova API/,
       fix: /Set nova.url/,
-      inject: () => c4.restart(`${site.novaUrl}/wrong`),
+      inject: () => c4.restart('--unshelve-nova', `${site.novaUrl}/wrong`),
       repair: () => c4.restart(),
     },
     {
@@ -116,7 +115,7 @@ function faultsOf(site: FaultSite): readonly Fault[] {
       cause: 'glance',
       says: /Glance at \S+ returns HTTP 503/,
       fix: /Check the Glance log/,
-      inject: async () => void (c6 = await site.addHost('c6', { isGlanceDown: true })),
+      inject: async () => void (c6 = await addHost('c6', { isGlanceDown: true })),
       async repair() {
         c6.glance.fails = () => false;
         await c6.run('doctor', '--quick'); // as the alert advises, instead of waiting a minute
@@ -136,8 +135,8 @@ function faultsOf(site: FaultSite): readonly Fault[] {
       says: /1 host is offline/,
       fix: /quarry hosts remove HOST/,
       alert: 'QuarryHostAbsent',
-      inject: () => c5.kill(),
-      repair: () => c5.restart(),
+      inject: () => c5.node().kill(),
+      repair: () => c5.start(),
     },
     {
       host: 'c1',
@@ -153,11 +152,11 @@ function faultsOf(site: FaultSite): readonly Fault[] {
       says: /cannot list the origin's images/i,
       fix: /quarry watch now/,
       async inject() {
-        s2.proxy.faults.fails = ({ url = '' }) => url.startsWith('/v2/images?') && !url.endsWith('?limit=1');
-        await runQuarry(['watch', 'now', '--data', s2.directory]);
+        s2.glance.fails = ({ url = '' }) => url.startsWith('/v2/images?') && !url.endsWith('?limit=1');
+        await runInProcess(['watch', 'now', '--data', s2.directory]);
       },
       async repair() {
-        s2.proxy.faults.fails = () => false;
+        s2.glance.fails = () => false;
         await runOn(s2, 'watch', 'now');
       },
     },
@@ -194,10 +193,11 @@ function expectReported(where: string, entries: readonly string[], ...parts: rea
 
 describeWith([...glancePackages, 'python3-nova', 'prometheus', 'chromium'], 'the health of a cluster', () => {
   test('every fault is reported with its host, cause and fix until it is repaired', { timeout: 900_000 }, async () => {
-    const site = await startFaultSite();
-    const { s1, s2, c1, c3 } = site;
+    await using site = await startSite({ daemons: 'in-process' });
+    const hosts = await startFaultyHosts(site);
+    const { s1, s2, c1, c3, metrics } = hosts;
     const seeders = Object.entries({ s1, s2 });
-    const prometheus = await startPrometheus(join(site.root, 'prometheus'), site.metrics);
+    const prometheus = await startPrometheus(join(site.root, 'prometheus'), metrics);
     const browser = await chromium.launch(CHROMIUM_LAUNCH);
     onTestFinished(() => browser.close());
     const page = await browser.newPage();
@@ -211,7 +211,7 @@ describeWith([...glancePackages, 'python3-nova', 'prometheus', 'chromium'], 'the
       return entries;
     };
     const readEntries = async ({ directory }: typeof s1, command: string): Promise<string[]> => {
-      const { out } = await runQuarry([command, '--data', directory]);
+      const { out } = await runInProcess([command, '--data', directory]);
       return out.replaceAll(/\s+/g, ' ').split(/ ?(?:warning: |ERROR:? |WARNING )/);
     };
     const expectProblems = async (expected: readonly string[]): Promise<void> => {
@@ -232,12 +232,12 @@ describeWith([...glancePackages, 'python3-nova', 'prometheus', 'chromium'], 'the
 
     // An ordinary day: boots, shelves and unshelves.
     await expectProblems([]);
-    await expect.poll(prometheus.countScraped, POLL).toBe(site.metrics.size);
+    await expect.poll(prometheus.countScraped, POLL).toBe(metrics.size);
     await Promise.all([c1.boot(), c1.download(), c3.shelve().then((unshelve) => unshelve())]);
     await expectQuiet();
     expect(textsOf(prometheus.sent)).toEqual([]);
 
-    const faults = faultsOf(site);
+    const faults = faultsOf(site, hosts);
     for (const fault of faults) await fault.inject();
     await expectProblems(faults.map(({ host, cause }) => `${host} ${cause}`));
     const views: [where: string, self: string, entries: string[]][] = [['the console', 's2', await readConsole()]];
@@ -249,7 +249,8 @@ describeWith([...glancePackages, 'python3-nova', 'prometheus', 'chromium'], 'the
         expectReported(where, entries, ...(host === self ? [] : [host]), says, fix);
       const parts = alert ? [alert, host, fix] : ['QuarryHostProblem', host, cause, fix];
       await vi.waitFor(() => expectReported('Prometheus', textsOf(prometheus.sent), ...parts), POLL);
-      if (alsoFires) expectReported('Prometheus', textsOf(prometheus.sent), alsoFires, host);
+      if (alsoFires)
+        await vi.waitFor(() => expectReported('Prometheus', textsOf(prometheus.sent), alsoFires, host), POLL);
     }
     const shelved = (await runOn(s1, 'shelved')).replaceAll(/\s+/g, ' ');
     expect(shelved).toContain('unshelves on c1, c2, c3, c4, c5 will be slow');

@@ -1,5 +1,6 @@
 // Answers a ticket about an instance from the command line and in a real browser, with real Nova and Glance code.
-import { runQuarry } from '@quarry/rig';
+import { runInProcess } from '@quarry/rig';
+import { startSite } from '@quarry/rig/openstack';
 import { summaryPaths } from '@quarry/summaries';
 import type { DownloadExplanation, InstanceHistory, ShelvedSnapshot, UnreadySnapshot } from '@quarry/summaries';
 import { chromium, type Page } from 'playwright-core';
@@ -9,12 +10,12 @@ import { CHROMIUM_LAUNCH } from '../browser/chromium-launch.ts';
 import { axeViolations, showSection } from '../browser/inspect-console.ts';
 import { glancePackages } from '../glance/describe-with-glance.ts';
 import { describeWith } from '../setup/describe-with.ts';
-import { startReplicaSite } from './support/replica-site.ts';
+import { expectPrepared, publishBase, shelveInstance } from './support/site-steps.ts';
 
 const LONG_POLL = { timeout: 90_000, interval: 500 };
 
 const runOn = ({ directory }: { readonly directory: string }, ...args: string[]) =>
-  runQuarry([...args, '--data', directory]);
+  runInProcess([...args, '--data', directory]);
 
 async function jsonOn<Result>(daemon: { readonly directory: string }, ...args: string[]): Promise<Result> {
   const outcome = await runOn(daemon, ...args, '--json');
@@ -35,17 +36,18 @@ async function openConsole(seeder: { readonly directory: string }): Promise<Page
 
 describeWith([...glancePackages, 'python3-nova', 'chromium'], 'the history of an instance', () => {
   test('outlives the snapshot and the daemons, and is the same in the command and the console', async () => {
-    const site = await startReplicaSite();
-    const seeder = await site.startSeeder('seeder');
-    const [first, second] = await Promise.all([
-      site.startHost('first', seeder.joining),
-      site.startHost('second', seeder.joining),
+    await using site = await startSite({ daemons: 'in-process' });
+    const seeder = await site.startSeeder();
+    const [first, second, stock] = await Promise.all([
+      site.startHost('first'),
+      site.startHost('second', { launch: { hasOwnProcess: true } }),
+      site.createStockHost(),
     ]);
     const [one, two] = [first.node().id, second.node().id];
     const explain = (what: string) => jsonOn<InstanceHistory & Partial<DownloadExplanation>>(seeder, 'explain', what);
-    const base = await site.publish('community');
+    const base = await publishBase(site);
     await seeder.seed(base.id, { getsRawImage: true });
-    const snapshot = await site.shelve(first, base, 'qcow2');
+    const snapshot = await shelveInstance(site, first, base);
     const { id, instance } = snapshot;
     await expect.poll(() => second.countCompleteReplicas(), LONG_POLL).toBe(1);
     const { snapshots } = await jsonOn<{ snapshots: ShelvedSnapshot[] }>(seeder, 'shelved');
@@ -54,12 +56,12 @@ describeWith([...glancePackages, 'python3-nova', 'chromium'], 'the history of an
     expect(await runOn(first.node(), 'pin', id.toUpperCase())).toMatchObject({ code: 0 });
     expect(await runOn(first.node(), 'pin', '--remove', id.slice(0, 13).toUpperCase())).toMatchObject({ code: 0 });
 
-    await site.expectPrepared(second, snapshot);
+    await expectPrepared(site, second, snapshot);
     const deletion = { method: 'DELETE', headers: { 'x-auth-token': 'any' } };
     expect((await fetch(`${second.node().url}/v2/images/${id}`, deletion)).status).toBe(204);
     await expect.poll(async () => eventsOf(await explain(instance)), LONG_POLL).toContain(`replica ${two} removed`);
     await Promise.all([seeder.kill('SIGTERM'), first.node().kill('SIGTERM'), second.node().kill('SIGKILL')]);
-    await Promise.all([seeder.start(), first.startAgain(), second.startAgain()]);
+    await Promise.all([seeder.start(), first.start(), second.start()]);
     await expect
       .poll(async () => (await runOn(seeder, 'explain', instance, '--json')).out, LONG_POLL)
       .toContain('"unreachable":[]');
@@ -74,7 +76,7 @@ describeWith([...glancePackages, 'python3-nova', 'chromium'], 'the history of an
       expect(await explain(what), what).toEqual(history);
 
     // Another instance has the same name. Nothing has cached its snapshot, and the seeder is not allowed to read it.
-    const other = await site.shelve('without Quarry', base, 'qcow2');
+    const other = await shelveInstance(site, stock, base);
     const headers = { 'x-auth-token': 'any', 'content-type': 'application/openstack-images-v2.1-json-patch' };
     const body = JSON.stringify([{ op: 'replace', path: '/owner', value: 'tenant' }]);
     expect((await fetch(`${first.node().url}/v2/images/${other.id}`, { method: 'PATCH', headers, body })).status).toBe(
@@ -122,7 +124,7 @@ describeWith([...glancePackages, 'python3-nova', 'chromium'], 'the history of an
     expect(out).toMatch(/Z +shelve .* uploaded .* to Glance/);
     expect((await runOn(seeder, 'explain', `${instance}@${host}`)).err).toContain('is not connected');
 
-    const named = await site.shelve('without Quarry', base, 'qcow2', 'anna@lab-shelved');
+    const named = await shelveInstance(site, stock, base, { name: 'anna@lab-shelved' });
     await runOn(seeder, 'watch', 'now');
     await expect
       .poll(async () => (await runOn(seeder, 'explain', 'anna@lab-shelved')).out, LONG_POLL)

@@ -2,21 +2,20 @@
 // per host. Set QUARRY_POOL_INSTANCES=40 to run the full-size pool.
 import { readdir, readFile, rm, stat } from 'node:fs/promises';
 import { join } from 'node:path';
-import { basePathOf } from '@quarry/rig';
-import { createLifecycle } from '@quarry/runtime';
-import { expect, onTestFinished, test } from 'vitest';
-import { showStatus } from '../../packages/daemon/src/control/control-api.ts';
+import { showStatus } from '@quarry/daemon';
+import { basePathOf, until } from '@quarry/rig';
+import { startSite, type SiteHost } from '@quarry/rig/openstack';
+import { expect, test } from 'vitest';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
-import { createInstance, maxReplicaBytes, startPrivateBaseSite, type Snapshot } from './support/private-base-site.ts';
-import type { ReplicaHost } from './support/replica-site.ts';
+import { createGoldenSteps, createInstance, maxReplicaBytes, type Snapshot } from './support/golden-images.ts';
 
 const MIB = 2 ** 20;
-const GOLDEN_MIB = 48;
+const GOLDEN_MIB = 24;
 const CHANGED_MIB = 2;
-const CACHE_MIB = 256;
 const HOSTS = ['a', 'b', 'c', 'd'];
-/** Without deduplication, two replicas of each of 11 snapshots would exceed the total size of the caches. */
 const INSTANCES = Number(process.env.QUARRY_POOL_INSTANCES ?? 11);
+/** Without deduplication, two replicas of each snapshot would exceed the total size of the caches. */
+const CACHE_MIB = Math.floor((0.9 * 2 * INSTANCES * (GOLDEN_MIB + CHANGED_MIB)) / HOSTS.length);
 /** An allowance for the cache's index and pack descriptors. */
 const METADATA_BYTES = 2 * MIB;
 
@@ -50,31 +49,33 @@ describeWithOpenStack(`${INSTANCES} instances of one private image`, () => {
   const options = { timeout: INSTANCES * 60_000 };
 
   test('share one copy per host, which outlives the image and is deleted with the last snapshot', options, async () => {
-    const lifecycle = createLifecycle();
-    onTestFinished(() => lifecycle.close());
-    const site = await startPrivateBaseSite(lifecycle);
-    const { cloud, seeder } = site;
-    const hosts = await Promise.all(HOSTS.map((name) => site.startHost(name, [`--cache-size=${CACHE_MIB}MiB`])));
+    await using site = await startSite({ daemons: 'in-process', hasKeystone: true });
+    const { cloud } = site;
+    const seeder = await site.startSeeder({ flags: ['--watch', '1h'] });
+    const flags = [`--cache-size=${CACHE_MIB}MiB`];
+    const hosts = await Promise.all(HOSTS.map((name) => site.startHost(name, { flags })));
+    for (const host of hosts) await until(async () => (await host.node().client.call(showStatus)).members >= 2);
+    const steps = createGoldenSteps(site, seeder, hosts);
     /** Runs one task per instance. The hosts work concurrently, each on every fourth instance. */
-    const forEachInstance = (shift: number, task: (host: ReplicaHost, index: number) => Promise<unknown>) =>
+    const forEachInstance = (shift: number, task: (host: SiteHost, index: number) => Promise<unknown>) =>
       Promise.all(
         hosts.map(async (host, first) => {
           for (let index = (first + shift) % hosts.length; index < INSTANCES; index += hosts.length)
             await task(host, index);
         }),
       );
-    const golden = await site.publish({ dataMiB: GOLDEN_MIB });
-    for (const host of hosts) await site.boot(host, golden);
+    const golden = await steps.publish({ dataMiB: GOLDEN_MIB });
+    for (const host of hosts) await steps.boot(host, golden);
     await expect.poll(() => seeder.hasRawImage(golden.id)).toBe(true);
     const bootStoreBytes = await site.countStoreBytes(golden);
 
     const snapshots: Snapshot[] = [];
     await forEachInstance(0, async (host, index) => {
-      snapshots[index] = await site.shelve(host, await createInstance(golden, 1 + (index % (GOLDEN_MIB - 1))));
+      snapshots[index] = await steps.shelve(host, await createInstance(golden, 1 + (index % (GOLDEN_MIB - 1))));
     });
     const expectAllReady = async (): Promise<void> => {
       for (const snapshot of snapshots)
-        expect(await site.awaitReady(snapshot)).toBeLessThanOrEqual(maxReplicaBytes(CHANGED_MIB));
+        expect(await steps.awaitReady(snapshot)).toBeLessThanOrEqual(maxReplicaBytes(CHANGED_MIB));
       const readReadiness = async () => (await seeder.member().client.call(showStatus)).readiness;
       await expect
         .poll(readReadiness)
@@ -82,9 +83,9 @@ describeWithOpenStack(`${INSTANCES} instances of one private image`, () => {
     };
     await expectAllReady();
 
-    const replicas = (await Promise.all(snapshots.map(site.listReplicas))).flat();
+    const replicas = (await Promise.all(snapshots.map(steps.listReplicas))).flat();
     /** Nova's image cache manager deletes the base file while all of its instances are shelved. */
-    const deleteBaseFile = ({ instances }: ReplicaHost) => rm(basePathOf(instances, golden.id), { force: true });
+    const deleteBaseFile = ({ instances }: SiteHost) => rm(basePathOf(instances, golden.id), { force: true });
     for (const host of hosts) {
       const { id, client } = host.node();
       const { cache } = await client.call(showStatus);
@@ -99,28 +100,28 @@ describeWithOpenStack(`${INSTANCES} instances of one private image`, () => {
     }
 
     const unshelveAll = async (shift: number): Promise<void> => {
-      await forEachInstance(shift, (host, index) => site.expectPrepared(host, snapshots[index] as Snapshot));
+      await forEachInstance(shift, (host, index) => steps.expectPrepared(host, snapshots[index] as Snapshot));
       expect(await site.countStoreBytes(golden, ...snapshots)).toBe(bootStoreBytes);
     };
     await unshelveAll(1);
 
     await Promise.all(hosts.map(deleteBaseFile));
     await cloud.as(cloud.bob).delete(golden.id);
-    await site.awaitForgotten(golden);
+    await steps.awaitForgotten(golden);
     await expectAllReady();
     await unshelveAll(2);
 
     const deleteSnapshots = async (some: readonly Snapshot[]): Promise<void> => {
       for (const { id } of some) await cloud.as(cloud.alice).delete(id);
-      for (const snapshot of some) await site.awaitForgotten(snapshot);
+      await steps.awaitForgotten(...some);
     };
     const directories = [
-      ...site.listMembers().map(({ directory }) => directory),
+      ...steps.listMembers().map(({ directory }) => directory),
       ...hosts.map(({ instances }) => instances),
     ];
     const [last, ...others] = snapshots as [Snapshot, ...Snapshot[]];
     await deleteSnapshots(others);
-    await site.awaitReady(last);
+    await steps.awaitReady(last);
     expect((await searchFiles(directories, golden.marker)).length).toBeGreaterThanOrEqual(2);
     await deleteSnapshots([last]);
     await expect.poll(() => searchFiles(directories, golden.marker), { interval: 500 }).toEqual([]);

@@ -1,32 +1,33 @@
 // Compares the savings that a seeder reports with Glance's access log.
 import { join } from 'node:path';
+import { showMetrics } from '@quarry/daemon';
 import { until } from '@quarry/rig';
+import { startSite } from '@quarry/rig/openstack';
 import { formatBytes } from '@quarry/runtime';
 import { savingsOf, summaryPaths, type ClusterSavings } from '@quarry/summaries';
 import { expect, test } from 'vitest';
-import { showMetrics } from '../../packages/daemon/src/control/control-api.ts';
 import { query } from '../../packages/daemon/src/control/control-call.ts';
 import { describeWithGlance } from '../glance/describe-with-glance.ts';
-import { startReplicaSite } from './support/replica-site.ts';
+import { expectPrepared, publishBase, shelveInstance, skipReconnectTime } from './support/site-steps.ts';
 
 describeWithGlance('savings', () => {
   test('are the difference between what stock Nova would read and what Glance sent, even after a ban', async () => {
-    const site = await startReplicaSite();
-    const [base, golden] = [await site.publish('community'), await site.publish('shared')];
-    const old = await site.shelve('without Quarry', base, 'qcow2');
-    const seeder = await site.startSeeder('seeder', ['--watch', '1m', '--single-group']);
-    const host = await site.startHost('a', seeder.joining);
-    const { client, directory } = seeder.member();
-    const run = async (...args: string[]) =>
-      (await site.cluster.run(...args, '--socket', join(directory, 'control.sock'))).out;
+    await using site = await startSite({ daemons: 'in-process' });
+    const [base, golden] = [await publishBase(site), await publishBase(site, 'shared')];
+    const old = await shelveInstance(site, await site.createStockHost(), base);
+    const seeder = await site.startSeeder({ flags: ['--watch', '1m', '--single-group'] });
+    const host = await site.startHost('a');
+    await skipReconnectTime(site, seeder, 1);
+    const { client, directory } = seeder;
+    const run = async (...args: string[]) => (await site.cluster.run(...args, '--data', directory)).out;
+    const download = ({ id }: typeof base) => site.novaOn(host).download(id, join(site.root, 'download'));
     const expectRequested = async (requestedBytes: number) => {
       const error = async () => {
         const { week } = (await client.call(query<{ savings: ClusterSavings }>(summaryPaths.overview))).savings;
-        const sent = await Promise.all([base, golden, old].map(site.countStoreBytes));
-        const ratio = week.sentBytes / sent.reduce((sum, bytes) => sum + bytes);
+        const ratio = week.sentBytes / (await site.countStoreBytes(base, golden, old));
         return { requestedBytes: week.requestedBytes, isWithinOnePercent: Math.abs(ratio - 1) < 0.01 };
       };
-      await expect.poll(error).toEqual({ requestedBytes, isWithinOnePercent: true });
+      await expect.poll(error, { interval: 500 }).toEqual({ requestedBytes, isWithinOnePercent: true });
     };
 
     await until(async () => (await host.countCompleteReplicas()) === 1);
@@ -34,10 +35,10 @@ describeWithGlance('savings', () => {
     expect(await run('status')).toMatch(/^Week +Nova requested 0 B, and the store sent (.*): \1 extra$/m);
 
     // The store has sent all of the snapshot and its base image, so the prepared disk saves nothing.
-    await site.expectPrepared(host, old);
+    await expectPrepared(site, host, old);
     await expectRequested(old.imageBytes + base.imageBytes);
-    await site.download(host, golden);
-    for (let count = 0; count < 3; count += 1) await site.download(host, base);
+    await download(golden);
+    for (let count = 0; count < 3; count += 1) await download(base);
     const requestedBytes = old.imageBytes + golden.imageBytes + 4 * base.imageBytes;
     await expectRequested(requestedBytes);
 
@@ -53,8 +54,6 @@ describeWithGlance('savings', () => {
     expect(await client.call(showMetrics)).toContain(
       `quarry_savings_bytes{period="week",figure="saved"} ${week.savedBytes}\n`,
     );
-    expect(
-      (await site.cluster.run('status', '--socket', join(host.node().directory, 'control.sock'))).out,
-    ).not.toContain('saved');
+    expect((await host.run('status')).out).not.toContain('saved');
   });
 });

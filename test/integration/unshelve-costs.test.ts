@@ -1,15 +1,14 @@
 // Measures the work of one unshelve on a host that has the base image. None of the counts depends on machine speed.
 // Each count also has a lower bound, which proves that the counter works and ensures that the expected value is updated
 // after an optimization.
-import { randomUUID } from 'node:crypto';
-import { copyFile, readFile } from 'node:fs/promises';
+import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { findMissingForFuse, runToEnd, until, usageOfThreads, type Member, type RunningProcess } from '@quarry/rig';
+import { findMissingForFuse, readMetric, usageOfThreads, type RunningProcess } from '@quarry/rig';
+import { changeDisk, createDisk, startSite } from '@quarry/rig/openstack';
 import { expect, test } from 'vitest';
-import { showMetrics } from '../../packages/daemon/src/control/control-api.ts';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
 import { describeIf } from '../setup/describe-with.ts';
-import { startUnshelveSite, writeRandom } from './support/unshelve-site.ts';
+import { startUnshelveHosts } from './support/site-steps.ts';
 
 const MIB = 2 ** 20;
 /** Allowance for tables, manifests, messages and logs. */
@@ -37,10 +36,6 @@ async function mainBytesOf({ pid }: RunningProcess): Promise<number> {
   return main.readBytes + main.writtenBytes;
 }
 
-async function readMetric({ client }: Member, name: string): Promise<number> {
-  return Number(new RegExp(`^${name} (\\S+)$`, 'm').exec(await client.call(showMetrics))?.[1]);
-}
-
 async function sumInMiB(counts: readonly Promise<number>[]): Promise<number> {
   return (await Promise.all(counts)).reduce((sum, bytes) => sum + bytes) / MIB;
 }
@@ -54,16 +49,17 @@ describeWithOpenStack('an unshelve', () => {
   describeIf(findMissingForFuse(), 'with a lazy base file', () => {
     test('reads nothing from the store, writes changed blocks twice, and scans the base file once', async () => {
       const hook = join(import.meta.dirname, 'support/count-hashes.ts');
-      const site = await startUnshelveSite({ nodeFlags: [`--import=${hook}`], hasFuse: true });
-      const processes = [site.node.process, site.writer];
+      await using site = await startSite({ daemons: 'in-process', nodeOptions: [`--import=${hook}`], hasFuse: true });
+      const { seeder, host, publish, shelve } = await startUnshelveHosts(site, { launch: { hasOwnProcess: true } });
+      const processes = [host.node().process, host.writer()];
       let reports = 0;
       const count = async () => {
         reports += 1;
         return {
           // On a busy machine the seeder also sends chunks from its cache, which do not count as store reads.
           store: await sumInMiB([
-            readMetric(site.seeder.member(), 'quarry_watch_read_bytes_total'),
-            readMetric(site.node, 'quarry_origin_egress_bytes_total'),
+            readMetric(seeder, 'quarry_watch_read_bytes_total'),
+            readMetric(host.node(), 'quarry_origin_egress_bytes_total'),
           ]),
           written: await sumInMiB(processes.map(writtenBytesOf)),
           hashed: await sumInMiB(processes.map((process) => hashedBytesOf(process, reports))),
@@ -72,20 +68,14 @@ describeWithOpenStack('an unshelve', () => {
       };
       let isWarm = false;
       for (const { baseImageMiB, diskGiB, changesMiB } of CASES) {
-        const baseImage = join(site.root, randomUUID());
-        await runToEnd(['qemu-img', 'create', '-f', 'qcow2', baseImage, `${diskGiB}G`]);
-        await writeRandom(baseImage, 1, baseImageMiB);
-        const base = await site.publish(baseImage);
-        await site.compute.spawnDisk({ instance: randomUUID(), image: base });
+        const disk = await createDisk(site.root, diskGiB * 1024 * MIB, [1, baseImageMiB]);
+        const base = await publish(disk, 'shared');
+        await site.boot(host, base);
         for (const changedMiB of changesMiB) {
-          const disk = `${baseImage}.changed`;
-          await copyFile(baseImage, disk);
-          await writeRandom(disk, 1 + baseImageMiB, changedMiB);
-          const shelved = await site.shelve(disk, base);
-          await until(() => site.seeder.hasRawImage(shelved.snapshot));
+          const snapshot = await shelve(await changeDisk(disk, [1 + baseImageMiB, changedMiB]), base);
 
           const before = await count();
-          await site.unshelve(shelved, diskGiB * 1024 * MIB);
+          await site.unshelve(host, snapshot);
           const after = await count();
 
           const sizes = `with a base image of ${baseImageMiB} MiB and ${changedMiB} MiB of changes`;

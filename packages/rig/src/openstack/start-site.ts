@@ -123,6 +123,8 @@ export interface ShelveOptions extends Acting {
 export interface UnshelveOptions extends Acting {
   /** The flavor's disk size. Default: the snapshot's virtual size. */
   readonly diskBytes?: number;
+  /** Bypasses the page cache when comparing the disks. */
+  readonly comparesOnDevice?: boolean;
 }
 
 export function startSite(options: SiteOptions & { readonly hasKeystone: true }): Promise<KeystoneSite>;
@@ -216,7 +218,8 @@ async function createSite(cluster: Cluster, { hasKeystone, hasFuse, serviceToken
       const diskBytes = options.diskBytes ?? (await readDiskBytes(path));
       site.markUnshelving(snapshot);
       const disk = await site.novaOn(host, options).unshelveDisk({ instance, snapshot: id, base, diskBytes });
-      await runToEnd(['qemu-img', 'compare', '-f', 'qcow2', disk.path, path], { prefix });
+      const cache = options.comparesOnDevice ? ['-T', 'none'] : [];
+      await runToEnd(['qemu-img', 'compare', ...cache, '-f', 'qcow2', disk.path, path], { prefix });
       return disk;
     },
     async listStoreReads(...images) {
