@@ -109,7 +109,13 @@ export async function createHost(cluster: Cluster, name: string, options: HostOp
     const program = cluster.programOf('fuse');
     const added = Object.entries(program.env).filter(([key, value]) => process.env[key] !== value);
     const args = ['fuse', '--data', directory, '--unshelve-instances', instances];
-    return ['env', ...added.map((variable) => variable.join('=')), process.execPath, ...program.command, ...args];
+    return [
+      '/usr/bin/env',
+      ...added.map((variable) => variable.join('=')),
+      process.execPath,
+      ...program.command,
+      ...args,
+    ];
   };
   const stopServices = async (): Promise<void> => {
     await Promise.all([writer.running?.kill(), files.running?.stop(), standby?.[Symbol.asyncDispose]()]);
