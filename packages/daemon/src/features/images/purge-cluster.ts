@@ -1,6 +1,6 @@
 /** The seeder's side of `quarry purge --cluster`, which collects the result from every host. */
 import type { PeerId } from '@quarry/content';
-import { counted, createSemaphore, formatBytes, isCodedError, messageOf } from '@quarry/runtime';
+import { counted, createSemaphore, formatBytes, messageOf } from '@quarry/runtime';
 import type { Abortable, Clock } from '@quarry/runtime';
 import { amount } from '@quarry/runtime/schema';
 import type { HostResult } from '@quarry/summaries/orders';
@@ -44,10 +44,6 @@ const progressSchema = v.variant('state', [
   }),
 ]);
 const BANNED = 'the host is banned and receives no commands: erase its disk and run "quarry hosts remove"';
-const OLD_VERSION = {
-  node: 'its version cannot confirm a purge: upgrade it and run the command again',
-  seeder: 'its version can read the images from Glance again: upgrade it and run the command again',
-} as const;
 
 /** Of a project's images that the target does not select, the totals include only those that fit in one call. */
 export function askHeld(deps: PurgeClusterDeps, target: string, options: CallOptions): Promise<Answers<HeldImages>> {
@@ -55,7 +51,7 @@ export function askHeld(deps: PurgeClusterDeps, target: string, options: CallOpt
   return askAll(deps, '', options, async (call) => v.parse(heldSchema, await call(showHeld.path, body)));
 }
 
-/** Sends the purge to each host directly, because a tracker of an older version does not distribute it. */
+/** The request includes the purge, because it can reach a host before the tracker's copy does. */
 export function askToPurge(deps: PurgeClusterDeps, setting: ClusterSetting, options: CallOptions) {
   const encoded = Buffer.from(encodeSetting(setting)).toString('base64');
   const names = [...options.owned];
@@ -96,23 +92,18 @@ async function askAll<Answer>(
   for (const { peer, state } of hostList.all())
     if (state === 'banned') missed.set(peer, resultOf(peer, 'failed', BANNED));
   const slots = createSemaphore(CONCURRENT);
-  const asking = swarm.members().map(async ({ peer, role }) => {
+  const asking = swarm.members().map(async ({ peer }) => {
     const call = (path: string, body: Body) =>
       callMember(peer, { path, body, caller, name: 'the host' }, deps, { signal });
     try {
       answers.set(peer, await slots.run(() => ask(call), { signal }));
     } catch (error) {
       signal.throwIfAborted();
-      missed.set(peer, resultOf(peer, 'unconfirmed', isUnknownCall(error) ? OLD_VERSION[role] : messageOf(error)));
+      missed.set(peer, resultOf(peer, 'unconfirmed', messageOf(error)));
     }
   });
   await Promise.all(asking);
   return { answers, missed: [...missed.values()] };
-}
-
-function isUnknownCall(error: unknown): boolean {
-  const codes = isCodedError(error) ? error.details.codes : undefined;
-  return Array.isArray(codes) && codes.includes('CONTROL_NO_ROUTE');
 }
 
 export function heldText({ images, bytes }: HeldImages): string {

@@ -1,7 +1,6 @@
 /** `quarry purge`. See "Erase a tenant's data" in docs/security.md. */
 import { counted, formatBytes, printableData } from '@quarry/runtime';
 import { hostLines } from '@quarry/summaries/orders';
-import { CliError } from '../../cli/cli-error.ts';
 import { examples } from '../../cli/command-help.ts';
 import { addConfirmFlags, confirm } from '../../cli/confirm.ts';
 import type { ConfirmFlags } from '../../cli/confirm.ts';
@@ -38,18 +37,13 @@ export function addPurge(cli: Cli): void {
     const question = (list: string): string => [`To be deleted ${where} ${list}`, ...ofHosts].join('\n');
     if (!(await confirm(session, flags, preview, question))) return;
     const report = await send(api.purgeImages, { what, isClusterWide });
-    await printOrder(session, report, ({ images, bytes, borrowers, baseFiles = [], hosts }) => [
-      isClusterWide && hosts
+    await printOrder(session, report, ({ images, bytes, borrowers, baseFiles = [] }) => [
+      isClusterWide
         ? LASTS
         : `Deleted ${counted(images.length, 'image')} from this host and freed ${formatBytes(bytes)}.`,
       ...(borrowers.length > 0 ? [BORROWED_DATA_REMAINS, ...borrowers.map((snapshot) => `  ${snapshot}`)] : []),
       ...(baseFiles.length > 0 ? [BASE_FILES_REMAIN] : []),
       ...baseFiles.map(({ host, path, image }) => `  ${host}: ${path} (image ${image})`),
     ]);
-    if (isClusterWide && !report.hosts)
-      throw new CliError(
-        'CLI_INCOMPLETE',
-        'the running daemon is too old for a lasting purge. Restart it and try again',
-      );
   });
 }

@@ -146,13 +146,10 @@ async function purgeCluster(
     images.purges.isKnown(target) || (isGroup(what) ? owned.all.length > 0 || !!owned.problem : purges.has(target));
   if (isNowhere && what !== 'all' && !isKnown) throw notFound(what, 'no host has');
 
-  // 2. Issue the purge, and one more for each owned image that hosts cannot tell is the project's. Hosts of older
-  //    versions understand only tombstones.
+  // 2. Issue the purge, and one more for each owned image that hosts cannot tell is the project's.
   const { setting } = await cluster.swarm.issueSetting({ kind: 'purge', target }, request);
   const unmatched = own.records.filter((record) => !targetsOfImage(record).includes(target)).map(({ ref }) => ref);
   const problem = (await purgeEach(parts, [...unmatched, ...owned.ofPublic], request)) ?? owned.problem;
-  for (const record of new Map(own.records.map((one) => [`${one.ref} ${one.hash?.value}`, one])).values())
-    await images.imageLifecycle.publishTombstone(record, { isPurge: true });
 
   // 3. Have each host confirm that the data is gone, and report what remains.
   const [purged, { answers, missed }] = await Promise.all([

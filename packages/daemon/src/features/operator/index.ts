@@ -106,8 +106,6 @@ function addPause(cli: Cli): void {
       await printOrder(session, report, ({ hosts }) => [
         hosts ? `${done}.` : `${done} on ${node ?? 'this host'} only.`,
       ]);
-      if (isClusterWide && !report.hosts)
-        throw new CliError('CLI_INCOMPLETE', 'the running daemon is too old for --cluster. Restart it and try again');
     });
   }
 }
