@@ -11,8 +11,8 @@ export const metrics = {
 
 /** Resolves when all transfers have finished or, with `watch: false`, as soon as every host has responded. */
 export const startPrefetch = work<PrefetchReport, PrefetchRequest & { watch?: boolean | undefined }>('/v1/prefetch');
-/** Removes the pins of earlier prefetches. Resolves to the peer IDs of the hosts that did not confirm the removal. */
-export const removePrefetch = work<{ readonly unconfirmed: readonly string[] }, PrefetchRequest>('/v1/prefetch/remove');
+/** Removes the pins of earlier prefetches. */
+export const removePrefetch = work<RemovalReport, PrefetchRequest>('/v1/prefetch/remove');
 /** Lists the `count` most requested images in the cluster. Read-only, and available only on a seeder. */
 export const listPopular = work<PopularReport, { count: number }>('/v1/prefetch/popular', { isRecorded: false });
 
@@ -54,6 +54,13 @@ export interface PrefetchReport {
   readonly coverage: readonly Coverage[];
   /** The images that an operator had purged by ID or project, and that this prefetch has brought back. */
   readonly restored?: readonly string[];
+}
+
+/** The peer IDs of the hosts that a removal has selected. */
+export interface RemovalReport {
+  readonly confirmed: readonly string[];
+  readonly unconfirmed: readonly string[];
+  readonly offline: readonly string[];
 }
 
 export interface PopularImage {

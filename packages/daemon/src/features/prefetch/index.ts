@@ -18,7 +18,7 @@ import type { Feature } from '../../node/node.ts';
 import { listPopular, metrics, removePrefetch, startPrefetch } from './api.ts';
 import type { Coverage, PrefetchReport, PrefetchRequest } from './api.ts';
 import { popularText } from './popular-text.ts';
-import { restoredLine, resultsOfPrefetch, resultsOfRemoval, type RemovalReport } from './prefetch-results.ts';
+import { restoredLine, resultsOfPrefetch, resultsOfRemoval } from './prefetch-results.ts';
 
 export const prefetch: Feature<{}, typeof metrics> = {
   name: 'prefetch',
@@ -217,9 +217,9 @@ async function printPrefetch<Report extends PrefetchReport>(
 
 async function removePins(session: Session, flags: PrefetchFlags, request: PrefetchRequest): Promise<void> {
   const { send } = session;
-  const report: RemovalReport = await send(removePrefetch, request);
+  const report = await send(removePrefetch, request);
   const absent = (await findAbsentHosts(send)).filter(
-    (host) => report.offline?.includes(host.peer) || mayBeSelected(host, flags),
+    (host) => report.offline.includes(host.peer) || mayBeSelected(host, flags),
   );
   const hosts = resultsOfRemoval({ ...report, offline: absent.map(({ peer }) => peer) }, await readNames(send));
   await printOrder(session, { unconfirmed: report.unconfirmed, absent, hosts }, () => [

@@ -2,7 +2,7 @@
 import { counted, formatBytes } from '@quarry/runtime';
 import type { HostResult } from '@quarry/summaries/orders';
 import type { Names } from '../../cli/feature-cli.ts';
-import type { PrefetchedNode } from './api.ts';
+import type { PrefetchedNode, RemovalReport } from './api.ts';
 
 /** The reason of an `unreachable` node that was not connected when the prefetch started. */
 export const OFFLINE = 'the host is offline';
@@ -40,17 +40,7 @@ function imagesText([first, ...others]: readonly PrefetchedNode[], names: Names)
   return others.length === 0 ? name : `${name} and ${counted(others.length, 'other image')}`;
 }
 
-/** The peer IDs of the hosts that a removal has selected. A daemon of an older version reports only `unconfirmed`. */
-export interface RemovalReport {
-  readonly confirmed?: readonly string[];
-  readonly unconfirmed: readonly string[];
-  readonly offline?: readonly string[];
-}
-
-export function resultsOfRemoval(
-  { confirmed = [], unconfirmed, offline = [] }: RemovalReport,
-  names: Names,
-): HostResult[] {
+export function resultsOfRemoval({ confirmed, unconfirmed, offline }: RemovalReport, names: Names): HostResult[] {
   const resultsOf = (peers: readonly string[], state: HostResult['state'], detail: string): HostResult[] =>
     peers.map((peer) => ({ peer, host: names.host(peer), state, detail }));
   return [

@@ -14,8 +14,8 @@ import type { WorkOptions } from '../../control/control-call.ts';
 import { findDescriptors } from '../../images/list-images.ts';
 import type { Shelved } from '../../node/connect-shelved.ts';
 import { DEFAULT_LIFETIME_MS } from './api.ts';
-import type { Coverage, PrefetchedNode, PrefetchReport, PrefetchRequest } from './api.ts';
-import { OFFLINE, type RemovalReport } from './prefetch-results.ts';
+import type { Coverage, PrefetchedNode, PrefetchReport, PrefetchRequest, RemovalReport } from './api.ts';
+import { OFFLINE } from './prefetch-results.ts';
 
 export interface PrefetchDeps extends Pick<Shelved, 'findObstacle'> {
   readonly hostList: Pick<HostList, 'groupOf' | 'lastGroupOf'>;
