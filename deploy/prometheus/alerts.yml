@@ -141,7 +141,7 @@ groups:
       - alert: QuarryHostProblem
         expr: |
           max by (job, host, cause, fix) (
-            max_over_time(quarry_host_problem{cause!~"offline|passthrough|cache|shelved|versions|old-version|glance-slow"}[2m])
+            max_over_time(quarry_host_problem{cause!~"offline|passthrough|cache|shelved|versions|glance-slow"}[2m])
           ) > 0
         for: 10m
         labels: { severity: ticket }

@@ -602,7 +602,7 @@ function readinessDeps({ holdings, peersOf, clock }: World, seeder: Host): Readi
     explain: () => ({ reason: 'replicating' }),
     backgroundReads: () => ({ bytes: 0, bytesPerSecond: 0 }),
     recentMs: WITHOUT_STORE.recentMs,
-    requestForms: async () => new Set(['file']),
+    listForms: () => new Set(['file']),
     isMakingRawImage: () => false,
     listedAtMs: () => clock.wallMs(),
   };
@@ -653,7 +653,7 @@ describe('snapshot readiness', async () => {
     });
     return { ...world, seeder, node, count, forecast };
   }
-  const reading = (...forms: SnapshotForm[]) => ({ requestForms: async () => new Set(forms) });
+  const reading = (...forms: SnapshotForm[]) => ({ listForms: () => new Set(forms) });
   const ready = { snapshots: 1, readySnapshots: 1, storeBytes: 0 };
   const needing = (packs: number) => ({ snapshots: 1, readySnapshots: 0, storeBytes: packs * PACK_BYTES });
 
@@ -671,10 +671,10 @@ describe('snapshot readiness', async () => {
     expect(await count(reading('file', 'rawImage'))).toEqual(needing(2));
   });
 
-  test('does not query the hosts for an uncompressed snapshot', async () => {
+  test('counts an uncompressed snapshot as ready whichever forms the hosts read', async () => {
     const { seeder, count } = await startCounting();
     await seeder.download(await imageOf('raw-image:web', [4, 0]));
-    expect(await count({ requestForms: () => Promise.reject(new Error('not needed')) })).toEqual(ready);
+    expect(await count(reading('file', 'rawImage'))).toEqual(ready);
   });
 
   test('reports a snapshot as not ready if its prepared disk would have to wait for the raw image', async () => {

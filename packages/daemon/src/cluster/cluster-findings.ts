@@ -1,5 +1,6 @@
 /** Turns what a seeder knows about the other hosts into findings, one for each problem. Has no side effects. */
 import type { Finding, NamedHost } from '@quarry/summaries';
+import type { SnapshotForm } from '@quarry/pins';
 import { counted } from '@quarry/runtime';
 import type { Role } from '@quarry/tracker';
 import type { HostOutage } from '../common/call-types.ts';
@@ -12,8 +13,6 @@ export interface ReportingHost extends NamedHost {
   readonly role: Role;
   /** Undefined if the host has not reported. */
   readonly health: HostHealth | undefined;
-  /** Whether the host or its tracker runs a different version than this seeder. */
-  readonly hasOtherVersion: boolean;
 }
 
 type Reported = Problem & { readonly from: NamedHost };
@@ -59,6 +58,16 @@ export function findSlowHosts(others: readonly ReportingHost[], outages: readonl
   return distinct(slow).sort(compareHosts);
 }
 
+/**
+ * Returns the snapshot forms that these compute hosts read in an unshelve. A host that has not reported yet is left out,
+ * so that its restart makes no snapshot unready. Until any host has reported, both forms count as needed.
+ */
+export function findSnapshotForms(hosts: readonly (HostHealth | undefined)[]): ReadonlySet<SnapshotForm> {
+  const reported = hosts.filter((health) => health !== undefined);
+  if (hosts.length > 0 && reported.length === 0) return new Set(['file', 'rawImage']);
+  return new Set(reported.map(({ preparesDisks }) => (preparesDisks ? 'rawImage' : 'file')));
+}
+
 function distinct(hosts: readonly NamedHost[]): NamedHost[] {
   return [...new Map(hosts.map(({ peer, host }) => [peer, { peer, host }])).values()];
 }
@@ -101,14 +110,8 @@ function findingOf(cause: string, group: readonly Reported[]): Finding & Require
 
 /** A host that reports nothing must not pass for a healthy one. */
 function unverifiedFindings(silent: readonly ReportingHost[]): Finding[] {
-  return [...Map.groupBy(silent, ({ hasOtherVersion }) => hasOtherVersion)].map(([hasOtherVersion, hosts]) => ({
-    check: CHECK,
-    cause: hasOtherVersion ? 'old-version' : 'unreported',
-    level: 'warning',
-    message: `the health of ${counted(hosts.length, 'host')} is unknown, because no report has arrived: ${listHosts(hosts)}`,
-    advice: hasOtherVersion
-      ? 'Older versions do not report problems, so finish the upgrade. Until then, run "quarry status" on each host.'
-      : 'A host reports within seconds of connecting. If this persists, run "quarry status" on the host.',
-    hosts: distinct(hosts),
-  }));
+  if (silent.length === 0) return [];
+  const message = `the health of ${counted(silent.length, 'host')} is unknown, because no report has arrived: ${listHosts(silent)}`;
+  const advice = 'A host reports within seconds of connecting. If this persists, run "quarry status" on the host.';
+  return [{ check: CHECK, cause: 'unreported', level: 'warning', message, advice, hosts: distinct(silent) }];
 }

@@ -22,7 +22,6 @@ type MemberReportName =
   | 'offer'
   | 'refusal'
   | 'public'
-  | 'prepares-disks'
   | 'served-projects'
   | 'site'
   | 'snapshot-events'

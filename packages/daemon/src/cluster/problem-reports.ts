@@ -10,7 +10,7 @@ import type { HostHealth } from './problem-messages.ts';
 export interface ProblemReports {
   /** Reports this host's health, unless it is unchanged. */
   publish(health: HostHealth): void;
-  /** Undefined on a node, and if the host has not reported, for example because it or the tracker is too old. */
+  /** Undefined on a node, and if the host has not reported yet. */
   healthOf(peer: string): HostHealth | undefined;
 }
 

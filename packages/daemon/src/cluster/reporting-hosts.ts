@@ -1,22 +1,17 @@
-import { version } from '../version.ts';
 import type { ReportingHost } from './cluster-findings.ts';
 import type { ProblemReports } from './problem-reports.ts';
 import type { QuarrySwarm } from './quarry-swarm.ts';
 
 /** Returns the other connected hosts, each with the health that it has reported. Only a seeder receives the reports. */
 export function listReportingHosts(
-  swarm: Pick<QuarrySwarm, 'members' | 'tracker'>,
+  swarm: Pick<QuarrySwarm, 'members'>,
   problems: Pick<ProblemReports, 'healthOf'>,
   names: ReadonlyMap<string, string>,
 ): ReportingHost[] {
-  const members = swarm.members();
-  const tracker = swarm.tracker()?.peer;
-  const trackerVersion = members.find(({ peer }) => peer === tracker)?.version ?? version;
-  return members.map((member) => ({
+  return swarm.members().map((member) => ({
     peer: member.peer,
     role: member.role,
     host: names.get(member.peer) || member.peer,
     health: problems.healthOf(member.peer),
-    hasOtherVersion: member.version !== version || trackerVersion !== version,
   }));
 }

@@ -65,7 +65,6 @@ const PROBLEM_FIXES: Readonly<Record<string, string>> = {
   offline: 'Start Quarry on the host or, if the host is gone, run "quarry hosts remove HOST" on a seeder.',
   approval: 'Verify that the host is yours, then run "quarry hosts approve HOST" on a seeder.',
   unreported: 'Run "quarry status" on the host.',
-  'old-version': UPGRADE,
   versions: UPGRADE,
   incompatible: UPGRADE,
   members: 'Check network.bootstrap and the firewall.',

@@ -63,7 +63,7 @@ export const coreMetrics = {
   quarry_members: gauge('Hosts in the cluster, including this one.'),
   quarry_seeders: gauge('Seeders in the cluster, including this host if it is one.'),
   quarry_host_problem: gauge(
-    '1 for each problem that `quarry status` lists, by host, cause (such as writer, nova-bypass, upload, offline, passthrough, cache, shelved, glance-slow, versions, old-version) and fix. Reported only by seeders.',
+    '1 for each problem that `quarry status` lists, by host, cause (such as writer, nova-bypass, upload, offline, passthrough, cache, shelved, glance-slow, versions) and fix. Reported only by seeders.',
     'host',
     'cause',
     'fix',

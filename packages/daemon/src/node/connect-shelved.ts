@@ -6,7 +6,7 @@ import { deriveImageSecret, imageRef, publicScope } from '@quarry/content';
 import type { DedupScope, ImageKey, ImageRecord, ImageRef, PeerId } from '@quarry/content';
 import type { GlanceOrigin } from '@quarry/origin';
 import { createReadiness, findGroupViolation, isOnHosts, isShelvedSnapshot, ShelvedReplicas } from '@quarry/pins';
-import type { ChosenHost, RequestPins, SnapshotForm } from '@quarry/pins';
+import type { ChosenHost, RequestPins } from '@quarry/pins';
 import type { Abortable, Lifecycle } from '@quarry/runtime';
 import { textAs } from '@quarry/runtime/schema';
 import type { RawImageBuilder } from '@quarry/seeder/raw-images';
@@ -14,8 +14,7 @@ import type { Watcher } from '@quarry/seeder/watch';
 import { OTHER_STORE_RULE } from '@quarry/seeder';
 import type { Member } from '@quarry/tracker';
 import * as v from 'valibot';
-import { findSlowHosts } from '../cluster/cluster-findings.ts';
-import { requestFromEach } from '../common/timeouts.ts';
+import { findSlowHosts, findSnapshotForms } from '../cluster/cluster-findings.ts';
 import type { ClusterReadiness } from '../common/unready-reasons.ts';
 import { MAX_PINNED_FRACTION, type PinLimits } from '../config/pins-section.ts';
 import { setReadiness } from '../metrics/readiness-metrics.ts';
@@ -125,8 +124,7 @@ export async function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle):
           holdings: swarm.holdings,
           nodes: nodeIds,
           seeders: () => [self.peer, ...otherSeeders()],
-          requestForms: (options) =>
-            requestForms({ clock: base.clock, swarm, problems: cluster.problems }, nodeIds(), options),
+          listForms: () => findSnapshotForms(nodeIds().map((host) => cluster.problems.healthOf(host))),
           hasCompleteReplica: (image) => replicas?.hasCompleteReplica(image) === true,
           explain: (image) => replicas?.explain(image) ?? { reason: 'replication-off' },
           backgroundReads: watcher.backgroundReads,
@@ -204,23 +202,4 @@ export async function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle):
 function replicaHostOf(member: Member, hostList: Cluster['hostList']) {
   // The tracker's client replaces a member's entry whenever the host joins, so the entry identifies the session.
   return { peer: member.peer, zone: member.zone, group: hostList.groupOf(member.peer), session: member };
-}
-
-/**
- * Returns the snapshot forms that the hosts need for an unshelve: the raw image, Glance's file, or both. Only a host
- * that has not reported its health is asked, and it is assumed to need both if it does not respond.
- */
-async function requestForms(
-  { swarm, problems, clock }: Pick<Cluster, 'swarm' | 'problems'> & Pick<Base, 'clock'>,
-  hosts: readonly PeerId[],
-  { signal }: Abortable,
-): Promise<ReadonlySet<SnapshotForm>> {
-  const forms = new Set<SnapshotForm>();
-  const requestForm = async (host: PeerId, options: Abortable): Promise<void> => {
-    const preparesDisks =
-      problems.healthOf(host)?.preparesDisks ?? (await swarm.requestReport(host, 'prepares-disks', {}, options));
-    forms.add(preparesDisks === true ? 'rawImage' : 'file');
-  };
-  await requestFromEach(hosts, { clock, signal }, requestForm, () => forms.add('file').add('rawImage'));
-  return forms;
 }

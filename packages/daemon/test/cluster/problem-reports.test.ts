@@ -2,7 +2,7 @@
 import { expect, test } from 'vitest';
 import { createLocalCluster } from '../../../tracker/test/support/local-cluster.ts';
 import type { HostOptions, LocalCluster } from '../../../tracker/test/support/local-cluster.ts';
-import { clusterFindings, findSlowHosts } from '../../src/cluster/cluster-findings.ts';
+import { clusterFindings, findSlowHosts, findSnapshotForms } from '../../src/cluster/cluster-findings.ts';
 import { MAX_PROBLEMS, problemChannel } from '../../src/cluster/problem-messages.ts';
 import type { HostHealth, Problem } from '../../src/cluster/problem-messages.ts';
 import { openProblemReports } from '../../src/cluster/problem-reports.ts';
@@ -17,7 +17,7 @@ const healthOf = (...problems: Problem[]): HostHealth => ({
   preparesDisks: true,
 });
 const reporting = (host: string, ...problems: Problem[]) =>
-  ({ peer: host, host, role: 'node', health: healthOf(...problems), hasOtherVersion: false }) as const;
+  ({ peer: host, host, role: 'node', health: healthOf(...problems) }) as const;
 /** Peer IDs are base58, which has no 0. */
 const nameOf = (index: number): string => `n${String(index).replaceAll('0', 'o')}`;
 
@@ -41,7 +41,7 @@ function addHost(cluster: LocalCluster, name: string, options: HostOptions = {})
     },
   });
   host.start();
-  const swarm = { members: () => [...host.client.members().values()], tracker: () => host.client.current() };
+  const swarm = { members: () => [...host.client.members().values()] };
   const names = () => new Map(swarm.members().map(({ peer }) => [peer, peer]));
   const messages = () => clusterFindings(listReportingHosts(swarm, reports, names()), []).map(({ message }) => message);
   return { ...reports, counts, messages, kill: () => host.kill() };
@@ -101,12 +101,21 @@ test('a host sends no problems to a node that acts as the tracker', async () => 
   expect(node.counts.updates).toBe(0);
 });
 
-test('a host that does not report, like the previous version, is not taken for healthy', async () => {
+test('a host that does not report is not taken for healthy', async () => {
   const cluster = createLocalCluster();
   const seeder = addHost(cluster, 'A', { role: 'seeder' });
   cluster.add('c').start();
   await cluster.clock.advance(5000);
   expect(seeder.messages()).toEqual(['the health of 1 host is unknown, because no report has arrived: c']);
+});
+
+test('a host that has not reported yet does not change which snapshot forms are needed', () => {
+  const prepares = healthOf();
+  const downloads = { ...prepares, preparesDisks: false };
+  expect(findSnapshotForms([prepares, undefined])).toEqual(new Set(['rawImage']));
+  expect(findSnapshotForms([downloads, undefined])).toEqual(new Set(['file']));
+  expect(findSnapshotForms([prepares, downloads])).toEqual(new Set(['file', 'rawImage']));
+  expect(findSnapshotForms([undefined])).toEqual(new Set(['file', 'rawImage']));
 });
 
 test("a host's text arrives as one short line, and its errors survive the limit on problems", async () => {

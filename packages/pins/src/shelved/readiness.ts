@@ -31,8 +31,8 @@ export interface Readiness {
 export type SnapshotForm = 'file' | 'rawImage';
 
 export interface ReadinessDeps extends SnapshotCache, GapDeps {
-  /** Queries every connected compute host for the snapshot form that it reads. */
-  readonly requestForms: (options: Abortable) => Promise<ReadonlySet<SnapshotForm>>;
+  /** The snapshot forms that the connected compute hosts read. */
+  readonly listForms: () => ReadonlySet<SnapshotForm>;
   readonly isMakingRawImage: (image: ImageRef) => boolean;
   /**
    * Unix time at which this seeder last listed the origin's images. Undefined if it never has, or if that attempt
@@ -94,15 +94,14 @@ export function createReadiness(deps: ReadinessDeps, closing: Abortable): () => 
     const snapshots = deps.snapshots();
     const forecasts: ListedForecast[] = [];
     const replicatedBases = new Set<ImageRef | undefined>();
-    let forms: ReadonlySet<SnapshotForm> | undefined;
+    const forms = deps.listForms();
     let storeBytes = 0;
     let workMs = 0;
     let beganMs = clock.now();
     for await (const group of readGroups(deps, snapshots, options)) {
-      if (group.some(dependsOnForm)) forms ??= await deps.requestForms(options);
       const read = group.map((known) => ({
         ...known,
-        needs: needsIn(forms ?? new Set(), known),
+        needs: needsIn(forms, known),
         ownPacks: ownPacksIn(known),
       }));
       for (const { snapshot, file } of group)

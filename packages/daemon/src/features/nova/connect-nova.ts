@@ -39,7 +39,6 @@ export async function connectNova(node: NovaNode): Promise<void> {
   const { url } = node.settings;
   const instancesPath = resolve(node.settings.instancesPath);
   const { writer } = disk;
-  cluster.memberReports.provide('prepares-disks', () => url !== '');
   // Register the link service even if lazy files are now disabled, because lazy files from an earlier run still need
   // it.
   lazyFiles.onComplete(novaLazyDirectory(instancesPath), createLinkService(writer, base.logger));
