@@ -58,7 +58,6 @@ export const memberChannel: Channel<Hello, MemberNotice> = {
   number: channelNumbers.members,
   update: pb.message<Hello>('Hello', {
     member: [1, memberMessage],
-    // Do not reuse field 2, in which 0.1.0 sends its time.
     isOther: [3, pb.optional(pb.bool)],
   }),
   notice: pb.message<MemberNotice>('MemberNotice', {

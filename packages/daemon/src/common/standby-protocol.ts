@@ -53,7 +53,7 @@ export const statusSchema = v.object({
   /** True if the standby is not listening and has no open connections from Nova. */
   isIdle: v.boolean(),
   /** Whether the standby has a rate-limited download in progress. */
-  wantsGrants: v.optional(v.boolean()),
+  wantsGrants: v.boolean(),
   /** The error that prevents the standby from accepting connections when it should. */
   problem: v.optional(v.string()),
   /** Undefined until a node has sent its settings. */

@@ -8,8 +8,6 @@ interface WasPublicRequest {
 }
 
 interface WasPublicAnswer {
-  /** For hosts that do not read `fingerprint`. */
-  readonly wasPublic: boolean;
   /** The public contents, if the seeder knows them. */
   readonly fingerprint?: DiskFingerprint | undefined;
 }
@@ -24,6 +22,6 @@ const fingerprint = pb.message<DiskFingerprint>('DiskFingerprint', {
 });
 
 export const wasPublicAnswer: Message<WasPublicAnswer> = pb.message<WasPublicAnswer>('WasPublicAnswer', {
-  wasPublic: [1, pb.bool],
+  // Do not reuse field 1, which build a02695764 sends.
   fingerprint: [2, pb.optional(fingerprint)],
 });

@@ -102,9 +102,9 @@ export async function servePublicHistory(deps: HistoryDeps, lifecycle: Lifecycle
     const signed = signedOf((await Promise.all(refs.map((ref) => catalog.findRecords(ref, { signal })))).flat());
     const found = await findPublic(image, signed);
     if (found && !isReused(found, signed) && !(await isReusedInGlance(found, image, { signal })))
-      return wasPublicAnswer.encode({ wasPublic: true, fingerprint: found.fingerprint });
+      return wasPublicAnswer.encode({ fingerprint: found.fingerprint });
     forget(image);
-    return wasPublicAnswer.encode({ wasPublic: false });
+    return wasPublicAnswer.encode({});
   });
   const retire: PublicHistory['retire'] = async (image, records) => {
     const signed = signedOf(records);

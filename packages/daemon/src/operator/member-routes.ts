@@ -84,11 +84,11 @@ export async function callMember(
         'CONTROL_LOST',
         `${name} did not respond within ${RESPONSE_TIMEOUT_MS / 1000} s. It may still apply the change`,
       );
-    const isOld = codesOf(cause).includes('SWARM_REFUSED');
+    const isRefused = codesOf(cause).includes('SWARM_REFUSED');
     throw new ControlError(
       'CONTROL_LOST',
-      isOld
-        ? `${name} refused the request: it runs an older version or has received too many requests`
+      isRefused
+        ? `${name} refused the request: it is starting or has received too many requests`
         : `cannot reach ${name}: ${messageOf(cause)}`,
       { cause, details: { node }, canRetry: true },
     );

@@ -140,7 +140,7 @@ async function openSettingFile(directory: string, cluster: Uint8Array, warnings:
   const open = (name: string) => openSignedFile(join(directory, name), { cluster, loss, warnings });
   const first = await open('orders.json');
   const second = await open('orders-2.json');
-  // After a downgrade, the first release would discard all of orders.json if it contained a kind that it does not know.
+  // The split is part of the stored format: after a rollback, a setting in the other file would be lost at the next write.
   const fileOf = ({ change }: ClusterSetting) => (['pause', 'resume', 'purge'].includes(change.kind) ? second : first);
   const all = new Map([...first.saved, ...second.saved].map((one) => [subjectOf(one), one]));
   const saving = createSemaphore(1);

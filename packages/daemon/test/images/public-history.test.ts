@@ -12,7 +12,6 @@ import { createPublisher } from '../../../image/test/support/publisher.ts';
 import { streamOf } from '../../../image/test/support/streams.ts';
 import { createTestNode } from '../../../image/test/support/test-node.ts';
 import { startNode } from '../../../network/test/nodes.ts';
-import { wasPublicAnswer, wasPublicRequest } from '../../src/images/public-history-messages.ts';
 import { askWasPublic, servePublicHistory } from '../../src/images/public-history.ts';
 
 const IMAGE = imageRef('image');
@@ -46,7 +45,7 @@ async function start({ role = 'seeder', directory }: { role?: 'seeder' | 'node';
     return { metadata: { ...keyOf(inGlance.privateImage), dedupScope: TENANT_SCOPE } } as GlanceListing;
   };
   const deps = { ...server, network, trust, dataDirectory, glance: { showMetadata } };
-  const { retire: noteDeletion } = await servePublicHistory(deps, lifecycle);
+  const { retire: noteDeletion, isRetired } = await servePublicHistory(deps, lifecycle);
   const asking = { network: host, swarm: { seedersFor: () => [network.peerId] }, logger: silentLogger };
   const { signal } = new AbortController();
   return {
@@ -54,12 +53,8 @@ async function start({ role = 'seeder', directory }: { role?: 'seeder' | 'node';
     dataDirectory,
     stop: () => lifecycle.close(),
     wasPublic: () => askWasPublic(asking, IMAGE, { signal }),
-    /** Returns the answer for a host that ignores fingerprints. */
-    wasIdPublic: async () => {
-      const request = wasPublicRequest.encode({ image: IMAGE });
-      return wasPublicAnswer.decode(await host.call(network.peerId, 'was-public', request, { signal, maxBytes: 1024 }))
-        .wasPublic;
-    },
+    /** Whether the seeder confirms any contents, or still remembers the ID after it was asked. */
+    wasIdPublic: async () => (await askWasPublic(asking, IMAGE, { signal })) !== undefined || isRetired(IMAGE),
     /** Signs an image and its raw image, and resolves to a function that retires both. */
     sign: async (bytes: Buffer, dedupScope: DedupScope = publicScope, signer = server.signer) => {
       const key = keyOf(bytes);

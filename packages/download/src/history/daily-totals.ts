@@ -17,19 +17,22 @@ export interface DayTotals {
   readonly bytesBySource: BytesBySource;
   /** Bytes that this host read from the Glance store. */
   readonly sentBytes: number;
-  /** A copy of `sentBytes`, without which 0.1.0 cannot read the totals during a rolling upgrade or after a rollback. */
-  readonly plainSentBytes: number;
-  /** See `Savings.requestedBytes`. 0.1.0 did not record it, so the bytes delivered on such a day count instead. */
+  /** See `Savings.requestedBytes`. Stored days can lack it, and the bytes delivered on such a day count instead. */
   readonly requestedBytes?: number | undefined;
 }
 
 export const WEEK_DAYS = 7;
 
 export const daySchema: Schema<DayTotals> = v.looseObject({
-  ...v.entriesFromList(['day', 'images', 'failed', 'sentBytes', 'plainSentBytes'], v.number()),
+  ...v.entriesFromList(['day', 'images', 'failed', 'sentBytes'], v.number()),
   bytesBySource: sourcesSchema,
   requestedBytes: v.optional(v.number()),
 });
+
+/** Returns the days as they are stored. After a rollback, build a02695764 discards a file without `plainSentBytes`. */
+export function toStoredDays(days: readonly DayTotals[]): DayTotals[] {
+  return days.map((day) => ({ ...day, plainSentBytes: day.sentBytes }));
+}
 
 /** Returns the date in this host's time zone, as days since 1970. */
 export function dayOf(wallMs: number): number {
@@ -44,7 +47,6 @@ export function sumDays(days: readonly Partial<DayTotals>[]): Omit<DayTotals, 'd
     failed: sum('failed'),
     bytesBySource: sumSources(days.flatMap((day) => day.bytesBySource ?? [])),
     sentBytes: sum('sentBytes'),
-    plainSentBytes: sum('sentBytes'),
     requestedBytes: days.reduce(
       (total, day) => total + (day.requestedBytes ?? totalOf(day.bytesBySource ?? NO_BYTES)),
       0,
@@ -63,7 +65,7 @@ interface SavedTotals {
   readonly days: readonly DayTotals[];
   /** End time of the last download included in the totals. */
   readonly untilMs: number;
-  /** The peer ID under which the totals were reported. 0.1.0 did not save it. */
+  /** The peer ID under which the totals were reported. The first format of the file lacks it. */
   readonly peer?: string | undefined;
 }
 
@@ -119,7 +121,7 @@ export function createDailyTotals({ clock, history, onChange }: DailyTotalsDeps,
         .map(whyNotShared);
       return { sinceMs, images, failed, bytesBySource, whyNotShared: reasons.findLast(Boolean) };
     },
-    saved: () => ({ days, untilMs }),
+    saved: () => ({ days: toStoredDays(days), untilMs }),
   };
 }
 

@@ -8,7 +8,15 @@
  *   history-file        persists the recent entries across restarts (`log-file`)
  *   daily-totals       sums the entries per day for the last seven days
  */
-export { createDailyTotals, dayOf, daySchema, parseSavedTotals, sumDays, WEEK_DAYS } from './daily-totals.ts';
+export {
+  createDailyTotals,
+  dayOf,
+  daySchema,
+  parseSavedTotals,
+  sumDays,
+  toStoredDays,
+  WEEK_DAYS,
+} from './daily-totals.ts';
 export type { DailyTotals, DayTotals, TotalsOfToday } from './daily-totals.ts';
 export type * from './download-port.ts';
 export { isDelivery, isFailure, notableDownloads, sourcesSchema } from './history-entry.ts';

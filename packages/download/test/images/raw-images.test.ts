@@ -76,7 +76,7 @@ test.each([false, true])(
   },
 );
 
-test('ignores a regular image that an older seeder published under a raw image name', async () => {
+test('ignores a regular image that a seeder published under a raw image name', async () => {
   const { world, seeder, node, find } = await start();
   const image = imageOf('raw-image:debian');
   await give(seeder, image);

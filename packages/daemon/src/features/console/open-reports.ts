@@ -1,5 +1,6 @@
 /** Wires up this host's reporter and the table in which the tracker stores the reports of all hosts. */
 import { join } from 'node:path';
+import { toStoredDays } from '@quarry/download/history';
 import { notableDownloads } from '@quarry/download/history';
 import { readSaved } from '@quarry/runtime';
 import type { Lifecycle } from '@quarry/runtime';
@@ -34,7 +35,8 @@ export async function openReports(
     logger.warn('lost the saved totals of offline hosts', details),
   );
   const table = createReportTable(clock, saved ?? []);
-  const save = createSaver(base, lifecycle, { path, what: 'cluster totals', content: () => table.saved() });
+  const content = (): unknown => table.saved().map((host) => ({ ...host, days: toStoredDays(host.days) }));
+  const save = createSaver(base, lifecycle, { path, what: 'cluster totals', content });
   const { days } = dailyTotals;
   const reportTotals = mayShowCluster(base)
     ? serveReports(swarm.services.tracker, { table, ownDays: days, onChange: save })

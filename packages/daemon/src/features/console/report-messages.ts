@@ -111,7 +111,7 @@ const day = pb.message<DayTotals>('DayTotals', {
   failed: [3, amount],
   bytesBySource: [4, sources],
   sentBytes: [5, amount],
-  plainSentBytes: [6, amount],
+  // Do not reuse field 6, which build a02695764 sends.
   requestedBytes: [7, pb.optional(amount)],
 });
 
@@ -183,7 +183,6 @@ export const reportChannel: Channel<HostReport, TrackerTotals> = {
     traffic: [3, pb.repeated(traffic, 2)],
     days: [4, pb.repeated(day, WEEK_DAYS)],
     progress: [5, pb.optional(progress)],
-    // Do not reuse field 6, in which the previous version sends warnings.
     transfers: [7, pb.repeated(transfer, MAX_TRANSFERS)],
     ended: [8, pb.repeated(ended, MAX_ENDED)],
   }),

@@ -11,7 +11,7 @@ import * as v from 'valibot';
 import type { HostReport, Progress, Reporter, SavedHost, Traffic } from './report-messages.ts';
 
 export interface KnownHost extends SavedHost {
-  /** Undefined if the host has disconnected, or runs a version that does not send reports. */
+  /** Undefined if the host has disconnected, or has not reported yet. */
   readonly report?: HostReport | undefined;
   readonly ended?: HostReport['ended'] | undefined;
   /** `endedMs` is a `Clock.now` timestamp. */

@@ -77,5 +77,5 @@ export async function openHistory(node: Node, lifecycle: Lifecycle): Promise<Fin
 }
 
 function reasonOf(error: unknown): string {
-  return errorCode(error) === 'SWARM_REFUSED' ? 'refused; it may run an older version' : 'no response';
+  return errorCode(error) === 'SWARM_REFUSED' ? 'refused' : 'no response';
 }

@@ -100,7 +100,7 @@ export function createSiteCheck({
     });
     if (readSite && config.watch.stores.length > 0)
       checks.push(async (options) => checkLocalStores(await readSite({}, options)));
-    // Other checks report a seeder or a Glance that does not respond. An older seeder has no such report.
+    // Other checks report a seeder or a Glance that does not respond.
     const results = checks.map((check) => within(clock, CHECK_TIMEOUT_MS, signal, check).catch(() => []));
     return (await Promise.all(results)).flat();
   };

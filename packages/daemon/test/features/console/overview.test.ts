@@ -133,7 +133,7 @@ test.each(['before', 'after'])(
   },
 );
 
-test('the savings count each day in its periods, and a day that 0.1.0 recorded by its delivered bytes', () => {
+test('the savings count each day in its periods, and a day without requested bytes by its delivered bytes', () => {
   const wallMs = Date.UTC(2027, 0, 20, 12);
   const bytesBySource = { local: 70, peer: 20, seeder: 0, origin: 10 };
   const day = (ago: number) => ({ ...sumDays([]), day: dayOf(wallMs) - ago, bytesBySource, sentBytes: 10 });
