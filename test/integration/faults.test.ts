@@ -8,7 +8,7 @@ import { startSite, type Site } from '@quarry/rig/openstack';
 import type { Finding, HealthSummary } from '@quarry/summaries';
 import { chromium } from 'playwright-core';
 import { expect, onTestFinished, test, vi } from 'vitest';
-import { CHROMIUM_LAUNCH } from '../browser/chromium-launch.ts';
+import { CHROMIUM_LAUNCH } from '../../tools/chromium-launch.ts';
 import { glancePackages } from '../glance/describe-with-glance.ts';
 import { describeWith } from '../setup/describe-with.ts';
 import { runOn, startFaultyHosts, type FaultyHosts } from './support/faulty-hosts.ts';

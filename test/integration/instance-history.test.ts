@@ -6,7 +6,7 @@ import type { DownloadExplanation, InstanceHistory, ShelvedSnapshot, UnreadySnap
 import { chromium, type Page } from 'playwright-core';
 import { expect, onTestFinished, test } from 'vitest';
 import { query } from '../../packages/daemon/src/control/control-call.ts';
-import { CHROMIUM_LAUNCH } from '../browser/chromium-launch.ts';
+import { CHROMIUM_LAUNCH } from '../../tools/chromium-launch.ts';
 import { axeViolations, showSection } from '../browser/inspect-console.ts';
 import { glancePackages } from '../glance/describe-with-glance.ts';
 import { describeWith } from '../setup/describe-with.ts';
