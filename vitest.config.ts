@@ -1,5 +1,6 @@
 import { availableParallelism } from 'node:os';
 import { defineConfig } from 'vitest/config';
+import { BaseSequencer, type TestSpecification } from 'vitest/node';
 
 // The packages export their TypeScript sources under the `source` condition, so tests need no build step.
 const conditions = ['source', 'node', 'import', 'module', 'default'];
@@ -78,13 +79,23 @@ const projects = [
     name: 'integration',
     include: ['test/integration/**/*.test.ts', ...clusters],
     exclude: [...essentials, ...month],
-    sequence: { groupOrder: 1 },
   },
-  { ...withProcesses, name: 'month', include: month, sequence: { groupOrder: 2 } },
+  { ...withProcesses, name: 'month', include: month, sequence: { groupOrder: 1 } },
 ];
+
+/** The files that take minutes. They start first, so that none of them runs alone at the end. */
+const LONGEST = /integration\/(.*oracle|benchmarks|faults|npm-install|packages|private-base|stores|storm-|unshelve\.)/;
+
+class LongestFirst extends BaseSequencer {
+  override async sort(files: TestSpecification[]): Promise<TestSpecification[]> {
+    const rankOf = ({ moduleId }: TestSpecification): number => (LONGEST.test(moduleId) ? 0 : 1);
+    return (await super.sort(files)).toSorted((a, b) => rankOf(a) - rankOf(b));
+  }
+}
 
 export default defineConfig({
   test: {
+    sequence: { sequencer: LongestFirst },
     coverage: {
       // Include sources that no test loads. Exclude the simulation and load test tools, which are not shipped.
       include: ['packages/*/src/**/*.{ts,tsx}'],

@@ -45,7 +45,7 @@ function tally(vitest: Vitest): Tally {
   return { passed, failed, missing, skippedForOtherReasons };
 }
 
-/** Creates a reporter that prints the number of completed files at every 10% of the run. */
+/** Creates a reporter that names failed tests at once, and prints the number of completed files at every 10%. */
 function createProgress(): Reporter {
   let files = 0;
   let done = 0;
@@ -54,6 +54,10 @@ function createProgress(): Reporter {
     onTestRunStart(specifications) {
       files = specifications.length;
       console.log(`Running ${files} test files ...`);
+    },
+    onTestCaseResult(test) {
+      const [error] = test.result().errors ?? [];
+      if (error) console.log(`  failed: ${test.module.relativeModuleId} > ${test.name}: ${error.message.slice(0, 500)}`);
     },
     onTestModuleEnd(module) {
       const step = (count: number): number => Math.floor(count / files / PROGRESS_STEP);
