@@ -10,7 +10,8 @@ import { basename, dirname, join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { promisify } from 'node:util';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
-import { makeDeb, makeRpm } from '../../tools/package/main.ts';
+import { version as ownVersion } from '../../packages/daemon/src/version.ts';
+import { makePackages } from '../../tools/package/main.ts';
 import { completeRelease } from '../../tools/package/release.ts';
 import { findRuntime } from '../../tools/package/runtime.ts';
 import { sha256 } from '../../tools/package/sbom.ts';
@@ -25,6 +26,8 @@ const missing = [
   ...(process.getuid?.() === 0 ? [] : ['root']),
 ];
 
+const FAST = { isCompressed: false };
+
 const SYSTEMCTL = `#!/bin/sh
 case $1 in
   is-*) [ "$3" = quarry-node.service ] ;;
@@ -34,12 +37,13 @@ esac
 
 let directory: string;
 let deb: string;
+let rpmFile: string;
 let cleanSystem: Promise<CleanSystem>;
 beforeAll(async () => {
   directory = await mkdtemp(join(tmpdir(), 'quarry-deb-test-'));
   cleanSystem = createSystem(join(directory, 'system'));
   cleanSystem.catch(() => {}); // reported by the test that awaits it
-  deb = await makeDeb(join(directory, 'one'), { isSmall: false });
+  [deb, rpmFile] = await makePackages(join(directory, 'one'), ['deb', 'rpm'], FAST);
 });
 const running = new Set<ChildProcess>();
 afterAll(async () => {
@@ -54,20 +58,17 @@ afterAll(async () => {
 
 describeIf(missing, 'distribution packages', () => {
   test('builds byte-identical packages again under a strict umask', async () => {
-    const build = async (name: string): Promise<string[]> => [
-      await makeRpm(join(directory, name), { isSmall: false }),
-      makeWheel(join(directory, name)),
-    ];
-    const usual = [deb, ...(await build('usual'))];
+    const usual = [deb, rpmFile, makeWheel(join(directory, 'usual'))];
     const umask = process.umask(0o077);
     onTestFinished(() => void process.umask(umask));
-    const strict = [await makeDeb(join(directory, 'strict'), { isSmall: false }), ...(await build('strict'))];
+    const again = join(directory, 'strict');
+    const strict = [...(await makePackages(again, ['deb', 'rpm'], FAST)), makeWheel(again)];
     expect(strict.map(sha256)).toEqual(usual.map(sha256));
   });
 
   test('releases the packages with checksums, an SBOM and the licenses of their components', async () => {
     const [release, files] = [dirname(deb), join(directory, 'unpacked')];
-    const [, , sbom = ''] = completeRelease(deb, await makeRpm(release, { isSmall: false }));
+    const [, , sbom = ''] = completeRelease(deb, rpmFile);
     const { stdout: checked } = await run('sha256sum', ['--strict', '-c', 'SHA256SUMS'], { cwd: release });
     expect(checked.match(/: OK$/gm)).toHaveLength(readdirSync(release).length - 1);
 
@@ -108,11 +109,13 @@ describeIf(missing, 'distribution packages', () => {
 
   test('passes lintian without errors', async () => {
     // Skip the spelling check, which never reports an error but takes half of the total time because it scans all of
-    // Node.js.
+    // Node.js. Only the packages for tests are uncompressed.
     const args = [
       '--allow-root',
       '--dont-check-part',
       'binaries/spelling',
+      '--suppress-tags',
+      'uses-no-compression-for-control-tarball,uses-no-compression-for-data-tarball',
       '--fail-on',
       'none',
       '--tag-display-limit',
@@ -150,6 +153,16 @@ describeIf(missing, 'distribution packages', () => {
       ]),
     );
     expect(await system.run('quarry', '--version')).toMatch(/^\d+\.\d+\.\d+\+\d{14}\n$/);
+
+    const nodeBuild = ['-p', 'JSON.stringify([process.versions, process.config])'];
+    expect(await system.run('/usr/lib/quarry/bin/node', ...nodeBuild)).toBe(
+      (await run(process.execPath, nodeBuild)).stdout,
+    );
+    // No unit may depend on a checkout or on the host's Node.js.
+    const commands = await system.run('sh', '-c', 'grep -h ^Exec /usr/lib/systemd/system/quarry*');
+    expect(new Set(commands.match(/[\w/.]*node(?= (--\S+ )*\S+[.]mjs)|\S+[.]mjs/g))).toEqual(
+      new Set(['/usr/lib/quarry/bin/node', '/usr/lib/quarry/quarry.mjs']),
+    );
 
     await system.run('quarry', 'key', '/etc/quarry/cluster.key');
     await system.run('chown', 'quarry:quarry', '/etc/quarry/cluster.key');
@@ -199,12 +212,12 @@ describeIf(missing, 'distribution packages', () => {
     const system = await cleanSystem;
     const rpm = async (...argv: readonly string[]): Promise<string> =>
       (await run('rpm', ['--root', system.root, '--dbpath', '/var/lib/rpm', ...argv])).stdout;
-    const [older, newer] = [await makeRpmAt(1_700_000_000), await makeRpmAt(1_800_000_000)];
+    const [older, newer] = [await makeRpmAt(1_700_000_000), rpmFile];
     const settings = '/etc/quarry/quarry.toml';
 
     // The dependencies use Rocky Linux package names, but this system is Debian.
     await rpm('--install', '--nodeps', older);
-    expect(await system.run('quarry', '--version')).toMatch(/\+20231114221320\n$/);
+    expect(await system.run('quarry', '--version')).toBe(`${ownVersion}+20231114221320\n`);
     expect(await system.run('stat', '-c', '%U %a', '/var/lib/quarry')).toBe('quarry 700\n');
     expect(await rpm('--query', '--requires', 'quarry')).toMatch(/glibc >= 2\.28\n[^]*libatomic/);
     const files = (await rpm('--query', '--list', 'quarry')).split('\n');
@@ -215,7 +228,9 @@ describeIf(missing, 'distribution packages', () => {
 
     await system.write(settings, '[node]\nzone = "rack-1"\n');
     await rpm('--upgrade', '--nodeps', newer);
-    expect(await system.run('quarry', '--version')).toMatch(/\+20270115080000\n$/);
+    expect(await system.run('quarry', '--version')).toBe(
+      await rpm('--query', '--queryformat', '%{VERSION}\n', '--package', newer),
+    );
     expect(system.read(settings)).toContain('rack-1');
 
     await system.write('/var/lib/quarry/identity', 'kept');
@@ -241,8 +256,8 @@ describeIf(missing, 'distribution packages', () => {
     const names = readdirSync(units).filter((name) => /[.](?:service|socket|slice|timer)$/.test(name));
     const all = names.map((name) => join(units, name));
     const services = all.filter((unit) => unit.endsWith('.service'));
-    // systemd-analyze also checks that the executable exists.
-    await run('sed', ['-i', `s|^ExecStart=[^ ]*|ExecStart=${process.execPath}|`, ...services]);
+    // systemd-analyze also checks that the executable exists, and this Node.js may be outside its search path.
+    await run('sed', ['-i', `s|^ExecStart=node |ExecStart=${process.execPath} |`, ...services]);
     // systemd-analyze also reports on this machine's other units, so filter its output.
     const { stderr } = await run('systemd-analyze', ['verify', '--man=no', ...all]);
     expect(stderr.split('\n').filter((line) => line.includes('quarry'))).toEqual([]);
@@ -260,7 +275,7 @@ describeIf(missing, 'distribution packages', () => {
 async function makeRpmAt(epoch: number): Promise<string> {
   process.env.SOURCE_DATE_EPOCH = String(epoch);
   try {
-    return await makeRpm(join(directory, 'rpm'), { isSmall: false });
+    return (await makePackages(join(directory, 'rpm'), ['rpm'], FAST))[0];
   } finally {
     delete process.env.SOURCE_DATE_EPOCH;
   }

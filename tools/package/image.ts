@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
 import { buildImage, findEngine } from './build-image.ts';
-import { makeDeb } from './main.ts';
+import { makePackages } from './main.ts';
 import { checkRuntime } from './runtime.ts';
 
 const USAGE = `Usage: npm run image -- [OPTION...]
@@ -32,4 +32,4 @@ const { tag, base, package: given } = readOptions();
 const engine = findEngine();
 if (given === undefined) checkRuntime();
 using directory = mkdtempDisposableSync(join(tmpdir(), 'quarry-deb-'));
-buildImage(engine, given ?? (await makeDeb(directory.path, { isSmall: false })), tag, base);
+buildImage(engine, given ?? (await makePackages(directory.path, ['deb'], { isCompressed: false }))[0], tag, base);

@@ -1,6 +1,6 @@
 import { execFileSync } from 'node:child_process';
 import { createHash } from 'node:crypto';
-import { cpSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, renameSync, rmSync, statSync } from 'node:fs';
+import { cpSync, mkdirSync, mkdtempDisposableSync, readdirSync, readFileSync, renameSync, statSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, relative, resolve } from 'node:path';
 import {
@@ -14,34 +14,54 @@ import {
 } from './control-files.ts';
 import { normalizeModes } from './normalize-modes.ts';
 import { checkRuntime } from './runtime.ts';
-import { filesBelow, root, withStagedFiles, write, zip } from './stage-files.ts';
+import { filesBelow, root, type StagedFiles, withStagedFiles, write, zip } from './stage-files.ts';
+
+const PACKERS = { deb: packDeb, rpm: packRpm };
+
+/**
+ * Builds a package of each format in `directory`, and returns their paths in the same order. Requires dpkg-deb or
+ * rpmbuild. `isCompressed: false` is for packages that are installed on the spot, and takes seconds instead of a minute.
+ */
+export function makePackages<const Formats extends readonly (keyof typeof PACKERS)[]>(
+  directory: string,
+  formats: Formats,
+  { isCompressed = true } = {},
+): Promise<{ readonly [Index in keyof Formats]: string }> {
+  mkdirSync(directory, { recursive: true });
+  return withStagedFiles(
+    (staged) =>
+      formats.map((format) => {
+        // Each format adds and moves files, so it gets its own tree of hard links.
+        using tree = mkdtempDisposableSync(`${staged.directory}-`);
+        execFileSync('cp', ['--archive', '--link', `${staged.directory}/.`, tree.path]);
+        return PACKERS[format]({ ...staged, directory: tree.path }, directory, isCompressed);
+      }) as { readonly [Index in keyof Formats]: string },
+  );
+}
 
 const debArchitectures: Readonly<Record<string, string>> = { x64: 'amd64', arm64: 'arm64' };
 
-/**
- * Builds quarry_<version>_<architecture>.deb in `directory` and returns its path. Requires dpkg-deb. `isSmall: false`
- * selects faster compression, which takes seconds instead of a minute.
- */
-export function makeDeb(directory: string, { isSmall = true } = {}): Promise<string> {
-  return withStagedFiles(({ directory: stage, version, date, environment }) => {
-    zip(join(stage, 'usr/share/doc/quarry/changelog.gz'), changelog(version, date));
-    write(join(stage, 'usr/share/lintian/overrides/quarry'), overrides);
-    const files = filesBelow(stage);
-    const installedKib = Math.ceil(files.reduce((sum, file) => sum + statSync(join(stage, file)).size, 0) / 1024);
-    const architecture = debArchitectures[process.arch] ?? process.arch;
-    for (const [name, text] of Object.entries(controlFiles({ version, architecture, installedKib })))
-      write(join(stage, 'DEBIAN', name), text, text.startsWith('#!') ? 0o755 : 0o644);
-    write(join(stage, 'DEBIAN/md5sums'), files.map((file) => `${md5(join(stage, file))}  ${file}\n`).join(''));
-    normalizeModes(stage);
-    mkdirSync(directory, { recursive: true });
-    const path = join(directory, `quarry_${version}_${architecture}.deb`);
-    const compression = isSmall ? ['-Zxz', '-z6'] : ['-Zgzip', '-z1'];
-    execFileSync('dpkg-deb', ['--root-owner-group', ...compression, '--build', stage, path], {
-      env: environment,
-      stdio: ['ignore', 'ignore', 'inherit'],
-    });
-    return path;
+function packDeb(
+  { directory: stage, version, date, environment }: StagedFiles,
+  directory: string,
+  isCompressed: boolean,
+): string {
+  zip(join(stage, 'usr/share/doc/quarry/changelog.gz'), changelog(version, date));
+  write(join(stage, 'usr/share/lintian/overrides/quarry'), overrides);
+  const files = filesBelow(stage);
+  const installedKib = Math.ceil(files.reduce((sum, file) => sum + statSync(join(stage, file)).size, 0) / 1024);
+  const architecture = debArchitectures[process.arch] ?? process.arch;
+  for (const [name, text] of Object.entries(controlFiles({ version, architecture, installedKib })))
+    write(join(stage, 'DEBIAN', name), text, text.startsWith('#!') ? 0o755 : 0o644);
+  write(join(stage, 'DEBIAN/md5sums'), files.map((file) => `${md5(join(stage, file))}  ${file}\n`).join(''));
+  normalizeModes(stage);
+  const path = join(directory, `quarry_${version}_${architecture}.deb`);
+  const compression = isCompressed ? ['-Zxz', '-z6'] : ['-Znone'];
+  execFileSync('dpkg-deb', ['--root-owner-group', ...compression, '--build', stage, path], {
+    env: environment,
+    stdio: ['ignore', 'ignore', 'inherit'],
   });
+  return path;
 }
 
 const overrides = `# Upstream Node.js binary: no Debian release ships the version that Quarry is tested with
@@ -65,49 +85,42 @@ function md5(path: string): string {
 
 const rpmArchitectures: Readonly<Record<string, string>> = { x64: 'x86_64', arm64: 'aarch64' };
 
-/**
- * Builds quarry-<version>-1.<architecture>.rpm in `directory` and returns its path. Requires rpmbuild. `isSmall: false`
- * selects faster compression, which takes seconds instead of a minute.
- */
-export function makeRpm(directory: string, { isSmall = true } = {}): Promise<string> {
-  return withStagedFiles(({ directory: stage, version, environment }) => {
-    const architecture = rpmArchitectures[process.arch] ?? process.arch;
-    const work = mkdtempSync(join(tmpdir(), 'quarry-rpm-'));
-    try {
-      // Rocky Linux uses a different directory for zsh completions.
-      renameSync(join(stage, 'usr/share/zsh/vendor-completions'), join(stage, 'usr/share/zsh/site-functions'));
-      const licensePath = 'usr/share/licenses/quarry/LICENSE';
-      mkdirSync(join(stage, licensePath, '..'), { recursive: true });
-      cpSync(join(root, 'LICENSE'), join(stage, licensePath));
-      normalizeModes(stage);
-      const spec = join(work, 'quarry.spec');
-      write(spec, specFile(stage, version, isSmall));
-      mkdirSync(directory, { recursive: true });
-      const defines = { _topdir: work, _rpmdir: directory, _rpmfilename: '%{name}-%{version}-%{release}.%{arch}.rpm' };
-      const args = Object.entries(defines).flatMap(([name, value]) => ['--define', `${name} ${value}`]);
-      execFileSync('rpmbuild', ['-bb', '--quiet', '--target', architecture, ...args, spec], {
-        env: environment,
-        stdio: ['ignore', 'ignore', 'inherit'],
-      });
-      return join(directory, `quarry-${version}-1.${architecture}.rpm`);
-    } finally {
-      rmSync(work, { recursive: true, force: true });
-    }
+function packRpm(
+  { directory: stage, version, environment }: StagedFiles,
+  directory: string,
+  isCompressed: boolean,
+): string {
+  const architecture = rpmArchitectures[process.arch] ?? process.arch;
+  using work = mkdtempDisposableSync(join(tmpdir(), 'quarry-rpm-'));
+  // Rocky Linux uses a different directory for zsh completions.
+  renameSync(join(stage, 'usr/share/zsh/vendor-completions'), join(stage, 'usr/share/zsh/site-functions'));
+  const licensePath = 'usr/share/licenses/quarry/LICENSE';
+  mkdirSync(join(stage, licensePath, '..'), { recursive: true });
+  cpSync(join(root, 'LICENSE'), join(stage, licensePath));
+  normalizeModes(stage);
+  const spec = join(work.path, 'quarry.spec');
+  write(spec, specFile(stage, version, isCompressed));
+  const defines = { _topdir: work.path, _rpmdir: directory, _rpmfilename: '%{name}-%{version}-%{release}.%{arch}.rpm' };
+  const args = Object.entries(defines).flatMap(([name, value]) => ['--define', `${name} ${value}`]);
+  execFileSync('rpmbuild', ['-bb', '--quiet', '--target', architecture, ...args, spec], {
+    env: environment,
+    stdio: ['ignore', 'ignore', 'inherit'],
   });
+  return join(directory, `quarry-${version}-1.${architecture}.rpm`);
 }
 
 /**
  * Generates the RPM spec. The files are already staged, so rpmbuild only copies them. Dependencies use the package
  * names of Rocky Linux 9.
  */
-function specFile(stage: string, version: string, isSmall: boolean): string {
+function specFile(stage: string, version: string, isCompressed: boolean): string {
   return `%global debug_package %{nil}
 %global __os_install_post %{nil}
 %global _build_id_links none
 %global _buildhost localhost
 %global use_source_date_epoch_as_buildtime 1
 %global clamp_mtime_to_source_date_epoch 1
-%global _binary_payload ${isSmall ? 'w12.zstdio' : 'w1.zstdio'}
+%global _binary_payload ${isCompressed ? 'w12.zstdio' : 'w.ufdio'}
 
 Name: quarry
 Version: ${version}
@@ -169,8 +182,8 @@ if (import.meta.main) {
   const [kind, directory = join(root, 'deploy/dist'), option] = process.argv.slice(2);
   checkRuntime();
   console.error('Building the package. This takes a minute or two.');
-  const path = await (kind === 'rpm'
-    ? makeRpm(resolve(directory))
-    : makeDeb(resolve(directory), { isSmall: option !== '--fast' }));
+  const [path] = await makePackages(resolve(directory), [kind === 'rpm' ? 'rpm' : 'deb'], {
+    isCompressed: option !== '--fast',
+  });
   console.log(`${relative(process.cwd(), path)}: ${(statSync(path).size / 2 ** 20).toFixed(1)} MiB`);
 }

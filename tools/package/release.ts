@@ -4,7 +4,7 @@ import { rmSync } from 'node:fs';
 import { basename, dirname, join, relative, resolve } from 'node:path';
 import { parseArgs } from 'node:util';
 import { buildImage, findEngine } from './build-image.ts';
-import { makeDeb, makeRpm } from './main.ts';
+import { makePackages } from './main.ts';
 import { checkRuntime } from './runtime.ts';
 import { SBOM_PATH, sha256 } from './sbom.ts';
 import { root, write } from './stage-files.ts';
@@ -68,8 +68,7 @@ if (import.meta.main) {
     process.exit(1);
   }
   const directory = resolve(positionals[0] ?? join(root, 'deploy/dist'));
-  const deb = await makeDeb(directory);
-  const rpm = await makeRpm(directory);
+  const [deb, rpm] = await makePackages(directory, ['deb', 'rpm']);
   const archives = image ? [saveImage(image.engine, deb, image.base)] : [];
   for (const file of completeRelease(deb, rpm, ...archives)) console.log(relative(process.cwd(), file));
 }

@@ -2,10 +2,9 @@
 import { execFileSync } from 'node:child_process';
 import {
   chmodSync,
-  cpSync,
   existsSync,
   mkdirSync,
-  mkdtempSync,
+  mkdtempDisposableSync,
   readdirSync,
   readFileSync,
   rmSync,
@@ -71,13 +70,9 @@ export async function withStagedFiles<T>(use: (staged: StagedFiles) => T): Promi
   const epoch = process.env.SOURCE_DATE_EPOCH ?? git('log', '-1', '--format=%ct');
   const date = new Date(Number(epoch) * 1000);
   const version = versionAt(date);
-  const directory = mkdtempSync(join(tmpdir(), 'quarry-package-'));
-  try {
-    await stageFiles(directory, runtime, date, version);
-    return use({ directory, version, date, environment: { ...process.env, SOURCE_DATE_EPOCH: epoch } });
-  } finally {
-    rmSync(directory, { recursive: true, force: true });
-  }
+  using stage = mkdtempDisposableSync(join(tmpdir(), 'quarry-package-'));
+  await stageFiles(stage.path, runtime, date, version);
+  return use({ directory: stage.path, version, date, environment: { ...process.env, SOURCE_DATE_EPOCH: epoch } });
 }
 
 /** Appends the commit time to the version, because apt upgrades by version only and many commits share a release. */
@@ -104,7 +99,7 @@ async function stageFiles(stage: string, runtime: Runtime, date: Date, version: 
     .join('\n');
   write(
     join(stage, 'usr/bin/quarry'),
-    `#!/bin/sh\n${environment}\nexec /usr/lib/quarry/bin/node --disable-warning=ExperimentalWarning /usr/lib/quarry/quarry.mjs "$@"\n`,
+    `#!/bin/sh\n${environment}\nexec /usr/lib/quarry/bin/node /usr/lib/quarry/quarry.mjs "$@"\n`,
     0o755,
   );
   for (const unit of readdirSync(join(root, 'deploy/systemd')).filter((name) =>
@@ -187,9 +182,7 @@ function copyModule(path: string, to: string): void {
 
 function copyStripped(from: string, to: string, mode: number): void {
   mkdirSync(dirname(to), { recursive: true });
-  cpSync(from, to);
-  chmodSync(to, 0o755);
-  execFileSync('strip', ['--strip-unneeded', '--remove-section=.comment', '--remove-section=.note', to]);
+  execFileSync('strip', ['--strip-unneeded', '--remove-section=.comment', '--remove-section=.note', '-o', to, from]);
   chmodSync(to, mode);
 }
 
