@@ -44,14 +44,14 @@ function readJson(path) {
 }
 
 /** Returns whether the contents of node_modules match package-lock.json. */
-export function isInstalled(root) {
+export function isInstalled(root, { needsDevTools = true } = {}) {
   const wanted = readJson(join(root, 'package-lock.json'))?.packages;
   const present = readJson(join(root, 'node_modules', '.package-lock.json'))?.packages;
   if (wanted === undefined || present === undefined) return false;
-  return Object.entries(wanted).every(([path, { version, integrity, link, optional, peer }]) => {
+  return Object.entries(wanted).every(([path, { version, integrity, link, optional, peer, dev, devOptional }]) => {
     if (!path.startsWith('node_modules/') && !path.includes('/node_modules/')) return true; // workspace
     const found = present[path];
-    if (found === undefined) return optional === true || peer === true;
+    if (found === undefined) return Boolean(optional || peer || (!needsDevTools && (dev || devOptional)));
     return link === found.link && version === found.version && integrity === found.integrity;
   });
 }
@@ -140,13 +140,15 @@ const CAUSES = [
   ],
 ];
 
-function runNpmCi(root) {
+function runNpmCi(root, needsDevTools) {
   const npm = process.env.npm_execpath?.endsWith('npm-cli.js') ? [process.execPath, process.env.npm_execpath] : ['npm'];
   const [command, ...leading] = npm;
   return new Promise((resolve, reject) => {
     // Redirect all npm output to stderr, so that stdout contains only the output of the task that runs next.
-    const child = spawn(command, [...leading, ...NPM_CI], {
+    const child = spawn(command, [...leading, ...NPM_CI, needsDevTools ? '--include=dev' : '--omit=dev'], {
       cwd: root,
+      // When npm prepares a git dependency, it passes on `--include=dev`, which would override `--omit`.
+      env: { ...process.env, npm_config_include: undefined },
       stdio: ['ignore', 'pipe', 'pipe'],
     });
     const signals = ['SIGINT', 'SIGTERM', 'SIGHUP'];
@@ -191,13 +193,13 @@ function runNpmCi(root) {
   });
 }
 
-export async function ensureInstalled(root) {
-  if (isInstalled(root)) return;
+export async function ensureInstalled(root, { needsDevTools = true } = {}) {
+  if (isInstalled(root, { needsDevTools })) return;
   const unlock = await lockInstallation(root);
   try {
-    if (isInstalled(root)) return; // another process installed them while we waited
+    if (isInstalled(root, { needsDevTools })) return; // another process installed them while we waited
     console.error('Installing the dependencies into node_modules (npm ci) ...');
-    await runNpmCi(root);
+    await runNpmCi(root, needsDevTools);
   } finally {
     unlock();
   }

@@ -137,7 +137,8 @@ async function main([name, ...args]) {
     console.error(`npm consumed the option --${consumed}. Put "--" before the arguments: npm run ${name} -- ...`);
     return 2;
   }
-  await ensureInstalled(root);
+  // npm runs `prepare` when it installs Quarry from git, where the test and lint tools would be most of the download.
+  await ensureInstalled(root, { needsDevTools: name !== 'prepare' });
   // npm prefers a `node` in node_modules/.bin, which the installation has just deleted if the checkout was outdated.
   if (!existsSync(process.execPath)) return await runTask('node', process.argv.slice(1), {});
   // npm changes the working directory to the project root. INIT_CWD is the directory where the user ran npm.
