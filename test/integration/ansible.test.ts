@@ -11,6 +11,11 @@ import { showJoinToken } from '../../packages/daemon/src/control/control-api.ts'
 import { describeWith } from '../setup/describe-with.ts';
 
 const playbook = resolve(import.meta.dirname, '../../deploy/ansible/site.yml');
+const env = {
+  ...process.env,
+  ANSIBLE_CONFIG: join(import.meta.dirname, 'support/ansible.cfg'),
+  ANSIBLE_STDOUT_CALLBACK: 'default',
+};
 
 /** Creates a local host whose `quarry` command uses the given data directory, and returns its inventory line. */
 async function addHost(name: string, dataDirectory: string): Promise<string> {
@@ -46,7 +51,7 @@ describeWith(['ansible-core'], 'the Ansible role', () => {
       const { stdout } = await promisify(execFile)(
         '/usr/bin/ansible-playbook',
         ['--check', '-i', inventory, '-e', JSON.stringify(variables), playbook],
-        { env: { ...process.env, ANSIBLE_LOCALHOST_WARNING: 'false', ANSIBLE_STDOUT_CALLBACK: 'default' } },
+        { env },
       );
       expect(stdout).toMatch(/failed=0/);
       expect(stdout).toContain('Write the settings');
@@ -85,7 +90,6 @@ describeWith(['ansible-core'], 'the Ansible role', () => {
         JSON.stringify([{ hosts: 'node', gather_facts: false, tasks: [...tasks, end] }]),
       );
       const args = ['-i', path('inventory'), '-e', `quarry_config_directory=${cluster.root}`, path('play.yml')];
-      const env = { ...process.env, ANSIBLE_NOCOLOR: 'true', ANSIBLE_STDOUT_CALLBACK: 'default' };
       return (await promisify(execFile)('/usr/bin/ansible-playbook', args, { env })).stdout;
     };
 

@@ -1,4 +1,5 @@
 // Tests the bundle, which is what hosts run, rather than the sources.
+import { spawnSync } from 'node:child_process';
 import { createHash, randomBytes } from 'node:crypto';
 import { readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -16,6 +17,7 @@ import { version } from '../../packages/daemon/src/version.ts';
 import { imageOfBytes, startSmallGlance } from './support/small-glance.ts';
 import { fetchImage } from '../../packages/daemon/src/features/fetch/fetch-image.ts';
 import { showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
+import { pretendNodeVersion } from '../setup/pretend-node-version.ts';
 
 const MIB = 2 ** 20;
 
@@ -29,6 +31,15 @@ test('the bundle prints its version and help', async () => {
   expect(await runQuarry(['--version'], { script })).toMatchObject({ code: 0, out: `${version}\n` });
   const help = await runQuarry(['--help'], { script });
   expect(help).toMatchObject({ code: 0, out: expect.stringContaining('fetch') });
+});
+
+test.runIf(script !== mainScript)('the bundle prints one line on an older Node.js', () => {
+  const args = [pretendNodeVersion('24.0.0'), script, '--version'];
+  expect(spawnSync(process.execPath, args, { encoding: 'utf8' })).toMatchObject({
+    status: 1,
+    stdout: '',
+    stderr: expect.stringMatching(/^Quarry requires Node.js 26 .* 24.0.0.\n$/),
+  });
 });
 
 test('a bundled node downloads an image from a bundled seeder and verifies its hash on a separate thread', async () => {
