@@ -11,7 +11,8 @@ function pageNameOf(path: string): string {
 
 function markdownOf(path: string, { files, read }: Repository): string {
   if (path.endsWith('.md')) return read(path).replaceAll(/^<!--.*?-->/gms, '');
-  const head = `---\nsearch: false\naside: false\nnext: false\n---\n# \`${path}\`\n\n`;
+  // Nine in ten pages are of this kind, and rendering the sidebar for each would slow down the build.
+  const head = `---\nsearch: false\nsidebar: false\naside: false\nnext: false\n---\n# \`${path}\`\n\n`;
   const fence = '`'.repeat(8);
   if (files.includes(path)) return `${head}${fence}text\n${read(path).trimEnd()}\n${fence}\n`;
   const inside = files.filter((file) => file.startsWith(`${path}/`));
