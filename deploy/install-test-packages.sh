@@ -52,13 +52,23 @@ if [ "$(id -u)" -ne 0 ]; then
   exit 1
 fi
 
+undo=
+trap 'eval "$undo"' EXIT
+
 # Debian's maintainer scripts start the services they install, unless policy-rc.d exits with 101. If the host already
 # has a policy-rc.d, leave it in effect.
 policy=/usr/sbin/policy-rc.d
 if [ ! -e "$policy" ]; then
   printf '#!/bin/sh\nexit 101\n' >"$policy"
   chmod 755 "$policy"
-  trap 'rm -f "$policy"' EXIT
+  undo+="rm -f $policy;"
+fi
+
+# Indexing the new man pages takes a seventh of the installation's time, so leave it to man-db's daily job.
+index_flag=/var/lib/man-db/auto-update
+if [ -e "$index_flag" ]; then
+  undo+="touch $index_flag;"
+  rm "$index_flag"
 fi
 
 log=$(mktemp)
