@@ -1,8 +1,8 @@
 // Builds the previous release for upgrade tests, from the commit in test/previous-build.txt. `node
 // tools/previous-build.ts` prints the path of the resulting .deb.
 import { execFile } from 'node:child_process';
-import { existsSync, globSync, readFileSync } from 'node:fs';
-import { copyFile, mkdir, mkdtemp, readdir, rename, rm, symlink, writeFile } from 'node:fs/promises';
+import { existsSync, readFileSync } from 'node:fs';
+import { mkdir, mkdtemp, readdir, rename, rm, symlink } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { dirname, join, resolve } from 'node:path';
 import { promisify } from 'node:util';
@@ -51,7 +51,7 @@ async function build(
   try {
     await exportSources(commit, source);
     // A package's files are looked up in the lock file by their real paths, so they cannot be links.
-    await (kind === 'deb' ? npm('ci', source) : addLibraries(source));
+    await (kind === 'deb' ? installLibraries(source) : addLibraries(source));
     const env = { ...process.env, SOURCE_DATE_EPOCH: await git('log', '-1', '--format=%ct', commit) };
     await run(process.execPath, ['--conditions=source', script, ...before, output, ...after], { cwd: source, env });
     await rename(output, cached).catch((error: unknown) => existsSync(cached) || Promise.reject(error));
@@ -73,32 +73,26 @@ function manifestIn(directory: string): { version?: string; dependencies?: Recor
 }
 
 /**
- * Populates node_modules with the previous build's workspace packages and this checkout's libraries. Only the libraries
- * that this checkout has changed or dropped are installed, as the previous build's lock file specifies them.
+ * Populates node_modules with the previous build's workspace packages and this checkout's libraries. Falls back to `npm
+ * ci` if this checkout has changed or dropped a library that those packages depend on.
  */
 async function addLibraries(source: string): Promise<void> {
-  const [own, to, changed] = [join(root, 'node_modules'), join(source, 'node_modules'), join(source, 'changed')];
+  const [from, to] = [join(root, 'node_modules'), join(source, 'node_modules')];
   const workspaces = await readdir(join(source, 'packages'));
-  const missing = workspaces
-    .flatMap((name) => Object.entries(manifestIn(join(source, 'packages', name)).dependencies ?? {}))
-    .filter(([name, wanted]) => !name.startsWith('@quarry/') && manifestIn(join(own, name)).version !== wanted);
-  const links = new Map(globSync(['[!@]*', '@*/*'], { cwd: own }).map((name) => [name, join(own, name)]));
-  if (missing.length > 0) {
-    await mkdir(changed);
-    await writeFile(join(changed, 'package.json'), JSON.stringify({ dependencies: Object.fromEntries(missing) }));
-    await copyFile(join(source, 'package-lock.json'), join(changed, 'package-lock.json'));
-    await npm('install', changed);
-    for (const [name] of missing) links.set(name, join(changed, 'node_modules', name));
-  }
-  for (const name of workspaces) links.set(`@quarry/${name}`, join(source, 'packages', name));
-  for (const [name, target] of links) {
-    await mkdir(dirname(join(to, name)), { recursive: true });
-    await symlink(target, join(to, name));
-  }
+  const isInstalled = ([name, wanted]: [string, string]): boolean =>
+    name.startsWith('@quarry/') || manifestIn(join(from, name)).version === wanted;
+  const needed = workspaces.flatMap((name) =>
+    Object.entries(manifestIn(join(source, 'packages', name)).dependencies ?? {}),
+  );
+  if (!needed.every(isInstalled)) return await installLibraries(source);
+  await mkdir(join(to, '@quarry'), { recursive: true });
+  for (const name of await readdir(from))
+    if (name !== '@quarry' && !name.startsWith('.')) await symlink(join(from, name), join(to, name));
+  for (const name of workspaces) await symlink(join(source, 'packages', name), join(to, '@quarry', name));
 }
 
-async function npm(command: 'ci' | 'install', cwd: string): Promise<void> {
-  await run('npm', [command, '--ignore-scripts', '--no-audit', '--no-fund'], { cwd });
+async function installLibraries(source: string): Promise<void> {
+  await run('npm', ['ci', '--ignore-scripts', '--no-audit'], { cwd: source });
 }
 
 async function git(...args: readonly string[]): Promise<string> {
