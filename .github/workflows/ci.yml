@@ -19,10 +19,10 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 20
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/setup-node@v4
+      - uses: actions/setup-node@v7
         with:
           node-version-file: .node-version
       - name: Install ShellCheck, and qemu-img for the tests of the disk writer
@@ -46,11 +46,11 @@ jobs:
           rm -f /etc/dpkg/dpkg.cfg.d/docker
           apt-get update
           apt-get install -y --no-install-recommends ca-certificates git iproute2 kmod procps python3 xz-utils
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # a test builds an earlier commit
           persist-credentials: false
-      - uses: actions/setup-node@v4
+      - uses: actions/setup-node@v7
         with:
           node-version-file: .node-version
       - run: .ci/run
