@@ -86,8 +86,9 @@ check_machine() {
 # step NAME LIMIT_SECONDS FUNCTION...: runs a function in its own cgroup and prints a one-line result.
 # The function runs in the background because bash defers traps until a foreground command exits.
 step() {
-  local name=$1 limit=$2 log=$CLOUD/logs/$1.log start=$SECONDS status=0 result
+  local name=$1 limit=$2 log=$CLOUD/logs/$1.log start=$SECONDS status=0 result cpu
   mkdir -p "$CGROUP/step"
+  cpu=$(cpu_seconds)
   timeout --foreground "$limit" "$HERE/lib/step.sh" "${@:3}" > "$log" 2>&1 < /dev/null {lock}>&- &
   wait $! || status=$?
   kill_cgroup step
@@ -97,7 +98,7 @@ step() {
     124) result=TIMEOUT ;;
     *) result=FAILED ;;
   esac
-  printf '%-8s %-36s %4d s\n' "$result" "$name" $((SECONDS - start))
+  printf '%-8s %-36s %4d s %4d CPU s\n' "$result" "$name" $((SECONDS - start)) $(($(cpu_seconds) - cpu))
   if [ "$status" != 0 ]; then
     { tail -n 40 "$log"; recent_errors "$((SECONDS - start))"; } | cut -c1-300 | sed 's/^/         /'
   fi

@@ -44,6 +44,9 @@ layout_of() { if is_kolla "$1"; then echo kolla; else echo packages; fi; }
 nova_directory() { if is_kolla "$1"; then echo /etc/kolla/nova; else echo /etc/nova; fi; }
 nova_user() { on "$1" stat -c %u /var/lib/nova/instances; }
 
+# Prints the CPU time that the hosts and all steps have used so far.
+cpu_seconds() { awk '$1 == "usage_usec" { printf "%d", $2 / 1e6 }' "$CGROUP/cpu.stat"; }
+
 is_populated() { grep -qs 'populated 1' "$CGROUP/$1/cgroup.events"; }
 is_empty() { ! is_populated "$1"; }
 is_cloud_running() { [ -e "$CLOUD/cloud.done" ] && is_populated controller && is_populated c1 && is_populated c2; }
