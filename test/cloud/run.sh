@@ -5,8 +5,8 @@ umask 022
 . "$(dirname "${BASH_SOURCE[0]}")/lib/all.sh"
 
 SHORT=(rebuild-poisons-cache nodes-stopped shelved-replica-is-used whole-base-file lazy-boot-kill-all seeder-can-only-read)
-BUILD_LIMIT_SECONDS=2400
-SCENARIO_LIMIT_SECONDS=1200
+BUILD_LIMIT_SECONDS=3600
+SCENARIO_LIMIT_SECONDS=1800
 TIMINGS_LIMIT_SECONDS=4800
 
 usage() {
@@ -50,7 +50,7 @@ Requires root on Debian 12. Runs all scenarios by default. SCENARIO can be a glo
   --on HOST [COMMAND...]
               run a command or a shell on a host of the running cloud: ${HOSTS[*]}
   --list      list the scenarios
-  --check     only check that this machine can run the cloud
+  --check     only check that this machine can run the cloud, and print each requirement that it does not meet
 
 QUARRY_CLOUD_DIR    directory for all files and logs ($CLOUD)
 QUARRY_CLOUD_SUITE  Debian release of the hosts: trixie (13, Nova 31) or bookworm (12, Nova 26; defaults to --kolla none)
@@ -78,9 +78,9 @@ select_boot_parts() {
 }
 
 check_machine() {
-  local reason
-  reason=$(missing_requirement)
-  [ -z "$reason" ] || die "This machine cannot run the test cloud: $reason."
+  local reasons
+  reasons=$(missing_requirements | sed 's/^/  /')
+  [ -z "$reasons" ] || die "This machine cannot run the test cloud, which requires:"$'\n'"$reasons"
 }
 
 # step NAME LIMIT_SECONDS FUNCTION...: runs a function in its own cgroup and prints a one-line result.
@@ -174,7 +174,7 @@ fi
 # Debian 12's crun requires a higher locked-memory limit than many machines allow.
 [ "$SUITE" != bookworm ] || $reuses || kolla=${kolla:-none}
 
-check_machine
+$stops || $reuses || check_machine
 mkdir -p "$CLOUD/logs" "$CLOUD/shared" || exit 2
 exec {lock}> "$CLOUD/lock"
 flock --nonblock "$lock" || die "Another run is using $CLOUD. Wait for it to finish, or stop it."

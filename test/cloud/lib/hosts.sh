@@ -1,25 +1,49 @@
 # Manages the hosts. Each has its own systemd, cgroup, and mount, PID and network namespaces, and can reach only the
 # other hosts.
 
-# Prints the reason if this machine cannot run the cloud.
-missing_requirement() {
-  local probe=$CGROUP-probe-$$
-  if [ "$(id -u)" != 0 ]; then
-    echo "root is required"
-  elif ! grep -qsx VERSION_CODENAME=bookworm /etc/os-release || [ "$(uname -m)" != x86_64 ]; then
-    echo "Debian 12 on x86-64 is required"
-  elif [ ! -c /dev/fuse ]; then
-    echo "/dev/fuse is required"
-  elif [ -z "$CGROUP_ROOT" ] || ! mkdir "$probe" 2> /dev/null; then
-    echo "a writable cgroup2 file system is required"
-  else
-    if [ ! -e "$probe/cgroup.kill" ]; then
-      echo "cgroup.kill (Linux 5.14) is required"
-    elif ! unshare --mount --pid --net --uts --ipc --cgroup --fork --mount-proc true 2> /dev/null; then
-      echo "permission to create namespaces is required"
-    fi
-    rmdir "$probe"
-  fi
+MIN_MEMORY_GIB=7
+MIN_DISK_GIB=8
+
+# requires WHAT COMMAND...: runs a trial command. If it fails, prints the requirement and the command's last message.
+requires() {
+  local output
+  output=$("${@:2}" 2>&1) || echo "$1 (${output##*$'\n'})"
+}
+
+try_cgroup() {
+  local probe=$CGROUP-probe-$$ status=0
+  [ -n "$CGROUP_ROOT" ] || { echo "none is mounted"; return 1; }
+  mkdir "$probe" || return
+  ls "$probe/cgroup.kill" || status=1
+  rmdir "$probe"
+  return $status
+}
+
+# Prints one line for each requirement that this machine does not meet.
+missing_requirements() {
+  local system directory=$CLOUD gib
+  system="$(sed -n 's/^PRETTY_NAME="\(.*\)"/\1/p' /etc/os-release 2> /dev/null) on $(uname -m)"
+  grep -qsx VERSION_CODENAME=bookworm /etc/os-release && [[ $system == *x86_64 ]] ||
+    echo "Debian 12 on x86-64 (this is $system)"
+  gib=$(awk '$1 == "MemTotal:" { printf "%d", $2 / 2^20 }' /proc/meminfo)
+  [ "$gib" -ge $MIN_MEMORY_GIB ] || echo "$MIN_MEMORY_GIB GiB of memory (it has $gib GiB)"
+  until [ -d "$directory" ]; do directory=$(dirname "$directory"); done
+  gib=$(($(df --output=avail -k "$directory" | tail -n 1) >> 20))
+  [ "$gib" -ge $MIN_DISK_GIB ] || echo "$MIN_DISK_GIB GiB of free disk space in $directory (it has $gib GiB)"
+  [ "$(id -u)" = 0 ] || { echo "root (this is the user $(id -un))"; return; }
+
+  requires 'access to /dev/fuse' dd if=/dev/fuse count=0
+  requires 'a writable cgroup2 file system with cgroup.kill, from Linux 5.14' try_cgroup
+  requires 'permission to create namespaces' unshare --mount --pid --net --uts --ipc --cgroup --fork --mount-proc true
+  # run.sh installs iproute2 if it is missing, but a check changes nothing.
+  ! command -v tc > /dev/null || requires 'veth, bridges and traffic shaping in the kernel' unshare --net sh -ec '
+    ip link add switch type bridge
+    ip link add one type veth peer name other
+    tc qdisc add dev one root handle 1: htb
+    tc filter add dev one parent 1: protocol ip u32 match ip dport 1 0xffff flowid 1:0
+    tc qdisc add dev other root tbf rate 1mbit burst 16k latency 200ms'
+  # shellcheck disable=SC2016 # the inner shell expands the variable
+  requires 'overlayfs in the kernel' unshare --mount sh -ec 'mount -t overlay -o lowerdir=/etc:/usr overlay "$0"' "$directory"
 }
 
 address_of() {

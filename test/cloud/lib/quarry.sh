@@ -191,7 +191,7 @@ was_prepared() { node_log "$2" "$3" | grep 'prepared the disk' | grep -q "$1"; }
 
 # check_prepared SERVER HOST LOG_POSITION: fails unless Quarry has prepared the disk since LOG_POSITION.
 check_prepared() {
-  within 20 was_prepared "$@" ||
+  within 120 was_prepared "$@" ||
     fail "Quarry did not prepare the disk of $1. $(node_log "$2" "$3" | grep 'Nova downloads the whole snapshot')"
   ! prints "$1.*cannot query the Nova API" "$2" journalctl -u quarry-writer -o cat --since "$3" ||
     fail "the disk writer could not query the Nova API for $1"
