@@ -288,24 +288,32 @@ test('does not concentrate replicas on the only host in a zone', () => {
   expect(new Set(chosen).size).toBeGreaterThan(120);
 });
 
-test.for([4, 100])('places 3,000 snapshots on 1,000 hosts with capacity %i in less than one CPU second', (capacity) => {
-  const hosts = hostsOf(Array(1000).fill(capacity)).map((host) => ({
-    ...host,
-    capacityWithBasesBytes: capacity + 2.5,
-  }));
-  const bases = Array.from({ length: 20 }, (_, base) => Array.from({ length: 16 }, (_, n) => `${base} ${n}` as PackId));
-  const packsOf = (n: number) => new Map(bases[n % 20]?.map((pack) => [pack, 1 / 16]));
-  const snapshots = Array.from({ length: 3000 }, (_, n) =>
-    snapshotOf(`${n}`, [n % 700], { project: `p${n % 50}`, ageMs: (n * DAY_MS) / 300, basePacks: packsOf(n) }),
-  );
-  // Take the best of three runs, because this code is already JIT-compiled on a real seeder and other tests compete for
-  // the CPU caches.
-  const seconds = [1, 2, 3].map(() => {
-    const before = process.threadCpuUsage();
-    expect(decideReplicas(snapshots, hosts, 2).length).toBeGreaterThan(300);
-    const { user, system } = process.threadCpuUsage(before);
-    return (user + system) / 1e6;
-  });
-  expect(Math.min(...seconds)).toBeLessThan(1);
-  expect(countsOf(settle(snapshots, hosts)).slice(0, 300)).toEqual(Array(300).fill(2));
-});
+test.for([4, 100])(
+  'places 3,000 snapshots on 1,000 hosts with capacity %i in a bounded number of steps',
+  (capacity) => {
+    const hosts = hostsOf(Array(1000).fill(capacity)).map((host) => ({
+      ...host,
+      capacityWithBasesBytes: capacity + 2.5,
+    }));
+    const bases = Array.from({ length: 20 }, (_, base) =>
+      Array.from({ length: 16 }, (_, n) => `${base} ${n}` as PackId),
+    );
+    const packsOf = (n: number) => new Map(bases[n % 20]?.map((pack) => [pack, 1 / 16]));
+    const snapshots = Array.from({ length: 3000 }, (_, n) =>
+      snapshotOf(`${n}`, [n % 700], { project: `p${n % 50}`, ageMs: (n * DAY_MS) / 300, basePacks: packsOf(n) }),
+    );
+    const reads = { hostIds: 0, others: 0 };
+    const counted = <T extends object>(facts: T): T =>
+      new Proxy(facts, {
+        get(target, field) {
+          reads[field === 'peer' ? 'hostIds' : 'others'] += 1;
+          return target[field as keyof T];
+        },
+      });
+    expect(decideReplicas(snapshots.map(counted), hosts.map(counted), 2).length).toBeGreaterThan(300);
+    // Each replica costs at most one pass over the hosts. All other work is independent of the cluster's size.
+    expect(reads.hostIds / snapshots.length).toBeLessThan(2 * hosts.length);
+    expect(reads.others / snapshots.length).toBeLessThan(300);
+    expect(countsOf(settle(snapshots, hosts)).slice(0, 300)).toEqual(Array(300).fill(2));
+  },
+);
