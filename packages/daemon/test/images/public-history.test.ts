@@ -45,7 +45,7 @@ async function start({ role = 'seeder', directory }: { role?: 'seeder' | 'node';
     return { metadata: { ...keyOf(inGlance.privateImage), dedupScope: TENANT_SCOPE } } as GlanceListing;
   };
   const deps = { ...server, network, trust, dataDirectory, glance: { showMetadata } };
-  const { retire: noteDeletion, isRetired } = await servePublicHistory(deps, lifecycle);
+  const history = await servePublicHistory(deps, lifecycle);
   const asking = { network: host, swarm: { seedersFor: () => [network.peerId] }, logger: silentLogger };
   const { signal } = new AbortController();
   return {
@@ -54,7 +54,7 @@ async function start({ role = 'seeder', directory }: { role?: 'seeder' | 'node';
     stop: () => lifecycle.close(),
     wasPublic: () => askWasPublic(asking, IMAGE, { signal }),
     /** Whether the seeder confirms any contents, or still remembers the ID after it was asked. */
-    wasIdPublic: async () => (await askWasPublic(asking, IMAGE, { signal })) !== undefined || isRetired(IMAGE),
+    wasIdPublic: async () => (await askWasPublic(asking, IMAGE, { signal })) !== undefined || history.isRetired(IMAGE),
     /** Signs an image and its raw image, and resolves to a function that retires both. */
     sign: async (bytes: Buffer, dedupScope: DedupScope = publicScope, signer = server.signer) => {
       const key = keyOf(bytes);
@@ -73,7 +73,7 @@ async function start({ role = 'seeder', directory }: { role?: 'seeder' | 'node';
         rawImageOf: key,
       });
       return async (): Promise<void> => {
-        await noteDeletion(IMAGE, [file.record, raw.record]);
+        await history.retire(IMAGE, [file.record, raw.record]);
         for (const { record } of [file, raw]) await server.catalog.removeRecords(record.ref);
       };
     },
