@@ -92,6 +92,15 @@ test('a single linkImage call finds all corrupt chunks that it would copy, and m
   await take();
 });
 
+test('verifies the chunks that were in an image file before the download that links it', async () => {
+  await fetchAll();
+  const [file = ''] = await imageFiles();
+  await overwrite(file, IN_PACK_ONE);
+  const linking = subject.cache.packs.linkImage({ ...image, isOld: (pack) => pack === one.descriptor.id });
+  await expect(linking).rejects.toMatchObject({ code: 'CACHE_CHUNK_ABSENT' });
+  expect(presentOf(one)).toHaveLength(39);
+});
+
 test('verifies the chunks that a previous process wrote to an image file before linking it', async () => {
   await fetchAll();
   const { packs } = await subject.reopen();

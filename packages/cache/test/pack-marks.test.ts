@@ -1,11 +1,11 @@
-import { mkdtemp, open, rm } from 'node:fs/promises';
+import { mkdtemp, open, rm, type FileHandle } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { addChunk, chunksOf, createChunkSet } from '@quarry/content';
 import type { ChunkSet } from '@quarry/content';
 import { samplePack } from '@quarry/content/conformance';
 import { silentLogger, systemClock } from '@quarry/runtime';
-import { afterEach, beforeEach, expect, test } from 'vitest';
+import { afterEach, beforeEach, expect, test, vi } from 'vitest';
 import { packKey } from '../src/database-keys.ts';
 import { openDatabase } from '../src/database.ts';
 import type { Database } from '../src/database.ts';
@@ -122,6 +122,26 @@ test('defers chunks written during a sync to the next flush', async () => {
   expect(present()).toEqual([0, 1, 2, 3, 4, 5, 6, 7]);
   await parts.batcher.sync();
   expect(await recorded()).toEqual([0, 1, 2, 3, 4, 5, 6, 7]);
+});
+
+test('syncs a file again if its last sync began before a write had ended', async () => {
+  await write(0);
+  await parts.batcher.sync();
+  const markWritten = parts.files.markWritten.bind(parts.files);
+  let earlySync: Promise<void> | undefined;
+  Object.assign(parts.files, {
+    markWritten(file: string) {
+      markWritten(file);
+      earlySync ??= parts.files.sync(file);
+    },
+  });
+  await write(1);
+  await earlySync;
+  await using sample = await open(import.meta.filename);
+  using datasync = vi.spyOn(Object.getPrototypeOf(sample) as FileHandle, 'datasync');
+  await parts.batcher.sync();
+  expect(await recorded()).toEqual([0, 1, 2, 3, 4, 5, 6, 7]);
+  expect(datasync).toHaveBeenCalledOnce();
 });
 
 test('a failed file sync loses the chunks written since the last flush, and sync reports the error', async () => {
