@@ -28,6 +28,7 @@ from nova import context as nova_context
 from nova import objects
 from oslo_concurrency import processutils
 from oslo_utils import units
+import shortcuts  # from the rig
 
 objects.register_all()
 from nova.image import glance

@@ -1,7 +1,7 @@
 // Routine operator actions. With stock Nova, none of them affects the contents of a disk.
 import { rename, rm } from 'node:fs/promises';
 import { runToEnd, until, wipeData, type Seeder } from '@quarry/rig';
-import * as api from '../../packages/daemon/src/control/control-api.ts';
+import * as api from '@quarry/daemon';
 import { itemOf, MIB } from './model.ts';
 import type { Operation, StepOf } from './model.ts';
 import type { Host } from './start-hosts.ts';

@@ -3,7 +3,7 @@ import { readdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { until, type Seeder } from '@quarry/rig';
 import { systemClock, type Abortable } from '@quarry/runtime';
-import { ban, showStatus, unban } from '../../packages/daemon/src/control/control-api.ts';
+import { ban, showStatus, unban } from '@quarry/daemon';
 import type { Outage } from './model.ts';
 import { runWithFault, type Attempt, type Outcome } from './run-with-fault.ts';
 import type { Host } from './start-hosts.ts';

@@ -1,19 +1,7 @@
-import { mkdir, realpath, writeFile } from 'node:fs/promises';
+import { mkdir } from 'node:fs/promises';
 import { join } from 'node:path';
-import {
-  createStandbyHost,
-  flagArgs,
-  startWriter,
-  until,
-  type Cluster,
-  type FuseHost,
-  type FuseService,
-  type GatewayNode,
-  type RunningProcess,
-  type Seeder,
-} from '@quarry/rig';
-import { listImages, showMetrics } from '../../packages/daemon/src/control/control-api.ts';
-import { listFetches } from '../../packages/daemon/src/features/explain/index.ts';
+import { listFetches, listImages, showMetrics } from '@quarry/daemon';
+import { createHost, until, type Cluster, type FuseHost, type GatewayNode, type Seeder } from '@quarry/rig';
 import type { NovaOptions } from './start-nova-compute.ts';
 
 export const MODES = ['whole', 'joined', 'lazy'] as const;
@@ -54,23 +42,15 @@ export interface Host {
   hasPreparedOverlay(image: string): Promise<boolean>;
   /** Returns the number of disks and base files that the daemon has placed since it started. */
   countPlaced(): Promise<Record<'prepared' | 'whole' | 'lazy', number>>;
-  /** Stops the standby, the disk writer and the FUSE server. The daemon is stopped by the test cluster. */
-  stop(): Promise<void>;
 }
 
 export type Hosts = readonly [Host, Host];
 
-async function makeInstancesPath(cluster: Cluster, name: string): Promise<string> {
-  const path = join(await realpath(cluster.root), `${name}-instances`);
-  await mkdir(join(path, '_base'), { recursive: true });
-  return path;
-}
-
 /** Creates two hosts without Quarry, on which Nova downloads directly from Glance. */
 export async function createPlainHosts(cluster: Cluster, glanceUrl: string): Promise<Hosts> {
   const nothing = async (): Promise<void> => {};
-  const create = async (name: string): Promise<Host> => ({
-    instancesPath: await makeInstancesPath(cluster, name),
+  const hostNamed = (name: string): Host => ({
+    instancesPath: join(cluster.root, `${name}-instances`),
     novaOptions: {},
     endpoint: () => glanceUrl,
     daemon() {
@@ -85,9 +65,10 @@ export async function createPlainHosts(cluster: Cluster, glanceUrl: string): Pro
     isBorrowing: async () => false,
     hasPreparedOverlay: async () => false,
     countPlaced: async () => ({ prepared: 0, whole: 0, lazy: 0 }),
-    stop: nothing,
   });
-  return [await create('plain-0'), await create('plain-1')];
+  const hosts = [hostNamed('plain-0'), hostNamed('plain-1')] as const;
+  for (const { instancesPath } of hosts) await mkdir(join(instancesPath, '_base'), { recursive: true });
+  return hosts;
 }
 
 interface QuarryHostOptions {
@@ -106,62 +87,51 @@ interface QuarryHostOptions {
  */
 export async function createQuarryHost(cluster: Cluster, name: string, options: QuarryHostOptions): Promise<Host> {
   const { mode, glanceUrl, novaUrl, seeder, fuse, novaOptions = {} } = options;
-  const instancesPath = await makeInstancesPath(cluster, name);
-  const socket = join(cluster.root, `${name}.sock`);
-  const gateway = await createStandbyHost(cluster, name);
-  let settled: GatewayNode | undefined;
-  let writer: Promise<RunningProcess> | undefined;
-  let node: GatewayNode | undefined;
-  let files: FuseService | undefined;
+  const host = await createHost(cluster, name, {
+    glanceUrl,
+    flags: [...seeder.joining, '--unshelve-base-files', mode === 'lazy' ? 'lazy' : 'auto'],
+    writer: { novaUrl, flags: novaOptions.preallocates ? ['--nova-set', 'preallocate_images=space'] : [] },
+    mounts: fuse,
+    hasFuse: mode !== 'whole',
+    hasStandby: true,
+  });
+  const { standby } = host;
+  if (!standby) throw new Error(`${name} has no standby`);
   const daemon = (): GatewayNode => {
-    if (!node) throw new Error(`the daemon on ${name} is not running`);
-    return node;
+    if (!host.isNodeRunning()) throw new Error(`the daemon on ${name} is not running`);
+    return host.node();
   };
-  const startOwnWriter = (): Promise<RunningProcess> => {
-    const flags = novaOptions.preallocates ? ['--nova-set', 'preallocate_images=space'] : [];
-    return startWriter({ socket, instances: instancesPath, novaUrl, flags, prefix: fuse?.prefix ?? [] });
-  };
-  const startDaemon = async (moreFlags: readonly string[]): Promise<void> => {
-    const flags = flagArgs({
-      'unshelve-nova': novaUrl,
-      'unshelve-instances': instancesPath,
-      'unshelve-writer': socket,
-      'unshelve-base-files': mode === 'lazy' ? 'lazy' : 'auto',
-    });
-    node = await gateway.startNode(glanceUrl, [...seeder.joining, ...flags, ...moreFlags]);
-  };
-  const startFiles = async (): Promise<void> => {
-    const config = join(cluster.root, `${name}.toml`);
-    const settings = `[node]\ndataDirectory = "${daemon().directory}"\n[nova]\ninstancesPath = "${instancesPath}"\n`;
-    await writeFile(config, settings);
-    files = await fuse?.startService('fuse', '--config', config);
-  };
+  /** The services that are meant to be down. Starting any other one again would hide its crash. */
+  const stopped = new Set(['daemon', 'writer']);
+  let settled: GatewayNode | undefined;
   return {
-    instancesPath,
+    instancesPath: host.instances,
     novaOptions,
-    endpoint: () => gateway.url,
+    endpoint: () => standby.url,
     daemon,
     isLazy: mode === 'lazy',
     async kill(victim) {
-      if (victim === 'fuse' && files) return await files.restart('SIGKILL');
-      await (victim === 'daemon' ? daemon().kill() : (await writer)?.kill());
-      if (victim === 'daemon') node = undefined;
-      else writer = undefined;
+      if (victim === 'fuse' && mode !== 'whole') return await host.files().restart('SIGKILL');
+      stopped.add(victim === 'daemon' ? 'daemon' : 'writer');
+      if (victim === 'daemon') return await daemon().kill();
+      await host.writer().kill();
+      await host.writer().ended;
     },
     async stopDaemon() {
-      await node?.kill('SIGTERM');
-      node = undefined;
+      stopped.add('daemon');
+      if (host.isNodeRunning()) await host.node().kill('SIGTERM');
     },
     async settle() {
-      if (settled === node) return;
-      settled = node;
-      await gateway.restartStandby();
-      await until(async () => (await gateway.findReason()) === undefined);
+      if (settled === daemon()) return;
+      settled = daemon();
+      await standby.restartStandby();
+      await until(async () => (await standby.findReason()) === undefined);
     },
-    async start(flags = []) {
-      writer ??= startOwnWriter();
-      await Promise.all([writer, node ?? startDaemon(flags)]);
-      if (mode !== 'whole' && !files) await startFiles();
+    async start(flags) {
+      if (!stopped.has('daemon')) daemon();
+      if (!stopped.has('writer') && !host.writer().signal('SIGCONT')) await host.writer().fails;
+      await host.start(flags);
+      stopped.clear();
     },
     cached: (id) => until(async () => (await daemon().client.call(listImages, {})).some(({ image }) => image === id)),
     async isBorrowing(id) {
@@ -178,9 +148,6 @@ export async function createQuarryHost(cluster: Cluster, name: string, options: 
         Number(new RegExp(`^quarry_${metric}_total\\{result="${result}"\\} (\\d+)$`, 'm').exec(text)?.[1] ?? 0);
       const [whole, lazy] = [count('base_files', 'whole'), count('base_files', 'lazy')];
       return { prepared: count('unshelve_disks', 'prepared'), whole, lazy };
-    },
-    async stop() {
-      await Promise.all([writer?.then((running) => running.stop()), files?.stop(), gateway[Symbol.asyncDispose]()]);
     },
   };
 }

@@ -1,8 +1,6 @@
-// A fake Nova API that serves `GET /servers/ID`. The real API requires a database, a message queue and cells.
-import { once } from 'node:events';
-import { createServer } from 'node:http';
-import type { IncomingMessage } from 'node:http';
-import type { AddressInfo } from 'node:net';
+// Makes the fake Nova API show the instances of a sequence, each only to its own project.
+import type { IncomingHttpHeaders } from 'node:http';
+import { startNovaApi } from '@quarry/rig';
 import type { Identity } from '@quarry/rig/openstack';
 
 /** An instance in Nova's database. */
@@ -31,40 +29,26 @@ const FLAVOR_MICROVERSION = 47;
 
 export async function startServersApi(users: readonly Identity[]): Promise<ServersApi> {
   const servers = new Map<string, Server>();
-  const handle = ({ url = '', headers }: IncomingMessage): readonly [number, object] => {
-    if (/^\/v2[.]1\/?$/.test(url)) return [200, { version: { id: 'v2.1', min_version: '2.1', version: '2.93' } }];
+  const findStatus = async (headers: IncomingHttpHeaders, instance: string): Promise<number> => {
+    await api.onRequest?.();
     const user = users.find(({ token }) => token === headers['x-auth-token']);
-    if (!user) return [401, { error: { code: 401, title: 'Unauthorized' } }];
-    const server = servers.get(/^\/v2[.]1\/servers\/([^/]+)$/.exec(url)?.[1] ?? '');
-    if (server?.projectId !== user.projectId) return [404, { itemNotFound: { code: 404 } }];
+    if (!user) return 401;
+    return servers.get(instance)?.projectId === user.projectId ? 200 : 404;
+  };
+  const findFields = (headers: IncomingHttpHeaders, instance: string): object => {
+    const server = servers.get(instance);
+    if (!server) return {};
     const version = String(headers['openstack-api-version'] ?? headers['x-openstack-nova-api-version']);
     const hasFlavor = Number(/2[.](\d+)$/.exec(version)?.[1]) >= FLAVOR_MICROVERSION;
-    const displayed = {
-      id: server.id,
+    return {
       tenant_id: server.projectId,
-      image: { id: server.image },
       // Real flavors specify whole GiB, but disks of that size would make the test several times slower.
       flavor: hasFlavor ? { disk: server.flavorMib / 1024 } : { id: 'small' },
       'OS-EXT-STS:vm_state': server.vmState,
       'OS-EXT-STS:task_state': server.taskState,
     };
-    return [200, { server: displayed }];
   };
-  const listener = createServer((request, response) => {
-    void Promise.resolve(api.onRequest?.()).then(() => {
-      const [status, body] = handle(request);
-      response.writeHead(status, { 'content-type': 'application/json' }).end(JSON.stringify(body));
-    });
-  });
-  await once(listener.listen(0, '127.0.0.1'), 'listening');
-  const api: ServersApi = {
-    url: `http://127.0.0.1:${(listener.address() as AddressInfo).port}/v2.1`,
-    servers,
-    onRequest: undefined,
-    async stop() {
-      listener.closeAllConnections();
-      await new Promise((resolve) => listener.close(resolve));
-    },
-  };
+  const started = await startNovaApi((instance) => servers.get(instance)?.image, { findStatus, findFields });
+  const api: ServersApi = { ...started, servers, onRequest: undefined };
   return api;
 }

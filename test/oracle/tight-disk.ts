@@ -5,7 +5,7 @@ import { copyFile, mkdtemp, readFile, rm, statfs, writeFile } from 'node:fs/prom
 import { join } from 'node:path';
 import { createCluster, runToEnd, type Cluster } from '@quarry/rig';
 import { expect } from 'vitest';
-import { evictPacks, showStatus } from '../../packages/daemon/src/control/control-api.ts';
+import { evictPacks, showStatus } from '@quarry/daemon';
 import { createPrng } from '../corpus/prng.ts';
 import { MIB, type Step } from './model.ts';
 import { runStep, type Tally } from './run-step.ts';
