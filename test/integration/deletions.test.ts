@@ -18,8 +18,7 @@ import {
 import { createGlanceClient, startCloud, type Cloud } from '@quarry/rig/openstack';
 import { systemClock } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
-import { listImages, showStatus } from '../../packages/daemon/src/control/control-api.ts';
-import { listNow } from '../../packages/daemon/src/features/watch/api.ts';
+import { listImages, listNow, showStatus } from '@quarry/daemon';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
 
 const MIB = 2 ** 20;
@@ -76,7 +75,7 @@ describeWithOpenStack('deletions in a real Glance', () => {
   });
 
   test("suspends the watcher's deletions when the seeder loses its role, but not when a user deletes many images", async () => {
-    const [own, tokenFile] = [await createCluster(), join(dir, 'admin-token')];
+    const [own, tokenFile] = [await createCluster({ daemons: 'in-process' }), join(dir, 'admin-token')];
     onTestFinished(() => own.stop());
     const alice = cloud.as(cloud.alice);
     const create = async () => (await alice.createImage({ name: 'a', diskFormat: 'raw', bytes: randomBytes(9) })).id;
@@ -97,12 +96,11 @@ describeWithOpenStack('deletions in a real Glance', () => {
     expect([suspended?.reason, counts.skipped]).toEqual([expect.stringContaining('lost its role'), skipped - 12]);
   });
 
-  // The cases run concurrently, because each idles for the minute in which a host keeps offering a deleted upload.
-  test.concurrent.for([
+  test.for([
     ['signed by the seeder', 'nova'],
     ['that the seeder is not allowed to read', 'bob'],
   ] as const)('removes deleted snapshots %s from all hosts, including hosts that were down', async ([, account], t) => {
-    const cluster = await createCluster();
+    const cluster = await createCluster({ daemons: 'in-process' });
     t.onTestFinished(() => cluster.stop());
     const flags = ['--watch', '1h', '--raw-images', 'false'];
     const seeder = await startGlanceSeeder(cluster, cloud.glance.url, { token: cloud[account].token, flags });
@@ -121,8 +119,15 @@ describeWithOpenStack('deletions in a real Glance', () => {
     const [unshelved, missed, kept] = [await shelve(), await shelve(), await shelve()];
     if (account === 'nova') await hasSigned(uploader, [unshelved.id, missed.id, kept.id]);
     const untilDeleted = async ({ id, bytes }: typeof kept): Promise<void> => {
+      // A host keeps offering a deleted upload for a minute. Skipping much more would let periodic checks find the deletion.
+      let skips = 15;
       for (const host of [uploader, other, seeder.member()])
-        await until(async () => !(await idsOn(host)).includes(id) && !(await isOnDisk(host, bytes)));
+        await until(async () => {
+          if (!(await idsOn(host)).includes(id)) return !(await isOnDisk(host, bytes));
+          if (skips-- > 0) cluster.skip(5_000);
+          await systemClock.sleep(100);
+          return false;
+        });
     };
     for (const { id, bytes } of [unshelved, missed]) {
       const headers = { 'x-auth-token': cloud.alice.token };

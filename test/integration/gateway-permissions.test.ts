@@ -24,7 +24,7 @@ describeWithOpenStack("access to an image in a node's cache", () => {
   const data = randomBytes(3 * 2 ** 20);
 
   beforeAll(async () => {
-    cluster = await createCluster();
+    cluster = await createCluster({ daemons: 'in-process' });
     await mkdir(join(cluster.root, 'cloud'));
     const policy = join(cluster.root, 'policy.yaml');
     // An image named `locked` is visible, but only an administrator can download it.

@@ -5,7 +5,7 @@ import {
   countWrongBytes,
   createCluster,
   makeImages,
-  runQuarry,
+  runInProcess,
   type Cluster,
   type GeneratedImage,
   type Member,
@@ -13,7 +13,7 @@ import {
 import { startGlance, type Glance } from '@quarry/rig/openstack';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { fetchImage, type FetchToFileReport } from '../../packages/daemon/src/features/fetch/fetch-image.ts';
-import { showStatus } from '../../packages/daemon/src/control/control-api.ts';
+import { showStatus } from '@quarry/daemon';
 import { describeWithGlance } from '../glance/describe-with-glance.ts';
 
 describeWithGlance('nodes with a real Glance as their origin', () => {
@@ -25,7 +25,7 @@ describeWithGlance('nodes with a real Glance as their origin', () => {
   const originFlags = (): string[] => ['--origin', 'glance', '--origin-url', glance.url];
 
   beforeAll(async () => {
-    cluster = await createCluster();
+    cluster = await createCluster({ daemons: 'in-process' });
     // By default, only administrators can create public images, and without Keystone nobody is an administrator.
     const policy = join(cluster.root, 'policy.yaml');
     await writeFile(policy, '"publicize_image": ""\n');
@@ -83,7 +83,7 @@ describeWithGlance('nodes with a real Glance as their origin', () => {
     const created = await glance.createImage({ name: 'tiny', path, diskFormat: 'raw' });
     const codeOf = async (image: string, node = first): Promise<{ code: string; exit: number | null }> => {
       const flags = ['--socket', join(node.directory, 'control.sock'), '--json'];
-      const { err, code } = await runQuarry(['fetch', image, join(cluster.root, 'never'), ...flags]);
+      const { err, code } = await runInProcess(['fetch', image, join(cluster.root, 'never'), ...flags]);
       return { code: (JSON.parse(err) as { error: { code: string } }).error.code, exit: code };
     };
     await glance.deactivate(created.id);
@@ -94,7 +94,10 @@ describeWithGlance('nodes with a real Glance as their origin', () => {
     const impatient = await cluster.startNode('impatient', [...originFlags(), '--origin-idle-timeout', '1s']);
     await glance.pause();
     try {
-      expect((await codeOf(ids[2] ?? '', impatient)).exit).toBe(4); // no peer has the image, and Glance hangs
+      let exit: number | null | undefined;
+      const fetching = codeOf(ids[2] ?? '', impatient).then((result) => (exit = result.exit));
+      await Promise.all([fetching, cluster.skipUntil(2_000, () => exit !== undefined)]);
+      expect(exit).toBe(4); // no peer has the image, and Glance hangs
     } finally {
       glance.resume();
     }

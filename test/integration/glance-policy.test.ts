@@ -4,7 +4,7 @@ import { execFileSync } from 'node:child_process';
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
-import { runQuarry } from '@quarry/rig';
+import { runInProcess } from '@quarry/rig';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { parse, stringify } from 'yaml';
 import { checkPolicy } from '../../packages/daemon/src/features/doctor/checks/policy.ts';
@@ -109,7 +109,7 @@ describeWithOpenStack("Glance's policy engine", () => {
 });
 
 test('"quarry glance-policy" prints the guide\'s policy if there are no overrides, and ignores its own file', async () => {
-  const { out } = await runQuarry(['glance-policy', withQuarry('# only comments\n', 'default: "!"')]);
+  const { out } = await runInProcess(['glance-policy', withQuarry('# only comments\n', 'default: "!"')]);
   expect(parse(out)).toEqual(parse(GUIDE));
 });
 

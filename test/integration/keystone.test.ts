@@ -3,7 +3,7 @@ import { mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { createGlanceOrigin, createKeystoneTokens, readCredentials } from '@quarry/origin';
-import { runQuarry } from '@quarry/rig';
+import { runInProcess } from '@quarry/rig';
 import { startCloud, type Cloud } from '@quarry/rig/openstack';
 import { systemClock } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, test } from 'vitest';
@@ -94,7 +94,13 @@ describeWithOpenStack('credentials for a real Keystone', () => {
 
   test('authenticates a command with an openrc file and reads a private image', async () => {
     const origin = ['--origin', 'glance', '--origin-url', cloud.glance.url];
-    const { out, err } = await runQuarry(['scan', '--json', ...origin, '--origin-credentials', await openrc(password)]);
+    const { out, err } = await runInProcess([
+      'scan',
+      '--json',
+      ...origin,
+      '--origin-credentials',
+      await openrc(password),
+    ]);
     expect(JSON.parse(out), err).toMatchObject({ images: [{ imageBytes: 1000 }] });
   });
 
@@ -104,7 +110,7 @@ describeWithOpenStack('credentials for a real Keystone', () => {
     await writeFile(join(dir, 'secure.yaml'), 'clouds: { test: { auth: { password: secret } } }', { mode: 0o600 });
     const origin = ['--origin', 'glance', '--origin-url', cloud.glance.url];
     const credentials = ['--origin-credentials', join(dir, 'clouds.yaml'), '--os-cloud', 'test'];
-    const { out, err } = await runQuarry(['scan', '--json', ...origin, ...credentials]);
+    const { out, err } = await runInProcess(['scan', '--json', ...origin, ...credentials]);
     expect(JSON.parse(out), err).toMatchObject({ images: [{ imageBytes: 1000 }] });
   });
 

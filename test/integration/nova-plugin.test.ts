@@ -33,7 +33,7 @@ describeWith([...glancePackages, 'python3-nova', 'python3-pip', 'python3-wheel']
   const environment: Record<string, string> = {};
 
   beforeAll(async () => {
-    cluster = await createCluster();
+    cluster = await createCluster({ daemons: 'in-process' });
     // The cluster's own directory is private, but Nova's user needs access.
     root = await mkdtemp(join(reachableDirectory(), 'quarry-nova-'));
     await chmod(root, 0o755);

@@ -14,12 +14,12 @@ import {
 } from '@quarry/rig';
 import { startCloud, type Cloud } from '@quarry/rig/openstack';
 import { afterAll, beforeAll, expect, test } from 'vitest';
-import { showStatus } from '../../packages/daemon/src/control/control-api.ts';
+import { showStatus } from '@quarry/daemon';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
 import { createHttpCaller } from '../openstack/http-caller.ts';
 import { makeBytes } from '../openstack/scenarios/make-bytes.ts';
 
-const STALL_MS = 1_000;
+const STALL_MS = 60_000;
 /** Exceeds the total size of the buffers between Glance and a client that is not reading. */
 const LARGE_BYTES = 48 * 2 ** 20;
 
@@ -33,7 +33,7 @@ describeWithOpenStack('gateway during Glance failures', () => {
   );
 
   beforeAll(async () => {
-    cluster = await createCluster();
+    cluster = await createCluster({ daemons: 'in-process' });
     cloud = await startCloud({ dir: cluster.root });
     node = await startGatewayNode(cluster, 'node', cloud.glance.url, ['--gateway-stall', `${STALL_MS / 1000}s`]);
   });
@@ -49,16 +49,16 @@ describeWithOpenStack('gateway during Glance failures', () => {
   };
   const headers = (): Record<string, string> => ({ 'x-auth-token': cloud.alice.token });
   /** Resolves once the response headers arrive, leaving the body unread. */
-  const openOnce = (id: string): Promise<IncomingMessage> =>
+  const open = (id: string): Promise<IncomingMessage> =>
     new Promise((resolve, reject) => {
       get(`${node.url}/v2/images/${id}/file`, { headers: headers(), agent: false }, resolve).on('error', reject);
     });
-  /** Retries after a 503, as Nova does, because a newly started or busy Glance can exceed the gateway's timeout. */
-  const open = async (id: string, moreTries = 10): Promise<IncomingMessage> => {
-    const response = await openOnce(id);
-    if (response.statusCode !== 503 || moreTries === 0) return response;
-    response.resume();
-    return open(id, moreTries - 1);
+  /** Pauses Glance, and skips the gateway's clock until `work` has finished. */
+  const whileGlanceHangs = async (work: () => Promise<void>): Promise<void> => {
+    await cloud.glance.pause();
+    let isOver = false;
+    const working = work().finally(() => (isOver = true));
+    await Promise.all([working, cluster.skipUntil(STALL_MS, () => isOver)]).finally(cloud.glance.resume);
   };
   /** Reads as much of the body as arrives, and reports whether the response was complete. */
   const readAll = async (response: IncomingMessage): Promise<{ bytes: Buffer; isWhole: boolean }> => {
@@ -90,12 +90,7 @@ describeWithOpenStack('gateway during Glance failures', () => {
   test('aborts a download after ten times the stall timeout when Glance hangs midway', async () => {
     const bytes = Buffer.concat([large, small]);
     const response = await open(await makeImage(bytes));
-    await cloud.glance.pause();
-    try {
-      await expectTruncated(response, bytes);
-    } finally {
-      cloud.glance.resume();
-    }
+    await whileGlanceHangs(() => expectTruncated(response, bytes));
   });
 
   test('responds with 503 and a Content-Type, so that Nova retries, when Glance is unresponsive or down', async () => {
@@ -106,9 +101,7 @@ describeWithOpenStack('gateway during Glance failures', () => {
       expect(response.status).toBe(503);
       expect(response.headers['content-type']).toMatch(/^text\/plain/);
     };
-    await cloud.glance.pause();
-    await request();
-    cloud.glance.resume();
+    await whileGlanceHangs(request);
     await cloud.glance.stop();
     await request();
     await cloud.restartGlance();
@@ -119,7 +112,7 @@ describeWithOpenStack('gateway during Glance failures', () => {
 
   test('continues to serve a cached image when Glance dies after authorizing the read', async () => {
     const seeder = await startGlanceSeeder(cluster, cloud.glance.url, { token: cloud.nova.token });
-    await node.kill();
+    await node.kill('SIGTERM');
     node = await startGatewayNode(cluster, 'node', cloud.glance.url, seeder.joining);
     await until(async () => (await node.client.call(showStatus)).members === 2);
     const bytes = Buffer.concat([makeBytes('kept', 2 ** 20), large]);

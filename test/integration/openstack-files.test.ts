@@ -5,8 +5,7 @@ import { createCluster, findFreePort, type Cluster, type Member } from '@quarry/
 import { createSeededRandom } from '@quarry/runtime';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { fetchImage } from '../../packages/daemon/src/features/fetch/fetch-image.ts';
-import { listImages, seedImages, showStatus } from '../../packages/daemon/src/control/control-api.ts';
-import { listNow } from '../../packages/daemon/src/features/watch/api.ts';
+import { listImages, listNow, seedImages, showStatus } from '@quarry/daemon';
 import { diskBytes } from './support/disk-bytes.ts';
 
 const ID = '6f1c2a4e-0b1d-4c3a-9e55-7a13ad148fcf';
@@ -25,7 +24,7 @@ async function put(path: string): Promise<string> {
 }
 
 beforeEach(async () => {
-  cluster = await createCluster();
+  cluster = await createCluster({ daemons: 'in-process' });
   await put(`glance/images/${ID}`);
 });
 afterEach(() => cluster.stop());

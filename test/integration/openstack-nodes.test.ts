@@ -3,24 +3,8 @@
 import { randomUUID } from 'node:crypto';
 import { readFile, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import {
-  createCluster,
-  hasSigned,
-  startGatewayNode,
-  startGlanceSeeder,
-  type Cluster,
-  type GatewayNode,
-  type Seeder,
-} from '@quarry/rig';
-import {
-  readAccessLog,
-  readsOfImageData,
-  startCloud,
-  startNovaClient,
-  type Cloud,
-  type NovaClient,
-  type NovaImages,
-} from '@quarry/rig/openstack';
+import { hasSigned, type GatewayNode, type Seeder } from '@quarry/rig';
+import { startSite, type Cloud, type KeystoneSite, type NovaImages } from '@quarry/rig/openstack';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
 import { makeBytes } from '../openstack/scenarios/make-bytes.ts';
@@ -30,15 +14,14 @@ const SNAPSHOTS = 12;
 const MIB = 2 ** 20;
 
 describeWithOpenStack('multiple gateways in front of a real Glance', () => {
-  let cluster: Cluster;
+  let site: KeystoneSite;
   let cloud: Cloud;
-  let nova: NovaClient;
   let seeder: Seeder;
   let baseId: string;
   const nodes: GatewayNode[] = [];
   const base = makeBytes('base', 2 * MIB);
 
-  const novaOn = (node: GatewayNode): NovaImages => nova.at(node.url, cloud.alice);
+  const novaOn = (node: GatewayNode): NovaImages => site.nova.at(node.url, cloud.alice);
   const nodeAt = (i: number): GatewayNode => {
     const node = nodes[i % NODES];
     if (node === undefined) throw new Error(`node ${i} does not exist`);
@@ -50,7 +33,7 @@ describeWithOpenStack('multiple gateways in front of a real Glance', () => {
     return Buffer.concat([base.subarray(0, MIB), written.subarray(0, 64 * 1024), base.subarray(MIB), written]);
   };
   const shelve = async (node: GatewayNode, name: string): Promise<string> => {
-    const path = join(cluster.root, `${name}.shelved`);
+    const path = join(site.root, `${name}.shelved`);
     await writeFile(path, snapshotOf(name));
     const id = await novaOn(node).shelve({ path, base: baseId, name, instance: randomUUID(), format: 'raw' });
     await rm(path);
@@ -58,7 +41,7 @@ describeWithOpenStack('multiple gateways in front of a real Glance', () => {
   };
   /** Unshelves through Nova, and rejects if the data differs from the snapshot. */
   const unshelve = async (node: GatewayNode, name: string, id: string, how?: { delete: boolean }): Promise<void> => {
-    const path = join(cluster.root, `${name}-${node.url.slice(-5)}.unshelved`);
+    const path = join(site.root, `${name}-${node.url.slice(-5)}.unshelved`);
     await novaOn(node).unshelve(id, path, how);
     if (!(await readFile(path)).equals(snapshotOf(name))) throw new Error(`${name} was unshelved with incorrect data`);
     await rm(path);
@@ -73,40 +56,30 @@ describeWithOpenStack('multiple gateways in front of a real Glance', () => {
     if (!snapshotOf(name).equals(Buffer.from(await data.arrayBuffer())))
       throw new Error(`${name} was downloaded with incorrect data`);
   };
-  /**
-   * Returns the bytes of these images that Glance has sent according to its access log, skipping the first `from`
-   * entries.
-   */
-  const sentByGlance = async (images: readonly string[], from = 0): Promise<number> => {
-    const requests = (await readAccessLog(cloud.glance)).slice(from);
-    const reads = images.flatMap((id) => readsOfImageData(requests, id));
-    return reads.reduce((sum, { responseBytes }) => sum + responseBytes, 0);
-  };
+  const sentByGlance = (images: readonly string[]): Promise<number> =>
+    site.countStoreBytes(...images.map((id) => ({ id })));
 
   beforeAll(async () => {
-    cluster = await createCluster();
-    [cloud, nova] = await Promise.all([startCloud({ dir: cluster.root }), startNovaClient(cluster.root)]);
-    const account = { token: cloud.nova.token, flags: ['--raw-images', 'false'] };
-    seeder = await startGlanceSeeder(cluster, cloud.glance.url, account);
+    site = await startSite({ hasKeystone: true, daemons: 'in-process' });
+    ({ cloud } = site);
+    // The last test kills the seeder and the first node.
+    const launch = { hasOwnProcess: true } as const;
+    seeder = await site.startSeeder({ flags: ['--raw-images', 'false'], launch });
     const starting = Array.from({ length: NODES }, (_, i) =>
-      startGatewayNode(cluster, `node-${i}`, cloud.glance.url, seeder.joining),
+      site.startHost(`node-${i}`, { hasWriter: false, ...(i === 0 && { launch }) }),
     );
-    nodes.push(...(await Promise.all(starting)));
+    for (const host of await Promise.all(starting)) nodes.push(host.node());
     const image = { name: 'base', diskFormat: 'raw', bytes: base, more: { visibility: 'public' } } as const;
     baseId = (await cloud.as(cloud.nova).createImage(image)).id;
   });
 
-  afterAll(async () => {
-    await cluster?.stop();
-    await Promise.all([cloud?.stop(), nova?.stop()]);
-  });
+  afterAll(() => site?.stop());
 
   test('distributes the base image to every host, mostly from peers', async () => {
-    await novaOn(nodeAt(0)).download(baseId, join(cluster.root, 'base'));
+    await novaOn(nodeAt(0)).download(baseId, join(site.root, 'base'));
     await hasSigned(nodeAt(0), [baseId]);
-    await Promise.all(nodes.map((node, i) => novaOn(node).download(baseId, join(cluster.root, `base-${i}`))));
-    for (let i = 0; i < NODES; i += 1)
-      expect((await readFile(join(cluster.root, `base-${i}`))).equals(base)).toBe(true);
+    await Promise.all(nodes.map((node, i) => novaOn(node).download(baseId, join(site.root, `base-${i}`))));
+    for (let i = 0; i < NODES; i += 1) expect((await readFile(join(site.root, `base-${i}`))).equals(base)).toBe(true);
     expect(await sentByGlance([baseId])).toBeLessThan((NODES / 2) * base.length);
   });
 
@@ -114,7 +87,7 @@ describeWithOpenStack('multiple gateways in front of a real Glance', () => {
     const id = await shelve(nodeAt(0), 'one');
     await hasSigned(nodeAt(0), [id]);
     await unshelve(nodeAt(1), 'one', id);
-    expect(readsOfImageData(await readAccessLog(cloud.glance), id)).toEqual([]);
+    expect(await site.listStoreReads({ id })).toEqual([]);
     await expect(cloud.as(cloud.alice).getImage(id)).rejects.toThrow('404'); // Nova has deleted it
   });
 
@@ -122,8 +95,8 @@ describeWithOpenStack('multiple gateways in front of a real Glance', () => {
     const id = await shelve(nodeAt(0), 'secret');
     await hasSigned(nodeAt(0), [id]);
     for (const node of [nodeAt(0), nodeAt(1)]) {
-      const ofBob = nova.at(node.url, cloud.bob);
-      const path = join(cluster.root, 'never');
+      const ofBob = site.nova.at(node.url, cloud.bob);
+      const path = join(site.root, 'never');
       await expect(ofBob.download(id, path)).rejects.toMatchObject({ exception: 'ImageNotFound' });
     }
     await unshelve(nodeAt(1), 'secret', id);

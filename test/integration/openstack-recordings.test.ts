@@ -6,7 +6,7 @@ import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
 import { startRecorder, type Recorder } from '../openstack/recording/start-recorder.ts';
 import { runScenario, type ScenarioResult } from '../openstack/scenarios/run-scenario.ts';
 import { scenarios } from '../openstack/scenarios/scenarios.ts';
-import { showMetrics } from '../../packages/daemon/src/control/control-api.ts';
+import { showMetrics } from '@quarry/daemon';
 
 const imageSizeCap = 2_000_000;
 
@@ -19,7 +19,7 @@ describeWithOpenStack("gateway responses compared with Glance's", () => {
   let throughQuarry: Recorder;
 
   beforeAll(async () => {
-    cluster = await createCluster();
+    cluster = await createCluster({ daemons: 'in-process' });
     const dir = cluster.root;
     const glanceConfig = `[DEFAULT]\nimage_size_cap = ${imageSizeCap}\n`;
     [cloud, nova] = await Promise.all([startCloud({ dir, glanceConfig }), startNovaClient(dir)]);

@@ -2,7 +2,7 @@
 import { readFileSync } from 'node:fs';
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { createCluster, runQuarry, type Cluster } from '@quarry/rig';
+import { createCluster, type Cluster } from '@quarry/rig';
 import { startCloud, type Cloud } from '@quarry/rig/openstack';
 import type { HealthSummary } from '@quarry/summaries';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
@@ -93,7 +93,7 @@ describeWithOpenStack("the seeder's account", () => {
       const flags = [...origin, '--origin-credentials', join(cluster.root, 'openrc')];
       const daemon = await cluster.startSeeder([], flags);
       const policy = ['--glance-config', join(cluster.root, 'glance/etc')];
-      const { out } = await runQuarry(['doctor', '--quick', '--json', '--data', daemon.directory, ...policy]);
+      const { out } = await cluster.run('doctor', '--quick', '--json', '--data', daemon.directory, ...policy);
       await daemon.kill('SIGTERM');
       const { findings } = JSON.parse(out) as HealthSummary;
       const ofAccount = findings.filter(({ check }) => ['account', 'read-only', 'glance-policy'].includes(check));
@@ -112,15 +112,18 @@ describeWithOpenStack("the seeder's account", () => {
 
     async function createAccounts(): Promise<string> {
       const { keystone, nova, alice, bob } = cloud;
-      const ensure = async (kind: string, fields: { name: string; password?: string }): Promise<string> => {
+      const create = async (kind: string, fields: { name: string; password?: string }): Promise<string> => {
+        const created = await keystone.call(nova, 'POST', `/${kind}s`, { [kind]: fields });
+        return (created as Record<string, { id: string }>)[kind]?.id ?? '';
+      };
+      const ensure = async (kind: string, fields: { name: string }): Promise<string> => {
         type Found = Record<string, { id: string }[]>;
         const found = ((await keystone.call(nova, 'GET', `/${kind}s?name=${fields.name}`)) as Found)[`${kind}s`]?.[0];
-        const created = found ? {} : await keystone.call(nova, 'POST', `/${kind}s`, { [kind]: fields });
-        return (found ?? (created as Record<string, { id: string }>)[kind])?.id ?? '';
+        return found?.id ?? (await create(kind, fields));
       };
       const addUser = async (name: string, role: string, project: string) => {
         const [userId, projectId, roleId] = [
-          await ensure('user', { name, password: 'secret' }),
+          await create('user', { name, password: 'secret' }),
           await ensure('project', { name: project }),
           await ensure('role', { name: role }),
         ];
@@ -139,7 +142,7 @@ describeWithOpenStack("the seeder's account", () => {
       others = [nova, alice, bob, await addUser('rita', 'reader', 'alpha'), await addUser('otto', 'other', 'alpha')];
       const user = await addUser('quarry', 'quarry', 'quarry');
       const created = await keystone.call(user, 'POST', `/users/${user.userId}/application_credentials`, {
-        application_credential: { name: `quarry-${isNew}`, access_rules: JSON.parse(ACCESS_RULES) as unknown },
+        application_credential: { name: 'quarry', access_rules: JSON.parse(ACCESS_RULES) as unknown },
       });
       const { id, secret } = (created as { application_credential: Record<string, string> }).application_credential;
       const openrc = `OS_AUTH_URL=${keystone.url}\nOS_APPLICATION_CREDENTIAL_ID=${id}\nOS_APPLICATION_CREDENTIAL_SECRET=${secret}\n`;
@@ -180,7 +183,7 @@ describeWithOpenStack("the seeder's account", () => {
 
     let withoutPolicy: Awaited<ReturnType<typeof accessOfOthers>>;
     beforeAll(async () => {
-      cluster = await createCluster();
+      cluster = await createCluster({ daemons: 'in-process' });
       const glanceConfig = `[DEFAULT]
 enforce_secure_rbac = ${isNew}
 enabled_import_methods = [glance-direct]

@@ -78,7 +78,7 @@ export function findNova(dir: string): { readonly python: string; readonly usual
   return { python: `${launchers}/python3`, usual: { ...usual, PATH: `${launchers}:${usual.PATH}` } };
 }
 
-/** Importing Nova takes seconds, so the clients of an unchanged Nova share one process. */
+/** Importing Nova takes seconds, so the clients of an unchanged Nova share one process, started on first use. */
 let shared: PythonProcess | undefined;
 
 /**
@@ -93,15 +93,14 @@ export async function startNovaClient(
   const { python, usual } = findNova(dir);
   const PYTHONPATH = [usual.PYTHONPATH, environment.PYTHONPATH ?? []].flat().join(':');
   const start = () => startPythonProcess([...prefix, python, script], { ...usual, ...environment, PYTHONPATH });
-  const isUnchanged = Object.keys(environment).length + prefix.length === 0;
-  const nova = isUnchanged ? (shared ??= start()) : start();
+  const own = Object.keys(environment).length + prefix.length === 0 ? undefined : start();
   const client = randomUUID();
-  const killCommands = (): Promise<unknown> => nova.call({ do: 'stop', client });
-  await killCommands(); // there are none yet, but the answer shows that Nova has been imported
+  const killCommands = async (nova?: PythonProcess): Promise<unknown> => await nova?.call({ do: 'stop', client });
+  await killCommands(own); // there are none yet, but the answer shows that Nova has been imported
   return {
     at(endpoint, identity, config = {}) {
       const call = (what: string, parameters: object): Promise<unknown> =>
-        nova.call({ do: what, client, dir, endpoint, identity, config, ...parameters });
+        (own ?? (shared ??= start())).call({ do: what, client, dir, endpoint, identity, config, ...parameters });
       return {
         show: async (image) => (await call('show', { image })) as Record<string, unknown>,
         async download(image, path) {
@@ -119,7 +118,7 @@ export async function startNovaClient(
       };
     },
     async stop() {
-      await (isUnchanged ? killCommands() : nova.kill());
+      await (own ? own.kill() : killCommands(shared));
     },
   };
 }

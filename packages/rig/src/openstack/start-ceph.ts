@@ -6,9 +6,10 @@ import { connect } from 'node:net';
 import { join } from 'node:path';
 import { buffer } from 'node:stream/consumers';
 import { promisify } from 'node:util';
-import { findFreePort } from '@quarry/rig';
-import { serviceEnvironment, spawnService } from '@quarry/rig/openstack';
 import type { Lifecycle } from '@quarry/runtime';
+import { findFreePort } from '../system/free-port.ts';
+import { startProcess } from '../system/processes.ts';
+import { serviceEnvironment } from './service-environment.ts';
 
 export interface Ceph {
   readonly configFile: string;
@@ -29,18 +30,19 @@ const LENGTH_BYTES = 4;
  */
 export async function startCeph(dir: string, lifecycle: Lifecycle): Promise<Ceph> {
   const configFile = join(dir, 'ceph.conf');
-  const environment = { CEPH_CONF: configFile };
+  const env = { ...serviceEnvironment(dir), CEPH_CONF: configFile };
+  const failures: Promise<never>[] = [];
   const run = async (line: string): Promise<void> => {
     const [command = '', ...args] = line.split(' ');
-    const env = { ...serviceEnvironment(dir), ...environment };
-    await promisify(execFile)(command, args, { cwd: dir, env, timeout: COMMAND_TIMEOUT_MS });
+    const options = { cwd: dir, env, timeout: COMMAND_TIMEOUT_MS, signal: lifecycle.signal };
+    await Promise.race([promisify(execFile)(command, args, options), ...failures]);
   };
-  /** Starts a daemon and resolves at its first log line. The next Ceph command blocks until the daemon is ready. */
-  const start = async (command: string, ...extraArgs: string[]): Promise<void> => {
-    const logFile = join(dir, `${command}.log`);
-    const args = ['-d', ...extraArgs];
-    const daemon = await spawnService({ command, args, dir, environment, logFile, readyText: 'ceph version' });
-    lifecycle.onClose(command, () => daemon.stop());
+  /** The next Ceph command blocks until the daemon is ready. */
+  const start = (command: string, ...args: string[]): void => {
+    const options = { env, prefix: ['setpriv', '--pdeathsig', 'KILL'], logFile: join(dir, `${command}.log`) };
+    const daemon = startProcess(command, [command, '-d', ...args], options);
+    failures.push(daemon.fails);
+    lifecycle.onClose(command, daemon.kill);
   };
 
   const clusterId = randomUUID();
@@ -50,10 +52,10 @@ export async function startCeph(dir: string, lifecycle: Lifecycle): Promise<Ceph
   await writeFile(configFile, configOf(dir, clusterId, monitor));
   await run(`monmaptool --create --addv a [${monitor}] --fsid ${clusterId} monmap`);
   await run('ceph-mon -i a --mkfs --monmap monmap');
-  await start('ceph-mon', '-i', 'a');
+  start('ceph-mon', '-i', 'a');
   await run(`ceph-osd -i 0 --mkfs --osd-uuid ${osdId} --no-mon-config`);
   await run(`ceph osd new ${osdId}`);
-  await start('ceph-osd', '-i', '0', '--no-mon-config');
+  start('ceph-osd', '-i', '0', '--no-mon-config');
   await run('ceph osd pool create images 4');
   await run('rbd pool init images');
 
@@ -70,7 +72,7 @@ export async function startCeph(dir: string, lifecycle: Lifecycle): Promise<Ceph
       await run(`radosgw-admin user create ${user} --display-name glance --access-key test`);
       await run(`radosgw-admin subuser create ${user} --subuser glance:swift --access full --key-type swift`);
       const address = `127.0.0.1:${await findFreePort()}`;
-      await start('radosgw', '-n', 'client.rgw', '--rgw-frontends', `beast endpoint=${address}`);
+      start('radosgw', '-n', 'client.rgw', '--rgw-frontends', `beast endpoint=${address}`);
       await run(`curl -fs --retry 200 --retry-delay 1 --retry-connrefused http://${address}`);
       return `http://${address}`;
     },

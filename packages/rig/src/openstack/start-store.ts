@@ -1,11 +1,9 @@
 import { mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { startGlance, type Glance } from '@quarry/rig/openstack';
 import type { Lifecycle } from '@quarry/runtime';
-import { glancePackages } from '../glance/describe-with-glance.ts';
-import type { DebianPackage } from '../setup/describe-with.ts';
 import { startCeph, type Ceph } from './start-ceph.ts';
+import { startGlance, type Glance } from './start-glance.ts';
 
 /** A real Glance that uses one of its storage backends. */
 export interface Store {
@@ -14,25 +12,7 @@ export interface Store {
   readonly ceph: Ceph | undefined;
 }
 
-const CEPH = ['ceph-mon', 'ceph-osd'] as const;
-const PACKAGES: Readonly<Record<string, readonly DebianPackage[]>> = {
-  file: [],
-  rbd: [...CEPH, 'python3-rbd'],
-  s3: [...CEPH, 'radosgw', 'python3-boto3'],
-  swift: [...CEPH, 'radosgw', 'python3-swiftclient'],
-};
-
-/**
- * Returns the Debian packages required to run Glance with this kind of store.
- * @throws Error if the kind is unknown
- */
-export function packagesOf(kind: string): readonly DebianPackage[] {
-  const packages = PACKAGES[kind];
-  if (!packages) throw new Error(`Unknown store "${kind}". Choose one of: ${Object.keys(PACKAGES).join(', ')}.`);
-  return [...glancePackages, ...packages];
-}
-
-/** Starts Glance with this kind of store. Closing `lifecycle` stops all services and deletes their files. */
+/** Starts Glance with a `file`, `rbd`, `s3` or `swift` store. Closing `lifecycle` stops all services and deletes their files. */
 export async function startStore(kind: string, lifecycle: Lifecycle): Promise<Store> {
   const dir = await mkdtemp(join(tmpdir(), 'quarry-store-'));
   lifecycle.onClose('the files', () => rm(dir, { recursive: true, force: true, maxRetries: 3 }));
