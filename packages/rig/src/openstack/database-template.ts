@@ -1,9 +1,13 @@
 import { existsSync } from 'node:fs';
-import { copyFile, mkdir, mkdtempDisposable, rename } from 'node:fs/promises';
+import { copyFile, mkdir, mkdtempDisposable, open, rename } from 'node:fs/promises';
 import { join } from 'node:path';
 import { DatabaseSync } from 'node:sqlite';
+import { systemClock } from '@quarry/runtime';
+import { tryLock } from '@quarry/runtime/linux';
 import { runToEnd } from '../system/processes.ts';
 import { SERVICE_CACHE } from './service-environment.ts';
+
+const LOCK_POLL_MS = 20;
 
 export interface DatabaseTemplate {
   /** The Debian package whose version determines the schema. */
@@ -19,12 +23,14 @@ export async function copyDatabaseTemplate(template: DatabaseTemplate, path: str
   const { debianPackage, contentId = 'empty' } = template;
   const { stdout: version } = await runToEnd(['/usr/bin/dpkg-query', '-W', '-f', '${Version}', debianPackage]);
   const cached = join(SERVICE_CACHE, `${debianPackage}-${version.replaceAll(/[^\w.+~-]/g, '_')}-${contentId}.sqlite`);
+  await mkdir(SERVICE_CACHE, { recursive: true });
+  // In a fresh clone, several test files need the template at once, and only one should create it.
+  await using lock = await open(`${cached}.lock`, 'a');
+  while (!tryLock(lock.fd, 'descriptor')) await systemClock.sleep(LOCK_POLL_MS);
   if (!existsSync(cached)) {
-    await mkdir(SERVICE_CACHE, { recursive: true });
     await using scratch = await mkdtempDisposable(`${cached}.`);
     const created = await template.create(scratch.path);
     enableWal(created);
-    // Safe if two processes race: each renames a complete template into place, and the last rename wins.
     await rename(created, cached);
   }
   await copyFile(cached, path);
