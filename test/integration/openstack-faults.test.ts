@@ -53,12 +53,10 @@ describeWithOpenStack('gateway during Glance failures', () => {
     new Promise((resolve, reject) => {
       get(`${node.url}/v2/images/${id}/file`, { headers: headers(), agent: false }, resolve).on('error', reject);
     });
-  /** Pauses Glance, and skips the gateway's clock until `work` has finished. */
-  const whileGlanceHangs = async (work: () => Promise<void>): Promise<void> => {
-    await cloud.glance.pause();
+  /** Skips the time for which the gateway keeps waiting for Glance. */
+  const skipDuring = async (work: Promise<void>): Promise<void> => {
     let isOver = false;
-    const working = work().finally(() => (isOver = true));
-    await Promise.all([working, cluster.skipUntil(STALL_MS, () => isOver)]).finally(cloud.glance.resume);
+    await Promise.all([work.finally(() => (isOver = true)), cluster.skipUntil(STALL_MS, () => isOver)]);
   };
   /** Reads as much of the body as arrives, and reports whether the response was complete. */
   const readAll = async (response: IncomingMessage): Promise<{ bytes: Buffer; isWhole: boolean }> => {
@@ -81,7 +79,7 @@ describeWithOpenStack('gateway during Glance failures', () => {
     const id = await makeImage(large);
     const response = await open(id);
     await cloud.glance.stop();
-    await expectTruncated(response, large);
+    await skipDuring(expectTruncated(response, large));
     await cloud.restartGlance();
     const { bytes, isWhole } = await readAll(await open(id));
     expect(isWhole && bytes.equals(large)).toBe(true);
@@ -90,7 +88,8 @@ describeWithOpenStack('gateway during Glance failures', () => {
   test('aborts a download after ten times the stall timeout when Glance hangs midway', async () => {
     const bytes = Buffer.concat([large, small]);
     const response = await open(await makeImage(bytes));
-    await whileGlanceHangs(() => expectTruncated(response, bytes));
+    await cloud.glance.pause();
+    await skipDuring(expectTruncated(response, bytes)).finally(cloud.glance.resume);
   });
 
   test('responds with 503 and a Content-Type, so that Nova retries, when Glance is unresponsive or down', async () => {
@@ -101,9 +100,10 @@ describeWithOpenStack('gateway during Glance failures', () => {
       expect(response.status).toBe(503);
       expect(response.headers['content-type']).toMatch(/^text\/plain/);
     };
-    await whileGlanceHangs(request);
+    await cloud.glance.pause();
+    await skipDuring(request());
     await cloud.glance.stop();
-    await request();
+    await skipDuring(request());
     await cloud.restartGlance();
     caller.close();
     const { bytes, isWhole } = await readAll(await open(id));
