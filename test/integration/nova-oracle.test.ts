@@ -22,7 +22,7 @@ import { generateSteps } from '../oracle/generate-steps.ts';
 import { itemOf, OUTAGES } from '../oracle/model.ts';
 import { createQuarryHost } from '../oracle/start-hosts.ts';
 import { mountTightDisk, runOnTightDisk } from '../oracle/tight-disk.ts';
-import { useSites } from '../oracle/use-sites.ts';
+import { SEQUENCE, useSites } from '../oracle/use-sites.ts';
 import { World } from '../oracle/world.ts';
 import { describeIf } from '../setup/describe-with.ts';
 
@@ -54,6 +54,7 @@ if (tightHosts.length > 0)
     describeIf(findMissingForFuse(), 'with little disk space', () => {
       test.for(tightHosts)(
         'has enough disk space whenever stock Nova does: $name, seed $seed',
+        SEQUENCE,
         async ({ flags, prepared, seed }, { onTestFinished }) => {
           const { withQuarry, cluster, fuse } = sites;
           const { cloud, api, mounts, seeder, hosts } = withQuarry;
@@ -81,10 +82,14 @@ if (tightHosts.length > 0)
     });
 
     if (seedsOf('whole') !== DEFAULT_SEEDS.whole) return;
-    test('produces the same result as stock Nova for actions that start during each kind of node outage', async () => {
-      const tally = newTally();
-      const calm = generateSteps(11).map((step) => ({ ...step, fault: undefined }));
-      expect(await findDifference(sites.withQuarry, addOutages(calm, OUTAGES, createPrng(1)), tally)).toBeUndefined();
-      expect(new Set(Object.keys(tally.outages))).toEqual(new Set(OUTAGES));
-    });
+    test(
+      'produces the same result as stock Nova for actions that start during each kind of node outage',
+      SEQUENCE,
+      async () => {
+        const tally = newTally();
+        const calm = generateSteps(11).map((step) => ({ ...step, fault: undefined }));
+        expect(await findDifference(sites.withQuarry, addOutages(calm, OUTAGES, createPrng(1)), tally)).toBeUndefined();
+        expect(new Set(Object.keys(tally.outages))).toEqual(new Set(OUTAGES));
+      },
+    );
   });

@@ -9,7 +9,7 @@ import { withDeletedImage, withSnapshot } from './repair-steps.ts';
 import { withRepeatedData } from './repeated-data.ts';
 import type { Tally } from './run-step.ts';
 import type { Mode } from './start-hosts.ts';
-import { useSites, type Sites } from './use-sites.ts';
+import { SEQUENCE, useSites, type Sites } from './use-sites.ts';
 
 /** Every nth sequence also runs on stock Nova to validate the model, as does every sequence that fails with Quarry. */
 const STOCK_NOVA_EVERY = 5;
@@ -22,8 +22,6 @@ const REPAIRS = {
   'from Glance after all data directories are wiped': withSnapshot('wipe-all'),
   'after its image is deleted and its host is wiped': withDeletedImage('wipe-host'),
 };
-
-const SERIAL = { concurrent: false };
 
 /** Defines the tests of one mode. `digest` identifies the steps for which its default seeds were chosen. */
 export function describeMode(mode: Mode, digest: string): void {
@@ -41,7 +39,7 @@ export function describeMode(mode: Mode, digest: string): void {
           const sites = useSites(mode);
           if (site === 0) testFixedSteps(mode, sites);
           const seeds = seedsOf(mode).filter((_, index) => index % count === site);
-          test.for(seeds)('produces the same disks as stock Nova for seed %i', SERIAL, (seed) =>
+          test.for(seeds)('produces the same disks as stock Nova for seed %i', SEQUENCE, (seed) =>
             runSequence(mode, seed, sites, tally),
           );
         });
@@ -53,7 +51,7 @@ export function describeMode(mode: Mode, digest: string): void {
 function testFixedSteps(mode: Mode, sites: Sites): void {
   // These recovery scenarios read the image from the seeder, so it must fit in the seeder's cache.
   const repairs = seedsOf(mode) === DEFAULT_SEEDS.lazy && !hasFullSeeder(mode) ? Object.entries(REPAIRS) : [];
-  test.for(repairs)('finishes downloading a lazy file %s', SERIAL, async ([, steps]) => {
+  test.for(repairs)('finishes downloading a lazy file %s', SEQUENCE, async ([, steps]) => {
     const tally = newTally();
     expect(await findDifference(sites.withQuarry, steps, tally)).toBeUndefined();
     expect(tally.whileLazy).toBe(1);
@@ -61,7 +59,7 @@ function testFixedSteps(mode: Mode, sites: Sites): void {
 
   // The `joined` mode combines the whole and lazy base files that the other two modes cover.
   if (mode === 'joined') return;
-  test('produces the same disks as stock Nova from repeated data', SERIAL, async () => {
+  test('produces the same disks as stock Nova from repeated data', SEQUENCE, async () => {
     const tally = newTally();
     expect(await findDifference(sites.withQuarry, withRepeatedData(), tally)).toBeUndefined();
     expect(tally).toMatchObject({ prepared: 2, thin: 2 });

@@ -4,7 +4,7 @@ import { lstat, open, readdir, readFile, rm, writeFile, copyFile, mkdir } from '
 import { basename, dirname, join } from 'node:path';
 import { runToEnd } from '@quarry/rig';
 import { errorCode, messageOf } from '@quarry/runtime';
-import { bytesOf, bytesOfExtent } from './model.ts';
+import { bytesOf, bytesOfExtent, MIB } from './model.ts';
 import type { Content, Extent, Format, Image } from './model.ts';
 
 export function pathInBase(instancesPath: string, image: string): string {
@@ -129,7 +129,8 @@ export async function checkQcow2(
 ): Promise<void> {
   await rm(scratch, { force: true }); // avoids the sync that ext4 performs when a file is truncated and rewritten
   await runToEnd([...mounts.prefix, 'qemu-img', 'convert', '-f', 'qcow2', '-O', 'raw', path, scratch]);
-  checkBytes(what, await readFile(scratch), content);
+  const mismatch = await findMismatch(scratch, content);
+  if (mismatch) throw new Error(`${what} ${mismatch}`);
 }
 
 /**
@@ -157,11 +158,11 @@ export async function checkBase(
     const isLink = (await kindOf(path)) === 'link';
     if ((isLink && staysLazy) || (await isChecked([path], image.content))) continue;
     // Quarry can remove the unused symlink of a deleted snapshot at any time, even during this read.
-    const bytes = await readFile(mounts.path(path)).catch(async (error: unknown) => {
+    const mismatch = await findMismatch(mounts.path(path), image.content).catch(async (error: unknown) => {
       if ((await kindOf(path)) !== undefined) throw new Error(`${what} cannot be read: ${messageOf(error)}`);
       if (errorCode(error) !== 'ENOENT' && !image.isDeleted) throw error;
     });
-    if (bytes) checkBytes(what, bytes, image.content);
+    if (mismatch) throw new Error(`${what} ${mismatch}`);
     if (isLink) links += 1;
   }
   return links;
@@ -169,11 +170,19 @@ export async function checkBase(
 
 const rendered = new WeakMap<Content, Buffer>();
 
-function checkBytes(what: string, actual: Buffer, content: Content): void {
-  const expected = rendered.get(content) ?? bytesOf(content);
-  rendered.set(content, expected);
-  if (actual.equals(expected)) return;
-  if (actual.length !== expected.length)
-    throw new Error(`${what} has ${actual.length} bytes, expected ${expected.length}`);
-  throw new Error(`${what} has incorrect data at byte ${actual.findIndex((byte, index) => byte !== expected[index])}`);
+/** Describes the first difference, if any. Reads into one small buffer, because allocating costs more than comparing. */
+async function findMismatch(path: string, content: Content): Promise<string | undefined> {
+  const expected = rendered.getOrInsertComputed(content, bytesOf);
+  await using file = await open(path);
+  const { size } = await file.stat();
+  if (size !== expected.length) return `has ${size} bytes, expected ${expected.length}`;
+  const buffer = Buffer.allocUnsafe(MIB);
+  for (let at = 0; at < size;) {
+    const actual = buffer.subarray(0, (await file.read(buffer)).bytesRead);
+    if (actual.length === 0) return `ends at byte ${at} of ${size}`;
+    if (!actual.equals(expected.subarray(at, at + actual.length)))
+      return `has incorrect data at byte ${at + actual.findIndex((byte, index) => byte !== expected[at + index])}`;
+    at += actual.length;
+  }
+  return undefined;
 }

@@ -210,7 +210,8 @@ export function bytesOfExtent({ bytes, pattern, periodBytes }: Extent): Buffer {
   const key = Buffer.alloc(16);
   key.writeUInt32BE(pattern);
   const noise = createCipheriv('aes-128-ctr', key, Buffer.alloc(16)).update(zeros);
-  for (let at = 0; at < bytes; at += 4) noise.writeInt32LE(noise.readInt32LE(at) & 0x3f3f3f3f, at);
+  const words = new Int32Array(noise.buffer, noise.byteOffset, bytes / 4);
+  for (let at = 0; at < words.length; at += 1) words[at] = (words[at] ?? 0) & 0x3f3f3f3f;
   return noise;
 }
 

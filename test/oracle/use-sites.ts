@@ -20,6 +20,9 @@ export interface Sites {
 /** Host 0 has Nova's defaults, and host 1 has these. */
 const OTHER_NOVA_OPTIONS = { preallocates: true, umask: 0o027 };
 
+/** A sequence takes up to a minute on an idle machine. Sequences share their sites, so they run one at a time. */
+export const SEQUENCE = { concurrent: false, timeout: 1_200_000 };
+
 /** Runs the sites during the current suite. The result is filled in before its first test. */
 export function useSites(mode: Mode): Sites {
   const sites = {} as Sites;
